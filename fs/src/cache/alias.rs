@@ -63,6 +63,8 @@ pub(crate) struct KernelView {
     alias: Option<u64>,
     /// Whether a reply that creates the kernel's inode, with valid attributes, may be in flight.
     pub(crate) offered: bool,
+    /// Whether an invalidation has stopped waiting for such a reply.
+    overtaken: bool,
     /// Whether the kernel got valid attributes since they were last invalidated.
     pub(crate) cached: bool,
     /// Whether an overlay has used the inode.
@@ -105,6 +107,16 @@ impl KernelView {
     /// Whether the kernel may have valid attributes. The caller invalidates them.
     pub(crate) fn take_cached(&mut self) -> bool {
         std::mem::take(&mut self.cached) || self.offered
+    }
+
+    /// Records that the offered attributes are stale, and may still reach the kernel.
+    pub(crate) fn overtake_offer(&mut self) {
+        (self.offered, self.cached, self.overtaken) = (false, true, true);
+    }
+
+    /// Whether an open must invalidate the attributes, after [`Self::overtake_offer`].
+    pub(crate) fn take_overtaken(&mut self) -> bool {
+        std::mem::take(&mut self.overtaken)
     }
 
     /// Records that another client is changing the file.

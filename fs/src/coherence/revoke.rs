@@ -28,7 +28,8 @@ use crate::write_back::local_opens::LocalOpens;
 
 /// How long a directory or bucket stays contended after a change.
 const CONTENTION_PERIOD: Duration = Duration::from_secs(3);
-/// Assumption: a reply that has not created its inode in the kernel after this time never will.
+/// Deadline for a reply to create its inode in the kernel. It may never do so, and is fenced afterwards: its name is
+/// invalid on arrival, so each path fetches the attributes again, and an open invalidates them.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -221,9 +222,12 @@ impl Revoker {
             if self.clock.monotonic() >= deadline {
                 metrics::counter!(metric::TIME_ASSUMPTION_BREACHES, "assumption" => "reply_in_flight").increment(1);
                 for inode in inodes {
-                    inode.kernel_view.lock().offered = false;
+                    inode.kernel_view.lock().overtake_offer();
                 }
-                return;
+                return self
+                    .entries
+                    .expire_names(self.entries.latest_expiry())
+                    .await;
             }
             self.clock.sleep(POLL_INTERVAL).await;
         }

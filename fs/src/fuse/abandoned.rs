@@ -19,13 +19,13 @@ use crate::host::processes::is_killed;
 /// Pacing: how often a waiting request looks at its caller. FUSE_INTERRUPT does not suffice: the kernel sends none for a
 /// second signal, for direct I/O, or for the close at an exit.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// With this many abandoned requests, further killed callers wait.
+/// With this many abandoned requests, further killed callers wait, and releases keep their slots.
 const MAX_REQUESTS: usize = 10_000;
 
 struct Entry {
     id: u64,
     call: Call,
-    thread: NonZeroU32,
+    thread: Option<NonZeroU32>,
     ended: CancellationToken,
 }
 
@@ -43,27 +43,51 @@ pub(super) struct Listing<'a>(&'a Abandoned, u64);
 impl Abandoned {
     /// Returns the ends of the changes for which a new request must wait.
     pub(super) fn changes_before(&self, call: &Call) -> Vec<CancellationToken> {
-        if !self.any.load(Ordering::Acquire) || !matches!(call.kind, Kind::Ordered | Kind::Change) {
+        match call.kind {
+            Kind::Ordered | Kind::Change | Kind::Release => {
+                self.ends(|it| it.kind == Kind::Change && it.shares_node_with(call))
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the ends of all requests that use `node`.
+    pub(super) fn requests_of(&self, node: u64) -> Vec<CancellationToken> {
+        self.ends(|it| it.uses(node))
+    }
+
+    fn ends(&self, is_selected: impl Fn(&Call) -> bool) -> Vec<CancellationToken> {
+        if !self.any.load(Ordering::Acquire) {
             return Vec::new();
         }
         let entries = self.entries.lock();
-        let precedes = |it: &&Entry| it.call.kind == Kind::Change && it.call.shares_node_with(call);
-        entries
-            .iter()
-            .filter(precedes)
-            .map(|it| it.ended.clone())
-            .collect()
+        let selected = entries.iter().filter(|it| is_selected(&it.call));
+        selected.map(|it| it.ended.clone()).collect()
+    }
+
+    /// Completes when a request without a caller has waited for [`CHECK_INTERVAL`], and lists it.
+    pub(super) async fn slow(&self, call: Call) -> Listing<'_> {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            if let Some(listing) = self.list(None, call) {
+                return listing;
+            }
+        }
     }
 
     /// Completes when `thread` is killed, and lists its request.
     pub(super) async fn killed(&self, thread: NonZeroU32, call: Call) -> Listing<'_> {
         // An exiting thread closes its files one by one, and only the first needs the delay.
         let mut is_due = self.any.load(Ordering::Acquire)
-            && self.entries.lock().iter().any(|it| it.thread == thread);
+            && self
+                .entries
+                .lock()
+                .iter()
+                .any(|it| it.thread == Some(thread));
         loop {
             if is_due
                 && is_killed(thread)
-                && let Some(listing) = self.list(thread, call)
+                && let Some(listing) = self.list(Some(thread), call)
             {
                 return listing;
             }
@@ -72,7 +96,7 @@ impl Abandoned {
         }
     }
 
-    fn list(&self, thread: NonZeroU32, call: Call) -> Option<Listing<'_>> {
+    fn list(&self, thread: Option<NonZeroU32>, call: Call) -> Option<Listing<'_>> {
         let mut entries = self.entries.lock();
         (entries.len() < MAX_REQUESTS).then(|| {
             let (id, ended) = (
@@ -109,8 +133,8 @@ mod tests {
     fn an_abandoned_rename_delays_lookups_and_changes_in_both_directories() {
         let abandoned = Abandoned::default();
         let before = |op, node| abandoned.changes_before(&(op, node).into());
-        let _lookup = abandoned.list(NonZeroU32::MIN, ("lookup", 7).into());
-        let rename = abandoned.list(NonZeroU32::MIN, Call::from(("rename", 5)).and_node(6));
+        let _lookup = abandoned.list(None, ("lookup", 7).into());
+        let rename = abandoned.list(None, Call::from(("rename", 5)).and_node(6));
         assert!(before("create", 7).is_empty() && before("getattr", 5).is_empty());
         let ends = [before("lookup", 5).remove(0), before("create", 6).remove(0)];
         assert!(!ends.iter().any(CancellationToken::is_cancelled));

@@ -1,6 +1,8 @@
 //! The name and the nodes of a request, and the treatment of its wait.
 
 use crate::cache::alias::inode_of;
+use crate::cache::write_buffer::request::Write;
+use crate::kernel::MIN_PAGE_SIZE;
 
 /// A request of the kernel.
 #[derive(Debug, Clone, Copy)]
@@ -10,6 +12,8 @@ pub(super) struct Call {
     /// The new directory of a rename or a link. Otherwise `node`.
     pub(super) other: u64,
     pub(super) kind: Kind,
+    /// The start and end of the bytes whose pages the kernel may keep locked until the reply.
+    pub(super) locked: Option<(u64, u64)>,
 }
 
 /// Decides the end of a request whose caller is [killed](super::abandoned).
@@ -25,6 +29,8 @@ pub(super) enum Kind {
     Ordered,
     /// Like `Ordered`, and delays later requests once it is abandoned.
     Change,
+    /// Like `Ordered`. No caller waits, so it is abandoned once it is slow, which frees its slot.
+    Release,
     /// Writes mapped pages for all processes, and so is never abandoned.
     WriteBack,
 }
@@ -35,9 +41,8 @@ impl From<(&'static str, u64)> for Call {
             "read" => Kind::Read,
             "getattr" | "statx" | "statfs" | "access" | "readlink" | "getxattr" | "listxattr"
             | "lseek" | "getlk" | "open" | "opendir" | "releasedir" => Kind::Query,
-            "lookup" | "readdir" | "readdirplus" | "fsync" | "fsyncdir" | "release" => {
-                Kind::Ordered
-            }
+            "lookup" | "readdir" | "readdirplus" | "fsync" | "fsyncdir" => Kind::Ordered,
+            "release" => Kind::Release,
             _ => Kind::Change,
         };
         Self {
@@ -45,17 +50,46 @@ impl From<(&'static str, u64)> for Call {
             node,
             other: node,
             kind,
+            locked: None,
         }
     }
 }
 
 impl Call {
+    pub(super) fn read(node: u64, offset: u64, size: u32, is_cached: bool) -> Self {
+        let mut call = Self::from(("read", node));
+        if is_cached {
+            call.kind = Kind::PageRead;
+            call.locked = Some((offset, offset.saturating_add(size.into())));
+        }
+        call
+    }
+
+    pub(super) fn write(node: u64, write: Write, is_write_back: bool) -> Self {
+        let mut call = Self::from(("write", node));
+        let end = write.offset.saturating_add(write.length as u64);
+        if is_write_back {
+            call.kind = Kind::WriteBack;
+        } else if write.lock_owner.is_none()
+            && !(write.offset | end).is_multiple_of(MIN_PAGE_SIZE as u64)
+        {
+            // A cached write ends at its first incomplete page, and only that stays locked.
+            call.locked = Some((end.saturating_sub(1), end));
+        }
+        call
+    }
+
     pub(super) fn and_node(self, other: u64) -> Self {
         Self { other, ..self }
     }
 
     pub(super) fn shares_node_with(&self, call: &Self) -> bool {
-        let nodes = |call: &Self| [call.node, call.other].map(inode_of);
-        nodes(self).iter().any(|node| nodes(call).contains(node))
+        self.uses(call.node) || self.uses(call.other)
+    }
+
+    pub(super) fn uses(&self, node: u64) -> bool {
+        [self.node, self.other]
+            .map(inode_of)
+            .contains(&inode_of(node))
     }
 }

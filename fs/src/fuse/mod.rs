@@ -32,7 +32,7 @@ use fuser::{
 use tokio::runtime::Handle;
 
 use crate::fuse::busy_poll::BusyPoll;
-use crate::fuse::call::{Call, Kind};
+use crate::fuse::call::Call;
 use crate::fuse::convert::{caller_of, node_of, owned, rename_target, time};
 use crate::fuse::narrow_positions::NarrowPositions;
 use crate::fuse::reply::{done, xattr};
@@ -75,7 +75,7 @@ impl Filesystem for Fuse {
     }
 
     fn forget(&self, _: &Request, ino: INodeNo, nlookup: u64) {
-        self.run_inline("forget", |vfs| vfs.forget_node(ino.0, nlookup));
+        self.run_forget(ino.0, nlookup);
     }
 
     fn getattr(&self, req: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
@@ -337,8 +337,7 @@ impl Filesystem for Fuse {
                 None => vfs.read_pages(fh.0, offset, size as usize).await,
             }
         };
-        let mut call = Call::from(("read", ino.0));
-        call.kind = owner.map_or(Kind::PageRead, |_| Kind::Read);
+        let call = Call::read(ino.0, offset, size, owner.is_none());
         self.run(req, call, reply, work, |reply, data| reply.data(&data));
     }
 
@@ -355,10 +354,8 @@ impl Filesystem for Fuse {
         reply: ReplyWrite,
     ) {
         let write = write::decode(fh, offset, data, write_flags, flags, owner);
-        let mut call = Call::from(("write", ino.0));
-        if write_flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
-            call.kind = Kind::WriteBack;
-        }
+        let is_write_back = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let call = Call::write(ino.0, write, is_write_back);
         self.run_inline("write", |_| self.write_file(req, call, write, data, reply));
     }
 

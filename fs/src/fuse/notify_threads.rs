@@ -18,8 +18,10 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::SigSet;
 use parking_lot::{Condvar, Mutex};
 
+use crate::kernel::invalidator::locked_pages::MAX_BLOCKED;
+
 /// Further jobs queue up while this many threads are blocked.
-const MAX_THREADS: usize = 256;
+const MAX_THREADS: usize = 2 * MAX_BLOCKED;
 const MAX_IDLE_THREADS: usize = 2;
 /// In bytes.
 const STACK_SIZE: usize = 128 << 10;

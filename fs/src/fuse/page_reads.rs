@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;
+use std::sync::LazyLock;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -15,7 +16,15 @@ use crate::fuse::init::MAX_BACKGROUND;
 use crate::host::processes::{awaits_no_reply, has_exited, is_killed};
 
 /// With more slow reads, read-ahead fails. Below that it may just wait for a full link, where single pages are worse.
-const MAX_SLOW_READS: usize = MAX_BACKGROUND as usize / 2;
+static MAX_SLOW_READS: LazyLock<usize> =
+    LazyLock::new(|| half_of_slots(&std::fs::read_to_string(USER_LIMIT).unwrap_or_default()));
+/// The kernel silently cuts the slots of an unprivileged mount to this. Reading it does not block.
+const USER_LIMIT: &str = "/sys/module/fuse/parameters/max_user_bgreq";
+
+fn half_of_slots(user_limit: &str) -> usize {
+    let limit = user_limit.trim().parse().unwrap_or(usize::MAX);
+    limit.clamp(2, MAX_BACKGROUND.into()) / 2
+}
 
 /// The reads for the page cache that have waited for [`CHECK_INTERVAL`].
 #[derive(Default)]
@@ -45,7 +54,7 @@ impl PageReads {
         let read = SlowRead::new(self, thread);
         while !(read.must_free_slot(arrived) || has_exited(thread) || is_killed(thread)) {
             // Bounds the work of all reads together.
-            let rounds = 1 + self.0.lock().slow / MAX_SLOW_READS;
+            let rounds = 1 + self.0.lock().slow / *MAX_SLOW_READS;
             tokio::time::sleep(CHECK_INTERVAL * rounds as u32).await;
         }
     }
@@ -61,7 +70,7 @@ impl<'a> SlowRead<'a> {
 
     fn must_free_slot(&self, arrived: Instant) -> bool {
         let Self(PageReads(state), thread) = *self;
-        let (now, is_crowded) = (Instant::now(), state.lock().slow > MAX_SLOW_READS);
+        let (now, is_crowded) = (Instant::now(), state.lock().slow > *MAX_SLOW_READS);
         let seen = (is_crowded && awaits_no_reply(thread)).then_some(now);
         let mut state = state.lock();
         let thread = state.threads.entry(thread).or_default();
@@ -79,5 +88,18 @@ impl Drop for SlowRead<'_> {
         if thread.slow == 0 {
             state.threads.remove(&self.1);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_reads_take_half_of_the_slots_of_an_unprivileged_mount() {
+        assert_eq!(
+            ["300\n", "7864\n", "", "1"].map(half_of_slots),
+            [150, 512, 512, 1]
+        );
     }
 }

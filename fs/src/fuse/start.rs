@@ -44,6 +44,7 @@ impl Waits {
     /// Completes when no program needs the reply any longer. Returns a listing if the work must continue.
     async fn unwanted(&self, thread: Option<NonZeroU32>, call: Call) -> Option<Listing<'_>> {
         match (thread, call.kind) {
+            (_, Kind::Release) => return Some(Box::pin(self.abandoned.slow(call)).await),
             (None, _) | (_, Kind::WriteBack) => std::future::pending().await,
             (Some(thread), Kind::PageRead) => Box::pin(self.page_reads.dispensable(thread)).await,
             (Some(thread), Kind::Read) => drop(Box::pin(self.abandoned.killed(thread, call)).await),
@@ -78,13 +79,22 @@ impl Fuse {
                 }
                 work.await
             });
+            let mut pages = None;
+            // Is polled only if the work has to wait.
+            let unwanted = async {
+                pages = call
+                    .locked
+                    .map(|(start, end)| vfs.note_locked(call.node, id.0, start..end));
+                waits.unwanted(thread, call).await
+            };
             let outcome = tokio::select! {
                 biased;
                 outcome = &mut work => outcome,
-                listing = waits.unwanted(thread, call) => {
+                listing = unwanted => {
                     // After the reply, no interrupt would end a wait for a lock.
                     waits.interrupts.interrupt(id);
                     reply.refuse(fuser::Errno::EINTR);
+                    drop(pages);
                     if listing.is_some() {
                         let outcome = Invalidator::without_caller(work).await;
                         let grant = outcome.map(R::grant).unwrap_or_default();
@@ -102,6 +112,9 @@ impl Fuse {
                     }
                     reply::refuse(call.op, reply, &error);
                 }
+            }
+            if let Some(pages) = pages {
+                pages.finish();
             }
         };
         self.start(req, (call.op, call.node), task);
@@ -131,6 +144,22 @@ impl Fuse {
         vfs.supervisor().catch(op, || work(&vfs));
     }
 
+    /// Subtracts lookups of a node after its abandoned requests, for which the kernel no longer keeps it.
+    pub(super) fn run_forget(&self, node: u64, lookups: u64) {
+        let requests = self.waits.abandoned.requests_of(node);
+        if requests.is_empty() {
+            return self.run_inline("forget", |vfs| vfs.forget_node(node, lookups));
+        }
+        let vfs = self.vfs.get();
+        self.runtime.spawn(async move {
+            for request in requests {
+                request.cancelled().await;
+            }
+            vfs.supervisor()
+                .catch("forget", || vfs.forget_node(node, lookups));
+        });
+    }
+
     /// Returns the profiler if it records.
     pub(super) fn profiler(&self) -> Option<Arc<Profiler>> {
         let vfs = self.vfs.get();
@@ -147,7 +176,8 @@ impl Fuse {
 
 /// Cleans up after a request whose result the kernel has not received.
 async fn discard(vfs: &Vfs, call: Call, grant: Grant) {
-    if call.kind == Kind::Change {
+    // The reply to an open may have had to drop old pages.
+    if call.kind == Kind::Change || grant.file.is_some() {
         vfs.invalidate_node(call.node).await;
         if call.other != call.node {
             vfs.invalidate_node(call.other).await;

@@ -16,6 +16,8 @@ use crate::cache::inode::ROOT;
 
 /// Deadline for a kernel lock that no change by this mount holds. Generous, because a new epoch is expensive.
 pub(crate) const KERNEL_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
+/// The smallest page size of common platforms, in bytes.
+pub(crate) const MIN_PAGE_SIZE: usize = 4096;
 /// Invalidating any name waits for the directory's lock, and so for the end of a change in progress.
 pub(crate) const BARRIER: &[u8] = b".ozone-barrier";
 
@@ -33,6 +35,17 @@ pub enum Stale {
     Inode(u64),
     /// A byte range of the file with this inode number.
     Bytes(u64, Range<u64>),
+}
+
+impl Stale {
+    /// Returns the inode number and the bytes of the pages that this drops.
+    fn pages(&self) -> Option<(u64, Range<u64>)> {
+        match self {
+            Self::Name { .. } => None,
+            Self::Inode(ino) => Some((*ino, 0..u64::MAX)),
+            Self::Bytes(ino, bytes) => Some((*ino, bytes.clone())),
+        }
+    }
 }
 
 /// The kernel's cache of one mount.

@@ -149,6 +149,13 @@ impl OwnChange<'_> {
         }
     }
 
+    /// Adds the files that the reply to a change of a name has named. The cache may not have known them.
+    pub(crate) fn record_files(&self, files: &[u64]) {
+        if let Some((dir, ..)) = &self.name {
+            self.all.replies.add_names(dir.id, files.iter().copied());
+        }
+    }
+
     /// Records the outcome of the request.
     pub(crate) fn record_outcome<T>(&self, outcome: &Result<T>) {
         let failed = |errno| outcome.as_ref().is_err_and(|error| error.is(errno));

@@ -112,6 +112,11 @@ impl PendingReplies {
         self.names.lock().remove(&dir);
     }
 
+    /// Invalidates the attributes that the last change of names in `dir` affects. The kernel has not got its reply.
+    pub(crate) async fn discard_names(&self, dir: u64) {
+        self.invalidate(self.pending_in(&[dir]).1).await;
+    }
+
     /// Returns when the kernel shows the changes of all attributes, and those of the names in `directories`.
     pub(crate) async fn settle(&self, directories: &[u64]) {
         let stale = self.pass_locks(directories).await;

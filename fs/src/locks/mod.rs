@@ -83,7 +83,8 @@ impl LockManager {
     /// Takes or converts a lock. `interrupted` is polled while the request waits for another holder.
     ///
     /// Fails with EAGAIN on a conflict unless `blocking`, EINTR once `interrupted` completes, EDEADLK, ENOLCK above
-    /// the limits of [`FileLock`], and EIO while a process relies on a lost lock on the file.
+    /// the limits of [`FileLock`], and EIO while a process relies on a lost lock on the file. Fails with
+    /// ETIMEDOUT on a soft mount, or during the shutdown.
     pub(crate) async fn lock(
         self: &Arc<Self>,
         open: OpenFile,
@@ -99,6 +100,7 @@ impl LockManager {
             tokio::select! {
                 biased;
                 () = self.invalidator.await_unfinished(&inode) => {}
+                () = self.timeouts.expired() => return Err(Errno::ETIMEDOUT.into()),
                 () = &mut interrupted => return Err(Errno::EINTR.into()),
             }
         }

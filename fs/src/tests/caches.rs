@@ -7,10 +7,13 @@ use std::time::Duration;
 use futures::poll;
 
 use super::{FILE_ID, Fixture, LEASE, file, until};
+use crate::assembly::{DataPath, lock_manager};
 use crate::cache::inode::change_guard::ChangeGuard;
 use crate::coherence::revoke::Revoker;
 use crate::kernel::Stale;
 use crate::kernel::entries::LookupReply;
+use crate::kernel::invalidator::locked_pages::MAX_BLOCKED;
+use crate::locks::OpenFile;
 use crate::vfs::router::leads_to_objects;
 use crate::wire::Change;
 
@@ -148,4 +151,96 @@ async fn a_lock_on_a_resized_file_waits_for_the_whole_cache_reset() {
     }
     it.base.leases.set_resetting(false);
     locked.await;
+}
+
+#[tokio::test]
+async fn only_some_invalidations_of_locked_pages_block_a_thread() {
+    let it = Fixture::new().await;
+    let invalidator = &it.metadata.invalidator;
+    let invalidate = |ino| invalidator.spawn_invalidation(vec![vec![Stale::Inode(ino)]]);
+    let files = 100..1100;
+    let reads = Vec::from_iter(
+        files
+            .clone()
+            .map(|ino| invalidator.note_locked(ino, 1, 0..1)),
+    );
+    let kernel = it.kernel.lock.lock().await;
+    let mut blocked = Vec::from_iter(files.map(invalidate));
+    let delayed = blocked.split_off(MAX_BLOCKED);
+    blocked.push(invalidate(FILE_ID));
+    drop(kernel);
+    futures::future::join_all(blocked).await;
+    assert_eq!(it.kernel.invalidated.lock().len(), MAX_BLOCKED + 1);
+    reads.into_iter().for_each(|read| read.finish());
+    futures::future::join_all(delayed).await;
+    assert_eq!(it.kernel.invalidated.lock().len(), 1001);
+}
+
+#[tokio::test]
+async fn an_open_waits_for_a_repeated_read_and_fences_the_old_pages() {
+    let it = Fixture::new().await;
+    let invalidator = &it.metadata.invalidator;
+    let keeps_pages = || it.base.handles.open(&it.file, 0).keep_cache;
+    let cancelled = invalidator.note_locked(FILE_ID, 1, 0..1);
+    assert!(!keeps_pages());
+    let mut opened = pin!(invalidator.before_dropping_open(FILE_ID));
+    assert!(poll!(&mut opened).is_pending());
+    drop(cancelled);
+    assert!(poll!(&mut opened).is_pending());
+    let repeated = invalidator.note_locked(FILE_ID, 2, 0..1);
+    it.clock.advance(LEASE / 4);
+    assert!(poll!(&mut opened).is_pending() && !keeps_pages());
+    let _later = invalidator.note_locked(FILE_ID, 3, 1..2);
+    repeated.finish();
+    assert!(poll!(&mut opened).is_ready() && keeps_pages());
+}
+
+#[tokio::test]
+async fn a_lock_on_fenced_pages_times_out_like_other_calls() {
+    let it = Fixture::new().await;
+    let locks = lock_manager(
+        &it.base,
+        &it.metadata,
+        &DataPath::new(&it.base, &it.metadata),
+    );
+    let _fence = it.file.data().end.lock().distrust_pages();
+    let open = OpenFile {
+        ino: FILE_ID,
+        handle: 1,
+    };
+    let mut locked = pin!(locks.lock(open, None, Default::default(), true, std::future::pending()));
+    it.base.timeouts.begin_shutdown();
+    assert!(poll!(&mut locked).is_pending());
+    it.clock.advance(LEASE);
+    assert!(locked.await.unwrap_err().is(nix::errno::Errno::ETIMEDOUT));
+}
+
+#[tokio::test]
+async fn a_short_read_waits_for_the_whole_truncation() {
+    let it = Fixture::new().await;
+    let end = &it.file.data().end;
+    end.lock().truncation = Some((9, Duration::MAX));
+    let mut read = pin!(
+        it.metadata
+            .invalidator
+            .await_truncation(&it.file, 1, 8, Duration::ZERO)
+    );
+    for _ in 0..2 {
+        assert!(poll!(&mut read).is_pending());
+        it.clock.advance(LEASE);
+    }
+    end.lock().truncation = Some((9, LEASE));
+    read.await;
+}
+
+#[tokio::test]
+async fn a_revocation_fences_a_reply_that_stays_in_flight() {
+    let it = Fixture::new().await;
+    it.kernel.is_empty.store(true, Ordering::Relaxed);
+    let mut revoked = pin!(revoke(&it, FILE_ID, ""));
+    assert!(poll!(&mut revoked).is_pending());
+    it.clock.advance(LEASE / 4);
+    revoked.await;
+    assert_eq!(it.kernel.epochs.load(Ordering::Relaxed), 1);
+    assert!(it.file.kernel_view.lock().take_overtaken());
 }

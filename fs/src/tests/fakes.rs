@@ -128,6 +128,8 @@ pub(super) struct FakeKernel {
     pub(super) epochs: AtomicU64,
     /// The lock of all directories, for which invalidations wait.
     pub(super) lock: tokio::sync::Mutex<()>,
+    /// Makes the kernel lack all inodes.
+    pub(super) is_empty: AtomicBool,
     /// Makes invalidations panic.
     pub(super) is_faulty: AtomicBool,
 }
@@ -143,7 +145,7 @@ impl KernelCache for FakeKernel {
 
     fn invalidate_attributes(&self, ino: u64) -> bool {
         self.attributes.lock().push(ino);
-        true
+        !self.is_empty.load(Ordering::Relaxed)
     }
 
     fn invalidate_all_names(&self) -> bool {

@@ -104,3 +104,14 @@ async fn an_answered_change_stays_listed_until_its_reply_is_applied_however_many
     it.clock.advance(2 * LEASE);
     assert!(own.changed_inodes().all.is_empty());
 }
+
+#[tokio::test]
+async fn an_abandoned_unlink_invalidates_its_file_even_if_the_name_was_not_cached() {
+    let it = Fixture::new().await;
+    it.metadata
+        .own_changes
+        .changing_name(&it.dir, b"link")
+        .record_files(&[FILE_ID]);
+    it.metadata.replies.discard_names(it.dir.id).await;
+    assert_eq!(*it.kernel.attributes.lock(), [FILE_ID, it.dir.id]);
+}

@@ -54,6 +54,7 @@ use crate::host::boot_clock::BootClock;
 use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::Invalidator;
 use crate::kernel::overlay::Overlays;
+use crate::kernel::pending_replies::PendingReplies;
 use crate::kernel::{KernelCache, NodeMask};
 use crate::locks::LockManager;
 use crate::objects::Objects;
@@ -89,6 +90,7 @@ pub(crate) struct Vfs {
     invalidator: Arc<Invalidator>,
     overlays: Arc<Overlays>,
     entries: Arc<Entries>,
+    replies: Arc<PendingReplies>,
     writer: Arc<DataWriter>,
     lock_manager: Arc<LockManager>,
     syncer: Arc<Syncer>,
@@ -151,6 +153,7 @@ impl Vfs {
             invalidator: metadata.invalidator,
             overlays: metadata.overlays,
             entries: metadata.entries,
+            replies: metadata.replies,
             writer: data.writer,
             lock_manager,
             syncer,

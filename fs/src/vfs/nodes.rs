@@ -1,18 +1,20 @@
 //! Translation between the kernel's node ids and inode numbers. They differ only for an [alias](crate::cache::alias), for
 //! the [root](crate::vfs::root), and by the [mask](crate::kernel::NodeMask) of the epoch.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use nix::errno::Errno;
 
 use crate::cache::alias::{self, Entry, KernelView};
 use crate::cache::attr::AttrReply;
-use crate::cache::handles::open::Opened;
+use crate::cache::handles::open::{Opened, is_writable};
 use crate::cache::inode::ROOT;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::Stale;
 use crate::kernel::entries::LookupReply;
+use crate::kernel::invalidator::locked_pages::PageLock;
 use crate::vfs::Vfs;
 use crate::wire::InodeKind;
 
@@ -37,14 +39,25 @@ impl Vfs {
         self.forget(self.nodes().ino(alias::inode_of(node)), lookups);
     }
 
-    /// Invalidates the kernel's attributes and pages of `node`.
+    /// Records that the kernel keeps `bytes` of `node` locked until the reply to `request`.
+    pub(crate) fn note_locked(&self, node: u64, request: u64, bytes: Range<u64>) -> PageLock<'_> {
+        self.invalidator
+            .note_locked(self.nodes().ino(node), request, bytes)
+    }
+
+    /// Invalidates the kernel's attributes of `node`, and its pages, or its names and the files of their last change.
     pub(crate) async fn invalidate_node(&self, node: u64) {
         let ino = self.nodes().ino(alias::inode_of(node));
         if let Some(kernel) = self.invalidator.kernel() {
             kernel.invalidate_attributes(ino);
         }
         match self.inodes.peek(ino) {
-            Some(inode) if inode.is_directory() => {}
+            Some(inode) if inode.is_directory() => {
+                self.replies.discard_names(ino).await;
+                // After a failed creation or rename, the kernel keeps the negative entry of the new name.
+                let expiry = self.entries.expiry(&inode.names().lock());
+                self.entries.expire_names(expiry.unwrap_or_default()).await;
+            }
             Some(inode) => self.invalidator.invalidate_file(inode).await,
             None => drop(
                 self.invalidator
@@ -171,6 +184,20 @@ impl Vfs {
             if let Some(inode) = self.inodes.peek(ino) {
                 inode.set_cached(None);
             }
+            return Ok(opened);
+        }
+        // Through a cached handle, even a synchronous direct read takes background slots.
+        opened.direct |= flags & nix::libc::O_DIRECT != 0
+            && !is_writable(flags)
+            && self.handles.has_direct_mmap();
+        if self.kernel_view(ino, KernelView::take_overtaken) == Some(true)
+            && let Some(inode) = self.inodes.peek(ino)
+        {
+            self.invalidator.before_invalidation(&inode).await;
+            self.invalidator.invalidate_attributes(&inode);
+        }
+        if !opened.keep_cache {
+            self.invalidator.before_dropping_open(ino).await;
         }
         Ok(opened)
     }

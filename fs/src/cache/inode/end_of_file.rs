@@ -1,7 +1,8 @@
 //! The end of a file in the kernel's page cache, which may be padded with zeros.
 
-use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Assumption: a request that arrives this long after an invalidation was made after it.
 pub(crate) const MAX_QUEUE_DELAY: Duration = Duration::from_secs(1);
@@ -20,7 +21,7 @@ pub(crate) struct EndOfFile {
     /// The size before the last truncation on this mount, and when that was answered: `Duration::MAX` until then.
     pub(crate) truncation: Option<(u64, Duration)>,
     /// The invalidations of pages that continue in the background.
-    unfinished: Vec<Weak<()>>,
+    unfinished: Vec<CancellationToken>,
     /// Set while an invalidation is past its deadline: whether another must follow it.
     stuck: Option<bool>,
 }
@@ -47,16 +48,16 @@ impl EndOfFile {
     }
 
     /// Marks the pages as possibly stale, until the result is dropped.
-    pub(crate) fn distrust_pages(&mut self) -> Arc<()> {
-        let running = Arc::default();
-        self.unfinished.retain(|it| it.strong_count() > 0);
-        self.unfinished.push(Arc::downgrade(&running));
-        running
+    pub(crate) fn distrust_pages(&mut self) -> DropGuard {
+        let running = CancellationToken::new();
+        self.unfinished.retain(|it| !it.is_cancelled());
+        self.unfinished.push(running.clone());
+        running.drop_guard()
     }
 
-    /// Returns the results of [`Self::distrust_pages`] that still exist.
-    pub(crate) fn unfinished_invalidations(&mut self) -> Vec<Weak<()>> {
-        self.unfinished.retain(|it| it.strong_count() > 0);
+    /// Returns the ends of the results of [`Self::distrust_pages`] that still exist.
+    pub(crate) fn unfinished_invalidations(&mut self) -> Vec<CancellationToken> {
+        self.unfinished.retain(|it| !it.is_cancelled());
         self.unfinished.clone()
     }
 

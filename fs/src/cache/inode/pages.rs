@@ -1,7 +1,8 @@
 //! Tracks the data version of a file's pages in the kernel. The pages stay valid until another client changes the file.
 
-use std::sync::Weak;
 use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
 
 use crate::cache::inode::Inode;
 use crate::cache::leases::RequestEpoch;
@@ -47,8 +48,8 @@ impl Inode {
         state.handles > 1 && now < state.old_pages_until
     }
 
-    /// Returns the invalidations of pages that continue in the background. Each has ended when its reference is dead.
-    pub(crate) fn unfinished_invalidations(&self) -> Vec<Weak<()>> {
+    /// Returns the invalidations of pages that continue in the background. Each has ended when its token is cancelled.
+    pub(crate) fn unfinished_invalidations(&self) -> Vec<CancellationToken> {
         self.data_if_any()
             .map_or_else(Vec::new, |data| data.end.lock().unfinished_invalidations())
     }

@@ -13,22 +13,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use ozone_common::metric;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::end_of_file::MAX_QUEUE_DELAY;
 use crate::errno::Result;
+use crate::kernel::MIN_PAGE_SIZE;
 use crate::kernel::invalidator::Invalidator;
 
 /// Assumption: the time for an invalidation that has begun to reach the kernel, and for older requests to reach the mount.
 const SETTLE_TIME: Duration = Duration::from_millis(50);
 /// Assumption: the time for a reading thread to take a reply and act on it.
 const HOLD_TIME: Duration = Duration::from_millis(250);
-/// Assumption: a truncation that takes longer is waiting for the page of the delayed read.
-const TRUNCATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The largest page size of common platforms, in bytes.
 const MAX_PAGE_SIZE: u64 = 64 << 10;
-const MIN_PAGE_SIZE: usize = 4096;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Marks a truncation as unanswered until dropped.
@@ -43,7 +40,7 @@ impl Drop for Truncation<'_> {
 }
 
 impl Invalidator {
-    /// Begins a change of the size to `size`. The guard must last until the reply.
+    /// Begins a change of the size to `size`. The guard must last until just before the reply, but over no wait for a page.
     pub(crate) fn begin_truncation<'a>(
         &'a self,
         inode: &'a Inode,
@@ -57,7 +54,10 @@ impl Invalidator {
     }
 
     /// Delays a reply that ends at `end`, `missing` bytes early, while the kernel may have the size from before a
-    /// truncation on this mount. The wait is bounded, because the truncation may need the locked page.
+    /// truncation on this mount.
+    ///
+    /// The truncation may wait at the OM for a notice to this mount, whose invalidation waits for the page of this
+    /// read. The deadline of that invalidation breaks the cycle.
     pub(crate) async fn await_truncation(
         &self,
         inode: &Inode,
@@ -65,22 +65,17 @@ impl Invalidator {
         missing: usize,
         arrived: Duration,
     ) {
-        let deadline = self.clock.monotonic() + TRUNCATION_TIMEOUT;
         let is_pending = || {
             let truncation = inode.data().end.lock().truncation;
             truncation.is_some_and(|(before, answered)| {
                 // The kernel requests no whole page beyond the size that it knows.
                 end < before
                     && (arrived < answered || missing >= MIN_PAGE_SIZE)
-                    && self.clock.monotonic() < answered.saturating_add(SETTLE_TIME).min(deadline)
+                    && self.clock.monotonic() < answered.saturating_add(SETTLE_TIME)
             })
         };
         while is_pending() {
             self.clock.sleep(POLL_INTERVAL).await;
-            if self.clock.monotonic() >= deadline {
-                metrics::counter!(metric::TIME_ASSUMPTION_BREACHES, "assumption" => "truncation")
-                    .increment(1);
-            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! Invalidates names, attributes and pages in the kernel's caches.
 
 mod end_of_file;
+pub(crate) mod locked_pages;
 mod pages;
 mod resize;
 
@@ -13,10 +14,13 @@ use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_common::supervisor::Supervisor;
 use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinHandle;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
+use crate::kernel::invalidator::locked_pages::{LockedPages, MAX_BLOCKED};
 use crate::kernel::{KernelCache, Stale};
 use crate::wire::Change;
 
@@ -38,6 +42,9 @@ pub(crate) enum Invalidation {
 pub(crate) struct Invalidator {
     /// Set once the filesystem is mounted.
     kernel: OnceLock<Arc<dyn KernelCache>>,
+    locked: LockedPages,
+    /// Has [`MAX_BLOCKED`] permits.
+    blocked: Arc<Semaphore>,
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
     clock: Arc<dyn Clock>,
@@ -55,6 +62,8 @@ impl Invalidator {
     ) -> Arc<Self> {
         Arc::new(Self {
             kernel: OnceLock::default(),
+            locked: LockedPages::default(),
+            blocked: Arc::new(Semaphore::new(MAX_BLOCKED)),
             leases: leases.clone(),
             inodes: inodes.clone(),
             clock: clock.clone(),
@@ -71,21 +80,39 @@ impl Invalidator {
     /// Starts an invalidation, from any thread. The returned future waits for it and may be dropped. A panic fails the
     /// mount, whose kernel would keep stale data.
     pub(crate) fn spawn_invalidation(
+        self: &Arc<Self>,
+        mut stale: Vec<Vec<Stale>>,
+    ) -> impl Future<Output = bool> + use<> {
+        let mut parts = Vec::new();
+        if self.kernel().is_some() {
+            let blocked =
+                stale.extract_if(.., |group| group.iter().any(|it| self.locked.blocks(it)));
+            parts.extend(blocked.map(|group| self.spawn_blocked(group)));
+            parts.extend((!stale.is_empty()).then(|| self.notify(stale, None)));
+        }
+        async move {
+            let mut is_done = true;
+            for part in parts {
+                is_done &= part.await.unwrap_or(false);
+            }
+            is_done
+        }
+    }
+
+    /// Blocks a thread, and keeps `permit`, until the kernel has invalidated `stale`.
+    fn notify(
         &self,
         stale: Vec<Vec<Stale>>,
-    ) -> impl Future<Output = bool> + use<> {
-        let kernel = self.kernel().cloned();
-        let invalidation = kernel.map(|kernel| {
-            let supervisor = self.supervisor.clone();
-            let invalidate = move || supervisor.watch("invalidation", || kernel.invalidate(stale));
-            self.runtime.spawn_blocking(invalidate)
-        });
-        async move {
-            match invalidation {
-                Some(invalidation) => invalidation.await.is_ok(),
-                None => true,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> JoinHandle<bool> {
+        let (kernel, supervisor) = (self.kernel().cloned(), self.supervisor.clone());
+        self.runtime.spawn_blocking(move || {
+            if let Some(kernel) = kernel {
+                supervisor.watch("invalidation", || kernel.invalidate(stale));
             }
-        }
+            drop(permit);
+            true
+        })
     }
 
     /// Drops the kernel's pages of the files that applied changes affect.
@@ -151,9 +178,7 @@ impl Invalidator {
     /// Waits for the invalidations of the file's pages that are in the background now.
     pub(crate) async fn await_unfinished(&self, inode: &Inode) {
         for running in inode.unfinished_invalidations() {
-            while running.strong_count() > 0 {
-                self.clock.sleep(POLL_INTERVAL).await;
-            }
+            running.cancelled().await;
         }
     }
 
@@ -161,7 +186,7 @@ impl Invalidator {
     /// this mount changes one of `inodes`: that system call holds a lock, and may wait for a mount that waits for this
     /// one. The kernel then finishes when the lock is free.
     pub(crate) async fn invalidate_within(
-        &self,
+        self: &Arc<Self>,
         stale: Vec<Vec<Stale>>,
         inodes: &[Arc<Inode>],
         limit: Duration,

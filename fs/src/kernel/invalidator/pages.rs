@@ -7,6 +7,7 @@
 use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
@@ -37,7 +38,7 @@ impl Invalidator {
 
     /// Invalidates pages, and waits for that while the request has a caller. Once that is killed, another process can
     /// lock one of the pages for a write that waits for this request. Returns false after a panic.
-    pub(crate) async fn invalidate_before_reply(&self, stale: Vec<Vec<Stale>>) -> bool {
+    pub(crate) async fn invalidate_before_reply(self: &Arc<Self>, stale: Vec<Vec<Stale>>) -> bool {
         let mut done = pin!(self.spawn_invalidation(stale));
         poll_fn(|context| match IS_ABANDONED.try_with(|()| ()) {
             Ok(()) => Poll::Ready(true),
@@ -50,7 +51,7 @@ impl Invalidator {
     /// sends the write, so an invalidation and a read may have replaced it with the old data. The write began at
     /// `arrived`, with the count `page_reads`.
     pub(crate) async fn drop_reread_pages(
-        &self,
+        self: &Arc<Self>,
         inode: &Inode,
         bytes: Range<u64>,
         (arrived, page_reads): (Duration, u64),
@@ -74,7 +75,7 @@ impl Invalidator {
     }
 
     /// Invalidates a byte range in the page cache, and waits for completion.
-    pub(crate) async fn drop_pages(&self, inode: &Inode, bytes: Range<u64>) {
+    pub(crate) async fn drop_pages(self: &Arc<Self>, inode: &Inode, bytes: Range<u64>) {
         inode.await_pages().await;
         let stale = vec![vec![Stale::Bytes(inode.id, bytes)]];
         if !self.invalidate_before_reply(stale).await {

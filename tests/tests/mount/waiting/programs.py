@@ -63,6 +63,23 @@ def reads_many_pages(path, copy):
     assert Path(path).read_bytes() == content
 
 
+def syncs_with_many_handles(path):
+    """Has more handles than the mount has slots."""
+    files = [os.open(path, os.O_RDWR | os.O_CREAT) for _ in range(1100)]
+    os.write(files[0], DATA)
+    print(flush=True)
+    os.fsync(files[0])
+
+
+def reads_directly(path):
+    """Has more direct reads than the mount has slots."""
+    file, page = os.open(path, os.O_RDONLY | os.O_DIRECT), mmap.mmap(-1, 4096)
+    with ThreadPoolExecutor(1100) as pool:
+        for _ in range(1100):
+            pool.submit(os.preadv, file, [page], 0)
+        print(flush=True)
+
+
 def calls(path, expression):
     """Evaluates an expression on the open `file`, with a handler for SIGUSR1."""
     import fcntl

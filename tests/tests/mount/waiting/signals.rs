@@ -89,3 +89,38 @@ fn programs_that_wait_for_datanodes_can_be_killed_and_keep_their_writes() {
     )
     .succeeds();
 }
+
+#[test]
+fn a_second_opener_of_a_stuck_file_can_be_killed() {
+    let mut cluster = start(DaemonOptions::single_replica());
+    cluster.kill9(Daemon::Datanode(1));
+    let mut first = [Program::paused(
+        &cluster,
+        "exec <obs/data; echo; exec cmp data -",
+    )];
+    keep_waiting(&mut first, 2);
+    let mut second = [Program::start(&cluster, "exec cat obs/data")];
+    keep_waiting(&mut second, 2);
+    end_all(&mut second, Signal::SIGKILL);
+    cluster.start_one(Daemon::Datanode(1));
+    first.into_iter().for_each(Program::succeeds);
+}
+
+#[test]
+fn stuck_releases_and_direct_reads_leave_slots_for_other_files() {
+    let mut cluster = start(DaemonOptions::single_replica());
+    Program::start(&cluster, "echo healthy >fso/small").succeeds();
+    super::remount(&mut cluster, "hard");
+    cluster.kill9(Daemon::Datanode(1));
+    let mut programs = [
+        "syncs_with_many_handles fso/synced",
+        "reads_directly fso/data",
+    ]
+    .map(|it| Program::paused(&cluster, &format!("ulimit -Sn 2048; exec $PY {it}")));
+    keep_waiting(&mut programs, 2);
+    end_all(&mut programs[..1], Signal::SIGKILL);
+    Program::start(&cluster, "grep -q healthy fso/small").succeeds();
+    end_all(&mut programs[1..], Signal::SIGKILL);
+    cluster.start_one(Daemon::Datanode(1));
+    Program::start(&cluster, "sync fso/synced; cmp data fso/synced").succeeds();
+}

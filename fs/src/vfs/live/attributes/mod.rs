@@ -95,7 +95,7 @@ impl Attributes {
             self.requests.revalidate(&inode).await?;
         }
         let mut request = request(&changes)?;
-        let _truncation = changes
+        let truncation = changes
             .size
             .and_then(|size| self.invalidator.begin_truncation(&inode, size));
         if kills && changes.mode.is_none() {
@@ -117,6 +117,7 @@ impl Attributes {
         {
             if let Some(size) = changes.size {
                 inode.kernel_shrank(size);
+                drop(truncation);
                 inode.await_pages().await;
             }
             return Ok(self.entries.attr_reply(&inode));
@@ -130,6 +131,7 @@ impl Attributes {
             request.locking_session = self.lock_manager.locking_session(inode.id).await?;
             let _resize = self.invalidator.begin_resize(caller, &inode).await;
             self.apply(caller, &inode, request).await?;
+            drop(truncation);
             inode.await_pages().await;
         } else {
             self.apply(caller, &inode, request).await?;

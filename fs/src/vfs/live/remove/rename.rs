@@ -99,6 +99,7 @@ impl Remover {
         share_validity(source, destination);
         let reply = update_parent(source, reply, issued, |reply| reply.from_parent.take());
         let reply = update_parent(destination, reply, issued, |reply| reply.to_parent.take())?;
+        change.record_files(&[reply.object_id, reply.replaced_id]);
         match request.exchange {
             true => {
                 self.inodes

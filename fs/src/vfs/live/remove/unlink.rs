@@ -57,6 +57,7 @@ impl Remover {
             Err(_) => parent.names().lock().invalidate(name, epoch),
         }
         let reply = update_parent(&parent, reply, issued, |reply| reply.parent.take())?;
+        change.record_files(&[reply.object_id]);
         self.inodes.record_unlink(reply.object_id, reply.nlink);
         Ok(())
     }
