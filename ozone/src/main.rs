@@ -343,6 +343,17 @@ async fn run(mut args: Args) -> Result<ExitCode> {
     };
     let config = adapt_to_host(&command, config)?;
     exit_after_panic(&command);
+    if args.log_json {
+        Notices::use_log();
+        // These commands have no log otherwise.
+        if command.has_notices() {
+            init_logging(&LogOptions {
+                format,
+                file: None,
+                level: Some("ozone::notices=warn".into()),
+            })?;
+        }
+    }
     let notices = command.has_notices().then(Notices::start);
     let outcome = dispatch(command, config, format).await;
     drop(notices);

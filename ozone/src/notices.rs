@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::io::Write;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
@@ -16,12 +17,19 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// Pacing.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+static USES_LOG: AtomicBool = AtomicBool::new(false);
+
 /// Prints notices until it is dropped.
 pub(crate) struct Notices {
     _stop: Sender<()>,
 }
 
 impl Notices {
+    /// Turns all later notices of this process into log records.
+    pub(crate) fn use_log() {
+        USES_LOG.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) fn start() -> Self {
         let (observer, (_stop, stopped)) = (Observer::start(), channel());
         let print = move || {
@@ -30,6 +38,10 @@ impl Notices {
                 // Locked first, so that a notice never follows the error that has ended its wait.
                 let mut stderr = std::io::stderr().lock();
                 for line in recent.due(observer.pending(), Instant::now()) {
+                    if USES_LOG.load(Ordering::Relaxed) {
+                        tracing::warn!("{}", line.trim_end());
+                        continue;
+                    }
                     // A closed stderr must not fail the command.
                     let _ = stderr.write_all(line.as_bytes());
                 }

@@ -73,9 +73,10 @@ struct State {
     map: ExtentMap,
     /// Incremented when the map is invalidated. Responses to earlier requests are discarded.
     generation: u64,
-    /// A read failed at the cached block locations, so the OM must refresh its own.
-    stale_locations: bool,
-    /// The map from before that read, in case the OM no longer has the file.
+    /// Each read holds a clone from its first failure to its end. Meanwhile the OM must refresh the locations of every
+    /// page, because a cached one proves no loss.
+    failed_reads: Arc<()>,
+    /// The map from before a failed read, in case the OM no longer has the file.
     previous_map: Option<ExtentMap>,
     /// Why that map is in use again.
     refresh_error: Option<ClientError>,
@@ -116,7 +117,7 @@ impl MapQuery {
             wanted,
             requested: start..size.min(start.saturating_add(MAP_WINDOW)),
             generation: state.generation,
-            fresh: state.stale_locations,
+            fresh: Arc::strong_count(&state.failed_reads) > 1,
         })
     }
 
@@ -139,7 +140,7 @@ impl FileReader {
             inode,
             map: ExtentMap::default(),
             generation: 0,
-            stale_locations: false,
+            failed_reads: Arc::default(),
             previous_map: None,
             refresh_error: None,
         };
@@ -263,7 +264,7 @@ impl Shared {
     async fn read_range(self: Arc<Self>, range: Range<u64>) -> Result<Vec<Bytes>> {
         // The sources that have failed, and the newest generation at that time.
         let mut failed: Option<(Vec<[u64; 3]>, u64)> = None;
-        let mut moves = 0;
+        let (mut moves, mut refresh_guard) = (0, None);
         loop {
             let Failure {
                 error,
@@ -283,7 +284,9 @@ impl Shared {
                 // The OM has failed, after retries of its own.
                 Some(_) if sources.is_empty() => return Err(error),
                 _ => {
-                    failed = Some((sources, self.state.lock().generation));
+                    let state = self.state.lock();
+                    refresh_guard.get_or_insert_with(|| state.failed_reads.clone());
+                    failed = Some((sources, state.generation));
                     moves += 1;
                 }
             }
@@ -446,7 +449,6 @@ impl Shared {
         state
             .map
             .add_page(query.wanted, query.requested, response)?;
-        state.stale_locations &= !query.fresh;
         (state.previous_map, state.refresh_error) = (None, None);
         Ok(!changed)
     }
@@ -476,7 +478,6 @@ impl Shared {
             let previous = previous.or(state.previous_map.take());
             self.invalidate(&mut state);
             state.previous_map = previous;
-            state.stale_locations = true;
         }
     }
 

@@ -6,11 +6,14 @@ use std::time::Duration;
 use ozone_model::hadoop::trash::{
     CURRENT, PRIVATE_MODE, Privacy, TRASH, checkpoint_name, is_expired, with_suffix,
 };
+use ozone_proto::namespace::SetAttrRequest;
 use time::OffsetDateTime;
 
 use super::Ofs;
 use super::error::{OfsError, Result};
 use super::path::{Level, OfsPath};
+use crate::ClientError;
+use crate::namespace::location_of;
 
 /// Maximum number of names to try when the target exists.
 const MAX_ATTEMPTS: u32 = 100;
@@ -132,7 +135,7 @@ impl Trash {
         if ofs.try_status(&current).await?.is_none() {
             return Ok(None);
         }
-        let stamp = checkpoint_name(OffsetDateTime::now_utc());
+        let stamp = checkpoint_name(om_time(ofs, &root).await?);
         for attempt in 0..MAX_ATTEMPTS {
             let target = match attempt {
                 0 => root.child(&stamp),
@@ -148,7 +151,7 @@ impl Trash {
     }
 
     /// Removes the expired checkpoints of a bucket, or with `all` the whole content of the trash. Returns the removed
-    /// paths.
+    /// paths. A checkpoint must have expired by the clocks of both this host and the OM.
     pub async fn expunge(&self, ofs: &Ofs, bucket: &OfsPath, all: bool) -> Result<Vec<OfsPath>> {
         let Some(root) = self.root(bucket) else {
             return Ok(Vec::new());
@@ -159,6 +162,7 @@ impl Trash {
             Err(error) => return Err(error),
         };
         let oldest = OffsetDateTime::now_utc() - self.keep;
+        let mut oldest_at_om = None;
         let mut removed = Vec::new();
         loop {
             let page = listing.next_page().await?;
@@ -169,12 +173,30 @@ impl Trash {
                 if !all && !is_expired(&entry.name, oldest) {
                     continue;
                 }
+                if !all && oldest_at_om.is_none() {
+                    oldest_at_om = Some(om_time(ofs, &root).await? - self.keep);
+                }
+                if oldest_at_om.is_some_and(|oldest| !is_expired(&entry.name, oldest)) {
+                    continue;
+                }
                 let path = root.child(&entry.name);
                 ofs.delete(&path, true).await?;
                 removed.push(path);
             }
         }
     }
+}
+
+/// Reads the OM's clock, by recording an access to `dir`.
+async fn om_time(ofs: &Ofs, dir: &OfsPath) -> Result<OffsetDateTime> {
+    let access = SetAttrRequest {
+        r#ref: Some(location_of(&ofs.changeable(dir).await?)?.clone()),
+        accessed: true,
+        ..Default::default()
+    };
+    let row = ofs.client.namespace().set_attr(access).await?.row;
+    let row = row.ok_or_else(|| ClientError::protocol("OM", "SetAttr response has no row"))?;
+    Ok(OffsetDateTime::UNIX_EPOCH + Duration::from_nanos(row.atime_ns))
 }
 
 #[cfg(test)]

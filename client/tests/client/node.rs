@@ -56,6 +56,8 @@ pub(crate) struct FakeNode {
     pub(crate) put_error: Mutex<Option<Code>>,
     /// Redirects every `PutBlock` to this leader.
     pub(crate) leader: Mutex<Option<String>>,
+    /// Fails every read with this code.
+    pub(crate) read_error: Mutex<Option<Code>>,
     /// Flips a bit in every read response.
     pub(crate) corrupt: AtomicBool,
     /// Number of reads to fail with `LogNotReplayed`.
@@ -229,6 +231,9 @@ impl FakeNode {
         self.reads.fetch_add(1, SeqCst);
         if self.silent.load(SeqCst) {
             return Vec::new();
+        }
+        if let Some(code) = *self.read_error.lock() {
+            return vec![(code, None, None)];
         }
         if self.behind.fetch_sub(1, SeqCst) > 0 {
             return vec![(Code::LogNotReplayed, None, None)];

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ozone_client::ClientError;
+use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::om::Type;
 
 use crate::cluster::{Cluster, MIB, WAIT_TIMEOUT, assert_same, data};
@@ -95,6 +96,45 @@ async fn a_block_is_not_lost_while_one_replica_is_unreachable() {
     cluster.nodes[2].die();
     let error = cluster.reader().read(0, 4096).await.unwrap_err();
     assert!(matches!(error, ClientError::Unavailable { .. }), "{error}");
+}
+
+#[tokio::test]
+async fn only_a_refusal_that_shows_damage_proves_a_loss() {
+    let cluster = Cluster::with(&[1], short_deadline).await;
+    cluster.store(&data(MIB)).await;
+    for (code, is_lost) in [
+        (Code::IoException, false),
+        (Code::ContainerNotFound, false),
+        (Code::ChecksumMismatch, true),
+        (Code::UnableToFindChunk, true),
+    ] {
+        *cluster.nodes[0].read_error.lock() = Some(code);
+        let error = cluster.reader().read(0, 4096).await.unwrap_err();
+        assert_eq!(
+            matches!(error, ClientError::Lost { .. }),
+            is_lost,
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn after_a_failure_every_page_of_the_map_has_fresh_locations() {
+    // One more than a page holds.
+    const EXTENTS: usize = 2049;
+    let cluster = Cluster::with(&[1, 1], |config| config.inline_limit = 0).await;
+    cluster.store(&Bytes::from_static(b"x")).await;
+    {
+        let mut file = cluster.om.file.lock();
+        file.size = EXTENTS as u64;
+        file.extents = vec![file.extents[0].clone(); EXTENTS];
+        for (offset, extent) in (0..).zip(&mut file.extents) {
+            extent.file_offset = offset;
+        }
+    }
+    *cluster.om.stale_pipeline.lock() = Some(1);
+    assert_same(&cluster.read_all().await, &[b'x'; EXTENTS]);
+    assert!(cluster.nodes[1].reads.load(SeqCst) > 0);
 }
 
 #[tokio::test]

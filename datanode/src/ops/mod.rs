@@ -195,6 +195,13 @@ impl Dispatcher {
         }
     }
 
+    /// Returns the storage id of the disk if `request` reads a container of this datanode.
+    pub(crate) fn disk_of_read(&self, request: &ContainerCommandRequestProto) -> Option<String> {
+        request.body.as_ref().filter(|body| is_read(body))?;
+        let container = self.storage.containers().find(request.container_id)?;
+        Some(container.volume().storage_id().to_owned())
+    }
+
     /// Executes one command and sends its response.
     pub(crate) async fn handle(
         self: Arc<Self>,

@@ -216,7 +216,7 @@ fn masked(mut piece: Piece, range: &Range<u64>) -> OpResult<Piece> {
     };
     if sums(&piece.data) != piece.checksums.checksums {
         return Err(OpError::new(
-            Code::IoException,
+            Code::ChecksumMismatch,
             "the data does not match its checksums",
         ));
     }

@@ -139,6 +139,8 @@ impl PendingForward {
     pub(crate) async fn outcome(self) -> Forwarded {
         let mut outcome = Forwarded::default();
         let (mut sent, mut sent_at) = (self, Instant::now());
+        // Resends have a budget of time, which begins after the chunk's wait in the queues.
+        let mut refused_at = None;
         while let Some((address, reply)) = sent.to {
             let PendingForward { forward, rest, .. } = sent;
             let response = tokio::select! {
@@ -156,11 +158,14 @@ impl PendingForward {
                         return outcome;
                     }
                     outcome.full += u32::from(response.result() == Code::DiskOutOfSpace);
-                    if is_out_of_order(&forward, &response, sent_at) {
+                    if is_out_of_order(&forward, &response, sent_at)
+                        && refused_at.get_or_insert_with(Instant::now).elapsed() < RPC_TIMEOUT
+                    {
                         tokio::time::sleep(RESEND_DELAY).await;
                         let again = resend(&forward, &address, &rest);
                         let to = Some((address, again));
                         sent = PendingForward { forward, to, rest };
+                        sent_at = Instant::now();
                         continue;
                     }
                     let message = response.message();
@@ -174,7 +179,7 @@ impl PendingForward {
             }
             // The members after the failed member may not have the chunk, so send it to them directly.
             sent = forward.start(rest);
-            sent_at = Instant::now();
+            (sent_at, refused_at) = (Instant::now(), None);
         }
         outcome
     }
@@ -188,8 +193,7 @@ fn is_out_of_order(
     sent_at: Instant,
 ) -> bool {
     response.result() == Code::ChunkFileInconsistency
-        && forward.peers.is_rerouted()
-        && sent_at.elapsed() + RESEND_DELAY < RPC_TIMEOUT
+        && forward.peers.was_rerouted_within(sent_at.elapsed())
 }
 
 fn resend(forward: &Forward, address: &str, rest: &[DatanodeDetailsProto]) -> PendingCall {

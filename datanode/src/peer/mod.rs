@@ -310,7 +310,7 @@ impl Peers {
             .is_none_or(|address| self.is_excluded(&address))
     }
 
-    fn is_rerouted(&self) -> bool {
-        self.clock.monotonic() < *self.rerouted_until.lock()
+    fn was_rerouted_within(&self, period: Duration) -> bool {
+        self.clock.monotonic().saturating_sub(period) < *self.rerouted_until.lock()
     }
 }

@@ -16,7 +16,8 @@ use ozone_proto::hdds::datanode::{ContainerCommandRequestProto, ContainerCommand
 use ozone_rpc::MAX_MESSAGE;
 use ozone_rpc::server::PeerInfo;
 use ozone_security::guard::Guard;
-use tokio::sync::{Semaphore, mpsc};
+use prost::Message;
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
@@ -24,12 +25,11 @@ use tonic::codegen::{BoxFuture, Service, http};
 use tonic::server::{Grpc, NamedService, StreamingService};
 use tonic::{Response, Status, Streaming};
 
+use super::admission::Admission;
 use super::anonymous::AuthorizingCodec;
 use crate::ops::{Dispatcher, ResponseSender, Sequencer, Turn};
 use crate::tokens::Tokens;
 
-/// Concurrency limit per stream. Further commands wait in the network (backpressure).
-const MAX_IN_FLIGHT: usize = 32;
 /// Responses buffered for a slow client before its commands pause.
 const RESPONSE_QUEUE_CAPACITY: usize = 8;
 /// Commands between cleanups of the sequencer.
@@ -166,7 +166,7 @@ async fn serve(
     mut requests: Streaming<ContainerCommandRequestProto>,
     responses: ResponseSender,
 ) {
-    let permits = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
+    let mut admission = Admission::new();
     let mut sequencer = Sequencer::default();
     let mut count = 0u64;
     loop {
@@ -187,13 +187,20 @@ async fn serve(
         if count.is_multiple_of(PRUNE_INTERVAL) {
             sequencer.prune();
         }
-        let Ok(permit) = permits.clone().acquire_owned().await else {
+        let disk = streams.dispatcher.disk_of_read(&request);
+        let read = disk.map(|disk| (disk, request.encoded_len()));
+        let Ok(ticket) = admission.admit(read).await else {
             return;
         };
         let (dispatcher, responses) = (streams.dispatcher.clone(), responses.clone());
         tokio::spawn(async move {
-            dispatcher.handle(request, turn, responses).await;
-            drop(permit);
+            let _running = tokio::select! {
+                biased;
+                running = ticket.start() => running,
+                () = responses.closed() => return,
+            };
+            // Allocates the large future only now, because many reads may wait.
+            Box::pin(dispatcher.handle(request, turn, responses)).await;
         });
     }
 }

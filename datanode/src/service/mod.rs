@@ -1,5 +1,6 @@
 //! The entry points: gRPC for clients, for other datanodes and for SCM, and a Unix socket for clients on this host.
 
+mod admission;
 mod anonymous;
 mod client;
 mod peer;

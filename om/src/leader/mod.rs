@@ -9,7 +9,6 @@ pub(crate) mod locks;
 pub mod open_files;
 pub mod pending;
 mod schedule_status;
-mod silent_tails;
 mod space_pressure;
 pub(crate) mod waits;
 pub(crate) mod witness;
@@ -40,7 +39,6 @@ use crate::leader::locks::Locks;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::pending::{EntryName, Pending, PendingGuard};
 use crate::leader::schedule_status::ScheduleStatus;
-use crate::leader::silent_tails::SilentTails;
 use crate::leader::space_pressure::SpacePressure;
 use crate::leader::waits::Waits;
 use crate::leader::witness::Witnessed;
@@ -76,7 +74,6 @@ pub struct Leader {
     /// Requests that wait for file locks.
     pub locks: Locks,
     pub(crate) write_lease_buckets: WriteLeaseBuckets,
-    pub(crate) silent_tails: SilentTails,
     pub(crate) comparisons: Comparisons,
     pub(crate) waits: Waits,
     pub(crate) lifecycle: LifecycleStatus,
@@ -132,7 +129,6 @@ impl Leader {
             lease_clock,
             locks: Locks::default(),
             write_lease_buckets,
-            silent_tails: SilentTails::default(),
             comparisons: Comparisons::default(),
             waits: Waits::default(),
             lifecycle: LifecycleStatus::default(),

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::Replica;
 use crate::error::{OmError, Result, refuse};
 
-/// How long a measurement waits for an election in the pipeline, or for the close of its container.
+/// Deadline: how long a measurement waits for an election in the pipeline, or for the close of its container.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a retry waits for new locations. The cached ones may do while SCM is down.

@@ -96,7 +96,8 @@ impl Worker for SessionWatch {
         let leader = &self.runner.leader;
         let now = leader.now();
         let before = self.last_check.replace(now);
-        if before.is_some_and(|before| now.saturating_sub(before) > PAUSE_THRESHOLD) {
+        // Before the first check, the leader has served no renewal, however long its start took.
+        if before.is_none_or(|before| now.saturating_sub(before) > PAUSE_THRESHOLD) {
             leader.open_files.keep_all_alive(now);
         }
         self.runner.expire_sessions().await?;

@@ -41,10 +41,6 @@ impl Worker for WriteLeaseWatch {
         if !self.runner.leader.write_lease_buckets.is_empty() {
             gate.run_until_cancelled(self.round()).await.transpose()?;
         }
-        self.runner
-            .leader
-            .silent_tails
-            .prune(self.runner.leader.now());
         Ok(Next::After(INTERVAL))
     }
 }

@@ -4,8 +4,9 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::time::Duration;
 
+use ozone_tests::clock::{Clock, build_library};
 use ozone_tests::content::bytes;
-use ozone_tests::ozone_fs::{code, fs_with, ok, refused};
+use ozone_tests::ozone_fs::{code, command, fs_with, ok, refused};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
@@ -97,6 +98,26 @@ fn removed_files_stay_in_the_trash_until_expunged() {
     assert_eq!(fs::read_dir(bucket.join(&trash)).unwrap().count(), 0);
     ok(&cluster, &with_trash(&["-rm", "-r", "/vol/bucket/.Trash"]));
     assert!(!bucket.join(".Trash").exists());
+}
+
+#[test]
+fn a_client_with_a_wrong_date_expunges_no_young_checkpoint() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    fs::write(cluster.bucket("vol", "bucket").join("file"), "x").unwrap();
+    ok(&cluster, &with_trash(&["-rm", "/vol/bucket/file"]));
+    build_library(cluster.scratch());
+    let mut expunge = command(&cluster);
+    expunge.args(with_trash(&["-expunge"]));
+    let clock = Clock::preload(&mut expunge, cluster.scratch(), "client");
+    // The first run names the checkpoint.
+    for days in [-40, 0, 40] {
+        clock.shift(days * 24);
+        assert!(expunge.status().unwrap().success());
+        assert_eq!(
+            ok(&cluster, &["-cat", "/vol/bucket/.Trash/*/[0-9]*/file"]),
+            "x"
+        );
+    }
 }
 
 #[test]

@@ -382,7 +382,8 @@ pub(super) fn refusal(failure: &Failure) -> Option<Code> {
 }
 
 /// Whether the datanode has shown that it has no intact copy. One that starts or stops cannot tell: it replays its log,
-/// has no keys for block tokens yet, or has closed its disks.
+/// has no keys for block tokens yet, or has closed its disks. An I/O error can be a lack of descriptors. A missing
+/// container can be on a disk that will return: SCM judges that, after the datanode's next report.
 fn proves_damage(failure: &Failure) -> bool {
     match failure {
         Failure::Error(BlockError::Unavailable { .. } | BlockError::Timeout { .. }) => false,
@@ -393,6 +394,8 @@ fn proves_damage(failure: &Failure) -> bool {
                     | Code::BlockTokenVerificationFailed
                     | Code::ContainerInternalError
                     | Code::CellNotGranted
+                    | Code::IoException
+                    | Code::ContainerNotFound
             )
         ),
     }

@@ -28,11 +28,7 @@ impl<'a> Tails<'a> {
         let Some(known) = &lease.row.tail else {
             return Ok(false);
         };
-        let tail = self.leader.measure_tail(known, false).await;
-        self.leader
-            .silent_tails
-            .record(lease.file, tail.is_err(), self.leader.now());
-        let tail = tail?;
+        let tail = self.leader.measure_tail(known, false).await?;
         let has_grown = tail.length > known.length;
         if tail != *known {
             self.update(lease.file, Some(tail), LeaseStep::Keep).await?;

@@ -1,7 +1,9 @@
 //! Hsynced bytes and fences under power cuts, kills and pauses.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
+use std::process::Stdio;
 
 use nix::sys::signal::Signal;
 use ozone_tests::corrupt::find;
@@ -94,8 +96,21 @@ fn without_a_quorum_of_datanodes_an_administrator_can_close_the_file() {
     for datanode in lost {
         cluster.kill9(datanode);
     }
-    assert_eq!(ofs.list("/vol/logs").unwrap(), ["wal"]);
+    // The last known size may lack acknowledged bytes. A surviving leader still answers during its read lease.
+    wait_for(TIMEOUT, || {
+        let mut stat = cluster.command(&["fs", "-stat", "%b", "/vol/logs/wal"]);
+        let mut stat = stat.stderr(Stdio::piped()).spawn().unwrap();
+        let mut notices = BufReader::new(stat.stderr.take().unwrap()).lines();
+        let is_refused = notices.any(|it| it.unwrap().contains("--accept-loss"));
+        stat.kill().unwrap();
+        stat.wait().unwrap();
+        is_refused.then_some(()).ok_or("a size is shown".to_owned())
+    });
+    let om = cluster.property("ozone.om.address");
+    let open = cluster.succeed(&["admin", "om", "list-open-files", "--service-host", om]);
+    assert!(open.contains("/vol/logs/wal"), "{open}");
     cluster.succeed(&[&RECOVER[..], &["--accept-loss"]].concat());
+    assert_eq!(ofs.list("/vol/logs").unwrap(), ["wal"]);
     for datanode in lost {
         cluster.start_one(datanode);
     }

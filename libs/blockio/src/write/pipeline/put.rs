@@ -21,8 +21,7 @@ pub(super) struct Put {
     pub(super) state: PutState,
     /// Number of chunks that it commits, from the front of `uncommitted`.
     pub(super) chunks: usize,
-    /// Start of the first attempt.
-    pub(super) since: Instant,
+    search: LeaderSearch,
     /// Leader redirects followed since the last delay.
     pub(super) redirects: usize,
     /// No more chunks are expected for now, so the datanodes may close the block file.
@@ -33,6 +32,30 @@ pub(super) struct Put {
 pub(super) enum PutState {
     InFlight(PendingCall),
     RetryAt(Instant),
+}
+
+/// Measures for how long a commit has found no leader.
+#[derive(Debug)]
+struct LeaderSearch {
+    /// The first attempt, or the latest refusal.
+    since: Instant,
+    total: Duration,
+}
+
+impl LeaderSearch {
+    fn new(since: Instant) -> Self {
+        Self {
+            since,
+            total: Duration::ZERO,
+        }
+    }
+
+    /// Records a refusal, and returns the total. A late one has waited in a queue, so only a part of its time counts.
+    fn refused(&mut self, now: Instant) -> Duration {
+        self.total += (now - self.since).min(ELECTION_TIME);
+        self.since = now;
+        self.total
+    }
 }
 
 impl PipelineWriter {
@@ -53,7 +76,7 @@ impl PipelineWriter {
         self.put = Some(Put {
             state: PutState::InFlight(self.start_put(chunks, complete)),
             chunks,
-            since: Instant::now(),
+            search: LeaderSearch::new(Instant::now()),
             redirects: 0,
             eof: complete,
         });
@@ -106,7 +129,8 @@ impl PipelineWriter {
         let Some(put) = &mut self.put else {
             return Progress::Stored;
         };
-        if put.since.elapsed() > self.datanodes.config.write_timeout {
+        let searched = put.search.refused(Instant::now());
+        if searched > self.datanodes.config.write_timeout {
             self.datanodes
                 .exclude_list
                 .add_pipeline(&self.location.pipeline);
@@ -114,7 +138,7 @@ impl PipelineWriter {
             return Progress::Failed(BlockError::unavailable(self.description(), reason));
         }
         let has_failed_again = put.redirects > 0 && suggested.is_some_and(|index| self.dead[index]);
-        if has_failed_again && put.since.elapsed() > ELECTION_TIME {
+        if has_failed_again && searched > ELECTION_TIME {
             let reason = "its leader is unreachable";
             return Progress::Failed(BlockError::unavailable(self.description(), reason));
         }
@@ -144,5 +168,21 @@ impl PipelineWriter {
             put.state = PutState::InFlight(pending);
         }
         Progress::Stored
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_in_a_queue_does_not_use_up_the_search_for_a_leader() {
+        let mut search = LeaderSearch::new(Instant::now());
+        let late = Instant::now() + Duration::from_secs(300);
+        assert_eq!(search.refused(late), ELECTION_TIME);
+        assert_eq!(
+            search.refused(late + ELECTION_RETRY_DELAY),
+            ELECTION_TIME + ELECTION_RETRY_DELAY
+        );
     }
 }
