@@ -12,6 +12,7 @@ mod space;
 mod writer;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ozone_blockio::{Datanodes, block_replicas};
 use ozone_model::Redundancy;
@@ -113,6 +114,30 @@ impl Data {
         replication: Option<Redundancy>,
         encrypts: bool,
     ) -> FileWriter {
+        self.new_writer(bucket, session, replication, encrypts, Duration::ZERO)
+    }
+
+    /// Like [`writer_with`](Self::writer_with), for a caller that cannot repeat a write. The writer waits for unreachable
+    /// datanodes until the client's `data_deadline`.
+    pub fn waiting_writer(
+        &self,
+        bucket: DirRef,
+        session: &Arc<Session>,
+        replication: Option<Redundancy>,
+        encrypts: bool,
+    ) -> FileWriter {
+        let deadline = self.env.config.data_deadline;
+        self.new_writer(bucket, session, replication, encrypts, deadline)
+    }
+
+    fn new_writer(
+        &self,
+        bucket: DirRef,
+        session: &Arc<Session>,
+        replication: Option<Redundancy>,
+        encrypts: bool,
+        deadline: Duration,
+    ) -> FileWriter {
         let key = PoolKey::new(bucket, replication);
         let pool = session.pool(key, &self.env);
         let striped = session.pool(key.striped(), &self.env);
@@ -124,6 +149,7 @@ impl Data {
                 session,
                 pool,
                 striped,
+                deadline,
             },
             secret,
             self.env.config.inline_limit,

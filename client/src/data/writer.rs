@@ -1,10 +1,12 @@
 //! Writes a file to the blocks of a session.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ozone_blockio::{BlockAllocator, BlockWriter, LocatedBlock};
 use ozone_model::Scheme;
 use ozone_proto::namespace::BlockSource;
+use ozone_proto::om::Status;
 
 use super::pool::BlockPool;
 use crate::session::Session;
@@ -19,6 +21,8 @@ pub struct SessionAllocator {
     pub(super) session: Arc<Session>,
     pub(super) pool: Arc<BlockPool>,
     pub(super) striped: Arc<BlockPool>,
+    /// How long the writer waits for unreachable datanodes, beyond its usual attempts.
+    pub(super) deadline: Duration,
 }
 
 impl BlockAllocator for SessionAllocator {
@@ -30,6 +34,19 @@ impl BlockAllocator for SessionAllocator {
 
     fn is_fatal(error: &ClientError) -> bool {
         matches!(error, ClientError::SessionExpired)
+    }
+
+    fn waits_out(&self, error: &ClientError, elapsed: Duration) -> bool {
+        // The connection to the OM has already waited for its own deadline before it reports any other outage.
+        let lacks_datanodes = matches!(
+            error,
+            ClientError::Unavailable { .. }
+                | ClientError::Om {
+                    status: Status::KeyAllocationError,
+                    ..
+                }
+        );
+        lacks_datanodes && elapsed < self.deadline
     }
 
     async fn take(&self) -> Result<Arc<LocatedBlock>> {

@@ -246,7 +246,7 @@ impl Objects {
         let session = own_session(&self.session, &self.namespace).await?;
         let mut writer = self
             .data
-            .writer_with(dir, &session, new.replication, encrypts);
+            .waiting_writer(dir, &session, new.replication, encrypts);
         match copy(&mut writer, &mut source, new).await {
             Ok((size, extents)) => Ok(Content {
                 size,

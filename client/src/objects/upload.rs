@@ -179,7 +179,7 @@ impl Upload {
             .await?;
         let session = own_session(&self.objects.session, &self.objects.namespace).await?;
         let data = &self.objects.data;
-        let mut writer = data.writer_with(dir, &session, self.replication, encrypts);
+        let mut writer = data.waiting_writer(dir, &session, self.replication, encrypts);
         writer.set_stream_offset(self.stream_offset);
         self.writer = Some((writer, session.id()));
         Ok(())

@@ -190,10 +190,10 @@ impl Writer {
             self.client.session().await?,
             file.receipt.unwrap_or_default(),
         );
-        let mut blocks = self
-            .client
-            .data()
-            .writer_with(self.root, &session, None, file.encrypts);
+        let mut blocks =
+            self.client
+                .data()
+                .waiting_writer(self.root, &session, None, file.encrypts);
         let mut commit = CommitRequest {
             r#ref: file.r#ref,
             session: session.id(),

@@ -1,6 +1,7 @@
 //! The source of a writer's blocks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ozone_model::Scheme;
 use ozone_proto::namespace::BlockSource;
@@ -11,13 +12,16 @@ use crate::location::LocatedBlock;
 /// Supplies empty blocks of one redundancy, and keeps them allocated until the writer has finished them.
 pub trait BlockAllocator: Send + Sync {
     /// The error of an allocation, and of the writer.
-    type Error: From<BlockError> + Send;
+    type Error: From<BlockError> + std::fmt::Display + Send;
 
     /// Fails if the blocks are no longer reserved, so that further writes would be lost.
     fn check(&self) -> Result<(), Self::Error>;
 
     /// Whether no later allocation can succeed after `error`.
     fn is_fatal(error: &Self::Error) -> bool;
+
+    /// Whether a writer that has been failing for `elapsed` waits out `error`, however many attempts that takes.
+    fn waits_out(&self, error: &Self::Error, elapsed: Duration) -> bool;
 
     /// Returns a replicated block. Its pipeline may be excluded if there is no other.
     fn take(&self) -> impl Future<Output = Result<Arc<LocatedBlock>, Self::Error>> + Send;

@@ -115,7 +115,7 @@ impl<'a> Overwriter<'a> {
         let mut writer = self
             .client
             .data()
-            .writer_with(dir, &session, None, encrypts);
+            .waiting_writer(dir, &session, None, encrypts);
         for (number, bytes) in records {
             writer
                 .write((number * self.record_bytes) as u64, bytes.clone())

@@ -559,6 +559,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
         self.retry_delay = self.backoff.next_delay();
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         let waits = stalled && since.elapsed() < self.datanodes.config.write_timeout * STALL_LIMIT;
+        let waits = waits || self.allocator.waits_out(&error, since.elapsed());
         if self.failures > self.datanodes.config.write_attempts && !waits {
             (self.failures, self.failing_since, self.wait) = (0, None, None);
             return Err(error);
@@ -592,12 +593,18 @@ impl<A: BlockAllocator> BlockWriter<A> {
                     self.start_block(location);
                     return Ok(());
                 }
-                Err(error) if self.failures == 0 || A::is_fatal(&error) => {
-                    return Err(error);
-                }
-                Err(error) => self.record_failure(error, false)?,
+                Err(error) => self.record_failed_allocation(error)?,
             }
         }
+    }
+
+    /// Returns `error` unless the allocation is to be repeated.
+    fn record_failed_allocation(&mut self, error: A::Error) -> Result<(), A::Error> {
+        let retries = self.failures > 0 || self.allocator.waits_out(&error, Duration::ZERO);
+        if !retries || A::is_fatal(&error) {
+            return Err(error);
+        }
+        self.record_failure(error, false)
     }
 
     /// Restarts the count of failures while garbage is collected. The remaining attempts then outlast its deletion on

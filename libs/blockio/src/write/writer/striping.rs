@@ -21,11 +21,17 @@ const STAGING_PERIOD: Duration = Duration::from_secs(5);
 impl<A: BlockAllocator> BlockWriter<A> {
     /// Updates the scheme if `length` more bytes can complete a cell. Smaller files may need no allocation.
     pub(super) async fn update_scheme(&mut self, length: usize) -> Result<(), A::Error> {
-        let (buffered, config) = (self.builder.len(), &self.datanodes.config);
+        let (buffered, block_size) = (self.builder.len(), self.datanodes.config.max_block_size);
         let limit = MIN_CELL.min(self.chunk_max());
         if buffered < limit && buffered + length >= limit {
-            let scheme = self.allocator.scheme().await?;
-            self.scheme = scheme.filter(|it| it.stripe_bytes() <= config.max_block_size);
+            let scheme = loop {
+                match self.allocator.scheme().await {
+                    Ok(scheme) => break scheme,
+                    Err(error) => self.record_failed_allocation(error)?,
+                }
+                tokio::time::sleep(self.retry_delay).await;
+            };
+            self.scheme = scheme.filter(|it| it.stripe_bytes() <= block_size);
         }
         Ok(())
     }
