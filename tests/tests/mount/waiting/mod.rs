@@ -181,7 +181,7 @@ fn a_file_is_readable_beside_more_stuck_reads_than_the_kernel_has_slots() {
     Program::start(&cluster, "echo healthy >fso/small").succeeds();
     remount(&mut cluster, "hard");
     let mut stuck = Program::paused(&cluster, "exec $PY reads_many_pages fso/large large");
-    Program::start(&cluster, "grep -q healthy fso/small").succeeds();
+    Program::start(&cluster, "exec $PY reads_with_a_slot fso/small").succeeds();
     stuck.assert_runs();
     cluster.signal(Daemon::Datanode(1), Signal::SIGCONT);
     stuck.succeeds();

@@ -80,6 +80,13 @@ def reads_directly(path):
         print(flush=True)
 
 
+def reads_with_a_slot(path):
+    """Without the advice, a congested kernel reads a small file without a slot."""
+    file = os.open(path, os.O_RDONLY)
+    os.posix_fadvise(file, 0, 0, os.POSIX_FADV_RANDOM)
+    assert os.read(file, 100) == b"healthy\n"
+
+
 def calls(path, expression):
     """Evaluates an expression on the open `file`, with a handler for SIGUSR1."""
     import fcntl

@@ -119,7 +119,7 @@ fn stuck_releases_and_direct_reads_leave_slots_for_other_files() {
     .map(|it| Program::paused(&cluster, &format!("ulimit -Sn 2048; exec $PY {it}")));
     keep_waiting(&mut programs, 2);
     end_all(&mut programs[..1], Signal::SIGKILL);
-    Program::start(&cluster, "grep -q healthy fso/small").succeeds();
+    Program::start(&cluster, "exec $PY reads_with_a_slot fso/small").succeeds();
     end_all(&mut programs[1..], Signal::SIGKILL);
     cluster.start_one(Daemon::Datanode(1));
     Program::start(&cluster, "sync fso/synced; cmp data fso/synced").succeeds();
