@@ -520,6 +520,12 @@ impl Nodes {
         })
     }
 
+    /// Whether the known replicas of a usable datanode are all that it has. A disk that is out of service may only be
+    /// unmounted. And a datanode that returns is usable before its report is applied, under the lock of its sequence.
+    pub(crate) fn is_fully_reported(&self, id: DatanodeId) -> bool {
+        self.has_all_disks(id) && self.report_sequence(id).is_some_and(|it| !it.is_locked())
+    }
+
     /// Returns a datanode that is not dead, and whose software lacks a capability.
     pub(crate) fn find_without(&self, has: impl Fn(&DatanodeReport) -> bool) -> Option<DatanodeId> {
         let is_old = |node: &Node| {
@@ -629,6 +635,17 @@ mod tests {
             failed,
             ..StorageReport::default()
         }
+    }
+
+    #[test]
+    fn a_datanode_may_have_further_replicas_while_its_report_is_applied() {
+        let nodes = nodes();
+        let sequence = nodes.track(node_id(1), &details(1), Duration::ZERO);
+        let applying = sequence.lock();
+        register(&nodes, 1, vec![disk(9, false)], Duration::ZERO);
+        assert!(!nodes.is_fully_reported(node_id(1)));
+        drop(applying);
+        assert!(nodes.is_fully_reported(node_id(1)));
     }
 
     #[test]

@@ -341,9 +341,8 @@ impl BlockService {
         };
         // Before the replicas: a datanode that returns in between must be among the absent or among the holders.
         let mut absent = self.cluster.node_views();
-        // A disk that is out of service may only be unmounted.
-        let lacks_disk = |node: &NodeView| node.is_usable() && !self.nodes.has_all_disks(node.id);
-        absent.retain(|node| node.may_return() || lacks_disk(node));
+        let may_have_more = |it: &NodeView| it.is_usable() && !self.nodes.is_fully_reported(it.id);
+        absent.retain(|node| node.may_return() || may_have_more(node));
         let locations = body.container_i_ds.iter().map(|wire_id| {
             let id = id_from_wire(*wire_id);
             let pipeline = id.and_then(|id| self.location(id, &absent));
