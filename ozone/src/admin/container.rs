@@ -82,7 +82,7 @@ pub(super) enum Command {
         /// Container id.
         id: i64,
     },
-    /// Gives up a container that has lost all replicas, or too many units. Its files stay unreadable, even if a disk returns.
+    /// Gives up a container that has lost all replicas, or too many units. This is final: if a disk returns, copy the files that are readable again.
     ///
     /// If replicas remain and all lack the last commits, gives up only these commits.
     Abandon {

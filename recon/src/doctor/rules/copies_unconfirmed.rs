@@ -17,7 +17,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             return vec![
                 Finding::new(Critical, "too few datanodes answer to read all data")
                     .cause(lost_copies(seen))
-                    .effect("reading some files fails with EIO until these datanodes return. `ozone admin fsck` names the files")
+                    .effect("reads of some files wait until these datanodes return. `ozone admin fsck` names the files")
                     .command("ozone admin datanode list"),
             ];
         }

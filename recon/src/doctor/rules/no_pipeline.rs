@@ -49,7 +49,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let (cause, command) = match usable < copies {
         true => (
             format!(
-                "ozone.server.default.replication needs {}, and SCM has {usable} in service",
+                "the setting ozone.server.default.replication needs {}, and SCM has {usable} in service",
                 counted(copies, "datanode")
             ),
             "ozone admin datanode list",
