@@ -166,6 +166,14 @@ impl Draft {
         self.upload.objects().data.retries()
     }
 
+    /// Sends the writes to the datanodes unless they fit inline, so that a [put](Self::put) usually needs only the OM.
+    pub async fn store(&mut self) -> Result<()> {
+        if self.size > self.upload.objects().inline_limit as u64 {
+            self.extents().await?;
+        }
+        Ok(())
+    }
+
     /// Publishes the draft, with its MD5 as the ETag if that is known. Returns the object id, unless the OM is too old.
     pub async fn put(&mut self, key: &S3Key) -> Result<Option<u64>> {
         let inline_limit = self.upload.objects().inline_limit as u64;

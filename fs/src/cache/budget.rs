@@ -40,14 +40,14 @@ impl Budget {
         fits
     }
 
-    /// Waits until the usage is within the limit.
-    pub(crate) async fn wait(&self) {
+    /// Waits until the usage is within the limit, or the caller `has_no_charge` left. The bytes of others may be stuck.
+    pub(crate) async fn wait(&self, has_no_charge: impl Fn() -> bool) {
         loop {
             let freed = self.freed.notified();
             tokio::pin!(freed);
             // Registers before the check, so that no wakeup is missed.
             freed.as_mut().enable();
-            if self.used() <= self.limit {
+            if self.used() <= self.limit || has_no_charge() {
                 return;
             }
             freed.await;
@@ -83,7 +83,7 @@ mod tests {
         assert!(!budget.charge(30));
         let waiter = tokio::spawn({
             let budget = budget.clone();
-            async move { budget.wait().await }
+            async move { budget.wait(|| false).await }
         });
         tokio::task::yield_now().await;
         assert!(!waiter.is_finished());

@@ -218,7 +218,8 @@ impl DataWriter {
     async fn before_reply(&self, file: &FileHandle, offset: u64, length: u64, delay: ReplyDelay) {
         if delay.memory {
             self.dirty.signal_pressure();
-            self.dirty.budget().wait().await;
+            let is_committed = || file.inode.data().buffer.lock().is_clean();
+            self.dirty.budget().wait(is_committed).await;
         }
         if delay.pages {
             self.invalidator

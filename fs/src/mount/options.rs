@@ -115,6 +115,7 @@ impl MountOptions {
         let deadline = self.soft.unwrap_or(FOREVER);
         (config.om_deadline, config.data_deadline) = (deadline, deadline);
         config.blocks.read_timeout = config.blocks.read_timeout.min(deadline);
+        config.blocks.write_timeout = config.blocks.write_timeout.min(deadline);
         config.follower_reads = self.follower_reads.unwrap_or(config.follower_reads);
         config
     }
@@ -160,6 +161,7 @@ impl MountOptions {
             ("fsname", Some(value)) if !value.is_empty() => value.clone_into(&mut self.source),
             ("ttl_ms", Some(value)) => self.ttl = Duration::from_millis(number(option, value)?),
             ("hard", None) => self.soft = None,
+            ("soft", None) => self.soft = Some(Duration::from_secs(60)),
             ("soft", Some(value)) => {
                 let seconds = at_least_one(option, value)?;
                 self.soft = Some(Duration::from_secs(seconds as u64));
@@ -211,7 +213,7 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The mount options, as listed in errors and help texts.
 pub const SUPPORTED_OPTIONS: &str = "subdir=PATH, ro, rw, sync, dirsync, async, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
-                     hard, soft=SECONDS, fg, bg, retry=MINUTES, fsname=NAME, ttl_ms=N, threads=N, busy_poll_us=N, dirty_mb=N, read_ahead_mb=N, \
+                     hard, soft (60 s), soft=SECONDS, fg, bg, retry=MINUTES, fsname=NAME, ttl_ms=N, threads=N, busy_poll_us=N, dirty_mb=N, read_ahead_mb=N, \
                      cache_dir=DIR, cache_size=SIZE, cached_inodes=N, metrics=HOST:PORT, read=leader, read=follower, rights=kernel or rights=om";
 
 /// Whether the option is meant for another tool, or is always in effect.
@@ -342,6 +344,9 @@ mod tests {
         );
         assert!(parsed("bg").background && !parsed("bg,fg").background);
         assert_eq!(parsed("retry=2").retry, Some(Duration::from_secs(120)));
+        assert_eq!(parsed("soft"), parsed("soft=60"));
+        let short = parsed("soft=4").client_config(ClientConfig::new(Vec::new()));
+        assert_eq!(short.blocks.write_timeout, Duration::from_secs(4));
         assert_eq!(parsed("soft=90,hard"), MountOptions::default());
         assert_eq!(parsed("verify=always,verify=once"), MountOptions::default());
     }
@@ -387,7 +392,7 @@ mod tests {
             "dirty_mb=-1",
             "ro=1",
             "verify=never",
-            "soft",
+            "soft=",
             "cache_dir=relative",
             "cache_size=1024",
             "soft=0",

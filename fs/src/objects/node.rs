@@ -13,6 +13,7 @@ use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::objects::ObjectPath;
 use crate::objects::owners::Owners;
+use crate::objects::transfer::Transfer;
 use crate::wire::{InodeKind, InodeRef, InodeRow, SetAttrRequest};
 
 /// A file or directory at one moment.
@@ -50,6 +51,7 @@ pub(crate) struct Node {
     pub(crate) kernel_view: Mutex<KernelView>,
     /// Locked in the order of inode numbers.
     pub(crate) content: tokio::sync::Mutex<Content>,
+    pub(crate) transfer: Transfer,
 }
 
 impl Node {
@@ -61,6 +63,7 @@ impl Node {
             emptied: AtomicBool::new(false),
             kernel_view: Mutex::default(),
             content: tokio::sync::Mutex::default(),
+            transfer: Transfer::new(),
         })
     }
 
@@ -128,6 +131,23 @@ pub(crate) struct Content {
     pub(crate) writers: Vec<Arc<Writer>>,
     /// Whether this mount has removed or replaced the name. The file is then never published.
     pub(crate) is_unlinked: bool,
+}
+
+impl Content {
+    /// Records that the file has lost its name, and frees the quota of its draft.
+    pub(crate) async fn unlink(&mut self) {
+        self.is_unlinked = true;
+        if let Some(edit) = &mut self.edit {
+            edit.draft.upload().release().await;
+        }
+    }
+
+    /// Applies an unlink that has passed `transfer`.
+    pub(crate) async fn catch_up(&mut self, transfer: &Transfer) {
+        if transfer.is_unlinked() && !self.is_unlinked {
+            Box::pin(self.unlink()).await;
+        }
+    }
 }
 
 /// Unpublished changes of a file.

@@ -259,8 +259,12 @@ impl ObjectTree {
         let offset = if write.append { size } else { write.offset };
         let size = size.max(offset.saturating_add(data.len() as u64));
         let edit = self.edit(&file.caller, node, &mut content, size).await?;
-        let written = edit.draft.write(offset, data).await;
+        let written = node
+            .transfer
+            .run(edit.caller.uid, Box::pin(edit.draft.write(offset, data)))
+            .await;
         node.record_write(edit, self.clock.wall_ns());
+        content.catch_up(&node.transfer).await;
         written.map_err(|error| self.lose(node, &mut content, error.into()))?;
         if write.durable {
             Box::pin(self.publish(node, &mut content)).await?;

@@ -201,7 +201,7 @@ impl ObjectTree {
         files: &'n [Arc<Node>],
     ) -> Result<Vec<(&'n Arc<Node>, MutexGuard<'n, Content>)>> {
         let mut locked = Vec::new();
-        for node in files {
+        for node in files.iter().filter(|it| !it.transfer.is_unlinked()) {
             let mut content = node.content.lock().await;
             if !content.is_unlinked {
                 self.check_editor(caller, &content)?;
@@ -214,11 +214,9 @@ impl ObjectTree {
 
     /// Records that an open file has lost its name, and frees the quota of its draft.
     pub(super) async fn unlink_open(&self, node: &Node, content: &mut Content) {
-        content.is_unlinked = true;
         self.objects.nodes.unlink(node);
-        if let Some(edit) = &mut content.edit {
-            edit.draft.upload().release().await;
-        }
+        node.transfer.record_unlink();
+        content.unlink().await;
     }
 
     pub(super) fn has_drafts(&self, dir: &ObjectPath) -> bool {
@@ -237,7 +235,22 @@ impl ObjectTree {
     ) -> Result<()> {
         let location = existing_path(dir, name)?;
         let open = self.objects.open_files(|it| *it == location);
-        let mut locked = self.lock_files(caller, &open).await?;
+        let (mut locked, mut held) = (Vec::new(), Vec::new());
+        for node in &open {
+            tokio::select! {
+                biased;
+                // Only the wait for the lock may be cancelled.
+                mut content = node.content.lock() => if !content.is_unlinked {
+                    self.check_editor(caller, &content)?;
+                    self.keep_content(caller, node, &mut content).await;
+                    locked.push((node, content));
+                },
+                Some((editor, permit)) = node.transfer.hold() => if !node.transfer.is_unlinked() {
+                    self.check_user(caller, editor)?;
+                    held.push((node, permit));
+                },
+            }
+        }
         // A file that was never published needs no delete marker.
         if self.objects.nodes.draft_at(&location).is_none()
             || self.entry_at(caller, &location).await?.is_some()
@@ -247,6 +260,10 @@ impl ObjectTree {
         }
         for (node, content) in &mut locked {
             self.unlink_open(node, content).await;
+        }
+        for (node, _permit) in held {
+            self.objects.nodes.unlink(node);
+            node.transfer.record_unlink();
         }
         self.objects.nodes.record_removal(&location);
         Ok(())

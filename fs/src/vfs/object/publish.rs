@@ -86,6 +86,15 @@ impl ObjectTree {
 
     /// Makes the draft, if the file has one and a name, the object of its key.
     pub(super) async fn publish(&self, node: &Arc<Node>, content: &mut Content) -> Result<()> {
+        if !content.is_unlinked
+            && let Some(edit) = &mut content.edit
+        {
+            edit.draft.upload().rename(&node.location().path);
+            let store = Box::pin(edit.draft.store());
+            let stored = node.transfer.run(edit.caller.uid, store).await;
+            content.catch_up(&node.transfer).await;
+            stored.map_err(|error| self.lose(node, content, error.into()))?;
+        }
         let has_name = !content.is_unlinked;
         let Some(mut edit) = content.edit.take_if(|_| has_name) else {
             return Ok(());
@@ -108,7 +117,6 @@ impl ObjectTree {
     /// Returns the id of the new object.
     async fn put(&self, node: &Node, edit: &mut Edit) -> Result<u64> {
         let location = node.location();
-        edit.draft.upload().rename(&location.path);
         if let Some(id) = edit.draft.put(&edit.key).await? {
             return Ok(id);
         }

@@ -124,3 +124,45 @@ fn stuck_releases_and_direct_reads_leave_slots_for_other_files() {
     cluster.start_one(Daemon::Datanode(1));
     Program::start(&cluster, "sync fso/synced; cmp data fso/synced").succeeds();
 }
+
+#[test]
+fn the_object_of_a_killed_writer_can_be_removed_and_is_never_published() {
+    let mut cluster = start(DaemonOptions::single_replica());
+    cluster.kill9(Daemon::Datanode(1));
+    // The first waits in a write, and the second in its close.
+    let mut writers = [
+        "exec dd if=/dev/zero of=obs/new bs=1M",
+        "exec dd if=data of=obs/data bs=100K count=1",
+    ]
+    .map(|it| Program::start(&cluster, it));
+    let written = "until [ -e obs/new ] && [ $(stat -c%s obs/data) = 102400 ]; do sleep .1; done";
+    Program::start(&cluster, written).succeeds();
+    keep_waiting(&mut writers, 3);
+    end_all(&mut writers, Signal::SIGKILL);
+    let remove = "rm obs/{new,data}; echo hi >obs/new; mv obs/{new,kept}; [ $(ls obs/) = kept ]";
+    Program::start(&cluster, remove).succeeds();
+    cluster.start_one(Daemon::Datanode(1));
+    Program::start(&cluster, "cp data fso/new; sync fso/new").succeeds();
+    super::remount(&mut cluster, "hard");
+    Program::start(&cluster, "[ $(ls obs/) = kept ]; grep -q hi obs/kept").succeeds();
+}
+
+#[test]
+fn a_small_file_is_writable_while_stuck_writes_fill_the_dirty_budget() {
+    let mut cluster = start(DaemonOptions::single_replica());
+    super::remount(&mut cluster, "dirty_mb=4");
+    cluster.kill9(Daemon::Datanode(1));
+    let mut stuck = [Program::paused(
+        &cluster,
+        "exec 3>fso/large; echo; exec dd if=/dev/zero bs=1M count=16 >&3",
+    )];
+    keep_waiting(&mut stuck, 3);
+    Program::start(
+        &cluster,
+        "echo hi >fso/new; sync fso/new; grep -q hi fso/new",
+    )
+    .succeeds();
+    stuck[0].assert_runs();
+    cluster.start_one(Daemon::Datanode(1));
+    stuck.into_iter().for_each(Program::succeeds);
+}
