@@ -112,8 +112,9 @@ fn keep_waiting(programs: &mut [Program], seconds: usize) {
 
 /// Kills the datanodes and `managers` under running programs.
 fn programs_outlast(options: DaemonOptions, managers: &[Daemon]) {
+    // The header is too large for the mount to fetch it together with `main.c`.
     const PREPARE: &str = "cp data $D/mapped; cp /bin/bash $D/bash; tar cf archive data programs.py
-        seq -f 'sum += %g;' 3000 >$D/terms.h
+        seq -f 'sum += %1000g;' 3000 >$D/terms.h
         printf 'int main() { int sum = 0;\n#include </dev/stdin>\n#include \"terms.h\"\nreturn sum != 4501500; }' >$D/main.c";
     const SCRIPTS: [&str; 7] = [
         "echo; cc $D/main.c -o $D/main; $D/main",
