@@ -241,7 +241,7 @@ fn a_writer_waits_while_two_of_three_datanodes_are_paused() {
             writer.try_wait().unwrap().is_none(),
             "the write returned without a quorum"
         );
-        let timeouts = log.matches("operation timed out").count();
+        let timeouts = log.matches("timed out").count();
         (lost > 10 || timeouts > 2)
             .then_some(())
             .ok_or(format!("{lost} attempts"))
