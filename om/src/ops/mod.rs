@@ -147,6 +147,7 @@ registry! {
         ListSnapshotRequest => ListSnapshotResponse,
         ListVolumeRequest => ListVolumeResponse,
         Locate => Locate,
+        LocateBlock => LocateBlock,
         Lookup => Lookup,
         LookupKeyRequest => LookupKeyResponse,
         LookupS3Secret => LookupS3Secret,

@@ -554,3 +554,27 @@ fn session_zero_cannot_release_the_blocks_of_other_sessions() {
     assert_eq!(om.call(close).status(), Status::SessionExpired);
     assert_eq!(om.rows(tables::FREED_BLOCK), 0);
 }
+
+#[test]
+fn a_session_locates_only_the_blocks_that_it_still_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (_, session) = om.bucket();
+    let other = om.open_session();
+    (1..=2).for_each(|local| om.block(session, local));
+    om.release(session, 2);
+    let store = om.state.store().unwrap();
+    let locate = |session, local| {
+        let request = LocateBlockRequest {
+            session,
+            container: 1,
+            local,
+        };
+        let located = ozone_om::ops::read(&Body::LocateBlock(request), &*store);
+        located.map(drop).map_err(|error| error.status())
+    };
+    assert_eq!(locate(session, 1), Ok(()));
+    assert_eq!(locate(session, 2), Err(Status::Stale));
+    assert_eq!(locate(other, 1), Err(Status::Stale));
+    assert_eq!(locate(0, 1), Err(Status::SessionExpired));
+}

@@ -4,6 +4,7 @@ pub mod allocate_blocks;
 mod delegate_directory;
 pub(crate) mod keep_alive;
 pub mod lifecycle;
+mod locate_block;
 pub mod lock;
 pub(crate) mod open;
 pub mod orphans;

@@ -407,6 +407,6 @@ pub(crate) fn is_open(rows: &impl Rows, block: BlockId) -> Result<bool> {
 }
 
 /// Whether `session` writes to the block.
-pub fn is_open_for(apply: &Apply<'_>, session: u64, block: BlockId) -> Result<bool> {
-    tables::OPEN_BLOCK.contains(apply, &OpenBlockKey::new(SessionId(session), block))
+pub fn is_open_for(rows: &impl Rows, session: u64, block: BlockId) -> Result<bool> {
+    tables::OPEN_BLOCK.contains(rows, &OpenBlockKey::new(SessionId(session), block))
 }
