@@ -124,11 +124,6 @@ impl<T> Mutex<T> {
         }
     }
 
-    /// Whether a thread holds the lock. Never waits, and so needs no rank.
-    pub(crate) fn is_locked(&self) -> bool {
-        self.inner.try_lock().is_none()
-    }
-
     pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
         let held = HeldRank::enter(self.rank);
         Guard {

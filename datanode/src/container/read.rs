@@ -243,6 +243,11 @@ impl Container {
     ) -> OpResult<Vec<u8>> {
         let Range { start, end } = span;
         let read = file.read_to_vec(start, (end - start) as usize);
+        if read.is_err() {
+            // The monitor may not have noticed yet that the whole disk has left. Such a disk can return with its data.
+            self.volume.check_presence();
+            self.volume.check_healthy()?;
+        }
         let data = read.map_err(|error| {
             let text = format!("bytes {start} to {end} of the block cannot be read: {error}");
             OpError::new(Code::UnableToFindChunk, text)

@@ -264,6 +264,7 @@ impl Endpoint {
         let shared = self.shared.clone();
         let parts = &shared.parts;
         let cluster = parts.join.cluster();
+        let failed = parts.storage.volume_failures();
         let (changes, containers) = report::all_containers(&parts.storage);
         let request = RegisterRequest {
             witnessed: Some(parts.witness.newest()),
@@ -274,7 +275,10 @@ impl Endpoint {
             c_time: cluster.map_or(0, |c| i64::try_from(c.c_time).unwrap_or(0)),
             layout_version: LAYOUT_VERSION,
             max_layout_version: MAX_SCM_LAYOUT,
-            storage: self.disks.report(&parts.storage, &*parts.clock).await,
+            storage: self
+                .disks
+                .report(&parts.storage, &*parts.clock, failed)
+                .await,
             containers,
             pipelines: parts.pipelines.report(),
             incarnation: self.incarnation,
@@ -308,7 +312,8 @@ impl Endpoint {
         let ticket = parts.trigger.count();
         let now = parts.clock.monotonic();
         // A volume failure affects all containers on the volume, so it triggers a full report.
-        let failures = parts.storage.volume_failures().len();
+        let failed = parts.storage.volume_failures();
+        let failures = failed.len();
         let full_report =
             failures != self.seen_failures || self.full_report_at.is_none_or(|at| now >= at);
         // Taken first, so that the reports show the effects of these commands.
@@ -318,7 +323,10 @@ impl Endpoint {
             false => report::changed_containers(&parts.storage, self.seen_changes),
         };
         let cluster = parts.join.cluster();
-        let storage = self.disks.report(&parts.storage, &*parts.clock).await;
+        let storage = self
+            .disks
+            .report(&parts.storage, &*parts.clock, failed)
+            .await;
         let close_containers = report::full_containers(&parts.storage, &storage);
         let mut report = parts.reporter.report(ticket, self.commands.repairing());
         report.fsyncs.extend(parts.pipelines.fsync_time());
@@ -353,7 +361,8 @@ impl Endpoint {
             }
         };
         let took = parts.clock.monotonic().saturating_sub(sent_at);
-        self.round_trip.record(sent_at, took);
+        let at_scm = Duration::from_micros(response.handling_us);
+        self.round_trip.record(sent_at, took.saturating_sub(at_scm));
         metrics::counter!(metric::DATANODE_HEARTBEATS).increment(1);
         if parts
             .storage

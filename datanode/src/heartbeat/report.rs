@@ -1,6 +1,7 @@
 //! The storage and container reports of a heartbeat.
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -133,10 +134,12 @@ impl StorageReporter {
         }
     }
 
+    /// Follows the report of the containers, before which the directories in `failed` were out of service.
     pub(super) async fn report(
         &mut self,
         storage: &Arc<Storage>,
         clock: &dyn Clock,
+        mut failed: Vec<(PathBuf, String)>,
     ) -> Vec<StorageReport> {
         let query = || disks(storage.clone()).boxed();
         let pending = self.pending.get_or_insert_with(query);
@@ -152,8 +155,27 @@ impl StorageReporter {
                 report.daily_growth = trend.daily_growth(sample, self.window);
             }
         }
-        self.last.clone()
+        failed.extend(storage.volume_failures());
+        with_failures(self.last.clone(), &failed)
     }
+}
+
+/// Marks the disks whose containers may be missing in the same heartbeat. A query can be older than a failure, or newer
+/// than a return. If SCM saw all disks in service, it would declare those containers lost.
+fn with_failures(
+    mut reports: Vec<StorageReport>,
+    failed: &[(PathBuf, String)],
+) -> Vec<StorageReport> {
+    for (dir, reason) in failed {
+        let location = dir.display().to_string();
+        for report in &mut reports {
+            if !report.failed && report.location == location {
+                (report.failed, report.remaining) = (true, 0);
+                report.failure.clone_from(reason);
+            }
+        }
+    }
+    reports
 }
 
 async fn disks(storage: Arc<Storage>) -> Vec<StorageReport> {
@@ -209,4 +231,21 @@ pub(super) fn full_containers(storage: &Storage, disks: &[StorageReport]) -> Vec
             && (c.is_full() || c.may_need_reconstruction() || must_leave(c.volume().storage_id()))
     });
     full.map(|container| container.id()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_report_shows_a_disk_that_has_failed_since() {
+        let old = ["/a", "/b"].map(|location| StorageReport {
+            location: location.to_owned(),
+            remaining: 9,
+            ..StorageReport::default()
+        });
+        let sent = with_failures(old.to_vec(), &[("/b".into(), "gone".to_owned())]);
+        assert_eq!(sent[0], old[0]);
+        assert!(sent[1].failed && sent[1].remaining == 0 && sent[1].failure == "gone");
+    }
 }

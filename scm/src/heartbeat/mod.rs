@@ -189,6 +189,7 @@ impl Heartbeats {
         self.nodes.register(id, registration, now);
         self.reports.apply_report(id, &request.pipelines, true);
         let changed = self.replicas.apply_report(id, &request.containers, true);
+        self.nodes.record_replicas(id);
         self.store.settled().unsettle(changed.iter().copied());
         for page in changed.chunks(REPORT_PAGE) {
             self.changes
@@ -226,7 +227,7 @@ impl Heartbeats {
         self.invitations.end(id);
         self.epochs
             .hear_witness(id, request.witnessed.as_ref(), &request.containers, false)?;
-        let returned = self.nodes.heartbeat(id, request.storage.clone(), now);
+        let returned = self.nodes.heartbeat(id, now);
         let (Some(returned), Some(report_sequence)) = (returned, self.nodes.report_sequence(id))
         else {
             return Ok(reregister);
@@ -247,14 +248,16 @@ impl Heartbeats {
         if changed || returned {
             self.work_queue.wait_for_pass().await;
         }
-        Ok(self.heartbeat_response(id, request.known_secret_keys_version))
+        Ok(self.heartbeat_response(id, request.known_secret_keys_version, now))
     }
 
     /// Returns whether anything changed.
     fn apply_reports(&self, id: DatanodeId, request: &HeartbeatRequest) -> bool {
+        self.nodes.set_disks(id, request.storage.clone());
         let replicas = self
             .replicas
             .apply_report(id, &request.containers, request.full_report);
+        self.nodes.record_replicas(id);
         self.store.settled().unsettle(replicas.iter().copied());
         let replicas = self.assigned_containers(id, replicas);
         let mut changed = !replicas.is_empty();
@@ -350,7 +353,12 @@ impl Heartbeats {
         }
     }
 
-    fn heartbeat_response(&self, id: DatanodeId, known_keys: u64) -> HeartbeatResponse {
+    fn heartbeat_response(
+        &self,
+        id: DatanodeId,
+        known_keys: u64,
+        arrived: Duration,
+    ) -> HeartbeatResponse {
         let now = self.clock.monotonic();
         let version = self.store.model().keys_version();
         let (keys, version) = match version == known_keys {
@@ -371,6 +379,7 @@ impl Heartbeats {
             reregister: false,
             term: term.unwrap_or(0),
             next_heartbeat_ms: self.next_heartbeat(id, now),
+            handling_us: u64::try_from(now.saturating_sub(arrived).as_micros()).unwrap_or(u64::MAX),
             commands,
             secret_keys: keys,
             secret_keys_version: version,

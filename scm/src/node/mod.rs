@@ -3,6 +3,7 @@
 
 mod absence;
 pub(crate) mod commands;
+mod disks;
 pub(crate) mod health;
 pub(crate) mod identity;
 mod invitations;
@@ -10,10 +11,12 @@ mod rack;
 pub(crate) mod registry;
 pub(crate) mod report_order;
 pub(crate) mod uptime;
+mod view;
 
 pub(crate) use absence::{Absence, OperationalState, is_decommission, is_maintenance};
 pub(crate) use commands::{CommandKey, NodeCommand};
 pub(crate) use health::Health;
 pub(crate) use invitations::Invitations;
 pub(crate) use rack::Rack;
-pub(crate) use registry::{NodeView, Nodes, Registration};
+pub(crate) use registry::{Nodes, Registration};
+pub(crate) use view::NodeView;

@@ -13,52 +13,16 @@ use ozone_proto::scm::{Command, RegisterRequest, StorageReport};
 use ozone_proto::space::{Room, Space};
 
 use super::commands::CommandQueue;
+use super::disks::Disks;
 use super::health::HealthTimeouts;
 use super::identity::{Claim, Process, is_replaced, mark_replaced};
 use super::report_order::ReportSequence;
 use super::uptime::Uptime;
-use super::{CommandKey, Health, NodeCommand, OperationalState, Rack};
+use super::{CommandKey, Health, NodeCommand, NodeView, OperationalState, Rack};
 use crate::lock::{Mutex, Rank, RwLock};
 
 /// Maximum number of commands per heartbeat response.
 const COMMANDS_PER_HEARTBEAT: usize = 200;
-
-/// A snapshot of a datanode's state, as input for decisions.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct NodeView {
-    pub(crate) id: DatanodeId,
-    pub(crate) health: Health,
-    /// Whether the datanode has registered since SCM started.
-    pub(crate) registered: bool,
-    /// Free space in bytes.
-    pub(crate) remaining: u64,
-    /// Replicated, so the registry knows it only for a replaced datanode: see [`crate::cluster::ClusterMap::node_views`].
-    pub(crate) state: OperationalState,
-    pub(crate) rack: Rack,
-}
-
-impl NodeView {
-    /// Whether the datanode answers.
-    pub(crate) fn is_usable(&self) -> bool {
-        self.registered && self.health == Health::Healthy
-    }
-
-    /// Whether the datanode is away, and no administrator has given it up.
-    pub(crate) fn may_return(&self) -> bool {
-        !self.is_usable() && !super::absence::is_decommission(self.state)
-    }
-
-    /// Whether the datanode may receive new data.
-    pub(crate) fn is_writable(&self) -> bool {
-        self.is_usable() && self.state == OperationalState::InService
-    }
-
-    /// Finds a datanode in a list that is sorted by id.
-    pub(crate) fn find(nodes: &[Self], id: DatanodeId) -> Option<&Self> {
-        let index = nodes.binary_search_by_key(&id, |node| node.id);
-        nodes.get(index.ok()?)
-    }
-}
 
 /// The parts of a registration that the registry stores.
 #[derive(Debug, Clone)]
@@ -94,20 +58,11 @@ struct Node {
     contender: Option<Process>,
     health: Health,
     layout_version: u32,
-    storage: Vec<StorageReport>,
-    /// The sum of `storage`.
-    space: Space,
+    disks: Disks,
     /// The report in its last heartbeat, and its time minus SCM's then.
     report: Option<(Option<DatanodeReport>, i64)>,
     queue: CommandQueue,
     report_sequence: Arc<Mutex<ReportSequence>>,
-}
-
-impl Node {
-    fn set_storage(&mut self, storage: Vec<StorageReport>) {
-        self.space = Space::of(storage.iter());
-        self.storage = storage;
-    }
 }
 
 #[derive(Debug)]
@@ -207,8 +162,7 @@ impl Nodes {
             contender: None,
             health: Health::Healthy,
             layout_version: 0,
-            storage: Vec::new(),
-            space: Space::default(),
+            disks: Disks::default(),
             report: None,
             queue: CommandQueue::default(),
             report_sequence: Arc::new(Mutex::ranked(Rank::Report, ReportSequence::default())),
@@ -280,18 +234,14 @@ impl Nodes {
             node.registered = Some(now);
             node.last_heartbeat = now;
             node.health = Health::Healthy;
-            node.set_storage(storage);
+            node.disks = Disks::default();
+            node.disks.set(storage);
             node.queue.reset();
         }
     }
 
     /// Records a heartbeat. Returns `None` if the datanode must register first, otherwise whether it was stale.
-    pub(crate) fn heartbeat(
-        &self,
-        id: DatanodeId,
-        storage: Vec<StorageReport>,
-        now: Duration,
-    ) -> Option<bool> {
+    pub(crate) fn heartbeat(&self, id: DatanodeId, now: Duration) -> Option<bool> {
         let mut state = self.state.write();
         state.tick(now);
         let known = state.nodes.get_mut(&id);
@@ -301,12 +251,28 @@ impl Nodes {
             return None;
         }
         node.last_heartbeat = now;
-        if !storage.is_empty() {
-            node.set_storage(storage);
-        }
         let returned = node.health != Health::Healthy;
+        if returned {
+            node.disks.await_replicas();
+        }
         node.health = Health::Healthy;
         Some(returned)
+    }
+
+    /// Keeps the disks in a heartbeat, if it names any. Must precede the replicas of that heartbeat.
+    pub(crate) fn set_disks(&self, id: DatanodeId, storage: Vec<StorageReport>) {
+        if !storage.is_empty()
+            && let Some(node) = self.state.write().nodes.get_mut(&id)
+        {
+            node.disks.set(storage);
+        }
+    }
+
+    /// Records that the replicas of a registration or a heartbeat are applied.
+    pub(crate) fn record_replicas(&self, id: DatanodeId) {
+        if let Some(node) = self.state.write().nodes.get_mut(&id) {
+            node.disks.record_replicas();
+        }
     }
 
     /// Restarts the timeouts of a datanode that waits for its turn to register.
@@ -489,41 +455,22 @@ impl Nodes {
     /// Returns the room on a datanode's best disk. A new datanode reports no disks until it has formatted them.
     pub(crate) fn room(&self, id: DatanodeId) -> Room {
         let state = self.state.read();
-        let disks = state
-            .nodes
-            .get(&id)
-            .into_iter()
-            .flat_map(|node| &node.storage);
-        disks.map(Room::of).max().unwrap_or(Room::Low)
+        let room = state.nodes.get(&id).and_then(|node| node.disks.room());
+        room.unwrap_or(Room::Low)
     }
 
     /// Returns the free bytes of a datanode's best disk, which limit the size of a new replica.
     pub(crate) fn largest_free(&self, id: DatanodeId) -> u64 {
         let state = self.state.read();
-        let disks = state
-            .nodes
-            .get(&id)
-            .into_iter()
-            .flat_map(|node| &node.storage);
-        disks
-            .filter(|disk| !disk.failed && disk.drain.is_none())
-            .map(|disk| disk.remaining)
-            .max()
-            .unwrap_or(0)
+        let free = state.nodes.get(&id).and_then(|it| it.disks.largest_free());
+        free.unwrap_or(0)
     }
 
-    /// Whether a datanode reports disks, and none has failed.
+    /// Whether a datanode reports disks, none has failed, and SCM has applied the report of their replicas.
     pub(crate) fn has_all_disks(&self, id: DatanodeId) -> bool {
         let state = self.state.read();
-        state.nodes.get(&id).is_some_and(|node| {
-            !node.storage.is_empty() && node.storage.iter().all(|disk| !disk.failed)
-        })
-    }
-
-    /// Whether the known replicas of a usable datanode are all that it has. A disk that is out of service may only be
-    /// unmounted. And a datanode that returns is usable before its report is applied, under the lock of its sequence.
-    pub(crate) fn is_fully_reported(&self, id: DatanodeId) -> bool {
-        self.has_all_disks(id) && self.report_sequence(id).is_some_and(|it| !it.is_locked())
+        let node = state.nodes.get(&id);
+        node.is_some_and(|node| node.disks.is_complete())
     }
 
     /// Returns a datanode that is not dead, and whose software lacks a capability.
@@ -548,9 +495,8 @@ impl Nodes {
     /// Returns the lowest number of working disks among these datanodes.
     pub(crate) fn fewest_disks(&self, ids: &[DatanodeId]) -> usize {
         let state = self.state.read();
-        let disks = |node: &Node| node.storage.iter().filter(|disk| !disk.failed).count();
         let known = ids.iter().filter_map(|id| state.nodes.get(id));
-        known.map(disks).min().unwrap_or(0)
+        known.map(|node| node.disks.working()).min().unwrap_or(0)
     }
 
     /// Returns the total space of the datanodes that are `counted` and not dead.
@@ -558,7 +504,7 @@ impl Nodes {
         let state = self.state.read();
         let all = state.nodes.iter();
         let alive = all.filter(|(id, node)| node.health != Health::Dead && counted(**id));
-        Space::of(alive.flat_map(|(_, node)| &node.storage))
+        Space::of(alive.flat_map(|(_, node)| node.disks.reports()))
     }
 
     /// Returns the status of all datanodes in id order.
@@ -571,7 +517,7 @@ impl Nodes {
                 let status = NodeStatus {
                     details: node.details.clone(),
                     health: node.health,
-                    storage: node.storage.clone(),
+                    storage: node.disks.reports().to_vec(),
                     last_heartbeat: node.last_heartbeat,
                     heard: node.report.is_some(),
                     report: node.report.as_ref().and_then(|(report, _)| report.clone()),
@@ -590,7 +536,7 @@ fn view(id: DatanodeId, node: &Node) -> NodeView {
         id,
         health: node.health,
         registered: node.registered.is_some(),
-        remaining: node.space.remaining,
+        remaining: node.disks.remaining(),
         rack: Rack::named(node.details.network_location()),
         state: if is_replaced(&node.details) {
             OperationalState::Decommissioned
@@ -638,14 +584,28 @@ mod tests {
     }
 
     #[test]
-    fn a_datanode_may_have_further_replicas_while_its_report_is_applied() {
-        let nodes = nodes();
-        let sequence = nodes.track(node_id(1), &details(1), Duration::ZERO);
-        let applying = sequence.lock();
-        register(&nodes, 1, vec![disk(9, false)], Duration::ZERO);
-        assert!(!nodes.is_fully_reported(node_id(1)));
-        drop(applying);
-        assert!(nodes.is_fully_reported(node_id(1)));
+    fn a_disk_counts_only_while_its_replicas_are_known() {
+        let (nodes, id) = (nodes(), node_id(1));
+        let assert_counts_after_replicas = || {
+            assert!(!nodes.has_all_disks(id));
+            nodes.record_replicas(id);
+            assert!(nodes.has_all_disks(id));
+        };
+        for _ in 0..2 {
+            register(&nodes, 1, vec![disk(9, false)], Duration::ZERO);
+            assert_counts_after_replicas();
+        }
+        nodes.set_disks(id, vec![disk(8, false)]);
+        assert!(nodes.has_all_disks(id));
+        nodes.set_disks(id, vec![disk(9, true)]);
+        assert!(!nodes.has_all_disks(id));
+        nodes.record_replicas(id);
+        nodes.set_disks(id, vec![disk(9, false)]);
+        assert_counts_after_replicas();
+        let silence = [2, 4, 5].map(|at| nodes.refresh(Duration::from_secs(at)));
+        assert_eq!(silence.concat(), [(id, Health::Stale)]);
+        nodes.heartbeat(id, Duration::from_secs(6));
+        assert_counts_after_replicas();
     }
 
     #[test]
@@ -658,7 +618,7 @@ mod tests {
         // Either a health check or a heartbeat may be the first to run after a pause.
         assert!(nodes.refresh(at(60)).is_empty());
         assert_eq!(nodes.age(node_id(1), at(60)), Some(at(2)));
-        assert_eq!(nodes.heartbeat(node_id(1), vec![], at(90)), Some(false));
+        assert_eq!(nodes.heartbeat(node_id(1), at(90)), Some(false));
         assert!(nodes.refresh(at(91)).is_empty());
         assert_eq!(nodes.uptime(at(91)), at(3));
         // After the pause, heartbeat timeouts run again.
@@ -672,8 +632,8 @@ mod tests {
         register(&nodes, 1, vec![], at(0));
         assert!(nodes.refresh(at(4)).is_empty());
         assert_eq!(nodes.refresh(at(5)), [(node_id(1), Health::Stale)]);
-        assert_eq!(nodes.heartbeat(node_id(1), vec![], at(6)), Some(true));
-        assert_eq!(nodes.heartbeat(node_id(1), vec![], at(6)), Some(false));
+        assert_eq!(nodes.heartbeat(node_id(1), at(6)), Some(true));
+        assert_eq!(nodes.heartbeat(node_id(1), at(6)), Some(false));
         assert_eq!(nodes.refresh(at(16)), [(node_id(1), Health::Dead)]);
         assert_eq!(nodes.registered(), 0);
     }
@@ -682,14 +642,14 @@ mod tests {
     fn unknown_expected_and_dead_datanodes_have_to_register() {
         let nodes = nodes();
         let at = Duration::from_secs;
-        assert_eq!(nodes.heartbeat(node_id(1), vec![], at(0)), None);
+        assert_eq!(nodes.heartbeat(node_id(1), at(0)), None);
         nodes.track(node_id(1), &details(1), at(0));
-        assert_eq!(nodes.heartbeat(node_id(1), vec![], at(0)), None);
+        assert_eq!(nodes.heartbeat(node_id(1), at(0)), None);
         assert_eq!(nodes.refresh(at(10)), [(node_id(1), Health::Dead)]);
         register(&nodes, 1, vec![], at(11));
         assert!(nodes.views()[0].is_usable());
         nodes.refresh(at(21));
-        assert_eq!(nodes.heartbeat(node_id(1), vec![], at(22)), None);
+        assert_eq!(nodes.heartbeat(node_id(1), at(22)), None);
     }
 
     #[test]
@@ -710,7 +670,7 @@ mod tests {
                 .iter()
                 .all(|node| node.health == Health::Healthy)
         );
-        assert_eq!(nodes.heartbeat(node_id(1), vec![], at(20)), None);
+        assert_eq!(nodes.heartbeat(node_id(1), at(20)), None);
     }
 
     #[test]

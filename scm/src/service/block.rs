@@ -339,23 +339,22 @@ impl BlockService {
             };
             self.nodes.space(|id| !is_leaving(id))
         };
-        // Before the replicas: a datanode that returns in between must be among the absent or among the holders.
-        let mut absent = self.cluster.node_views();
-        let may_have_more = |it: &NodeView| it.is_usable() && !self.nodes.is_fully_reported(it.id);
-        absent.retain(|node| node.may_return() || may_have_more(node));
-        let locations = body.container_i_ds.iter().map(|wire_id| {
-            let id = id_from_wire(*wire_id);
-            let pipeline = id.and_then(|id| self.location(id, &absent));
-            let is_lost = pipeline.is_none() && id.is_none_or(|id| self.is_lost(id, &absent));
-            ContainerLocation {
-                container_id: *wire_id,
-                pipeline,
-                lost: Some(is_lost),
-            }
-        });
+        let locate = |absent: &[NodeView]| {
+            Vec::from_iter(body.container_i_ds.iter().map(|wire_id| {
+                let id = id_from_wire(*wire_id);
+                let pipeline = id.and_then(|id| self.location(id, absent));
+                let is_lost = pipeline.is_none() && id.is_none_or(|id| self.is_lost(id, absent));
+                ContainerLocation {
+                    container_id: *wire_id,
+                    pipeline,
+                    lost: Some(is_lost),
+                }
+            }))
+        };
+        let locations = with_absent(|| self.absent_datanodes(), locate);
         let awaiting_reports = Some(self.awaits_reports());
         Ok(GetContainerLocationsResponse {
-            locations: locations.collect(),
+            locations,
             client_rack: None,
             awaiting_reports,
             datanodes: u32::try_from(self.cluster.staying_datanodes()).ok(),
@@ -367,6 +366,13 @@ impl BlockService {
                 .map(|count| self.any_datanodes(count))
                 .unwrap_or_default(),
         })
+    }
+
+    /// Returns the datanodes that may have replicas beyond the known ones.
+    fn absent_datanodes(&self) -> Vec<NodeView> {
+        let mut nodes = self.cluster.node_views();
+        nodes.retain(|it| it.may_return() || (it.is_usable() && !self.nodes.has_all_disks(it.id)));
+        nodes
     }
 
     fn any_datanodes(&self, count: u32) -> Vec<hdds::DatanodeDetailsProto> {
@@ -462,6 +468,22 @@ impl BlockService {
     }
 }
 
+/// Runs `locate` with all datanodes that are absent before or after it. The replicas of a disk that returns or fails
+/// meanwhile may be unlisted, and must not count as lost. `list_absent` sorts by id.
+fn with_absent<T>(list_absent: impl Fn() -> Vec<NodeView>, locate: impl Fn(&[NodeView]) -> T) -> T {
+    let mut absent = list_absent();
+    loop {
+        let located = locate(&absent);
+        let mut further = list_absent();
+        further.retain(|node| NodeView::find(&absent, node.id).is_none());
+        if further.is_empty() {
+            return located;
+        }
+        absent.extend(further);
+        absent.sort_by_key(|node| node.id);
+    }
+}
+
 /// Whether an `absent` datanode may have a replica beside the `listed` ones. That of an abandoned container is void.
 fn has_absent_holders(container: &Container, listed: &[Replica], absent: &[NodeView]) -> bool {
     let may_hold = |id| container.may_be_on(id) && listed.iter().all(|it| it.node != id);
@@ -469,4 +491,32 @@ fn has_absent_holders(container: &Container, listed: &[Replica], absent: &[NodeV
         container.state,
         LifeCycleState::Deleting | LifeCycleState::Deleted
     ) && absent.iter().any(|node| may_hold(node.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+    use crate::node::{Health, OperationalState, Rack};
+    use crate::testing::node_id;
+
+    #[test]
+    fn datanodes_that_leave_or_return_during_a_lookup_count_as_absent() {
+        let view = |n| NodeView {
+            id: node_id(n),
+            health: Health::Healthy,
+            registered: true,
+            remaining: 0,
+            state: OperationalState::InService,
+            rack: Rack::named(""),
+        };
+        let away = Cell::new(2);
+        let locate = |absent: &[NodeView]| {
+            away.set(1);
+            absent.to_vec()
+        };
+        let absent = with_absent(|| vec![view(away.get())], locate);
+        assert_eq!(absent, [view(1), view(2)]);
+    }
 }

@@ -6,6 +6,10 @@ use std::time::Duration;
 use ozone_common::clock::ManualClock;
 use ozone_proto::hdds::LifeCycleState;
 use ozone_proto::hdds::ReplicationFactor::Three;
+use ozone_proto::hdds::block::{
+    GetContainerLocationsRequest, Type, scm_block_location_request::Body as RequestBody,
+    scm_block_location_response::Body as ResponseBody,
+};
 use ozone_proto::scm::command::Body;
 use ozone_proto::scm::{RegisterRequest, ReplicaState};
 
@@ -55,6 +59,47 @@ async fn late_report_is_ignored() {
         [],
         "the late report caused a command"
     );
+    server.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_heartbeat_does_not_hide_a_disk_that_may_return() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = start(&config(dir.path())).await;
+    let om = FakeOm::connect(&server).await;
+    let mut datanodes = three_datanodes(&server).await;
+    let container = closed_container(&om, &mut datanodes).await;
+    let first = &mut datanodes[0];
+    first.disks = first.registration().storage;
+    first.disks[0].failed = true;
+    first.containers.clear();
+    first.heartbeat().await;
+    first.disks[0].failed = false;
+    first.heartbeat_numbered(first.sent - 1).await;
+    let request = RequestBody::GetContainerLocationsRequest(GetContainerLocationsRequest {
+        container_i_ds: vec![container],
+        ..GetContainerLocationsRequest::default()
+    });
+    let response = om.call(Type::GetContainerLocations, request).await;
+    let Some(ResponseBody::GetContainerLocationsResponse(found)) = response.body else {
+        panic!("{response:?}");
+    };
+    let pipeline = found.locations[0].pipeline.as_ref().unwrap();
+    assert!(pipeline.absent_holders(), "{pipeline:?}");
+    server.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_response_names_the_time_that_its_heartbeat_spent_in_scm() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = start(&config(dir.path())).await;
+    let mut datanode = FakeDatanode::new(&server, 1).await;
+    datanode.register().await;
+    // A change waits for a pass of the coordinator.
+    datanode.write(7, 1, 10);
+    let sent = std::time::Instant::now();
+    let at_scm = Duration::from_micros(datanode.heartbeat().await.handling_us);
+    assert!(!at_scm.is_zero() && at_scm <= sent.elapsed());
     server.shutdown().await;
 }
 

@@ -110,6 +110,19 @@ fn a_removed_file_is_an_error_and_not_zeros() {
 }
 
 #[test]
+fn a_disk_that_leaves_during_a_read_is_not_taken_for_damaged_data() {
+    let faulty = FaultyDisk::new(Arc::new(RealDisk));
+    let fixture = Fixture::new(faulty.clone());
+    let container = fixture.container();
+    put(&container, 7, 1, 0, &data(3_000, 1));
+    let row = container.readable_block(7, 0).unwrap();
+    let plan = container.plan_read(7, row, (0, None), 4096).unwrap();
+    faulty.power_off();
+    let read = plan.read(&container, 0).map(drop);
+    assert_eq!(read.unwrap_err().code, Code::IoException);
+}
+
+#[test]
 fn reads_of_damaged_data_report_the_cause_until_repair() {
     let fixture = Fixture::real();
     let container = fixture.container();

@@ -33,6 +33,8 @@ pub(crate) struct FakeDatanode {
     pub(crate) no_quorum: bool,
     /// Containers that each heartbeat requests to close.
     pub(crate) to_close: Vec<i64>,
+    /// The disks that each heartbeat reports.
+    pub(crate) disks: Vec<StorageReport>,
     /// All received commands.
     pub(crate) received: Vec<Body>,
     pub(crate) sent: u64,
@@ -61,6 +63,7 @@ impl FakeDatanode {
             deferrals: 0,
             no_quorum: false,
             to_close: Vec::new(),
+            disks: Vec::new(),
             received: Vec::new(),
             sent: 0,
             incarnation: 1,
@@ -141,7 +144,7 @@ impl FakeDatanode {
             report: None,
             datanode_uuid: self.uuid.to_string(),
             cluster_id: self.cluster.0.clone(),
-            storage: Vec::new(),
+            storage: self.disks.clone(),
             full_report: true,
             containers: self.containers.values().cloned().collect(),
             pipelines: self.pipelines.values().cloned().collect(),
