@@ -47,6 +47,7 @@ fn infer_records(
     records: &mut Records,
 ) -> Result<bool, StartError> {
     let has_run = records.are_lost(disk, &settings.id_dir)?;
+    tracing::info!(volumes = ?settings.data_dirs, "no disk is known yet, so the start waits for each");
     let (empty, formatted): (Vec<_>, Vec<_>) = settings
         .data_dirs
         .iter()
@@ -142,6 +143,14 @@ impl VolumeOpener {
             version.check(dir, &owner.cluster_id, &owner.datanode)?;
         }
         probe(&*self.disk, dir)?;
+        Ok(found)
+    }
+
+    /// Like [`Self::admit`], and waits for the disk itself, because the page cache hides one that hangs. Blocking.
+    pub(crate) fn reach(&self, dir: &Path, owner: &Owner) -> Result<Candidate, StartError> {
+        let found = self.admit(dir, owner)?;
+        let synced = self.disk.sync_dir(dir);
+        synced.map_err(StartError::io("sync", dir))?;
         Ok(found)
     }
 

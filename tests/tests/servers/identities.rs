@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sys::stat::Mode;
+use nix::unistd::mkfifo;
 use ozone_tests::blocks::BlockLocation;
 use ozone_tests::content::bytes;
 use ozone_tests::ports::free_ports;
@@ -202,6 +204,39 @@ fn a_datanode_that_starts_with_a_dead_disk_serves_the_other_and_reports_the_dead
         // From now on the directory is unreadable.
         fs::write(dead.join("hdds"), "").unwrap();
     }
+}
+
+#[test]
+fn a_datanode_starts_without_a_disk_that_hangs_and_uses_it_when_it_answers() {
+    let mut cluster = Daemons::new(DaemonOptions::single_replica());
+    let dirs = ["one", "two"].map(|name| cluster.dir().join(name));
+    let list = format!("{},{}", dirs[0].display(), dirs[1].display());
+    cluster.set_datanode_property(1, DIRS, &list);
+    cluster.start_servers();
+    create_old_key(&cluster);
+    let info = cluster.succeed(&["sh", "key", "info", "vol/bucket/old"]);
+    let block = &BlockLocation::parse_all(&info)[0];
+    let slow = dirs.iter().find(|dir| block.read(dir).is_some()).unwrap();
+    cluster.kill9(FIRST);
+
+    // The open of a FIFO hangs until it has a writer.
+    let (version, aside) = (slow.join("hdds/VERSION"), cluster.dir().join("VERSION"));
+    fs::rename(&version, &aside).unwrap();
+    mkfifo(&version, Mode::S_IRWXU).unwrap();
+    cluster.spawn(FIRST);
+    wait_for(TIMEOUT, || cluster.ready(FIRST));
+    cluster
+        .doctor()
+        .finds("disk_failed", &[slow.to_str().unwrap(), "does not answer"]);
+
+    let _writer = fs::File::options().write(true).open(&version).unwrap();
+    fs::rename(&aside, &version).unwrap();
+    await_log(&cluster, "data volume is in service", 1);
+    wait_for(TIMEOUT, || {
+        let read = cluster.ozone(&["sh", "key", "cat", "vol/bucket/old"]);
+        let is_intact = read.stdout == bytes(1, KEY_BYTES);
+        is_intact.then_some(()).ok_or(format!("{:?}", read.status))
+    });
 }
 
 #[test]
