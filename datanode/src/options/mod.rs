@@ -26,6 +26,7 @@ pub use self::reserve::Reserve;
 pub(crate) const CLIENT_KEY: &str = "hdds.container.ipc.port";
 /// Port of the listener for other datanodes.
 pub(crate) const PEER_KEY: &str = "hdds.container.ratis.server.port";
+pub(crate) const ELECTION_TIMEOUT_KEY: &str = "hdds.ratis.leader.election.minimum.timeout.duration";
 /// Address of metrics and health.
 pub(crate) const HTTP_KEY: &str = "hdds.datanode.http-address";
 
@@ -99,6 +100,8 @@ pub(crate) struct Settings {
     pub(crate) max_log_bytes: u64,
     /// Shortest silence after which a pipeline replaces its leader.
     pub(crate) election_timeout: Duration,
+    /// How long a member of a pipeline waits for the reply to a Raft request.
+    pub(crate) request_timeout: Duration,
     pub(crate) heartbeat: Duration,
     pub(crate) fill_rate_window: Duration,
     pub(crate) full_report: Duration,
@@ -162,8 +165,8 @@ impl Settings {
             cache_bytes: usize::try_from(cache).unwrap_or(64 << 20),
             container_size: size("ozone.scm.container.size")?,
             max_log_lag: config.get_int("hdds.container.ratis.log.purge.gap")?,
-            election_timeout: config
-                .get_duration("hdds.ratis.leader.election.minimum.timeout.duration")?,
+            election_timeout: config.get_duration(ELECTION_TIMEOUT_KEY)?,
+            request_timeout: config.get_duration("hdds.ratis.raft.server.rpc.request.timeout")?,
             max_log_bytes: size("hdds.container.ratis.log.max.size")?,
             heartbeat: config.get_duration("hdds.heartbeat.interval")?,
             fill_rate_window: config.get_duration("hdds.datanode.fill.rate.window")?,

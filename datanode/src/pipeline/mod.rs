@@ -109,6 +109,7 @@ pub(crate) struct Pipelines {
     max_log_lag: u64,
     max_log_bytes: u64,
     election_timeout: Duration,
+    request_timeout: Duration,
     open: DashMap<Uuid, Arc<Pipeline>>,
     /// Pipelines that could not be reopened, until SCM closes them.
     failed: DashMap<Uuid, FailedPipeline>,
@@ -145,6 +146,7 @@ impl Pipelines {
             max_log_lag: settings.max_log_lag,
             max_log_bytes: settings.max_log_bytes,
             election_timeout: settings.election_timeout,
+            request_timeout: settings.request_timeout,
             open: DashMap::new(),
             failed: DashMap::new(),
             lifecycle_lock: tokio::sync::Mutex::default(),

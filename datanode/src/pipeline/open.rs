@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::machine::PipelineStateMachine;
 use super::{FailedPipeline, Member, Pipeline, Pipelines, id_of, members, replay};
 use crate::error::{OpError, OpResult};
+use crate::options::ELECTION_TIMEOUT_KEY;
 use crate::volume::run_blocking;
 
 /// Log entries between flushes; bounds the replay after a crash.
@@ -150,6 +151,8 @@ impl Pipelines {
                 heartbeat: HEARTBEAT_INTERVAL,
                 lease: LEASE,
                 election_timeout: self.election_timeout,
+                election_timeout_key: ELECTION_TIMEOUT_KEY,
+                request_timeout: self.request_timeout,
                 propose_timeout: Duration::from_secs(20),
                 disk: self.disk.clone(),
                 ..RaftOptions::default()

@@ -161,6 +161,11 @@ pub struct RaftOptions {
     pub lease: Duration,
     /// Shortest silence of a leader before an election. A value below `lease` counts as `lease`.
     pub election_timeout: Duration,
+    /// The configuration key of `election_timeout`, for the log.
+    pub election_timeout_key: &'static str,
+    /// Deadline of a vote, a transfer, and the headers of an append, on fast hardware. A late reply is still useful, and
+    /// elections have their own timer, so it only frees the call.
+    pub request_timeout: Duration,
     /// How long a proposal waits for its reply.
     pub propose_timeout: Duration,
     /// How long the leader waits for a further entry that tells the followers of a commit.
@@ -223,6 +228,8 @@ impl Default for RaftOptions {
             heartbeat: Duration::from_millis(150),
             lease: Duration::from_millis(800),
             election_timeout: Duration::from_millis(1200),
+            election_timeout_key: "the election timeout",
+            request_timeout: Duration::from_secs(5),
             propose_timeout: Duration::from_secs(30),
             commit_delay: Duration::ZERO,
             segment_bytes: 8 << 20,

@@ -112,12 +112,23 @@ impl Timing {
 
     /// Returns how long an exchange with a quorum may take, without disks. A slow minority does not count.
     pub(crate) fn network_delay(&self) -> Duration {
+        self.quorum_round_trip().max(self.gaps.recurring())
+    }
+
+    /// Returns the round trip to the nearest quorum if it is near the configured timeout, from which on openraft refuses
+    /// all writes.
+    pub(crate) fn excessive_round_trip(&self) -> Option<Duration> {
+        let limit = self.options.min_election_timeout() * 2 / 3;
+        Some(self.quorum_round_trip()).filter(|time| *time > limit)
+    }
+
+    fn quorum_round_trip(&self) -> Duration {
         let peers = self.round_trips.lock();
         let mut times: Vec<_> = peers.values().map(|(_, meter)| meter.recurring()).collect();
         times.retain(|time| !time.is_zero());
         times.sort_unstable();
         let quorum = times.get(times.len().saturating_sub(1) / 2).copied();
-        quorum.unwrap_or_default().max(self.gaps.recurring())
+        quorum.unwrap_or_default()
     }
 
     /// Returns how long a leader may be silent, and how long a leader waits for its quorum.
@@ -148,6 +159,12 @@ impl Timing {
     pub(crate) fn stretch(&self, deadline: Duration) -> Duration {
         let nominal = self.options.nominal_election_timeout();
         deadline.mul_f64(self.election_timeout().div_duration_f64(nominal).max(1.0))
+    }
+
+    /// Returns how long a request waits for its reply. Never less than the election timeout, which covers a vote.
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.stretch(self.options.request_timeout)
+            .max(self.election_timeout())
     }
 
     pub(crate) fn sustained_fsync(&self) -> Option<Duration> {
@@ -195,6 +212,27 @@ mod tests {
         assert_eq!(measured(0, [400, 700]).election_timeout(), MS * 1200);
         assert_eq!(measured(599, [1, 1]).stretch(MS * 2000), MS * 4000);
         assert_eq!(measured(60_000, [1, 1]).election_timeout(), MAX_TIMEOUT);
+    }
+
+    #[test]
+    fn a_request_waits_for_the_configured_time_and_at_least_for_an_election() {
+        let timeouts = [1, 3000].map(|ms| {
+            let options = RaftOptions {
+                request_timeout: MS * ms,
+                ..RaftOptions::service(1)
+            };
+            Timing::new(&options, Default::default()).request_timeout()
+        });
+        assert_eq!(timeouts, [MS * 900, MS * 3000]);
+    }
+
+    #[test]
+    fn only_a_slow_quorum_needs_a_higher_timeout() {
+        assert_eq!(measured(0, [350, 900]).excessive_round_trip(), None);
+        assert_eq!(
+            measured(0, [700, 900]).excessive_round_trip(),
+            Some(MS * 700)
+        );
     }
 
     #[test]

@@ -127,13 +127,13 @@ impl GroupOptions<'_> {
         let gap: u64 = number(&self.options.config, "ozone.om.ratis.log.purge.gap")?;
         let segment_bytes = self.options.config.get_size("ozone.om.ratis.segment.size");
         let max_log_bytes = self.options.config.get_size("ozone.om.ratis.log.max.size");
-        let election_timeout = self
-            .options
-            .config
-            .get_duration("ozone.om.ratis.minimum.timeout");
+        let duration = |key: &str| self.options.config.get_duration(key).map_err(start);
+        let election_timeout_key = "ozone.om.ratis.minimum.timeout";
         // Also for a single OM: others may join it, and all must have the same lease.
         Ok(RaftOptions {
-            election_timeout: election_timeout.map_err(start)?,
+            election_timeout: duration(election_timeout_key)?,
+            election_timeout_key,
+            request_timeout: duration("ozone.om.ratis.server.request.timeout")?,
             disk: self.options.disk.clone(),
             segment_bytes: segment_bytes.map_err(start)?,
             max_log_bytes: Some(max_log_bytes.map_err(start)?),

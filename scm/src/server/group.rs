@@ -34,14 +34,17 @@ pub(super) async fn open(
         id: identity.scm_id,
         address: address.clone(),
     });
+    let election_timeout_key = "ozone.scm.ha.ratis.leader.election.timeout";
     let config = GroupConfig {
         group_id: identity.group,
         storage_dir: layout.ratis.clone(),
         members: founder.into_iter().collect(),
         options: RaftOptions {
-            election_timeout: options
+            election_timeout: options.config.get_duration(election_timeout_key)?,
+            election_timeout_key,
+            request_timeout: options
                 .config
-                .get_duration("ozone.scm.ha.ratis.leader.election.timeout")?,
+                .get_duration("ozone.scm.ha.ratis.request.timeout")?,
             disk: options.disk.clone(),
             segment_bytes: options.config.get_size("ozone.scm.ha.ratis.segment.size")?,
             max_log_bytes: Some(options.config.get_size("ozone.scm.ha.ratis.log.max.size")?),

@@ -119,6 +119,22 @@ fn with_round_trips_of_350_ms_leaders_stay_and_dead_ones_are_replaced() {
 }
 
 #[test]
+fn with_round_trips_of_a_second_the_log_names_the_key_to_raise() {
+    let links = SlowLinks::new();
+    links.delay_all();
+    let cluster = Daemons::with_oms(DaemonOptions::single_replica(), 2);
+    let leader = Daemon::OmNode(cluster.om_leader());
+    links.set_round_trip(Duration::from_secs(1));
+    wait_for(TIMEOUT, || {
+        let log = cluster.log(leader);
+        let is_named = log.contains("raise ozone.om.ratis.minimum.timeout");
+        is_named.then_some(()).ok_or(log)
+    });
+    links.set_round_trip(Duration::ZERO);
+    cluster.om_leader();
+}
+
+#[test]
 fn a_pipeline_is_created_on_slow_disks() {
     let mut cluster = Daemons::new(DaemonOptions::default());
     let disks = SlowDisks::new(cluster.dir(), "slow");

@@ -172,7 +172,6 @@ pub const IGNORED: &[&str] = &[
     "ozone.om.ranger.service",
     "ozone.om.ratis.server.failure.timeout.duration",
     "ozone.om.ratis.server.leaderelection.pre-vote",
-    "ozone.om.ratis.server.request.timeout",
     "ozone.om.ratis.server.retry.cache.timeout",
     "ozone.om.ratis.snapshot.dir",
     "ozone.om.ratis.snapshot.max.total.sst.size",
@@ -239,7 +238,6 @@ pub const IGNORED: &[&str] = &[
     "ozone.scm.ec.pipeline.minimum",
     "ozone.scm.grpc.port",
     "ozone.scm.ha.dbtransactionbuffer.flush.interval",
-    "ozone.scm.ha.ratis.request.timeout",
     "ozone.scm.ha.ratis.snapshot.threshold",
     "ozone.scm.heartbeat.rpc-timeout",
     "ozone.scm.http-bind-host",
@@ -299,6 +297,34 @@ pub const IGNORED_PREFIXES: &[&str] = &[
 /// Returns whether `name` is an Ozone or Hadoop key that this system ignores.
 pub fn is_ignored(name: &str) -> bool {
     IGNORED.binary_search(&name).is_ok() || IGNORED_PREFIXES.iter().any(|p| name.starts_with(p))
+}
+
+/// Advice for Ratis timeouts without a counterpart, by a part of their names. The first match applies.
+const TIMEOUT_ADVICE: &[(&str, &str)] = &[
+    ("cache", "replies are kept without a time limit"),
+    (".client.", "use ozone.client.write.timeout"),
+    (".watch.", "use ozone.client.write.timeout"),
+    (
+        ".slowness.",
+        "a member is replaced for its lag: use hdds.container.ratis.log.purge.gap",
+    ),
+    ("ozone.om.", "use ozone.om.ratis.minimum.timeout"),
+    (
+        "ozone.scm.",
+        "use ozone.scm.ha.ratis.leader.election.timeout",
+    ),
+    (
+        "hdds.",
+        "use hdds.ratis.leader.election.minimum.timeout.duration",
+    ),
+];
+
+/// Returns what replaces an ignored key, if it is a timeout of Ratis.
+pub(super) fn advice(name: &str) -> Option<&'static str> {
+    let (_, advice) = TIMEOUT_ADVICE
+        .iter()
+        .find(|(part, _)| name.contains(part))?;
+    (name.contains(".ratis.") && name.contains("timeout")).then_some(*advice)
 }
 
 #[cfg(test)]

@@ -68,7 +68,12 @@ impl Config {
         };
         let idle = self.set.iter().filter(idle);
         let named: Vec<_> = idle
-            .map(|(key, entry)| format!("{key} ({})", entry.source))
+            .map(|(key, entry)| match ignored::advice(key) {
+                Some(advice) => {
+                    format!("{key} ({}; no such timeout exists, {advice})", entry.source)
+                }
+                None => format!("{key} ({})", entry.source),
+            })
             .collect();
         match named.is_empty() {
             true => None,
@@ -345,6 +350,30 @@ mod tests {
         assert!(warning.contains("ozone.client.checksum.type (command line)"));
         assert!(warning.contains("ozone.recon.om.db.dir"), "{warning}");
         assert!(!warning.contains("ozone.om.address"), "{warning}");
+    }
+
+    #[test]
+    fn a_ratis_timeout_takes_effect_or_its_warning_names_the_key_to_use() {
+        let warning = |key: &str| Config::from_pairs([(key, "9s")]).unwrap().warning();
+        for key in [
+            "ozone.om.ratis.server.request.timeout",
+            "ozone.scm.ha.ratis.request.timeout",
+            "hdds.ratis.raft.server.rpc.request.timeout",
+        ] {
+            assert_eq!(warning(key), None);
+        }
+        for key in [
+            "ozone.om.ratis.server.failure.timeout.duration",
+            "ozone.scm.ha.ratis.server.failure.timeout",
+            "hdds.ratis.raft.server.rpc.slowness.timeout",
+            "hdds.ratis.raft.server.notification.no-leader.timeout",
+            "hdds.ratis.raft.server.watch.timeout",
+            "hdds.ratis.raft.client.rpc.request.timeout",
+        ] {
+            let text = warning(key).unwrap();
+            let (_, other) = text.trim_end_matches(')').rsplit_once("use ").unwrap();
+            assert!(keys::spec(other).is_some(), "{text}");
+        }
     }
 
     #[test]

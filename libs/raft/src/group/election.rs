@@ -25,6 +25,7 @@ pub(super) fn start(group: &Arc<Group>, preferred: bool) {
         term: 0,
         elections: 0,
         jitter: jitter(),
+        has_warned: false,
     };
     let task = supervisor::spawn("raft-elections", timer.run(Arc::downgrade(group)));
     group.tasks.lock().push(task.abort_handle());
@@ -42,11 +43,14 @@ struct Timer {
     /// long for a majority is as quick as ever.
     elections: u32,
     jitter: f64,
+    /// Whether the log has reported the present period of long round trips.
+    has_warned: bool,
 }
 
 impl Timer {
     async fn run(mut self, group: Weak<Group>) {
         while let Some(group) = group.upgrade() {
+            self.warn_of_round_trips(&group);
             let Ok(pause) = self.check(&group).await else {
                 return;
             };
@@ -58,6 +62,19 @@ impl Timer {
                 sleep(due.elapsed().min(heartbeat * 5)).await;
             }
         }
+    }
+
+    fn warn_of_round_trips(&mut self, group: &Group) {
+        let excessive = group.timing.excessive_round_trip();
+        if let Some(time) = excessive.filter(|_| !self.has_warned) {
+            let (ms, key) = (time.as_millis(), group.options.election_timeout_key);
+            tracing::warn!(
+                group = %group.id,
+                "a round trip to the quorum takes {ms} ms, so writes may stop: raise {key} to {}ms",
+                ms * 3
+            );
+        }
+        self.has_warned = excessive.is_some();
     }
 
     /// Campaigns if that is due, and returns the time until the next check. Fails if the group has stopped.

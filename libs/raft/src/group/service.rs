@@ -161,7 +161,13 @@ impl Group {
                 next_notice = Instant::now() + NOTICE_INTERVAL;
             } else if Instant::now() >= next_notice {
                 next_notice = Instant::now() + NOTICE_INTERVAL;
-                explain_wait(is_empty, &self.timings(), addresses.iter().zip(&replies));
+                let key = self.options.election_timeout_key;
+                explain_wait(
+                    is_empty,
+                    key,
+                    &self.timings(),
+                    addresses.iter().zip(&replies),
+                );
             }
             let is_settled =
                 is_voter && stored.get_node(&self.me) == Some(&self.at_common_layout(&config.own));
@@ -325,6 +331,7 @@ impl Group {
 /// Logs why this member has no leader.
 fn explain_wait<'a>(
     is_empty: bool,
+    timeout_key: &str,
     timings: &Timings,
     replies: impl Iterator<Item = (&'a String, &'a Option<AnnounceReply>)>,
 ) {
@@ -348,5 +355,5 @@ fn explain_wait<'a>(
             "cannot join yet: no running member has a state. A new service starts when all of its members run without --bootstrap"
         }
     };
-    tracing::warn!(?silent, ?timings, "{reason}");
+    tracing::warn!(?silent, ?timings, timeout_key, "{reason}");
 }

@@ -197,14 +197,28 @@ impl Tenure {
     }
 
     /// Like [`Group::propose`], but waits for as long as the tenure lasts. The command is applied before this member's
-    /// next tenure begins, or never. A suspended tenure can refuse it with [`RaftError::NotLeader`], and resume later.
+    /// next tenure begins, or never.
+    ///
+    /// A suspension only delays it. The tenure's state may outlast that, so no later leader would repeat the command.
     pub fn propose(&self, data: Bytes) -> BoxFuture<'_, Result<Bytes>> {
+        let attempts = async move {
+            let mut phase = self.phase.subscribe();
+            loop {
+                let reply = self.group.propose_without_timeout(data.clone()).await;
+                let was_suspended = self.is_interrupted() || phase.has_changed().unwrap_or(false);
+                if !(was_suspended && matches!(reply, Err(RaftError::NotLeader { .. }))) {
+                    return reply;
+                }
+                // `self` holds the sender.
+                let _ = phase.wait_for(|now| *now == Phase::Serving).await;
+            }
+        };
         Box::pin(async move {
             let _proposing = self.group.service.proposing.read().await;
             tokio::select! {
                 biased;
                 () = self.ended() => Err(RaftError::LeaderChanged { leader: None }),
-                reply = self.group.propose_without_timeout(data) => reply,
+                reply = attempts => reply,
             }
         })
     }

@@ -35,9 +35,6 @@ type RpcError = RPCError<Types>;
 
 /// Maximum message size in bytes; well above the largest entry.
 pub(super) const MAX_MESSAGE: usize = 64 << 20;
-/// Deadline of a vote, a transfer, and the headers of an append. A late reply is still useful, and elections have their
-/// own timer, so it only frees the call.
-const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Channels by address.
 pub(crate) struct Connections {
@@ -182,7 +179,7 @@ impl PeerClient {
         action: RPCTypes,
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     ) -> Result<T, RpcError> {
-        let limit = self.timing.stretch(RPC_TIMEOUT);
+        let limit = self.timing.request_timeout();
         match tokio::time::timeout(limit, call).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
             Ok(Err(status)) => Err(unreachable(&status)),

@@ -195,6 +195,28 @@ async fn a_tenure_is_suspended_without_a_quorum_and_ends_with_its_term() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_proposal_of_a_suspended_tenure_is_applied_when_the_quorum_returns() {
+    let mut cluster = three().await;
+    let at = cluster.leader(id()).await;
+    let group = cluster.members[at].group(id()).clone();
+    let tenure = group.next_tenure().await.unwrap();
+    for other in (0..3).filter(|other| *other != at) {
+        cluster.members[other].kill().await;
+    }
+    tenure.interrupted().await;
+    let quorum_returns = async {
+        // These take twice as long as the first refusal of the tenure's proposal.
+        for _ in 0..2 {
+            group.propose("refused=1".into()).await.unwrap_err();
+        }
+        serve(&mut cluster, (at + 1) % 3, 3).await;
+    };
+    let (reply, ()) = tokio::join!(tenure.propose("k=2".into()), quorum_returns);
+    reply.unwrap();
+    cluster.wait_for(at, id(), "k", "2").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_differs_takes_a_new_copy() {
     let cluster = three().await;
     let compare = async || {
