@@ -177,7 +177,7 @@ impl Objects {
             self,
             ServiceListRequest,
             ServiceListResponse,
-            ServiceListRequest {}
+            ServiceListRequest::default()
         )?;
         if !response.encrypts() {
             let message = "the OMs are older than this client supports: upgrade all servers to release 0.4.0, and run its `ozone admin upgrade finalize`";

@@ -7,6 +7,9 @@ use ozone_model::hadoop::trash::{
     CURRENT, PRIVATE_MODE, Privacy, TRASH, checkpoint_name, is_expired, with_suffix,
 };
 use ozone_proto::namespace::SetAttrRequest;
+use ozone_proto::om::ServiceListRequest;
+use ozone_proto::om::om_request::Body as Request;
+use ozone_proto::om::om_response::Body as Reply;
 use time::OffsetDateTime;
 
 use super::Ofs;
@@ -151,7 +154,7 @@ impl Trash {
     }
 
     /// Removes the expired checkpoints of a bucket, or with `all` the whole content of the trash. Returns the removed
-    /// paths. A checkpoint must have expired by the clocks of both this host and the OM.
+    /// paths. A checkpoint must have expired by this host's clock, and by the guarded clock of the OM.
     pub async fn expunge(&self, ofs: &Ofs, bucket: &OfsPath, all: bool) -> Result<Vec<OfsPath>> {
         let Some(root) = self.root(bucket) else {
             return Ok(Vec::new());
@@ -174,7 +177,7 @@ impl Trash {
                     continue;
                 }
                 if !all && oldest_at_om.is_none() {
-                    oldest_at_om = Some(om_time(ofs, &root).await? - self.keep);
+                    oldest_at_om = Some(om_cutoff(ofs, self.keep).await?);
                 }
                 if oldest_at_om.is_some_and(|oldest| !is_expired(&entry.name, oldest)) {
                     continue;
@@ -185,6 +188,21 @@ impl Trash {
             }
         }
     }
+}
+
+/// Returns the time up to which the OM can prove that all timestamps are at least `age` old.
+async fn om_cutoff(ofs: &Ofs, age: Duration) -> Result<OffsetDateTime> {
+    let request = Request::ServiceListRequest(ServiceListRequest {
+        age_ms: Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
+    });
+    let call = ofs.client.call_om(request, |reply| match reply {
+        Reply::ServiceListResponse(list) => Some(list.cutoff_ms),
+        _ => None,
+    });
+    let cutoff_ms = call.await?.ok_or(OfsError::Refused(
+        "The OM cannot tell the age of the trash, because its clock is in doubt or it is not upgraded: see `ozone doctor`",
+    ))?;
+    Ok(OffsetDateTime::UNIX_EPOCH.saturating_add(time::Duration::milliseconds(cutoff_ms)))
 }
 
 /// Reads the OM's clock, by recording an access to `dir`.

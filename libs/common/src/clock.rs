@@ -18,6 +18,15 @@ pub const PLAUSIBLE_GAP: Duration = Duration::from_hours(24);
 /// Assumption: a smaller step of the wall clock, in ms, matters to no age.
 const MIN_JUMP_MS: u128 = 1000;
 
+/// Returns the part of the gap between two wall times that may be a jump: what exceeds both the time that is `known` to
+/// have passed and [`PLAUSIBLE_GAP`]. All values are in ms. The OM, SCM and mirrors judge their stored times by this rule.
+pub fn implausible_ms(earlier_ms: u64, later_ms: u64, known_ms: u64) -> u64 {
+    later_ms
+        .saturating_sub(earlier_ms)
+        .saturating_sub(known_ms)
+        .saturating_sub(PLAUSIBLE_GAP.as_millis() as u64)
+}
+
 /// The future returned by [`Clock::sleep`].
 pub type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -215,6 +224,13 @@ mod tests {
             clock.advance(age);
             assert_eq!(jumps.read(&clock).cutoff_ms(age), Some(wall_ms));
         }
+    }
+
+    #[test]
+    fn only_a_gap_beyond_the_known_time_and_a_day_is_implausible() {
+        let day_ms = PLAUSIBLE_GAP.as_millis() as u64;
+        let excess = [0, day_ms + 12, day_ms + 15].map(|later_ms| implausible_ms(5, later_ms, 7));
+        assert_eq!(excess, [0, 0, 3]);
     }
 
     #[test]

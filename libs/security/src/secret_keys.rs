@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hmac::{Hmac, KeyInit, Mac};
-use ozone_common::clock::PLAUSIBLE_GAP;
+use ozone_common::clock::implausible_ms;
 use ozone_common::rng::Rng;
 use parking_lot::RwLock;
 use sha2::Sha256;
@@ -154,12 +154,10 @@ impl SecretKeys {
     /// Suppose that SCM starts with a clock that is 40 days ahead. By `now_ms` it would delete the key with which the OMs
     /// still sign, and datanodes would refuse all tokens. The result therefore follows a jump only at the next rotation.
     pub fn next_created_ms(&self, now_ms: u64, policy: &RotationPolicy) -> u64 {
-        let max_gap_ms = millis(policy.rotate_after.saturating_add(PLAUSIBLE_GAP));
         self.list().first().map_or(now_ms, |newest| {
-            let plausible_ms = issued_ms(newest, policy).saturating_add(max_gap_ms);
-            now_ms
-                .min(plausible_ms)
-                .min(newest.expires_ms.saturating_sub(1))
+            let known_ms = millis(policy.rotate_after);
+            let jump_ms = implausible_ms(issued_ms(newest, policy), now_ms, known_ms);
+            (now_ms - jump_ms).min(newest.expires_ms.saturating_sub(1))
         })
     }
 

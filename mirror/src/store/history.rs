@@ -1,6 +1,6 @@
 //! Decides which earlier rounds stay restorable, and when the garbage of a collection can be deleted.
 
-use ozone_common::clock::PLAUSIBLE_GAP;
+use ozone_common::clock::implausible_ms;
 
 use super::format::{Collection, Manifest, Tree};
 use crate::bucket::number_of;
@@ -18,11 +18,11 @@ impl Manifest {
         rounds.extend(self.complete.take());
         rounds.push(tree);
         let is_old = |at: &usize| {
-            let gaps = rounds[*at..]
+            let jump_ms = rounds[*at..]
                 .windows(2)
-                .map(|it| time(&it[1]).saturating_sub(time(&it[0])));
-            let jump_ms = gaps
-                .filter(|gap| u128::from(*gap) > PLAUSIBLE_GAP.as_millis())
+                .map(|it| (time(&it[0]), time(&it[1])))
+                .filter(|(from, to)| implausible_ms(*from, *to, 0) > 0)
+                .map(|(from, to)| to - from)
                 .max();
             now_ms.saturating_sub(time(&rounds[*at]) + jump_ms.unwrap_or(0)) >= self.keep_ms
         };

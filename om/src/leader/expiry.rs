@@ -55,15 +55,17 @@ impl ExpiryClock {
         if let Some(cutoff_ms) = self.jumps.read(&*self.clock).cutoff_ms(age) {
             return Ok(Some(cutoff_ms.cast_signed()));
         }
-        // Before the first tick, as in an upgrade that is not finalized, nothing shows that the date is plausible.
-        if !clock::is_ticking(rows)? {
+        let now = self.now();
+        if doubt_ms(rows, now)? > 0 {
+            return Ok(None);
+        }
+        if !clock::can_prove(rows, now, age)? {
             return Ok(Some(0));
         }
-        let now = self.now();
         // A plausible clock may still be wrong by that gap.
         let cutoff =
             Duration::from_millis(now.wall_ms).saturating_sub(age.saturating_add(PLAUSIBLE_GAP));
-        Ok((doubt_ms(rows, now)? == 0).then_some(cutoff.as_millis() as i64))
+        Ok(Some(cutoff.as_millis() as i64))
     }
 
     /// Returns the timestamps that may be younger than `age`, or `None` if the clock has not been steady for that long.

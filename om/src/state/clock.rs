@@ -2,14 +2,16 @@
 //!
 //! Each leader continues the stored uptime by its monotonic clock. Uptime thus never passes faster than real time.
 
-use ozone_common::clock::PLAUSIBLE_GAP;
+use std::time::Duration;
+
+use ozone_common::clock::implausible_ms;
 use ozone_proto::namespace::{ClockRow, Moment};
 use ozone_tables::ClockKey;
 
 use crate::error::Result;
 use crate::state::apply::Apply;
-use crate::state::lifecycle;
 use crate::state::namespace::ROW_VERSION;
+use crate::state::{history, lifecycle};
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -45,8 +47,28 @@ pub(crate) fn is_ticking(rows: &impl Rows) -> Result<bool> {
 pub(crate) fn doubt_ms(rows: &impl Rows, now: Moment) -> Result<u64> {
     let trusted = find(rows)?.and_then(|row| row.trusted).unwrap_or(now);
     let uptime_ms = now.uptime_ms.saturating_sub(trusted.uptime_ms);
-    let gap_ms = now.wall_ms.saturating_sub(trusted.wall_ms + uptime_ms);
-    Ok(gap_ms.saturating_sub(PLAUSIBLE_GAP.as_millis() as u64 + uptime_ms))
+    Ok(implausible_ms(trusted.wall_ms, now.wall_ms, uptime_ms).saturating_sub(uptime_ms))
+}
+
+/// Whether a wall time without a doubt can prove `age`.
+///
+/// Suppose that a cluster is upgraded, and finalized with a clock that is 40 days ahead. The first tick has no earlier one
+/// to contradict it, and makes all older rows look 40 days old. They have only the uptime since then as their sure age.
+pub(crate) fn can_prove(rows: &impl Rows, now: Moment, age: Duration) -> Result<bool> {
+    let row = find(rows)?.unwrap_or_default();
+    let has_passed =
+        |since_ms| Duration::from_millis(now.uptime_ms.saturating_sub(since_ms)) >= age;
+    Ok(row.always_ticks && row.unproven_since_ms.is_none_or(has_passed))
+}
+
+/// Starts a clock that stands still, for the first lifecycle rule.
+pub(crate) fn start(apply: &mut Apply<'_>) -> Result<()> {
+    if is_ticking(apply)? {
+        return Ok(());
+    }
+    // In older layouts, only a confirmation ends the gap of such a clock.
+    let confirms = !apply.command.layout.has(Feature::GuardedClock);
+    tick(apply, confirms)
 }
 
 /// Stores the time of the command. Trusts it if it is plausible, or if the caller `confirms` it.
@@ -80,8 +102,18 @@ fn ticked(apply: &Apply<'_>, confirms: bool) -> Result<ClockRow> {
     });
     let starts = is_guarded && !is_ticking(apply)?;
     let is_trusted = confirms || starts || doubt_ms(apply, now)? == 0;
+    let unproven_since_ms = if confirms {
+        None
+    } else if is_guarded && !old.always_ticks {
+        // No row is older than the service, so the date of its founding bounds the error.
+        let is_plausible = |founded_ms| implausible_ms(founded_ms, now.wall_ms, 0) == 0;
+        (!history::founded_ms(apply)?.is_some_and(is_plausible)).then_some(now.uptime_ms)
+    } else {
+        old.unproven_since_ms
+    };
     Ok(ClockRow {
         version: ROW_VERSION,
+        unproven_since_ms,
         now: Some(now),
         trusted: if is_trusted { Some(now) } else { old.trusted },
         always_ticks: old.always_ticks || is_guarded,

@@ -36,6 +36,15 @@ pub(crate) fn position<S: RowSource>(rows: &S) -> Result<Position, S::Error> {
     })
 }
 
+/// Returns the wall time in ms at which the first tenure of the service began, unless that is forgotten.
+pub(crate) fn founded_ms(rows: &impl Rows) -> Result<Option<u64>> {
+    let past = tables::TENURES.get(rows, &TenuresKey)?.unwrap_or_default();
+    let first = past.ends.get(1).copied().unwrap_or(position(rows)?);
+    // The first tenure has recorded the empty database as an end.
+    let is_complete = past.ends.first().is_some_and(|end| end.index == 0);
+    Ok(is_complete.then_some(first.tenure / 1_000_000))
+}
+
 /// Whether `seen` is `end`, or precedes it in the same tenure.
 pub(crate) fn leads_to(seen: Position, end: Position) -> bool {
     (seen.epoch, seen.tenure) == (end.epoch, end.tenure) && seen.index <= end.index

@@ -121,6 +121,45 @@ fn a_client_with_a_wrong_date_expunges_no_young_checkpoint() {
 }
 
 #[test]
+fn a_client_and_an_om_that_are_both_ahead_expunge_nothing_until_the_date_is_confirmed() {
+    let dir = tempfile::tempdir().unwrap();
+    build_library(dir.path());
+    let (clock, environment) = Clock::new(dir.path(), "all");
+    let mut cluster = Cluster::start(ClusterOptions {
+        environment: environment.clone(),
+        ..ClusterOptions::single_replica()
+    });
+    let expunge = |cluster: &Cluster| {
+        let mut expunge = command(cluster);
+        expunge.envs(environment.clone());
+        expunge.args(with_trash(&["-expunge"])).output().unwrap()
+    };
+    let is_kept = |cluster: &Cluster| cluster.sh("key list /vol/bucket").contains("thesis");
+    // The first rule stores the time, unless the OM has done so already.
+    cluster.bucket("vol", "bucket");
+    cluster.sh("bucket lifecycle set /vol/bucket --id all --expire 3000");
+    ok(&cluster, &["-touch", "/vol/bucket/thesis"]);
+    ok(&cluster, &with_trash(&["-rm", "/vol/bucket/thesis"]));
+    assert!(expunge(&cluster).status.success());
+
+    cluster.stop();
+    clock.shift(40 * 24);
+    cluster.restart();
+    let refusal = expunge(&cluster);
+    assert!(is_kept(&cluster));
+    let text = String::from_utf8_lossy(&refusal.stderr);
+    assert!(
+        !refusal.status.success() && text.contains("in doubt"),
+        "{text}"
+    );
+
+    let confirmed = cluster.ozone(&["admin", "om", "confirm-clock"]);
+    assert!(confirmed.status.success(), "{confirmed:?}");
+    assert!(expunge(&cluster).status.success());
+    assert!(!is_kept(&cluster));
+}
+
+#[test]
 fn du_count_df_and_find_describe_the_tree() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");

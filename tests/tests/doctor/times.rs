@@ -143,6 +143,39 @@ fn a_start_with_a_clock_that_is_ahead_empties_no_trash_until_the_date_is_confirm
 }
 
 #[test]
+fn an_upgrade_under_a_clock_that_is_ahead_proves_no_age_until_the_date_is_confirmed() {
+    let mut options = options(1);
+    options
+        .properties
+        .push(("ozone.om.init.default.layout.version", "16"));
+    let mut cluster = start(options);
+    store_key(&cluster);
+    let user = cluster.succeed(&["fs", "-stat", "%u", "/vol/bucket"]);
+    let trash = format!("/vol/bucket/.Trash/{}", user.trim());
+    cluster.succeed(&["fs", "-mkdir", "-p", &format!("{trash}/200101000000")]);
+    cluster.kill9(Daemon::Om);
+    let clock = start_with_clock(&mut cluster, Daemon::Om);
+    clock.shift(40 * 24);
+    wait_for(TIMEOUT, || {
+        let output = cluster.ozone(&["admin", "upgrade", "finalize"]);
+        let is_done = output.status.success();
+        is_done.then_some(()).ok_or(format!("{output:?}"))
+    });
+    // The first rule starts the clock, unless it ticks already.
+    cluster.succeed(&Vec::from_iter(
+        "sh bucket lifecycle set /vol/bucket --id all --expire 3000".split(' '),
+    ));
+    let outlasts_expunge = || {
+        cluster.succeed(&["fs", "-D", "fs.trash.interval=60", "-expunge"]);
+        cluster.succeed(&["fs", "-ls", &trash]).contains("200101")
+    };
+    assert!(outlasts_expunge());
+    cluster.succeed(&["admin", "om", "confirm-clock"]);
+    assert!(!outlasts_expunge());
+    clock.shift(0);
+}
+
+#[test]
 fn a_certificate_that_is_not_renewed_in_time_is_named() {
     let mut cluster = secure_scm(&[
         ("hdds.x509.default.duration", "6d"),

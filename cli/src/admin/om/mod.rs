@@ -259,7 +259,7 @@ async fn unless_leaderless<T>(call: impl Future<Output = Result<T>>) -> Result<T
 
 async fn roles(client: &Client) -> Result<Vec<Role>> {
     let list = client.call_om(
-        Request::ServiceListRequest(ServiceListRequest {}),
+        Request::ServiceListRequest(ServiceListRequest::default()),
         |reply| match reply {
             Reply::ServiceListResponse(list) => Some(list.service_info),
             _ => None,

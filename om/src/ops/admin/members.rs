@@ -35,8 +35,13 @@ impl Operation for ServiceListRequest {
 
 impl LeaderOperation for ServiceListRequest {
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let cutoff_ms = match self.age_ms {
+            Some(age_ms) => ctx.leader.cutoff(Duration::from_millis(age_ms)).await?,
+            None => None,
+        };
         let members = ctx.leader.group.members().into_iter();
         Ok(ServiceListResponse {
+            cutoff_ms,
             service_info: members.filter_map(service_info).collect(),
             encrypts: Some(true),
             ..Default::default()

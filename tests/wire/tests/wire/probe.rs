@@ -54,7 +54,9 @@ impl Probes {
         }
         let channels = channels(&user.identity);
         let address = cluster.property("ozone.om.address").to_owned();
-        let request = user.request(Some(Body::ServiceListRequest(ServiceListRequest {})));
+        let request = user.request(Some(
+            Body::ServiceListRequest(ServiceListRequest::default()),
+        ));
         let read = async move || {
             let mut om = OzoneManagerServiceClient::new(channels.get(&address).unwrap());
             let reply = om.submit_request(request.clone()).await;

@@ -55,8 +55,8 @@ impl Rules for Lifecycle {
     }
 
     fn admit(new: Option<&Self>, _bucket: &mut BucketRow, apply: &mut Apply<'_>) -> Result<()> {
-        if new.is_some() && !clock::is_ticking(apply)? {
-            clock::tick(apply, true)?;
+        if new.is_some() {
+            clock::start(apply)?;
         }
         Ok(())
     }

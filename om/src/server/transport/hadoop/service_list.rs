@@ -16,7 +16,7 @@ const OM_VERSION: i32 = 8;
 
 pub(super) async fn list(call: &Call<'_>) -> Result<ServiceListResponse> {
     let reply = call
-        .read(Body::ServiceListRequest(ServiceListRequest {}))
+        .read(Body::ServiceListRequest(ServiceListRequest::default()))
         .await?;
     let members = reply_of!(reply, ServiceListResponse)?.service_info;
     let members = members.into_iter().map(|member| ServiceInfo {
