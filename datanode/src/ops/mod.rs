@@ -195,10 +195,9 @@ impl Dispatcher {
         }
     }
 
-    /// Returns the storage id of the disk if `request` reads a container of this datanode.
-    pub(crate) fn disk_of_read(&self, request: &ContainerCommandRequestProto) -> Option<String> {
-        request.body.as_ref().filter(|body| is_read(body))?;
-        let container = self.storage.containers().find(request.container_id)?;
+    /// Returns the storage id of the disk that holds `container`.
+    pub(crate) fn disk_of(&self, container: i64) -> Option<String> {
+        let container = self.storage.containers().find(container)?;
         Some(container.volume().storage_id().to_owned())
     }
 
@@ -219,17 +218,11 @@ impl Dispatcher {
 async fn execute(
     name: &'static str,
     dispatcher: Arc<Dispatcher>,
-    request: ContainerCommandRequestProto,
+    mut request: ContainerCommandRequestProto,
     (turn, responses): (Turn, ResponseSender),
 ) {
     let started = dispatcher.clock.monotonic();
-    let head = ContainerCommandResponseProto {
-        cmd_type: request.cmd_type,
-        trace_id: request.trace_id,
-        client_id: request.client_id,
-        call_id: request.call_id,
-        ..ContainerCommandResponseProto::default()
-    };
+    let head = take_head(&mut request);
     let call = Call {
         dispatcher,
         container: request.container_id,
@@ -267,12 +260,7 @@ async fn execute(
         }
         Err(error) => {
             tracing::debug!(container = call.container, ?took, %error, "command failed");
-            let code = error.code.as_str_name();
-            metrics::counter!(metric::DATANODE_REQUEST_FAILURES, "op" => name, "code" => code)
-                .increment(1);
-            response.set_result(error.code);
-            response.message = Some(error.message);
-            response.leader_uuid = error.leader;
+            set_error(&mut response, error);
         }
     }
     metrics::histogram!(metric::DATANODE_REQUEST_SECONDS, "op" => name).record(took.as_secs_f64());
@@ -280,7 +268,35 @@ async fn execute(
     let _ = call.responses.send(Ok(response)).await;
 }
 
-fn is_read(body: &Request) -> bool {
+/// Returns the response to a command that does not run.
+pub(crate) fn refusal(
+    mut request: ContainerCommandRequestProto,
+    error: OpError,
+) -> ContainerCommandResponseProto {
+    let mut response = take_head(&mut request);
+    set_error(&mut response, error);
+    response
+}
+
+fn take_head(request: &mut ContainerCommandRequestProto) -> ContainerCommandResponseProto {
+    ContainerCommandResponseProto {
+        cmd_type: request.cmd_type,
+        trace_id: request.trace_id.take(),
+        client_id: request.client_id.take(),
+        call_id: request.call_id,
+        ..ContainerCommandResponseProto::default()
+    }
+}
+
+fn set_error(response: &mut ContainerCommandResponseProto, error: OpError) {
+    let (name, code) = (name(response.cmd_type), error.code.as_str_name());
+    metrics::counter!(metric::DATANODE_REQUEST_FAILURES, "op" => name, "code" => code).increment(1);
+    response.set_result(error.code);
+    response.message = Some(error.message);
+    response.leader_uuid = error.leader;
+}
+
+pub(crate) fn is_read(body: &Request) -> bool {
     match body {
         Request::GetBlock(_)
         | Request::ReadBlock(_)

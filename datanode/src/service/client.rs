@@ -25,9 +25,9 @@ use tonic::codegen::{BoxFuture, Service, http};
 use tonic::server::{Grpc, NamedService, StreamingService};
 use tonic::{Response, Status, Streaming};
 
-use super::admission::Admission;
+use super::admission::{Admission, ChunkMemory};
 use super::anonymous::AuthorizingCodec;
-use crate::ops::{Dispatcher, ResponseSender, Sequencer, Turn};
+use crate::ops::{Dispatcher, ResponseSender, Sequencer, Turn, is_read, refusal};
 use crate::tokens::Tokens;
 
 /// Responses buffered for a slow client before its commands pause.
@@ -56,6 +56,7 @@ impl ClientService {
     ) -> Self {
         let streams = Streams {
             dispatcher,
+            memory: Arc::default(),
             shutdown,
         };
         let guarded = XceiverClientProtocolServiceServer::new(GuardedService {
@@ -158,6 +159,7 @@ impl StreamingService<ContainerCommandRequestProto> for AnonymousStream {
 #[derive(Clone)]
 struct Streams {
     dispatcher: Arc<Dispatcher>,
+    memory: Arc<ChunkMemory>,
     shutdown: CancellationToken,
 }
 
@@ -174,7 +176,7 @@ async fn serve(
             () = streams.shutdown.cancelled() => return,
             next = requests.message() => next,
         };
-        let request = match next {
+        let mut request = match next {
             Ok(Some(request)) => request,
             Ok(None) => return,
             Err(status) => {
@@ -182,16 +184,24 @@ async fn serve(
                 return;
             }
         };
+        let disk = streams.dispatcher.disk_of(request.container_id);
+        if let Some(Request::WriteChunk(write)) = &mut request.body
+            && let Some(data) = &mut write.data
+            && let Err(error) = streams.memory.count(&disk, data)
+        {
+            // The client may have disconnected.
+            let _ = responses.send(Ok(refusal(request, error))).await;
+            continue;
+        }
+        let reads = request.body.as_ref().is_some_and(is_read);
+        let Ok(ticket) = admission.admit(disk, reads, request.encoded_len()).await else {
+            return;
+        };
         let turn = enter(&mut sequencer, &request);
         count += 1;
         if count.is_multiple_of(PRUNE_INTERVAL) {
             sequencer.prune();
         }
-        let disk = streams.dispatcher.disk_of_read(&request);
-        let read = disk.map(|disk| (disk, request.encoded_len()));
-        let Ok(ticket) = admission.admit(read).await else {
-            return;
-        };
         let (dispatcher, responses) = (streams.dispatcher.clone(), responses.clone());
         tokio::spawn(async move {
             let _running = tokio::select! {
@@ -199,7 +209,7 @@ async fn serve(
                 running = ticket.start() => running,
                 () = responses.closed() => return,
             };
-            // Allocates the large future only now, because many reads may wait.
+            // Allocates the large future only now, because many commands may wait.
             Box::pin(dispatcher.handle(request, turn, responses)).await;
         });
     }

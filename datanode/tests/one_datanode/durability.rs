@@ -255,6 +255,27 @@ async fn a_stalled_disk_reports_no_progress_and_the_next_call_gets_a_new_stream(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn chunks_that_wait_for_a_hung_fsync_do_not_hold_up_the_rest_of_their_stream() {
+    const STUCK: u64 = 100;
+    let faulty = FaultyDisk::new(Arc::new(RealDisk));
+    let fixture = Fixture::on(faulty.clone()).await;
+    let (mut client, bytes) = (fixture.client().await, data(1_000, 1));
+    client.write(BLOCK, 0, &bytes).await.unwrap();
+    // The creation of the second container blocks in fsync.
+    let stalled = StalledDisk::new(&faulty);
+    for number in 0..STUCK {
+        let request = client.write_request((2, 1), number * 1_000, &bytes, &[]);
+        client.send(request).await;
+    }
+    client.write(BLOCK, 1_000, &bytes).await.unwrap();
+    drop(stalled);
+    for _ in 0..STUCK {
+        let response = client.receive().await;
+        assert_eq!(response.result(), Code::Success, "{}", response.message());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_failed_fsync_fails_the_commit_and_the_volume() {
     let faulty = FaultyDisk::new(Arc::new(RealDisk));
     let fixture = Fixture::on(faulty.clone()).await;

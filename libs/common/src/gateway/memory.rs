@@ -131,7 +131,7 @@ impl Memory {
 }
 
 /// Attaches `permit` to `data`, so that the memory is released with the last reference.
-pub(super) fn counted(data: Bytes, permit: OwnedSemaphorePermit) -> Bytes {
+pub fn counted(data: Bytes, permit: OwnedSemaphorePermit) -> Bytes {
     Bytes::from_owner(Counted {
         data,
         _permit: permit,

@@ -8,5 +8,5 @@ mod stalled;
 
 pub use download::{Download, DownloadError};
 pub use listener::{Listener, NoResponse, Server, StartError};
-pub use memory::{Memory, NoMemory, Reservation, UploadReservation};
+pub use memory::{Memory, NoMemory, Reservation, UploadReservation, counted};
 pub use request_body::{BODY_TIMEOUT, RequestBody, ResponsePending};

@@ -77,9 +77,10 @@ pub(crate) async fn write_chunk(call: Call, request: WriteChunkRequestProto) -> 
         })
         .in_current_span()
     };
+    let disk = dispatcher.disk_of(block_id.container_id);
     dispatcher
         .hadoop_writes
-        .start(&block_id, (chunk, digest), write)
+        .start(&block_id, disk, (chunk, digest), write)
         .await?;
     Ok(Response::WriteChunk(WriteChunkResponseProto::default()))
 }

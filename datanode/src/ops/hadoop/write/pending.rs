@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dashmap::DashMap;
 use ozone_proto::hdds::datanode::{ChunkInfo, DatanodeBlockId, Result as Code};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -14,7 +15,7 @@ use crate::chunk::{Chunk, MAX_CHUNK};
 use crate::error::{OpError, OpResult};
 use crate::ops::{Sequencer, Turn};
 
-/// Bytes of all chunks that are acknowledged but not written yet. Further chunks wait (backpressure).
+/// Bytes of one disk's chunks that are acknowledged but not written yet. Further chunks wait (backpressure).
 const MAX_UNWRITTEN_BYTES: usize = 2 * MAX_CHUNK as usize;
 /// A smaller chunk counts as this many bytes, which bounds the number of tasks.
 const MIN_CHUNK_COST: u32 = 64 << 10;
@@ -22,8 +23,10 @@ const MIN_CHUNK_COST: u32 = 64 << 10;
 const MAX_PENDING: usize = 16_384;
 
 /// The uncommitted chunks of all Hadoop writers.
+#[derive(Default)]
 pub(crate) struct PendingChunks {
-    unwritten: Arc<Semaphore>,
+    /// By storage id, so that a hung disk holds up no other. `None` stands for new containers.
+    unwritten: DashMap<Option<String>, Arc<Semaphore>>,
     table: Mutex<Table>,
 }
 
@@ -48,29 +51,21 @@ struct Pending {
     written: JoinHandle<OpResult<()>>,
 }
 
-impl Default for PendingChunks {
-    fn default() -> Self {
-        Self {
-            unwritten: Arc::new(Semaphore::new(MAX_UNWRITTEN_BYTES)),
-            table: Mutex::default(),
-        }
-    }
-}
-
 impl PendingChunks {
     /// Records a chunk, and runs `write` in the background.
     pub(super) async fn start<F>(
         &self,
         id: &DatanodeBlockId,
+        disk: Option<String>,
         (chunk, digest): (Chunk, u32),
         write: impl FnOnce(Turn) -> F,
     ) -> OpResult<()>
     where
         F: Future<Output = OpResult<()>> + Send + 'static,
     {
-        let permit = self
-            .unwritten
-            .clone()
+        let share = || Arc::new(Semaphore::new(MAX_UNWRITTEN_BYTES));
+        let unwritten = self.unwritten.entry(disk).or_insert_with(share).clone();
+        let permit = unwritten
             .acquire_many_owned(chunk.len.max(MIN_CHUNK_COST))
             .await;
         let permit = permit.map_err(|error| OpError::internal(error.to_string()))?;
@@ -135,5 +130,27 @@ impl PendingChunks {
             .unwrap_or_default();
         table.chunks -= block.chunks.len();
         block.chunks
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::chunk::tests::chunk_of;
+
+    #[tokio::test]
+    async fn the_chunks_of_a_hung_disk_hold_up_no_other_disk() {
+        let (pending, id) = (PendingChunks::default(), DatanodeBlockId::default());
+        let starts = |disk: &str| {
+            let chunk = (chunk_of(0, b"data"), 0);
+            let start = pending.start(&id, Some(disk.to_owned()), chunk, |_| {
+                std::future::pending()
+            });
+            tokio::task::unconstrained(start).now_or_never().is_some()
+        };
+        while starts("hung") {}
+        assert!(starts("healthy"));
     }
 }
