@@ -56,7 +56,7 @@ pub struct ClientConfig {
     pub om_deadline: Duration,
     /// Total time for a call as long as no OM has ever replied. Interactive commands set a shorter one than a mount.
     pub first_deadline: Duration,
-    /// How long reads and drafts wait for unreachable datanodes. An attempt that has begun is not cut short.
+    /// How long reads and uploads wait for datanodes that make no progress.
     pub data_deadline: Duration,
     /// Timeout for establishing a connection.
     pub connect_timeout: Duration,

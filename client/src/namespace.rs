@@ -13,9 +13,10 @@ use ozone_proto::namespace::{
     AllocateBlocksRequest, BatchOutcome, BatchPart, BatchRequest, BlockLocation, BlockSource,
     CommitRequest, CopyRangeRequest, CopyRangeResponse, CreateRequest, CreateResponse, DirRef,
     GetAttrRequest, GetExtentsRequest, GetExtentsResponse, Inode, InodeKind, InodeRef, LinkRequest,
-    LinkResponse, LookupRequest, OpenRequest, ReadDirRequest, ReleaseBlocksRequest, ReleaseRequest,
-    RenamePrefixRequest, RenameRequest, RenameResponse, ReserveIdsRequest, ReturnDelegationRequest,
-    SetAttrRequest, StatFsRequest, StatFsResponse, UnlinkRequest, UnlinkResponse,
+    LinkResponse, LocateBlockRequest, LookupRequest, OpenRequest, ReadDirRequest,
+    ReleaseBlocksRequest, ReleaseRequest, RenamePrefixRequest, RenameRequest, RenameResponse,
+    ReserveIdsRequest, ReturnDelegationRequest, SetAttrRequest, StatFsRequest, StatFsResponse,
+    UnlinkRequest, UnlinkResponse,
 };
 use ozone_proto::namespace::{
     DelegateDirectoryRequest, DelegateDirectoryResponse, DelegateLocksRequest, GetUsageRequest,
@@ -506,6 +507,24 @@ impl Namespace {
             return Err(ClientError::protocol("OM", "no block was allocated"));
         }
         Ok(blocks)
+    }
+
+    /// Returns the present location of a block that the session has not released, or `None` if the OM is too old.
+    pub async fn locate_block(
+        &self,
+        session: u64,
+        block: &BlockSource,
+    ) -> Result<Option<BlockLocation>> {
+        let request = LocateBlockRequest {
+            session,
+            container: block.container,
+            local: block.local,
+        };
+        let located: Result<_> = async { call!(self.om, LocateBlock, request) }.await;
+        match located {
+            Err(error) if error.om_status() == Some(Status::InvalidRequest) => Ok(None),
+            located => Ok(located?.location),
+        }
     }
 
     /// Reports that the session has finished writing to these blocks.

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use ozone_common::supervisor;
 use ozone_proto::namespace::{
-    CloseSessionRequest, KeepAliveRequest, KeepAliveResponse, OpenSessionRequest,
-    RenewLeasesRequest, RenewLeasesResponse, ReturnDelegationRequest,
+    BlockLocation, BlockSource, CloseSessionRequest, KeepAliveRequest, KeepAliveResponse,
+    OpenSessionRequest, RenewLeasesRequest, RenewLeasesResponse, ReturnDelegationRequest,
 };
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
@@ -203,6 +203,13 @@ impl Session {
         let pool = BlockPool::new(key, self.id, Namespace::new(self.om.clone()), env.clone());
         pools.push(pool.clone());
         pool
+    }
+
+    /// Returns the present location of one of the session's blocks, or `None` if the OM is too old.
+    pub(crate) async fn locate_block(&self, block: &BlockSource) -> Result<Option<BlockLocation>> {
+        self.check()?;
+        let namespace = Namespace::new(self.om.clone());
+        namespace.locate_block(self.id, block).await
     }
 
     /// Sends a keepalive, and announces the open files if the OM requests them.

@@ -9,6 +9,7 @@ mod read_ahead;
 mod reader;
 mod retries;
 mod space;
+pub(crate) mod uncommitted;
 mod writer;
 
 use std::sync::Arc;
@@ -19,10 +20,13 @@ use ozone_model::Redundancy;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::namespace::{BlockLocation, DirRef, GetExtentsResponse, Inode, Secret};
 use ozone_rpc::channel::Channels;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use self::key_pin::KeyPin;
 use self::reader::Purpose;
+use self::retries::Retries;
 use self::space::Throttle;
 use crate::config::ClientConfig;
 use crate::namespace::Namespace;
@@ -31,12 +35,13 @@ use crate::{OwnSession, Result};
 
 pub use cache::{PAGE_BYTES, PageKey, PageStore};
 pub use ozone_blockio::erasure::Codec;
-pub use ozone_blockio::{BlockError, BlockReplica, ContainerReplica, inline_extents};
+pub use ozone_blockio::{
+    BlockError, BlockReplica, ContainerReplica, ProgressWatch, inline_extents,
+};
 pub use reader::FileReader;
 pub use writer::{FileWriter, SessionAllocator};
 
 pub(crate) use pool::{BlockPool, PoolKey};
-pub(crate) use retries::Retries;
 
 /// Prefetch budget of all readers of a client, in KiB.
 const READ_AHEAD_KIB: usize = 256 << 10;
@@ -88,11 +93,6 @@ impl Data {
             namespace: self.namespace.clone(),
             env,
         }
-    }
-
-    /// Begins the attempts at one read or write.
-    pub(crate) fn retries(&self) -> Retries {
-        Retries::new(self.env.config.data_deadline)
     }
 
     /// Returns the client's time in milliseconds since the epoch.
@@ -150,6 +150,8 @@ impl Data {
                 pool,
                 striped,
                 deadline,
+                env: self.env.clone(),
+                confirmed: Mutex::new(Instant::now()),
             },
             secret,
             self.env.config.inline_limit,

@@ -17,8 +17,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::Result;
-
 /// Bytes per prefetch request.
 const SEGMENT_BYTES: u64 = 1 << 20;
 /// Maximum distance in bytes from the expected offset at which a read still counts as sequential.
@@ -37,8 +35,8 @@ const REFILL_BYTES: u64 = 2 * SEGMENT_BYTES;
 #[derive(Debug)]
 pub(super) struct Delay(AtomicU64);
 
-/// A running or completed prefetch.
-pub(super) type Fetch = Shared<BoxFuture<'static, Result<Arc<Vec<Bytes>>>>>;
+/// A running or completed prefetch. One that the datanodes have failed tells since when it had made no progress.
+pub(super) type Fetch = Shared<BoxFuture<'static, Result<Arc<Vec<Bytes>>, Option<Instant>>>>;
 
 /// The read-ahead state of one reader.
 #[derive(Debug)]
@@ -248,7 +246,7 @@ impl ReadAhead {
 
 /// Runs a fetch in the background. Several reads can await the result. Dropping the last handle cancels it.
 pub(super) fn spawn(
-    fetch: impl Future<Output = Result<Vec<Bytes>>> + Send + 'static,
+    fetch: impl Future<Output = Result<Vec<Bytes>, Option<Instant>>> + Send + 'static,
     delay: Arc<Delay>,
 ) -> Fetch {
     let began = Instant::now();
@@ -262,15 +260,7 @@ pub(super) fn spawn(
         data
     });
     let task = AbortOnDropHandle::new(tokio::spawn(ozone_common::request::carry(timed)));
-    let wait = async move {
-        match task.await {
-            Ok(data) => data.map(Arc::new),
-            Err(error) => Err(crate::ClientError::unavailable(
-                "read-ahead",
-                error.to_string(),
-            )),
-        }
-    };
+    let wait = async move { task.await.unwrap_or(Err(None)).map(Arc::new) };
     wait.boxed().shared()
 }
 

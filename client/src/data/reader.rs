@@ -16,6 +16,7 @@ use ozone_blockio::{BlockReader, join};
 use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse, Inode, InodeRef};
 use ozone_proto::om::Status;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::cache::{self, PageStore, Pages};
 use super::extent_map::{ExtentMap, Piece};
@@ -204,7 +205,7 @@ impl FileReader {
             }
             let shared = &self.shared;
             let start = |range, delay: &Arc<Delay>| {
-                read_ahead::spawn(shared.clone().read_range(range), delay.clone())
+                read_ahead::spawn(shared.clone().prefetch(range), delay.clone())
             };
             let parts = shared.read_ahead.lock().plan(offset..end, size, start);
             let parts = parts.into_iter().map(|part| self.part(part));
@@ -242,7 +243,7 @@ impl FileReader {
         let range = match part {
             Part::Direct(range) => range,
             Part::Prefetched { fetch, start, want } => {
-                let data = fetch.await.ok();
+                let data = fetch.await.map_err(|at| retries.inherit(at)).ok();
                 match data.and_then(|data| read_ahead::slice(&data, start, &want)) {
                     Some(pieces) => return Ok(pieces),
                     // Only the read that needs the data waits for it.
@@ -251,7 +252,7 @@ impl FileReader {
             }
         };
         loop {
-            match self.shared.clone().read_range(range.clone()).await {
+            match self.shared.read_range(&range, &mut retries).await {
                 Ok(data) => return Ok(data),
                 Err(error) => retries.pause(error).await?,
             }
@@ -260,8 +261,14 @@ impl FileReader {
 }
 
 impl Shared {
+    async fn prefetch(self: Arc<Self>, range: Range<u64>) -> Result<Vec<Bytes>, Option<Instant>> {
+        let mut retries = Retries::new(self.deadline);
+        let data = self.read_range(&range, &mut retries).await;
+        data.map_err(|_| retries.stalled_at())
+    }
+
     /// Reads a range. The result is shorter only if the file was truncated.
-    async fn read_range(self: Arc<Self>, range: Range<u64>) -> Result<Vec<Bytes>> {
+    async fn read_range(&self, range: &Range<u64>, retries: &mut Retries) -> Result<Vec<Bytes>> {
         // The sources that have failed, and the newest generation at that time.
         let mut failed: Option<(Vec<[u64; 3]>, u64)> = None;
         let (mut moves, mut refresh_guard) = (0, None);
@@ -270,7 +277,7 @@ impl Shared {
                 error,
                 generation,
                 sources,
-            } = match self.try_range(&range).await {
+            } = match self.try_range(range, retries).await {
                 Ok(data) => return Ok(data),
                 Err(failure) => failure,
             };
@@ -295,7 +302,11 @@ impl Shared {
         }
     }
 
-    async fn try_range(&self, range: &Range<u64>) -> Result<Vec<Bytes>, Failure> {
+    async fn try_range(
+        &self,
+        range: &Range<u64>,
+        retries: &mut Retries,
+    ) -> Result<Vec<Bytes>, Failure> {
         let generation = self.state.lock().generation;
         let no_map = |error| Failure {
             error,
@@ -303,7 +314,7 @@ impl Shared {
             sources: Vec::new(),
         };
         if let Some(store) = self.pages.as_deref().filter(|store| store.is_open())
-            && let Some(data) = Box::pin(self.read_pages(store, range))
+            && let Some(data) = Box::pin(self.read_pages(store, range, retries))
                 .await
                 .map_err(no_map)?
         {
@@ -312,7 +323,7 @@ impl Shared {
         let (pieces, generation) = self.pieces(range.clone()).await.map_err(no_map)?;
         let fetches = (0..pieces.len()).map(|index| self.fetch(&pieces[index]));
         let fetches = futures::stream::iter(fetches).buffered(MAX_CONCURRENT_FETCHES);
-        let data: Result<Vec<Vec<Bytes>>> = fetches.try_collect().await;
+        let data: Result<Vec<Vec<Bytes>>> = retries.attempt(fetches.try_collect()).await;
         match data {
             Ok(data) => Ok(data.into_iter().flatten().collect()),
             Err(error) => {
@@ -331,6 +342,7 @@ impl Shared {
         &self,
         store: &dyn PageStore,
         range: &Range<u64>,
+        retries: &mut Retries,
     ) -> Result<Option<Vec<Bytes>>> {
         let wide = cache::widen(range);
         let mut pieces = match self.pieces(wide.clone()).await {
@@ -345,7 +357,7 @@ impl Shared {
         let (start, wanted) = (first.start, range.start..range.end.min(last.end));
         let reads = (0..pieces.len()).map(|index| self.fetch_pages(store, &pieces[index]));
         let reads = futures::stream::iter(reads).buffered(MAX_CONCURRENT_FETCHES);
-        let data: Result<Vec<Vec<Bytes>>> = reads.try_collect().await;
+        let data: Result<Vec<Vec<Bytes>>> = retries.attempt(reads.try_collect()).await;
         Ok(data
             .ok()
             .and_then(|data| read_ahead::slice(&data.concat(), start, &wanted)))

@@ -7,7 +7,10 @@ use ozone_blockio::{BlockAllocator, BlockWriter, LocatedBlock};
 use ozone_model::Scheme;
 use ozone_proto::namespace::BlockSource;
 use ozone_proto::om::Status;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
+use super::DataEnv;
 use super::pool::BlockPool;
 use crate::session::Session;
 use crate::{ClientError, Result};
@@ -23,6 +26,9 @@ pub struct SessionAllocator {
     pub(super) striped: Arc<BlockPool>,
     /// How long the writer waits for unreachable datanodes, beyond its usual attempts.
     pub(super) deadline: Duration,
+    pub(super) env: Arc<DataEnv>,
+    /// When the writer began, or last [confirmed](super::uncommitted::confirm) its blocks.
+    pub(super) confirmed: Mutex<Instant>,
 }
 
 impl BlockAllocator for SessionAllocator {
@@ -37,16 +43,16 @@ impl BlockAllocator for SessionAllocator {
     }
 
     fn waits_out(&self, error: &ClientError, elapsed: Duration) -> bool {
-        // The connection to the OM has already waited for its own deadline before it reports any other outage.
-        let lacks_datanodes = matches!(
+        // The connection to the OM has already waited for its own deadline before it reports one of these.
+        let has_waited = matches!(
             error,
-            ClientError::Unavailable { .. }
-                | ClientError::Om {
-                    status: Status::KeyAllocationError,
-                    ..
-                }
-        );
-        lacks_datanodes && elapsed < self.deadline
+            ClientError::NoOm { .. } | ClientError::Timeout { .. }
+        ) || error.om_status() == Some(Status::ScmInSafeMode);
+        error.is_transient() && !has_waited && !Self::is_fatal(error) && elapsed < self.deadline
+    }
+
+    fn deadline(&self) -> Option<Duration> {
+        Some(self.deadline).filter(|it| !it.is_zero())
     }
 
     async fn take(&self) -> Result<Arc<LocatedBlock>> {

@@ -14,7 +14,7 @@ use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{PatchKeyRequest, PutKeyRequest, PutKeyResponse, Status};
 
 use super::{S3Key, Upload, call_until_resolved};
-use crate::data::{Retries, inline_extents};
+use crate::data::{inline_extents, uncommitted};
 use crate::{ClientError, FileReader, Result};
 
 /// Bytes of memory at which the writes go to blocks, and the size of a read when the draft is copied.
@@ -145,30 +145,25 @@ impl Draft {
         for extent in written {
             let data = match &extent.source {
                 Some(Source::Inline(inline)) => inline.data.clone(),
-                _ => self.read_back(&extent).await?,
+                Some(Source::Block(block)) => {
+                    let writer = self.upload.block_writer().await?;
+                    uncommitted::read_back(writer, *block, extent.length).await?
+                }
+                None => continue,
             };
             content[(extent.file_offset - offset) as usize..][..data.len()].copy_from_slice(&data);
         }
         Ok(content.into())
     }
 
-    async fn read_back(&mut self, extent: &Extent) -> Result<Bytes> {
-        let mut retries = self.retries();
-        loop {
-            match self.upload.block_writer().await?.read_back(extent).await {
-                Ok(data) => return Ok(data),
-                Err(error) => retries.pause(error.into()).await?,
-            }
-        }
-    }
-
-    fn retries(&self) -> Retries {
-        self.upload.objects().data.retries()
-    }
-
-    /// Sends the writes to the datanodes unless they fit inline, so that a [put](Self::put) usually needs only the OM.
+    /// Does the work of a [put](Self::put) that needs datanodes, so that the put itself usually needs only the OM.
     pub async fn store(&mut self) -> Result<()> {
-        if self.size > self.upload.objects().inline_limit as u64 {
+        let is_small = self.size <= self.upload.objects().inline_limit as u64;
+        if is_small && self.etag().is_none() {
+            Box::pin(self.copy()).await?;
+        }
+        if self.extents().await?.len() > MAX_PUT_EXTENTS {
+            Box::pin(self.copy()).await?;
             self.extents().await?;
         }
         Ok(())
@@ -176,10 +171,7 @@ impl Draft {
 
     /// Publishes the draft, with its MD5 as the ETag if that is known. Returns the object id, unless the OM is too old.
     pub async fn put(&mut self, key: &S3Key) -> Result<Option<u64>> {
-        let inline_limit = self.upload.objects().inline_limit as u64;
-        if self.size <= inline_limit && self.etag().is_none() {
-            Box::pin(self.copy()).await?;
-        }
+        self.store().await?;
         let mut put = self.send(key).await;
         if self.base.is_some() && put.as_ref().is_err_and(refuses_base) {
             Box::pin(self.copy()).await?;
@@ -194,11 +186,7 @@ impl Draft {
     }
 
     async fn send(&mut self, key: &S3Key) -> Result<PutKeyResponse> {
-        let mut extents = self.extents().await?;
-        if extents.len() > MAX_PUT_EXTENTS {
-            Box::pin(self.copy()).await?;
-            extents = self.extents().await?;
-        }
+        let extents = self.extents().await?;
         let key = S3Key {
             etag: self.etag(),
             ..key.clone()
@@ -233,7 +221,9 @@ impl Draft {
         }
         self.spill().await?;
         self.flush().await?;
-        Ok(self.stored.within(0, u64::MAX).collect())
+        let extents: Vec<_> = self.stored.within(0, u64::MAX).collect();
+        uncommitted::confirm(self.upload.block_writer().await?, &extents).await?;
+        Ok(extents)
     }
 
     fn buffered_parts(&self) -> Vec<(u64, Bytes)> {
@@ -249,19 +239,9 @@ impl Draft {
         let parts = self.buffered_parts();
         (self.buffered, self.buffered_bytes) = (Overlay::default(), 0);
         for (offset, data) in parts {
-            let mut retries = self.retries();
-            while let Err(error) = self
-                .upload
-                .block_writer()
-                .await?
-                .write(offset, data.clone())
-                .await
-            {
-                retries.pause(error).await?;
-                // The writer may have kept a part of `data`. Without a flush, each attempt would add another copy.
-                Box::pin(self.flush()).await?;
-            }
             let end = offset + data.len() as u64;
+            let writer = self.upload.block_writer().await?;
+            writer.write(offset, data).await?;
             match self.unflushed.last_mut() {
                 Some(last) if last.end == offset => last.end = end,
                 _ => self.unflushed.push(offset..end),
@@ -282,16 +262,9 @@ impl Draft {
     }
 
     async fn flush(&mut self) -> Result<()> {
-        let mut retries = self.retries();
         let writer = self.upload.block_writer().await?;
         writer.avoid_inline();
-        let extents = loop {
-            match writer.flush().await {
-                Ok(extents) => break extents,
-                Err(error) => retries.pause(error).await?,
-            }
-        };
-        for extent in extents {
+        for extent in writer.flush().await? {
             self.stored.put(extent);
         }
         self.unflushed.clear();

@@ -13,7 +13,7 @@ use ozone_proto::om::{
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::{Objects, Page, call, read_up_to};
-use crate::data::{FileReader, FileWriter, inline_extents};
+use crate::data::{FileReader, FileWriter, inline_extents, uncommitted};
 use crate::{ClientError, Result, own_session};
 
 /// Bytes read from a source at a time.
@@ -302,5 +302,7 @@ async fn copy(
     if new.in_blocks {
         writer.avoid_inline();
     }
-    Ok((size, writer.flush().await?))
+    let extents = writer.flush().await?;
+    Box::pin(uncommitted::confirm(writer, &extents)).await?;
+    Ok((size, extents))
 }

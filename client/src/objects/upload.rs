@@ -10,7 +10,7 @@ use ozone_proto::om::om_request::Body as Request;
 
 use super::reservation::Reservation;
 use super::{KeyName, Objects};
-use crate::data::{FileWriter, inline_extents};
+use crate::data::{FileWriter, inline_extents, uncommitted};
 use crate::{ClientError, Result, own_session};
 
 /// A key that is being written.
@@ -258,6 +258,7 @@ impl Upload {
             Some((mut writer, session)) => {
                 let mut extents = self.extents;
                 extents.extend(writer.flush().await?);
+                Box::pin(uncommitted::confirm(&mut writer, &extents)).await?;
                 (extents, Some(session), Some(writer))
             }
             None => (inline(self.inline_parts), None, None),

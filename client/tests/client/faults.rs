@@ -1,12 +1,14 @@
 //! Writes during datanode failures: no accepted data is lost, and none is reported as durable too early.
 
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ozone_client::ClientError;
 use ozone_proto::hdds::datanode::Result as Code;
 
 use crate::cluster::{Cluster, MIB, WAIT_TIMEOUT, assert_same, data, eventually};
+use crate::om::DIR;
 
 /// Writes 12 MiB in pieces of 1 MiB.
 async fn write_pieces(cluster: &Cluster) -> Bytes {
@@ -227,6 +229,24 @@ async fn an_open_block_is_replaced_when_its_leader_moves_to_a_new_port() {
         cluster.commit(flushed.unwrap().unwrap()).await;
     }
     assert_same(&cluster.read_all().await, &content.repeat(2));
+}
+
+#[tokio::test]
+async fn the_deadline_ends_a_write_to_silent_members_before_their_timeouts() {
+    let cluster = Cluster::with(&[3], |config| {
+        config.data_deadline = Duration::from_secs(1);
+        config.blocks.write_timeout = WAIT_TIMEOUT * 2;
+    })
+    .await;
+    for node in &cluster.nodes {
+        node.silent.store(true, SeqCst);
+    }
+    let (session, blocks) = (cluster.session().await, cluster.client.data());
+    let mut writer = blocks.waiting_writer(DIR, &session, None, false);
+    writer.write(0, data(MIB)).await.unwrap();
+    let flushed = tokio::time::timeout(WAIT_TIMEOUT, writer.flush()).await;
+    let error = flushed.unwrap().unwrap_err();
+    assert!(matches!(error, ClientError::Unavailable { .. }), "{error}");
 }
 
 #[tokio::test]

@@ -62,7 +62,7 @@ pub(crate) struct FakeNode {
     pub(crate) corrupt: AtomicBool,
     /// Number of reads to fail with `LogNotReplayed`.
     pub(crate) behind: AtomicI64,
-    /// Never replies to a read.
+    /// Never replies to a read or a chunk.
     pub(crate) silent: AtomicBool,
 }
 
@@ -123,6 +123,7 @@ impl FakeNode {
 
     fn handle(&self, request: &ContainerCommandRequestProto) -> Vec<Reply> {
         match request.body.as_ref().unwrap() {
+            Request::WriteChunk(_) if self.silent.load(SeqCst) => Vec::new(),
             Request::WriteChunk(write) => vec![self.write(write)],
             Request::PutBlock(put) => vec![self.put(put)],
             Request::ReadBlock(read) => self.read(read),

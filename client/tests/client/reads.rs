@@ -99,6 +99,26 @@ async fn a_block_is_not_lost_while_one_replica_is_unreachable() {
 }
 
 #[tokio::test]
+async fn the_deadline_ends_a_read_from_silent_replicas_before_their_timeouts() {
+    let cluster = Cluster::with(&[3], |config| {
+        short_deadline(config);
+        config.blocks.read_timeout = WAIT_TIMEOUT * 2;
+    })
+    .await;
+    cluster.store(&data(4 * MIB)).await;
+    for node in &cluster.nodes {
+        node.silent.store(true, SeqCst);
+    }
+    let reader = cluster.reader();
+    // The second read waits for a prefetch.
+    let reads = futures::future::join_all([0, MIB].map(|at| reader.read(at, MIB as usize)));
+    for read in tokio::time::timeout(WAIT_TIMEOUT, reads).await.unwrap() {
+        let error = read.unwrap_err();
+        assert!(matches!(error, ClientError::Unavailable { .. }), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn only_a_refusal_that_shows_damage_proves_a_loss() {
     let cluster = Cluster::with(&[1], short_deadline).await;
     cluster.store(&data(MIB)).await;

@@ -69,13 +69,14 @@ impl BlockError {
     }
 
     /// Turns the refusal of a writer's token into an outage. The OM has issued the token, so the datanode lacks the key,
-    /// or a clock is wrong.
+    /// or a clock is wrong. A timeout is an outage too, so that an allocator can tell it from one of its own.
     pub(crate) fn of_write(self) -> Self {
         match &self {
             Self::Datanode {
                 result: datanode::Result::BlockTokenVerificationFailed,
                 ..
-            } => Self::unavailable("a new block", self.to_string()),
+            }
+            | Self::Timeout { .. } => Self::unavailable("a new block", self.to_string()),
             _ => self,
         }
     }

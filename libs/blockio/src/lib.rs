@@ -14,6 +14,7 @@ pub mod extents;
 mod inspect;
 mod location;
 mod measure;
+mod progress;
 mod read;
 mod streams;
 mod write;
@@ -26,6 +27,7 @@ pub use error::BlockError;
 pub use inspect::{BlockReplica, ContainerReplica, block_replicas};
 pub use location::{BlockRange, LocatedBlock};
 pub use measure::measure_block;
+pub use progress::ProgressWatch;
 pub use read::{BlockReader, fetch_from_peer, read_chunks, read_ranges};
 pub use streams::{PendingCall, Streams};
 pub use write::{

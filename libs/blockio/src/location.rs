@@ -95,6 +95,11 @@ impl LocatedBlock {
         }
     }
 
+    /// Returns the scheme, if the block is striped.
+    pub fn scheme(&self) -> Option<Scheme> {
+        self.scheme
+    }
+
     /// Returns the scheme of the files, if the block was allocated for staged data.
     pub fn staged_for(&self) -> Option<Scheme> {
         self.staged_for

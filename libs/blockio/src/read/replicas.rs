@@ -24,6 +24,7 @@ use crate::datanodes::Datanodes;
 use crate::error::{BlockError, Result};
 use crate::location::BlockRange;
 use crate::location::{LocatedBlock, Member};
+use crate::progress;
 use crate::read::short_circuit::{LocalFileCache, ReplicaFile};
 use crate::streams::PendingCall;
 
@@ -114,6 +115,7 @@ async fn fetch_part(
                 Ok(data) => {
                     datanodes.exclude_list.remove_datanode(&member.uuid);
                     datanodes.hedge_budget.earn(range.length);
+                    progress::record();
                     return Ok(data);
                 }
                 Err(failure) => {

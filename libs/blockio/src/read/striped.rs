@@ -24,6 +24,7 @@ use crate::datanodes::hedge::Hedge;
 use crate::erasure::Codec;
 use crate::error::{BlockError, Result};
 use crate::location::{BlockRange, LocatedBlock, Member};
+use crate::progress;
 
 /// Larger cells are read in parts, so that a part fits one message and decodes in less than a millisecond.
 const PART_BYTES: u64 = 1 << 20;
@@ -148,9 +149,11 @@ impl<'a> StripedBlock<'a> {
             self.datanodes.config.read_timeout,
         );
         let range = self.unit_range(cell);
+        // The request may be that of another reader.
+        let sample = || self.datanodes.streams.read_progress(member, &range);
         tokio::select! {
             biased;
-            data = slot.get_or_try_init(|| read) => data.cloned(),
+            data = progress::follow(slot.get_or_try_init(|| read), sample) => data.cloned(),
             () = self.datanodes.streams.read_stalls(member, &range, limit) => {
                 Err(Failure::Error(BlockError::no_response(&member.address, limit)))
             }
@@ -268,6 +271,7 @@ impl<'a> CellRead<'a> {
             return Err(BlockError::protocol("datanode", what));
         }
         self.block.datanodes.hedge_budget.earn(self.cell.length);
+        progress::record();
         Ok(data)
     }
 

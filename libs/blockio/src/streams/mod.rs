@@ -3,6 +3,7 @@
 //! Starting a request never waits: the callers' windows bound the memory. A timeout measures time without progress.
 
 mod link;
+mod order;
 mod queue;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use dashmap::DashMap;
 use futures::future::join_all;
 use ozone_common::request::current_context;
 use ozone_common::waiting::Wait;
+use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
 use ozone_proto::hdds::datanode::{
     ContainerCommandRequestProto as Request, ContainerCommandResponseProto as Response,
     Result as Code,
@@ -24,6 +26,7 @@ use tokio::time::Instant;
 
 use crate::error::{BlockError, Result};
 use crate::location::{BlockRange, Member};
+use crate::progress;
 use link::{Kind, Link};
 use queue::Position;
 
@@ -142,6 +145,17 @@ impl PendingCall {
     /// Returns the next response without checking its result code. Fails if the stream breaks, or after the timeout.
     /// Cancel safe.
     pub async fn response(&mut self) -> Result<Response> {
+        let (link, id) = (self.link.clone(), self.id);
+        let response = progress::follow(self.receive(), || link.progress(id)).await?;
+        // A read advances only with data that it can use, which a damaged replica or too few units do not give.
+        if response.result() == Code::Success && !matches!(response.body, Some(Reply::ReadBlock(_)))
+        {
+            progress::record();
+        }
+        Ok(response)
+    }
+
+    async fn receive(&mut self) -> Result<Response> {
         let _wait = Wait::begin(|| format!("datanode {}", self.address));
         let received = loop {
             let deadline = self.progress + self.timeout;

@@ -2,6 +2,8 @@
 //!
 //! A call waits for credit, is then admitted to its lane, and leaves when that lane's connection has room. Its result
 //! returns the credit. Each container has its own credit, because it lies on one disk.
+//!
+//! Callers hold a lock, so only the failure of a lane visits all calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,6 +16,8 @@ use ozone_proto::hdds::datanode::{
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 
+use super::order::{Order, Place};
+
 /// Admitted bytes for each container and lane. Four of the largest chunks keep three hops and a disk busy.
 const CREDIT_BYTES: u64 = 16 << 20;
 /// Pacing: a client keeps as many bytes of chunks in flight as their pipeline takes in this time. Otherwise many clients
@@ -23,8 +27,8 @@ const WINDOW_TIME: Duration = Duration::from_secs(2);
 const MIN_CALL_BYTES: u64 = 16 << 10;
 /// The largest read or chunk that overtakes streams.
 const SMALL_BYTES: u64 = 128 << 10;
-/// A datanode runs this many commands of a stream at once, so their data may arrive in any order.
-const REORDERED_CALLS: u32 = 32;
+/// A datanode runs this many commands of a stream on a disk, so their data may arrive in any order.
+const REORDERED_CALLS: u64 = 32;
 
 pub(super) type ResponseSender = UnboundedSender<Result<Response, String>>;
 /// The time at which the connection of each [`Lane`] last moved data.
@@ -38,12 +42,17 @@ pub(super) enum Lane {
 }
 
 /// The start of the data of a call.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     pub(super) container: i64,
     pub(super) block: i64,
     pub(super) offset: u64,
 }
+
+/// A container and a lane, which have their own credit.
+type Account = (i64, Lane);
+/// A container and a local id.
+type Block = (i64, i64);
 
 #[derive(Debug)]
 struct Call {
@@ -55,35 +64,23 @@ struct Call {
     is_paced: bool,
     /// The time of its admission, and the bytes in flight with it.
     flight: (Instant, u64),
-    /// The order of admission, or `None` while the call waits for credit.
-    rank: Option<u64>,
+    /// `None` until its admission.
+    place: Option<Place>,
     /// `None` once it has left.
     request: Option<Box<Request>>,
     /// `None` once the caller has abandoned it.
     responses: Option<ResponseSender>,
-    /// Its start, its admission, or the latest response to it or to a call ahead of it.
+    /// Its start or its admission.
     progress: Instant,
-    /// Responses to the calls behind it since then.
-    overtaken: u32,
 }
 
 impl Call {
-    fn block(&self) -> (i64, i64) {
+    fn block(&self) -> Block {
         (self.position.container, self.position.block)
     }
 
-    fn account(&self) -> (i64, Lane) {
+    fn account(&self) -> Account {
         (self.position.container, self.lane)
-    }
-
-    /// Bytes on the connection may be those of this call or ahead of them, unless later calls keep overtaking it.
-    fn progress(&self, transfers: Transfers) -> Instant {
-        let may_wait = match self.lane {
-            Lane::Small => self.overtaken == 0,
-            Lane::Bulk => self.overtaken <= REORDERED_CALLS,
-        };
-        let transfer = transfers[self.lane as usize].filter(|_| may_wait);
-        transfer.map_or(self.progress, |at| at.max(self.progress))
     }
 }
 
@@ -127,13 +124,24 @@ fn payload(request: &Request) -> (Position, u64) {
 pub(super) struct Queue {
     calls: BTreeMap<u64, Call>,
     last_id: u64,
-    last_rank: u64,
     /// The credit of paced calls in bytes, as measured by the latest one. One call is always admitted.
     window: u64,
+    /// The calls that wait only for credit. No set is empty.
+    waiting: BTreeMap<Account, BTreeSet<u64>>,
+    /// The admitted calls, and the sum of their bytes.
+    admitted: BTreeMap<Account, (BTreeSet<u64>, u64)>,
+    /// By lane.
+    orders: [Order; 2],
+    chunks: BTreeSet<(Block, Lane, u64)>,
+    /// The calls that have a caller, by lane.
+    awaited: [BTreeSet<(Position, u64)>; 2],
 }
 
 impl Queue {
     /// Adds a call, and returns its id and its lane.
+    ///
+    /// The chunks of a block must arrive in order. A small one therefore follows large ones into their lane, and a
+    /// large one waits for the results of small ones.
     pub(super) fn push(
         &mut self,
         mut request: Request,
@@ -141,15 +149,17 @@ impl Queue {
         now: Instant,
     ) -> (u64, Lane) {
         self.last_id += 1;
-        request.call_id = Some(self.last_id);
+        let id = self.last_id;
+        request.call_id = Some(id);
         let (position, bytes) = payload(&request);
+        let block = (position.container, position.block);
         let is_chunk = matches!(request.body, Some(Body::WriteChunk(_)));
-        let is_ahead =
-            |it: &Call| it.lane == Lane::Bulk && it.block() == (position.container, position.block);
-        let lane = match bytes > SMALL_BYTES || (is_chunk && self.calls.values().any(is_ahead)) {
+        let follows = |lane| is_chunk && self.chunks_of(block, lane).next().is_some();
+        let lane = match bytes > SMALL_BYTES || follows(Lane::Bulk) {
             true => Lane::Bulk,
             false => Lane::Small,
         };
+        let is_blocked = lane == Lane::Bulk && follows(Lane::Small);
         let call = Call {
             position,
             bytes: bytes.max(MIN_CALL_BYTES),
@@ -158,83 +168,125 @@ impl Queue {
             is_paced: lane == Lane::Bulk
                 && matches!(&request.body, Some(Body::WriteChunk(it)) if it.upstream() == 0),
             flight: (now, 0),
-            rank: None,
+            place: None,
             request: Some(Box::new(request)),
             responses: Some(responses),
             progress: now,
-            overtaken: 0,
         };
-        self.calls.insert(self.last_id, call);
+        if !is_blocked {
+            self.waiting.entry(call.account()).or_default().insert(id);
+        }
+        if is_chunk {
+            self.chunks.insert((block, lane, id));
+        }
+        self.awaited[lane as usize].insert((position, id));
+        self.calls.insert(id, call);
         self.admit(now);
-        (self.last_id, lane)
+        (id, lane)
     }
 
-    /// The chunks of a block must arrive in order. A small one therefore follows large ones into their lane, and a
-    /// large one waits for the results of small ones.
+    fn chunks_of(&self, block: Block, lane: Lane) -> impl Iterator<Item = u64> {
+        let chunks = self
+            .chunks
+            .range((block, lane, 0)..=(block, lane, u64::MAX));
+        chunks.map(|(_, _, id)| *id)
+    }
+
+    /// Admits the calls that have credit, oldest first. Visits each account that lacks credit, because they share the window.
     fn admit(&mut self, progress: Instant) {
-        let (mut used, mut small_chunks) = (BTreeMap::<_, u64>::new(), BTreeSet::new());
-        for call in self.calls.values().filter(|it| it.rank.is_some()) {
-            *used.entry(call.account()).or_default() += call.bytes;
-        }
-        for call in self.calls.values_mut() {
-            if call.is_chunk && call.lane == Lane::Small {
-                small_chunks.insert(call.block());
-            } else if small_chunks.contains(&call.block()) {
-                continue;
-            }
-            let used = used.entry(call.account()).or_default();
-            let credit = match call.is_paced {
-                true => self.window.clamp(1, CREDIT_BYTES),
-                false => CREDIT_BYTES,
-            };
-            if call.rank.is_none() && *used < credit {
+        let mut granted = BTreeMap::new();
+        self.waiting.retain(|account, waiting| {
+            let (admitted, used) = self.admitted.entry(*account).or_default();
+            while let Some(&id) = waiting.first()
+                && let Some(call) = self.calls.get_mut(&id)
+            {
+                let credit = match call.is_paced {
+                    true => self.window.clamp(1, CREDIT_BYTES),
+                    false => CREDIT_BYTES,
+                };
+                if *used >= credit {
+                    break;
+                }
                 *used += call.bytes;
-                call.flight = (call.progress.max(progress), *used);
-                self.last_rank += 1;
-                call.rank = Some(self.last_rank);
                 call.progress = call.progress.max(progress);
+                call.flight = (call.progress, *used);
+                waiting.remove(&id);
+                admitted.insert(id);
+                granted.insert(id, call.lane);
+            }
+            !waiting.is_empty()
+        });
+        for (id, lane) in granted {
+            if let Some(call) = self.calls.get_mut(&id) {
+                call.place = Some(self.orders[lane as usize].push(id));
             }
         }
+    }
+
+    /// Removes a call and returns its credit. Call [`admit`](Self::admit) afterwards.
+    fn remove(&mut self, id: u64) -> Option<Call> {
+        let call = self.calls.remove(&id)?;
+        let (account, block, lane) = (call.account(), call.block(), call.lane);
+        self.awaited[lane as usize].remove(&(call.position, id));
+        if let Some(place) = call.place {
+            self.orders[lane as usize].remove(place);
+        }
+        if let Some(waiting) = self.waiting.get_mut(&account)
+            && waiting.remove(&id)
+            && waiting.is_empty()
+        {
+            self.waiting.remove(&account);
+        }
+        if let Some((admitted, used)) = self.admitted.get_mut(&account)
+            && admitted.remove(&id)
+        {
+            *used -= call.bytes;
+            if admitted.is_empty() {
+                self.admitted.remove(&account);
+            }
+        }
+        if self.chunks.remove(&(block, lane, id))
+            && lane == Lane::Small
+            && self.chunks_of(block, lane).next().is_none()
+        {
+            let unblocked = Vec::from_iter(self.chunks_of(block, Lane::Bulk));
+            for id in unblocked {
+                let waiting = self.waiting.entry((block.0, Lane::Bulk));
+                waiting.or_default().insert(id);
+            }
+        }
+        Some(call)
     }
 
     /// Returns the id of the request that `lane` sends next.
     pub(super) fn peek(&self, lane: Lane) -> Option<u64> {
-        let unsent = self
-            .calls
-            .iter()
-            .filter(|(_, it)| it.lane == lane && it.request.is_some());
-        let first = unsent.filter_map(|(id, it)| Some((it.rank?, *id))).min();
-        first.map(|(_, id)| id)
+        self.orders[lane as usize].peek()
     }
 
     /// Takes the request that `lane` sends next.
     pub(super) fn pop(&mut self, lane: Lane) -> Option<Request> {
-        let id = self.peek(lane)?;
+        let id = self.orders[lane as usize].pop()?;
         self.calls.get_mut(&id)?.request.take().map(|it| *it)
     }
 
     /// Records a response as progress, and passes it to its caller unless it is a progress report.
     pub(super) fn deliver(&mut self, response: Response, now: Instant) {
         let id = response.call_id();
-        let Some(&Call { lane, rank, .. }) = self.calls.get(&id) else {
+        let Some(call) = self.calls.get(&id) else {
             return;
         };
-        for call in self.calls.values_mut().filter(|it| it.lane == lane) {
-            if call.rank >= rank {
-                (call.progress, call.overtaken) = (now, 0);
-            } else if call.rank.is_some() {
-                call.overtaken = call.overtaken.saturating_add(1);
-            }
+        if let Some(place) = call.place {
+            self.orders[call.lane as usize].record_response(place, now);
         }
         if response.in_progress() {
             return;
         }
         let continues = matches!(&response.body, Some(Reply::ReadBlock(part)) if !part.last());
-        if let Some(responses) = &self.calls[&id].responses {
+        if let Some(responses) = &call.responses {
             // The caller may be dropping the receiver.
             let _ = responses.send(Ok(response));
         }
-        if !continues && let Some(call) = self.calls.remove(&id) {
+        if !continues && let Some(call) = self.remove(id) {
             if call.is_paced {
                 let (since, bytes) = call.flight;
                 self.window = (bytes as f64 * WINDOW_TIME.div_duration_f64(now - since)) as u64;
@@ -243,51 +295,65 @@ impl Queue {
         }
     }
 
-    /// Returns when an unfinished call last made progress. One without credit advances with those that it waits for.
+    /// Bytes on the connection may be those of `call` or ahead of them, unless later calls keep overtaking it.
+    fn own_progress(&self, call: &Call, transfers: Transfers) -> Instant {
+        let order = &self.orders[call.lane as usize];
+        let (response, overtaken) = call.place.map_or((None, 0), |it| order.progress(it));
+        let may_wait = match call.lane {
+            Lane::Small => overtaken == 0,
+            Lane::Bulk => overtaken <= REORDERED_CALLS,
+        };
+        let transfer = transfers[call.lane as usize].filter(|_| may_wait);
+        let events = response.into_iter().chain(transfer);
+        events.fold(call.progress, Instant::max)
+    }
+
+    /// Returns when an unfinished call last made progress. One without credit advances with those that it waits for,
+    /// whose number the credit bounds.
     pub(super) fn progress(&self, id: u64, transfers: Transfers) -> Option<Instant> {
         let call = self.calls.get(&id)?;
-        if call.rank.is_some() {
-            return Some(call.progress(transfers));
+        if call.place.is_some() {
+            return Some(self.own_progress(call, transfers));
         }
-        let admitted = self.calls.values().filter(|it| it.rank.is_some());
-        let ahead = admitted.filter(|it| {
-            it.position.container == call.position.container
-                && (call.is_chunk || it.lane == call.lane)
-        });
-        ahead
-            .map(|it| it.progress(transfers))
+        [Lane::Small, Lane::Bulk]
+            .into_iter()
+            .filter(|lane| call.is_chunk || *lane == call.lane)
+            .filter_map(|lane| self.admitted.get(&(call.position.container, lane)))
+            .flat_map(|(ids, _)| ids)
+            .filter_map(|id| self.calls.get(id))
+            .map(|ahead| self.own_progress(ahead, transfers))
             .chain([call.progress])
             .max()
     }
 
     /// Returns the id of the oldest call at `position` that has a caller.
     pub(super) fn find(&self, position: Position) -> Option<u64> {
-        let mut calls = self.calls.iter();
-        let found = calls.find(|(_, it)| it.position == position && it.responses.is_some());
-        found.map(|(id, _)| *id)
+        let lanes = self.awaited.iter();
+        let found = lanes.filter_map(|it| it.range((position, 0)..=(position, u64::MAX)).next());
+        found.map(|(_, id)| *id).min()
     }
 
     /// Cancels a call. One that has left keeps its credit until its result. Returns its lane if no caller needs that now.
     pub(super) fn abandon(&mut self, id: u64, transfers: Transfers) -> Option<Lane> {
+        let progress = self.own_progress(self.calls.get(&id)?, transfers);
         let call = self.calls.get_mut(&id)?;
-        let (lane, progress) = (call.lane, call.progress(transfers));
+        let lane = call.lane;
         call.responses = None;
+        self.awaited[lane as usize].remove(&(call.position, id));
         if call.request.is_some() {
-            self.calls.remove(&id);
+            self.remove(id);
             self.admit(progress);
         }
-        let is_needed = self
-            .calls
-            .values()
-            .any(|it| it.lane == lane && it.responses.is_some());
-        (!is_needed).then_some(lane)
+        self.awaited[lane as usize].is_empty().then_some(lane)
     }
 
     /// Fails all calls of a lane, oldest first.
     pub(super) fn fail(&mut self, lane: Lane, reason: &str, now: Instant) {
-        let failed = self.calls.extract_if(.., |_, it| it.lane == lane);
-        for responses in failed.filter_map(|(_, it)| it.responses) {
-            let _ = responses.send(Err(reason.to_owned()));
+        let failed = self.calls.iter().filter(|(_, it)| it.lane == lane);
+        for id in Vec::from_iter(failed.map(|(id, _)| *id)) {
+            if let Some(responses) = self.remove(id).and_then(|it| it.responses) {
+                let _ = responses.send(Err(reason.to_owned()));
+            }
         }
         self.admit(now);
     }
@@ -386,6 +452,23 @@ mod tests {
             assert_eq!(queue.progress(id, [second, None]), Some(first));
             assert_eq!(queue.progress(id, [None, second]), second);
         }
+    }
+
+    /// A scan of all calls for each operation would take many minutes.
+    #[test]
+    fn a_long_queue_drains_in_order_and_leaves_nothing_behind() {
+        const CALLS: u64 = 50_000;
+        let chunks = (0..CALLS as i64).map(|block| (1, block, 1 << 20));
+        let (mut queue, start) = queue(&Vec::from_iter(chunks));
+        for id in (1..=CALLS).step_by(2) {
+            queue.abandon(id + 1, IDLE);
+            assert!(queue.progress(id, IDLE).is_some());
+            assert_eq!(queue.pop(Lane::Bulk).unwrap().call_id, Some(id));
+            queue.deliver(result(id), start + SECOND);
+        }
+        assert!(queue.calls.is_empty() && queue.chunks.is_empty());
+        assert!(queue.waiting.is_empty() && queue.admitted.is_empty());
+        assert!(queue.awaited.iter().all(BTreeSet::is_empty));
     }
 
     #[test]

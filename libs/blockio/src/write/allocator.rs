@@ -23,6 +23,9 @@ pub trait BlockAllocator: Send + Sync {
     /// Whether a writer that has been failing for `elapsed` waits out `error`, however many attempts that takes.
     fn waits_out(&self, error: &Self::Error, elapsed: Duration) -> bool;
 
+    /// Returns the time without progress after which the writer fails. With `None`, only its attempts are limited.
+    fn deadline(&self) -> Option<Duration>;
+
     /// Returns a replicated block. Its pipeline may be excluded if there is no other.
     fn take(&self) -> impl Future<Output = Result<Arc<LocatedBlock>, Self::Error>> + Send;
 

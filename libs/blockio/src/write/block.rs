@@ -28,6 +28,8 @@ const PUT_THRESHOLD: usize = 16 << 20;
 pub(super) enum Progress {
     /// A chunk was stored or a request is being retried. No further bytes are durable.
     Stored,
+    /// A member has failed, and chunks of so many bytes go to another one.
+    Resent(usize),
     /// These bytes are durable.
     Durable(Vec<DurableExtent>),
     /// The block has failed and accepts no more writes.

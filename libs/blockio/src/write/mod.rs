@@ -80,7 +80,7 @@ async fn commit(mut block: impl OpenBlock) -> Result<BlockSource> {
     let mut last = None;
     while block.has_uncommitted() {
         match block.progress().await {
-            Progress::Stored => {}
+            Progress::Stored | Progress::Resent(_) => {}
             Progress::Durable(mut durable) => last = durable.pop(),
             Progress::Failed(error) => return Err(error),
         }

@@ -271,14 +271,16 @@ impl PipelineWriter {
             return Progress::Failed(error);
         }
         // Resend the in-flight chunks through another member.
+        let mut bytes = 0;
         for index in 0..self.uncommitted.len() {
             let sent = &self.uncommitted[index];
             if matches!(sent.state, ChunkState::Sending(_)) {
+                bytes += sent.chunk.data.len();
                 let pending = self.start_chunk(&sent.chunk, sent.offset);
                 self.uncommitted[index].state = ChunkState::Sending(pending);
             }
         }
-        Progress::Stored
+        Progress::Resent(bytes)
     }
 
     /// Handles the failure of a member. Returns whether the write can continue through the others.

@@ -6,25 +6,22 @@
 //!
 //! Invariant: a block is released only when it receives no more writes and all its extents are committed or abandoned.
 
+mod recovery;
+mod retries;
 mod striping;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::{BoxFuture, join_all};
-use ozone_common::backoff::Backoff;
+use futures::future::BoxFuture;
 use ozone_common::disk::UNCACHED_WRITE_OFFSET;
-use ozone_common::waiting::Wait;
 use ozone_model::Scheme;
 use ozone_proto::namespace::{BlockSource, Extent, Secret, extent::Source};
-use ozone_rpc::liveness::Liveness;
 use tokio::time::Instant;
 
 use crate::datanodes::Datanodes;
-use crate::error::BlockError;
 use crate::extents::{Overlay, part};
 use crate::location::LocatedBlock;
 use crate::write::allocator::BlockAllocator;
@@ -33,15 +30,10 @@ use crate::write::chunk_builder::{Chunk, ChunkBuilder};
 use crate::write::pipeline::PipelineWriter;
 use crate::write::route::Route;
 use crate::write::target::Target;
+use retries::Retries;
 
 /// Buffered bytes at which a chunk is built.
 const CHUNK_MIN: usize = 1 << 20;
-/// Initial and maximum retry backoff.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
-/// Maximum wait for stalled datanodes, as a multiple of the write timeout.
-const STALL_LIMIT: u32 = 3;
-/// Maximum wait for garbage collection without one stored chunk. It may be freeing other disks.
-const SPACE_WAIT_LIMIT: Duration = Duration::from_secs(300);
 
 /// Writes new data for one file. The data becomes part of the file when the caller commits the extents from
 /// [`flush`](Self::flush) to the OM.
@@ -73,20 +65,7 @@ pub struct BlockWriter<A: BlockAllocator> {
     /// Bytes in chunks that no pipeline has committed yet.
     uncommitted: usize,
     last_seq: u64,
-    /// Failures since the last successful `PutBlock`, and the time of the first.
-    failures: u32,
-    failing_since: Option<Instant>,
-    /// Lasts as long as the failures.
-    wait: Option<Wait>,
-    /// Whether full disks caused the latest failure.
-    is_out_of_space: bool,
-    /// The members of the latest failed block.
-    failed_pipeline: Vec<Arc<Liveness>>,
-    /// Whether that block was staged.
-    needs_all_members: bool,
-    backoff: Backoff,
-    /// The pause before a new block, after the latest failure.
-    retry_delay: Duration,
+    retries: Retries,
 }
 
 impl<A: BlockAllocator> BlockWriter<A> {
@@ -113,17 +92,10 @@ impl<A: BlockAllocator> BlockWriter<A> {
             returned_seq: 0,
             write_end: None,
             is_scattered: false,
-            is_out_of_space: false,
             durable: Vec::new(),
             uncommitted: 0,
             last_seq: 0,
-            failures: 0,
-            failing_since: None,
-            wait: None,
-            failed_pipeline: Vec::new(),
-            needs_all_members: false,
-            backoff: Backoff::new(BACKOFF.0, BACKOFF.1),
-            retry_delay: Duration::ZERO,
+            retries: Retries::new(),
         }
     }
 
@@ -248,30 +220,17 @@ impl<A: BlockAllocator> BlockWriter<A> {
         self.seal_if_due();
     }
 
-    /// Reads an extent, or a part of one, that a flush has returned and that is not committed yet.
-    pub fn read_back(&self, extent: &Extent) -> BoxFuture<'static, Result<Bytes, BlockError>> {
-        let range = match &extent.source {
-            Some(Source::Block(block)) => {
-                let written = self.awaiting_commit.get(&(block.container, block.local));
-                written.map(|(location, _)| crate::BlockRange {
-                    location: location.clone(),
-                    offset: block.offset,
-                    length: extent.length,
-                    bcsid: block.bcsid,
-                    secret: block.secret,
-                })
-            }
-            _ => None,
-        };
-        let reader = crate::BlockReader::new(self.datanodes.clone());
-        Box::pin(async move {
-            let range = range
-                .ok_or_else(|| BlockError::unavailable("extent", "another writer has stored it"))?;
-            Ok(crate::join(
-                reader.read(&range).await?,
-                range.length as usize,
-            ))
-        })
+    /// Returns the allocator.
+    pub fn allocator(&self) -> &A {
+        &self.allocator
+    }
+
+    /// Returns the location of a block with extents that a flush has returned, and that are not committed yet.
+    pub fn location(&mut self, block: &BlockSource) -> Option<&mut Arc<LocatedBlock>> {
+        let found = self
+            .awaiting_commit
+            .get_mut(&(block.container, block.local));
+        found.map(|(location, _)| location)
     }
 
     /// Whether dropping the writer would release a block.
@@ -403,10 +362,15 @@ impl<A: BlockAllocator> BlockWriter<A> {
         self.assert_invariants();
     }
 
-    async fn wait_for_window(&mut self) -> Result<(), A::Error> {
+    /// Returns the number of uncommitted bytes at which writes wait.
+    fn window(&self) -> usize {
         // One stripe fills while another is in flight.
         let stripes = self.scheme.map_or(0, |it| 2 * it.stripe_bytes() as usize);
-        while self.uncommitted >= self.datanodes.config.write_window.max(stripes) {
+        self.datanodes.config.write_window.max(stripes)
+    }
+
+    async fn wait_for_window(&mut self) -> Result<(), A::Error> {
+        while self.uncommitted >= self.window() {
             self.advance(false).await?;
             self.wait().await?;
         }
@@ -417,7 +381,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
     async fn advance(&mut self, all: bool) -> Result<(), A::Error> {
         self.poll_blocks()?;
         while let Some(length) = self.queue.front().map(|chunk| chunk.data.len()) {
-            if self.is_probing() {
+            if self.must_commit_first() {
                 self.put(true);
                 self.wait().await?;
                 continue;
@@ -446,15 +410,6 @@ impl<A: BlockAllocator> BlockWriter<A> {
         })
     }
 
-    /// After a failure, the new block must commit one chunk before it receives the rest of the queue.
-    fn is_probing(&self) -> bool {
-        self.failures > 0
-            && self
-                .blocks
-                .back()
-                .is_some_and(|block| block.has_uncommitted())
-    }
-
     fn put(&mut self, all: bool) {
         self.blocks
             .iter_mut()
@@ -480,7 +435,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
             self.put(true);
             return Ok(());
         };
-        let progress = self.blocks[index].progress().await;
+        let progress = self.await_block(index).await?;
         self.handle_progress(index, progress)?;
         self.retire();
         Ok(())
@@ -489,6 +444,10 @@ impl<A: BlockAllocator> BlockWriter<A> {
     fn handle_progress(&mut self, index: usize, progress: Progress) -> Result<(), A::Error> {
         match progress {
             Progress::Stored => Ok(()),
+            Progress::Resent(bytes) => {
+                self.retries.charge(bytes, self.window());
+                Ok(())
+            }
             Progress::Durable(durable) => {
                 let bytes: u64 = durable.iter().map(|durable| durable.extent.length).sum();
                 self.uncommitted -= bytes as usize;
@@ -502,7 +461,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
                     *seq = last.seq.max(*seq);
                 }
                 self.durable.extend(durable);
-                (self.failures, self.failing_since, self.wait) = (0, None, None);
+                self.retries.committed(bytes as usize);
                 Ok(())
             }
             Progress::Failed(error) => self.abandon_block(index, error),
@@ -518,53 +477,6 @@ impl<A: BlockAllocator> BlockWriter<A> {
             }
             !block.is_finished()
         });
-    }
-
-    /// Abandons a failed block and requeues its uncommitted chunks.
-    fn abandon_block(&mut self, index: usize, error: BlockError) -> Result<(), A::Error> {
-        let (mut stalled, mut may_have_moved) = (false, false);
-        if let Some(mut block) = self.blocks.remove(index) {
-            self.used.push(block.durable_end());
-            let abandoned = block.abandon();
-            stalled = abandoned.is_stalled;
-            self.failed_pipeline = abandoned.members;
-            self.needs_all_members = block.location().staged_for.is_some();
-            // Only a new allocation has the new address of a member.
-            may_have_moved = abandoned.has_failed_member;
-            tracing::warn!(block = block.location().name(), %error, "block write failed: retrying on a new block");
-            self.queue.extend(abandoned.chunks);
-            self.queue.make_contiguous().sort_by_key(|chunk| chunk.seq);
-        }
-        self.release_used();
-        self.is_out_of_space = error.is_out_of_space();
-        // Containers often close together, and trying each of them would use up the attempts.
-        // Until all members know of the close, it looks like a lost quorum instead of a refusal.
-        let may_be_closed =
-            matches!(error, BlockError::Datanode { .. }) || (self.failures > 1 && !stalled);
-        if !self.is_out_of_space && (may_have_moved || (self.failures > 0 && may_be_closed)) {
-            self.allocator.discard();
-        }
-        self.record_failure(error.of_write().into(), stalled)
-    }
-
-    /// Counts a failure, and returns `error` once the retries are exhausted. If the datanodes are `stalled`, retries
-    /// continue until [`STALL_LIMIT`].
-    fn record_failure(&mut self, error: A::Error, stalled: bool) -> Result<(), A::Error> {
-        if self.failures == 0 {
-            self.backoff.reset();
-        }
-        let wait = self.wait.get_or_insert_with(|| Wait::begin(|| "datanodes"));
-        wait.because(&error);
-        self.failures += 1;
-        self.retry_delay = self.backoff.next_delay();
-        let since = *self.failing_since.get_or_insert_with(Instant::now);
-        let waits = stalled && since.elapsed() < self.datanodes.config.write_timeout * STALL_LIMIT;
-        let waits = waits || self.allocator.waits_out(&error, since.elapsed());
-        if self.failures > self.datanodes.config.write_attempts && !waits {
-            (self.failures, self.failing_since, self.wait) = (0, None, None);
-            return Err(error);
-        }
-        Ok(())
     }
 
     /// Ensures that the last replicated block can accept a chunk of `length` bytes.
@@ -583,11 +495,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
             return Ok(());
         }
         loop {
-            if self.failures > 0 {
-                self.extend_retries_for_space().await?;
-                self.extend_retries_for_successor().await;
-                tokio::time::sleep(self.retry_delay).await;
-            }
+            self.prepare_retry().await?;
             match self.allocator.take().await {
                 Ok(location) => {
                     self.start_block(location);
@@ -595,44 +503,6 @@ impl<A: BlockAllocator> BlockWriter<A> {
                 }
                 Err(error) => self.record_failed_allocation(error)?,
             }
-        }
-    }
-
-    /// Returns `error` unless the allocation is to be repeated.
-    fn record_failed_allocation(&mut self, error: A::Error) -> Result<(), A::Error> {
-        let retries = self.failures > 0 || self.allocator.waits_out(&error, Duration::ZERO);
-        if !retries || A::is_fatal(&error) {
-            return Err(error);
-        }
-        self.record_failure(error, false)
-    }
-
-    /// Restarts the count of failures while garbage is collected. The remaining attempts then outlast its deletion on
-    /// the datanodes.
-    async fn extend_retries_for_space(&mut self) -> Result<(), A::Error> {
-        let may_wait = self
-            .failing_since
-            .is_some_and(|since| since.elapsed() < SPACE_WAIT_LIMIT);
-        if self.is_out_of_space && may_wait && self.allocator.expects_space().await? {
-            self.failures = 1;
-        }
-        Ok(())
-    }
-
-    /// Repeats the last attempt, up to the write timeout, while a member is down and a quorum responds. One of that
-    /// quorum may have missed the creation of the pipeline, and SCM then opens another. Staged data always needs another.
-    async fn extend_retries_for_successor(&mut self) {
-        let config = &self.datanodes.config;
-        let may_wait = self
-            .failing_since
-            .is_some_and(|since| since.elapsed() < config.write_timeout);
-        if self.failures < config.write_attempts || self.is_out_of_space || !may_wait {
-            return;
-        }
-        let responses = join_all(self.failed_pipeline.iter().map(Liveness::responds)).await;
-        let live = responses.iter().filter(|live| **live).count();
-        if (self.needs_all_members || live > responses.len() / 2) && live < responses.len() {
-            self.failures = config.write_attempts.saturating_sub(1).max(1);
         }
     }
 

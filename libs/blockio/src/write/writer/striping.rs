@@ -29,8 +29,12 @@ impl<A: BlockAllocator> BlockWriter<A> {
                     Ok(scheme) => break scheme,
                     Err(error) => self.record_failed_allocation(error)?,
                 }
-                tokio::time::sleep(self.retry_delay).await;
+                self.retries.pause().await;
             };
+            if self.uncommitted == 0 {
+                // Only the allocation has failed, so the wait is over.
+                self.retries.reset();
+            }
             self.scheme = scheme.filter(|it| it.stripe_bytes() <= block_size);
         }
         Ok(())
@@ -41,7 +45,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
         let Some(scheme) = self.scheme else {
             return Route::Stage;
         };
-        if self.failures
+        if self.retries.failures()
             >= STRIPE_ATTEMPTS
                 .min(self.datanodes.config.write_attempts)
                 .max(1)
@@ -75,9 +79,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
             block.seal();
             self.retire();
         }
-        if self.failures > 0 {
-            tokio::time::sleep(self.retry_delay).await;
-        }
+        self.retries.pause().await;
         let Some(location) = self.allocator.take_striped().await else {
             return false;
         };

@@ -1,0 +1,142 @@
+//! Data that is durable on the datanodes, but that no file refers to yet. An upload may keep it so for hours.
+//!
+//! Example: a program writes to an object, and block B goes to datanodes 1, 2 and 3. All three are replaced, and SCM
+//! copies B to 4, 5 and 6. The program's next read fails at the old addresses, so the client asks the OM for new ones.
+//! If an operator has abandoned B instead, the upload must fail before it replaces an intact object.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{StreamExt, TryStreamExt, stream};
+use ozone_blockio::{BlockRange, BlockReader, LocatedBlock, join};
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{BlockSource, Extent};
+use tokio::time::Instant;
+
+use super::{FileWriter, Retries};
+use crate::{ClientError, Result};
+
+/// Pacing: a writer that is younger, or was confirmed more recently, relies on the acknowledgements of the datanodes.
+const CONFIRM_AFTER: Duration = Duration::from_secs(3);
+/// Concurrent reads of one confirmation.
+const MAX_CONCURRENT_PROBES: usize = 16;
+
+/// Reads `length` bytes of an extent that a flush of `writer` has returned. Waits for unreachable datanodes.
+pub(crate) async fn read_back(
+    writer: &mut FileWriter,
+    block: BlockSource,
+    length: u64,
+) -> Result<Bytes> {
+    let mut retries = Retries::new(writer.allocator().env.config.data_deadline);
+    match retries.attempt(read(writer, block, length)).await {
+        Ok(data) => Ok(data),
+        Err(_) => read_relocated(writer, block, length, &mut retries).await,
+    }
+}
+
+/// Fails if a block of `extents`, which flushes of `writer` have returned, was lost since. Reads the last byte of each
+/// block, and of a striped one a byte from each data unit, because one unit can outlive its stripe.
+pub(crate) async fn confirm(writer: &mut FileWriter, extents: &[Extent]) -> Result<()> {
+    if writer.allocator().confirmed.lock().elapsed() < CONFIRM_AFTER {
+        return Ok(());
+    }
+    let mut probes = Vec::new();
+    for last in last_bytes(extents) {
+        probes.push(last);
+        if let Some(scheme) = location(writer, &last)?.scheme() {
+            let cells = (0..last.offset.min(scheme.stripe_bytes())).step_by(scheme.cell() as usize);
+            probes.extend(cells.map(|offset| BlockSource { offset, ..last }));
+        }
+    }
+    let reads = Vec::from_iter(probes.iter().map(|probe| read(writer, *probe, 1)));
+    let reads = stream::iter(reads).buffer_unordered(MAX_CONCURRENT_PROBES);
+    let mut retries = Retries::new(writer.allocator().env.config.data_deadline);
+    // Without a present location, a failure proves nothing, and a wait may never end.
+    if retries
+        .attempt(reads.try_collect::<Vec<_>>())
+        .await
+        .is_err()
+        && let Some(first) = probes.first()
+        && !matches!(relocate(writer, first).await, Ok(false))
+    {
+        for probe in probes {
+            read_relocated(writer, probe, 1, &mut retries).await?;
+        }
+    }
+    *writer.allocator().confirmed.lock() = Instant::now();
+    Ok(())
+}
+
+/// Repeats a failed read. Only a location from after the failure can prove a loss.
+async fn read_relocated(
+    writer: &mut FileWriter,
+    block: BlockSource,
+    length: u64,
+    retries: &mut Retries,
+) -> Result<Bytes> {
+    loop {
+        let outcome = match relocate(writer, &block).await {
+            Ok(_) => retries.attempt(read(writer, block, length)).await,
+            Err(error) => Err(error),
+        };
+        match outcome {
+            Ok(data) => return Ok(data),
+            Err(error) => retries.pause(error).await?,
+        }
+    }
+}
+
+/// Returns the address of the last byte that the extents have in each block.
+fn last_bytes(extents: &[Extent]) -> Vec<BlockSource> {
+    let mut found = BTreeMap::new();
+    for extent in extents.iter().filter(|it| it.length > 0) {
+        if let Some(Source::Block(block)) = extent.source {
+            let offset = block.offset + extent.length - 1;
+            let last = found.entry((block.container, block.local)).or_insert(block);
+            if offset >= last.offset {
+                *last = BlockSource { offset, ..block };
+            }
+        }
+    }
+    found.into_values().collect()
+}
+
+fn location<'w>(
+    writer: &'w mut FileWriter,
+    block: &BlockSource,
+) -> Result<&'w mut Arc<LocatedBlock>> {
+    let foreign = || ClientError::protocol("the client", "an extent belongs to another writer");
+    writer.location(block).ok_or_else(foreign)
+}
+
+fn read(
+    writer: &mut FileWriter,
+    block: BlockSource,
+    length: u64,
+) -> BoxFuture<'static, Result<Bytes>> {
+    let reader = BlockReader::new(writer.allocator().env.datanodes.clone());
+    let location = location(writer, &block).cloned();
+    Box::pin(async move {
+        let range = BlockRange {
+            location: location?,
+            offset: block.offset,
+            length,
+            bcsid: block.bcsid,
+            secret: block.secret,
+        };
+        Ok(join(reader.read(&range).await?, length as usize))
+    })
+}
+
+/// Returns false for an OM of release 0.4.0. The block then keeps the location of its allocation.
+async fn relocate(writer: &mut FileWriter, block: &BlockSource) -> Result<bool> {
+    let session = writer.allocator().session.clone();
+    let Some(found) = session.locate_block(block).await? else {
+        return Ok(false);
+    };
+    *location(writer, block)? = Arc::new(LocatedBlock::new(&found)?);
+    Ok(true)
+}

@@ -1,0 +1,116 @@
+//! Shows a caller with a deadline whether its calls to datanodes advance.
+//!
+//! A call has its own timeout, but a read or a write makes many calls in turn. Only their caller can bound the sum.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+/// Pacing: how often a waiting call is checked for progress.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+
+tokio::task_local! {
+    static WATCH: ProgressWatch;
+}
+
+/// Records when the calls of some work have last advanced. It does not see spawned tasks, or work under an inner watch.
+#[derive(Debug, Clone, Default)]
+pub struct ProgressWatch(Arc<Mutex<Option<Instant>>>);
+
+impl ProgressWatch {
+    /// Deadline: the time in which a working datanode shows progress. An attempt after the caller's deadline gets this
+    /// long, because it may use other datanodes.
+    pub const GRACE: Duration = Duration::from_secs(2);
+
+    /// Runs `work`, and records its progress.
+    pub fn observe<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        WATCH.scope(self.clone(), work)
+    }
+
+    /// Returns the time of the latest progress.
+    pub fn latest(&self) -> Option<Instant> {
+        *self.0.lock()
+    }
+
+    /// Completes when the latest progress is older than `limit`, and at once if there was none.
+    pub async fn quiet_for(&self, limit: Duration) {
+        while let Some(quiet) = self.latest().map(|at| at.elapsed())
+            && quiet < limit
+        {
+            sleep(limit - quiet).await;
+        }
+    }
+
+    /// Like [`observe`](Self::observe), but cancels `work` unless it advances within `first`, and then within each `later`.
+    pub async fn bound<F: Future>(
+        &self,
+        work: F,
+        first: Duration,
+        later: Duration,
+    ) -> Option<F::Output> {
+        let stalls = async {
+            sleep(first).await;
+            self.quiet_for(later).await;
+        };
+        tokio::select! {
+            biased;
+            output = self.observe(work) => Some(output),
+            () = stalls => None,
+        }
+    }
+}
+
+/// Tells the current watch that the work has advanced.
+pub(crate) fn record() {
+    let _ = WATCH.try_with(|watch| *watch.0.lock() = Some(Instant::now()));
+}
+
+/// Runs `wait`, and records progress whenever the result of `sample` grows. The first result is only a baseline: it
+/// includes the start of the call, and the bytes that the socket of a paused datanode still takes.
+pub(crate) async fn follow<F: Future>(wait: F, sample: impl Fn() -> Option<Instant>) -> F::Output {
+    let mut wait = std::pin::pin!(wait);
+    if WATCH.try_with(|_| ()).is_err() {
+        return wait.await;
+    }
+    let mut highest = None;
+    loop {
+        if let Ok(output) = tokio::time::timeout(SAMPLE_INTERVAL, wait.as_mut()).await {
+            return output;
+        }
+        let latest = sample();
+        if highest.is_some() && latest > highest {
+            record();
+        }
+        highest = highest.max(latest);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    const LIMIT: Duration = ProgressWatch::GRACE;
+
+    /// Returns whether a call that takes twice the limit may finish.
+    async fn finishes(progress: impl Fn() -> Instant) -> bool {
+        let samples = Semaphore::new(0);
+        let needed = 2 * LIMIT.div_duration_f64(SAMPLE_INTERVAL) as u32;
+        let call = follow(samples.acquire_many(needed), || {
+            samples.add_permits(1);
+            Some(progress())
+        });
+        let watch = ProgressWatch::default();
+        watch.bound(call, LIMIT, LIMIT).await.is_some()
+    }
+
+    #[tokio::test]
+    async fn only_a_call_that_advances_outlasts_the_limit() {
+        let started = Instant::now();
+        let finished = tokio::join!(finishes(Instant::now), finishes(|| started));
+        assert_eq!(finished, (true, false));
+    }
+}

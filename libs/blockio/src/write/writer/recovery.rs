@@ -1,0 +1,164 @@
+//! The writer's response to a failed block or allocation: the chunks to repeat, the pauses, and the deadlines.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use ozone_rpc::liveness::Liveness;
+use tokio::time::Instant;
+
+use super::BlockWriter;
+use super::retries::FailedBlock;
+use crate::error::BlockError;
+use crate::progress::ProgressWatch;
+use crate::write::allocator::BlockAllocator;
+use crate::write::block::Progress;
+
+/// Deadline: the wait for stalled datanodes, as a multiple of the write timeout.
+const STALL_LIMIT: u32 = 3;
+/// Deadline: the wait for garbage collection without one stored chunk. It may be freeing other disks.
+const SPACE_WAIT_LIMIT: Duration = Duration::from_secs(300);
+
+impl<A: BlockAllocator> BlockWriter<A> {
+    /// Whether the next chunk waits for a commit. After a failure, the new block must commit one chunk before it receives
+    /// the rest of the queue. After that, the budget of retries decides.
+    pub(super) fn must_commit_first(&self) -> bool {
+        let is_probing = self.retries.failures() > 0
+            && self.blocks.back().is_some_and(|it| it.has_uncommitted());
+        let sent = self.blocks.iter().map(|it| it.uncommitted_bytes()).sum();
+        is_probing || !self.retries.may_send(sent, self.window())
+    }
+
+    /// Waits for the next reply for a block. Fails after the allocator's deadline without progress, however many members
+    /// and blocks the writer has tried meanwhile.
+    pub(super) async fn await_block(&mut self, index: usize) -> Result<Progress, BlockError> {
+        let (deadline, watch) = (self.allocator.deadline(), ProgressWatch::default());
+        let reply = self.blocks[index].progress();
+        let Some(deadline) = deadline else {
+            return Ok(match self.retries.failures() {
+                0 => reply.await,
+                // Attempts that keep failing must not extend a deadline of the caller.
+                _ => watch.observe(reply).await,
+            });
+        };
+        let (began, limit) = (
+            Instant::now(),
+            deadline.saturating_add(ProgressWatch::GRACE),
+        );
+        let left = limit.saturating_sub(self.retries.silence);
+        let Some(progress) = watch.bound(reply, left, limit).await else {
+            self.retries.reset();
+            let what = format!("block {}", self.blocks[index].location().name());
+            let reason = format!("its datanodes have made no progress for {deadline:?}");
+            return Err(BlockError::unavailable(what, reason));
+        };
+        self.retries.silence = match watch.latest() {
+            Some(at) => at.elapsed(),
+            None => self.retries.silence + began.elapsed(),
+        };
+        Ok(progress)
+    }
+
+    /// Abandons a failed block and requeues its uncommitted chunks.
+    pub(super) fn abandon_block(
+        &mut self,
+        index: usize,
+        error: BlockError,
+    ) -> Result<(), A::Error> {
+        let (mut stalled, mut may_have_moved) = (false, false);
+        if let Some(mut block) = self.blocks.remove(index) {
+            self.used.push(block.durable_end());
+            self.retries
+                .charge(block.uncommitted_bytes(), self.window());
+            let abandoned = block.abandon();
+            stalled = abandoned.is_stalled;
+            self.retries.failed_block = FailedBlock {
+                is_out_of_space: error.is_out_of_space(),
+                members: abandoned.members,
+                needs_all_members: block.location().staged_for.is_some(),
+            };
+            // Only a new allocation has the new address of a member.
+            may_have_moved = abandoned.has_failed_member;
+            tracing::warn!(block = block.location().name(), %error, "block write failed: retrying on a new block");
+            self.queue.extend(abandoned.chunks);
+            self.queue.make_contiguous().sort_by_key(|chunk| chunk.seq);
+        }
+        self.release_used();
+        // Containers often close together, and trying each of them would use up the attempts.
+        // Until all members know of the close, it looks like a lost quorum instead of a refusal.
+        let failures = self.retries.failures();
+        let may_be_closed =
+            matches!(error, BlockError::Datanode { .. }) || (failures > 1 && !stalled);
+        if !error.is_out_of_space() && (may_have_moved || (failures > 0 && may_be_closed)) {
+            self.allocator.discard();
+        }
+        self.record_failure(error.of_write().into(), stalled)
+    }
+
+    /// Counts a failure, and returns `error` once the retries are exhausted. If the datanodes are `stalled`, retries
+    /// continue until [`STALL_LIMIT`] or the allocator's deadline.
+    fn record_failure(&mut self, error: A::Error, stalled: bool) -> Result<(), A::Error> {
+        self.retries.record(&error);
+        let elapsed = self.retries.elapsed();
+        let waits = stalled && elapsed < self.datanodes.config.write_timeout * STALL_LIMIT;
+        let waits = waits || self.allocator.waits_out(&error, elapsed);
+        let failures = self.retries.failures();
+        let is_late = self.allocator.deadline().is_some_and(|it| elapsed >= it);
+        // The first failure may have used up the deadline, and another pipeline may work.
+        let gives_up = stalled && is_late && failures > 1;
+        if gives_up || (failures > self.datanodes.config.write_attempts && !waits) {
+            self.retries.reset();
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    /// Returns `error` unless the allocation is to be repeated.
+    pub(super) fn record_failed_allocation(&mut self, error: A::Error) -> Result<(), A::Error> {
+        let retries =
+            self.retries.failures() > 0 || self.allocator.waits_out(&error, Duration::ZERO);
+        if !retries || A::is_fatal(&error) {
+            return Err(error);
+        }
+        self.record_failure(error, false)
+    }
+
+    /// After a failure, waits until the next replicated block is due.
+    pub(super) async fn prepare_retry(&mut self) -> Result<(), A::Error> {
+        if self.retries.failures() > 0 {
+            self.extend_retries_for_space().await?;
+            self.extend_retries_for_successor().await;
+            self.retries.pause().await;
+        }
+        Ok(())
+    }
+
+    /// Restarts the count of failures while garbage is collected. The remaining attempts then outlast its deletion on
+    /// the datanodes.
+    async fn extend_retries_for_space(&mut self) -> Result<(), A::Error> {
+        if self.retries.failed_block.is_out_of_space
+            && self.retries.elapsed() < SPACE_WAIT_LIMIT
+            && self.allocator.expects_space().await?
+        {
+            self.retries.rewind_to(1);
+        }
+        Ok(())
+    }
+
+    /// Repeats the last attempt, up to the write timeout, while a member is down and a quorum responds. One of that
+    /// quorum may have missed the creation of the pipeline, and SCM then opens another. Staged data always needs another.
+    async fn extend_retries_for_successor(&mut self) {
+        let (config, failed) = (&self.datanodes.config, &self.retries.failed_block);
+        if self.retries.failures() < config.write_attempts
+            || failed.is_out_of_space
+            || self.retries.elapsed() >= config.write_timeout
+        {
+            return;
+        }
+        let responses = join_all(failed.members.iter().map(Liveness::responds)).await;
+        let live = responses.iter().filter(|live| **live).count();
+        if (failed.needs_all_members || live > responses.len() / 2) && live < responses.len() {
+            self.retries
+                .rewind_to(config.write_attempts.saturating_sub(1));
+        }
+    }
+}
