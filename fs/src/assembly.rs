@@ -425,6 +425,8 @@ pub(crate) fn spawn_tasks(
     let (orphans, due_orphans) = OrphanQueue::new();
     let renewer = LeaseRenewer::new(
         &base.leases,
+        &base.inodes,
+        &metadata.requests,
         &base.sessions,
         &base.quotas,
         &metadata.invalidator,

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use nix::errno::Errno;
+use ozone_client::data::ProgressWatch;
 use ozone_client::{ClientError, FileWriter};
 use ozone_common::backoff::Backoff;
 use ozone_common::clock::Clock;
@@ -124,6 +125,9 @@ impl WriteThrough {
         write: Write,
         bytes: &Bytes,
     ) -> Result<u64> {
+        let progress = ProgressWatch::default();
+        let mut stalled = pin!(self.timeouts.stalled(&progress));
+        // Starts at the first failure, as in a flush.
         let mut expired = pin!(self.timeouts.expired());
         let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
         loop {
@@ -142,12 +146,15 @@ impl WriteThrough {
             };
             let outcome = tokio::select! {
                 biased;
-                outcome = attempt => outcome,
-                () = &mut expired => return Err(Errno::ETIMEDOUT.into()),
+                outcome = progress.observe(attempt) => outcome,
+                () = &mut stalled => return Err(Errno::ETIMEDOUT.into()),
             };
             match outcome {
                 Ok(committed) => return committed.inspect(|_| *slot = writer),
-                Err(error) if error.is_transient() => self.flusher.back_off(&mut backoff).await,
+                Err(error) if error.is_transient() => tokio::select! {
+                    () = self.flusher.back_off(&mut backoff) => {}
+                    () = &mut expired => return Err(Errno::ETIMEDOUT.into()),
+                },
                 Err(error) => return Err(error),
             }
         }

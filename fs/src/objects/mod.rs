@@ -6,7 +6,7 @@ pub(crate) mod owners;
 pub(crate) mod paths;
 pub(crate) mod quota;
 mod table;
-mod transfer;
+pub(crate) mod transfer;
 
 use std::sync::Arc;
 

@@ -49,8 +49,7 @@ pub(crate) struct Node {
     /// stays visible until rmdir, as `rm -r` needs.
     pub(super) emptied: AtomicBool,
     pub(crate) kernel_view: Mutex<KernelView>,
-    /// Locked in the order of inode numbers.
-    pub(crate) content: tokio::sync::Mutex<Content>,
+    content: tokio::sync::Mutex<Content>,
     pub(crate) transfer: Transfer,
 }
 
@@ -63,8 +62,15 @@ impl Node {
             emptied: AtomicBool::new(false),
             kernel_view: Mutex::default(),
             content: tokio::sync::Mutex::default(),
-            transfer: Transfer::new(),
+            transfer: Transfer::default(),
         })
+    }
+
+    /// Locks the content. Several files are locked in the order of their inode numbers. Cancel safe.
+    pub(crate) async fn lock(&self) -> tokio::sync::MutexGuard<'_, Content> {
+        let content = self.content.lock().await;
+        self.transfer.await_pass().await;
+        content
     }
 
     pub(crate) fn location(&self) -> ObjectPath {
@@ -134,18 +140,13 @@ pub(crate) struct Content {
 }
 
 impl Content {
-    /// Records that the file has lost its name, and frees the quota of its draft.
-    pub(crate) async fn unlink(&mut self) {
-        self.is_unlinked = true;
-        if let Some(edit) = &mut self.edit {
-            edit.draft.upload().release().await;
-        }
-    }
-
-    /// Applies an unlink that has passed `transfer`.
+    /// Applies an unlink that `transfer` has recorded, and frees the quota of the draft.
     pub(crate) async fn catch_up(&mut self, transfer: &Transfer) {
         if transfer.is_unlinked() && !self.is_unlinked {
-            Box::pin(self.unlink()).await;
+            self.is_unlinked = true;
+            if let Some(edit) = &mut self.edit {
+                Box::pin(edit.draft.upload().release()).await;
+            }
         }
     }
 }

@@ -53,7 +53,7 @@ impl UploadQuotas {
     /// Reserves the bytes that uploads have accepted while their bucket had no quota.
     pub(crate) async fn reserve_uploads(&self, bucket: u64) {
         let reserve = async |node: Arc<Node>| {
-            let (location, mut content) = (node.location(), node.content.lock().await);
+            let (location, mut content) = (node.location(), node.lock().await);
             if let Some(edit) = &mut content.edit
                 && let Err(error) = self
                     .reserve(&location, edit.draft.upload(), node.attr().size)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use ozone_client::data::ProgressWatch;
 use ozone_common::clock::Clock;
 use tokio::sync::watch;
 
@@ -40,19 +41,28 @@ impl Timeouts {
 
     /// Runs `work`. On timeout, cancels it and fails with ETIMEDOUT.
     pub(crate) async fn run_bounded<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let watch = ProgressWatch::default();
         tokio::select! {
             biased;
-            done = work => done,
-            () = self.expired() => Err(Errno::ETIMEDOUT.into()),
+            done = watch.observe(work) => done,
+            () = self.stalled(&watch) => Err(Errno::ETIMEDOUT.into()),
         }
     }
 
     /// Completes when an operation that starts at the first poll has timed out.
     pub(crate) async fn expired(&self) {
+        self.stalled(&ProgressWatch::default()).await;
+    }
+
+    /// Like [`expired`](Self::expired), but the time of `soft` starts again with each progress of the datanodes.
+    pub(crate) async fn stalled(&self, watch: &ProgressWatch) {
         let began = self.clock.monotonic();
         let soft = async {
             match self.soft {
-                Some(soft) => self.clock.sleep(soft).await,
+                Some(soft) => {
+                    self.clock.sleep(soft).await;
+                    watch.quiet_for(soft).await;
+                }
                 None => std::future::pending().await,
             }
         };

@@ -9,6 +9,7 @@ use futures::poll;
 use super::{FILE_ID, Fixture, LEASE, file, until};
 use crate::assembly::{DataPath, lock_manager};
 use crate::cache::inode::change_guard::ChangeGuard;
+use crate::coherence::renewal::open_files;
 use crate::coherence::revoke::Revoker;
 use crate::kernel::Stale;
 use crate::kernel::entries::LookupReply;
@@ -137,6 +138,20 @@ async fn opens_and_locks_distrust_the_pages_until_a_slow_invalidation_has_ended(
     assert_eq!(it.kernel.invalidated.lock().len(), 2);
     assert!(end.lock().padding.is_none());
     locked.await;
+}
+
+#[tokio::test]
+async fn after_a_lapse_an_open_file_keeps_its_pages_only_if_the_om_has_their_version() {
+    let it = Fixture::new().await;
+    let (requests, invalidator) = (&it.metadata.requests, &it.metadata.invalidator);
+    it.base.handles.open(&it.file, 0);
+    it.file.data().end.lock().last_read = Some(Duration::ZERO);
+    for (version, dropped) in [(0, vec![]), (7, vec![Stale::Inode(FILE_ID)])] {
+        it.om.data_version.store(version, Ordering::Relaxed);
+        it.base.leases.invalidate_all();
+        open_files::revalidate(it.base.inodes.open(), requests, invalidator, &*it.clock).await;
+        assert_eq!(*it.kernel.invalidated.lock(), dropped);
+    }
 }
 
 #[tokio::test]

@@ -26,6 +26,8 @@ pub(super) struct FakeOm {
     pub(super) released: Mutex<Vec<u64>>,
     /// Counts the announcements of open files.
     pub(super) announcements: AtomicU64,
+    /// The version of the file in replies to `GetAttr`.
+    pub(super) data_version: AtomicU64,
     sessions: AtomicU64,
     /// The file after its last commit.
     content: Mutex<wire::GetExtentsResponse>,
@@ -54,9 +56,12 @@ impl FakeOm {
                 self.released.lock().extend(it.object_ids);
                 Response::Release(Default::default())
             }
-            Request::GetAttr(_) => Response::GetAttr(GetAttrResponse {
-                inode: Some(file()),
-            }),
+            Request::GetAttr(_) => {
+                let mut found = file();
+                found.row.as_mut().unwrap().data_version =
+                    self.data_version.load(Ordering::Relaxed);
+                Response::GetAttr(GetAttrResponse { inode: Some(found) })
+            }
             Request::Commit(commit) => Response::Commit(CommitResponse {
                 inode: self.apply(Change::Commit(commit))?,
             }),

@@ -3,9 +3,11 @@
 use std::fs;
 use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::network::{HUB, Network, Subnet};
+use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
 const SUBNET: Subnet = Subnet::Loopback;
@@ -85,15 +87,38 @@ fn a_mount_behind_a_narrow_link_transfers_each_byte_once() {
         bytes(1, 12 * MIB),
     );
     site.assert_crosses_once(content.len(), || write_durably(&path, &content).unwrap());
+    // The queue of this link outlasts a lease, which must not cost the pages that the kernel has read ahead.
+    for flags in [&["bs=128K"][..], &["bs=1M", "iflag=direct"][..]] {
+        site.cluster.stop(Daemon::Mount);
+        site.network
+            .on(CLIENT, || site.cluster.start_one(Daemon::Mount));
+        site.assert_crosses_once(content.len(), || {
+            let mut dd = Command::new("dd");
+            dd.args(flags).arg(format!("if={}", path.display()));
+            assert!(dd.output().unwrap().stdout == content);
+        });
+    }
+    site.assert_no_datanode_failed();
+}
+
+#[test]
+fn a_soft_mount_does_not_give_up_on_a_narrow_link() {
+    let mut site = Site::start();
     site.cluster.stop(Daemon::Mount);
-    site.network
-        .on(CLIENT, || site.cluster.start_one(Daemon::Mount));
-    site.assert_crosses_once(content.len(), || {
-        // The queue of this link can outlast a lease. The mount then drops its pages, and the kernel reads them again.
-        let mut dd = Command::new("dd");
-        dd.args(["iflag=direct", "bs=1M", &format!("if={}", path.display())]);
-        assert!(dd.output().unwrap().stdout == content);
+    site.network.on(CLIENT, || {
+        site.cluster.spawn_with(Daemon::Mount, &["-o", "soft=8"])
     });
+    wait_for(Duration::from_secs(120), || {
+        site.cluster.ready(Daemon::Mount)
+    });
+    // The link needs 17 s in each direction.
+    site.network.set_rate(CLIENT, Some(12));
+    let path = site.cluster.bucket("vol", "bucket").join("file");
+    let content = bytes(1, 24 * MIB);
+    write_durably(&path, &content).unwrap();
+    let mut dd = Command::new("dd");
+    dd.args(["iflag=direct", "bs=24M", &format!("if={}", path.display())]);
+    assert!(dd.output().unwrap().stdout == content);
     site.assert_no_datanode_failed();
 }
 

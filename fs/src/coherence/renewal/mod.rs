@@ -2,6 +2,8 @@
 //! them before it proposes another client's change, and the mount acknowledges after it has invalidated its caches. The
 //! mount returns a recalled directory after it has sent the changes that it has buffered there.
 
+pub(crate) mod open_files;
+
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +12,7 @@ use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
 use tokio::sync::watch;
 
+use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::coherence::orphans::OrphanQueue;
 use crate::coherence::recalls::Recalls;
@@ -17,6 +20,7 @@ use crate::coherence::revoke::Revoker;
 use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::Invalidator;
 use crate::locks::LockManager;
+use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
 use crate::wire::{self, RenewLeasesResponse};
 use crate::write_back::quotas::Quotas;
@@ -26,10 +30,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Interval and maximum total duration of renewals during a recall or an invalidation. A lease lasts one second.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_RENEWAL_TIME: Duration = Duration::from_secs(10);
+/// A new leader skips at least this many sequence numbers. A wrong guess costs only time.
+const NEW_LEADER_GAP: u64 = 1 << 20;
 
 /// Renews the leases, and dispatches the notices in the OM's replies.
 pub(crate) struct LeaseRenewer {
     leases: Arc<Leases>,
+    inodes: Arc<InodeTable>,
+    requests: Arc<Requests>,
     sessions: Arc<Sessions>,
     quotas: Arc<Quotas>,
     invalidator: Arc<Invalidator>,
@@ -45,6 +53,8 @@ impl LeaseRenewer {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
         leases: &Arc<Leases>,
+        inodes: &Arc<InodeTable>,
+        requests: &Arc<Requests>,
         sessions: &Arc<Sessions>,
         quotas: &Arc<Quotas>,
         invalidator: &Arc<Invalidator>,
@@ -57,6 +67,8 @@ impl LeaseRenewer {
     ) -> Arc<Self> {
         Arc::new(Self {
             leases: leases.clone(),
+            inodes: inodes.clone(),
+            requests: requests.clone(),
             sessions: sessions.clone(),
             quotas: quotas.clone(),
             invalidator: invalidator.clone(),
@@ -72,7 +84,7 @@ impl LeaseRenewer {
     /// Renews the mount's leases and handles invalidations, until `stop`.
     pub(crate) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
         let (mut seen, mut session_id) = (0, 0);
-        // Whether the last reply demanded a cache reset. Pages read during the reset are dropped again: they may come
+        // Whether the last reply demanded a cache reset. Pages read during the reset are checked again: they may come
         // from a cached row, or exceed the number of reads that the OM tracks.
         let mut was_reset = false;
         loop {
@@ -89,6 +101,7 @@ impl LeaseRenewer {
                 Ok(renewal) => {
                     self.leases.replied();
                     if renewal.invalidate_all {
+                        tracing::debug!(seen, seq = renewal.seq, "the OM demands a cache reset");
                         self.leases.set_resetting(true);
                     } else {
                         self.recalls.finish_burst(&renewal.invalidations).await;
@@ -113,12 +126,7 @@ impl LeaseRenewer {
                     }
                     self.leases.renewed(sent + lifetime(&renewal));
                     if was_reset && !renewal.invalidate_all {
-                        with_renewals(
-                            &*self.clock,
-                            self.invalidator.invalidate_open_files(),
-                            renew,
-                        )
-                        .await;
+                        with_renewals(&*self.clock, self.revalidate_open_files(), renew).await;
                     }
                     was_reset = renewal.invalidate_all;
                     self.leases.set_resetting(was_reset);
@@ -165,7 +173,11 @@ impl LeaseRenewer {
             let dropping = async {
                 // Names and attributes in the kernel expire with the leases. Pages do not.
                 self.clock.sleep(self.leases.remaining()).await;
-                self.invalidator.invalidate_open_files().await;
+                // A new leader would hold the requests until its grace period ends, which waits for this reset.
+                match renewal.seq.abs_diff(seen) < NEW_LEADER_GAP {
+                    true => self.revalidate_open_files().await,
+                    false => self.invalidator.invalidate_open_files().await,
+                }
             };
             // Reads lock their pages, and a new leader holds them until the other mounts have flushed.
             let reporting = async {
@@ -193,6 +205,11 @@ impl LeaseRenewer {
         for change in renewal.invalidations.iter().filter(|it| it.unlinked) {
             self.orphans.push(change.object_id);
         }
+    }
+
+    async fn revalidate_open_files(&self) {
+        let files = self.inodes.open();
+        open_files::revalidate(files, &self.requests, &self.invalidator, &*self.clock).await;
     }
 
     /// Tells a new leader when the old leases have expired, and never returns. The buffered changes of other mounts

@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use nix::errno::Errno;
 use ozone_client::FileWriter;
+use ozone_client::data::ProgressWatch;
 use ozone_common::backoff::Backoff;
 use ozone_common::clock::Clock;
 use ozone_common::request::carry;
@@ -229,13 +230,16 @@ impl Flusher {
         writer: &mut Option<FileWriter>,
         scope: Commit,
     ) -> Result<()> {
+        let progress = ProgressWatch::default();
+        let mut stalled = pin!(self.timeouts.stalled(&progress));
+        // Starts at the first failure. Each attempt may send the same data again, so its progress extends only itself.
         let mut expired = pin!(self.timeouts.expired());
         let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
         for attempt in 1_u64.. {
             let sent = tokio::select! {
                 biased;
-                sent = self.send_and_commit(inode, data, writer, scope) => sent,
-                () = &mut expired => {
+                sent = progress.observe(self.send_and_commit(inode, data, writer, scope)) => sent,
+                () = &mut stalled => {
                     self.discard_writer(data, writer).await;
                     return Err(Errno::ETIMEDOUT.into());
                 }
@@ -254,6 +258,7 @@ impl Flusher {
             }
             tokio::select! {
                 () = self.back_off(&mut backoff) => {}
+                () = &mut stalled => return Err(error),
                 () = &mut expired => return Err(error),
             }
         }

@@ -23,6 +23,7 @@ impl ObjectTree {
         &self,
         caller: &Caller,
         node: &Arc<Node>,
+        content: &mut Content,
         flags: i32,
     ) -> Result<Opened> {
         if node.is_directory() {
@@ -38,17 +39,16 @@ impl ObjectTree {
             new.owners.add(caller.pid).await;
             writer = Some(new);
         }
-        let mut content = node.content.lock().await;
         // The rights on the old object decide about readers.
         if writer.is_some() || node.object().is_none() {
-            self.check_editor(caller, &content)?;
+            self.check_editor(caller, content)?;
         }
         let is_editor = content
             .edit
             .as_ref()
             .is_some_and(|edit| edit.caller.uid == caller.uid);
         if !is_editor && needs_content {
-            self.pin(caller, node, &mut content).await?;
+            self.pin(caller, node, content).await?;
         }
         content.handles += 1;
         content.writers.extend(writer.clone());
@@ -164,9 +164,12 @@ impl ObjectTree {
         offset: u64,
         len: usize,
     ) -> Result<Bytes> {
-        let mut content = file.node.content.lock().await;
+        let mut content = file.node.lock().await;
         if let Some(edit) = &mut content.edit {
-            return Ok(Box::pin(edit.draft.read(offset, len)).await?);
+            let read = Box::pin(edit.draft.read(offset, len));
+            let read = file.node.transfer.run(edit.caller.uid, read).await;
+            content.catch_up(&file.node.transfer).await;
+            return Ok(read?);
         }
         let Some(reader) = Box::pin(self.reader(&file.caller, &file.node, &mut content)).await?
         else {
@@ -192,7 +195,7 @@ impl ObjectTree {
         size: u64,
     ) -> Result<&'c mut Edit> {
         self.check_editor(caller, content)?;
-        let (location, has_name) = (node.location(), !content.is_unlinked);
+        let (location, has_name) = (node.location(), !node.transfer.is_unlinked());
         let is_new = content.edit.is_none();
         if is_new {
             content.edit = Some(Box::pin(self.new_edit(caller, node, content, size > 0)).await?);
@@ -251,7 +254,7 @@ impl ObjectTree {
     ) -> Result<()> {
         let file = self.objects.file(write.handle)?;
         let (node, writer) = (&file.node, file.writer.as_ref().ok_or(Errno::EBADF)?);
-        let mut content = node.content.lock().await;
+        let mut content = node.lock().await;
         writer.check()?;
         // Under the lock, so that a later write cannot overtake this one.
         writer.owners.add_writer(caller.pid, write.lock_owner).await;
@@ -278,12 +281,12 @@ impl ObjectTree {
         &self,
         caller: &Caller,
         node: &Arc<Node>,
+        content: &mut Content,
         resize: impl FnOnce(u64) -> u64,
     ) -> Result<()> {
         if node.is_directory() {
             return Err(Errno::EISDIR.into());
         }
-        let mut content = node.content.lock().await;
         // A new draft would lack the lost writes, and the release would publish it.
         if let Some(newest) = content.writers.last() {
             newest.check()?;
@@ -297,9 +300,9 @@ impl ObjectTree {
             self.check_user(caller, writer.uid)?;
             writer.owners.add(caller.pid).await;
         }
-        let outcome = self.set_size(caller, node, &mut content, size).await;
+        let outcome = self.set_size(caller, node, content, size).await;
         if content.handles == 0 {
-            self.unpin(&mut content).await;
+            self.unpin(content).await;
         }
         outcome
     }
@@ -312,8 +315,10 @@ impl ObjectTree {
         size: u64,
     ) -> Result<()> {
         let edit = self.edit(caller, node, content, size).await?;
-        let resized = edit.draft.resize(size).await;
+        let resize = Box::pin(edit.draft.resize(size));
+        let resized = node.transfer.run(edit.caller.uid, resize).await;
         node.record_write(edit, self.clock.wall_ns());
+        content.catch_up(&node.transfer).await;
         resized.map_err(|error| self.lose(node, content, error.into()))?;
         if content.writers.is_empty() {
             Box::pin(self.publish(node, content)).await?;

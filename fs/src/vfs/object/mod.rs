@@ -22,7 +22,7 @@ use ozone_client::ClientError;
 use ozone_client::namespace::Namespace;
 use ozone_common::clock::Clock;
 use ozone_common::names::validate_key_component;
-use tokio::sync::RwLockReadGuard;
+use tokio::sync::{MutexGuard, RwLockReadGuard};
 
 use crate::cache::attr::AttrReply;
 use crate::cache::inode::Inode;
@@ -123,6 +123,21 @@ impl ObjectTree {
         (dir.location(), held)
     }
 
+    /// Locks a node's content, and keeps this mount from changing its path. The rename of a directory locks all open
+    /// files below it. So an open file, which may be stuck, needs no guard that would hold up the renames of others.
+    async fn hold_node<'n>(
+        &'n self,
+        node: &'n Node,
+    ) -> (MutexGuard<'n, Content>, Option<RwLockReadGuard<'n, ()>>) {
+        let content = node.lock().await;
+        if content.handles > 0 {
+            return (content, None);
+        }
+        drop(content);
+        let held = self.objects.renames.of(&node.location()).read().await;
+        (node.lock().await, Some(held))
+    }
+
     /// Returns the attributes for a reply to the kernel. Only the mount caches them under leases.
     fn attr_reply(&self, node: &Node) -> AttrReply {
         AttrReply::new(node.attr(), self.ttl)
@@ -158,11 +173,12 @@ impl ObjectTree {
         changes: Changes,
     ) -> Result<AttrReply> {
         let node = self.objects.nodes.get(ino)?;
-        let _held = self.objects.renames.of(&node.location()).read().await;
+        let (mut content, _held) = self.hold_node(&node).await;
         check_writable(&node.location())?;
         let mut request = request(&changes);
         if let Some(size) = changes.size {
-            self.object_resize(caller, &node, |_| size).await?;
+            self.object_resize(caller, &node, &mut content, |_| size)
+                .await?;
             request.mtime_now = false;
         }
         if request == SetAttrRequest::default() {
@@ -174,7 +190,6 @@ impl ObjectTree {
         if let Some(uid) = request.uid {
             request.owner_name = self.callers.name(uid).await;
         }
-        let mut content = node.content.lock().await;
         self.check_editor(caller, &content)?;
         match &mut content.edit {
             Some(edit) => node.defer_set_attr(edit, request, self.clock.wall_ns()),

@@ -13,10 +13,20 @@ use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::objects::ObjectPath;
 use crate::objects::node::{Content, Entry, Node};
+use crate::objects::transfer::Pass;
 use crate::vfs::arguments::NewNode;
 use crate::vfs::manage_snapshots;
 use crate::vfs::object::{ObjectTree, check_writable, is_valid_name};
 use crate::wire::{InodeKind, InodeRow, SetAttrRequest};
+
+/// Keeps an open file from being published.
+pub(super) enum Held<'n> {
+    Content(MutexGuard<'n, Content>),
+    /// A transfer has the content.
+    Pass {
+        _pass: Pass<'n>,
+    },
+}
 
 /// Validates a new name and returns its path.
 pub(super) fn new_path(dir: &ObjectPath, name: &[u8]) -> Result<ObjectPath> {
@@ -167,56 +177,70 @@ impl ObjectTree {
         flags: i32,
     ) -> Result<Opened> {
         let exclusive = flags & libc::O_EXCL != 0;
+        if exists && exclusive {
+            return Err(Errno::EEXIST.into());
+        }
+        let mut content = node.lock().await;
         if !exists {
-            let mut content = node.content.lock().await;
             self.edit(caller, node, &mut content, 0)
                 .await?
                 .key
                 .if_absent = exclusive;
-            drop(content);
             // Even a read-only handle has to publish the file.
             let flags = match flags & libc::O_ACCMODE {
                 libc::O_RDONLY => libc::O_RDWR,
                 _ => flags,
             };
-            return self.object_open(caller, node, flags).await;
+            return self.object_open(caller, node, &mut content, flags).await;
         }
-        if exclusive {
-            return Err(Errno::EEXIST.into());
-        }
-        let opened = self.object_open(caller, node, flags).await?;
+        let opened = self.object_open(caller, node, &mut content, flags).await?;
         if flags & libc::O_TRUNC != 0
-            && let Err(error) = self.object_resize(caller, node, |_| 0).await
+            && let Err(error) = self.object_resize(caller, node, &mut content, |_| 0).await
         {
+            drop(content);
             self.object_release(opened.handle).await?;
             return Err(error);
         }
         Ok(opened)
     }
 
-    /// Keeps open files from being published while their keys change, and from losing their content.
+    /// Keeps open files from being published while their keys change, and from losing their content. Waits for the
+    /// transfer of a file only if it `needs_content`.
     pub(super) async fn lock_files<'n>(
         &self,
         caller: &Caller,
         files: &'n [Arc<Node>],
-    ) -> Result<Vec<(&'n Arc<Node>, MutexGuard<'n, Content>)>> {
+        needs_content: impl Fn(&Node) -> bool,
+    ) -> Result<Vec<(&'n Arc<Node>, Held<'n>)>> {
         let mut locked = Vec::new();
         for node in files.iter().filter(|it| !it.transfer.is_unlinked()) {
-            let mut content = node.content.lock().await;
-            if !content.is_unlinked {
-                self.check_editor(caller, &content)?;
-                self.keep_content(caller, node, &mut content).await;
-                locked.push((node, content));
+            let (editor, mut held) = tokio::select! {
+                biased;
+                content = node.lock() => (None, Held::Content(content)),
+                (editor, pass) = node.transfer.pass(), if !needs_content(node) => {
+                    (Some(editor), Held::Pass { _pass: pass })
+                }
+            };
+            if node.transfer.is_unlinked() {
+                continue;
             }
+            editor.map_or(Ok(()), |uid| self.check_user(caller, uid))?;
+            if let Held::Content(content) = &mut held {
+                self.check_editor(caller, content)?;
+                self.keep_content(caller, node, content).await;
+            }
+            locked.push((node, held));
         }
         Ok(locked)
     }
 
-    /// Records that an open file has lost its name, and frees the quota of its draft.
-    pub(super) async fn unlink_open(&self, node: &Node, content: &mut Content) {
+    /// Records that an open file has lost its name. The holder of its content frees the quota of its draft.
+    pub(super) async fn unlink_open(&self, node: &Node, held: &mut Held<'_>) {
         self.objects.nodes.unlink(node);
         node.transfer.record_unlink();
-        content.unlink().await;
+        if let Held::Content(content) = held {
+            content.catch_up(&node.transfer).await;
+        }
     }
 
     pub(super) fn has_drafts(&self, dir: &ObjectPath) -> bool {
@@ -235,22 +259,7 @@ impl ObjectTree {
     ) -> Result<()> {
         let location = existing_path(dir, name)?;
         let open = self.objects.open_files(|it| *it == location);
-        let (mut locked, mut held) = (Vec::new(), Vec::new());
-        for node in &open {
-            tokio::select! {
-                biased;
-                // Only the wait for the lock may be cancelled.
-                mut content = node.content.lock() => if !content.is_unlinked {
-                    self.check_editor(caller, &content)?;
-                    self.keep_content(caller, node, &mut content).await;
-                    locked.push((node, content));
-                },
-                Some((editor, permit)) = node.transfer.hold() => if !node.transfer.is_unlinked() {
-                    self.check_user(caller, editor)?;
-                    held.push((node, permit));
-                },
-            }
-        }
+        let mut locked = self.lock_files(caller, &open, |_| false).await?;
         // A file that was never published needs no delete marker.
         if self.objects.nodes.draft_at(&location).is_none()
             || self.entry_at(caller, &location).await?.is_some()
@@ -258,12 +267,8 @@ impl ObjectTree {
             let objects = self.callers.objects(caller).await;
             objects.delete_key(location.key()).await?;
         }
-        for (node, content) in &mut locked {
-            self.unlink_open(node, content).await;
-        }
-        for (node, _permit) in held {
-            self.objects.nodes.unlink(node);
-            node.transfer.record_unlink();
+        for (node, held) in &mut locked {
+            self.unlink_open(node, held).await;
         }
         self.objects.nodes.record_removal(&location);
         Ok(())

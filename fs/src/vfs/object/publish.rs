@@ -27,7 +27,7 @@ impl ObjectTree {
             return Ok(());
         };
         let closer = writer.owners.close(caller.pid, lock_owner).await;
-        let mut content = node.content.lock().await;
+        let mut content = node.lock().await;
         let is_empty = content
             .edit
             .as_ref()
@@ -50,7 +50,7 @@ impl ObjectTree {
     }
 
     pub(super) async fn object_fsync(&self, file: &FileHandle) -> Result<()> {
-        let mut content = file.node.content.lock().await;
+        let mut content = file.node.lock().await;
         file.writer.iter().try_for_each(|writer| writer.check())?;
         self.publish(&file.node, &mut content).await?;
         self.keep_content(&file.caller, &file.node, &mut content)
@@ -61,7 +61,7 @@ impl ObjectTree {
     pub(super) async fn object_release(&self, handle: u64) -> Result<()> {
         let file = self.objects.file(handle).map_err(|_| Errno::EBADF)?;
         let node = &file.node;
-        let mut content = node.content.lock().await;
+        let mut content = node.lock().await;
         if let Some(writer) = &file.writer {
             content.writers.retain(|other| !Arc::ptr_eq(other, writer));
             let mut outcome = writer.check();
@@ -84,8 +84,9 @@ impl ObjectTree {
         Ok(())
     }
 
-    /// Makes the draft, if the file has one and a name, the object of its key.
-    pub(super) async fn publish(&self, node: &Arc<Node>, content: &mut Content) -> Result<()> {
+    /// Sends the draft to the datanodes, if the file has one and a name.
+    pub(super) async fn store(&self, node: &Node, content: &mut Content) -> Result<()> {
+        content.catch_up(&node.transfer).await;
         if !content.is_unlinked
             && let Some(edit) = &mut content.edit
         {
@@ -95,6 +96,12 @@ impl ObjectTree {
             content.catch_up(&node.transfer).await;
             stored.map_err(|error| self.lose(node, content, error.into()))?;
         }
+        Ok(())
+    }
+
+    /// Makes the draft, if the file has one and a name, the object of its key.
+    pub(super) async fn publish(&self, node: &Arc<Node>, content: &mut Content) -> Result<()> {
+        self.store(node, content).await?;
         let has_name = !content.is_unlinked;
         let Some(mut edit) = content.edit.take_if(|_| has_name) else {
             return Ok(());
@@ -117,6 +124,8 @@ impl ObjectTree {
     /// Returns the id of the new object.
     async fn put(&self, node: &Node, edit: &mut Edit) -> Result<u64> {
         let location = node.location();
+        // The rename of a directory may have passed the transfer.
+        edit.draft.upload().rename(&location.path);
         if let Some(id) = edit.draft.put(&edit.key).await? {
             return Ok(id);
         }

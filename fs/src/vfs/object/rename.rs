@@ -7,9 +7,10 @@ use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::objects::ObjectPath;
 use crate::objects::directory::ObjectDirectory;
+use crate::objects::node::Node;
 use crate::vfs::arguments::Target;
 use crate::vfs::object::ObjectTree;
-use crate::vfs::object::names::{existing_path, new_path};
+use crate::vfs::object::names::{Held, existing_path, new_path};
 use crate::wire::{InodeRow, RenamePrefixRequest, RenameRequest};
 
 impl ObjectTree {
@@ -30,11 +31,22 @@ impl ObjectTree {
                 new_path(&to.0.location(), to.1)?,
             ))
         };
-        let shared = lock.read().await;
-        let (from, to) = paths()?;
-        if from.bucket != to.bucket {
+        let (source, destination) = paths()?;
+        if source.bucket != destination.bucket {
             return Err(Errno::EXDEV.into());
         }
+        // Before the bucket's lock, so that a stuck upload holds up no other directory.
+        let is_moved =
+            |it: &ObjectPath| *it == source || (target == Target::Exchange && *it == destination);
+        for node in self.objects.open_files(is_moved) {
+            if !node.transfer.is_unlinked() {
+                let mut content = node.lock().await;
+                self.check_editor(caller, &content)?;
+                self.store(&node, &mut content).await?;
+            }
+        }
+        let shared = lock.read().await;
+        let (from, to) = paths()?;
         let is_directory = nodes.draft_at(&from).is_none()
             && self
                 .entry_at(caller, &from)
@@ -64,9 +76,12 @@ impl ObjectTree {
     ) -> Result<()> {
         let (nodes, exchange) = (&self.objects.nodes, target == Target::Exchange);
         let open = self.objects.open_files(|it| it == from || it == to);
-        let mut locked = self.lock_files(caller, &open).await?;
-        for (node, content) in &mut locked {
-            if exchange || node.location() == *from {
+        let is_moved = |node: &Node| exchange || node.location() == *from;
+        let mut locked = self.lock_files(caller, &open, is_moved).await?;
+        for (node, held) in &mut locked {
+            if is_moved(node)
+                && let Held::Content(content) = held
+            {
                 self.publish(node, content).await?;
                 self.keep_content(caller, node, content).await;
             }
@@ -100,10 +115,10 @@ impl ObjectTree {
             Some(old) => self.copy_at(caller, to, &old.row).await,
             None => None,
         };
-        for (node, content) in &mut locked {
+        for (node, held) in &mut locked {
             let is_source = source.as_ref().is_some_and(|it| it.ino == node.ino);
             if !exchange && !is_source && node.location() == *to {
-                self.unlink_open(node, content).await;
+                self.unlink_open(node, held).await;
             }
         }
         if let Some(other) = other {
@@ -142,7 +157,7 @@ impl ObjectTree {
             return Err(Errno::ENOTEMPTY.into());
         }
         let open = self.objects.open_files(|it| it.is_within(from));
-        let locked = self.lock_files(caller, &open).await?;
+        let locked = self.lock_files(caller, &open, |_| false).await?;
         let mut published = Vec::new();
         for (node, _) in &locked {
             let location = node.location();

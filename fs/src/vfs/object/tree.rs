@@ -96,15 +96,15 @@ impl Tree for ObjectTree {
 
     async fn open(&self, caller: &Caller, ino: u64, flags: i32) -> Result<Opened> {
         let node = self.objects.nodes.get(ino)?;
-        let _held = self.objects.renames.of(&node.location()).read().await;
-        Box::pin(self.object_open(caller, &node, flags)).await
+        let (mut content, _held) = self.hold_node(&node).await;
+        Box::pin(self.object_open(caller, &node, &mut content, flags)).await
     }
 
     async fn pin_file(&self, caller: &Caller, ino: u64) -> Result<Option<BoxFuture<'static, ()>>> {
         let (tree, node) = (self.clone(), self.objects.nodes.get(ino)?);
-        let _held = self.objects.renames.of(&node.location()).read().await;
+        let (mut content, _held) = self.hold_node(&node).await;
         let handle = self
-            .object_open(caller, &node, libc::O_RDONLY)
+            .object_open(caller, &node, &mut content, libc::O_RDONLY)
             .await?
             .handle;
         Ok(Some(Box::pin(async move {
@@ -130,7 +130,7 @@ impl Tree for ObjectTree {
 
     async fn copy_source(&self, handle: u64) -> Result<InodeRef> {
         let file = self.objects.file(handle)?;
-        let content = file.node.content.lock().await;
+        let content = file.node.lock().await;
         let reader = content.reader.as_ref().filter(|_| content.edit.is_none());
         Ok(reader.ok_or(Errno::EOPNOTSUPP)?.location()?)
     }
@@ -254,7 +254,8 @@ impl Tree for ObjectTree {
             self.objects.file(range.handle)?,
             range.offset.saturating_add(range.length),
         );
-        Box::pin(self.object_resize(caller, &file.node, |size| size.max(end))).await
+        let mut content = file.node.lock().await;
+        Box::pin(self.object_resize(caller, &file.node, &mut content, |size| size.max(end))).await
     }
 
     async fn flush(&self, caller: &Caller, handle: u64, lock_owner: u64) -> Result<()> {

@@ -189,6 +189,38 @@ fn a_file_is_readable_beside_more_stuck_reads_than_the_kernel_has_slots() {
 }
 
 #[test]
+fn stuck_objects_can_be_replaced_and_removed_and_their_directory_renamed() {
+    let mut cluster = start(DaemonOptions::single_replica());
+    Program::start(&cluster, "mkdir obs/{old,other,third}; cp data obs/old/cut").succeeds();
+    let cut = "exec $PY calls obs/old/cut '[os.ftruncate(file, 100), os.close(file)]'";
+    let read = "exec $PY keeps_a_draft obs/old/read 'os.pread(file, len(DATA), 0) == DATA'";
+    let mut stuck = Vec::from([read, cut].map(|it| Program::paused(&cluster, it)));
+    cluster.kill9(Daemon::Datanode(1));
+    stuck.iter_mut().for_each(Program::resume);
+    // Each waits in its close. The rename of the last file waits too, and holds its own directory.
+    for name in ["old/moved", "old/replaced", "third/file"] {
+        let write = format!("exec dd if=data of=obs/{name} bs=100K count=1");
+        stuck.push(Program::start(&cluster, &write));
+        let written = format!("until [ \"$(stat -c%s obs/{name})\" = 102400 ]; do sleep .1; done");
+        Program::start(&cluster, &written).succeeds();
+    }
+    keep_waiting(&mut stuck, 2);
+    let others = ["exec <obs/old/moved", "exec mv obs/third/{file,renamed}"];
+    stuck.extend(others.map(|it| Program::start(&cluster, it)));
+    keep_waiting(&mut stuck, 2);
+    let change = "cd obs; echo hi >old/small; mv old/{small,replaced}; rm old/{read,cut}
+        mv other elsewhere; mv old new";
+    Program::start(&cluster, change).succeeds();
+    stuck.iter_mut().for_each(Program::assert_runs);
+    cluster.start_one(Daemon::Datanode(1));
+    stuck.into_iter().for_each(Program::succeeds);
+    remount(&mut cluster, "hard");
+    let check = "[ \"$(echo obs/*/*)\" = 'obs/new/moved obs/new/replaced obs/third/renamed' ]
+        grep -qx hi obs/new/replaced; head -c 100K data | cmp - obs/new/moved";
+    Program::start(&cluster, check).succeeds();
+}
+
+#[test]
 fn a_background_mount_appears_when_the_om_starts() {
     let mut cluster = start(DaemonOptions::single_replica());
     cluster.stop(Daemon::Mount);

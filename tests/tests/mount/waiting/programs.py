@@ -1,6 +1,7 @@
 """Programs that meet an outage. Usage: programs.py FUNCTION ARGUMENT..."""
 
 import ctypes
+import errno
 import mmap
 import os
 import signal
@@ -85,6 +86,23 @@ def reads_with_a_slot(path):
     file = os.open(path, os.O_RDONLY)
     os.posix_fadvise(file, 0, 0, os.POSIX_FADV_RANDOM)
     assert os.read(file, 100) == b"healthy\n"
+
+
+def keeps_a_draft(path, expression):
+    """Evaluates an expression on an unpublished object, which the first read has sent to the datanodes."""
+    file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC)
+    os.write(file, DATA)
+    assert os.pread(file, 1, len(DATA) - 1) == DATA[-1:]
+    pause()
+    assert eval(expression, globals(), {"file": file})
+
+
+def fails(call, *arguments):
+    try:
+        call(*arguments)
+    except OSError as error:
+        return error.errno == errno.EIO
+    return False
 
 
 def calls(path, expression):
