@@ -37,6 +37,16 @@ fn tenures(scms: &Scms) -> [usize; 2] {
     ]
 }
 
+/// Returns the id and the leader of each pipeline.
+fn pipeline_leaders(cluster: &Daemons) -> Vec<String> {
+    let list = cluster.succeed(&["admin", "pipeline", "list", "--json"]);
+    let list: Vec<serde_json::Value> = serde_json::from_str(&list).unwrap();
+    let leader = |it: &serde_json::Value| format!("{} {}", it["id"], it["leaderId"]);
+    let mut leaders = Vec::from_iter(list.iter().map(leader));
+    leaders.sort();
+    leaders
+}
+
 /// Writes an inline file and a block through the mount, and a block through the shell. The other client verifies each.
 fn write_and_verify(cluster: &Daemons, round: &str) {
     let write = |size: usize, by_mount: bool| {
@@ -65,9 +75,18 @@ fn write_and_verify(cluster: &Daemons, round: &str) {
 }
 
 fn keeps_and_replaces_leaders(scms: &mut Scms) {
-    let before = tenures(scms);
-    content::rounds(2).for_each(|round| write_and_verify(&scms.daemons, &round.to_string()));
+    let (before, is_long) = (tenures(scms), content::number("MINUTES", 0) > 0);
+    let assert_prompt = |killed: Instant| assert!(!is_long || killed.elapsed().as_secs() < 30);
+    let mut pipelines = None;
+    for round in content::rounds(2) {
+        write_and_verify(&scms.daemons, &round.to_string());
+        // The first round may create pipelines.
+        pipelines.get_or_insert_with(|| pipeline_leaders(&scms.daemons));
+    }
     assert_eq!(tenures(scms), before, "a leader has not stayed");
+    if is_long {
+        assert_eq!(pipelines, Some(pipeline_leaders(&scms.daemons)));
+    }
 
     let (om, scm) = (Daemon::OmNode(scms.daemons.om_leader()), scms.leader());
     let killed = Instant::now();
@@ -79,16 +98,17 @@ fn keeps_and_replaces_leaders(scms: &mut Scms) {
             .then_some(())
             .ok_or(format!("tenures: {now:?}"))
     });
-    let took = killed.elapsed();
-    println!("new leaders after {took:.1?}");
-    assert!(content::number("MINUTES", 0) == 0 || took < Duration::from_secs(30));
+    println!("new leaders after {:.1?}", killed.elapsed());
+    assert_prompt(killed);
     write_and_verify(&scms.daemons, "failover");
 
     // A long run kills each datanode, and so the leader of each pipeline.
     for datanode in ALL.map(Daemon::Datanode) {
+        let killed = Instant::now();
         scms.daemons.kill9(datanode);
         write_and_verify(&scms.daemons, &format!("without-{datanode}"));
-        if content::number("MINUTES", 0) == 0 {
+        assert_prompt(killed);
+        if !is_long {
             break;
         }
         scms.daemons.start_one(datanode);

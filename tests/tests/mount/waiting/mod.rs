@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use ozone_tests::daemons::{is_mounted, unmount};
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Daemon, DaemonOptions, Daemons, content};
+use ozone_tests::{Daemon, DaemonOptions, Daemons, content, corrupt};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const LAYOUTS: [&str; 2] = ["fso", "obs"];
@@ -185,6 +185,28 @@ fn a_file_is_readable_beside_more_stuck_reads_than_the_kernel_has_slots() {
     Program::start(&cluster, "exec $PY reads_with_a_slot fso/small").succeeds();
     stuck.assert_runs();
     cluster.signal(Daemon::Datanode(1), Signal::SIGCONT);
+    stuck.succeeds();
+}
+
+#[test]
+fn three_copies_are_readable_beside_readers_of_a_hung_datanode() {
+    let mut cluster = start(DaemonOptions::default());
+    let large = cluster.dir().join("large");
+    fs::write(&large, content::bytes(2, 12 << 20)).unwrap();
+    let put = "sh key put --type RATIS --replication ONE s3v/fso/large";
+    ozone(&cluster, &format!("{put} {}", large.display()));
+    let is_large = |path: &std::path::Path| {
+        path.extension().is_some_and(|it| it == "block")
+            && path.metadata().is_ok_and(|it| it.len() > 4 << 20)
+    };
+    let holds = |n: &usize| !corrupt::find(&cluster.data_dir(*n), &is_large).is_empty();
+    let holder = Daemon::Datanode(cluster.datanode_numbers().find(holds).unwrap());
+    remount(&mut cluster, "hard");
+    cluster.signal(holder, Signal::SIGSTOP);
+    let mut stuck = Program::paused(&cluster, "exec $PY reads_many_pages fso/large large");
+    Program::start(&cluster, "cmp data fso/data; cmp data obs/data").succeeds();
+    stuck.assert_runs();
+    cluster.signal(holder, Signal::SIGCONT);
     stuck.succeeds();
 }
 
