@@ -27,6 +27,12 @@ impl ObjectTree {
             return Ok(());
         };
         let closer = writer.owners.close(caller.pid, lock_owner).await;
+        // Any child closes inherited descriptors at its exec, and must not wait for a stuck file.
+        match closer {
+            Closer::Owner => {}
+            Closer::Unknown if node.attr().size == 0 && node.object().is_none() => {}
+            Closer::Unknown | Closer::Other => return Ok(()),
+        }
         let mut content = node.lock().await;
         let is_empty = content
             .edit
@@ -39,8 +45,7 @@ impl ObjectTree {
             }
             Closer::Owner => true,
             // `touch` never writes, and close(2) does not wait for the release.
-            Closer::Unknown => is_empty && node.object().is_none(),
-            Closer::Other => false,
+            _ => is_empty && node.object().is_none(),
         };
         if publishes {
             writer.check()?;

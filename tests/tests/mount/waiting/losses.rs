@@ -163,6 +163,9 @@ fn an_unpublished_object_with_a_lost_block_fails_and_replaces_nothing() {
     let first = first_datanode(&cluster);
     cluster.kill9(Daemon::Datanode(1));
     await_dead_datanode(&cluster);
+    // For the end of the object, which is still in memory.
+    let second = cluster.add_datanode();
+    cluster.start_one(Daemon::Datanode(second));
     programs.iter_mut().for_each(Program::resume);
     keep_waiting(&mut programs, 3);
     ozone(

@@ -243,6 +243,19 @@ fn stuck_objects_can_be_replaced_and_removed_and_their_directory_renamed() {
 }
 
 #[test]
+fn a_child_starts_while_its_parent_waits_for_an_object() {
+    let mut cluster = start(DaemonOptions::single_replica());
+    let script = "mkfifo go; exec $PY keeps_a_draft obs/new 'spawns_beside_a_stuck_read(file)'";
+    let mut parent = [Program::paused(&cluster, script)];
+    cluster.kill9(Daemon::Datanode(1));
+    parent[0].resume();
+    keep_waiting(&mut parent, 2);
+    Program::start(&cluster, ": >go; until [ -e spawned ]; do sleep .1; done").succeeds();
+    cluster.start_one(Daemon::Datanode(1));
+    parent.into_iter().for_each(Program::succeeds);
+}
+
+#[test]
 fn a_background_mount_appears_when_the_om_starts() {
     let mut cluster = start(DaemonOptions::single_replica());
     cluster.stop(Daemon::Mount);

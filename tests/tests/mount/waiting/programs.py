@@ -5,6 +5,7 @@ import errno
 import mmap
 import os
 import signal
+import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -92,9 +93,18 @@ def keeps_a_draft(path, expression):
     """Evaluates an expression on an unpublished object, which the first read has sent to the datanodes."""
     file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC)
     os.write(file, DATA)
-    assert os.pread(file, 1, len(DATA) - 1) == DATA[-1:]
+    assert os.pread(file, len(DATA), 0) == DATA
     pause()
     assert eval(expression, globals(), {"file": file})
+
+
+def spawns_beside_a_stuck_read(file):
+    with ThreadPoolExecutor(1) as pool:
+        read = pool.submit(os.pread, file, len(DATA), 0)
+        # The test opens this pipe once the read waits.
+        Path("go").read_bytes()
+        subprocess.run(["touch", "spawned"], check=True)
+        return read.result() == DATA
 
 
 def fails(call, *arguments):
