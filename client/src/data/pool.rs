@@ -67,7 +67,7 @@ pub(crate) struct BlockPool {
     /// A block of the latest allocation, which tells the redundancy.
     latest: Mutex<Option<Arc<LocatedBlock>>>,
     /// Size of the next allocation. The lock is held during an allocation.
-    batch: tokio::sync::Mutex<u32>,
+    batch: Arc<tokio::sync::Mutex<u32>>,
 }
 
 impl BlockPool {
@@ -86,7 +86,7 @@ impl BlockPool {
             done: Mutex::default(),
             latest: Mutex::default(),
             degraded_until: Mutex::default(),
-            batch: tokio::sync::Mutex::new(BATCH_SIZE.0),
+            batch: Arc::new(BATCH_SIZE.0.into()),
         })
     }
 
@@ -124,6 +124,28 @@ impl BlockPool {
         }
         self.put_back(location);
         None
+    }
+
+    /// Like [`take_healthy`](Self::take_healthy), but leaves the block at the front of the pool. Cancel safe.
+    pub(super) async fn find_healthy(self: &Arc<Self>) -> Option<Arc<LocatedBlock>> {
+        let (pool, mut batch) = (self.clone(), self.batch.clone().lock_owned().await);
+        if self.accepts_degraded() {
+            return None;
+        }
+        // In its own task, because a cancelled allocation would forget its blocks.
+        let search = tokio::spawn(carry(async move {
+            let mut found = pool.pop();
+            if found.is_none() {
+                match pool.allocate(&mut batch).await {
+                    Ok(locations) => pool.keep(locations),
+                    Err(_) => *pool.degraded_until.lock() = Some(Instant::now() + DEGRADED_PERIOD),
+                }
+                found = pool.pop();
+            }
+            found.inspect(|it| pool.put_back(it.clone()))
+        }));
+        let found = search.await.ok()?;
+        found.filter(|it| !self.exclude_list().has(it))
     }
 
     /// Returns the scheme for which the blocks are staged, if any.

@@ -253,6 +253,29 @@ fn a_writer_waits_while_two_of_three_datanodes_are_paused() {
 }
 
 #[test]
+fn a_writer_leaves_a_paused_pipeline_for_a_healthy_one_before_any_timeout() {
+    let mut cluster = start();
+    let path = cluster.bucket("vol", "bucket").join("file");
+    let file = File::create(&path).unwrap();
+    let append = |n: u64| {
+        file.write_all_at(&record(0, n), n * RECORD as u64).unwrap();
+        file.sync_all().unwrap();
+    };
+    append(0);
+    for _ in 0..3 {
+        let new = cluster.add_datanode();
+        cluster.start_one(Daemon::Datanode(new));
+    }
+    let paused = [1, 2, 3].map(|n| Paused::new(&cluster, n));
+    append(1);
+    drop((paused, file));
+    let log = cluster.log(Daemon::Mount);
+    assert!(!log.contains("timed out"), "{log}");
+    assert_records(&path, 0, 2);
+    cluster.stop_all();
+}
+
+#[test]
 fn a_datanode_on_a_new_port_stands_in_for_a_paused_one() {
     let mut cluster = start();
     let path = cluster.bucket("vol", "bucket").join("file");

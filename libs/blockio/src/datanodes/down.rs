@@ -1,4 +1,4 @@
-//! Finds the failed members of a write that needs all of them.
+//! Finds the failed members of a write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +32,16 @@ impl Datanodes {
     pub(crate) async fn find_down(&self, members: &[Member]) -> Option<usize> {
         let probes = Vec::from_iter(members.iter().map(|member| self.responds(member)));
         join_all(probes).await.iter().position(|is_up| !is_up)
+    }
+
+    /// Probes the members once, and counts those that respond.
+    pub(crate) async fn count_live(&self, members: &[Member]) -> usize {
+        let probes = Vec::from_iter(members.iter().map(|member| self.responds(member)));
+        join_all(probes)
+            .await
+            .iter()
+            .filter(|is_up| **is_up)
+            .count()
     }
 
     async fn responds(&self, member: &Member) -> bool {

@@ -32,6 +32,9 @@ pub trait BlockAllocator: Send + Sync {
     /// Returns a replicated block that the exclude list does not affect, if one is available.
     fn take_healthy(&self) -> impl Future<Output = Option<Arc<LocatedBlock>>> + Send;
 
+    /// Like [`take_healthy`](Self::take_healthy), but keeps the block for the next call of [`take`](Self::take). Cancel safe.
+    fn find_healthy(&self) -> impl Future<Output = Option<Arc<LocatedBlock>>> + Send;
+
     /// Returns the scheme, if the data is to be erasure coded. The first call allocates blocks.
     fn scheme(&self) -> impl Future<Output = Result<Option<Scheme>, Self::Error>> + Send;
 

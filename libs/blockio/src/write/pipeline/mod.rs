@@ -115,6 +115,17 @@ impl PipelineWriter {
         !self.full && self.length + bytes as u64 <= self.datanodes.config.max_block_size
     }
 
+    /// Returns the member whose reply is next. `None` for a staged block, which fails as soon as any member is down.
+    pub(super) fn awaited_member(&self) -> Option<Arc<Liveness>> {
+        let index = if self.put.is_some() {
+            self.leader
+        } else {
+            self.writer
+        };
+        let member = self.liveness.get(index).cloned();
+        member.filter(|_| self.location.staged_for.is_none())
+    }
+
     /// Stops accepting chunks.
     pub(super) fn seal(&mut self) {
         self.full = true;

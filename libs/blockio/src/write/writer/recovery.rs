@@ -1,5 +1,6 @@
 //! The writer's response to a failed block or allocation: the chunks to repeat, the pauses, and the deadlines.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -8,15 +9,20 @@ use tokio::time::Instant;
 
 use super::BlockWriter;
 use super::retries::FailedBlock;
+use crate::datanodes::Datanodes;
 use crate::error::BlockError;
+use crate::location::LocatedBlock;
 use crate::progress::ProgressWatch;
 use crate::write::allocator::BlockAllocator;
 use crate::write::block::Progress;
+use crate::write::target::Target;
 
 /// Deadline: the wait for stalled datanodes, as a multiple of the write timeout.
 const STALL_LIMIT: u32 = 3;
 /// Deadline: the wait for garbage collection without one stored chunk. It may be freeing other disks.
 const SPACE_WAIT_LIMIT: Duration = Duration::from_secs(300);
+/// Pacing: how often a writer that waits for a reply probes its quorum, and looks for another pipeline.
+const SUCCESSOR_INTERVAL: Duration = Duration::from_millis(500);
 
 impl<A: BlockAllocator> BlockWriter<A> {
     /// Whether the next chunk waits for a commit. After a failure, the new block must commit one chunk before it receives
@@ -32,7 +38,19 @@ impl<A: BlockAllocator> BlockWriter<A> {
     /// and blocks the writer has tried meanwhile.
     pub(super) async fn await_block(&mut self, index: usize) -> Result<Progress, BlockError> {
         let (deadline, watch) = (self.allocator.deadline(), ProgressWatch::default());
-        let reply = self.blocks[index].progress();
+        let (block, datanodes) = (&mut self.blocks[index], &self.datanodes);
+        let (location, allocator) = (block.location().clone(), &self.allocator);
+        let awaited = match block {
+            Target::Replicated(block) => block.awaited_member(),
+            Target::Striped(_) => None,
+        };
+        let reply = async {
+            tokio::select! {
+                biased;
+                progress = block.progress() => progress,
+                error = find_successor(datanodes, allocator, &location, awaited) => Progress::Failed(error),
+            }
+        };
         let Some(deadline) = deadline else {
             return Ok(match self.retries.failures() {
                 0 => reply.await,
@@ -47,7 +65,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
         let left = limit.saturating_sub(self.retries.silence);
         let Some(progress) = watch.bound(reply, left, limit).await else {
             self.retries.reset();
-            let what = format!("block {}", self.blocks[index].location().name());
+            let what = format!("block {}", location.name());
             let reason = format!("its datanodes have made no progress for {deadline:?}");
             return Err(BlockError::unavailable(what, reason));
         };
@@ -159,6 +177,38 @@ impl<A: BlockAllocator> BlockWriter<A> {
         if (failed.needs_all_members || live > responses.len() / 2) && live < responses.len() {
             self.retries
                 .rewind_to(config.write_attempts.saturating_sub(1));
+        }
+    }
+}
+
+/// Resolves when the quorum of `block` hangs while another pipeline responds. Without one, the calls keep waiting: the
+/// hang may be that of the client's own link.
+///
+/// The `awaited` member must hang too. The others get only probes from this client, which a full link can delay.
+async fn find_successor(
+    datanodes: &Arc<Datanodes>,
+    allocator: &impl BlockAllocator,
+    block: &LocatedBlock,
+    awaited: Option<Arc<Liveness>>,
+) -> BlockError {
+    let Some(awaited) = awaited else {
+        return std::future::pending().await;
+    };
+    loop {
+        tokio::time::sleep(SUCCESSOR_INTERVAL).await;
+        if awaited.responds().await || datanodes.count_live(&block.members).await >= block.quorum()
+        {
+            continue;
+        }
+        datanodes.exclude_while_down(&block.members);
+        let Some(successor) = allocator.find_healthy().await else {
+            continue;
+        };
+        if datanodes.find_down(&successor.members).await.is_some() {
+            datanodes.exclude_while_down(&successor.members);
+        } else if !awaited.responds().await {
+            let what = format!("pipeline {}", block.pipeline);
+            return BlockError::unavailable(what, "no quorum responds to liveness probes");
         }
     }
 }
