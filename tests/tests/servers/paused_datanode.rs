@@ -254,7 +254,7 @@ fn a_writer_waits_while_two_of_three_datanodes_are_paused() {
 
 #[test]
 fn a_writer_leaves_a_paused_pipeline_for_a_healthy_one_before_any_timeout() {
-    let mut cluster = start();
+    let mut cluster = Daemons::start(DaemonOptions::default());
     let path = cluster.bucket("vol", "bucket").join("file");
     let file = File::create(&path).unwrap();
     let append = |n: u64| {
@@ -262,15 +262,28 @@ fn a_writer_leaves_a_paused_pipeline_for_a_healthy_one_before_any_timeout() {
         file.sync_all().unwrap();
     };
     append(0);
+    let paused = [1, 2, 3].map(|n| Paused::new(&cluster, n));
+    let pipelines = |cluster: &Daemons| {
+        let list = cluster.succeed(&["admin", "pipeline", "list"]);
+        (list.contains("RATIS/THREE, State:OPEN"), list)
+    };
+    // Otherwise SCM would mix new and paused datanodes in its pipelines.
+    wait_for(Duration::from_secs(120), || {
+        let (is_open, list) = pipelines(&cluster);
+        (!is_open).then_some(()).ok_or(list)
+    });
     for _ in 0..3 {
         let new = cluster.add_datanode();
         cluster.start_one(Daemon::Datanode(new));
     }
-    let paused = [1, 2, 3].map(|n| Paused::new(&cluster, n));
+    wait_for(Duration::from_secs(120), || {
+        let (is_open, list) = pipelines(&cluster);
+        is_open.then_some(()).ok_or(list)
+    });
     append(1);
     drop((paused, file));
     let log = cluster.log(Daemon::Mount);
-    assert!(!log.contains("timed out"), "{log}");
+    assert!(log.contains("no quorum responds to liveness"), "{log}");
     assert_records(&path, 0, 2);
     cluster.stop_all();
 }
