@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from common import client, refused
 
 KEYS = int(os.environ.get("KEYS", "1200"))
+STORAGE_CLASS = "STANDARD_IA" if "ERASURE_CODED" in os.environ else "STANDARD"
 s3 = client()
 s3.create_bucket(Bucket="many")
 keys = [f"k{n % 10}/{n:05}" for n in range(KEYS)] + ["a b/ü+", "a-b", "a/b", "a.b/c", "a!", "z\u0001"]
@@ -37,6 +38,6 @@ page = s3.list_objects_v2(Bucket="many", MaxKeys=0)
 assert page["KeyCount"] == 0 and not page["IsTruncated"]
 page = s3.list_objects_v2(Bucket="many", Prefix="a b/", FetchOwner=True)
 assert page["Contents"][0]["Owner"]["DisplayName"] == os.environ["AWS_ACCESS_KEY_ID"]
-assert page["Contents"][0]["StorageClass"] == "STANDARD" and page["Contents"][0]["Size"] == 1
+assert page["Contents"][0]["StorageClass"] == STORAGE_CLASS and page["Contents"][0]["Size"] == 1
 refused(400, "InvalidArgument", s3.list_objects_v2, Bucket="many", ContinuationToken="!")
 refused(400, "InvalidArgument", s3.list_objects, Bucket="many", MaxKeys=-1)
