@@ -12,6 +12,7 @@ use ozone_common::request::carry;
 use ozone_model::{Redundancy, Scheme};
 use ozone_proto::namespace::{AllocateBlocksRequest, BlockLocation, BlockSource, DirRef};
 use parking_lot::Mutex;
+use tokio::task::JoinError;
 use tokio::time::Instant;
 
 use super::DataEnv;
@@ -70,6 +71,17 @@ pub(crate) struct BlockPool {
     batch: Arc<tokio::sync::Mutex<u32>>,
 }
 
+/// A new block that returns to its pool if no caller waits for it any more.
+struct Unclaimed(Option<Arc<BlockPool>>, Arc<LocatedBlock>);
+
+impl Drop for Unclaimed {
+    fn drop(&mut self) {
+        if let Some(pool) = &self.0 {
+            pool.put_back(self.1.clone());
+        }
+    }
+}
+
 impl BlockPool {
     pub(crate) fn new(
         key: PoolKey,
@@ -94,58 +106,46 @@ impl BlockPool {
         &self.key
     }
 
-    /// Returns a block to write to. Its pipeline may be excluded if the OM has no other.
+    /// Returns a block to write to. Its pipeline may be excluded if the OM has no other. Cancel safe.
     pub(super) async fn take(self: &Arc<Self>) -> Result<Arc<LocatedBlock>> {
         if let Some(location) = self.pop() {
             self.refill_in_background();
             return Ok(location);
         }
-        let mut batch = self.batch.lock().await;
+        let (pool, mut batch) = (self.clone(), self.batch.clone().lock_owned().await);
         if let Some(location) = self.pop() {
             return Ok(location);
         }
-        let mut locations = self.allocate(&mut batch).await?;
-        let healthy = locations
-            .iter()
-            .position(|location| !self.exclude_list().has(location));
-        let first = locations.remove(healthy.unwrap_or(0));
-        self.keep(locations);
-        Ok(first)
+        // In its own task, because a cancelled allocation would forget its blocks.
+        let allocation = tokio::spawn(carry(async move {
+            let mut locations = pool.allocate(&mut batch).await?;
+            let healthy = locations
+                .iter()
+                .position(|location| !pool.exclude_list().has(location));
+            let first = locations.remove(healthy.unwrap_or(0));
+            pool.keep(locations);
+            Ok::<_, ClientError>(Unclaimed(Some(pool), first))
+        }));
+        let ended = |error: JoinError| ClientError::protocol("the client", error.to_string());
+        let mut first = allocation.await.map_err(ended)??;
+        first.0 = None;
+        Ok(first.1.clone())
     }
 
-    /// Returns a block that the exclude list does not affect, if one is available.
+    /// Returns a block that the exclude list does not affect, if one is available. Cancel safe.
     pub(super) async fn take_healthy(self: &Arc<Self>) -> Option<Arc<LocatedBlock>> {
         if self.accepts_degraded() {
             return None;
         }
-        let location = self.take().await.ok()?;
+        let Ok(location) = self.take().await else {
+            *self.degraded_until.lock() = Some(Instant::now() + DEGRADED_PERIOD);
+            return None;
+        };
         if !self.exclude_list().has(&location) {
             return Some(location);
         }
         self.put_back(location);
         None
-    }
-
-    /// Like [`take_healthy`](Self::take_healthy), but leaves the block at the front of the pool. Cancel safe.
-    pub(super) async fn find_healthy(self: &Arc<Self>) -> Option<Arc<LocatedBlock>> {
-        let (pool, mut batch) = (self.clone(), self.batch.clone().lock_owned().await);
-        if self.accepts_degraded() {
-            return None;
-        }
-        // In its own task, because a cancelled allocation would forget its blocks.
-        let search = tokio::spawn(carry(async move {
-            let mut found = pool.pop();
-            if found.is_none() {
-                match pool.allocate(&mut batch).await {
-                    Ok(locations) => pool.keep(locations),
-                    Err(_) => *pool.degraded_until.lock() = Some(Instant::now() + DEGRADED_PERIOD),
-                }
-                found = pool.pop();
-            }
-            found.inspect(|it| pool.put_back(it.clone()))
-        }));
-        let found = search.await.ok()?;
-        found.filter(|it| !self.exclude_list().has(it))
     }
 
     /// Returns the scheme for which the blocks are staged, if any.

@@ -63,10 +63,6 @@ impl BlockAllocator for SessionAllocator {
         self.pool.take_healthy().await
     }
 
-    async fn find_healthy(&self) -> Option<Arc<LocatedBlock>> {
-        self.pool.find_healthy().await
-    }
-
     async fn scheme(&self) -> Result<Option<Scheme>> {
         self.pool.scheme().await
     }

@@ -73,7 +73,7 @@ pub async fn copy_ranges(
             "wrong response body for CopyRanges",
         )),
         Err(error) => {
-            if block.scheme.is_some() && datanodes.find_down(&block.members).await.is_some() {
+            if block.scheme.is_some() && !datanodes.find_down(&block.members).await.is_empty() {
                 datanodes.exclude_while_down(&block.members);
             } else {
                 // It may be cut off from the sources.

@@ -93,24 +93,23 @@ mod tests {
 
     use super::*;
 
-    const LIMIT: Duration = ProgressWatch::GRACE;
-
-    /// Returns whether a call that takes twice the limit may finish.
-    async fn finishes(progress: impl Fn() -> Instant) -> bool {
+    /// Returns whether work may go on after its first limit, once `follow` has taken two samples.
+    async fn goes_on(progress: impl Fn() -> Instant, rest: impl Future) -> bool {
         let samples = Semaphore::new(0);
-        let needed = 2 * LIMIT.div_duration_f64(SAMPLE_INTERVAL) as u32;
-        let call = follow(samples.acquire_many(needed), || {
+        let call = follow(samples.acquire_many(2), || {
             samples.add_permits(1);
             Some(progress())
         });
         let watch = ProgressWatch::default();
-        watch.bound(call, LIMIT, LIMIT).await.is_some()
+        drop(watch.observe(call).await);
+        let bounded = watch.bound(rest, Duration::ZERO, Duration::MAX);
+        bounded.await.is_some()
     }
 
     #[tokio::test]
     async fn only_a_call_that_advances_outlasts_the_limit() {
         let started = Instant::now();
-        let finished = tokio::join!(finishes(Instant::now), finishes(|| started));
-        assert_eq!(finished, (true, false));
+        assert!(goes_on(Instant::now, async { sleep(SAMPLE_INTERVAL).await }).await);
+        assert!(!goes_on(|| started, std::future::pending::<()>()).await);
     }
 }

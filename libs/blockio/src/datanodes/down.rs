@@ -20,7 +20,7 @@ impl Datanodes {
     pub(crate) async fn first_down(&self, members: &[Member]) -> (usize, BlockError) {
         loop {
             sleep(PROBE_AFTER).await;
-            if let Some(index) = self.find_down(members).await {
+            if let Some(&index) = self.find_down(members).await.first() {
                 let what = format!("datanode {}", members[index].address);
                 let reason = "no response to liveness probes";
                 return (index, BlockError::unavailable(what, reason));
@@ -28,20 +28,11 @@ impl Datanodes {
         }
     }
 
-    /// Probes the members once, and returns the index of one that is down.
-    pub(crate) async fn find_down(&self, members: &[Member]) -> Option<usize> {
+    /// Probes the members once, and returns the indexes of those that are down.
+    pub(crate) async fn find_down(&self, members: &[Member]) -> Vec<usize> {
         let probes = Vec::from_iter(members.iter().map(|member| self.responds(member)));
-        join_all(probes).await.iter().position(|is_up| !is_up)
-    }
-
-    /// Probes the members once, and counts those that respond.
-    pub(crate) async fn count_live(&self, members: &[Member]) -> usize {
-        let probes = Vec::from_iter(members.iter().map(|member| self.responds(member)));
-        join_all(probes)
-            .await
-            .iter()
-            .filter(|is_up| **is_up)
-            .count()
+        let is_up = join_all(probes).await;
+        Vec::from_iter((0..members.len()).filter(|index| !is_up[*index]))
     }
 
     async fn responds(&self, member: &Member) -> bool {

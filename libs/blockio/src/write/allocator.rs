@@ -26,14 +26,11 @@ pub trait BlockAllocator: Send + Sync {
     /// Returns the time without progress after which the writer fails. With `None`, only its attempts are limited.
     fn deadline(&self) -> Option<Duration>;
 
-    /// Returns a replicated block. Its pipeline may be excluded if there is no other.
+    /// Returns a replicated block. Its pipeline may be excluded if there is no other. Cancel safe.
     fn take(&self) -> impl Future<Output = Result<Arc<LocatedBlock>, Self::Error>> + Send;
 
-    /// Returns a replicated block that the exclude list does not affect, if one is available.
+    /// Returns a replicated block that the exclude list does not affect, if one is available. Cancel safe.
     fn take_healthy(&self) -> impl Future<Output = Option<Arc<LocatedBlock>>> + Send;
-
-    /// Like [`take_healthy`](Self::take_healthy), but keeps the block for the next call of [`take`](Self::take). Cancel safe.
-    fn find_healthy(&self) -> impl Future<Output = Option<Arc<LocatedBlock>>> + Send;
 
     /// Returns the scheme, if the data is to be erasure coded. The first call allocates blocks.
     fn scheme(&self) -> impl Future<Output = Result<Option<Scheme>, Self::Error>> + Send;

@@ -30,7 +30,7 @@ use crate::write::chunk_builder::{Chunk, ChunkBuilder};
 use crate::write::pipeline::PipelineWriter;
 use crate::write::route::Route;
 use crate::write::target::Target;
-use retries::Retries;
+use retries::WriteRetries;
 
 /// Buffered bytes at which a chunk is built.
 const CHUNK_MIN: usize = 1 << 20;
@@ -65,7 +65,7 @@ pub struct BlockWriter<A: BlockAllocator> {
     /// Bytes in chunks that no pipeline has committed yet.
     uncommitted: usize,
     last_seq: u64,
-    retries: Retries,
+    retries: WriteRetries,
 }
 
 impl<A: BlockAllocator> BlockWriter<A> {
@@ -95,7 +95,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
             durable: Vec::new(),
             uncommitted: 0,
             last_seq: 0,
-            retries: Retries::new(),
+            retries: WriteRetries::new(),
         }
     }
 

@@ -196,15 +196,17 @@ async fn find_successor(
     };
     loop {
         tokio::time::sleep(SUCCESSOR_INTERVAL).await;
-        if awaited.responds().await || datanodes.count_live(&block.members).await >= block.quorum()
-        {
+        let spare = block.members.len() - block.quorum();
+        if awaited.responds().await || datanodes.find_down(&block.members).await.len() <= spare {
             continue;
         }
         datanodes.exclude_while_down(&block.members);
-        let Some(successor) = allocator.find_healthy().await else {
+        let Some(successor) = allocator.take_healthy().await else {
             continue;
         };
-        if datanodes.find_down(&successor.members).await.is_some() {
+        // It is the writer's next block.
+        allocator.put_back(successor.clone());
+        if !datanodes.find_down(&successor.members).await.is_empty() {
             datanodes.exclude_while_down(&successor.members);
         } else if !awaited.responds().await {
             let what = format!("pipeline {}", block.pipeline);

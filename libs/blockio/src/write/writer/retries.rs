@@ -29,7 +29,7 @@ pub(super) struct FailedBlock {
 }
 
 #[derive(Debug)]
-pub(super) struct Retries {
+pub(super) struct WriteRetries {
     /// Failures since the last successful `PutBlock`.
     failures: u32,
     /// The time of the first of them, and the wait that lasts as long as they do.
@@ -44,7 +44,7 @@ pub(super) struct Retries {
     pub(super) silence: Duration,
 }
 
-impl Retries {
+impl WriteRetries {
     pub(super) fn new() -> Self {
         Self {
             failures: 0,
@@ -123,7 +123,7 @@ mod tests {
     const WINDOW: usize = 32 * CHUNK;
 
     /// Returns the bytes that a writer sends before it waits for a commit.
-    fn burst(retries: &Retries) -> usize {
+    fn burst(retries: &WriteRetries) -> usize {
         let mut sent = (0..WINDOW).step_by(CHUNK);
         sent.find(|sent| !retries.may_send(*sent, WINDOW))
             .unwrap_or(WINDOW)
@@ -131,14 +131,14 @@ mod tests {
 
     #[test]
     fn two_lost_windows_do_not_slow_a_writer() {
-        let mut retries = Retries::new();
+        let mut retries = WriteRetries::new();
         retries.charge(2 * WINDOW, WINDOW);
         assert_eq!(burst(&retries), WINDOW);
     }
 
     #[test]
     fn blocks_that_fail_after_their_first_commit_soon_cost_one_chunk_each() {
-        let (mut retries, mut resent) = (Retries::new(), 0);
+        let (mut retries, mut resent) = (WriteRetries::new(), 0);
         for _ in 0..100 {
             retries.committed(CHUNK);
             let lost = burst(&retries);
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn commits_restore_the_window_after_an_outage_of_any_length() {
-        let mut retries = Retries::new();
+        let mut retries = WriteRetries::new();
         retries.charge(1000 * WINDOW, WINDOW);
         assert_eq!(burst(&retries), CHUNK);
         retries.committed(COMMITTED_BYTES_PER_RESENT_BYTE * WINDOW);
