@@ -1,0 +1,24 @@
+#!/usr/bin/env bash
+# Linux splits an append that exceeds the largest request. No request says that another follows: one append of 2 MiB
+# looks exactly like two of 1 MiB. A server cannot know for how long it must keep the appends of other hosts out.
+#
+# Expected: the requests differ.
+set -euo pipefail
+cd "$(dirname "$0")"
+timeout 60 python3 -B - <<'PYTHON'
+import mmap, os
+from minimal_fuse import MAX_WRITE, Filesystem
+
+with Filesystem(b"", direct=True) as fs:
+    def requests(*lengths):
+        fs.content, fs.writes = bytearray(), []
+        file = os.open(fs.path, os.O_WRONLY | os.O_APPEND)
+        for length in lengths:
+            assert os.write(file, mmap.mmap(-1, length)) == length
+        return fs.writes
+
+    one, two = requests(2 * MAX_WRITE), requests(MAX_WRITE, MAX_WRITE)
+    print("Linux", os.uname().release, "\nexpected: a difference in (handle, offset, size, write flags, owner, flags)")
+    print("seen for one append: ", one, "\nseen for two appends:", two)
+    assert one == two and len(one) == 2
+PYTHON
