@@ -15,6 +15,7 @@ mod s3;
 mod sh;
 mod shell;
 
+pub use admin::clients::{ClientCommand, run_client};
 pub use admin::compact::{AdminCompactArgs, run_admin_compact};
 pub use admin::debug::{DebugArgs, run_debug};
 pub use admin::encryption::{AdminEncryptionCommand, run_admin_encryption};

@@ -51,7 +51,9 @@ pub mod authentication {
 
 /// The protocol types for volumes, buckets and keys.
 pub mod wire {
-    pub use ozone_proto::{UNFENCED, bucket, encryption, hdds, om, restore, settings, version};
+    pub use ozone_proto::{
+        BUFFERED, bucket, encryption, hdds, monitor, om, restore, settings, version,
+    };
 }
 
 /// A connection to a cluster, on behalf of one caller. Cheap to clone.
@@ -132,6 +134,19 @@ impl Client {
     /// Returns the id of the cluster, if its OM states one.
     pub fn cluster_id(&self) -> Option<&str> {
         self.namespace.om().cluster_id()
+    }
+
+    /// Returns the id that owns the sessions of this client and its clones. It is a secret: it gives access to them.
+    pub fn id(&self) -> [u8; 16] {
+        self.namespace.om().client_id()
+    }
+
+    /// Closes all sessions of the client with this [`id`](Self::id). Its process must have ended.
+    pub async fn report_death(&self, id: [u8; 16]) -> Result<()> {
+        let request = wire::om::om_request::Body::ReportDeath(proto::ReportDeathRequest {
+            client_id: id.to_vec().into(),
+        });
+        self.call_om(request, |_| Some(())).await
     }
 
     fn assemble(

@@ -8,15 +8,16 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use ozone_common::caller::Caller;
+use ozone_model::grants::{ALL_BYTES, byte_range};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
     AllocateBlocksRequest, BatchOutcome, BatchPart, BatchRequest, BlockLocation, BlockSource,
-    CommitRequest, CopyRangeRequest, CopyRangeResponse, CreateRequest, CreateResponse, DirRef,
-    GetAttrRequest, GetExtentsRequest, GetExtentsResponse, Inode, InodeKind, InodeRef, LinkRequest,
-    LinkResponse, LocateBlockRequest, LookupRequest, OpenRequest, ReadDirRequest,
-    ReleaseBlocksRequest, ReleaseRequest, RenamePrefixRequest, RenameRequest, RenameResponse,
-    ReserveIdsRequest, ReturnDelegationRequest, SetAttrRequest, StatFsRequest, StatFsResponse,
-    UnlinkRequest, UnlinkResponse,
+    CommitRequest, CopyRangeRequest, CopyRangeResponse, CreateRequest, CreateResponse,
+    DelegateRangeRequest, DelegateRangeResponse, DirRef, GetAttrRequest, GetExtentsRequest,
+    GetExtentsResponse, Inode, InodeKind, InodeRef, LinkRequest, LinkResponse, LocateBlockRequest,
+    LookupRequest, OpenRequest, ReadDirRequest, ReleaseBlocksRequest, ReleaseRequest,
+    RenamePrefixRequest, RenameRequest, RenameResponse, ReserveIdsRequest, SetAttrRequest,
+    StatFsRequest, StatFsResponse, UnlinkRequest, UnlinkResponse,
 };
 use ozone_proto::namespace::{
     DelegateDirectoryRequest, DelegateDirectoryResponse, DelegateLocksRequest, GetUsageRequest,
@@ -173,7 +174,15 @@ impl Namespace {
 
     /// Returns the attributes of an inode.
     pub async fn get_attr(&self, inode: InodeRef) -> Result<Inode> {
-        let request = GetAttrRequest { r#ref: Some(inode) };
+        self.get_attr_for(inode, &ALL_BYTES).await
+    }
+
+    /// Like [`get_attr`](Self::get_attr). The row may lack the buffered writes of other mounts outside `bytes`.
+    pub async fn get_attr_for(&self, inode: InodeRef, bytes: &Range<u64>) -> Result<Inode> {
+        let request = GetAttrRequest {
+            r#ref: Some(inode),
+            bytes: (*bytes != ALL_BYTES).then(|| byte_range(bytes)),
+        };
         complete_inode(call!(self.om, GetAttr, request)?.inode)
     }
 
@@ -299,15 +308,17 @@ impl Namespace {
         Ok(())
     }
 
-    /// Returns the recalled write delegation with this `number` to the OM.
-    pub async fn return_delegation(&self, session: u64, object_id: u64, number: u64) -> Result<()> {
-        let request = ReturnDelegationRequest {
-            session,
-            object_id,
-            delegation: number,
-            ..Default::default()
+    /// Requests the right to buffer writes to `bytes` of an open file.
+    pub async fn delegate_range(
+        &self,
+        inode: InodeRef,
+        bytes: &Range<u64>,
+    ) -> Result<DelegateRangeResponse> {
+        let request = DelegateRangeRequest {
+            r#ref: Some(inode),
+            bytes: Some(byte_range(bytes)),
         };
-        call!(self.om, ReturnDelegation, request).map(drop)
+        call!(self.om, DelegateRange, request)
     }
 
     /// Requests the delegation of `dir` with its first `limit` entries, for a session that has wanted to buffer so many

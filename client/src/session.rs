@@ -2,11 +2,12 @@
 //! client for as long as its session lives.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ozone_common::supervisor;
+use ozone_proto::GRANTS_CLIENT_VERSION;
 use ozone_proto::namespace::{
     BlockLocation, BlockSource, CloseSessionRequest, KeepAliveRequest, KeepAliveResponse,
     OpenSessionRequest, RenewLeasesRequest, RenewLeasesResponse, ReturnDelegationRequest,
@@ -29,8 +30,6 @@ pub struct Session {
     id: u64,
     lease: Duration,
     expired: AtomicBool,
-    /// The sequence number up to which recalls of directories are carried out.
-    returned: AtomicU64,
     /// Send time of the last acknowledged keepalive.
     renewed: Mutex<Instant>,
     /// Object ids of open files. Shared with the session that resumes this one.
@@ -95,7 +94,6 @@ impl Session {
             id: response.session,
             lease: Duration::from_millis(response.lease_ms.max(1)),
             expired: AtomicBool::new(false),
-            returned: AtomicU64::new(0),
             renewed: Mutex::new(sent),
             opens: expired.map(|old| old.opens.clone()).unwrap_or_default(),
             readers: tokio::sync::Mutex::default(),
@@ -150,7 +148,7 @@ impl Session {
     }
 
     /// Whether the session may have expired. Either the OM has reported that, which is final, or no renewal has
-    /// succeeded for a whole lease period. The caller must not acknowledge writes meanwhile.
+    /// succeeded for a whole lease period.
     pub fn lost(&self) -> bool {
         self.check().is_err() || self.renewed.lock().elapsed() > self.lease
     }
@@ -252,16 +250,6 @@ impl Session {
         .await
     }
 
-    /// Reports that the session has sent all changes that it buffered before the cache reset with the number `reset`.
-    pub async fn report_flushed(&self, seen: u64, reset: u64) -> Result<()> {
-        let request = RenewLeasesRequest {
-            acked_seq: seen,
-            flushed_seq: reset,
-            ..Default::default()
-        };
-        self.send_renewal(request).await.map(drop)
-    }
-
     /// Reports that all leases from before the cache reset with the number `reset` have expired.
     pub async fn report_lapsed(&self, seen: u64, reset: u64) -> Result<()> {
         let request = RenewLeasesRequest {
@@ -272,29 +260,29 @@ impl Session {
         self.send_renewal(request).await.map(drop)
     }
 
-    /// Records that the recalls of directories up to the number `last` are carried out. Every later renewal reports it.
-    pub fn set_returned(&self, last: u64) {
-        self.returned.store(last, Ordering::Release);
-    }
-
-    /// Reports the number from [`set_returned`](Self::set_returned) at once.
-    pub async fn report_returned(&self) -> Result<()> {
+    /// Answers a recall. `request.session` is filled in.
+    pub async fn return_delegations(&self, request: ReturnDelegationRequest) -> Result<()> {
         let request = Request::ReturnDelegation(ReturnDelegationRequest {
             session: self.id,
-            returned_seq: self.returned.load(Ordering::Acquire),
-            ..Default::default()
+            ..request
         });
         self.om.call_within(request, self.lease).await.map(drop)
     }
 
     async fn send_renewal(&self, mut request: RenewLeasesRequest) -> Result<RenewLeasesResponse> {
         request.session = self.id;
-        request.returned_seq = Some(self.returned.load(Ordering::Acquire));
         match self
             .om
             .call_within(Request::RenewLeases(request), self.lease)
             .await?
         {
+            // It would take delegations back without a recall.
+            Some(Response::RenewLeases(response)) if response.protocol < GRANTS_CLIENT_VERSION => {
+                Err(ClientError::protocol(
+                    "OM",
+                    "the leader is too old for this mount: upgrade the OMs first",
+                ))
+            }
             Some(Response::RenewLeases(response)) => Ok(response),
             _ => Err(ClientError::protocol(
                 "OM",

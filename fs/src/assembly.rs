@@ -24,6 +24,7 @@ use crate::data::background::BackgroundFlusher;
 use crate::data::commit::Committer;
 use crate::data::flush::Flusher;
 use crate::data::neighbours::Neighbours;
+use crate::data::ranges::RangeDelegations;
 use crate::data::read::DataReader;
 use crate::data::reservations::Reservations;
 use crate::data::write::DataWriter;
@@ -39,6 +40,7 @@ use crate::locks::LockManager;
 use crate::objects::Objects;
 use crate::objects::quota::UploadQuotas;
 use crate::session::callers::Callers;
+use crate::session::eviction::Eviction;
 use crate::session::lock_table::Locks;
 use crate::session::losses::Losses;
 use crate::session::release_queue::{DueReleases, ReleaseQueue};
@@ -113,16 +115,32 @@ impl Base {
         if settings.asks_om {
             client.namespace().check_access(Default::default()).await?;
         }
-        let (leases, locks) = (Arc::new(Leases::new(lease_clock)), Arc::default());
+        let (leases, locks) = (Arc::new(Leases::new(lease_clock)), Arc::<Locks>::default());
         let queue = Arc::new(WriteBackQueue::new(clock.clone(), leases.clone()));
-        let description = settings.description.clone();
-        let sessions = Sessions::open(&client, description, &leases, &locks, &queue).await?;
         let location = wire::InodeRef {
             dir: Some(ROOT_DIR),
             name: bytes::Bytes::new(),
             object_id: ROOT,
         };
-        let root = sessions.namespace().get_attr(location).await?;
+        let root = client.namespace().get_attr(location).await?;
+        let inodes = Arc::new(InodeTable::new(
+            root.row.unwrap_or_default(),
+            leases.clone(),
+        ));
+        let (dirty, losses) = (
+            Arc::new(DirtyFiles::new(settings.dirty_limit)),
+            Arc::<Losses>::default(),
+        );
+        let eviction = Eviction {
+            leases: leases.clone(),
+            inodes: inodes.clone(),
+            dirty: dirty.clone(),
+            queue: queue.clone(),
+            locks: locks.clone(),
+            losses: losses.clone(),
+            clock: clock.clone(),
+        };
+        let sessions = Sessions::open(&client, settings.description.clone(), eviction).await?;
         let namespace = for_users.namespace().for_session(sessions.number());
         let callers = Arc::new(Callers::new(for_users, namespace));
         let checked_callers = Arc::new(Callers::new(client, sessions.namespace().clone()));
@@ -131,20 +149,17 @@ impl Base {
             runtime: Handle::current(),
             tasks: Tasks::new(),
             stop: watch::Sender::new(false),
-            inodes: Arc::new(InodeTable::new(
-                root.row.unwrap_or_default(),
-                leases.clone(),
-            )),
+            inodes,
             snapshot_inodes: Arc::default(),
-            handles: Arc::default(),
+            handles: Arc::new(HandleTable::new(settings.direct_io)),
             positions: Arc::default(),
-            dirty: Arc::new(DirtyFiles::new(settings.dirty_limit)),
+            dirty,
             sessions: Arc::new(sessions),
             approvals: settings.asks_om.then(|| Approvals::new(&queue, &callers)),
             callers,
             checked_callers,
             timeouts: Arc::new(Timeouts::new(settings.soft, clock.clone())),
-            losses: Arc::default(),
+            losses,
             releases: Arc::new(releases),
             quotas: Arc::default(),
             objects: Arc::default(),
@@ -178,13 +193,7 @@ pub(crate) struct Metadata {
 impl Metadata {
     pub(crate) fn new(base: &Base) -> Self {
         let (leases, inodes, clock) = (&base.leases, &base.inodes, &base.clock);
-        let invalidator = Invalidator::new(
-            leases,
-            inodes,
-            clock,
-            &base.runtime,
-            base.tasks.supervisor(),
-        );
+        let invalidator = Invalidator::new(inodes, clock, &base.runtime, base.tasks.supervisor());
         let overlays = Overlays::new(inodes);
         let entries = Entries::new(
             &base.settings,
@@ -196,7 +205,7 @@ impl Metadata {
             &base.runtime,
         );
         let replies = PendingReplies::new(inodes, &invalidator, &entries, clock);
-        let requests = Requests::new(leases, &base.queue, &base.sessions, &base.callers);
+        let requests = Requests::new(&base.queue, &base.sessions, &base.callers);
         let own_changes = OwnChanges::new(
             leases,
             &base.sessions,
@@ -208,7 +217,8 @@ impl Metadata {
         let quota_modes =
             QuotaModes::new(leases, inodes, &base.queue, &base.sessions, &base.quotas);
         let upload_quotas = UploadQuotas::new(&base.quotas, &base.objects, &quota_modes);
-        let delegations = WriteDelegations::new(leases, &base.queue, &base.quotas, clock);
+        let delegations =
+            WriteDelegations::new(leases, &base.dirty, &base.queue, &base.quotas, clock);
         let content = ContentWriteBack::new(
             &base.settings,
             leases,
@@ -311,11 +321,19 @@ impl DataPath {
             &base.locks,
             &base.sessions,
             &base.timeouts,
-            &base.quotas,
+            &base.dirty,
             &metadata.invalidator,
             &metadata.delegations,
             &committer,
             &flusher,
+            &base.clock,
+        );
+        let ranges = RangeDelegations::new(
+            &base.leases,
+            &base.sessions,
+            &metadata.requests,
+            &base.quotas,
+            &metadata.delegations,
             &base.clock,
         );
         let writer = DataWriter::new(
@@ -325,7 +343,9 @@ impl DataPath {
             &metadata.invalidator,
             &metadata.delegations,
             &flusher,
+            &ranges,
             &write_through,
+            &base.timeouts,
             &base.clock,
             &base.tasks,
         );
@@ -387,7 +407,6 @@ pub(crate) fn spawn_tasks(
         &base.queue,
         &base.sessions,
         &base.quotas,
-        &metadata.delegations,
         &data.flusher,
         &base.clock,
     );
@@ -404,8 +423,6 @@ pub(crate) fn spawn_tasks(
         &base.clock,
     );
     let recalls = Recalls::new(
-        &base.leases,
-        &metadata.entries,
         &metadata.replies,
         &base.inodes,
         &base.dirty,

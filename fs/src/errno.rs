@@ -3,7 +3,6 @@
 use nix::errno::Errno;
 use ozone_client::ClientError;
 use ozone_client::data::BlockError;
-use ozone_client::wire::om::Status;
 
 /// Result of a filesystem operation.
 pub(crate) type Result<T, E = FsError> = std::result::Result<T, E>;
@@ -37,11 +36,6 @@ impl FsError {
     /// Whether a retry may succeed once servers or the network recover.
     pub(crate) fn is_transient(&self) -> bool {
         matches!(self, Self::Client(error) if error.is_transient())
-    }
-
-    /// Whether the OM refused a buffered change because another client came first.
-    pub(crate) fn is_fenced(&self) -> bool {
-        matches!(self, Self::Client(error) if error.om_status() == Some(Status::Fenced))
     }
 
     /// Whether an ACL or a policy has refused the request. Other refusals are EPERM.

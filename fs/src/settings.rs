@@ -24,4 +24,6 @@ pub(crate) struct Settings {
     pub(crate) asks_om: bool,
     /// Whether reading updates access times.
     pub(crate) relatime: bool,
+    /// Whether all handles bypass the page cache.
+    pub(crate) direct_io: bool,
 }

@@ -19,10 +19,8 @@ pub enum OmError {
         message: String,
     },
     /// A refusal that lasts until mounts have returned their reservations.
-    #[error(
-        "A mount still buffers changes under the quota that the entry would leave: try again, or copy the entry."
-    )]
-    Reserved(Box<ReservationRecall>),
+    #[error("{0}")]
+    Reserved(String, Box<ReservationRecall>),
     /// The database failed or is corrupt. During apply, this stops the replica.
     #[error("om.db: {0}")]
     Storage(String),
@@ -73,14 +71,14 @@ impl OmError {
 
     /// Returns whether this is a deterministic outcome of the request. Callers must propagate all other errors.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Refused { .. } | Self::Reserved(_))
+        matches!(self, Self::Refused { .. } | Self::Reserved(..))
     }
 
     /// The protocol code of this error.
     pub fn status(&self) -> Status {
         match self {
             Self::Refused { status, .. } => *status,
-            Self::Reserved(_) => Status::QuotaReserved,
+            Self::Reserved(..) => Status::QuotaReserved,
             Self::NotLeader { .. } => Status::NotLeader,
             Self::Scm(_) | Self::Datanode(_) => Status::KeyAllocationError,
             Self::Raft(ozone_raft::RaftError::ReadOnly(_)) => Status::InternalError,

@@ -3,6 +3,7 @@
 mod admin;
 mod conf;
 mod daemon;
+mod deaths;
 mod doctor;
 mod error;
 mod generate_docs;
@@ -94,11 +95,11 @@ enum Command {
     Host(host::HostCommand),
     /// Mounts a cluster as a POSIX filesystem.
     Mount(mount::MountArgs),
-    /// Fails the pending FUSE requests of a killed mount process, so that it can exit.
+    /// Fails the pending FUSE requests of a killed mount process, so that it can exit, and then closes its sessions.
     #[command(name = ozone_fs::guard::COMMAND, hide = true)]
     MountGuard {
-        /// Process id of the mount.
-        parent: i32,
+        /// Process id of the mount. Without it, the mount has died already.
+        parent: Option<i32>,
     },
     /// Writes man pages and shell completions.
     #[command(hide = true)]
@@ -124,6 +125,9 @@ enum Command {
     Top(top::TopArgs),
     /// Shows the calls and files on which a mount spends its time.
     Profile(profile::ProfileArgs),
+    /// Lists the sessions of mounts, with their locks and waiters, or evicts one.
+    #[command(subcommand)]
+    Client(ozone_cli::ClientCommand),
     /// Reads files into the disk cache of their mount.
     Warmup(warmup::WarmupArgs),
     /// Runs administrative commands.
@@ -292,7 +296,7 @@ async fn run(mut args: Args) -> Result<ExitCode> {
         return Ok(ExitCode::from(NO_COMMAND));
     };
     if let Command::MountGuard { parent } = command {
-        let guarded = ozone_fs::guard::guard(parent).await;
+        let guarded = deaths::run_guard(parent).await;
         // Skip the runtime's shutdown: a thread is still blocked reading FUSE requests.
         exit_now(guarded.map_or(ExitCode::from(FAILED), |()| ExitCode::SUCCESS));
     }
@@ -417,6 +421,7 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
         Command::Freon(freon) => {
             return Ok(ozone_cli::run_freon(freon, &config, version::REVISION).await);
         }
+        Command::Client(client) => return Ok(ozone_cli::run_client(client, &config).await),
         Command::Debug(debug) => return Ok(ozone_cli::run_debug(debug, &config).await),
         Command::Admin(admin) => return Ok(admin::run(admin, config).await),
         Command::Doctor(doctor) => return Ok(doctor::run(&doctor, config).await),

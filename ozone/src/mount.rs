@@ -12,6 +12,7 @@ use ozone_common::config::{Config, HostPort, om_nodes};
 use ozone_fs::MountOptions;
 use tokio::time::{Instant, timeout};
 
+use crate::deaths::{self, Records};
 use crate::notices::Notices;
 use crate::{monitoring, mount_helper, signals};
 
@@ -64,6 +65,12 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
         ozone_fs::check(&args.mountpoint, &options).await?;
     }
     let client = connect(options.client_config(client), &options).await?;
+    let mut record = None;
+    if let Some(records) = Records::of_host(&client) {
+        records.report_deaths(&client).await;
+        record = records.add(&client).await;
+    }
+    options.guard_input = deaths::guard_input(&client, &config, record.as_deref());
     let monitored = Arc::new(OnceLock::new());
     let _monitoring = match options.metrics.clone() {
         Some(address) => {

@@ -102,7 +102,9 @@ pub use generated::ozone::namespace;
 pub use generated::ozone::scm;
 
 /// Version of the protocol between clients and the OM. An OM serves newer clients too, except for unknown requests.
-pub const CLIENT_VERSION: u32 = 7;
+pub const CLIENT_VERSION: u32 = GRANTS_CLIENT_VERSION;
+/// The first version whose mounts return their delegations (docs/adr/0068). Older mounts and OMs refuse to work with it.
+pub const GRANTS_CLIENT_VERSION: u32 = 8;
 /// The first version whose clients encrypt the blocks of buckets with a default encryption. It is that of release 0.4.0,
 /// and the oldest that the OM serves over gRPC.
 pub const ENCRYPTION_CLIENT_VERSION: u32 = 6;
@@ -112,6 +114,8 @@ pub const GDPR_CLIENT_VERSION: u32 = 5;
 /// A fencing token that no stamp voids. Mounts of release 0.4.0 send it with stores to a shared mapping, which have
 /// no quota reserved either.
 pub const UNFENCED: u64 = u64::MAX;
+/// The fencing token of a change that was buffered under a delegation. No stamp voids it.
+pub const BUFFERED: u64 = UNFENCED - 1;
 
 /// The name of the live tree in a snapshot diff. No snapshot can have it.
 pub const LIVE_TREE: &str = ".";

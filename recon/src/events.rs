@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
 use ozone_common::names::printable;
+use ozone_proto::monitor::EvictionReport;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -24,7 +25,7 @@ pub(crate) struct Event {
     id: u64,
     /// When Recon has noticed the change.
     at_ms: u64,
-    /// A rule of the doctor, or `leader`, `datanode` or `recon`.
+    /// A rule of the doctor, or `leader`, `datanode`, `eviction` or `recon`.
     source: String,
     /// Set if a problem has begun or changed.
     severity: Option<Severity>,
@@ -47,6 +48,9 @@ struct Timeline {
     problems: BTreeMap<String, Problem>,
     /// By service or datanode.
     states: BTreeMap<String, String>,
+    /// The session and the time of the latest evictions. A leader reports each of them many times.
+    #[serde(default)]
+    evictions: VecDeque<(u64, u64)>,
 }
 
 impl Timeline {
@@ -102,6 +106,28 @@ impl Timeline {
                     &format!("Datanode {address} is {state}."),
                 );
             }
+        }
+    }
+
+    fn add_evictions(&mut self, at_ms: u64, reported: &[EvictionReport]) {
+        for eviction in reported {
+            let key = (eviction.session, eviction.time_ms);
+            if self.evictions.contains(&key) {
+                continue;
+            }
+            self.evictions.push_back(key);
+            if self.evictions.len() > MAX_EVENTS {
+                self.evictions.pop_front();
+            }
+            let held = match eviction.paths.is_empty() {
+                true => String::new(),
+                false => format!(" It held {}.", eviction.paths.join(", ")),
+            };
+            let text = format!(
+                "The OM has evicted {}: {}.{held}",
+                eviction.description, eviction.cause
+            );
+            self.push(at_ms, "eviction", Some(Severity::Warning), &text);
         }
     }
 
@@ -163,6 +189,9 @@ impl EventLog {
         let mut next = self.timeline.lock().clone();
         let is_complete = seen.om().is_some() && seen.scm().is_some() && seen.survey().is_some();
         next.compare_servers(at_ms, seen);
+        if let Some(om) = seen.om() {
+            next.add_evictions(at_ms, &om.evictions);
+        }
         next.compare_findings(at_ms, &Diagnosis::of(seen).findings, is_complete);
         let last_id = next.last_id();
         if last_id != saved_id {
@@ -211,6 +240,16 @@ mod tests {
             .map(|it| (it.at_ms, &*it.text))
             .collect();
         assert_eq!(events, [(1, "2 MiB left."), (4, "Ended: 2 MiB left.")]);
+    }
+
+    #[test]
+    fn an_eviction_is_one_event_even_if_a_report_between_omits_it() {
+        let mut timeline = Timeline::default();
+        let reported = [EvictionReport::default()];
+        timeline.add_evictions(1, &reported);
+        timeline.add_evictions(2, &[]);
+        timeline.add_evictions(3, &reported);
+        assert_eq!(timeline.events.len(), 1);
     }
 
     #[test]

@@ -27,6 +27,12 @@ const START_TIMEOUT: Duration = Duration::from_secs(90);
 const LAST_LINE: &str = "Ctrl-C stops it";
 /// Bytes of the log to print on failure.
 const LOG_TAIL: usize = 4 << 10;
+/// The eviction timeout of tests that wait for an eviction. Assumption: a busy machine stalls no mount for this long.
+pub const EVICTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The setting for the silence after which a rival evicts a mount.
+pub const EVICTION_KEY: &str = "ozone.om.session.eviction.timeout";
+/// The log message of the OM for each eviction.
+pub const EVICTION_MESSAGE: &str = "evicting a client";
 
 /// Options for `ozone up`.
 #[derive(Clone, Debug)]
@@ -69,6 +75,14 @@ impl ClusterOptions {
             local_calls: true,
             ..Self::default()
         }
+    }
+
+    /// Sets the silence after which a rival evicts a mount.
+    #[must_use]
+    pub fn evicting_after(mut self, silence: Duration) -> Self {
+        self.sets
+            .push(format!("{EVICTION_KEY}={}s", silence.as_secs()));
+        self
     }
 
     /// Options with which S3 creates filesystem-optimised buckets instead of object stores.
@@ -436,6 +450,26 @@ pub(crate) fn pause(process: u32, time: Duration) {
     send_signal(process, Signal::SIGSTOP);
     std::thread::sleep(time);
     send_signal(process, Signal::SIGCONT);
+}
+
+/// A process that is paused until this is dropped, also by a panic. Meanwhile the test must start no process if it has
+/// a file of that mount open: the child would wait in its close.
+#[must_use]
+pub struct Paused(u32);
+
+impl Paused {
+    /// Returns once the process has stopped.
+    pub fn new(process: u32) -> Self {
+        send_signal(process, Signal::SIGSTOP);
+        Self(process)
+    }
+}
+
+impl Drop for Paused {
+    fn drop(&mut self) {
+        // The test may have killed the process.
+        let _ = kill(Pid::from_raw(self.0.cast_signed()), Signal::SIGCONT);
+    }
 }
 
 /// An `ozone mount` process. Killed and unmounted on drop.

@@ -38,8 +38,8 @@ pub fn directory_recalls(om_port: u16) -> u64 {
     sum(om_port, "om_directory_recalls_total", &[])
 }
 
-/// Uses a directory until the mount holds its delegation and buffers creates. The delegation expires if the mount or the
-/// OM stalls for a second.
+/// Uses a directory until the mount holds its delegation and buffers creates. The mount stops buffering if it or the OM
+/// stalls for a second, and returns a delegation that stays idle.
 pub fn await_delegation(om_port: u16, dir: &Path) {
     let labels = ["op=\"Create\"", "status=\"OK\""].map(str::to_owned);
     let creates = || values(om_port, "om_requests_total", &labels);

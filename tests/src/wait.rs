@@ -21,6 +21,15 @@ pub fn wait_for<T>(timeout: Duration, mut poll: impl FnMut() -> Result<T, String
     }
 }
 
+/// Lets a fault last for `time`, and keeps calling `check` meanwhile.
+pub fn outlast(time: Duration, mut check: impl FnMut()) {
+    let began = Instant::now();
+    while began.elapsed() < time {
+        std::thread::sleep(POLL_INTERVAL);
+        check();
+    }
+}
+
 /// Sets a stop flag on drop, so that a panicking test does not wait forever for its threads.
 pub struct SetOnDrop<'a>(pub &'a AtomicBool);
 

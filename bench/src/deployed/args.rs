@@ -22,6 +22,10 @@ pub(super) enum Group {
     EightMounts,
     /// Two mounts unpack into the same directories.
     Shared,
+    /// Append lines to a log while `tail -F` follows it on another mount.
+    FollowedLog,
+    /// Four writers on two mounts write interleaved records of one file.
+    Strided,
     /// Write files of 100 KB.
     SmallWrites,
     /// A new mount reads files of 4 KiB and of 100 KB.
@@ -79,6 +83,12 @@ pub(crate) struct DeployedArgs {
     /// Number of SQLite commits
     #[arg(long, default_value_t = 150, default_value_if("quick", "true", "50"), value_parser = value_parser!(u32).range(1..=10_000))]
     pub(super) commits: u32,
+    /// Number of lines in followed-log
+    #[arg(long, default_value_t = 2000, default_value_if("quick", "true", "500"), value_parser = value_parser!(u32).range(1..))]
+    pub(super) log_lines: u32,
+    /// Number of records in strided
+    #[arg(long, default_value_t = 200, value_parser = value_parser!(u32).range(1..))]
+    pub(super) records: u32,
     /// A row stops creating files after this time, so a slow system gets a smaller tree
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
     pub(super) row_seconds: u64,

@@ -20,6 +20,8 @@ const MIB: usize = 1 << 20;
 const PAGE: usize = 4 << 10;
 const FILES_PER_DIRECTORY: usize = 50;
 const READERS: usize = 8;
+/// The size of a record in the "hard" pattern of the IOR benchmark.
+const RECORD: usize = 47_008;
 /// Pages that are read from each MiB of a stream, on average.
 const RANDOM_READS_PER_MIB: usize = 4;
 
@@ -43,6 +45,11 @@ fn verify(path: &Path, block: usize, found: &[u8], expected: &[u8]) -> Result<()
         path: path.to_owned(),
         block: block as u64,
     })
+}
+
+pub(super) fn verify_file(path: &Path, expected: &[u8]) -> Result<()> {
+    let found = fs::read(path).map_err(io_error("read", path))?;
+    verify(path, 0, &found, expected)
 }
 
 fn fsync(path: &Path) -> Result<()> {
@@ -198,6 +205,42 @@ impl Tree {
         fs::remove_dir_all(&self.top).map_err(io_error("remove", &self.top))?;
         self.top.parent().map_or(Ok(()), fsync)
     }
+}
+
+/// Appends each line with a call of its own.
+pub(super) fn append_lines(path: &Path, lines: &[String]) -> Result<usize> {
+    let append = || {
+        let mut file = File::options().append(true).create(true).open(path)?;
+        for line in lines {
+            file.write_all(line.as_bytes())?;
+        }
+        file.sync_all()
+    };
+    append().map_err(io_error("append to", path))?;
+    Ok(lines.len())
+}
+
+/// Writes `count` records to one file, with a writer for each of its `paths`. All have the file open until the end.
+pub(super) fn write_strided(paths: &[PathBuf], count: usize) -> Result<usize> {
+    let mut options = File::options();
+    options.read(true).write(true).create(true).truncate(false);
+    let mut files = Vec::new();
+    for path in paths {
+        files.push(options.open(path).map_err(io_error("open", path))?);
+    }
+    in_parallel(files.iter().enumerate(), |(rank, file)| {
+        (rank..count)
+            .step_by(paths.len())
+            .try_for_each(|n| file.write_all_at(noise(n, RECORD), (n * RECORD) as u64))
+            .and_then(|()| file.sync_all())
+            .map_err(io_error("write", &paths[rank]))
+    })?;
+    Ok(count)
+}
+
+pub(super) fn read_strided(path: &Path, count: usize) -> Result<()> {
+    let records = Vec::from_iter((0..count).map(|n| noise(n, RECORD)));
+    verify_file(path, &records.concat())
 }
 
 pub(super) fn write_stream(path: &Path, mib: usize) -> Result<usize> {

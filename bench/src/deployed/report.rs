@@ -10,7 +10,7 @@ use crate::table::align;
 pub(super) enum Goal {
     /// At least this multiple of the best peer.
     Peer(f64),
-    /// At least this multiple of an older build that delegates whole buckets.
+    /// At least this multiple of an older build. docs/reference/performance.md says which one a row expects.
     Older(f64),
     /// At least this multiple of the same step in the group `alone`.
     Alone(f64),

@@ -1,6 +1,6 @@
 //! The rows and their goals.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -50,6 +50,15 @@ fn data_sets(mount: &Mount) -> [Tree; 2] {
         Tree::sources(path_in(mount, "sources")),
         Tree::images(path_in(mount, "images")),
     ]
+}
+
+/// Waits until a file has at least the size of `expected`, and compares them.
+fn await_content(path: &Path, expected: &str) -> Result<()> {
+    wait_for(VISIBILITY_TIMEOUT, || match fs::metadata(path) {
+        Ok(file) if file.len() >= expected.len() as u64 => Ok(()),
+        other => Err(format!("{} is incomplete: {other:?}", path.display())),
+    });
+    files::verify_file(path, expected.as_bytes())
 }
 
 fn sleep_until(since: Instant, seconds: u64) {
@@ -131,6 +140,8 @@ impl Turn<'_, '_> {
             Group::Existing => self.existing(),
             Group::EightMounts => self.eight_mounts(),
             Group::Shared => self.shared(),
+            Group::FollowedLog => self.followed_log(),
+            Group::Strided => self.strided(),
             Group::SmallWrites => self.small_writes(),
             Group::SmallReads => self.small_reads(),
             Group::DiskCache => self.disk_cache(),
@@ -289,6 +300,42 @@ impl Turn<'_, '_> {
         trees[0].remove()
     }
 
+    fn followed_log(&mut self) -> Result<()> {
+        let (here, there, shown) = (self.path(0), self.path(1), self.disk.join(self.name()));
+        let lines = Vec::from_iter((0..=self.args.log_lines).map(|n| format!("step {n}\n")));
+        files::append_lines(&here, &lines[..1])?;
+        let mut tail = Command::new("tail")
+            .args(["-n", "+1", "-F"])
+            .arg(&there)
+            .stdout(File::create(&shown).map_err(io_error("create", &shown))?)
+            .spawn()
+            .map_err(io_error("start", Path::new("tail")))?;
+        let outcome = await_content(&shown, &lines[0]).and_then(|()| {
+            self.measure("appends", &[Goal::Older(20.0)], || {
+                files::append_lines(&here, &lines[1..])
+            })?;
+            await_content(&shown, &lines.concat())
+        });
+        let ended = tail.kill().and_then(|()| tail.wait());
+        outcome?;
+        ended.map_err(io_error("stop", Path::new("tail")))?;
+        [here, shown]
+            .iter()
+            .try_for_each(|file| fs::remove_file(file).map_err(io_error("remove", file)))
+    }
+
+    fn strided(&mut self) -> Result<()> {
+        let paths = [0, 1, 0, 1].map(|mount| self.path(mount));
+        let count = self.args.records as usize;
+        self.measure("records of 47 KB", &[Goal::Older(5.0)], || {
+            files::write_strided(&paths, count)
+        })?;
+        for path in &paths[..2] {
+            files::read_strided(path, count)?;
+        }
+        fs::remove_file(&paths[0]).map_err(io_error("remove", &paths[0]))
+    }
+
     fn small_writes(&mut self) -> Result<()> {
         let (files, time) = (self.args.set_files as usize, self.limits().1);
         let tree = Tree::images(self.path(0));
@@ -391,11 +438,7 @@ impl Turn<'_, '_> {
                 in_parallel(commands, |mut it| output(&mut it)).map(|_| clients * mib)
             })?;
         }
-        for path in (0..clients).map(copy) {
-            if fs::read(&path).map_err(io_error("read", &path))? != data {
-                return Err(BenchError::DataMismatch { path, block: 0 });
-            }
-        }
+        (0..clients).try_for_each(|n| files::verify_file(&copy(n), &data))?;
         [local, self.path(0)]
             .iter()
             .try_for_each(|dir| fs::remove_dir_all(dir).map_err(io_error("remove", dir)))

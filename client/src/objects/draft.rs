@@ -156,26 +156,28 @@ impl Draft {
         Ok(content.into())
     }
 
-    /// Does the work of a [put](Self::put) that needs datanodes, so that the put itself usually needs only the OM.
-    pub async fn store(&mut self) -> Result<()> {
+    /// Does the work that needs datanodes, so that the [put](Self::put) usually needs only the OM. Returns the extents.
+    pub async fn store(&mut self) -> Result<Vec<Extent>> {
         let is_small = self.size <= self.upload.objects().inline_limit as u64;
         if is_small && self.etag().is_none() {
             Box::pin(self.copy()).await?;
         }
-        if self.extents().await?.len() > MAX_PUT_EXTENTS {
-            Box::pin(self.copy()).await?;
-            self.extents().await?;
+        let extents = self.extents().await?;
+        if extents.len() <= MAX_PUT_EXTENTS {
+            return Ok(extents);
         }
-        Ok(())
+        Box::pin(self.copy()).await?;
+        self.extents().await
     }
 
-    /// Publishes the draft, with its MD5 as the ETag if that is known. Returns the object id, unless the OM is too old.
-    pub async fn put(&mut self, key: &S3Key) -> Result<Option<u64>> {
-        self.store().await?;
-        let mut put = self.send(key).await;
+    /// Publishes the draft, with its MD5 as the ETag if that is known. `extents` are from a [store](Self::store) after the
+    /// last change. Returns the object id, unless the OM is too old.
+    pub async fn put(&mut self, key: &S3Key, extents: Vec<Extent>) -> Result<Option<u64>> {
+        let mut put = self.send(key, extents).await;
         if self.base.is_some() && put.as_ref().is_err_and(refuses_base) {
             Box::pin(self.copy()).await?;
-            put = self.send(key).await;
+            let extents = self.extents().await?;
+            put = self.send(key, extents).await;
         }
         Ok(put?.object_id)
     }
@@ -185,8 +187,7 @@ impl Draft {
         (hashed == self.size).then(|| hex::encode(digest.finalize()))
     }
 
-    async fn send(&mut self, key: &S3Key) -> Result<PutKeyResponse> {
-        let extents = self.extents().await?;
+    async fn send(&mut self, key: &S3Key, extents: Vec<Extent>) -> Result<PutKeyResponse> {
         let key = S3Key {
             etag: self.etag(),
             ..key.clone()

@@ -1,6 +1,8 @@
 //! Streaming upload of a key, for callers that push data. The key is invisible until it is committed, and a dropped
 //! upload leaves nothing behind.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ozone_model::Redundancy;
@@ -11,7 +13,7 @@ use ozone_proto::om::om_request::Body as Request;
 use super::reservation::Reservation;
 use super::{KeyName, Objects};
 use crate::data::{FileWriter, inline_extents, uncommitted};
-use crate::{ClientError, Result, own_session};
+use crate::{ClientError, Result, Session, own_session};
 
 /// A key that is being written.
 #[derive(Debug)]
@@ -60,6 +62,12 @@ impl Upload {
     /// Overrides the server's default permission bits.
     pub fn set_mode(&mut self, mode: u32) {
         self.args.mode = Some(mode);
+    }
+
+    /// Makes `session` the owner of the blocks and of the quota, unless they have one. The default is the client's own
+    /// session, which expires during a pause of the process.
+    pub fn set_session(&mut self, session: Arc<Session>) {
+        self.objects.session = Arc::new(Some(session).into());
     }
 
     /// Declares the approximate offset of a part in its key, before any data is written. It affects only caching.

@@ -146,6 +146,10 @@ impl OmClient {
         })
     }
 
+    pub(crate) fn client_id(&self) -> [u8; 16] {
+        self.shared.calls.client().uuid().into_bytes()
+    }
+
     pub(crate) fn cluster_id(&self) -> Option<&str> {
         self.shared.cluster_id.get()?.to_str().ok()
     }

@@ -146,11 +146,7 @@ impl FakeOm {
                 data_version: file.version,
                 ..Default::default()
             }),
-            leased: false,
-            delegated: false,
-            read_delegated: false,
-            row_delegated: false,
-            snapshot: 0,
+            ..Default::default()
         }
     }
 

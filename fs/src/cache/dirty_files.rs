@@ -3,16 +3,21 @@
 use std::sync::Arc;
 
 use dashmap::DashMap;
+use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 
 use crate::cache::budget::Budget;
 use crate::cache::inode::Inode;
+
+/// The right to buffer one write. A recall waits until this is dropped.
+pub(crate) type Admission<'a> = RwLockReadGuard<'a, ()>;
 
 /// The dirty files of one mount.
 pub(crate) struct DirtyFiles {
     files: DashMap<u64, Arc<Inode>>,
     budget: Budget,
     pressure: Notify,
+    admission: RwLock<()>,
 }
 
 impl DirtyFiles {
@@ -22,11 +27,22 @@ impl DirtyFiles {
             files: DashMap::new(),
             budget: Budget::new(limit),
             pressure: Notify::new(),
+            admission: RwLock::default(),
         }
     }
 
     pub(crate) fn budget(&self) -> &Budget {
         &self.budget
+    }
+
+    /// A writer holds the result from its check of the delegation until the bytes are in the buffer.
+    pub(crate) fn admit(&self) -> Admission<'_> {
+        self.admission.read()
+    }
+
+    /// Waits for writes that were admitted before a lease or a delegation ended.
+    pub(crate) fn drain_admitted(&self) {
+        drop(self.admission.write());
     }
 
     /// The iterator locks a part of the table: do not hold it across an await.

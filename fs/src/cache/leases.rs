@@ -2,13 +2,10 @@
 //! it is invalidated or renewals stop.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
-
-/// The OM counts as unavailable after this long without a reply to a renewal. It normally replies every 250 ms.
-const OUTAGE_DELAY: Duration = Duration::from_millis(900);
 
 /// The logical time at which a request was sent. Its reply is not cached if a later change affects it.
 #[derive(Debug, Clone, Copy)]
@@ -30,12 +27,6 @@ pub(crate) struct Leases {
     until: AtomicU64,
     /// Number of changes by this mount whose outcome is unknown.
     suspended: AtomicU64,
-    /// Number of replies to renewals, counted from 1.
-    replies: AtomicU64,
-    /// The value of `replies` when the OM was last found unavailable.
-    outage_at: AtomicU64,
-    /// Whether the mount is invalidating all its caches.
-    resetting: AtomicBool,
 }
 
 impl Leases {
@@ -47,9 +38,6 @@ impl Leases {
             generation: AtomicU64::new(1),
             until: AtomicU64::new(0),
             suspended: AtomicU64::new(0),
-            replies: AtomicU64::new(1),
-            outage_at: AtomicU64::new(0),
-            resetting: AtomicBool::new(false),
         }
     }
 
@@ -86,9 +74,12 @@ impl Leases {
 
     /// Whether a lease granted in `generation` is still valid.
     pub(crate) fn is_valid(&self, generation: u64) -> bool {
-        self.suspended.load(Ordering::Acquire) == 0
-            && generation == self.generation.load(Ordering::Acquire)
-            && self.alive()
+        self.suspended.load(Ordering::Acquire) == 0 && self.is_current(generation) && self.alive()
+    }
+
+    /// Whether no cache reset has followed `generation`. The OM then still has the delegations from that time.
+    pub(crate) fn is_current(&self, generation: u64) -> bool {
+        generation == self.generation.load(Ordering::Acquire)
     }
 
     /// Treats all leases as invalid until [`resume`](Self::resume).
@@ -113,62 +104,9 @@ impl Leases {
         self.until.fetch_max(until, Ordering::AcqRel);
     }
 
-    /// Records a reply to a renewal, even one that extends no lease.
-    pub(crate) fn replied(&self) {
-        self.replies.fetch_add(1, Ordering::AcqRel);
-    }
-
-    /// Completes when the OM is found unavailable; at once if it has not replied since then. Expired leases do not
-    /// prove an outage: they also expire during a cache reset, and while the mount is paused.
-    pub(crate) async fn outage(&self) {
-        loop {
-            let replies = self.replies.load(Ordering::Acquire);
-            if self.outage_at.load(Ordering::Acquire) >= replies {
-                return;
-            }
-            self.clock.sleep(OUTAGE_DELAY).await;
-            self.outage_at.fetch_max(replies, Ordering::AcqRel);
-        }
-    }
-
-    /// Whether a cache reset is in progress.
-    pub(crate) fn is_resetting(&self) -> bool {
-        self.resetting.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn set_resetting(&self, resetting: bool) {
-        self.resetting.store(resetting, Ordering::Release);
-    }
-
     /// Voids all leases granted or requested so far.
     pub(crate) fn invalidate_all(&self) {
         self.generation.fetch_add(1, Ordering::AcqRel);
         self.next_epoch();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::pin::pin;
-
-    use futures::poll;
-    use ozone_common::clock::ManualClock;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn an_outage_begins_with_silence_and_ends_with_a_reply() {
-        let clock = Arc::new(ManualClock::new(0));
-        let leases = Leases::new(clock.clone());
-        let mut outage = pin!(leases.outage());
-        assert!(!leases.alive() && poll!(&mut outage).is_pending());
-        leases.replied();
-        clock.advance(OUTAGE_DELAY);
-        assert!(poll!(&mut outage).is_pending());
-        clock.advance(OUTAGE_DELAY);
-        assert!(poll!(&mut outage).is_ready());
-        assert!(poll!(pin!(leases.outage())).is_ready());
-        leases.replied();
-        assert!(poll!(pin!(leases.outage())).is_pending());
     }
 }

@@ -4,44 +4,46 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashSet;
+use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, stream};
-use ozone_client::Session;
+use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
-use parking_lot::Mutex;
-use tokio::task::JoinHandle;
+use tokio::sync::Semaphore;
 
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
-use crate::cache::leases::Leases;
 use crate::cache::write_buffer::Commit;
+use crate::data::background::with_permit;
 use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
 use crate::data::reservations::Reservations;
-use crate::kernel::entries::Entries;
 use crate::kernel::pending_replies::PendingReplies;
 use crate::objects::quota::UploadQuotas;
 use crate::session::sessions::Sessions;
 use crate::session::tasks::Tasks;
-use crate::wire::{Change, RenewLeasesResponse};
+use crate::wire::{Change, Recall, ReturnDelegationRequest, UnsentFile, UnsentFiles};
 use crate::write_back::local_opens::LocalOpens;
 use crate::write_back::quotas::Quotas;
 use crate::write_back::write_delegation::WriteDelegations;
 use crate::write_back_queue::WriteBackQueue;
 
-/// Pause between checks for the end of a split append.
+/// Pacing of the checks for the end of a split append, or of a flush.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Pacing of the attempts to send changes, and to return their delegations.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Pacing: a burst of changes ends with a pause of this length. A recall waits for that, up to the limit.
+const BURST_PAUSE: Duration = Duration::from_millis(3);
+const BURST_LIMIT: Duration = Duration::from_millis(30);
+/// Most files in one return.
+const MAX_RETURNED: usize = 1000;
 /// How long a new quota waits for an upload that is busy with a datanode.
 /// This is a deadline: the OM checks an upload without a reservation against the quota when it is published.
 const UPLOAD_WAIT: Duration = Duration::from_secs(3);
 
 /// Carries out recalls.
 pub(crate) struct Recalls {
-    /// Numbers of the write delegations that are being returned.
-    running: DashSet<u64>,
-    /// The last return of directories. Each waits for the one before it.
-    returning: Mutex<Option<JoinHandle<()>>>,
-    leases: Arc<Leases>,
-    entries: Arc<Entries>,
+    /// The session and the number of each recall in progress.
+    running: DashSet<(u64, u64)>,
     replies: Arc<PendingReplies>,
     inodes: Arc<InodeTable>,
     dirty: Arc<DirtyFiles>,
@@ -60,8 +62,6 @@ pub(crate) struct Recalls {
 impl Recalls {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
-        leases: &Arc<Leases>,
-        entries: &Arc<Entries>,
         replies: &Arc<PendingReplies>,
         inodes: &Arc<InodeTable>,
         dirty: &Arc<DirtyFiles>,
@@ -78,9 +78,6 @@ impl Recalls {
     ) -> Arc<Self> {
         Arc::new(Self {
             running: DashSet::default(),
-            returning: Mutex::default(),
-            leases: leases.clone(),
-            entries: entries.clone(),
             replies: replies.clone(),
             inodes: inodes.clone(),
             dirty: dirty.clone(),
@@ -97,130 +94,193 @@ impl Recalls {
         })
     }
 
-    /// Handles the recalls among `changes` in the background. Their commits wait for other mounts' acknowledgements, so
-    /// this mount's own acknowledgements must not wait for them.
-    pub(super) fn handle_recalls(self: &Arc<Self>, changes: &[Change], session: u64) {
-        for change in changes {
-            let (object, number) = (change.object_id, change.delegation);
-            if number == 0 || !self.running.insert(number) {
-                continue;
+    /// Carries out recalls in the background. Their commits wait for other mounts' acknowledgements, so this mount's own
+    /// acknowledgements must not wait for them.
+    pub(super) fn handle(self: &Arc<Self>, recalls: &[Recall], session: &Arc<Session>) {
+        for recall in recalls.iter().filter(|it| !it.is_inherited) {
+            let key = (session.id(), recall.number);
+            if self.running.insert(key) {
+                let (this, recall, session) = (self.clone(), recall.clone(), session.clone());
+                self.tasks.spawn("recall", async move {
+                    this.carry_out(recall, &session).await;
+                    this.running.remove(&key);
+                });
             }
-            tracing::debug!(inode = object, "write delegation recalled");
-            self.delegations.note_recall();
-            let this = self.clone();
-            self.tasks.spawn("file-recall", async move {
-                if let Some(inode) = this.inodes.peek(object) {
-                    this.empty_buffer(&inode).await;
-                }
-                if let Err(error) = this
-                    .sessions
-                    .namespace()
-                    .return_delegation(session, object, number)
-                    .await
-                {
-                    tracing::debug!(inode = object, %error, "cannot return a delegation: the OM repeats the recall");
-                }
-                this.running.remove(&number);
-            });
         }
     }
 
-    /// Ends the delegation of a file and commits its buffer, including the rest of a split append.
-    async fn empty_buffer(&self, inode: &Inode) {
-        let data = inode.data();
-        // First without the lock, which a stream holds most of the time.
-        self.delegations.revoke(inode);
+    /// Returns each file as soon as its changes are applied, so that one that is stuck delays no other.
+    async fn carry_out(
+        &self,
+        Recall {
+            number,
+            mut object_ids,
+            ..
+        }: Recall,
+        session: &Session,
+    ) {
+        tracing::debug!(number, count = object_ids.len(), "delegations recalled");
+        self.finish_burst(&object_ids).await;
+        self.delegations.note_recall();
+        let directories = self.queue.begin_return(Some(&object_ids));
+        object_ids.retain(|id| directories.binary_search(id).is_err());
+        let permits = &Semaphore::new(FLUSH_CONCURRENCY);
+        let returns = FuturesUnordered::new();
+        for id in object_ids {
+            let file = self
+                .inodes
+                .peek(id)
+                .inspect(|file| self.delegations.revoke(file));
+            returns.push(
+                async move {
+                    if let Some(file) = file {
+                        with_permit(permits, &*self.clock, || self.flush_file(&file)).await;
+                    }
+                    vec![id]
+                }
+                .boxed(),
+            );
+        }
+        if !directories.is_empty() {
+            returns.push(
+                async move {
+                    self.flush_directories(&directories).await;
+                    directories
+                }
+                .boxed(),
+            );
+        }
+        // The flushes go on during a return.
+        let answer = |ids: Vec<Vec<u64>>| {
+            let request = ReturnDelegationRequest {
+                number,
+                object_ids: ids.concat(),
+                ..Default::default()
+            };
+            self.answer(session, move || request.clone())
+        };
+        returns
+            .ready_chunks(MAX_RETURNED)
+            .for_each_concurrent(None, answer)
+            .await;
+    }
+
+    /// Lets a burst of changes end, so that mounts which share a directory or a file work in turns.
+    async fn finish_burst(&self, objects: &[u64]) {
+        let limit = self.clock.monotonic() + BURST_LIMIT;
         loop {
-            let mut writer = data.writer.lock().await;
-            self.delegations.revoke(inode);
-            self.delegations.drain_admitted();
-            if !data.delegation.lock().is_appending(self.clock.monotonic()) {
-                self.delegations.drain_admitted();
-                self.flusher
-                    .write_out_locked(inode, data, &mut writer, Commit::All)
-                    .await;
+            let files = objects.iter().filter_map(|id| self.inodes.peek(*id));
+            let used = files
+                .filter_map(|file| self.delegations.last_use(&file))
+                .max();
+            let used = used.max(self.queue.last_use(objects));
+            let end = used.map_or(Duration::ZERO, |used| limit.min(used + BURST_PAUSE));
+            let left = end.saturating_sub(self.clock.monotonic());
+            if left.is_zero() {
                 return;
             }
-            drop(writer);
+            self.clock.sleep(left).await;
+        }
+    }
+
+    /// Repeats an answer until the OM has it, because the OM does not repeat an acknowledged recall.
+    async fn answer(&self, session: &Session, request: impl Fn() -> ReturnDelegationRequest) {
+        while session.check().is_ok() {
+            match session.return_delegations(request()).await {
+                Ok(()) | Err(ClientError::SessionExpired) => return,
+                Err(error) => tracing::debug!(%error, "cannot return delegations: retrying"),
+            }
+            self.clock.sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Returns when no queued change is left, and none can follow. Precedes a cache reset, because only the cache shows
+    /// those changes. The OM recalls the delegations when another client needs them.
+    pub(super) async fn give_up_directories(&self) {
+        self.flush_directories(&self.queue.begin_return(None)).await;
+    }
+
+    /// Answers the inherited recall of a new leader, after the cache reset has voided all delegations.
+    pub(super) fn reclaim(self: &Arc<Self>, number: u64, session: &Arc<Session>) {
+        let (this, session) = (self.clone(), session.clone());
+        self.tasks.spawn("recall", async move {
+            let request = || ReturnDelegationRequest {
+                number,
+                unsent: Some(this.unsent_files()),
+                ..Default::default()
+            };
+            this.answer(&session, request).await;
+        });
+    }
+
+    fn unsent_files(&self) -> UnsentFiles {
+        self.dirty.drain_admitted();
+        // First, because the last part of an append moves its file from this list to the other.
+        let mut files = self.inodes.open();
+        files.retain(|file| self.is_appending(file));
+        self.dirty.drain_admitted();
+        files.extend(self.dirty.files());
+        let name = |file: Arc<Inode>| UnsentFile {
+            bucket_id: file.parent().bucket_id,
+            object_id: file.id,
+        };
+        UnsentFiles {
+            files: files.into_iter().map(name).collect(),
+        }
+    }
+
+    fn is_appending(&self, inode: &Inode) -> bool {
+        let data = inode.data_if_any();
+        data.is_some_and(|data| data.delegation.lock().is_appending(self.clock.monotonic()))
+    }
+
+    /// Sends the changes that rely on the delegation of a file, which is revoked.
+    async fn flush_file(&self, file: &Inode) {
+        let is_new = file.is_create_unanswered();
+        self.empty_buffer(file).await;
+        if is_new || file.has_queued_changes() {
+            while self.queue.drain().await.is_err() {
+                self.clock.sleep(RETRY_DELAY).await;
+            }
+            // Until the reply to its create, the delegation of the directory has admitted writes. A repeated batch may
+            // even have brought the file's delegation again.
+            self.delegations.revoke(file);
+            self.empty_buffer(file).await;
+        }
+        self.replies.settle_attributes(|id| *id == file.id).await;
+    }
+
+    /// Commits the buffer of a file, including the rest of a split append.
+    async fn empty_buffer(&self, inode: &Inode) {
+        self.dirty.drain_admitted();
+        let Some(data) = inode.data_if_any() else {
+            return;
+        };
+        while self.is_appending(inode) {
+            self.delegations.revoke(inode);
             self.clock.sleep(POLL_INTERVAL).await;
         }
-    }
-
-    /// Lets a burst of changes in the recalled directories end, so that mounts which share them work in turns.
-    pub(super) async fn finish_burst(&self, changes: &[Change]) {
-        let recalls = changes.iter().filter(|change| change.directory);
-        let recalled: Vec<u64> = recalls.map(|change| change.object_id).collect();
-        self.queue.finish_burst(&recalled).await;
-    }
-
-    /// Returns the directories that a renewal recalls, or for a cache reset all. Whatever has to wait continues in the
-    /// background, so that other mounts' changes get their acknowledgements meanwhile.
-    pub(super) fn return_directories(
-        self: &Arc<Self>,
-        renewal: &RenewLeasesResponse,
-        session: &Arc<Session>,
-    ) {
-        let recalls = renewal
-            .invalidations
-            .iter()
-            .filter(|change| change.directory);
-        let recalled: Vec<u64> = recalls.clone().map(|change| change.object_id).collect();
-        let is_awaited = !recalled.is_empty();
-        let held = if renewal.invalidate_all {
-            Some(self.queue.begin_return(None))
-        } else {
-            is_awaited.then(|| self.queue.begin_return(Some(&recalled[..])))
-        };
-        let offered = recalls.filter(|change| change.all_names);
-        let expiry = offered
-            .filter_map(|change| self.drop_names(change.object_id))
-            .max();
-        let earlier = self.returning.lock().take();
-        let (this, returner, last) = (self.clone(), session.clone(), renewal.seq);
-        let mut work = Box::pin(async move {
-            if let Some(earlier) = earlier {
-                // It fails only at shutdown.
-                let _ = earlier.await;
+        self.dirty.drain_admitted();
+        // A write-through holds the lock with an empty buffer, and may wait for a mount that waits for this return.
+        let mut lock = Box::pin(data.writer.lock());
+        while !data.buffer.lock().is_clean() {
+            tokio::select! {
+                biased;
+                mut writer = &mut lock => {
+                    self.flusher.write_out_locked(inode, data, &mut writer, Commit::All).await;
+                    break;
+                }
+                () = self.clock.sleep(POLL_INTERVAL) => {}
             }
-            if let Some(held) = held {
-                this.flush_directories(&held).await;
-                this.replies.settle(&held).await;
-            }
-            this.entries.expire_names(expiry.unwrap_or_default()).await;
-            returner.set_returned(last);
-        });
-        if work.as_mut().now_or_never().is_some() {
-            return;
         }
-        let session = session.clone();
-        *self.returning.lock() = Some(self.tasks.spawn("directory-recall", async move {
-            work.await;
-            if is_awaited {
-                // If this fails, the next renewal reports the return.
-                tokio::spawn(async move { session.report_returned().await });
-            }
-        }));
-    }
-
-    /// Waits for the returns in the background.
-    pub(super) async fn wait_returned(&self) {
-        let last = self.returning.lock().take();
-        if let Some(last) = last {
-            let _ = last.await;
-        }
-    }
-
-    /// Drops the cached names of a directory. Returns when the kernel's expire, if it has any.
-    fn drop_names(&self, dir: u64) -> Option<Duration> {
-        let dir = self.inodes.peek(dir)?;
-        let mut names = dir.names().lock();
-        names.invalidate_all(self.leases.next_epoch());
-        self.entries.expiry(&names)
+        // A place in the lock's queue would keep other flushes out.
+        drop(lock);
+        self.sessions.exclude_late_commits(inode).await;
     }
 
     /// Sends the changes and the buffered data that rely on the delegations of `directories`, which are sorted.
     async fn flush_directories(&self, directories: &[u64]) {
-        self.delegations.drain_admitted();
+        self.dirty.drain_admitted();
         let is_inside = |inode: &Inode| {
             directories.binary_search(&inode.parent().parent_id).is_ok()
                 || (inode.is_create_unanswered() && inode.with_row(|row| row.nlink > 1))
@@ -233,19 +293,21 @@ impl Recalls {
         stream::iter(dirty)
             .for_each_concurrent(FLUSH_CONCURRENCY, |inode| async move {
                 // The reply to its create may bring a delegation.
-                if self.queue.drain_inode(&inode).await.is_ok()
-                    && !self.delegations.is_delegated(&inode)
+                if self.queue.drain_inode(&inode).await.is_err()
+                    || !self.delegations.is_known_to_om(&inode)
                 {
-                    self.empty_buffer(&inode).await;
+                    Box::pin(self.empty_buffer(&inode)).await;
                 }
             })
             .await;
-        if let Err(error) = self.queue.finish_return(directories).await {
-            tracing::error!(%error, "directory delegations returned, but not all changes could be sent");
+        while let Err(error) = self.queue.finish_return(directories).await {
+            tracing::debug!(%error, "cannot send the changes of recalled directories: retrying");
+            self.clock.sleep(RETRY_DELAY).await;
         }
         if let Err(error) = self.local_opens.report().await {
             tracing::warn!(%error, "directory delegations returned, but open files could not be reported");
         }
+        self.replies.settle(directories).await;
     }
 
     /// Handles the notices of new quotas among `changes`. The OM sets the limits after their acknowledgement.

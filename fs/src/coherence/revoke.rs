@@ -41,6 +41,8 @@ struct Plan {
     names: Vec<(Arc<Inode>, Bytes)>,
     /// When the last of these names expires.
     expiry: Duration,
+    /// When the last name expires in the directories that are offered to another mount.
+    offered_expiry: Duration,
 }
 
 /// Carries out revocations.
@@ -91,13 +93,14 @@ impl Revoker {
         let mut plan = Plan::default();
         for change in changes
             .iter()
-            .filter(|change| !change.recall && !change.unlinked)
+            .filter(|change| !change.recall_locks && !change.unlinked)
         {
             self.objects.paths.invalidate(change, &self.leases);
             if change.joined {
                 self.plan_own_changes(change.object_id, &mut plan);
             } else if change.name.is_empty() {
                 self.plan_inode(change, &mut plan);
+                self.plan_all_names(change, &mut plan);
             } else {
                 self.plan_name(change, &mut plan);
             }
@@ -107,6 +110,7 @@ impl Revoker {
         }
         self.invalidate_attributes(plan.attributes).await;
         self.invalidate_names(plan.names, plan.expiry).await;
+        self.entries.expire_names(plan.offered_expiry).await;
         for inode in &plan.pages {
             self.invalidator.before_invalidation(inode).await;
         }
@@ -149,6 +153,20 @@ impl Revoker {
         let cached = inode.kernel_view.lock().take_cached();
         if cached || !change.revoke || !self.ttl.is_zero() {
             plan.attributes.push(inode);
+        }
+    }
+
+    fn plan_all_names(&self, change: &Change, plan: &mut Plan) {
+        if let Some(dir) = self
+            .inodes
+            .peek(change.object_id)
+            .filter(|_| change.all_names)
+        {
+            let mut names = dir.names().lock();
+            names.invalidate_all(self.leases.next_epoch());
+            plan.offered_expiry = plan
+                .offered_expiry
+                .max(self.entries.expiry(&names).unwrap_or_default());
         }
     }
 

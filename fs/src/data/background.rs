@@ -21,6 +21,24 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum interval between scans of the dirty files under memory pressure.
 const PRESSURE_PAUSE: Duration = Duration::from_millis(1);
 
+/// Runs a flush under one of the `permits`, which it gives up if it stalls.
+pub(crate) async fn with_permit<F: Future>(
+    permits: &Semaphore,
+    clock: &dyn Clock,
+    flush: impl FnOnce() -> F,
+) -> F::Output {
+    let permit = permits.acquire().await;
+    // Allocates the large future only now, because many files may be waiting for a permit.
+    let mut work = Box::pin(flush());
+    tokio::select! {
+        outcome = &mut work => outcome,
+        () = clock.sleep(STALL_TIMEOUT) => {
+            drop(permit);
+            work.await
+        }
+    }
+}
+
 /// The exclusive right to flush a file in the background, released on drop.
 struct FlushGuard {
     owner: Arc<BackgroundFlusher>,
@@ -38,18 +56,8 @@ impl FlushGuard {
 
     async fn flush(self, scope: Commit) {
         let owner = self.owner.clone();
-        let permit = owner.permits.acquire().await;
-        let freed = {
-            // Allocates the large future only now, because many files may be waiting for a permit.
-            let mut work = Box::pin(owner.flusher.write_out_part(&self.inode, scope));
-            tokio::select! {
-                freed = &mut work => freed,
-                () = owner.clock.sleep(STALL_TIMEOUT) => {
-                    drop(permit);
-                    work.await
-                }
-            }
-        };
+        let flush = || owner.flusher.write_out_part(&self.inode, scope);
+        let freed = with_permit(&owner.permits, &*owner.clock, flush).await;
         drop(self);
         // Throttled writers may have added data meanwhile, or an age-based flush may have skipped the file.
         let maybe_more = freed > 0 || scope == Commit::Aged;

@@ -63,7 +63,7 @@ impl Committer {
             let change = wire::CommitRequest {
                 extents: part.to_vec(),
                 mtime_ns,
-                fencing_token: Some(data.buffer.lock().fencing_token),
+                fencing_token: Some(ozone_client::wire::BUFFERED),
                 ..Default::default()
             };
             self.commit(inode, change, is_last).await?;
@@ -80,6 +80,9 @@ impl Committer {
     ) -> Result<()> {
         change.session = self.sessions.ensure_open().await?.id();
         self.locks.check(inode.id)?;
+        if change.fencing_token.is_some() && inode.data().buffer.lock().is_lost() {
+            return Err(Errno::EIO.into());
+        }
         // Unless another client writes in between, the cached pages will match the new version.
         let (cached, issued) = (inode.cached(), inode.request_epoch());
         if inode.data().retry.lock().is_some() {
@@ -103,7 +106,15 @@ impl Committer {
             change.expected_data_version = None;
             reply = self.send_commit(inode, &change).await;
         }
-        let found = reply?;
+        let (found, known) = (reply?, inode.attr().size);
+        if found
+            .row
+            .as_ref()
+            .is_some_and(|row| row.size > known.max(change.size))
+        {
+            // Another mount writes further on.
+            inode.note_resized(known);
+        }
         let version = found.row.as_ref().map(|row| row.data_version);
         inode.update_from_change(found, issued);
         inode.set_cached(if cached.is_some() && !foreign {
@@ -174,6 +185,10 @@ impl Committer {
             })
         };
         self.queue.drain().await?;
+        if change.fencing_token.is_some() {
+            // A recall waits for it, so it must wait for no rename. The OM finds a moved file by its id.
+            return Ok(call(inode.reference()).await?);
+        }
         self.requests.call_with_location(inode, call).await
     }
 }

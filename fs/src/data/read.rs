@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use nix::errno::Errno;
+use ozone_client::model::grants::NO_BYTES;
 
+use crate::cache::handles::FileHandle;
 use crate::cache::inode::Inode;
+use crate::cache::inode::change_guard::ChangeGuard;
 use crate::cache::inode::file_data::Reader;
 use crate::cache::write_buffer::dirty_map::Piece;
 use crate::data::neighbours::Neighbours;
@@ -40,9 +43,26 @@ impl DataReader {
         })
     }
 
-    /// Like `FileIo::read`, without a handle.
-    pub(crate) async fn read_inode(&self, inode: &Inode, offset: u64, len: usize) -> Result<Bytes> {
+    /// Reads up to `len` bytes; fewer only at the end of the file. With `fills_pages`, the kernel has locked their pages.
+    pub(crate) async fn read(
+        &self,
+        file: &FileHandle,
+        offset: u64,
+        len: usize,
+        fills_pages: bool,
+    ) -> Result<Bytes> {
+        let inode = &file.inode;
         for _ in 0..MAX_ATTEMPTS {
+            if !inode.is_leased() {
+                // The recalled writer's commit waits until this mount has answered a notice about these pages.
+                let _locked = fills_pages.then(|| ChangeGuard::new(inode));
+                Box::pin(
+                    self.requests
+                        .refresh_bytes(inode, offset..offset.saturating_add(len as u64)),
+                )
+                .await?;
+                file.check_not_evicted()?;
+            }
             if let Some(data) = self.read_once(inode, offset, len).await? {
                 return Ok(data);
             }
@@ -52,7 +72,6 @@ impl DataReader {
 
     /// Returns `None` if a concurrent change made the committed data shorter than expected.
     async fn read_once(&self, inode: &Inode, offset: u64, len: usize) -> Result<Option<Bytes>> {
-        self.requests.revalidate_unless_outage(inode).await?;
         if inode.has_queued_truncation() && inode.with_row(|row| offset < row.size) {
             self.queue.drain().await?;
         }
@@ -83,7 +102,7 @@ impl DataReader {
             self.read_committed(inode, offset, wanted).await?
         };
         if base.len() < wanted {
-            self.requests.refresh(inode).await?;
+            self.requests.refresh_bytes(inode, NO_BYTES).await?;
             let same = inode.with_row(|row| row.data_version == version);
             return if same {
                 Err(Errno::EIO.into())

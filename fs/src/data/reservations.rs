@@ -15,7 +15,6 @@ use crate::errno::Result;
 use crate::session::sessions::Sessions;
 use crate::wire::ReserveQuotaRequest;
 use crate::write_back::quotas::{Quotas, Renewal};
-use crate::write_back::write_delegation::WriteDelegations;
 use crate::write_back_queue::WriteBackQueue;
 
 /// A reservation that was not used for this long is returned.
@@ -29,7 +28,6 @@ pub(crate) struct Reservations {
     queue: Arc<WriteBackQueue>,
     sessions: Arc<Sessions>,
     quotas: Arc<Quotas>,
-    delegations: Arc<WriteDelegations>,
     flusher: Arc<Flusher>,
     clock: Arc<dyn Clock>,
 }
@@ -40,7 +38,6 @@ impl Reservations {
         queue: &Arc<WriteBackQueue>,
         sessions: &Arc<Sessions>,
         quotas: &Arc<Quotas>,
-        delegations: &Arc<WriteDelegations>,
         flusher: &Arc<Flusher>,
         clock: &Arc<dyn Clock>,
     ) -> Arc<Self> {
@@ -49,7 +46,6 @@ impl Reservations {
             queue: queue.clone(),
             sessions: sessions.clone(),
             quotas: quotas.clone(),
-            delegations: delegations.clone(),
             flusher: flusher.clone(),
             clock: clock.clone(),
         })
@@ -76,7 +72,7 @@ impl Reservations {
 
     /// Sends all changes of the bucket that were buffered before the call.
     pub(crate) async fn flush_bucket(&self, bucket: u64) -> Result<()> {
-        self.delegations.drain_admitted();
+        self.dirty.drain_admitted();
         let mut files: Vec<_> = self.dirty.files().collect();
         files.retain(|file| file.parent().bucket_id == bucket && file.has_unqueued_data());
         stream::iter(&files)

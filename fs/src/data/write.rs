@@ -1,9 +1,11 @@
-//! write: under a lease or a delegation, bytes go into a buffer and the call returns. Long runs go to the datanodes
-//! while the process continues, and a flush commits them. Other writes are committed first ([`super::write_through`]).
+//! write: under a delegation, bytes go into a buffer and the call returns. Long runs go to the datanodes
+//! while the process continues, and a flush commits them. A write without a delegation asks for one ([`super::ranges`]), or
+//! is committed first ([`super::write_through`]).
 //!
 //! Backpressure: over its limit of uncommitted data, the mount still buffers a write at once, but delays the reply.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -11,13 +13,15 @@ use nix::errno::Errno;
 use ozone_common::clock::Clock;
 use ozone_common::request::carry;
 
-use crate::cache::dirty_files::DirtyFiles;
+use crate::cache::dirty_files::{Admission, DirtyFiles};
 use crate::cache::handles::{FileHandle, HandleTable};
 use crate::cache::inode::Inode;
+use crate::cache::inode::change_guard::ChangeGuard;
 use crate::cache::inode::privileges::{has_capabilities, has_privileges};
 use crate::cache::write_buffer::request::Write;
 use crate::cache::write_buffer::{WriteBuffer, Written};
 use crate::data::flush::Flusher;
+use crate::data::ranges::RangeDelegations;
 use crate::data::write_through::WriteThrough;
 use crate::errno::Result;
 use crate::host::caller::Caller;
@@ -25,8 +29,8 @@ use crate::kernel::Stale;
 use crate::kernel::invalidator::Invalidator;
 use crate::session::lock_table::Locks;
 use crate::session::tasks::Tasks;
-use crate::wire::WriteMode;
-use crate::write_back::write_delegation::{Admission, WriteDelegations};
+use crate::session::timeouts::Timeouts;
+use crate::write_back::write_delegation::WriteDelegations;
 
 /// A write of at least this many bytes may be acknowledged before its data is copied.
 const EARLY_REPLY_SIZE: usize = 256 << 10;
@@ -55,7 +59,9 @@ pub(crate) struct DataWriter {
     invalidator: Arc<Invalidator>,
     delegations: Arc<WriteDelegations>,
     flusher: Arc<Flusher>,
+    ranges: Arc<RangeDelegations>,
     write_through: Arc<WriteThrough>,
+    timeouts: Arc<Timeouts>,
     clock: Arc<dyn Clock>,
     tasks: Tasks,
 }
@@ -69,7 +75,9 @@ impl DataWriter {
         invalidator: &Arc<Invalidator>,
         delegations: &Arc<WriteDelegations>,
         flusher: &Arc<Flusher>,
+        ranges: &Arc<RangeDelegations>,
         write_through: &Arc<WriteThrough>,
+        timeouts: &Arc<Timeouts>,
         clock: &Arc<dyn Clock>,
         tasks: &Tasks,
     ) -> Arc<Self> {
@@ -80,7 +88,9 @@ impl DataWriter {
             invalidator: invalidator.clone(),
             delegations: delegations.clone(),
             flusher: flusher.clone(),
+            ranges: ranges.clone(),
             write_through: write_through.clone(),
+            timeouts: timeouts.clone(),
             clock: clock.clone(),
             tasks: tasks.clone(),
         })
@@ -117,11 +127,11 @@ impl DataWriter {
         } = to;
         let memory = !self.dirty.budget().charge(data.len());
         let mut buffer = file.inode.data().buffer.lock();
-        let offset = position(&file.inode, &mut buffer, write);
+        let offset = position(&file.inode, &buffer, write);
         let delay = ReplyDelay {
             memory,
             // Checked under the buffer's lock: a handle that is opened later reads the new data.
-            pages: leaves_stale_pages(&file, write.unbuffered, buffer.is_cache_populated()),
+            pages: leaves_stale_pages(&file, write, buffer.is_cache_populated()),
         };
         let (wall_ns, now) = (self.clock.wall_ns(), self.clock.monotonic());
         // The first write must register the file as dirty before it is acknowledged.
@@ -156,28 +166,64 @@ impl DataWriter {
         data: &Bytes,
     ) -> Result<()> {
         let inode = &file.inode;
-        let (offset, memory) = loop {
-            if let Some(buffered) = self.try_buffer(inode, write, data) {
-                if write.mode() == WriteMode::Append && !self.delegations.may_buffer(inode) {
-                    // The last part of a split append to a shared file.
-                    self.flusher.write_out(inode).await;
-                    file.check_no_loss()?;
-                }
-                break buffered;
-            }
-            if let Some(offset) =
-                Box::pin(self.write_through.write(caller, file, write, data)).await?
-            {
-                break (offset, false);
-            }
+        let (offset, memory) = match self.try_buffer(inode, write, data) {
+            Some(buffered) => buffered,
+            None => Box::pin(self.write_unadmitted(caller, file, write, data)).await?,
         };
         self.correct_offset(file, write, offset);
         let populated = inode.data().buffer.lock().is_cache_populated();
-        let pages = leaves_stale_pages(file, write.unbuffered, populated);
+        let pages = leaves_stale_pages(file, write, populated);
         let delay = ReplyDelay { memory, pages };
         self.before_reply(file, offset, write.length as u64, delay)
             .await;
         Ok(())
+    }
+
+    /// Buffers a write under a new delegation, or else commits it. Returns the same as [`Self::try_buffer`].
+    async fn write_unadmitted(
+        self: &Arc<Self>,
+        caller: &Caller,
+        file: &FileHandle,
+        write: Write,
+        bytes: &Bytes,
+    ) -> Result<(u64, bool)> {
+        let (inode, data) = (&file.inode, file.inode.data());
+        // The kernel may keep a page locked until the reply to this write.
+        let _changing = (!file.direct || write.from_mapping).then(|| ChangeGuard::new(inode));
+        let start = (
+            self.clock.monotonic(),
+            data.page_reads.load(Ordering::Relaxed),
+        );
+        let turn = data.unadmitted.lock().await;
+        if data.buffer.lock().is_lost() {
+            self.flusher.write_out(inode).await;
+        }
+        let buffering = async {
+            for attempts in 0.. {
+                self.check_writable(file, write)?;
+                let buffered = self.try_buffer(inode, write, bytes);
+                if buffered.is_some() || !self.ranges.acquire(inode, write, attempts).await? {
+                    return Ok(buffered);
+                }
+            }
+            Ok(None)
+        };
+        let (offset, memory) = match self.timeouts.run_bounded(buffering).await? {
+            Some(buffered) => buffered,
+            None => (
+                self.write_through.write(caller, file, write, bytes).await?,
+                false,
+            ),
+        };
+        drop(turn);
+        if !file.direct {
+            let end = offset + write.length as u64;
+            self.invalidator
+                .drop_reread_pages(inode, offset..end, start)
+                .await;
+            self.invalidator.before_partial_page(inode, end).await;
+        }
+        Ok((offset, memory))
     }
 
     /// Buffers a write if that is allowed. Returns its offset, and whether the buffers are over their limit.
@@ -191,7 +237,7 @@ impl DataWriter {
         let memory = !self.dirty.budget().charge(write.length);
         let (wall_ns, now) = (self.clock.wall_ns(), self.clock.monotonic());
         let mut buffer = inode.data().buffer.lock();
-        let offset = position(inode, &mut buffer, write);
+        let offset = position(inode, &buffer, write);
         let written = buffer.write((offset, data), wall_ns, now);
         drop(buffer);
         self.account_write(inode, written);
@@ -249,6 +295,7 @@ impl DataWriter {
             return Err(Errno::EPERM.into());
         }
         self.locks.check(file.inode.id)?;
+        file.check_not_evicted()?;
         if !write.append {
             file.check_no_loss()?;
         }
@@ -274,24 +321,20 @@ impl DataWriter {
     }
 }
 
-/// The offset of a write that is about to be buffered. The first write into an empty buffer sets the fencing token.
-fn position(inode: &Inode, buffer: &mut WriteBuffer, write: Write) -> u64 {
-    let (size, stamp) = inode.with_row(|row| (row.size, row.content_stamp));
-    if buffer.is_clean() {
-        buffer.fencing_token = stamp.unwrap_or_default().index;
-    }
+/// The offset of a write that is about to be buffered.
+fn position(inode: &Inode, buffer: &WriteBuffer, write: Write) -> u64 {
     match write.append {
-        true => size.max(buffer.end()),
+        true => inode.with_row(|row| row.size).max(buffer.end()),
         false => write.offset,
     }
 }
 
 /// Whether the kernel may cache stale pages after a write. After an asynchronous O_DIRECT write it keeps the pages that
 /// another handle, possibly closed by now, has read meanwhile.
-fn leaves_stale_pages(file: &FileHandle, unbuffered: bool, populated: bool) -> bool {
+fn leaves_stale_pages(file: &FileHandle, write: Write, populated: bool) -> bool {
     match file.direct {
-        true => populated || file.inode.uses_page_cache(),
-        false => unbuffered && file.inode.was_shared(),
+        true => !write.from_mapping && (populated || file.inode.uses_page_cache()),
+        false => write.unbuffered && file.inode.was_shared(),
     }
 }
 

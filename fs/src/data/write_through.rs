@@ -1,22 +1,18 @@
-//! Write-through for files that other clients also use, and near a quota: each write is committed before it returns,
-//! and the OM chooses the offset of an append (docs/adr/0007).
+//! Write-through, for a write that gets no delegation or is near a quota: it is committed before it returns, and the OM
+//! chooses the offset of an append (docs/adr/0068).
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use nix::errno::Errno;
-use ozone_client::data::ProgressWatch;
 use ozone_client::{ClientError, FileWriter};
 use ozone_common::backoff::Backoff;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
 
+use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::handles::FileHandle;
-use crate::cache::inode::Inode;
-use crate::cache::inode::change_guard::ChangeGuard;
-use crate::cache::leases::RequestEpoch;
 use crate::cache::write_buffer::Commit;
 use crate::cache::write_buffer::request::Write;
 use crate::data::commit::Committer;
@@ -28,7 +24,6 @@ use crate::session::lock_table::Locks;
 use crate::session::sessions::Sessions;
 use crate::session::timeouts::Timeouts;
 use crate::wire::{CommitRequest, Extent, WriteMode};
-use crate::write_back::quotas::{Quotas, write_cost};
 use crate::write_back::write_delegation::WriteDelegations;
 
 /// Commits single writes.
@@ -36,7 +31,7 @@ pub(crate) struct WriteThrough {
     locks: Arc<Locks>,
     sessions: Arc<Sessions>,
     timeouts: Arc<Timeouts>,
-    quotas: Arc<Quotas>,
+    dirty: Arc<DirtyFiles>,
     invalidator: Arc<Invalidator>,
     delegations: Arc<WriteDelegations>,
     committer: Arc<Committer>,
@@ -50,7 +45,7 @@ impl WriteThrough {
         locks: &Arc<Locks>,
         sessions: &Arc<Sessions>,
         timeouts: &Arc<Timeouts>,
-        quotas: &Arc<Quotas>,
+        dirty: &Arc<DirtyFiles>,
         invalidator: &Arc<Invalidator>,
         delegations: &Arc<WriteDelegations>,
         committer: &Arc<Committer>,
@@ -61,7 +56,7 @@ impl WriteThrough {
             locks: locks.clone(),
             sessions: sessions.clone(),
             timeouts: timeouts.clone(),
-            quotas: quotas.clone(),
+            dirty: dirty.clone(),
             invalidator: invalidator.clone(),
             delegations: delegations.clone(),
             committer: committer.clone(),
@@ -70,97 +65,84 @@ impl WriteThrough {
         })
     }
 
-    /// Commits one write and returns its offset; `None` if an earlier write has obtained a delegation meanwhile.
+    /// Commits one write and returns its offset. The caller holds `FileData::unadmitted`.
     pub(super) async fn write(
         &self,
         caller: &Caller,
         file: &FileHandle,
         write: Write,
         bytes: &Bytes,
-    ) -> Result<Option<u64>> {
+    ) -> Result<u64> {
         let (inode, data) = (&file.inode, file.inode.data());
-        // The kernel may keep a page locked until the reply to this write.
-        let _changing = (!file.direct).then(|| ChangeGuard::new(inode));
-        let start = (
-            self.clock.monotonic(),
-            data.page_reads.load(Ordering::Relaxed),
-        );
         let _resize = if write.append || write.offset + write.length as u64 > inode.attr().size {
             Some(self.invalidator.begin_resize(caller, inode).await)
         } else {
             None
         };
         let mut writer = data.writer.lock().await;
-        let (account, cost) = (inode.quota_account(), write_cost(inode, write.length));
-        if self.delegations.may_buffer(inode) && self.quotas.can_spend(account, cost) {
-            return Ok(None);
-        }
+        // The commit may wait for another mount, whose own write may wait for a recall here. That finds an empty buffer.
         self.delegations.revoke(inode);
-        self.delegations.drain_admitted();
+        self.dirty.drain_admitted();
         self.flusher
             .write_out_locked(inode, data, &mut writer, Commit::All)
             .await;
         if !write.append {
             file.check_no_loss()?;
         }
-        let offset = self.persist_write(inode, &mut writer, write, bytes).await?;
+        let offset = self.persist_write(file, &mut writer, write, bytes).await?;
         self.flusher.release_blocks(inode, &mut writer);
         drop(writer);
         metrics::counter!(metric::FS_WRITE_THROUGH).increment(1);
-        if !file.direct {
-            let end = offset + write.length as u64;
-            self.invalidator
-                .drop_reread_pages(inode, offset..end, start)
-                .await;
-            self.invalidator.before_partial_page(inode, end).await;
-        }
-        Ok(Some(offset))
+        Ok(offset)
     }
 
     /// Repeats the write while the cluster is unavailable, but never a commit that may have taken effect.
     async fn persist_write(
         &self,
-        inode: &Arc<Inode>,
+        file: &FileHandle,
         slot: &mut Option<FileWriter>,
         write: Write,
         bytes: &Bytes,
     ) -> Result<u64> {
-        let progress = ProgressWatch::default();
-        let mut stalled = pin!(self.timeouts.stalled(&progress));
-        // Starts at the first failure, as in a flush.
-        let mut expired = pin!(self.timeouts.expired());
-        let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
-        loop {
-            // Only a writer that has succeeded is used again.
-            let mut writer = slot.take();
-            let attempt = async {
-                let offset = if write.append { 0 } else { write.offset };
-                let extents = self
-                    .flusher
-                    .send(inode, &mut writer, vec![(offset, bytes.clone())])
-                    .await?;
-                match self.commit_write(inode, write, extents).await {
-                    Err(error @ FsError::Client(ClientError::SessionExpired)) => Err(error),
-                    outcome => Ok(outcome),
+        let attempts = async {
+            // Starts at the first failure, as in a flush.
+            let mut expired = pin!(self.timeouts.expired());
+            let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
+            loop {
+                // Only a writer that has succeeded is used again.
+                let mut writer = slot.take();
+                let attempt = async {
+                    let offset = if write.append { 0 } else { write.offset };
+                    let extents = self
+                        .flusher
+                        .send(&file.inode, &mut writer, vec![(offset, bytes.clone())])
+                        .await?;
+                    match self.commit_write(file, write, extents).await {
+                        Err(error @ FsError::Client(ClientError::SessionExpired)) => Err(error),
+                        outcome => Ok(outcome),
+                    }
+                };
+                let outcome: Result<Result<u64>> = attempt.await;
+                match outcome {
+                    Ok(committed) => return committed.inspect(|_| *slot = writer),
+                    Err(error) if error.is_transient() => tokio::select! {
+                        () = self.flusher.back_off(&mut backoff) => {}
+                        () = &mut expired => return Err(Errno::ETIMEDOUT.into()),
+                    },
+                    Err(error) => return Err(error),
                 }
-            };
-            let outcome = tokio::select! {
-                biased;
-                outcome = progress.observe(attempt) => outcome,
-                () = &mut stalled => return Err(Errno::ETIMEDOUT.into()),
-            };
-            match outcome {
-                Ok(committed) => return committed.inspect(|_| *slot = writer),
-                Err(error) if error.is_transient() => tokio::select! {
-                    () = self.flusher.back_off(&mut backoff) => {}
-                    () = &mut expired => return Err(Errno::ETIMEDOUT.into()),
-                },
-                Err(error) => return Err(error),
             }
-        }
+        };
+        self.timeouts.run_bounded(Box::pin(attempts)).await
     }
 
-    async fn commit_write(&self, inode: &Inode, write: Write, extents: Vec<Extent>) -> Result<u64> {
+    async fn commit_write(
+        &self,
+        file: &FileHandle,
+        write: Write,
+        extents: Vec<Extent>,
+    ) -> Result<u64> {
+        let inode = &file.inode;
         let change = CommitRequest {
             extents,
             mode: write.mode().into(),
@@ -168,29 +150,24 @@ impl WriteThrough {
             ..Default::default()
         };
         self.locks.check(inode.id)?;
+        file.check_not_evicted()?;
         let issued = inode.request_epoch();
         let found = self.committer.send_commit(inode, &change).await?;
-        let (delegated, size) = (
-            found.delegated,
-            found.row.as_ref().map_or(0, |row| row.size),
-        );
+        let size = found.row.as_ref().map_or(0, |row| row.size);
         let known = inode.with_row(|row| row.size);
         if !write.append && size != known.max(write.offset + write.length as u64) {
             inode.note_resized(known);
         }
         inode.update_from_change(found, issued);
         inode.note_shared_write();
-        // The commit has ended every other grant at the OM. Recalls of this one wait for the writer's lock.
-        self.delegations.revoke(inode);
-        let mut delegation = inode.data().delegation.lock();
-        if delegated {
-            delegation.grant(RequestEpoch {
-                epoch: u64::MAX,
-                ..issued
-            });
-        }
-        if write.mode() == WriteMode::AppendPart {
-            delegation.continue_append(self.clock.monotonic());
+        let (mut delegation, now) = (inode.data().delegation.lock(), self.clock.monotonic());
+        match write.mode() {
+            // Otherwise a recall has taken the delegation.
+            WriteMode::AppendPart if delegation.is_appending(now) => {
+                delegation.continue_append(now)
+            }
+            WriteMode::Append => delegation.end_append(),
+            _ => {}
         }
         Ok(match write.append {
             true => size.saturating_sub(write.length as u64),

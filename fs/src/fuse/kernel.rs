@@ -2,9 +2,11 @@
 
 use std::fs::File;
 use std::io::{self, IoSlice, Write};
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
 use fuser::{INodeNo, Notifier};
+use nix::libc;
 
 use crate::fuse::notify_threads::NotifyThreads;
 use crate::host::inner_mounts;
@@ -14,6 +16,8 @@ use crate::kernel::{KernelCache, NodeIds, Stale};
 const INVAL_INODE: i32 = 2;
 /// `FUSE_NOTIFY_INVAL_ENTRY`.
 const INVAL_ENTRY: i32 = 3;
+/// `FUSE_NOTIFY_STORE`.
+const STORE: i32 = 4;
 /// `FUSE_NOTIFY_PRUNE`, since Linux 6.18, and the number of inodes in one message.
 const PRUNE: i32 = 9;
 const PRUNE_BATCH: usize = 512;
@@ -127,6 +131,16 @@ impl KernelCache for Kernel {
         self.invalidates_negative_entries
     }
 
+    fn raise_size(&self, ino: u64, size: u64) {
+        let node = self.nodes.node(ino);
+        let job = move |device: &File| store_unreadable_byte(device, node, size.saturating_sub(1));
+        for error in self.notify_threads.run_all([job]) {
+            if !matches!(error.raw_os_error(), Some(libc::EFAULT | libc::ENOENT)) {
+                tracing::debug!(%error, "cannot raise the kernel's size of a file");
+            }
+        }
+    }
+
     fn store_pages(&self, ino: u64, content: &[u8]) {
         if let Err(error) = self
             .notifier
@@ -176,13 +190,43 @@ fn range(ino: u64, start: u64, length: u64) -> [u8; 24] {
     message
 }
 
-/// Writes one notification. The kernel never accepts a partial message.
-fn send(mut device: &File, code: i32, parts: &[&[u8]]) -> io::Result<()> {
-    let length = HEADER_SIZE + parts.iter().map(|part| part.len()).sum::<usize>();
-    let length = u32::try_from(length).map_err(io::Error::other)?;
+/// Sends a store of one byte from the null address. The kernel raises its size of the file, and then fails with EFAULT.
+///
+/// An empty store leaves the size, and a real byte could overwrite a newer one in the page cache. See
+/// findings/fuse-discards-a-new-size.sh.
+fn store_unreadable_byte(device: &File, node: u64, offset: u64) -> io::Error {
+    // `fuse_notify_store_out`: node id, offset, length and padding.
+    let mut store = [0; 24];
+    store[..8].copy_from_slice(&node.to_ne_bytes());
+    store[8..16].copy_from_slice(&offset.to_ne_bytes());
+    store[16..20].copy_from_slice(&1u32.to_ne_bytes());
+    let header = header(STORE, (HEADER_SIZE + store.len() + 1) as u32);
+    let parts = [
+        (header.as_ptr(), header.len()),
+        (store.as_ptr(), store.len()),
+        (std::ptr::null(), 1),
+    ]
+    .map(|(start, iov_len)| libc::iovec {
+        iov_base: start.cast_mut().cast(),
+        iov_len,
+    });
+    // SAFETY: `parts` has three elements. The kernel only reads the memory that they name, and checks each address.
+    #[allow(unsafe_code)]
+    let _ = unsafe { libc::writev(device.as_raw_fd(), parts.as_ptr(), 3) };
+    io::Error::last_os_error()
+}
+
+fn header(code: i32, length: u32) -> [u8; HEADER_SIZE] {
     let mut header = [0; HEADER_SIZE];
     header[..4].copy_from_slice(&length.to_ne_bytes());
     header[4..8].copy_from_slice(&code.to_ne_bytes());
+    header
+}
+
+/// Writes one notification. The kernel never accepts a partial message.
+fn send(mut device: &File, code: i32, parts: &[&[u8]]) -> io::Result<()> {
+    let length = HEADER_SIZE + parts.iter().map(|part| part.len()).sum::<usize>();
+    let header = header(code, u32::try_from(length).map_err(io::Error::other)?);
     let slices: Vec<_> = std::iter::once(&header[..])
         .chain(parts.iter().copied())
         .map(IoSlice::new)

@@ -78,9 +78,15 @@ impl Filesystem for Fuse {
         self.run_forget(ino.0, nlookup);
     }
 
-    fn getattr(&self, req: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+    fn getattr(&self, req: &Request, ino: INodeNo, fh: Option<FileHandle>, reply: ReplyAttr) {
         let vfs = self.vfs.get();
-        let work = async move { vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await };
+        let work = async move {
+            // Only reads and seeks name a handle.
+            match fh {
+                Some(_) => vfs.attributes_for_read(ino.0).await,
+                None => vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await,
+            }
+        };
         self.run(req, ("getattr", ino.0), reply, work, reply::attr);
     }
 
@@ -109,7 +115,7 @@ impl Filesystem for Fuse {
         atime: Option<TimeOrNow>,
         mtime: Option<TimeOrNow>,
         _: Option<SystemTime>,
-        _: Option<FileHandle>,
+        handle: Option<FileHandle>,
         _: Option<SystemTime>,
         _: Option<SystemTime>,
         _: Option<SystemTime>,
@@ -124,6 +130,7 @@ impl Filesystem for Fuse {
             uid,
             gid,
             size,
+            handle: size.and(handle).map(|it| it.0),
             atime: atime.map(time),
             mtime: mtime.map(time),
             kill_privileges,
@@ -354,8 +361,7 @@ impl Filesystem for Fuse {
         reply: ReplyWrite,
     ) {
         let write = write::decode(fh, offset, data, write_flags, flags, owner);
-        let is_write_back = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
-        let call = Call::write(ino.0, write, is_write_back);
+        let call = Call::write(ino.0, write, write.from_mapping);
         self.run_inline("write", |_| self.write_file(req, call, write, data, reply));
     }
 

@@ -23,15 +23,16 @@ pub(super) fn decode(
     flags: OpenFlags,
     owner: Option<LockOwner>,
 ) -> Write {
+    let from_mapping = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
     Write {
         handle: fh.0,
         offset,
         length: data.len(),
         kill_privileges: write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID),
-        append: flags.0 & nix::libc::O_APPEND != 0
-            && !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE),
+        append: flags.0 & nix::libc::O_APPEND != 0 && !from_mapping,
         durable: flags.0 & nix::libc::O_DSYNC != 0,
         unbuffered: flags.0 & nix::libc::O_DIRECT != 0,
+        from_mapping,
         lock_owner: owner.map(|owner| owner.0),
     }
 }

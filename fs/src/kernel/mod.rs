@@ -55,6 +55,9 @@ pub trait KernelCache: Send + Sync {
     fn invalidate(&self, stale: Vec<Vec<Stale>>);
     /// Stores a file's content in the page cache. No page of the file may be locked, so that the call does not block.
     fn store_pages(&self, ino: u64, content: &[u8]);
+    /// Raises the kernel's size of a file to at least `size`, which must not be 0, and changes no page. Afterwards it
+    /// blocks while the last page is locked.
+    fn raise_size(&self, ino: u64, size: u64);
     /// Invalidates the attributes of an inode; false if the kernel does not have it. Waits for no request.
     fn invalidate_attributes(&self, ino: u64) -> bool;
     /// Invalidates all names; false if that is unsupported or would detach a mount. Blocks, but waits for no request.

@@ -7,7 +7,6 @@
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::time::Duration;
 
 use nix::errno::Errno;
 use ozone_common::clock::Clock;
@@ -20,11 +19,8 @@ use crate::cache::leases::Leases;
 use crate::cache::names::CachedName;
 use crate::errno::Result;
 use crate::kernel::pending_replies::PendingReplies;
-use crate::session::sessions::Sessions;
+use crate::session::sessions::{BARRIER_INTERVAL, Sessions};
 use crate::session::tasks::Tasks;
-
-/// Pacing: the pause before each attempt to settle a change whose outcome is unknown.
-const BARRIER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The numbers of the affected inodes.
 pub(crate) struct ChangedInodes {

@@ -273,10 +273,12 @@ impl LockManager {
             inode.data().end.lock().pages_dropped(began);
         }
         let settled = async {
-            self.invalidator.await_invalidations(&inode).await;
+            self.invalidator.await_unfinished(&inode).await;
+            // Mappings, splice(2) and asynchronous reads never ask for the size.
+            self.invalidator.raise_size(&inode).await;
             Ok(())
         };
-        self.timeouts.run_bounded(settled).await
+        Box::pin(self.timeouts.run_bounded(settled)).await
     }
 
     async fn invalidate_locked_data(&self, file: &LockedFile<'_>) {

@@ -3,7 +3,8 @@
 //! A thread that invalidates a page waits uninterruptibly for the page lock, which a read or write on this mount may
 //! hold. The kernel aborts that request only when the last descriptor of the connection is closed, and the blocked
 //! thread holds one. A kill at that moment would leave an unkillable process and hung applications. The guard detects
-//! that the other threads have exited, fails all remaining requests, and exits with the mount's last thread.
+//! that the other threads have exited, fails all remaining requests, and returns after the mount's last thread.
+//! Its caller then reports the death to the OM.
 
 use std::fs::File;
 use std::io::{self, PipeWriter, Read, Write};
@@ -20,6 +21,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// The subcommand that runs the guard. Its argument is the pid of the mount.
 pub const COMMAND: &str = "mount-guard";
+/// The guard's environment variable with [`guard_input`](super::options::MountOptions::guard_input).
+pub const INPUT_ENV: &str = "OZONE_GUARD_INPUT";
 
 /// Larger than any request, in bytes.
 const REQUEST_BUFFER_SIZE: usize = (1 << 20) + (64 << 10);
@@ -37,10 +40,11 @@ pub(crate) struct Guard {
 
 impl Guard {
     /// Starts `program` as the guard of the connection of `device`.
-    pub(crate) fn start(program: &Path, device: OwnedFd) -> io::Result<Self> {
+    pub(crate) fn start(program: &Path, input: &str, device: OwnedFd) -> io::Result<Self> {
         let (ended, alive) = io::pipe()?;
         let mut command = Command::new(program);
         command.args([COMMAND, &std::process::id().to_string()]);
+        command.env(INPUT_ENV, input);
         command.stdin(ended).stdout(device).stderr(Stdio::null());
         // The guard must survive a Ctrl-C for the mount, and its working directory must keep no filesystem busy.
         command.process_group(0).current_dir("/");
@@ -48,7 +52,7 @@ impl Guard {
         Ok(Self { child, alive })
     }
 
-    /// Stops the guard after an unmount. Blocks until it has exited.
+    /// Stops the guard after the last commit. Blocks until it has exited.
     pub(crate) fn end(self) {
         let Self { mut child, alive } = self;
         drop(alive);
@@ -59,7 +63,7 @@ impl Guard {
 }
 
 /// Runs the guard of process `parent`. Standard input reaches EOF when the parent dies; standard output is the FUSE
-/// device.
+/// device. Succeeds only after the parent has ended. A thread may then still read the device.
 pub fn guard(parent: i32) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
         let Some(parent) = Pid::from_raw(parent) else {
@@ -72,18 +76,18 @@ pub fn guard(parent: i32) -> BoxFuture<'static, io::Result<()>> {
             SignalKind::hangup(),
         ];
         let _handlers = ignored.map(signal);
-        let parent = pidfd_open(parent, PidfdFlags::empty())?;
+        let parent = match pidfd_open(parent, PidfdFlags::empty()) {
+            Err(rustix::io::Errno::SRCH) => return Ok(()),
+            opened => opened?,
+        };
         let device = File::from(std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned()?);
         let mut ended = tokio::io::stdin();
         tokio::io::copy(&mut ended, &mut tokio::io::sink()).await?;
-        let refusing = tokio::task::spawn_blocking(move || refuse(&device));
+        let _refusing = tokio::task::spawn_blocking(move || refuse(&device));
         // SAFETY: `parent` owns its descriptor, which stays the same for its lifetime.
         #[allow(unsafe_code)]
         let parent = unsafe { AsyncFd::register(parent) }?;
-        tokio::select! {
-            gone = parent.readable() => gone.map(drop),
-            unmounted = refusing => unmounted.map_err(io::Error::other),
-        }
+        parent.readable().await.map(drop)
     })
 }
 

@@ -204,7 +204,7 @@ pub fn mount(
         );
         let vfs = CurrentVfs::new(epochs.start_vfs().await?);
         options.read_only |= vfs.get().shows_one_snapshot();
-        let guard = options.guard.clone();
+        let (guard, guard_input) = (options.guard.clone(), options.guard_input.clone());
         let (session, notify_threads) = match start(path.clone(), options, vfs.clone()).await {
             Ok(started) => started,
             Err(error) => {
@@ -230,7 +230,7 @@ pub fn mount(
             epochs.follow(vfs.clone(), caches),
         ));
         let guard = match guard {
-            Some(program) => start_guard(program, device).await,
+            Some(program) => start_guard(program, guard_input, device).await,
             None => None,
         };
         let (sender, ended) = watch::channel(None);
@@ -281,9 +281,13 @@ async fn open_disk_cache(
 }
 
 /// A failure is only logged: the guard matters only if the mount is killed.
-async fn start_guard(program: PathBuf, device: io::Result<OwnedFd>) -> Option<Guard> {
+async fn start_guard(
+    program: PathBuf,
+    input: String,
+    device: io::Result<OwnedFd>,
+) -> Option<Guard> {
     let started = move || {
-        let guard = device.and_then(|device| Guard::start(&program, device));
+        let guard = device.and_then(|device| Guard::start(&program, &input, device));
         let warn = |error: &io::Error| {
             tracing::warn!(%error, program = %program.display(), "mount guard not started: kill -9 may leave a stale mount");
         };
@@ -313,6 +317,7 @@ fn settings(path: &Path, options: &MountOptions) -> Settings {
         sync: options.sync,
         asks_om: options.asks_om,
         relatime: options.relatime && !options.read_only,
+        direct_io: options.direct_io,
     }
 }
 
@@ -411,11 +416,7 @@ async fn finish_session(
     following: AbortOnDropHandle<()>,
     ended: watch::Sender<Option<bool>>,
 ) {
-    let joined = tokio::task::spawn_blocking(move || {
-        let ended = session.join();
-        guard.into_iter().for_each(Guard::end);
-        ended
-    });
+    let joined = tokio::task::spawn_blocking(move || session.join());
     let profiled = vfs.clone();
     let profiles = match tokio::task::spawn_blocking(move || profile::listen(&path))
         .await
@@ -440,6 +441,8 @@ async fn finish_session(
     }
     let committed = vfs.get().shutdown().await;
     client.close().await;
+    // Until here, the guard reports a kill. The task fails only when the runtime shuts down.
+    let _ = tokio::task::spawn_blocking(move || guard.into_iter().for_each(Guard::end)).await;
     ended.send_replace(Some(committed));
 }
 

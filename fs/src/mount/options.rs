@@ -24,6 +24,9 @@ pub struct MountOptions {
     pub sync: bool,
     /// `relatime`: reading updates the access time once after each change, and once a day. Default: `noatime`.
     pub relatime: bool,
+    /// `direct_io`: no descriptor uses the page cache, so reads are exact whatever other hosts do. Before Linux 6.6,
+    /// shared mappings then fail with ENODEV.
+    pub direct_io: bool,
     /// `noexec`.
     pub noexec: bool,
     /// `nosuid` (default): suid and sgid bits have no effect.
@@ -73,6 +76,8 @@ pub struct MountOptions {
     /// The executable that runs the [guard](crate::mount::guard). Without a guard, killing this process can leave a
     /// hung mount.
     pub guard: Option<PathBuf>,
+    /// The text from which the guard reports the death of this process.
+    pub guard_input: String,
 }
 
 impl Default for MountOptions {
@@ -84,6 +89,7 @@ impl Default for MountOptions {
             read_only: false,
             sync: false,
             relatime: false,
+            direct_io: false,
             noexec: false,
             nosuid: true,
             nodev: true,
@@ -105,6 +111,7 @@ impl Default for MountOptions {
             default_permissions: false,
             metrics: None,
             guard: None,
+            guard_input: String::new(),
         }
     }
 }
@@ -149,6 +156,7 @@ impl MountOptions {
             ("async", None) => self.sync = false,
             ("relatime" | "atime", None) => self.relatime = true,
             ("noatime" | "norelatime", None) => self.relatime = false,
+            ("direct_io", None) => self.direct_io = true,
             ("exec", None) => self.noexec = false,
             ("noexec", None) => self.noexec = true,
             ("suid", None) => self.nosuid = false,
@@ -212,7 +220,7 @@ impl MountOptions {
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The mount options, as listed in errors and help texts.
-pub const SUPPORTED_OPTIONS: &str = "subdir=PATH, ro, rw, sync, dirsync, async, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
+pub const SUPPORTED_OPTIONS: &str = "subdir=PATH, ro, rw, sync, dirsync, async, direct_io, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
                      hard, soft (60 s), soft=SECONDS, fg, bg, retry=MINUTES, fsname=NAME, ttl_ms=N, threads=N, busy_poll_us=N, dirty_mb=N, read_ahead_mb=N, \
                      cache_dir=DIR, cache_size=SIZE, cached_inodes=N, metrics=HOST:PORT, read=leader, read=follower, rights=kernel or rights=om";
 
@@ -336,6 +344,7 @@ mod tests {
         );
         assert!(!options.read_only);
         assert!(parsed("sync").sync && !parsed("sync,async").sync);
+        assert!(parsed("direct_io").direct_io && !parsed("defaults").direct_io);
         assert_eq!(parsed("fsname=om1:9862").source, "om1:9862");
         let soft = parsed("soft=90").client_config(ClientConfig::new(Vec::new()));
         assert_eq!(

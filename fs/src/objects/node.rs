@@ -135,18 +135,13 @@ pub(crate) struct Content {
     pub(crate) pinned: Vec<u64>,
     pub(crate) handles: usize,
     pub(crate) writers: Vec<Arc<Writer>>,
-    /// Whether this mount has removed or replaced the name. The file is then never published.
-    pub(crate) is_unlinked: bool,
 }
 
 impl Content {
-    /// Applies an unlink that `transfer` has recorded, and frees the quota of the draft.
+    /// Frees the quota of the draft if `transfer` has recorded an unlink.
     pub(crate) async fn catch_up(&mut self, transfer: &Transfer) {
-        if transfer.is_unlinked() && !self.is_unlinked {
-            self.is_unlinked = true;
-            if let Some(edit) = &mut self.edit {
-                Box::pin(edit.draft.upload().release()).await;
-            }
+        if let Some(edit) = self.edit.as_mut().filter(|_| transfer.is_unlinked()) {
+            Box::pin(edit.draft.upload().release()).await;
         }
     }
 }

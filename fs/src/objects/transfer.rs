@@ -64,7 +64,7 @@ impl Transfer {
         self.is_unlinked.store(true, Ordering::Release);
     }
 
-    /// Whether the file was unlinked. Needs no lock.
+    /// Whether this mount has removed or replaced the name. The file is then never published. Needs no lock.
     pub(crate) fn is_unlinked(&self) -> bool {
         self.is_unlinked.load(Ordering::Acquire)
     }

@@ -1,6 +1,7 @@
 //! The session with the OM, the requests that use it, and the state that ends with it.
 
 pub(crate) mod callers;
+pub(crate) mod eviction;
 pub(crate) mod lock_table;
 pub(crate) mod losses;
 pub(crate) mod release_queue;

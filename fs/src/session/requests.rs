@@ -1,13 +1,14 @@
 //! Requests to the OM that must not overtake queued changes or renames.
 
 use std::future::Future;
+use std::ops::Range;
 use std::sync::Arc;
 
 use nix::errno::Errno;
+use ozone_client::model::grants::ALL_BYTES;
 use ozone_client::{ClientError, Namespace};
 
 use crate::cache::inode::Inode;
-use crate::cache::leases::Leases;
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::session::callers::Callers;
@@ -19,7 +20,6 @@ use crate::write_back_queue::WriteBackQueue;
 pub(crate) struct Requests {
     /// Each rename in flight holds a read lock.
     renaming: tokio::sync::RwLock<()>,
-    leases: Arc<Leases>,
     queue: Arc<WriteBackQueue>,
     sessions: Arc<Sessions>,
     callers: Arc<Callers>,
@@ -27,14 +27,12 @@ pub(crate) struct Requests {
 
 impl Requests {
     pub(crate) fn new(
-        leases: &Arc<Leases>,
         queue: &Arc<WriteBackQueue>,
         sessions: &Arc<Sessions>,
         callers: &Arc<Callers>,
     ) -> Arc<Self> {
         Arc::new(Self {
             renaming: tokio::sync::RwLock::default(),
-            leases: leases.clone(),
             queue: queue.clone(),
             sessions: sessions.clone(),
             callers: callers.clone(),
@@ -52,6 +50,8 @@ impl Requests {
         F: Fn(Namespace) -> Fut,
         Fut: Future<Output = Result<T, ClientError>>,
     {
+        // The OM refuses the changes of an evicted session.
+        self.sessions.ensure_open().await?;
         self.queue.drain().await?;
         self.callers.call_as(caller, call).await
     }
@@ -64,24 +64,30 @@ impl Requests {
         self.refresh(inode).await
     }
 
-    /// Like [`Self::revalidate`], but keeps the cached row while the OM is unavailable, so open files stay readable.
-    pub(crate) async fn revalidate_unless_outage(&self, inode: &Inode) -> Result<()> {
-        if inode.is_leased() {
-            return Ok(());
+    /// Fetches a row that is exact for `bytes`. Other mounts go on buffering their writes elsewhere in the file.
+    pub(crate) async fn refresh_bytes(&self, inode: &Inode, bytes: Range<u64>) -> Result<()> {
+        let is_inside = || bytes.end <= inode.attr().size;
+        if is_inside() {
+            self.fetch(inode, &bytes).await?;
+            if is_inside() {
+                return Ok(());
+            }
         }
-        tokio::select! {
-            biased;
-            () = self.leases.outage() => Ok(()),
-            refreshed = self.refresh(inode) => refreshed,
-        }
+        // A write further on decides between a hole and the end of the file.
+        self.fetch(inode, &(bytes.start..u64::MAX)).await
     }
 
-    /// Fetches the inode's row. An unlinked inode that the OM has deleted keeps its cached row.
+    /// Fetches the inode's row.
     pub(crate) async fn refresh(&self, inode: &Inode) -> Result<()> {
+        self.fetch(inode, &ALL_BYTES).await
+    }
+
+    /// An unlinked inode that the OM has deleted keeps its cached row.
+    async fn fetch(&self, inode: &Inode, bytes: &Range<u64>) -> Result<()> {
         let issued = inode.request_epoch();
         match self
             .call_with_location(inode, |location| {
-                self.sessions.namespace().get_attr(location)
+                self.sessions.namespace().get_attr_for(location, bytes)
             })
             .await
         {

@@ -1,4 +1,4 @@
-//! The mount's session with the OM. After an expiry the mount resumes it under a new id and announces its open files.
+//! The mount's session with the OM. After an eviction the mount resumes it under a new id and announces its open files.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,21 +7,20 @@ use std::time::Duration;
 use ozone_client::{Client, ClientError, Namespace, Session};
 use parking_lot::RwLock;
 
-use crate::cache::leases::Leases;
+use crate::cache::inode::Inode;
 use crate::errno::Result;
-use crate::session::lock_table::Locks;
-use crate::write_back_queue::WriteBackQueue;
+use crate::session::eviction::Eviction;
 
 /// Timeout of a check whether the session still exists.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Pacing of the empty commands that end the doubt about an earlier one.
+pub(crate) const BARRIER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The current session, and the clients that follow it.
 pub(crate) struct Sessions {
     client: Client,
     namespace: Namespace,
-    leases: Arc<Leases>,
-    locks: Arc<Locks>,
-    queue: Arc<WriteBackQueue>,
+    eviction: Eviction,
     description: String,
     current: RwLock<Arc<Session>>,
     /// The id of the current session, shared with the namespace clients.
@@ -30,22 +29,22 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    /// Opens the first session. An expiry voids `leases`, `locks` and the delegations of `queue`.
+    /// Opens the first session. Fails if the OM is too old.
     pub(crate) async fn open(
         client: &Client,
         description: String,
-        leases: &Arc<Leases>,
-        locks: &Arc<Locks>,
-        queue: &Arc<WriteBackQueue>,
+        eviction: Eviction,
     ) -> Result<Self, ClientError> {
         let session = Session::open(client, &description).await?;
+        if let Err(error @ ClientError::Protocol { .. }) = session.renew_leases(0).await {
+            session.close().await;
+            return Err(error);
+        }
         let number = Arc::new(AtomicU64::new(session.id()));
         Ok(Self {
             client: client.clone(),
             namespace: client.namespace().for_session(number.clone()),
-            leases: leases.clone(),
-            locks: locks.clone(),
-            queue: queue.clone(),
+            eviction,
             description,
             number,
             current: RwLock::new(session),
@@ -86,15 +85,29 @@ impl Sessions {
         }
         tracing::warn!(
             session = session.id(),
-            "the session with the OM was lost: opening a new one"
+            "the OM has ended the session: unsent changes and locks are lost, and a new session begins"
         );
-        self.locks.lose();
+        self.eviction.drop_unsent();
         let session = session.resume(&self.description).await?;
-        self.leases.invalidate_all();
-        self.queue.session_expired();
+        // Late replies may have brought object ids meanwhile.
+        self.eviction.drop_unsent();
         self.number.store(session.id(), Ordering::Release);
         *self.current.write() = session.clone();
         Ok(session)
+    }
+
+    /// Returns when no abandoned commit of the file can be applied any more. Must precede the end of its delegation, or
+    /// the commit could undo another mount's write. Each command raises the low-water mark.
+    pub(crate) async fn exclude_late_commits(&self, file: &Inode) {
+        let Some(flag) = file.data_if_any().map(|data| &data.may_commit_late) else {
+            return;
+        };
+        while flag.load(Ordering::Acquire) {
+            match self.namespace.batch(Vec::new()).await {
+                Ok(_) => flag.store(false, Ordering::Release),
+                Err(_) => tokio::time::sleep(BARRIER_INTERVAL).await,
+            }
+        }
     }
 
     /// Renews the session now, and announces the open files if the OM requests them.

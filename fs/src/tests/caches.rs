@@ -124,7 +124,7 @@ async fn opens_and_locks_distrust_the_pages_until_a_slow_invalidation_has_ended(
     assert!(poll!(&mut invalidated).is_pending());
     it.clock.advance(LEASE / 4);
     invalidated.await;
-    let mut locked = pin!(invalidator.await_invalidations(&it.file));
+    let mut locked = pin!(invalidator.await_unfinished(&it.file));
     for _ in 0..2 {
         assert!(poll!(&mut locked).is_pending());
         // Further changes wait for nothing, and share one invalidation.
@@ -155,17 +155,44 @@ async fn after_a_lapse_an_open_file_keeps_its_pages_only_if_the_om_has_their_ver
 }
 
 #[tokio::test]
-async fn a_lock_on_a_resized_file_waits_for_the_whole_cache_reset() {
+async fn the_size_of_a_shared_file_is_raised_once_and_only_after_the_padded_page_is_gone() {
     let it = Fixture::new().await;
-    it.file.note_resized(0);
-    it.base.leases.set_resetting(true);
-    let mut locked = pin!(it.metadata.invalidator.await_invalidations(&it.file));
+    let invalidator = &it.metadata.invalidator;
+    it.file.apply_queued_change(|row| row.size = 9);
+    invalidator.raise_size(&it.file).await;
+    assert!(it.kernel.raised.lock().is_empty());
+
+    it.file.note_resized(1);
+    it.file.data().end.lock().padding = Some((1, Duration::ZERO));
+    let slow_read = it.kernel.lock.lock().await;
+    let _asking_the_om = ChangeGuard::new(&it.file);
+    let mut reported = pin!(invalidator.before_reporting_size(&it.file, 9));
+    let mut raised = pin!(invalidator.raise_size(&it.file));
     for _ in 0..2 {
-        assert!(poll!(&mut locked).is_pending());
-        it.clock.advance(LEASE / 4);
+        assert!(poll!(&mut reported).is_pending() && poll!(&mut raised).is_pending());
+        it.clock.advance(Duration::from_millis(10));
     }
-    it.base.leases.set_resetting(false);
-    locked.await;
+    assert!(it.kernel.raised.lock().is_empty());
+    drop(slow_read);
+    tokio::join!(reported, raised);
+    invalidator.raise_size(&it.file).await;
+    assert_eq!(*it.kernel.raised.lock(), [9]);
+}
+
+#[tokio::test]
+async fn raising_the_size_does_not_undo_a_truncation() {
+    let it = Fixture::new().await;
+    let invalidator = &it.metadata.invalidator;
+    it.file.apply_queued_change(|row| row.size = 9);
+    it.base.handles.open(&it.file, 0);
+    it.file.note_resized(1);
+    let truncation = invalidator.begin_truncation(&it.file, 2).await;
+    let mut raised = pin!(invalidator.raise_size(&it.file));
+    assert!(poll!(&mut raised).is_pending());
+    it.file.apply_queued_change(|row| row.size = 2);
+    drop(truncation);
+    raised.await;
+    assert_eq!(*it.kernel.raised.lock(), [2]);
 }
 
 #[tokio::test]

@@ -47,6 +47,10 @@ impl FakeOm {
                 session: self.sessions.fetch_add(1, Ordering::Relaxed) + 1,
                 lease_ms: 3_600_000,
             }),
+            Request::RenewLeases(_) => Response::RenewLeases(wire::RenewLeasesResponse {
+                protocol: u32::MAX,
+                ..Default::default()
+            }),
             Request::KeepAlive(it) => {
                 self.announcements
                     .fetch_add(it.announcing.into(), Ordering::Relaxed);
@@ -130,6 +134,8 @@ pub(super) struct FakeKernel {
     pub(super) invalidated: Mutex<Vec<Stale>>,
     /// The inodes whose attributes alone were invalidated.
     pub(super) attributes: Mutex<Vec<u64>>,
+    /// The sizes to which files were raised.
+    pub(super) raised: Mutex<Vec<u64>>,
     pub(super) epochs: AtomicU64,
     /// The lock of all directories, for which invalidations wait.
     pub(super) lock: tokio::sync::Mutex<()>,
@@ -147,6 +153,10 @@ impl KernelCache for FakeKernel {
     }
 
     fn store_pages(&self, _: u64, _: &[u8]) {}
+
+    fn raise_size(&self, _: u64, size: u64) {
+        self.raised.lock().push(size);
+    }
 
     fn invalidate_attributes(&self, ino: u64) -> bool {
         self.attributes.lock().push(ino);

@@ -10,6 +10,7 @@ use super::{DIRTY_LIMIT, FILE_ID, Fixture, until};
 use crate::assembly::{DataPath, close_session_after_panic};
 use crate::cache::write_buffer::request::Write;
 use crate::kernel::Stale;
+use crate::wire::batch_part::Change;
 use crate::write_back_queue::WRITE_BACK_AGE;
 
 /// The file, open for writing under its write delegation.
@@ -44,6 +45,7 @@ impl OpenFile {
             kill_privileges: false,
             durable: false,
             unbuffered: false,
+            from_mapping: false,
             lock_owner: None,
         }
     }
@@ -75,7 +77,11 @@ impl OpenFile {
         assert_eq!(it.om.changes.lock().len(), 1);
         assert!(is_clean(it) && it.base.losses.count() == 0);
         assert_eq!(
-            self.data.reader.read_inode(&it.file, 0, 100).await.unwrap(),
+            self.data
+                .reader
+                .read(&it.base.handles.file(self.handle).unwrap(), 0, 100, false)
+                .await
+                .unwrap(),
             content
         );
     }
@@ -97,17 +103,22 @@ async fn a_flush_commits_the_newest_bytes_and_frees_their_memory() {
 }
 
 #[tokio::test]
-async fn a_fenced_commit_loses_the_data_and_fails_writes_until_it_is_reported() {
+async fn a_refused_commit_loses_the_data_and_fails_writes_until_it_is_reported() {
     let it = Fixture::new().await;
     let open = OpenFile::new(&it);
     open.write(b"late");
-    *it.om.refusal.lock() = Some(Status::Fenced);
+    *it.om.refusal.lock() = Some(Status::QuotaExceeded);
     open.data.flusher.write_out(&it.file).await;
     assert!(is_clean(&it) && it.om.changes.lock().is_empty());
     assert_eq!(it.base.losses.count(), 1);
     assert!(open.data.writer.writable(open.request(1)).is_err());
     let handle = it.base.handles.file(open.handle).unwrap();
-    assert!(handle.report_failure().unwrap_err().is_fenced());
+    assert!(
+        handle
+            .report_failure()
+            .unwrap_err()
+            .is(nix::errno::Errno::EDQUOT)
+    );
     assert!(open.data.writer.writable(open.request(1)).is_ok());
     until(|| {
         it.kernel
@@ -116,6 +127,30 @@ async fn a_fenced_commit_loses_the_data_and_fails_writes_until_it_is_reported() 
             .contains(&Stale::Inode(FILE_ID))
     })
     .await;
+}
+
+#[tokio::test]
+async fn an_eviction_drops_the_buffer_and_fails_only_the_handles_from_before() {
+    let it = Fixture::new().await;
+    let old = OpenFile::new(&it);
+    old.write(b"unsent");
+    it.base.sessions.close().await;
+    it.base.sessions.ensure_open().await.unwrap();
+    assert_eq!((it.file.attr().size, it.base.losses.count()), (0, 1));
+    let new = OpenFile::new(&it);
+    let handle = new.data.writer.writable(new.request(3)).unwrap();
+    let (write, bytes) = (new.request(3), "new".into());
+    new.data
+        .writer
+        .write(&super::CALLER, &handle, write, &bytes)
+        .await
+        .unwrap();
+    new.data.flusher.write_out(&it.file).await;
+    assert!(matches!(&it.om.changes.lock()[..], [Change::Commit(it)] if it.extents[0].length == 3));
+    assert!(is_clean(&it) && handle.report_failure().is_ok());
+    let old_handle = it.base.handles.file(old.handle).unwrap();
+    assert!(old_handle.report_failure().is_err());
+    assert!(old.data.writer.writable(old.request(1)).is_err());
 }
 
 #[tokio::test]
@@ -159,7 +194,7 @@ async fn a_close_in_a_delegated_bucket_keeps_the_bytes_until_the_batch_is_answer
 }
 
 #[tokio::test]
-async fn a_write_without_the_delegation_is_committed_before_it_returns() {
+async fn a_write_that_is_refused_a_delegation_is_committed_before_it_returns() {
     let it = Fixture::new().await;
     let open = OpenFile::new(&it);
     it.metadata.delegations.revoke(&it.file);

@@ -65,6 +65,7 @@ impl Fixture {
             sync: false,
             asks_om: false,
             relatime: false,
+            direct_io: false,
         };
         let clock = Arc::new(ManualClock::new(1));
         let (base, due_releases) = Base::connect(client, settings, clock.clone(), clock.clone())

@@ -156,3 +156,15 @@ async fn a_new_session_has_neither_the_leases_nor_the_delegation() {
     assert_ne!(it.base.sessions.ensure_open().await.unwrap().id(), old.id());
     assert!(!it.file.is_leased() && !it.base.queue.is_delegated(BUCKET.bucket_id));
 }
+
+#[tokio::test]
+async fn the_queue_of_an_evicted_session_is_rolled_back_and_never_sent() {
+    let it = Fixture::new().await;
+    it.delegate_bucket();
+    create(&it).await.unwrap();
+    assert!(unlink_file(&it).await);
+    it.base.sessions.close().await;
+    it.base.queue.drain().await.unwrap();
+    assert!(it.om.changes.lock().is_empty());
+    assert_eq!(it.base.losses.count(), 2);
+}

@@ -32,6 +32,8 @@ pub(crate) struct Changes {
     pub(crate) gid: Option<u32>,
     /// Size in bytes.
     pub(crate) size: Option<u64>,
+    /// The handle through which the size is set.
+    pub(crate) handle: Option<u64>,
     /// Last access.
     pub(crate) atime: Option<Time>,
     /// Last change of content.

@@ -61,6 +61,7 @@ use crate::objects::Objects;
 use crate::profile::Profiler;
 use crate::session::callers::Callers;
 use crate::session::sessions::Sessions;
+use crate::session::timeouts::Timeouts;
 use crate::settings::Settings;
 use crate::vfs::live::assembly::live_tree;
 use crate::vfs::live::open::Opener;
@@ -87,6 +88,7 @@ pub(crate) struct Vfs {
     snapshot_inodes: Arc<SnapshotInodes>,
     sessions: Arc<Sessions>,
     callers: Arc<Callers>,
+    timeouts: Arc<Timeouts>,
     invalidator: Arc<Invalidator>,
     overlays: Arc<Overlays>,
     entries: Arc<Entries>,
@@ -150,6 +152,7 @@ impl Vfs {
             snapshot_inodes: base.snapshot_inodes,
             sessions: base.sessions,
             callers: base.callers,
+            timeouts: base.timeouts,
             invalidator: metadata.invalidator,
             overlays: metadata.overlays,
             entries: metadata.entries,

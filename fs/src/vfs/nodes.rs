@@ -8,7 +8,7 @@ use nix::errno::Errno;
 
 use crate::cache::alias::{self, Entry, KernelView};
 use crate::cache::attr::AttrReply;
-use crate::cache::handles::open::{Opened, is_writable};
+use crate::cache::handles::open::Opened;
 use crate::cache::inode::ROOT;
 use crate::errno::Result;
 use crate::host::caller::Caller;
@@ -164,6 +164,20 @@ impl Vfs {
         Ok(AttrReply::new(attrs.attr, Duration::ZERO))
     }
 
+    /// The attributes for a read or a seek, which then uses the kernel's size of the file.
+    pub(crate) async fn attributes_for_read(&self, node: u64) -> Result<AttrReply> {
+        let attrs = self.attributes_of(node, |ino| self.get_attr(ino)).await?;
+        let inode = self.inodes.peek(self.ino(node));
+        if let Some(inode) = inode.filter(|inode| inode.unraised_size().is_some()) {
+            let raised = async {
+                self.invalidator.raise_size(&inode).await;
+                Ok(())
+            };
+            Box::pin(self.timeouts.run_bounded(raised)).await?;
+        }
+        Ok(attrs)
+    }
+
     /// [`Vfs::open`] for the kernel. An alias is opened only if the kernel finds no other node, and bypasses the page
     /// cache then.
     pub(crate) async fn open_node(&self, caller: &Caller, node: u64, flags: i32) -> Result<Opened> {
@@ -186,10 +200,8 @@ impl Vfs {
             }
             return Ok(opened);
         }
-        // Through a cached handle, even a synchronous direct read takes background slots.
-        opened.direct |= flags & nix::libc::O_DIRECT != 0
-            && !is_writable(flags)
-            && self.handles.has_direct_mmap();
+        // Also for objects and snapshots. Through a cached handle, even a synchronous direct read takes background slots.
+        opened.direct |= self.handles.is_direct_requested(flags);
         if self.kernel_view(ino, KernelView::take_overtaken) == Some(true)
             && let Some(inode) = self.inodes.peek(ino)
         {

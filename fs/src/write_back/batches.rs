@@ -124,7 +124,8 @@ impl BatchSender {
         }
         if matches!(outcomes, Err(FsError::Client(ClientError::SessionExpired))) {
             self.sessions.probe().await;
-            (issued, outcomes) = self.send_parts(caller, &mut parts, None).await;
+            // Marks the parts as expired.
+            drop(self.sessions.ensure_open().await);
         }
         // A missing encryption key fails a whole batch. That must not lose the changes in other buckets.
         if outcomes
@@ -140,6 +141,10 @@ impl BatchSender {
             Err(FsError::Client(error)) if is_refusal(&error) => {
                 parts.iter().map(|_| Err(error.clone())).collect()
             }
+            Err(_) if self.queue.has_expired(&parts[0]) => parts
+                .iter()
+                .map(|_| Err(ClientError::SessionExpired))
+                .collect(),
             Err(error) => {
                 tracing::warn!(%error, changes = parts.len(), "changes could not be sent and stay queued");
                 self.queue.requeue_failed(parts, error);
@@ -175,6 +180,12 @@ impl BatchSender {
             Ok(session) => session,
             Err(error) => return (self.leases.request_epoch(), Err(error)),
         };
+        if self.queue.has_expired(&parts[0]) {
+            return (
+                self.leases.request_epoch(),
+                Err(ClientError::SessionExpired.into()),
+            );
+        }
         let mut changes = Vec::with_capacity(parts.len());
         for part in parts {
             declare_open(part, &session);
@@ -205,7 +216,7 @@ impl BatchSender {
         }
     }
 
-    /// Lets the flush of a file repeat its refused commit ahead of the queue, as it must after a session has expired.
+    /// Lets the flush of a file repeat its refused commit ahead of the queue, as it must after the loss of a block.
     /// The returned future tells whether the data was committed. Later renames wait for that.
     fn await_retry(&self, inode: Arc<Inode>) -> impl Future<Output = bool> {
         tracing::info!(
@@ -281,8 +292,8 @@ impl BatchSender {
         lost
     }
 
-    /// Rolls back a queued change that the OM has refused, as it can after this mount was disconnected and another
-    /// client changed the bucket. Returns false if that client has made the same change.
+    /// Rolls back a queued change that the OM has refused, or that has ended with the session. Returns false if
+    /// the name to remove is gone anyway.
     fn roll_back(&self, part: &Part, error: &FsError) -> bool {
         let inode = &part.inode;
         let is_unlink = matches!(part.change.change, Some(Change::Unlink(_)));
@@ -292,6 +303,9 @@ impl BatchSender {
             self.losses.record();
             // Other queued changes of the inode get their own outcomes.
             inode.record_failure(error.clone());
+            if self.queue.has_expired(part) {
+                inode.record_eviction();
+            }
             // A closed file has no handle left to report the loss.
             if part.is_commit()
                 && !inode.is_open()

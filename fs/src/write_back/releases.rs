@@ -117,7 +117,10 @@ impl Releaser {
                 if !inode.is_open() {
                     free_reader(inode);
                 }
-            } else if inode.has_queued_changes() || inode.may_still_be_opened() {
+            } else if inode.has_queued_changes()
+                || inode.has_unqueued_data()
+                || inode.may_still_be_opened()
+            {
                 self.releases.push(inode.id);
             } else {
                 session.track_close(inode.id);
@@ -128,7 +131,10 @@ impl Releaser {
             }
         }
         stream::iter(&locked)
-            .for_each_concurrent(CLOSE_CONCURRENCY, |(inode, _)| close_data(inode))
+            .for_each_concurrent(CLOSE_CONCURRENCY, |(inode, _)| async move {
+                close_data(inode).await;
+                self.sessions.exclude_late_commits(inode).await;
+            })
             .await;
         if !ids.is_empty() {
             // The release ends the row delegations.

@@ -8,17 +8,23 @@ use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::RequestEpoch;
 use crate::errno::Result;
+use crate::write_back_queue::part::Part;
 use crate::write_back_queue::{QueueGuard, WriteBackQueue};
 
 /// Most hard-linked files whose directories are remembered.
 const MAX_LINKED: usize = 100_000;
-/// A burst of changes in a directory ends with a pause of this length. A recall waits for that, up to the limit.
-const BURST_PAUSE: Duration = Duration::from_millis(3);
-const BURST_LIMIT: Duration = Duration::from_millis(30);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Held,
+    /// Only commits of file content are queued, and they are sent at once.
+    Returning,
+    /// Waits for its last part.
+    Closed,
+}
 
 struct Delegation {
-    /// While it is being returned, only commits of file content are queued, and they are sent at once.
-    is_returning: bool,
+    phase: Phase,
     /// No part with a higher sequence number relies on it.
     last_part: u64,
     /// Time of the grant or of the last change.
@@ -32,8 +38,8 @@ pub(super) struct Delegations {
     linked: HashMap<u64, Vec<u64>>,
     /// Epoch of the last recall. Grants that were requested before it are void.
     recalled_at: u64,
-    /// The last part that has outlived its delegation. Its batch may wait for another mount, so no recall may wait for it.
-    last_late: u64,
+    /// Epoch of the end of the last session. Parts from before it must not be sent.
+    expired_at: u64,
     /// The files with a row delegation (docs/adr/0029), each with the epoch of its create.
     rows: HashMap<u64, u64>,
     /// No part with a higher sequence number relies on one of those. Every return waits for it.
@@ -45,7 +51,9 @@ impl QueueGuard<'_> {
     pub(crate) fn holds(&mut self, dir: u64) -> bool {
         let (next, is_content) = (self.state.added + 1, self.is_content);
         match self.state.delegations.directories.get_mut(&dir) {
-            Some(held) if is_content || !held.is_returning => {
+            Some(held)
+                if held.phase == Phase::Held || (is_content && held.phase == Phase::Returning) =>
+            {
                 (held.last_part, held.used) = (next, self.now);
                 true
             }
@@ -69,7 +77,7 @@ impl QueueGuard<'_> {
     /// Takes the delegation of the directory that the next part creates.
     pub(crate) fn inherit(&mut self, dir: u64) {
         let delegation = Delegation {
-            is_returning: false,
+            phase: Phase::Held,
             last_part: self.state.added + 1,
             used: self.now,
         };
@@ -100,24 +108,22 @@ impl QueueGuard<'_> {
 impl WriteBackQueue {
     /// Accepts the grant in the reply to a request that was sent at `issued`. Returns whether the mount holds it now.
     pub(crate) fn add_delegation(&self, dir: u64, issued: RequestEpoch) -> bool {
-        let state = &mut *self.state.lock();
-        let delegations = &mut state.delegations;
-        if delegations.recalled_at > issued.epoch || delegations.last_late > state.settled {
+        let delegations = &mut self.state.lock().delegations;
+        if delegations.recalled_at > issued.epoch {
             return false;
         }
         let held = delegations.directories.entry(dir).or_insert(Delegation {
-            is_returning: false,
+            phase: Phase::Held,
             last_part: 0,
             used: self.clock.monotonic(),
         });
-        !held.is_returning
+        held.phase == Phase::Held
     }
 
     /// Accepts the row delegation in the reply to a create that was sent at `issued`.
     pub(crate) fn add_row_delegation(&self, file: u64, issued: RequestEpoch) {
-        let state = &mut *self.state.lock();
-        let delegations = &mut state.delegations;
-        if delegations.recalled_at <= issued.epoch && delegations.last_late <= state.settled {
+        let delegations = &mut self.state.lock().delegations;
+        if delegations.recalled_at <= issued.epoch {
             delegations.rows.insert(file, issued.epoch);
         }
     }
@@ -131,7 +137,7 @@ impl WriteBackQueue {
     pub(crate) fn is_delegated(&self, dir: u64) -> bool {
         let state = self.state.lock();
         let held = state.delegations.directories.get(&dir);
-        held.is_some_and(|held| !held.is_returning) && self.leases.alive()
+        held.is_some_and(|held| held.phase == Phase::Held) && self.leases.alive()
     }
 
     pub(crate) fn is_returning(&self, dir: u64) -> bool {
@@ -140,7 +146,7 @@ impl WriteBackQueue {
             .delegations
             .directories
             .get(&dir)
-            .is_some_and(|held| held.is_returning)
+            .is_some_and(|held| held.phase != Phase::Held)
     }
 
     /// Stops covering single files, before a synchronous link or rename gives one of them a name elsewhere.
@@ -150,21 +156,16 @@ impl WriteBackQueue {
         delegations.rows.clear();
     }
 
-    /// Waits briefly while changes keep arriving in one of the `directories`.
-    pub(crate) async fn finish_burst(&self, directories: &[u64]) {
-        let limit = self.clock.monotonic() + BURST_LIMIT;
-        loop {
-            let used = self.state.lock().delegations.last_use(directories);
-            let end = used.map_or(Duration::ZERO, |used| limit.min(used + BURST_PAUSE));
-            let left = end.saturating_sub(self.clock.monotonic());
-            if left.is_zero() {
-                return;
-            }
-            self.clock.sleep(left).await;
-        }
+    /// Returns the time of the last change in one of the `directories`.
+    pub(crate) fn last_use(&self, directories: &[u64]) -> Option<Duration> {
+        let state = self.state.lock();
+        let held = directories
+            .iter()
+            .filter_map(|dir| state.delegations.directories.get(dir));
+        held.map(|held| held.used).max()
     }
 
-    /// Starts to return the `recalled` delegations, or all. Returns those that were in use until now, sorted.
+    /// Starts to return the `recalled` delegations, or all. Returns the directories among them, sorted.
     pub(crate) fn begin_return(&self, recalled: Option<&[u64]>) -> Vec<u64> {
         let mut state = self.state.lock();
         state.delegations.recalled_at = self.leases.next_epoch();
@@ -181,50 +182,54 @@ impl WriteBackQueue {
             recalled.map_or_else(|| directories.keys().copied().collect(), <[u64]>::to_vec);
         begun.retain(|dir| {
             let held = directories.get_mut(dir);
-            held.is_some_and(|held| !std::mem::replace(&mut held.is_returning, true))
+            held.map(|held| held.phase = held.phase.max(Phase::Returning))
+                .is_some()
         });
         begun.sort_unstable();
         begun
     }
 
-    /// Sends the parts that rely on the delegations from [`begin_return`](Self::begin_return), and drops
-    /// those delegations, even after a failure.
+    /// Sends the parts that rely on the delegations from [`begin_return`](Self::begin_return), and drops those
+    /// delegations. After a failure, the caller must repeat this before it tells the OM.
     pub(crate) async fn finish_return(&self, returned: &[u64]) -> Result<()> {
-        let last = self.state.lock().delegations.last_part(returned);
-        let drained = self.drain_through(last).await;
-        {
+        let last = {
             let state = &mut *self.state.lock();
-            let delegations = &mut state.delegations;
-            // Commits may have joined the queue meanwhile.
-            let last = delegations.last_part(returned).min(state.added);
-            delegations.last_late = delegations.last_late.max(last);
-            for dir in returned {
+            state.delegations.close(returned, state.added)
+        };
+        self.drain_through(last).await?;
+        let state = &mut *self.state.lock();
+        let (delegations, settled) = (&mut state.delegations, state.settled);
+        for dir in returned {
+            // A concurrent return may have finished, and the mount may have got the directory again.
+            let is_done =
+                |held: &Delegation| held.phase == Phase::Closed && held.last_part <= settled;
+            if delegations.directories.get(dir).is_some_and(is_done) {
                 delegations.directories.remove(dir);
             }
-            let is_kept = |dir: &u64| returned.binary_search(dir).is_err();
-            delegations
-                .linked
-                .retain(|_, directories| directories.iter().all(is_kept));
         }
-        drained?;
-        self.drain_late().await
+        let is_kept = |dir: &u64| returned.binary_search(dir).is_err();
+        delegations
+            .linked
+            .retain(|_, directories| directories.iter().all(is_kept));
+        Ok(())
     }
 
-    /// Sends the parts that have outlived their delegations.
-    pub(crate) async fn drain_late(&self) -> Result<()> {
-        let last = self.state.lock().delegations.last_late;
-        self.drain_through(last).await
-    }
-
-    /// Drops all delegations and reserved ids, which end with the session.
+    /// Drops all delegations and reserved ids, which end with the session. Nothing is queued until the parts that remain
+    /// are rolled back.
     pub(crate) fn session_expired(&self) {
-        let mut state = self.state.lock();
+        let (mut state, now) = (self.state.lock(), self.leases.next_epoch());
         state.delegations = Delegations {
-            recalled_at: self.leases.next_epoch(),
-            last_late: state.added,
+            recalled_at: now,
+            expired_at: now,
             ..Delegations::default()
         };
-        state.ids = 0..0;
+        (state.ids, state.last_cancelled, state.due) = (0..0, state.added, state.added);
+        self.due.notify_one();
+    }
+
+    /// Whether the part has ended with its session.
+    pub(crate) fn has_expired(&self, part: &Part) -> bool {
+        part.queued_at.epoch < self.state.lock().delegations.expired_at
     }
 
     /// Whether the mount holds a delegation but has no reserved object ids.
@@ -235,7 +240,7 @@ impl WriteBackQueue {
                 .delegations
                 .directories
                 .values()
-                .any(|held| !held.is_returning)
+                .any(|held| held.phase == Phase::Held)
     }
 
     /// Wakes the task that reserves object ids.
@@ -250,18 +255,19 @@ impl WriteBackQueue {
 }
 
 impl Delegations {
-    fn last_use(&self, directories: &[u64]) -> Option<Duration> {
-        let held = directories
-            .iter()
-            .filter_map(|dir| self.directories.get(dir));
-        held.map(|held| held.used).max()
-    }
-
-    fn last_part(&self, directories: &[u64]) -> u64 {
-        let held = directories
-            .iter()
-            .filter_map(|dir| self.directories.get(dir));
-        held.map(|held| held.last_part)
-            .fold(self.last_row_part, u64::max)
+    /// Admits no further parts under the returning `directories`. Returns the last part that relies on them or on a row.
+    fn close(&mut self, directories: &[u64], added: u64) -> u64 {
+        let mut last = self.last_row_part.min(added);
+        for dir in directories {
+            if let Some(held) = self
+                .directories
+                .get_mut(dir)
+                .filter(|it| it.phase != Phase::Held)
+            {
+                (held.phase, held.last_part) = (Phase::Closed, held.last_part.min(added));
+                last = last.max(held.last_part);
+            }
+        }
+        last
     }
 }

@@ -81,11 +81,8 @@ impl Part {
     pub(crate) async fn change_to_send(&mut self, session: u64) -> BatchPart {
         let mut part = self.change.clone();
         if let (Some(upload), Some(Change::Commit(commit))) = (&self.upload, &mut part.change) {
-            commit.extents = upload.extents(session).await;
-            // A user may commit only the blocks of a named session. That of a lock stays, so that its end is noticed.
-            if commit.session == 0 {
-                commit.session = session;
-            }
+            // A user may commit only the blocks of a named session.
+            (commit.extents, commit.session) = (upload.extents().await, session);
         }
         part
     }

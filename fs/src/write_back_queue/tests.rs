@@ -124,14 +124,17 @@ async fn a_return_waits_only_for_the_changes_of_its_directory() {
 }
 
 #[test]
-fn a_grant_is_void_after_a_recall_or_behind_late_changes() {
+fn a_grant_is_void_after_a_recall_and_nothing_is_queued_behind_expired_changes() {
     let fixture = fixture();
     let queue = &fixture.write_back;
     let issued = queue.leases.request_epoch();
     queue.begin_return(Some(&[DIR + 1]));
     assert!(!queue.add_delegation(DIR + 1, issued) && fixture.add(1));
     queue.session_expired();
-    assert!(!queue.add_delegation(DIR, queue.leases.request_epoch()));
+    assert!(queue.add_delegation(DIR, queue.leases.request_epoch()) && !fixture.add(1));
+    assert!(queue.has_expired(&queue.take().1[0]));
+    queue.complete_batch();
+    assert!(fixture.add(1) && !queue.has_expired(&fixture.part(1)));
 }
 
 #[tokio::test]

@@ -198,17 +198,13 @@ async fn write_group(
 }
 
 impl Upload {
-    /// Waits for the end of the upload. Returns inline extents if it failed, or if its blocks do not belong to `session`.
-    pub(super) async fn extents(&self, session: u64) -> Vec<Extent> {
+    /// Waits for the end of the upload. Returns inline extents if it failed.
+    pub(super) async fn extents(&self) -> Vec<Extent> {
         self.group.intake.due.notify_one();
         match self.group.stored.clone().await {
-            Some(stored) if session == self.group.session => return stored.0[self.index].clone(),
-            Some(_) => {
-                tracing::info!("an upload has expired with its session: the OM stores the file")
-            }
-            None => {}
+            Some(stored) => stored.0[self.index].clone(),
+            None => inline_extents(self.pieces.clone()),
         }
-        inline_extents(self.pieces.clone())
     }
 }
 

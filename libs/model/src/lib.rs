@@ -1,14 +1,16 @@
-//! The rules that servers and clients must apply alike: ACLs, access keys, quotas, file locks, redundancy and
-//! Hadoop's paths. They do no I/O.
+//! The rules that servers and clients must apply alike: ACLs, access keys, quotas, file locks, grants, redundancy
+//! and Hadoop's paths. They do no I/O.
 //!
 //! The rules about a message of [`ozone_proto`] are the methods of a trait.
 
 pub mod acl;
+pub mod grants;
 pub mod hadoop;
 mod key_kind;
 mod lock;
 pub mod native_acl;
 mod quota;
+mod range_set;
 mod redundancy;
 
 pub use acl::PosixAcl;
@@ -16,4 +18,5 @@ pub use key_kind::KeyKind;
 pub use lock::LockRules;
 pub use native_acl::NativeAcl;
 pub use quota::{BucketQuota, ContentUsage};
+pub use range_set::RangeSet;
 pub use redundancy::{CellRange, Copies, Redundancy, Scheme, UnitIndex, UnsupportedRedundancy};

@@ -6,7 +6,7 @@ use std::ops::Range;
 use ozone_proto::namespace::ByteRange;
 
 /// Ranges that neither overlap nor adjoin.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct RangeSet {
     /// The end of each range, by its start.
     ends: BTreeMap<u64, u64>,
@@ -31,6 +31,12 @@ impl RangeSet {
     pub fn overlaps(&self, range: &Range<u64>) -> bool {
         let last = self.ends.range(..range.end).next_back();
         !range.is_empty() && last.is_some_and(|(_, end)| *end > range.start)
+    }
+
+    /// Whether the set has every offset of `range`.
+    pub fn covers(&self, range: &Range<u64>) -> bool {
+        let last = self.ends.range(..=range.start).next_back();
+        last.is_some_and(|(_, end)| *end >= range.end)
     }
 
     /// Returns the ranges in ascending order.
@@ -89,6 +95,7 @@ mod tests {
             for (start, length) in ranges {
                 let range = start..start + length;
                 assert_eq!(set.overlaps(&range), model.range(range.clone()).next().is_some());
+                assert!(length == 0 || set.covers(&range) == range.clone().all(|at| model.contains(&at)));
                 set.insert(range.clone());
                 model.extend(range);
             }

@@ -1,8 +1,7 @@
 //! The clock by which the leader lets leases expire. It stands still while the leader could renew none.
 //!
-//! Suppose that a mount has buffered a create, and the leader is without a quorum for two seconds. By true time the
-//! lease has expired, so the first reader afterwards would bypass the mount and miss the file. A slow clock is safe: the
-//! mount goes by its own, and the leader only waits longer.
+//! Suppose that the leader is without a quorum for two seconds. By true time all leases have expired, so each mount would
+//! have to drop its whole cache. A slow clock is safe: the mount goes by its own, and the leader only waits longer.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,13 +11,13 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::Leader;
-use super::leases::LEASE_DURATION;
+use super::grants::LEASE_DURATION;
 
 /// Pacing of the confirmations of leadership.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Pacing: how long the clock runs after a confirmation.
 const RUN_TIME: Duration = Duration::from_millis(250);
-/// Deadline of a confirmation, after which no session counts as silent. Shorter than any timeout that fences a session.
+/// Deadline of a confirmation, after which no session counts as silent. Shorter than the timeout of a session.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Starts at the time of the true clock, and only falls behind it.

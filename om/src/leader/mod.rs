@@ -1,9 +1,10 @@
-//! The leader's soft state: leases, delegations, lock waits and open files.
+//! The leader's soft state: grants, lock waits and open files.
 
 pub(crate) mod comparisons;
+mod evictions;
 mod expiry;
+pub mod grants;
 mod lease_clock;
-pub mod leases;
 mod lifecycle_status;
 pub(crate) mod locks;
 pub mod open_files;
@@ -12,7 +13,6 @@ mod schedule_status;
 mod space_pressure;
 pub(crate) mod waits;
 pub(crate) mod witness;
-pub mod write_delegation;
 mod write_lease_buckets;
 
 use std::ops::Deref;
@@ -32,8 +32,9 @@ use tokio::sync::Notify;
 
 use crate::error::Result;
 use crate::leader::comparisons::Comparisons;
+use crate::leader::evictions::Evictions;
 use crate::leader::expiry::ExpiryClock;
-use crate::leader::leases::Leases;
+use crate::leader::grants::Grants;
 use crate::leader::lifecycle_status::LifecycleStatus;
 use crate::leader::locks::Locks;
 use crate::leader::open_files::OpenFiles;
@@ -42,7 +43,6 @@ use crate::leader::schedule_status::ScheduleStatus;
 use crate::leader::space_pressure::SpacePressure;
 use crate::leader::waits::Waits;
 use crate::leader::witness::Witnessed;
-use crate::leader::write_delegation::Delegations;
 use crate::leader::write_lease_buckets::WriteLeaseBuckets;
 use crate::replica::Replica;
 use crate::state::clock;
@@ -60,16 +60,17 @@ pub struct Leader {
     pub(crate) expiry: Arc<ExpiryClock>,
     /// Locked during an exchange with SCM.
     pub(crate) witnessed: tokio::sync::Mutex<Witnessed>,
-    /// Files whose writes a mount may buffer.
-    pub delegations: Delegations,
     /// The open files of each session.
     pub open_files: OpenFiles,
     /// Unlinks that are prepared but not applied yet, by object id.
     pub pending_unlinks: Pending<u64>,
     /// Creates whose open is not registered yet.
     pub pending_creates: Pending<EntryName>,
-    /// Read leases and directory delegations.
-    pub leases: Leases,
+    /// Leases and delegations.
+    pub grants: Grants,
+    pub(crate) evictions: Evictions,
+    /// Deadline: the silence after which a mount is evicted for a rival.
+    pub(crate) eviction_timeout: Duration,
     lease_clock: Arc<lease_clock::LeaseClock>,
     /// Requests that wait for file locks.
     pub locks: Locks,
@@ -103,7 +104,12 @@ impl Deref for Leader {
 impl Leader {
     /// Begins a tenure. No earlier leader has granted a lease after `since`. Every session must announce its open files
     /// again.
-    pub async fn take_over(replica: Arc<Replica>, tenure: Tenure, since: Duration) -> Result<Self> {
+    pub async fn take_over(
+        replica: Arc<Replica>,
+        tenure: Tenure,
+        since: Duration,
+        eviction_timeout: Duration,
+    ) -> Result<Self> {
         let sessions = replica.read(|rows| {
             let rows = tables::SESSION.scan(rows, &Keys::all(), usize::MAX)?;
             Ok(rows.into_iter().map(|(_, row)| row).collect())
@@ -121,11 +127,12 @@ impl Leader {
             purge_due: AtomicBool::new(false),
             expiry: Arc::new(ExpiryClock::new(replica.clock.clone(), last_tick)),
             witnessed: tokio::sync::Mutex::default(),
-            delegations: Delegations::default(),
             open_files: OpenFiles::default(),
             pending_unlinks: Pending::default(),
             pending_creates: Pending::default(),
-            leases: Leases::new(lease_clock.clone()),
+            grants: Grants::new(lease_clock.clone()),
+            evictions: Evictions::default(),
+            eviction_timeout,
             lease_clock,
             locks: Locks::default(),
             write_lease_buckets,
@@ -141,9 +148,7 @@ impl Leader {
             replica,
         };
         let caching = sessions.iter().filter(|session| !session.without_leases);
-        let caching: Vec<u64> = caching.map(|session| session.id).collect();
-        leader.leases.take_over(&caching, since);
-        leader.delegations.reset(leader.clock.wall_ns());
+        leader.grants.take_over(&Vec::from_iter(caching), since);
         let clients = sessions.iter().map(|row| (row.id, row.client_id.clone()));
         leader.open_files.reset(clients, leader.now());
         for session in sessions.iter().filter(|session| session.without_leases) {
@@ -174,9 +179,8 @@ impl Leader {
 
     /// Drops the soft state of a session.
     pub(crate) fn session_closed(&self, session: u64) {
-        self.delegations.session_ended(session, None);
         self.open_files.session_closed(session);
-        self.leases.session_closed(session);
+        self.grants.session_closed(session);
         self.locks.wake_all();
     }
 
@@ -266,7 +270,7 @@ impl Leader {
     /// a cached name.
     fn holders(&self, object: u64, by: u64) -> Vec<u64> {
         let mut held = self.open_files.holders(object);
-        held.extend(self.leases.holders(object).filter(|session| *session != by));
+        held.extend(self.grants.holders(object).filter(|session| *session != by));
         held.sort_unstable();
         held.dedup();
         held

@@ -14,7 +14,7 @@ use crate::error::{OmError, Result, refuse};
 use crate::ops::key::delete::{Object, prune};
 use crate::ops::multipart;
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::lifecycle::{self, Action, Rank, Schedule, scan};
@@ -39,6 +39,11 @@ impl Operation for ApplyLifecycleRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::PerItem(self.candidates.len())
+    }
+
+    /// The rules depend on the size and the time of the last write.
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::All)
     }
 }
 

@@ -90,6 +90,7 @@ registry! {
         PutKey => PutKey,
         PutObjectTaggingRequest => PutObjectTaggingResponse,
         Receive => Receive,
+        RecordDelegations => RecordDelegations,
         ReclaimSnapshot => ReclaimSnapshot,
         ReleaseBlocks => ReleaseBlocks,
         ReleaseSnapshot => ReleaseSnapshot,
@@ -160,10 +161,13 @@ registry! {
         CancelSnapshotDiffRequest => CancelSnapshotDiffResponse,
         Checksum => Checksum,
         DelegateDirectory => DelegateDirectory,
+        DelegateRange => DelegateRange,
         DeleteLeakedBlocks => DeleteLeakedBlocks,
+        EvictClient => EvictClient,
         Fsck => Fsck,
         KeepAlive => KeepAlive,
         ListChanges => ListChanges,
+        ListClients => ListClients,
         ListOpenFiles => ListOpenFiles,
         ListSnapshotDiffJobRequest => ListSnapshotDiffJobResponse,
         ManageKeys => ManageKeys,
@@ -176,6 +180,7 @@ registry! {
         RemoveOm => RemoveOm,
         FinalizeLayout => FinalizeLayout,
         RenewLeases => RenewLeases,
+        ReportDeath => ReportDeath,
         ReturnDelegation => ReturnDelegation,
         ServiceListRequest => ServiceListResponse,
         SnapshotDiffRequest => SnapshotDiffResponse,
@@ -190,6 +195,9 @@ registry! {
 pub fn apply(request: &OmRequest, ctx: &mut Apply<'_>) -> Result<Reply> {
     match &request.body {
         Some(body) => {
+            if request.leader_context.is_some_and(|it| it.needs_session()) {
+                inode::commit::check_session(ctx, ctx.command.session)?;
+            }
             if let Some(principal) = &ctx.command.principal {
                 check_rights(principal, body, ctx)?;
             }

@@ -42,8 +42,8 @@ impl Operation for SetObjectLockRequest {
         RowBound::Few
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
-        Some(ContentAccess::ReadKey(&self.key_args))
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::All)
     }
 }
 

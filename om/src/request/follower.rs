@@ -15,7 +15,7 @@ use ozone_rpc::channel::Channels;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::Result;
-use crate::leader::leases::LEASE_DURATION;
+use crate::leader::grants::LEASE_DURATION;
 use crate::ops::operation::Operation;
 use crate::replica::Replica;
 use crate::request::runner::client_body;

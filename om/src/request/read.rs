@@ -1,14 +1,16 @@
 //! Serves a read from the live tables or from a snapshot, on the leader or on a follower.
 
+use std::ops::Range;
 use std::sync::Arc;
 
+use ozone_model::grants::NO_BYTES;
 use ozone_proto::ids::BucketId;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 
 use crate::access::{AsOf, Remembered, Visible};
 use crate::error::Result;
-use crate::leader::leases::Footprint;
+use crate::leader::grants::Footprint;
 use crate::ops;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, check_rights};
 use crate::replica::Replica;
@@ -36,11 +38,13 @@ pub(crate) async fn read_live(
     Ok(reply)
 }
 
-/// Like [`read_live`], but does not complete the reply. Returns it or the refusal, with the directories that it rests on.
+/// Like [`read_live`], but does not complete the reply. Returns it or the refusal, with the directories and the
+/// `bytes` of the files that it rests on.
 pub(crate) async fn read_recorded(
     replica: &Replica,
     prepared: Box<Body>,
     principal: Option<Arc<Principal>>,
+    bytes: Range<u64>,
 ) -> Result<(Result<Reply>, Footprint)> {
     let (bound, mut lists_keys) = (prepared.row_bound(), false);
     prepared.targets(&mut |target| lists_keys |= matches!(target, Target::Key(..)));
@@ -48,7 +52,8 @@ pub(crate) async fn read_recorded(
         let recorder = Recorder::new(rows, !lists_keys);
         match read_checked(&prepared, principal.as_deref(), &recorder) {
             Err(fault) if !fault.is_refusal() => Err(fault),
-            outcome => Ok((outcome, recorder.into_footprint())),
+            Err(refusal) => Ok((Err(refusal), recorder.into_footprint(&NO_BYTES))),
+            reply => Ok((reply, recorder.into_footprint(&bytes))),
         }
     };
     on_view(replica, bound, read).await

@@ -81,7 +81,12 @@ impl Tenures {
             .take()
             .filter(|_| self.replica.group.members().len() == 1);
         let since = alone_since.unwrap_or_else(|| self.replica.now());
-        let leader = Arc::new(Leader::take_over(self.replica.clone(), tenure, since).await?);
+        let timeout = self
+            .config
+            .get_duration("ozone.om.session.eviction.timeout")
+            .map_err(start)?;
+        let leader =
+            Arc::new(Leader::take_over(self.replica.clone(), tenure, since, timeout).await?);
         let tracking = Leader::track_quorum(Arc::downgrade(&leader), self.stop.clone());
         supervisor::spawn("quorum-tracker", tracking);
         let runner = Arc::new(Runner::new(leader.clone(), self.activity.clone()));
@@ -127,6 +132,7 @@ impl Tenures {
         let duration = |key| self.config.get_duration(key).map_err(start);
         workers.spawn(SessionWatch {
             runner: runner.clone(),
+            retention: duration("ozone.om.session.retention")?,
             last_check: None,
         });
         workers.spawn(RetainedSessions {

@@ -1,9 +1,9 @@
 //! Reads and builds the envelopes of requests and responses.
 
 use bytes::Bytes;
-use ozone_proto::ENCRYPTION_CLIENT_VERSION;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
+use ozone_proto::{ENCRYPTION_CLIENT_VERSION, GRANTS_CLIENT_VERSION};
 use prost::Message;
 
 use crate::error::{OmError, Result};
@@ -31,6 +31,18 @@ pub(crate) fn client_of(request: &OmRequest) -> &Bytes {
 /// Whether the client has a protocol before `version`. The OM's own requests have none.
 pub(crate) fn client_predates(request: &OmRequest, version: u32) -> bool {
     request.version.is_some_and(|it| it < version)
+}
+
+/// Refuses the request of a mount that would not return its delegations.
+pub(crate) fn check_mount_release(request: &OmRequest) -> Result<()> {
+    if !client_predates(request, GRANTS_CLIENT_VERSION) {
+        return Ok(());
+    }
+    let message = format!(
+        "the mount has protocol {}, but this OM needs {GRANTS_CLIENT_VERSION}: unmount it, upgrade it, and mount it again",
+        request.version()
+    );
+    Err(OmError::refused(Status::NotSupportedOperation, message))
 }
 
 /// Returns the request's identity in the retry cache; `None` for the OM's own requests.
@@ -62,7 +74,7 @@ pub(crate) fn build_response(
             response.message = Some(error.message());
             match error {
                 OmError::NotLeader { leader } => response.leader_om_node_id = leader,
-                OmError::Reserved(recall) => response.reservation_recall = Some(*recall),
+                OmError::Reserved(_, recall) => response.reservation_recall = Some(*recall),
                 _ => {}
             }
         }

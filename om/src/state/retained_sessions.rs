@@ -1,4 +1,4 @@
-//! State that outlives an expired session, for a mount that was only paused (docs/adr/0007).
+//! State that outlives an evicted session, for a mount that comes back (docs/adr/0068).
 //!
 //! Locks and blocks end with a session. Its reserved object ids and its open files pass to a successor, which waits in
 //! `retainedSessionTable` until the same client resumes it or `ozone.om.session.retention` has passed.
@@ -49,6 +49,7 @@ pub(crate) fn retain(apply: &mut Apply<'_>, session: u64, orphans: &[u64]) -> Re
         id,
         created_ms: apply.time_ms(),
         locks: 0,
+        delegated_buckets: None,
         ..row
     };
     apply.put(tables::RETAINED_SESSION, &SessionId(id), &row);

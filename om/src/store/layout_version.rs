@@ -40,13 +40,15 @@ pub enum Feature {
     ReferenceChecks,
     /// The replicated clock ticks in every cluster, so each of its gaps is a downtime or a jump.
     GuardedClock,
+    /// The row of a session lists the buckets of its delegations, and apply refuses all commands of an ended session.
+    Eviction,
 }
 
 impl Feature {
     /// Returns the first layout with this feature. Logs hold these numbers, so they never change.
     pub const fn layout(self) -> LayoutVersion {
         LayoutVersion(match self {
-            Self::GuardedClock | Self::ReferenceChecks => 17,
+            Self::Eviction | Self::GuardedClock | Self::ReferenceChecks => 17,
         })
     }
 }

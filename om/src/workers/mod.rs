@@ -32,6 +32,7 @@ use async_trait::async_trait;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::{EncodeKey, Keys, Table};
+use ozone_model::RangeSet;
 use ozone_proto::namespace::{CloseSessionRequest, DeletedRow, FreedBlockRow, PurgeRequest};
 use ozone_proto::om::om_request::Body;
 use ozone_tables::{FreedBlockKey, InodeKey};
@@ -42,7 +43,6 @@ use crate::ops::operation::Proposer;
 use crate::ops::session;
 use crate::request::runner::Runner;
 use crate::state::content::block_refs;
-use crate::state::content::range_set::RangeSet;
 use crate::state::content::{block_usage, extents};
 use crate::state::message::internal_request;
 use crate::store::rows::Rows;
@@ -82,6 +82,8 @@ const PAUSE_THRESHOLD: Duration = Duration::from_secs(3);
 /// Expires silent sessions.
 pub struct SessionWatch {
     pub runner: Arc<Runner>,
+    /// The silence after which a mount is evicted even without a rival.
+    pub retention: Duration,
     /// Monotonic time of the last check.
     pub last_check: Option<Duration>,
 }
@@ -100,7 +102,7 @@ impl Worker for SessionWatch {
         if before.is_none_or(|before| now.saturating_sub(before) > PAUSE_THRESHOLD) {
             leader.open_files.keep_all_alive(now);
         }
-        self.runner.expire_sessions().await?;
+        self.runner.expire_sessions(self.retention).await?;
         Ok(Next::After(SESSION_CHECK_INTERVAL))
     }
 }

@@ -27,10 +27,13 @@ use crate::tables;
 const MAX_FAILURES: u32 = 8;
 /// How long a clone waits for the packing of its source, which needs datanodes. It then copies the inline data.
 const PACKING_PATIENCE: Duration = Duration::from_secs(60);
-const PACKING_POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Pacing of a job that waits for a mount.
+const POSTPONEMENT: Duration = Duration::from_secs(1);
 
 /// After a failure, commands begin again with one entry, so that all entries before a refused one are restored.
 struct Pace {
+    postponed_until: Duration,
     entries: usize,
     failures: u32,
     /// The monotonic time at which this leader took up the job.
@@ -86,6 +89,7 @@ impl Restorer {
             jobs.entry(bucket).or_insert(Pace {
                 entries: plan::MAX_ENTRIES,
                 failures: 0,
+                postponed_until: Duration::ZERO,
                 since: self.0.leader.now(),
             });
         }
@@ -112,8 +116,8 @@ impl Restorer {
     }
 
     async fn advance(&self, job: &RestoreJob, pace: &mut Pace) -> Result<()> {
-        if self.awaits_packing(job, pace).await? {
-            self.0.leader.clock.sleep(PACKING_POLL).await;
+        if self.0.leader.now() < pace.postponed_until || self.awaits_packing(job, pace).await? {
+            self.0.leader.clock.sleep(POLL_INTERVAL).await;
             return Ok(());
         }
         let Err(error) = self.try_advance(job, pace).await else {
@@ -122,6 +126,11 @@ impl Restorer {
         };
         if matches!(error.status(), Status::NotLeader | Status::RatisError) {
             return Err(error);
+        }
+        if error.status() == Status::Timeout {
+            // A mount has not sent its changes yet.
+            pace.postponed_until = self.0.leader.now() + POSTPONEMENT;
+            return Ok(());
         }
         tracing::debug!(%error, bucket = job.bucket, "a command of a restore has failed");
         (pace.entries, pace.failures) = (1, pace.failures + 1);

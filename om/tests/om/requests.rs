@@ -343,7 +343,10 @@ impl Fixture {
         let location = || self.many.r#ref.clone();
         let (volume, bucket) = ("vol".to_owned(), "bucket".to_owned());
         vec![
-            Body::GetAttr(GetAttrRequest { r#ref: location() }),
+            Body::GetAttr(GetAttrRequest {
+                r#ref: location(),
+                bytes: None,
+            }),
             Body::GetExtents(GetExtentsRequest {
                 r#ref: location(),
                 ..Default::default()

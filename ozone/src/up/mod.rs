@@ -30,6 +30,7 @@ use self::probe::Readiness;
 pub(crate) use self::start::{datanode_config, first_servers};
 pub(crate) use self::start::{om_config, scm_config};
 use crate::daemon::blocking;
+use crate::deaths::Records;
 use crate::error::describe;
 use crate::{output, signals};
 
@@ -267,6 +268,8 @@ async fn bring_up(
     plan: &Plan,
     mount_target: Option<(PathBuf, MountOptions)>,
 ) -> Result<ReadyState> {
+    let records = Records::of_embedded_cluster(&plan.dir);
+    records.report_deaths(&cluster.client).await;
     let warning = ready(cluster, plan).await?;
     if plan.ports != plan.recorded {
         let (dir, ports) = (plan.dir.clone(), plan.ports.clone());
@@ -278,8 +281,9 @@ async fn bring_up(
         Some((path, options)) => {
             // The gateways have deadlines, and a mount has none.
             let config = options.client_config(cluster.client.config().clone());
-            let mounted = ozone_fs::mount(Client::connect(config).await?, &path, options).await;
-            Some(mounted?)
+            let client = Client::connect(config).await?;
+            records.add(&client).await;
+            Some(ozone_fs::mount(client, &path, options).await?)
         }
         None => None,
     };

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use ozone_model::Redundancy;
 use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::hdds::NodeOperationalState;
-use ozone_proto::monitor::{InterfaceCount, LeaderReport, ReplicaReport};
+use ozone_proto::monitor::{InterfaceCount, LeaderReport, MountReport, ReplicaReport};
 use ozone_proto::namespace::Conversion;
 use ozone_proto::scm::{
     ContainerSample, DatanodeUsage, ScmReport, StatusResponse, StorageReport, Survey,
@@ -370,11 +370,14 @@ impl Observation {
         self.containers(state).map_or(0, |sample| sample.count)
     }
 
+    pub(crate) fn mount(&self, session: u64) -> Option<&MountReport> {
+        let mounts = &self.om()?.mounts;
+        mounts.iter().find(|mount| mount.session == session)
+    }
+
     /// Describes the client of a session.
     pub fn client(&self, session: u64) -> &str {
-        let mount = self
-            .om()
-            .and_then(|om| om.mounts.iter().find(|mount| mount.session == session));
+        let mount = self.mount(session);
         mount.map_or("a client of S3 or the shell", |mount| &mount.description)
     }
 }

@@ -20,11 +20,6 @@ pub(crate) trait Model: Copy {
     fn successors(&self, state: &Self::State, found: impl FnMut(Self::Action, Self::State));
     fn fault(state: &Self::State) -> Option<Self::Fault>;
 
-    /// The number of requests of a complete run, if the scenario counts them.
-    fn requests(&self, _: &Self::State) -> Option<u8> {
-        None
-    }
-
     /// Returns one line for each step.
     fn describe(&self, trace: &[Self::Action]) -> Vec<String>;
 }
@@ -54,8 +49,6 @@ pub(crate) struct SearchResult<M: Model> {
     /// Whether the search stopped at the state limit.
     pub(crate) truncated: bool,
     pub(crate) fault: Option<(M::Fault, Vec<M::Action>)>,
-    /// Minimum and maximum number of requests in a complete run, if the scenario counts them.
-    pub(crate) requests: Option<(u8, u8)>,
 }
 
 /// A folded-multiply hasher for states.
@@ -107,7 +100,6 @@ pub(crate) fn check<M: Model>(model: &M, limit: usize) -> SearchResult<M> {
         depth: 0,
         truncated: false,
         fault: None,
-        requests: None,
     };
     while !level.is_empty() && found.fault.is_none() && !found.truncated {
         found.depth += 1;
@@ -119,10 +111,6 @@ pub(crate) fn check<M: Model>(model: &M, limit: usize) -> SearchResult<M> {
                 }
                 steps.push((before, Some(action)));
                 let number = steps.len() as u32 - 1;
-                if let Some(count) = model.requests(&world) {
-                    let (min, max) = found.requests.unwrap_or((count, count));
-                    found.requests = Some((min.min(count), max.max(count)));
-                }
                 if let Some(fault) = M::fault(&world) {
                     found.fault = Some((fault, trace(&steps, number)));
                 }

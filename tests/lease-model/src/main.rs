@@ -4,7 +4,7 @@
 #![allow(clippy::expect_used)]
 
 mod checker;
-mod directories;
+mod delegations;
 mod mount;
 mod om;
 mod rules;
@@ -19,7 +19,8 @@ use checker::{Model, SearchResult};
 use rules::{Rule, Rules};
 use scenarios::Scenario;
 
-const USAGE: &str = "lease-model [--without RULE]... [--baseline] [--entry-lock] [--scenario NAME] [--states MAX] [--matrix]";
+const USAGE: &str =
+    "lease-model [--without RULE]... [--entry-lock] [--scenario NAME] [--states MAX] [--matrix]";
 
 struct Options {
     rules: Rules,
@@ -41,7 +42,6 @@ fn options() -> Result<Options, String> {
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or(format!("{word} needs a value"));
         match word.as_str() {
-            "--baseline" => options.rules = Rules::baseline(),
             "--entry-lock" => options.entry_lock = true,
             "--matrix" => options.matrix = true,
             "--scenario" => options.scenario = Some(value()?),
@@ -72,22 +72,22 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let (mut leases, mut directories) = (scenarios::all(), directories::scenarios::all());
+    let (mut leases, mut delegations) = (scenarios::all(), delegations::scenarios::all());
     for scenario in &mut leases {
         scenario.config.entry_lock = options.entry_lock;
     }
     if let Some(name) = &options.scenario {
         leases.retain(|scenario| scenario.name == name);
-        directories.retain(|scenario| scenario.name == name);
-        if leases.is_empty() && directories.is_empty() {
+        delegations.retain(|scenario| scenario.name == name);
+        if leases.is_empty() && delegations.is_empty() {
             eprintln!("unknown scenario {name}; a run with --states 1 lists all");
             return ExitCode::from(2);
         }
     }
     let good = if options.matrix {
-        matrix(&directories, options.states) & matrix(&leases, options.states)
+        matrix(&delegations, options.states) & matrix(&leases, options.states)
     } else {
-        check(&directories, &options) & check(&leases, &options)
+        check(&delegations, &options) & check(&leases, &options)
     };
     if good {
         ExitCode::SUCCESS
@@ -117,12 +117,6 @@ fn check<M: Model>(scenarios: &[Scenario<M>], options: &Options) -> bool {
             "{name:10} {verdict}: {} states, {} steps deep, {seconds:.1} s ({about})",
             found.states, found.depth
         );
-        if let Some((min, max)) = found.requests {
-            println!(
-                "{:10} {min} to {max} requests to the OM, excluding renewals",
-                ""
-            );
-        }
         good &= found.fault.is_none();
         print_trace(config, &found);
     }
@@ -135,7 +129,7 @@ fn matrix<M: Model>(scenarios: &[Scenario<M>], states: usize) -> bool {
     for &rule in M::RULES {
         let rules = Rules::ALL.without(rule);
         // Most faults have short traces.
-        let limits = [5_000, 60_000, states].map(|limit| limit.min(states));
+        let limits = [1_000, 5_000, 20_000, states].map(|limit| limit.min(states));
         let fault = limits.into_iter().find_map(|limit| {
             scenarios.iter().find_map(|scenario| {
                 let found = checker::check(&scenario.config.with_rules(rules), limit);
@@ -194,7 +188,7 @@ mod tests {
             states: 10_000,
             ..options
         };
-        assert!(check(&directories::scenarios::all(), &options));
+        assert!(check(&delegations::scenarios::all(), &options));
     }
 
     #[test]
@@ -211,17 +205,8 @@ mod tests {
     }
 
     #[test]
-    fn with_stamps_a_read_at_a_new_leader_can_miss_a_write_that_is_applied_later() {
-        let mut config = config_of("stamps");
-        config.programs[2] = &[spec::Op::Read];
-        assert!(checker::check(&config, 60_000).fault.is_some());
-        config.stamps = false;
-        assert!(checker::check(&config, 60_000).fault.is_none());
-    }
-
-    #[test]
     fn every_rule_is_needed() {
         assert!(matrix(&scenarios::all(), 60_000));
-        assert!(matrix(&directories::scenarios::all(), 60_000));
+        assert!(matrix(&delegations::scenarios::all(), 60_000));
     }
 }

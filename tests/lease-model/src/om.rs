@@ -1,17 +1,11 @@
 //! The OM: its durable state, and the soft state of its leader.
 
-mod grants;
-
-use std::rc::Rc;
-
 use crate::rules::Rule;
-use crate::spec::{Files, History, MOUNTS, Op, PROGRAMS, Ret};
+use crate::spec::{Files, MOUNTS, Op, PROGRAMS, Ret};
 use crate::world::Config;
 
 /// A notification bit, in addition to those of [`Op::changes`]: the mount must invalidate its whole cache.
 pub(crate) const INVALIDATE_ALL: u8 = 8;
-/// The mount must flush its queue and return its delegation.
-pub(crate) const RECALL: u8 = 16;
 
 /// A request. Duplicates have the same id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -19,7 +13,6 @@ pub(crate) struct Request {
     pub(crate) id: u8,
     pub(crate) op: Op,
     pub(crate) mark: u8,
-    pub(crate) token: u8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -27,26 +20,16 @@ pub(crate) struct Reply {
     pub(crate) id: u8,
     pub(crate) ret: Ret,
     pub(crate) leased: bool,
-    /// The current fencing token of the calling mount.
-    pub(crate) token: u8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Phase {
-    /// Waits until no other mount holds the delegation.
+    /// Waits for the end of a new leader's grace period.
     Entering,
     /// Waits until the other holders have acknowledged the invalidation.
     Revoking,
     /// Like `Revoking`, but after the change. Waits only without [`Rule::RevokeFirst`].
     Settling(Reply),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct RenewalReply {
-    pub(crate) invalidations: u8,
-    pub(crate) token: u8,
-    /// A newly granted delegation, with the current files.
-    pub(crate) granted: Option<Files>,
 }
 
 /// The leader's record of a mount's session.
@@ -65,33 +48,27 @@ pub(crate) struct Session {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Om {
     // Durable state.
-    pub(crate) files: Files,
-    /// The fencing token of each mount.
-    tokens: [u8; MOUNTS],
+    files: Files,
     /// The id and result of each client's last command. The id is also the client's low-water mark.
     retry_cache: [(u8, Ret); PROGRAMS],
     // The leader's soft state.
     pub(crate) sessions: [Session; MOUNTS],
-    /// The holder of the delegation.
-    owner: Option<usize>,
     serving: [Option<(Request, Phase)>; PROGRAMS],
     /// Remaining ticks of a new leader's grace period for unregistered sessions.
-    pub(crate) grace: u8,
+    grace: u8,
     /// Bit mask of the mounts that have not registered with this leader.
     unregistered: u8,
 }
 
 impl Om {
-    pub(crate) fn new(lease: u8, owner: Option<usize>) -> Self {
+    pub(crate) fn new(lease: u8) -> Self {
         Self {
             files: Files::default(),
-            tokens: [0; MOUNTS],
             retry_cache: [(0, Ret::Done); PROGRAMS],
             sessions: [Session {
                 left: lease,
                 ..Session::default()
             }; MOUNTS],
-            owner,
             serving: [None; PROGRAMS],
             grace: 0,
             unregistered: 0,
@@ -102,11 +79,10 @@ impl Om {
     pub(crate) fn fail_over(&mut self, lease: u8) {
         *self = Self {
             files: self.files,
-            tokens: self.tokens,
             retry_cache: self.retry_cache,
             grace: lease,
             unregistered: (1 << MOUNTS) - 1,
-            ..Self::new(0, None)
+            ..Self::new(0)
         };
         self.sessions
             .iter_mut()
@@ -122,16 +98,11 @@ impl Om {
     }
 
     /// Advances a request as far as possible. Returns the reply once the request is complete.
-    pub(crate) fn advance(
-        &mut self,
-        program: usize,
-        config: &Config,
-        history: &mut Rc<History>,
-    ) -> Option<Reply> {
+    pub(crate) fn advance(&mut self, program: usize, config: &Config) -> Option<Reply> {
         let (request, mut phase) = self.serving[program]?;
         let (host, changes) = (config.hosts[program], request.op.changes());
         if phase == Phase::Entering {
-            if !self.admits(host, changes, config, history) {
+            if changes != 0 && config.rules.has(Rule::Grace) && self.is_in_grace(host) {
                 return None;
             }
             phase = Phase::Revoking;
@@ -144,17 +115,15 @@ impl Om {
             if config.rules.has(Rule::RevokeFirst) && !self.all_acknowledged(changes, host) {
                 return None;
             }
-            let Some(ret) = self.apply(program, request, config, history) else {
+            let Some(ret) = self.apply(program, request, config) else {
                 self.serving[program] = None;
                 return None;
             };
             let leased = self.lease(program, request.op.reply_objects(), config);
-            let token = host.map_or(0, |mount| self.tokens[mount]);
             let reply = Reply {
                 id: request.id,
                 ret,
                 leased,
-                token,
             };
             if !config.rules.has(Rule::RevokeFirst) {
                 self.invalidate(changes, host);
@@ -173,61 +142,55 @@ impl Om {
         }
     }
 
-    /// Whether a request from `host` may access the files. It must wait while another mount holds a delegation from
-    /// this leader or an earlier one.
-    fn admits(
-        &mut self,
-        host: Option<usize>,
-        changes: u8,
-        config: &Config,
-        history: &mut Rc<History>,
-    ) -> bool {
-        let others = |mount: &usize| Some(*mount) != host;
-        if config.rules.has(Rule::Grace) {
-            let unregistered = self.unregistered;
-            for mount in (0..MOUNTS)
-                .filter(others)
-                .filter(|mount| unregistered & 1 << mount != 0)
-            {
-                if self.grace > 0 || self.sessions[mount].left > 0 {
-                    return false;
-                }
-                if changes != 0 || !config.stamps {
-                    self.fence(mount, config, history);
-                }
+    /// Whether another mount may still have leases of an earlier leader.
+    fn is_in_grace(&self, host: Option<usize>) -> bool {
+        let is_unregistered = |mount| Some(mount) != host && self.unregistered & 1 << mount != 0;
+        self.grace > 0 && (0..MOUNTS).any(is_unregistered)
+    }
+
+    /// Grants a lease on the reply, if the mount can receive invalidations.
+    fn lease(&mut self, program: usize, objects: u8, config: &Config) -> bool {
+        let Some(mount) = config.hosts[program] else {
+            return false;
+        };
+        let revoking = |other: &Option<(Request, Phase)>| {
+            other.is_some_and(|(request, phase)| {
+                phase == Phase::Revoking && request.op.changes() & objects != 0
+            })
+        };
+        let others = self
+            .serving
+            .iter()
+            .enumerate()
+            .filter(|(other, _)| *other != program);
+        let in_progress = others.map(|(_, serving)| serving).any(revoking);
+        let session = &mut self.sessions[mount];
+        let unsettled = (session.unsent | session.unacked) & (objects | INVALIDATE_ALL) != 0;
+        if session.left == 0
+            || unsettled
+            || (in_progress && config.rules.has(Rule::NoLeaseMeanwhile))
+        {
+            return false;
+        }
+        session.holds |= objects;
+        objects != 0
+    }
+
+    /// Handles a renewal, and returns the invalidations for its reply.
+    pub(crate) fn renew(&mut self, mount: usize, acknowledges: bool, config: &Config) -> u8 {
+        let session = &mut self.sessions[mount];
+        session.left = config.om_lease();
+        if acknowledges {
+            let acked = std::mem::take(&mut session.unacked);
+            session.holds &= !acked;
+            if acked & INVALIDATE_ALL != 0 {
+                self.unregistered &= !(1 << mount);
             }
         }
-        let Some(owner) = self.owner.filter(others) else {
-            return true;
-        };
-        if self.sessions[owner].left == 0 {
-            self.fence(owner, config, history);
-            return true;
-        }
-        if self.sessions[owner].unacked & RECALL == 0 {
-            self.sessions[owner].unsent |= RECALL;
-        }
-        false
+        session.unacked |= std::mem::take(&mut session.unsent);
+        session.unacked
     }
 
-    /// Fences a mount whose lease has expired, because another client needs the files.
-    fn fence(&mut self, mount: usize, config: &Config, history: &mut Rc<History>) {
-        self.expire_leases(mount);
-        self.unregistered &= !(1 << mount);
-        self.owner = self.owner.filter(|owner| *owner != mount);
-        if self
-            .lock_holder()
-            .is_some_and(|holder| config.hosts[holder] == Some(mount))
-        {
-            self.files.lock = 0;
-        }
-        if config.rules.has(Rule::Fencing) {
-            self.tokens[mount] += 1;
-        }
-        Rc::make_mut(history).fenced(mount);
-    }
-
-    /// Drops the mount's expired shared leases.
     fn expire_leases(&mut self, mount: usize) {
         let session = &mut self.sessions[mount];
         (session.holds, session.unacked, session.unsent) = (0, 0, INVALIDATE_ALL);
@@ -254,73 +217,20 @@ impl Om {
     }
 
     /// Applies a request at most once. Returns `None` for a duplicate below the low-water mark.
-    fn apply(
-        &mut self,
-        program: usize,
-        request: Request,
-        config: &Config,
-        history: &mut Rc<History>,
-    ) -> Option<Ret> {
+    fn apply(&mut self, program: usize, request: Request, config: &Config) -> Option<Ret> {
         let (last, reply) = self.retry_cache[program];
-        let command = request.op.is_command();
+        let command = request.op.changes() != 0;
         if command && request.id == last {
             return Some(reply);
         }
         if command && request.id < last && config.rules.has(Rule::LowWaterMark) {
             return None;
         }
-        let fenced = config.hosts[program].is_some_and(|mount| self.tokens[mount] != request.token);
-        let ret = match request.op {
-            Op::Append if fenced => Ret::Lost,
-            Op::Lock => {
-                self.free_lock(program, config, history);
-                self.files.apply(request.op, program, request.mark)
-            }
-            op => self.files.apply(op, program, request.mark),
-        };
+        let ret = self.files.apply(request.op, request.mark);
         if command && request.id > last {
             self.retry_cache[program] = (request.id, ret);
         }
         Some(ret)
-    }
-
-    fn lock_holder(&self) -> Option<usize> {
-        (self.files.lock as usize).checked_sub(1)
-    }
-
-    /// Revokes the lock of a mount whose lease has expired.
-    fn free_lock(&mut self, program: usize, config: &Config, history: &mut Rc<History>) {
-        let Some(holder) = self.lock_holder() else {
-            return;
-        };
-        if let Some(mount) = config.hosts[holder]
-            && holder != program
-            && self.sessions[mount].left == 0
-        {
-            self.fence(mount, config, history);
-        }
-    }
-
-    /// Applies buffered changes. Returns whether all succeeded, and the mount's current fencing token.
-    pub(crate) fn apply_batch(
-        &mut self,
-        mount: usize,
-        token: u8,
-        batch: impl Iterator<Item = (usize, Op, u8)>,
-    ) -> (bool, u8) {
-        let mut all_applied = token == self.tokens[mount];
-        if all_applied {
-            for (program, op, mark) in batch {
-                self.invalidate(op.changes(), Some(mount));
-                all_applied &= self.files.apply(op, program, mark) == Ret::Done;
-            }
-        }
-        (all_applied, self.tokens[mount])
-    }
-
-    /// Whether a mount was fenced so often that time stops, to keep the search finite.
-    pub(crate) fn at_fence_limit(&self) -> bool {
-        self.tokens.contains(&3)
     }
 
     pub(crate) fn tick(&mut self, config: &Config) {

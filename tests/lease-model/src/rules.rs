@@ -19,60 +19,82 @@ pub(crate) enum Rule {
     CountFromSending,
     /// The mount's lease is shorter than the OM's by the largest difference of their clocks.
     Margin,
-    /// A mount buffers names, content and locks only under a delegation. Otherwise each change goes to the OM.
-    BufferOwned,
-    /// A batch carries a fencing token, and is refused if another client was admitted since.
-    Fencing,
-    /// The OM manages file locks.
-    SharedLocks,
     /// A request below the client's low-water mark is dropped.
     LowWaterMark,
-    /// A mount accepts a delegation only if it has sent no other request since requesting the delegation.
-    CleanGrant,
-    /// A new leader admits no client before every session has registered or its lease has ended.
+    /// A new leader applies no change before every session has invalidated its cache, or a lease has passed.
     Grace,
     /// A mount buffers a change only if it holds every directory that the change touches.
     HoldAll,
     /// A file with several names is covered only if the mount has made them, and held their directories ever since.
     OwnLinks,
-    /// The OM grants a directory after other sessions have dropped their leases on it.
+    /// The holder of a directory buffers a change of one of its files only with a lease on that file.
+    LeaseToChange,
+    /// A mount buffers an append only if it holds all bytes from the end of the file on.
+    AppendToEnd,
+    /// The OM grants a delegation after other sessions have dropped their leases on the object, and their pages.
     RevokeBeforeGrant,
-    /// That includes their leases on its files.
+    /// For a directory, that includes their leases on its files.
     RevokeChildren,
-    /// The OM offers no directory in which another client's request is active.
+    /// A reply carries no lease on an object that is delegated or offered to another session.
+    NoLeaseBesideBuffer,
+    /// The OM offers no delegation that conflicts with an active request of another client.
     IdleGrant,
-    /// Another client's request cancels an offer.
+    /// A conflicting request of another client cancels an offer.
     CancelOffer,
-    /// A mount discards a grant if a recall or a reset has arrived since its request.
+    /// A mount discards a grant if a recall has arrived since its request.
     DropOldGrant,
-    /// A mount requests no directory while it has changes of a lost delegation.
-    AskWhenClean,
-    /// The OM delegates a new directory before it applies the buffered mkdir.
-    InheritMkdir,
+    /// The OM delegates a new directory or file before it applies the buffered change that creates it.
+    InheritNew,
     /// A request recalls each directory of its path.
     RecallPath,
-    /// After a recall, a request resolves its directories again.
+    /// A request recalls the conflicting delegations of its files.
+    RecallFile,
+    /// A read that finds the end of the file recalls all bytes from there on.
+    ReadToEnd,
+    /// After a recall, a request finds its footprint again.
     ResolveAgain,
     /// A snapshot or a recursive change recalls all directories.
     RecallAll,
-    /// A mount returns a directory after the last change that relies on it is applied.
+    /// A read ignores a delegation of a file that began after it, but only while the row is unchanged since.
+    IgnoreUnchanged,
+    /// A read that has had to recall a file is active in it, so the writer gets it back only after the read.
+    ReadFirst,
+    /// A delegation that covers earlier writes counts as older than every read.
+    InheritedAreOld,
+    /// A mount returns an object after the last change that relies on it is applied.
     FlushBeforeReturn,
-    /// The directories of a batch stay closed to other clients until it is applied, even if the lease ends.
-    PinBatch,
-    /// A batch outside its sender's delegations recalls and revokes like any other change.
-    LateRecalls,
-    /// A request that reads or changes the row of a delegated file recalls it. So does an offer of its directory.
-    RecallFile,
-    /// A lease carries no read delegation while another session has or requests the write delegation.
-    NoReadsBesideWriter,
-    /// The OM revokes other sessions' leases on a file before it decides on a write delegation.
-    RevokeReaders,
-    /// A mount reports its local opens before it acknowledges an invalidation of the file, or a reset.
-    ReportOpens,
+    /// A write-back request recalls nothing, and waits for no delegation.
+    WriteBackPasses,
+    /// Its reply carries no lease on a file whose directory another session may hold.
+    NoLeaseOnCommit,
+    /// A return ends a delegation only if it has the number of its recall.
+    RecallNumber,
+    /// A release ends no delegation that a later call of the session has got.
+    ReleaseCall,
+    /// Delegations outlast the lease.
+    KeepDelegations,
+    /// The leader evicts a session after its lease has ended.
+    EvictAfterLease,
+    /// An eviction is in the log before the rival proceeds.
+    EvictInLog,
+    /// Apply refuses the commands of an evicted session.
+    RefuseEvicted,
+    /// An evicted mount drops all its unsent changes.
+    DropUnsent,
+    /// The session's row lists a bucket before the session gets a delegation there.
+    RecordFirst,
+    /// The leader removes the bucket only while the session has no delegation there, and grants none meanwhile.
+    ClearWhenIdle,
+    /// A new leader admits no other client to a listed bucket until the mount has sent its queue.
+    InheritedRecall,
+    /// The mount then names its files with unsent writes, which become delegations again.
+    NameUnsent,
+    /// Those count as got by the call that names them.
+    ReclaimCall,
 }
 
 impl Rule {
-    pub(crate) const LEASES: [Rule; 14] = [
+    pub(crate) const LEASES: [Rule; 10] = [
         Rule::RevokeFirst,
         Rule::NoLeaseMeanwhile,
         Rule::DropOldAnswers,
@@ -81,38 +103,49 @@ impl Rule {
         Rule::NewNode,
         Rule::CountFromSending,
         Rule::Margin,
-        Rule::BufferOwned,
-        Rule::Fencing,
-        Rule::SharedLocks,
         Rule::LowWaterMark,
-        Rule::CleanGrant,
         Rule::Grace,
     ];
 
-    pub(crate) const DIRECTORIES: [Rule; 19] = [
+    pub(crate) const DELEGATIONS: [Rule; 34] = [
         Rule::HoldAll,
         Rule::OwnLinks,
+        Rule::LeaseToChange,
+        Rule::AppendToEnd,
         Rule::RevokeBeforeGrant,
         Rule::RevokeChildren,
+        Rule::NoLeaseBesideBuffer,
         Rule::IdleGrant,
         Rule::CancelOffer,
         Rule::DropOldGrant,
-        Rule::AskWhenClean,
-        Rule::InheritMkdir,
+        Rule::InheritNew,
         Rule::RecallPath,
+        Rule::RecallFile,
+        Rule::ReadToEnd,
         Rule::ResolveAgain,
         Rule::RecallAll,
+        Rule::IgnoreUnchanged,
+        Rule::ReadFirst,
+        Rule::InheritedAreOld,
         Rule::FlushBeforeReturn,
-        Rule::PinBatch,
-        Rule::LateRecalls,
-        Rule::RecallFile,
-        Rule::NoReadsBesideWriter,
-        Rule::RevokeReaders,
-        Rule::ReportOpens,
+        Rule::WriteBackPasses,
+        Rule::NoLeaseOnCommit,
+        Rule::RecallNumber,
+        Rule::ReleaseCall,
+        Rule::KeepDelegations,
+        Rule::EvictAfterLease,
+        Rule::EvictInLog,
+        Rule::RefuseEvicted,
+        Rule::DropUnsent,
+        Rule::RecordFirst,
+        Rule::ClearWhenIdle,
+        Rule::InheritedRecall,
+        Rule::NameUnsent,
+        Rule::ReclaimCall,
     ];
 
     pub(crate) fn all() -> impl Iterator<Item = Rule> {
-        Rule::LEASES.into_iter().chain(Rule::DIRECTORIES)
+        Rule::LEASES.into_iter().chain(Rule::DELEGATIONS)
     }
 
     /// Returns the command-line name, such as `revoke-first`.
@@ -138,23 +171,6 @@ pub(crate) struct Rules(u64);
 
 impl Rules {
     pub(crate) const ALL: Rules = Rules(u64::MAX);
-
-    /// A baseline: invalidation after apply, and no fencing.
-    pub(crate) fn baseline() -> Rules {
-        use Rule::*;
-        let missing = [
-            RevokeFirst,
-            ForgetOwn,
-            KernelEpoch,
-            NewNode,
-            Margin,
-            BufferOwned,
-            Fencing,
-            SharedLocks,
-            LowWaterMark,
-        ];
-        missing.into_iter().fold(Rules::ALL, Rules::without)
-    }
 
     pub(crate) fn without(self, rule: Rule) -> Rules {
         Rules(self.0 & !(1 << rule as u64))

@@ -7,7 +7,7 @@ mod calls;
 use std::rc::Rc;
 
 use crate::checker::Model;
-use crate::mount::{Batch, Cached, Mount, Renewal};
+use crate::mount::{Cached, Mount, Renewal};
 use crate::om::{Om, Reply, Request};
 use crate::rules::{Rule, Rules};
 use crate::spec::{Files, History, MOUNTS, Op, PROGRAMS, Ret};
@@ -26,22 +26,12 @@ pub(crate) struct Config {
     pub(crate) lease: u8,
     /// Whether a mount's clock may skip one tick in four.
     pub(crate) drift: bool,
-    /// Whether a mount's clock may stop, as in a paused virtual machine.
-    pub(crate) frozen: bool,
-    /// The initial holder of the delegation.
-    pub(crate) owner: Option<usize>,
-    /// Whether a mount gets the delegation when no other client uses the files.
-    pub(crate) grants: bool,
     /// Maximum number of duplicated requests.
     pub(crate) duplicates: u8,
     /// Maximum number of leader changes.
     pub(crate) failovers: u8,
     /// Whether mounts wait for the kernel to invalidate each name, which requires the directory lock.
     pub(crate) entry_lock: bool,
-    /// Whether a new leader fences by stamps (docs/adr/0007): a silent mount is fenced by a change, not by a read.
-    pub(crate) stamps: bool,
-    /// Whether to count requests, excluding renewals.
-    pub(crate) counts: bool,
 }
 
 impl Config {
@@ -89,10 +79,6 @@ impl Model for Config {
         world.fault
     }
 
-    fn requests(&self, world: &World) -> Option<u8> {
-        world.requests(self).filter(|_| self.counts)
-    }
-
     fn describe(&self, trace: &[Action]) -> Vec<String> {
         let mut world = World::new(self);
         let step = |action: &Action| {
@@ -113,12 +99,8 @@ enum Stage {
     Idle,
     /// Waits for a lookup.
     LookingUp(usize),
-    /// Waits for the content, to read it or to find its end.
-    Reading,
     /// Waits for the OM to perform the operation.
     Calling,
-    /// Waits until the buffered changes are sent.
-    Syncing,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -132,8 +114,6 @@ struct Program {
     stale: bool,
     /// The id of the last request.
     request_id: u8,
-    /// How often the current call was reissued.
-    retries: u8,
     /// Requests in flight, including duplicates.
     net: [Option<Request>; MAX_IN_FLIGHT],
     reply: Option<Reply>,
@@ -148,13 +128,9 @@ pub(crate) enum Action {
     Proceed(usize),
     Reply(usize),
     Repeat(usize),
-    Synced(usize),
     Renew(usize),
     Renewal(usize),
     RenewalReply(usize),
-    Send(usize),
-    Batch(usize),
-    BatchReply(usize),
     KernelInvalidate(usize),
     FailOver,
     /// Time advances. The given mount's clock skips this tick.
@@ -175,11 +151,8 @@ pub(crate) struct World {
     mounts: [Mount; MOUNTS],
     programs: [Program; PROGRAMS],
     history: Rc<History>,
-    /// The holder of the lock in each mount's kernel, without [`Rule::SharedLocks`].
-    local_locks: [Option<usize>; MOUNTS],
     duplicates: u8,
     failovers: u8,
-    requests: u8,
     pub(crate) fault: Option<Fault>,
     /// The results of system calls, while a trace is printed.
     pub(crate) trace_results: Option<Vec<String>>,
@@ -193,21 +166,16 @@ impl World {
             found: [Cached::Unknown; 2],
             stale: false,
             request_id: 0,
-            retries: 0,
             net: [None; MAX_IN_FLIGHT],
             reply: None,
         };
         Self {
-            om: Om::new(config.om_lease(), config.owner),
-            mounts: std::array::from_fn(|mount| {
-                Mount::new(config.mount_lease(), config.owner == Some(mount))
-            }),
+            om: Om::new(config.om_lease()),
+            mounts: std::array::from_fn(|_| Mount::new(config.mount_lease())),
             programs: std::array::from_fn(|_| program.clone()),
             history: Rc::new(History::new(Files::default())),
-            local_locks: [None; MOUNTS],
             duplicates: config.duplicates,
             failovers: config.failovers,
-            requests: 0,
             fault: None,
             trace_results: None,
         }
@@ -250,7 +218,6 @@ impl World {
                 program.stage == Stage::Idle && program.done < config.programs[number].len(),
                 Action::Start(number),
             );
-            add(program.stage == Stage::Syncing, Action::Synced(number));
             add(program.reply.is_some(), Action::Reply(number));
             add(self.om.is_serving(number), Action::Proceed(number));
             for (copy, request) in program.net.iter().enumerate() {
@@ -275,39 +242,18 @@ impl World {
                 match mount.renewal {
                     Renewal::None => Action::Renew(number),
                     Renewal::Sent { .. } => Action::Renewal(number),
-                    Renewal::Replied(_) => Action::RenewalReply(number),
-                },
-            );
-            add(
-                mount.queue[0].is_some() || mount.batch != Batch::None,
-                match mount.batch {
-                    Batch::None => Action::Send(number),
-                    Batch::Sent { .. } => Action::Batch(number),
-                    Batch::Replied { .. } => Action::BatchReply(number),
+                    Renewal::Replied { .. } => Action::RenewalReply(number),
                 },
             );
             add(mount.deferred != 0, Action::KernelInvalidate(number));
             add(
-                (config.frozen && !self.om.at_fence_limit()) || (config.drift && mount.steady == 0),
+                config.drift && mount.steady == 0,
                 Action::Tick(Some(number)),
             );
         }
         add(self.failovers > 0, Action::FailOver);
-        add(
-            config.lease > 0 && !self.om.at_fence_limit(),
-            Action::Tick(None),
-        );
+        add(config.lease > 0, Action::Tick(None));
         actions
-    }
-
-    /// Returns the request count, once all programs have finished and all queues are flushed.
-    pub(crate) fn requests(&self, config: &Config) -> Option<u8> {
-        let done = self
-            .programs
-            .iter()
-            .zip(config.programs)
-            .all(|(program, ops)| program.done == ops.len());
-        (done && self.mounts.iter().all(Mount::is_flushed)).then_some(self.requests)
     }
 
     fn op(&self, program: usize, config: &Config) -> Option<Op> {
@@ -321,13 +267,13 @@ impl World {
         (program * 8 + self.programs[program].done + 1) as u8
     }
 
-    /// Whether a system call on the mount holds the directory lock. All calls that change names do.
+    /// Whether a system call on the mount holds the directory lock. All changes do.
     fn directory_in_use(&self, mount: usize, config: &Config) -> bool {
         (0..PROGRAMS)
             .filter(|program| config.hosts[*program] == Some(mount))
             .any(|program| {
                 let changes = self.op(program, config).map_or(0, Op::changes);
-                self.programs[program].stage != Stage::Idle && changes & 3 != 0
+                self.programs[program].stage != Stage::Idle && changes != 0
             })
     }
 

@@ -10,16 +10,7 @@ use crate::kernel::{below, one_in, pick};
 
 /// The faults that the product does not survive yet, or whose outcome the checks cannot judge, each with its reason. No
 /// seed chooses them, but `WITH=NAME` does. A fix removes its line.
-pub(crate) const DISABLED: &[(Fault, &str)] = &[
-    (
-        Fault::LongMountPause,
-        "a gap in the checks: others may bypass a silent mount, but the checker would excuse all mounts",
-    ),
-    (
-        Fault::MountPartition,
-        "the same gap: an isolated mount may lose its locks and buffered changes",
-    ),
-];
+pub(crate) const DISABLED: &[(Fault, &str)] = &[];
 
 /// Defines an enum, and the percentage of the seeds that choose each variant.
 macro_rules! choices {
@@ -82,13 +73,18 @@ choices!(Fault {
     ClockSkew: 70,
     /// Threads and requests of servers and mounts stand still for up to 60 ms.
     Preemption: 70,
+    /// A mount dies, and its guard reports that.
     MountKill: 40,
-    /// A mount stops for less than its leases last.
+    /// A mount stops for up to 1.5 s. Its leases last a second.
     ShortMountPause: 50,
-    /// A mount stops for up to 20 s.
-    LongMountPause: 25,
+    /// A mount stops for up to 20 s. This and the next three are rare, because simulated waiting costs CPU time.
+    LongMountPause: 3,
     /// A mount reaches no server for up to 20 s.
-    MountPartition: 25,
+    MountPartition: 3,
+    /// A mount stops or is cut off for so long that a rival gets it evicted.
+    MountEviction: 1,
+    /// A mount dies with its guard, so its rivals wait for the eviction.
+    UnreportedMountKill: 1,
     /// A client removes a file while a mount still waits for the reply to its create.
     UnlinkDuringCreate: 80,
     /// In a run without outages, the mounts stay until the OM has freed all closed files that have no name.
@@ -111,7 +107,7 @@ const WORKLOADS: [Feature; 4] = [
 ];
 
 /// The faults that excuse a failed call.
-const OUTAGES: [Fault; 17] = {
+const OUTAGES: [Fault; 19] = {
     use Fault::*;
     [
         Kill,
@@ -131,6 +127,8 @@ const OUTAGES: [Fault; 17] = {
         ShortMountPause,
         LongMountPause,
         MountPartition,
+        MountEviction,
+        UnreportedMountKill,
     ]
 };
 /// One seed in this many has no outage, so its workloads get far.

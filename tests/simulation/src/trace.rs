@@ -10,8 +10,7 @@ use tracing_subscriber::prelude::*;
 
 use crate::kernel;
 
-/// Only a debug message marks the recall of a file.
-const DEFAULT_LEVELS: &str = "info,openraft=off,ozone_fs::coherence::recalls=debug";
+const DEFAULT_LEVELS: &str = "info,openraft=off";
 
 static COUNTS: Mutex<BTreeMap<&str, u64>> = Mutex::new(BTreeMap::new());
 

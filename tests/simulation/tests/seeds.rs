@@ -25,12 +25,29 @@ const MAX_FAILURES: usize = 5;
 /// A line of progress follows each time this many seeds have finished.
 const PROGRESS_SEEDS: u64 = 50;
 /// The default run has at least this many seeds.
-const DEFAULT_SEEDS: u64 = 20;
+const DEFAULT_SEEDS: u64 = 18;
 /// It goes on until each mark has occurred, but not beyond this many. Every change of the source deals new runs, so a fixed
 /// small number would lack a rare mark now and then.
 const MAX_DEFAULT_SEEDS: u64 = 80;
 /// This many seeds reach each mark with the plans that they draw.
 const COVERING_SEEDS: u64 = 1000;
+/// With `SEEDS`, the seeds take turns to add these to their plans. The long faults of mounts are too slow for the default run.
+const ADDITIONS: [&str; 8] = [
+    "",
+    "Mounts,LongMountPause",
+    "",
+    "Mounts,MountPartition",
+    "",
+    "Mounts,LongMountPause,MountPartition,Transfer,Kill",
+    "",
+    "Mounts,MountEviction,UnreportedMountKill",
+];
+/// The marks that only those additions reach often.
+const SOAK_MARKS: &[&str] = &[
+    "evicting a client",
+    "failover during a silence",
+    "the OM has ended the session",
+];
 /// Events of the simulation and counters of the product, which prove that the runs reach the code that they should test.
 /// Each group has a plan that reaches it often, which the further seeds of the default run follow.
 const MARKS: &[(&str, &[&str])] = &[
@@ -105,20 +122,22 @@ const MARKS: &[(&str, &[&str])] = &[
             "invalidated name",
             "killed mount",
             "linearizable round",
+            "locked page",
             "overtaken attributes",
             "paused mount",
             "stale path",
             "suspended thread",
-            "write delegation recalled",
             metric::OM_DIRECTORY_RECALLS,
         ],
     ),
+    ("Mounts,MountPartition,Transfer", &["isolated mount"]),
 ];
 /// The marks that are messages in the logs of servers and mounts.
 const LOGGED_MARKS: &[&str] = &[
     "container imported",
+    "evicting a client",
+    "the OM has ended the session",
     "unit reconstructed",
-    "write delegation recalled",
 ];
 
 fn variable(name: &str) -> Option<u64> {
@@ -145,15 +164,24 @@ fn empty_dir() -> TempDir {
     TempDir::with_prefix_in(format!("simulation{padding}"), parent).unwrap()
 }
 
-/// Returns the output of a run, or the report of its failure. `plan` replaces the features and faults of the seed.
-fn run(seed: u64, plan: Option<&str>) -> Result<String, String> {
+/// The variables that change the plan of a seed.
+type Variables = Vec<(&'static str, &'static str)>;
+
+/// Whether the user chooses the plans.
+fn is_forced() -> bool {
+    let is_set = |name| std::env::var_os(name).is_some();
+    is_set("WITH") || is_set("WITHOUT")
+}
+
+/// Returns the output of a run, or the report of its failure.
+fn run(seed: u64, plan: Variables) -> Result<String, String> {
     let dir = empty_dir();
     let mut command = Command::new(env!("CARGO_BIN_EXE_ozone-simulation"));
     command.env_remove("OZONE_LOGLEVEL");
     let mut variables = format!("SEED={seed}");
-    if let Some(plan) = plan {
-        command.env("WITHOUT", "all").env("WITH", plan);
-        variables = format!("{variables} WITHOUT=all WITH={plan}");
+    for (name, value) in plan {
+        command.env(name, value);
+        variables = format!("{variables} {name}={value}");
     }
     let output = command.arg(seed.to_string()).arg(dir.path()).output();
     let output = output.expect("the simulation starts");
@@ -201,16 +229,19 @@ struct Totals {
 }
 
 impl Totals {
-    /// Returns the offset of the next seed to run, and its plan if it aims at a missing mark.
-    fn next(&mut self, seeds: Option<u64>) -> Option<(u64, Option<&'static str>)> {
+    /// Returns the offset of the next seed to run, and the changes of its plan.
+    fn next(&mut self, seeds: Option<u64>) -> Option<(u64, Variables)> {
         if self.started >= seeds.unwrap_or(MAX_DEFAULT_SEEDS) || self.failures.len() >= MAX_FAILURES
         {
             return None;
         }
-        let mut plan = None;
+        let mut plan = Vec::new();
         if seeds.is_none() && self.started >= DEFAULT_SEEDS {
             let missing = *self.missing_marks().first()?;
-            plan = Some(MARKS.iter().find(|(_, marks)| marks.contains(&missing))?.0);
+            let aimed = MARKS.iter().find(|(_, marks)| marks.contains(&missing))?.0;
+            plan = vec![("WITHOUT", "all"), ("WITH", aimed)];
+        } else if seeds.is_some() && !is_forced() {
+            plan = vec![("WITH", ADDITIONS[self.started as usize % ADDITIONS.len()])];
         }
         self.started += 1;
         Some((self.started - 1, plan))
@@ -268,11 +299,12 @@ fn histories_are_linearizable_and_replicas_agree_under_every_seed() {
     let (seeds, elapsed, events) = (totals.started, started.elapsed(), &totals.events);
     println!("{seeds} seeds from {first} in {elapsed:.0?}: {events:?}");
     assert!(totals.failures.is_empty(), "{}", totals.failures.join("\n"));
-    let is_forced = ["WITH", "WITHOUT"]
-        .iter()
-        .any(|name| std::env::var_os(name).is_some());
-    if !is_forced && wanted.is_none_or(|seeds| seeds >= COVERING_SEEDS) {
-        let missing = totals.missing_marks();
+    if !is_forced() && wanted.is_none_or(|seeds| seeds >= COVERING_SEEDS) {
+        let mut missing = totals.missing_marks();
+        if wanted.is_some() {
+            let marks = SOAK_MARKS.iter().copied();
+            missing.extend(marks.filter(|mark| totals.count(mark) == 0));
+        }
         assert!(missing.is_empty(), "no seed has reached {missing:?}");
         let undecided = totals.count("undecided");
         assert!(undecided <= seeds / 20, "{undecided} undecided histories");
@@ -285,7 +317,7 @@ fn histories_are_linearizable_and_replicas_agree_under_every_seed() {
 #[test]
 fn a_seed_repeats_its_run_exactly_and_another_seed_differs() {
     let digest = |seed| {
-        let output = run(seed, None).unwrap_or_else(|report| panic!("{report}"));
+        let output = run(seed, Vec::new()).unwrap_or_else(|report| panic!("{report}"));
         let digest = output.lines().find_map(|line| line.strip_prefix("digest "));
         digest.expect("a digest").to_owned()
     };

@@ -1,18 +1,18 @@
 //! Mounts that are silent, and clients that wait for others.
 
+use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use nix::unistd::Pid;
 use ozone_tests::content::write_durably;
-use ozone_tests::signal::kill;
+use ozone_tests::doctor::Finding;
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Cluster, ClusterOptions, Daemon};
+use ozone_tests::{Cluster, ClusterOptions, Daemon, http};
+use serde_json::Value;
 
 use crate::fixture::{Background, KEY, TIMEOUT, options, start, store_key};
 
-const SESSION_LEASE: Duration = Duration::from_secs(10);
 /// Writes to a file until it is killed, and prints a line once it has begun.
 const WRITER: &str = "
 import os, sys
@@ -22,33 +22,59 @@ print(flush=True)
 while True: os.pwrite(file, bytes(1 << 18), 0)
 ";
 
+/// Starts a cluster in which only an operator evicts.
+fn without_timeout(options: ClusterOptions) -> Cluster {
+    Cluster::start(options.evicting_after(Duration::from_secs(36_000)))
+}
+
+/// Starts a process that locks [`KEY`], and then prints a line.
+fn lock(mount: &Path) -> Background {
+    let mut flock = Command::new("flock");
+    flock
+        .arg("--no-fork")
+        .arg(mount.join(KEY))
+        .args(["sh", "-c", "echo; read -r _"]);
+    Background::start(flock)
+}
+
 #[test]
 fn a_paused_mount_is_silent_until_it_continues() {
     let cluster = Cluster::start(ClusterOptions::default());
     let (doctor, mount) = (cluster.doctor(), cluster.mount_again());
     cluster.bucket("vol", "bucket");
-    let file = mount.path().join(KEY);
-    let pid = Pid::from_raw(mount.pid().cast_signed());
-    kill(pid, Signal::SIGSTOP).unwrap();
-    let (name, mut paused_at) = (format!("(pid {pid})"), Instant::now());
-    // A starved doctor may miss the time until the session expires.
+    mount.signal(Signal::SIGSTOP);
+    let name = format!("(pid {})", mount.pid());
+    let phrases = [mount.path().to_str().unwrap(), &name, "paused"];
+    // It holds nothing that another client could need.
+    assert_eq!(doctor.finds("mount_silent", &phrases).severity, "notice");
+    mount.signal(Signal::SIGCONT);
+    doctor.clears("mount_silent");
+}
+
+#[test]
+fn a_paused_writer_is_named_when_scheduled_snapshots_lack_its_changes() {
+    let cluster = without_timeout(ClusterOptions::single_replica());
+    let (doctor, mount) = (cluster.doctor(), cluster.mount_again());
+    cluster.bucket("vol", "bucket");
+    cluster.sh("snapshot schedule set vol/bucket --every 1s --keep 1");
+    let mut python = Command::new("python3");
+    python.args(["-c", WRITER]).arg(mount.path().join(KEY));
+    let mut writer = Background::start(python);
+    writer.await_output();
+    mount.signal(Signal::SIGSTOP);
+    // The pause may begin just after a recall.
     let pause_again = || {
-        if paused_at.elapsed() > SESSION_LEASE {
-            kill(pid, Signal::SIGCONT).unwrap();
-            wait_for(TIMEOUT, || {
-                write_durably(&file, b"").map_err(|e| e.to_string())
-            });
-            kill(pid, Signal::SIGSTOP).unwrap();
-            paused_at = Instant::now();
+        let idle = |it: &Finding| it.rule == "mount_silent" && it.severity == "notice";
+        if doctor.findings().iter().any(idle) {
+            mount.signal(Signal::SIGCONT);
+            doctor.clears("mount_silent");
+            mount.signal(Signal::SIGSTOP);
         }
     };
-    doctor.finds_during(
-        "mount_silent",
-        &[mount.path().to_str().unwrap(), &name, "paused"],
-        pause_again,
-    );
-    kill(pid, Signal::SIGCONT).unwrap();
-    doctor.clears("mount_silent");
+    let path = mount.path().to_str().unwrap();
+    let phrases = ["Scheduled snapshots", path, "silent"];
+    doctor.cures(&doctor.finds_during("job_postponed", &phrases, pause_again));
+    mount.signal(Signal::SIGCONT);
 }
 
 #[test]
@@ -63,8 +89,9 @@ fn a_mount_that_cannot_store_its_buffer_keeps_a_reader_waiting() {
     let mut writer = Background::start(python);
     writer.await_output();
     let mut reader = Background::start(cluster.command(&["sh", "key", "cat", &path]));
-    let phrases = [&path, mount.to_str().unwrap(), "holds the lease"];
-    doctor.finds_during("lease_wait", &phrases, || reader.repeat());
+    let phrases = [&path, mount.to_str().unwrap(), "does not finish a recall"];
+    let found = doctor.finds_during("lease_wait", &phrases, || reader.repeat());
+    assert!(found.command.starts_with("ozone client evict "));
     cluster.signal(Daemon::Datanode(1), Signal::SIGCONT);
     doctor.clears("lease_wait");
 }
@@ -93,14 +120,6 @@ fn a_wait_for_a_lock_names_the_process_that_holds_it() {
     let cluster = Cluster::start(ClusterOptions::default());
     let (doctor, second) = (cluster.doctor(), cluster.mount_again());
     write_durably(&cluster.bucket("vol", "bucket").join("key"), b"").unwrap();
-    let lock = |mount: &std::path::Path| {
-        let mut flock = Command::new("flock");
-        flock
-            .arg("--no-fork")
-            .arg(mount.join(KEY))
-            .args(["sh", "-c", "echo; read -r _"]);
-        Background::start(flock)
-    };
     let mut holder = lock(&cluster.mountpoint());
     holder.await_output();
     let mut waiter = lock(second.path());
@@ -117,4 +136,45 @@ fn a_wait_for_a_lock_names_the_process_that_holds_it() {
     drop(holder);
     waiter.await_output();
     doctor.clears("lock_wait");
+}
+
+#[test]
+fn an_operator_finds_and_evicts_the_holder_of_a_lock_and_an_event_names_the_file() {
+    let cluster = without_timeout(ClusterOptions {
+        recon: true,
+        ..ClusterOptions::single_replica()
+    });
+    let second = cluster.mount_again();
+    write_durably(&cluster.bucket("vol", "bucket").join("key"), b"").unwrap();
+    let mut holder = lock(second.path());
+    holder.await_output();
+    let mut waiter = lock(&cluster.mountpoint());
+    let held = format!("process {} has a write lock on /{KEY}", holder.pid());
+    let place = second.path().to_str().unwrap();
+    wait_for(TIMEOUT, || {
+        let text = cluster.succeed(&["client", "list"]);
+        let own = text.split("Session ").find(|it| it.contains(place));
+        let waits = format!("for a lock on /{KEY}");
+        let is_complete = own.is_some_and(|it| it.contains(&held) && it.contains(&waits));
+        is_complete.then_some(()).ok_or(text)
+    });
+
+    let listing = cluster.succeed(&["client", "list", "--json"]);
+    let session =
+        serde_json::from_str::<Value>(&listing).unwrap()["locks"][0]["session"].to_string();
+    let evicted = cluster.succeed(&["client", "evict", &session]);
+    assert!(evicted.contains(place), "{evicted}");
+    waiter.await_output();
+    wait_for(TIMEOUT, || {
+        let (_, text) = http::get(cluster.recon_port(), "/api/v1/events")?;
+        let events: Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
+        let mut events = events.as_array().into_iter().flatten();
+        let event = events.find(|it| it["source"] == "eviction");
+        let event = event.ok_or(text)?["text"].to_string();
+        assert!(event.contains(place) && event.contains(KEY), "{event}");
+        Ok(())
+    });
+    let again = cluster.ozone(&["client", "evict", &session]);
+    let error = String::from_utf8_lossy(&again.stderr);
+    assert!(error.contains("no client has the session"), "{again:?}");
 }

@@ -26,12 +26,24 @@ pub(crate) enum Fault {
     Stop(Target),
     /// SIGKILL, later a new start.
     Kill(Target),
+    /// SIGSTOP for the mount with this index, later SIGKILL and a new start. Until then its guard reports nothing.
+    Hang(usize),
 }
 
 impl Fault {
     pub(crate) fn target(self) -> Target {
-        let (Self::Stop(target) | Self::Kill(target)) = self;
-        target
+        match self {
+            Self::Stop(target) | Self::Kill(target) => target,
+            Self::Hang(index) => Target::Mount(index),
+        }
+    }
+
+    /// The index of the mount that the fault kills.
+    fn victim(self) -> Option<usize> {
+        match self {
+            Self::Kill(Target::Mount(index)) | Self::Hang(index) => Some(index),
+            _ => None,
+        }
     }
 }
 
@@ -91,18 +103,19 @@ impl UnderTest for Fixture {
         self.remote.clone()
     }
 
-    fn effect(fault: Fault) -> Effect {
-        match fault.target() {
-            Target::Server(Daemon::Om) if matches!(fault, Fault::Kill(_)) => Effect::NewTerm,
-            Target::Server(Daemon::Om) | Target::Mount(_) => Effect::LeasesExpire,
-            Target::Server(_) => Effect::None,
-        }
+    fn effect(&self, faults: &[Fault]) -> Effect {
+        let of = |fault: &Fault| match (fault.victim(), fault.target()) {
+            (Some(index), _) => Effect::Kill(self.mounts[index].number),
+            (None, Target::Server(Daemon::Om) | Target::Mount(_)) => Effect::LeasesExpire,
+            (None, Target::Server(_)) => Effect::None,
+        };
+        faults.iter().map(of).max().unwrap_or(Effect::None)
     }
 
     fn inject(&mut self, faults: &[Fault]) {
         for &fault in faults {
             match fault {
-                Fault::Stop(target) => self.signal(target, Signal::SIGSTOP),
+                Fault::Stop(_) | Fault::Hang(_) => self.signal(fault.target(), Signal::SIGSTOP),
                 Fault::Kill(Target::Server(daemon)) => self.daemons.kill9(daemon),
                 Fault::Kill(mount) => self.signal(mount, Signal::SIGKILL),
             }
@@ -117,6 +130,7 @@ impl UnderTest for Fixture {
                 Fault::Stop(target) => self.signal(target, Signal::SIGCONT),
                 Fault::Kill(Target::Server(daemon)) => self.daemons.spawn(daemon),
                 Fault::Kill(Target::Mount(_)) => {}
+                Fault::Hang(_) => self.signal(fault.target(), Signal::SIGKILL),
             }
         }
         for fault in faults {
@@ -124,11 +138,9 @@ impl UnderTest for Fixture {
                 wait_for(TIMEOUT, || self.daemons.ready(daemon));
             }
         }
-        for &fault in faults {
-            if let Fault::Kill(Target::Mount(index)) = fault {
-                let number = self.mounts[index].number + self.mounts.len();
-                self.mounts[index] = mount(&self.daemons, number);
-            }
+        for index in faults.iter().copied().filter_map(Fault::victim) {
+            let number = self.mounts[index].number + self.mounts.len();
+            self.mounts[index] = mount(&self.daemons, number);
         }
         self.daemons.assert_running();
         let mounts = self.mounts.iter_mut().map(|mount| &mut mount.process);

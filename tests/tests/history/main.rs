@@ -24,7 +24,7 @@ use ozone_tests::content::{number, rng};
 use check::model::Outcome;
 use check::{History, Verdict};
 use client::Root;
-use fixture::Fixture;
+use fixture::{Fault, Fixture, Target};
 use plan::{Plan, Planner};
 use round::UnderTest;
 use worker::Worker;
@@ -116,7 +116,12 @@ fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
         if let Some(slowest) = history.events.iter().max_by_key(|e| e.end - e.start) {
             println!("  slowest: {slowest}");
         }
-        match history.check() {
+        let is_pause = |fault: &Fault| matches!(fault, Fault::Stop(Target::Mount(_)));
+        let verdict = match errors.is_empty() || !plan.faults.iter().all(is_pause) {
+            true => history.check(),
+            false => Verdict::Violation(format!("errors although nothing has failed: {errors:?}")),
+        };
+        match verdict {
             Verdict::Linearizable(results) => {
                 explained += results;
                 println!("  {calls} calls, {results} results explained, errors {errors:?}");

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ozone_tests::Daemon;
+use ozone_tests::content::number;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -10,8 +11,11 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use crate::fixture::{Fault, Target};
 use crate::workloads::Workload;
 
-/// A name that occurs twice is drawn twice as often. `suspend-mount` stops a mount for longer than its session lasts.
-const FAULTS: [&str; 12] = [
+/// The longest silence of a mount that must not lead to its eviction.
+pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(20);
+/// A name that occurs twice is drawn twice as often. `suspend-mount` is a long stop, and `hang-mount` lasts beyond an
+/// eviction. A run without options lacks the last one.
+const FAULTS: [&str; 13] = [
     "none",
     "none",
     "stop-mount",
@@ -24,6 +28,7 @@ const FAULTS: [&str; 12] = [
     "kill-scm",
     "stop-datanode",
     "kill-datanode",
+    "hang-mount",
 ];
 
 #[derive(Debug)]
@@ -77,14 +82,18 @@ pub(crate) struct Planner {
     workloads: Deck<Workload>,
     faults: Deck<&'static str>,
     mounts: usize,
+    is_long: bool,
 }
 
 impl Planner {
     pub(crate) fn from_environment(mounts: usize) -> Self {
+        let is_long = number("MINUTES", 0) > 0;
+        let is_quick = !is_long && std::env::var_os("FAULTS").is_none();
         Self {
             workloads: Deck::selected("WORKLOADS", &Workload::ALL),
-            faults: Deck::selected("FAULTS", &FAULTS),
+            faults: Deck::selected("FAULTS", &FAULTS[..FAULTS.len() - usize::from(is_quick)]),
             mounts,
+            is_long,
         }
     }
 
@@ -105,9 +114,11 @@ impl Planner {
             faults.extend(second.filter(|second| second.target() != faults[0].target()));
         }
         let outage = match name {
-            "none" => 600,
-            "suspend-mount" => 13_000,
-            _ => rng.random_range(500..3500),
+            "none" => Duration::from_millis(600),
+            "suspend-mount" if self.is_long => rng.random_range(MAX_SILENCE / 4..=MAX_SILENCE),
+            "suspend-mount" => Duration::from_secs(13),
+            "hang-mount" => 2 * MAX_SILENCE,
+            _ => Duration::from_millis(rng.random_range(500..3500)),
         };
         Plan {
             workload: self.workloads.draw(rng),
@@ -115,7 +126,7 @@ impl Planner {
                 .random_bool(if name.ends_with("mount") { 0.6 } else { 0.3 })
                 .then_some(mount),
             faults,
-            outage: Duration::from_millis(outage),
+            outage,
         }
     }
 }
@@ -128,9 +139,9 @@ fn fault(name: &str, mount: usize, rng: &mut StdRng) -> Option<Fault> {
         "scm" => Target::Server(Daemon::Scm),
         _ => Target::Server(Daemon::Datanode(rng.random_range(1..=3))),
     };
-    Some(if action == "kill" {
-        Fault::Kill(target)
-    } else {
-        Fault::Stop(target)
+    Some(match action {
+        "kill" => Fault::Kill(target),
+        "hang" => Fault::Hang(mount),
+        _ => Fault::Stop(target),
     })
 }

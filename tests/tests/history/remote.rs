@@ -79,7 +79,7 @@ impl Remote {
         let length = response.header("content-length");
         let whole = length.is_none_or(|length| length.parse() == Ok(response.body.len()));
         match response.status {
-            200 | 204 if whole => Ok(response),
+            200 | 204 if whole || method == "HEAD" => Ok(response),
             404 => Err(Outcome::Missing),
             412 if header == Some(("if-none-match", "*")) => Err(Outcome::Exists),
             412 => Err(Outcome::Refused),

@@ -29,13 +29,13 @@ const ALONE: Duration = Duration::from_millis(2400);
 /// A client stops after this many changes with an unknown result: each multiplies the cost of the search.
 const MAX_UNKNOWN: usize = 2;
 
-/// The worst consequence of a fault for leases.
+/// The worst consequence of faults for the mounts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Effect {
     None,
     LeasesExpire,
-    /// The OM's leader may lose its soft state.
-    NewTerm,
+    /// The mount with this number dies.
+    Kill(usize),
 }
 
 /// A cluster with mounts, and its faults.
@@ -45,7 +45,7 @@ pub(crate) trait UnderTest {
     /// The bucket in each mount.
     fn roots(&self) -> Vec<Root>;
     fn remote(&self) -> Remote;
-    fn effect(fault: Self::Fault) -> Effect;
+    fn effect(&self, faults: &[Self::Fault]) -> Effect;
     fn inject(&mut self, faults: &[Self::Fault]);
     fn heal(&mut self, faults: &[Self::Fault]);
 }
@@ -204,6 +204,7 @@ pub(crate) fn run<C: UnderTest>(
     rng: &mut StdRng,
 ) -> History {
     let (requests, initial) = plan.workload.setup();
+    let effect = fixture.as_ref().map(|fixture| fixture.effect(&plan.faults));
     let mut remote = fixture.as_ref().map(|fixture| fixture.remote());
     if plan.workload == Workload::Versions {
         remote = remote.map(versions::create_bucket);
@@ -255,11 +256,13 @@ pub(crate) fn run<C: UnderTest>(
     });
     let mut events: Vec<_> = actors.into_iter().flat_map(Actor::observe).collect();
     events.sort_by_key(|event| event.start);
-    let effect = plan.faults.iter().copied().map(C::effect).max();
     History {
         initial,
         events,
         lease_fault: began.filter(|_| effect >= Some(Effect::LeasesExpire)),
-        new_term: began.filter(|_| effect == Some(Effect::NewTerm)),
+        killed: match effect {
+            Some(Effect::Kill(mount)) => Vec::from_iter(began.map(|at| (Via::Mount(mount), at))),
+            _ => Vec::new(),
+        },
     }
 }

@@ -144,7 +144,7 @@ fn database_survives_kill(journal: &str) {
     let database = bucket.join("data.db");
     let acked = insert_until_killed(&mut cluster, &database, journal);
     cluster.restart();
-    // The locks of the killed mount last until its session ends.
+    // The locks of the killed mount last until the restarted cluster has reported its death.
     let query = |sql: &str| run(&bucket, "sqlite3", &["data.db", ".timeout 120000", sql]);
     assert_eq!(query("PRAGMA integrity_check;"), "ok\n");
     let others = query(&format!(

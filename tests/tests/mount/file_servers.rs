@@ -40,7 +40,6 @@ fn assert_same(case: &str, found: &str, expected: &str) {
 fn compare(scenarios: &[&str]) {
     let (cluster, ext4) = start();
     let buffering = cluster.mount_again_with("relatime");
-    // Its changes are visible to the other mount even if its lease lapses.
     let unbuffered = cluster.mount_again_with("relatime,sync");
     let (one, two) = (
         buffering.path().join("vol/one"),

@@ -1,7 +1,8 @@
 //! `flock`, `fcntl` and OFD locks within one mount and between two.
 
+mod deaths;
 mod failures;
-mod program;
+pub(crate) mod program;
 
 use std::path::PathBuf;
 
@@ -22,7 +23,11 @@ struct TwoMounts {
 
 impl TwoMounts {
     fn start() -> Self {
-        let cluster = Cluster::start(ClusterOptions::default());
+        Self::with(ClusterOptions::default())
+    }
+
+    fn with(options: ClusterOptions) -> Self {
+        let cluster = Cluster::start(options);
         let first = cluster.bucket("vol", "bucket");
         let second = cluster.mount_again();
         let buckets = [first, second.path().join("vol/bucket")];

@@ -10,6 +10,8 @@ mod copies;
 mod delegations;
 mod direct_writes;
 mod disk_cache;
+mod eviction;
+mod exact_reads;
 mod file_servers;
 mod inline_packing;
 mod large_files;

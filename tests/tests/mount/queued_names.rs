@@ -7,10 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::errno::Errno;
-use nix::sys::signal::Signal;
-use nix::unistd::Pid;
 use ozone_tests::shell::{self, errno};
-use ozone_tests::signal::kill;
 use ozone_tests::tree::compare;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
@@ -19,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const FILES: usize = 200;
 
 /// Runs `work` in a new directory until one run needs at most `limit` of the requests `ops`, and returns that
-/// directory. A stall of the machine ends the delegation, so one run may need more.
+/// directory. A stall of the machine interrupts the buffering, so one run may need more.
 pub(crate) fn within_requests(
     cluster: &Cluster,
     bucket: &Path,
@@ -137,120 +134,6 @@ fn a_directory_with_a_queued_entry_is_not_empty() {
     fs::rename(at("other"), at("full/sub")).unwrap();
     assert_eq!(fs::metadata(at("full")).unwrap().nlink(), 3);
     assert_eq!(fs::metadata(&bucket).unwrap().nlink(), 3);
-}
-
-/// Runs `queue` on a second mount, pauses that mount, and runs `meanwhile` on the first one. Repeats both in a new
-/// directory until `meanwhile` returns true because the changes were still queued. Each directory starts with the
-/// files `a` and `b`. Returns the directory on the first mount, and whether fsync on the second one reported a loss.
-fn overtake(
-    cluster: &Cluster,
-    queue: impl Fn(&Path),
-    meanwhile: impl Fn(&Path) -> bool,
-) -> (PathBuf, bool) {
-    let here = cluster.bucket("vol", "bucket");
-    let second = cluster.mount_again();
-    let there = second.path().join("vol/bucket");
-    let pid = Pid::from_raw(second.pid().try_into().unwrap());
-    let mut names = (0..).map(|n| format!("try{n}"));
-    wait_for(TIMEOUT, || {
-        let name = names.next().unwrap();
-        cluster.await_delegation(&there);
-        fs::create_dir(there.join(&name)).unwrap();
-        for file in ["a", "b"] {
-            fs::write(there.join(&name).join(file), file).unwrap();
-        }
-        let root = File::open(second.path()).unwrap();
-        root.sync_all().unwrap();
-        queue(&there.join(&name));
-        kill(pid, Signal::SIGSTOP).unwrap();
-        let overtaken = meanwhile(&here.join(&name));
-        kill(pid, Signal::SIGCONT).unwrap();
-        let lost = root.sync_all().is_err();
-        compare(&here.join(&name), &there.join(&name), "after the pause");
-        match overtaken {
-            true => Ok((here.join(name), lost)),
-            false => Err("the queue was sent before the pause".to_owned()),
-        }
-    })
-}
-
-fn append(path: PathBuf) -> bool {
-    let file = File::options().append(true).open(path);
-    file.is_ok_and(|mut file| file.write_all(b"+").and_then(|()| file.sync_all()).is_ok())
-}
-
-#[test]
-fn a_late_unlink_spares_a_file_that_another_mount_has_written() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let unlink = |dir: &Path| fs::remove_file(dir.join("a")).unwrap();
-    let (dir, lost) = overtake(&cluster, unlink, |dir| append(dir.join("a")));
-    assert_eq!(fs::read_to_string(dir.join("a")).unwrap(), "a+");
-    assert!(lost);
-}
-
-#[test]
-fn a_late_rename_spares_a_target_that_another_mount_has_written() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let rename = |dir: &Path| fs::rename(dir.join("a"), dir.join("b")).unwrap();
-    let write = |dir: &Path| dir.join("a").exists() && append(dir.join("b"));
-    let (dir, lost) = overtake(&cluster, rename, write);
-    assert_eq!(fs::read_to_string(dir.join("a")).unwrap(), "a");
-    assert_eq!(fs::read_to_string(dir.join("b")).unwrap(), "b+");
-    assert!(lost);
-}
-
-#[test]
-fn a_late_unlink_of_a_removed_file_is_no_loss_and_spares_its_successor() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let unlink = |dir: &Path| fs::remove_file(dir.join("a")).unwrap();
-    let replace =
-        |dir: &Path| dir.join("a").exists() && fs::rename(dir.join("b"), dir.join("a")).is_ok();
-    let (dir, lost) = overtake(&cluster, unlink, replace);
-    assert_eq!(fs::read_to_string(dir.join("a")).unwrap(), "b");
-    assert!(!lost);
-}
-
-#[test]
-fn the_original_stays_if_its_queued_copy_is_refused() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let copy_and_remove = |dir: &Path| {
-        fs::write(dir.join("copy"), "a").unwrap();
-        fs::remove_file(dir.join("a")).unwrap();
-    };
-    let take_name = |dir: &Path| File::create_new(dir.join("copy")).is_ok();
-    let (dir, lost) = overtake(&cluster, copy_and_remove, take_name);
-    assert_eq!(fs::read_to_string(dir.join("a")).unwrap(), "a");
-    assert!(lost);
-}
-
-#[test]
-fn a_conflict_does_not_mix_the_old_and_new_content_of_an_overwritten_file() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let overwrite = |dir: &Path| {
-        let mut file = File::options().write(true).open(dir.join("a")).unwrap();
-        file.write_all(b"old and long").unwrap();
-        file.sync_all().unwrap();
-        fs::create_dir(dir.join("taken")).unwrap();
-        file.set_len(0).unwrap();
-        file.write_all_at(b"new", 0).unwrap();
-    };
-    let take_name = |dir: &Path| fs::create_dir(dir.join("taken")).is_ok();
-    let (dir, _) = overtake(&cluster, overwrite, take_name);
-    assert_eq!(fs::read_to_string(dir.join("a")).unwrap(), "new");
-}
-
-#[test]
-fn a_conflict_about_another_file_does_not_undo_a_log_rotation() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let rotate = |dir: &Path| {
-        fs::write(dir.join("taken"), "lost").unwrap();
-        fs::rename(dir.join("a"), dir.join("a.1")).unwrap();
-        fs::write(dir.join("a"), "new").unwrap();
-    };
-    let take_name = |dir: &Path| File::create_new(dir.join("taken")).is_ok();
-    let (dir, _) = overtake(&cluster, rotate, take_name);
-    let read = |name| fs::read_to_string(dir.join(name)).unwrap();
-    assert_eq!([read("a.1"), read("a")], ["a", "new"]);
 }
 
 #[test]

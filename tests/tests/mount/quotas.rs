@@ -4,22 +4,21 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::time::Duration;
 
 use nix::errno::Errno;
-use nix::sys::signal::Signal;
 use nix::sys::statvfs::statvfs;
-use nix::unistd::Pid;
+use ozone_tests::cluster::{EVICTION_TIMEOUT, Paused};
 use ozone_tests::content::{number, rng};
 use ozone_tests::s3::S3;
 use ozone_tests::shell::errno;
-use ozone_tests::signal::kill;
 use ozone_tests::tree::Change;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 use serde_json::Value;
 
 const MIB: u64 = 1 << 20;
-const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn run(cluster: &Cluster, line: &str) -> String {
     let output = cluster.ozone(&line.split(' ').collect::<Vec<_>>());
@@ -119,12 +118,19 @@ fn the_create_that_exceeds_a_quota_fails_itself_in_a_delegated_bucket() {
 }
 
 #[test]
-fn the_reservation_of_a_stopped_mount_ends_with_its_session() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+fn a_write_that_needs_the_reservation_of_a_paused_mount_waits_for_its_eviction() {
+    // Longer than a change waits for the reservation of a live mount.
+    let silence = Duration::from_secs(20);
+    let cluster = Cluster::start(ClusterOptions::single_replica().evicting_after(silence));
     let bucket = cluster.bucket("vol", "bucket");
+    // The mounts share only the quota.
+    for dir in ["paused", "live"] {
+        fs::create_dir(bucket.join(dir)).unwrap();
+    }
+    File::create(bucket.join("live/file")).unwrap();
     cluster.sh("bucket setquota vol/bucket --space-quota 16MB");
     let other = cluster.mount_again();
-    let file = File::create(other.path().join("vol/bucket/first")).unwrap();
+    let file = File::create(other.path().join("vol/bucket/paused/file")).unwrap();
     wait_for(TIMEOUT, || {
         file.write_all_at(&[1; 4096], 0).unwrap();
         (cluster.om_requests("ReserveQuota") > 0)
@@ -132,10 +138,8 @@ fn the_reservation_of_a_stopped_mount_ends_with_its_session() {
             .ok_or("no reservation".to_owned())
     });
     file.sync_all().unwrap();
-    let pid = Pid::from_raw(other.pid().cast_signed());
-    kill(pid, Signal::SIGSTOP).unwrap();
-    let written = fill(&bucket.join("second"), 4096 * 45);
-    kill(pid, Signal::SIGCONT).unwrap();
+    let _paused = Paused::new(other.pid());
+    let written = fill(&bucket.join("live/file"), 4096 * 45);
     assert_eq!(written, (16 * MIB - 4096) / (4096 * 45) * (4096 * 45));
 }
 
@@ -449,23 +453,24 @@ fn the_bytes_of_an_open_file_in_an_object_store_keep_their_quota_from_other_writ
 }
 
 #[test]
-fn a_stopped_mount_loses_the_quota_of_its_uploads_but_not_a_small_file_that_still_fits() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+fn an_evicted_mount_loses_the_quota_of_its_uploads_but_not_a_small_file_that_still_fits() {
+    let cluster = Cluster::start(ClusterOptions::single_replica().evicting_after(EVICTION_TIMEOUT));
     let store = object_store(&cluster, "--space-quota 1MB");
+    let rival = File::create(cluster.bucket("vol", "files").join("lock")).unwrap();
+    rival.sync_all().unwrap();
     let other = cluster.mount_again();
+    let held = File::open(other.path().join("vol/files/lock")).unwrap();
+    held.lock().unwrap();
     let [closed, mut continued] = ["closed", "continued"].map(|name| {
         let mut file = File::create(other.path().join("vol/store").join(name)).unwrap();
         file.write_all(b"kept").unwrap();
         file
     });
-    let pid = Pid::from_raw(other.pid().cast_signed());
-    kill(pid, Signal::SIGSTOP).unwrap();
-    wait_for(TIMEOUT, || {
-        let written = fs::write(store.join("all"), vec![1; MIB as usize]);
-        written.map_err(|error| error.to_string())
-    });
+    let paused = Paused::new(other.pid());
+    rival.lock().unwrap();
+    fs::write(store.join("all"), vec![1; MIB as usize]).unwrap();
     fs::remove_file(store.join("all")).unwrap();
-    kill(pid, Signal::SIGCONT).unwrap();
+    drop(paused);
     closed.sync_all().unwrap();
     continued.write_all(b" too").unwrap();
     continued.sync_all().unwrap();

@@ -6,13 +6,12 @@ use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use nix::sys::signal::Signal;
-use nix::unistd::Pid;
-use ozone_tests::cluster::SecondMount;
+use ozone_tests::cluster::{Paused, SecondMount};
 use ozone_tests::s3::S3;
-use ozone_tests::signal::kill;
-use ozone_tests::wait::wait_for;
+use ozone_tests::wait::{outlast, wait_for};
 use ozone_tests::{Cluster, ClusterOptions};
+
+use crate::locks::program::Program;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const CONTENT: &str = "content";
@@ -65,22 +64,11 @@ impl Shared {
                 .ok_or(format!("{sent} of {ops:?}"))
         });
     }
-
-    fn while_paused(&self, work: impl FnOnce()) {
-        let pid = Pid::from_raw(self.second.pid().cast_signed());
-        kill(pid, Signal::SIGSTOP).unwrap();
-        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
-        kill(pid, Signal::SIGCONT).unwrap();
-        outcome.unwrap();
-    }
 }
 
 /// The calls of `tar x`, and a truncation.
 fn unpack(path: &Path) {
-    fill(File::create_new(path).unwrap());
-}
-
-fn fill(mut file: File) {
+    let mut file = File::create_new(path).unwrap();
     file.write_all(format!("{CONTENT} and more").as_bytes())
         .unwrap();
     file.set_len(CONTENT.len() as u64).unwrap();
@@ -151,42 +139,55 @@ fn every_other_client_sees_a_closed_file_in_a_shared_directory() {
     drop(file);
     assert_eq!(fs::metadata(here.join("renamed")).unwrap().len(), 3);
 
-    // A listing does not fence the writer.
+    // A reader waits for a paused writer, also beyond its lease.
     let late = new("late");
-    shared.while_paused(|| assert!(fs::read_dir(here).unwrap().count() >= 6));
-    File::open(there).unwrap().sync_all().unwrap();
-    assert_unpacked(&late);
+    let paused = Paused::new(shared.second.pid());
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert_unpacked(&late));
+        outlast(Duration::from_secs(2), || ());
+        drop(paused);
+    });
 }
 
 #[test]
-fn a_closed_new_file_of_a_paused_mount_survives_readers_but_overwrites_no_writer() {
-    let (shared, mut attempt) = (Shared::start(), 0);
-    // On a busy machine the queue may be sent before the pause.
-    wait_for(TIMEOUT, || {
-        attempt += 1;
-        let names = ["read", "written"].map(|name| format!("{name}{attempt}"));
-        let [read, written] = names.each_ref().map(|name| shared.here.join(name));
-        shared.contend();
-        let dir = File::open(&shared.there).unwrap();
-        let files = names.map(|name| File::create_new(shared.there.join(name)).unwrap());
-        dir.sync_all().unwrap();
-        files.into_iter().for_each(fill);
-        let mut writer = None;
-        shared.while_paused(|| {
-            let is_empty = |path: &Path| fs::read(path).unwrap().is_empty();
-            if is_empty(&read) && is_empty(&written) {
-                let file = File::options().write(true).open(&written).unwrap();
-                writer.insert(file).write_all(b"new").unwrap();
-            }
-        });
-        // Sends the queue, and fails for the second file.
-        let _ = dir.sync_all();
-        let writer = writer.ok_or("the content was not queued".to_owned())?;
-        writer.sync_all().unwrap();
-        assert_eq!(fs::read(&written).unwrap(), b"new");
-        assert_unpacked(&read);
-        Ok(())
-    });
+fn stat_listings_head_and_snapshots_show_the_buffered_writes_of_an_open_file() {
+    let shared = Shared::start();
+    let s3 = S3::of(&shared.cluster, "user");
+    let log = shared.here.join("log");
+    // A command of the test would inherit the descriptor, and flush it.
+    let writer = Program::start(&shared.there.join("log"), "start() or os.fsync(fd)");
+    let mut size = 0;
+    let mut append = || {
+        size += 1;
+        writer.run(&format!("write('x' * {size})"));
+        size
+    };
+    for _ in 0..2 {
+        let size: u64 = append();
+        assert_eq!(fs::metadata(&log).unwrap().len(), size);
+
+        let size = append();
+        let entry = fs::read_dir(&shared.here).unwrap().next().unwrap().unwrap();
+        assert_eq!(entry.metadata().unwrap().len(), size);
+
+        let size = append().to_string();
+        assert_eq!(s3.call("GET", "/bucket", b"").element("Size"), size);
+
+        let size = append().to_string();
+        let head = s3.call("HEAD", "/bucket/log", b"");
+        assert_eq!(head.header("content-length"), Some(size.as_str()));
+        let condition = [("if-match", head.header("etag").unwrap())];
+        let get = s3.call_with_headers(("GET", "/bucket/log", &[]), &condition, b"");
+        assert_eq!((get.status, get.body.len().to_string()), (200, size));
+
+        let size = append();
+        let name = format!("snap{size}");
+        shared
+            .cluster
+            .sh(&format!("snapshot create s3v/bucket {name}"));
+        let frozen = fs::read(shared.here.join(format!(".snapshot/{name}/log")));
+        assert_eq!(frozen.unwrap().len() as u64, size);
+    }
 }
 
 #[test]
@@ -229,11 +230,11 @@ fn two_mounts_open_cached_files_without_requests_until_a_writer_comes() {
     fs::rename(here.join("written"), here.join("replaced")).unwrap();
 
     cache(&names[3..]);
-    let (reader, unlinked_late, mut writer) = (open("written late"), open("unlinked late"), None);
-    shared.while_paused(|| {
-        fs::remove_file(here.join("unlinked late")).unwrap();
-        writer = Some(overwrite("written late"));
-    });
+    let (reader, unlinked_late) = (open("written late"), open("unlinked late"));
+    let paused = Paused::new(shared.second.pid());
+    fs::remove_file(here.join("unlinked late")).unwrap();
+    let _late_writer = overwrite("written late");
+    drop(paused);
     assert_eq!(reader.metadata().unwrap().len(), 11);
     // Needs a lease, and so the end of the cache reset.
     shared.cluster.await_delegation(there);

@@ -21,12 +21,11 @@ struct Shared {
     cluster: Cluster,
 }
 
-/// The mounts buffer nothing, because buffered changes become visible late when a lease expires under load.
 fn shared() -> Shared {
     let cluster = Cluster::start(ClusterOptions::default());
     cluster.sh("volume create s3v");
     cluster.sh("bucket create s3v/bucket --layout FILE_SYSTEM_OPTIMIZED");
-    let mounts = [(); 2].map(|()| cluster.mount_again_with("sync"));
+    let mounts = [(); 2].map(|()| cluster.mount_again());
     Shared {
         dirs: mounts
             .each_ref()
@@ -248,7 +247,6 @@ fn a_mount_shows_its_own_change_of_a_size_once_another_mount_has() {
     for (what, grow) in ways {
         let paths = shared.dirs.each_ref().map(|dir| dir.join(what));
         let writer = File::create_new(&paths[0]).unwrap();
-        // Ends the write delegation.
         let _reader = File::open(&paths[1]).unwrap();
         let [a, b] = paths
             .each_ref()

@@ -1,20 +1,17 @@
 //! Write-back under a directory delegation: buffered changes are durable after fsync, and always visible to other clients.
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use nix::errno::Errno;
 use nix::fcntl::{RenameFlags, renameat2};
-use nix::sys::signal::Signal;
 use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
-use nix::unistd::Pid;
+use ozone_tests::cluster::{EVICTION_MESSAGE, EVICTION_TIMEOUT};
 use ozone_tests::content::rounds;
-use ozone_tests::signal::kill;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
@@ -160,41 +157,6 @@ fn replacing_a_file_by_renaming_leaves_the_old_content_or_the_new() {
     }
 }
 
-#[test]
-fn directory_fsync_reports_a_lost_create_once_per_handle() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let here = cluster.bucket("vol", "bucket");
-    let second = cluster.mount_again();
-    let there = second.path().join("vol/bucket");
-    let pid = Pid::from_raw(second.pid().try_into().unwrap());
-    // The second mount buffers a mkdir, and the first creates the same name while the second is paused. Retry if the
-    // buffered mkdir was committed first.
-    let (handles, name) = (0..10)
-        .find_map(|n| {
-            let name = format!("name{n}");
-            cluster.await_delegation(&there);
-            let handles = [&there, &there].map(|dir| File::open(dir).unwrap());
-            fs::create_dir(there.join(&name)).unwrap();
-            kill(pid, Signal::SIGSTOP).unwrap();
-            let created = fs::create_dir(here.join(&name));
-            kill(pid, Signal::SIGCONT).unwrap();
-            match created {
-                Err(error) if error.kind() == ErrorKind::AlreadyExists => None,
-                created => created.map(|()| Some((handles, name))).unwrap(),
-            }
-        })
-        .expect("a buffered mkdir");
-    for handle in &handles {
-        let errno = handle.sync_all().unwrap_err().raw_os_error();
-        assert_eq!(errno, Some(Errno::EEXIST as i32));
-        handle.sync_all().unwrap();
-    }
-    assert_eq!(
-        fs::metadata(there.join(&name)).unwrap().ino(),
-        fs::metadata(here.join(&name)).unwrap().ino()
-    );
-}
-
 /// Creates and fsyncs files until the cluster is killed. Sends each durable path to `done`.
 fn create_durably(dir: &Path, writer: usize, done: &mpsc::Sender<PathBuf>) {
     for n in 0.. {
@@ -244,14 +206,16 @@ fn fsynced_new_files_survive_kill() {
 
 #[test]
 fn buffered_creates_survive_a_pause_of_the_whole_cluster() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::default().evicting_after(EVICTION_TIMEOUT));
     let bucket = cluster.bucket("vol", "bucket");
     cluster.await_delegation(&bucket);
     populate(&bucket.join("dir"), 200);
-    // Longer than the session timeout.
-    cluster.pause(Duration::from_secs(12));
+    cluster.pause(EVICTION_TIMEOUT + Duration::from_secs(2));
+    // The command is a rival, but the pause of the OM does not count as silence.
+    let key = cluster.sh("key cat vol/bucket/dir/199");
+    assert_eq!(key, content(199));
     check(&bucket.join("dir"), 200);
-    assert!(!cluster.log().contains("session is silent"));
+    assert!(!cluster.log().contains(EVICTION_MESSAGE));
 }
 
 #[test]

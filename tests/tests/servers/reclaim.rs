@@ -11,6 +11,7 @@ use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use ozone_tests::blocks;
+use ozone_tests::cluster::Paused;
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::signal::kill;
 use ozone_tests::wait::wait_for;
@@ -176,19 +177,22 @@ fn a_file_removed_while_another_mount_is_paused_frees_its_bytes() {
 }
 
 #[test]
-fn an_unlinked_file_of_a_killed_mount_frees_its_bytes_after_the_retention() {
+fn an_unlinked_file_of_a_silent_mount_frees_its_bytes_after_the_retention() {
     let mut cluster = cluster();
     cluster.stop();
-    cluster.set("ozone.om.session.retention=1s");
+    cluster.set("ozone.om.session.retention=10s");
     cluster.restart();
     let path = cluster.bucket("vol", "bucket").join("key");
     put(&cluster, "vol/bucket/key", &bytes(1, 4 * MIB));
     wait_until_used(&cluster, |used| used >= 3 * 4 * MIB as u64);
-    let mut second = cluster.mount_again();
-    let _open = File::open(second.path().join("vol/bucket/key")).unwrap();
+    let second = cluster.mount_again();
+    let open = File::open(second.path().join("vol/bucket/key")).unwrap();
     fs::remove_file(&path).unwrap();
-    second.kill9();
+    let paused = Paused::new(second.pid());
     wait_until_used(&cluster, |used| used <= PROBE_BYTES);
+    drop(paused);
+    drop(open);
+    drop(second);
     cluster.stop();
 }
 

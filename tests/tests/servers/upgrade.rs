@@ -1,6 +1,7 @@
 //! Rolling upgrades, the way back, and finalization.
 
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,6 +10,7 @@ use std::thread::JoinHandle;
 use nix::sys::signal::Signal;
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::refused::assert_refused;
+use ozone_tests::s3::{Gateway, S3};
 use ozone_tests::scms::{ALL, Scms, TIMEOUT};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, Refused};
@@ -84,7 +86,7 @@ fn the_layouts_wait_for_a_finalization_that_all_members_answer() {
     cluster.succeed(&["fs", "-touch", "/vol1/bucket1/later"]);
 }
 
-/// Writes, reads and replaces files until it is dropped or finished.
+/// Writes and reads files through S3, and replaces one with the shell, until it is dropped or finished.
 struct Load {
     written: Arc<AtomicUsize>,
     thread: JoinHandle<usize>,
@@ -95,15 +97,23 @@ fn content(n: usize) -> Vec<u8> {
 }
 
 impl Load {
-    fn start(dir: PathBuf) -> Self {
+    /// The shell stays that of the release that the cluster runs now.
+    fn start(cluster: &Daemons, s3: S3) -> Self {
+        let local = cluster.dir().join("content");
+        let mut replace = cluster.command(&["fs", "-put", "-f"]);
+        replace.arg(&local).arg("/s3v/bucket/replaced");
         let written = Arc::new(AtomicUsize::new(0));
         let counter = Arc::downgrade(&written);
         let thread = std::thread::spawn(move || {
             let mut n = 0;
             while let Some(counter) = counter.upgrade() {
-                write_durably(&dir.join(n.to_string()), &content(n)).unwrap();
-                write_durably(&dir.join("replaced"), &content(n)).unwrap();
-                assert!(fs::read(dir.join((n / 2).to_string())).unwrap() == content(n / 2));
+                let put = s3.call("PUT", &format!("/bucket/{n}"), &content(n));
+                assert_eq!(put.status, 200, "{}", put.text);
+                fs::write(&local, content(n)).unwrap();
+                let replaced = replace.output().unwrap();
+                assert!(replaced.status.success(), "{replaced:?}");
+                let get = s3.call("GET", &format!("/bucket/{}", n / 2), &[]);
+                assert!(get.body == content(n / 2), "{} of {}", get.status, n / 2);
                 n += 1;
                 counter.store(n, Ordering::Relaxed);
             }
@@ -120,7 +130,7 @@ impl Load {
             let count = self.written.load(Ordering::Relaxed);
             (count > last).then_some(()).ok_or(format!("{count} files"))
         });
-        let read = cluster.ozone(&["sh", "key", "cat", &format!("vol/bucket/{last}")]);
+        let read = cluster.ozone(&["sh", "key", "cat", &format!("s3v/bucket/{last}")]);
         assert!(
             read.stdout == content(last),
             "{}",
@@ -163,6 +173,26 @@ fn start_secure(binary: &Path) -> Scms {
     cluster
 }
 
+fn start_gateway(cluster: &Daemons) -> Gateway {
+    let file = cluster.dir().join("gateway.pem").display().to_string();
+    cluster.succeed(&["admin", "cert", "gateway", &file, "--host", "127.0.0.1"]);
+    let certificate = format!("--set=ozone.security.client.certificate.file={file}");
+    Gateway::start_with(cluster, "root", &[&certificate])
+}
+
+/// Asserts that a mount of `binary` ends with a message that has `words`.
+fn assert_mount_refused(cluster: &mut Daemons, binary: Option<&PathBuf>, words: &str) {
+    cluster.set_binary(binary.cloned());
+    let earlier = cluster.log(Daemon::Mount).len();
+    cluster.spawn(Daemon::Mount);
+    let status = wait_for(TIMEOUT, || {
+        let status = cluster.ended(Daemon::Mount);
+        status.ok_or("the mount is not refused".to_owned())
+    });
+    let log = cluster.log(Daemon::Mount).split_off(earlier);
+    assert!(!status.success() && log.contains(words), "{status}: {log}");
+}
+
 /// Kills and restarts the servers of one host.
 fn restart_host(cluster: &mut Scms, n: usize, load: &Load) {
     cluster.kill9(n);
@@ -181,11 +211,16 @@ fn restart_host(cluster: &mut Scms, n: usize, load: &Load) {
 fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() {
     let old = PathBuf::from(std::env::var_os("OLD_BINARY").expect("OLD_BINARY"));
     let mut cluster = start_secure(&old);
-    let bucket = cluster.daemons.bucket("vol", "bucket");
-    let secret = cluster.daemons.succeed(&["s3", "getsecret"]);
-    assert!(secret.contains("awsSecret"), "{secret}");
-    let load = Load::start(bucket.clone());
+    let bucket = cluster.daemons.bucket("s3v", "bucket");
+    write_durably(&bucket.join("log"), b"first ").unwrap();
+    let open_log = || fs::File::options().append(true).open(bucket.join("log"));
+    let gateway = start_gateway(&cluster.daemons);
+    let load = Load::start(&cluster.daemons, gateway.s3.clone());
     for (binary, snapshot) in [(None, "new"), (Some(&old), "old"), (None, "again")] {
+        cluster.daemons.stop(Daemon::Mount);
+        if binary.is_none() {
+            assert_mount_refused(&mut cluster.daemons, None, "upgrade the OMs");
+        }
         cluster.daemons.set_binary(binary.cloned());
         for n in ALL {
             if binary.is_none() {
@@ -193,14 +228,34 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
             }
             restart_host(&mut cluster, n, &load);
         }
+        if binary.is_none() {
+            assert_mount_refused(&mut cluster.daemons, Some(&old), "mount it again");
+            cluster.daemons.set_binary(None);
+        }
+        cluster.daemons.start_one(Daemon::Mount);
+        write!(open_log().unwrap(), "{snapshot} ").unwrap();
         cluster
             .daemons
-            .succeed(&["sh", "snapshot", "create", "vol/bucket", snapshot]);
+            .succeed(&["sh", "snapshot", "create", "s3v/bucket", snapshot]);
     }
+
+    // The mount keeps its session and its open file from here on.
+    let mut log = open_log().unwrap();
+    write!(log, "unfinalized ").unwrap();
+    let leader = cluster.daemons.om_leader();
+    restart_host(&mut cluster, leader, &load);
     assert_unfinalized(&cluster.daemons);
     finalize(&cluster.daemons);
-    restart_host(&mut cluster, 1, &load);
+    write!(log, "finalized").unwrap();
+    let leader = cluster.daemons.om_leader();
+    restart_host(&mut cluster, leader, &load);
     wait_for_state(&cluster.daemons, "FINALIZED");
+    assert_eq!(
+        gateway.s3.call("GET", "/bucket/log", &[]).body,
+        b"first new old again unfinalized finalized"
+    );
+    log.sync_all().unwrap();
+    drop(log);
 
     let om = Daemon::OmNode(2);
     cluster.daemons.set_binary(Some(old));

@@ -14,7 +14,8 @@ const ANYTHING: &[&str] = &["ozone", "tests-wire", "simulation"];
 /// Crates of this workspace that `name` may depend on; `None` when any.
 fn allowed(name: &str) -> Option<&'static [&'static str]> {
     match name {
-        "workspace-hack" | "cipher" | "common" | "s3-client" | "lease-model" => Some(&[]),
+        "workspace-hack" | "cipher" | "common" | "s3-client" => Some(&[]),
+        "lease-model" => Some(&["model"]),
         "proto" => Some(&["cipher"]),
         "tables" => Some(&["proto", "common", "kv"]),
         "model" => Some(&["proto"]),

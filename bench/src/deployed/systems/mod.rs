@@ -62,7 +62,9 @@ impl Kind {
             | Group::Quota
             | Group::Existing
             | Group::EightMounts
-            | Group::Shared => !matches!(self, Self::Peer(_)),
+            | Group::Shared
+            | Group::FollowedLog
+            | Group::Strided => !matches!(self, Self::Peer(_)),
             Group::Multipart => self != Self::Peer(Peer::Moosefs),
             Group::Alone
             | Group::Neighbour

@@ -19,15 +19,27 @@ pub(crate) struct FileHandle {
     pub(crate) writable: bool,
     /// Whether writes bypass the page cache.
     pub(crate) direct: bool,
+    /// Whether a close may store the file in the page cache. Such a handle has no mapping.
+    pub(crate) populates: bool,
     /// Whether a descriptor was closed, so that the handle's release probably follows.
     pub(crate) closing: AtomicBool,
     /// The file's count of write-back errors when this handle last reported one.
     pub(crate) failures_seen: AtomicU64,
     /// The same for close, which reports each failure once by itself.
     pub(crate) failures_closed: AtomicU64,
+    /// The file's count of evictions at the open.
+    pub(crate) evictions: u32,
 }
 
 impl FileHandle {
+    /// Fails with EIO once the file has lost changes or locks with a session, as if this handle's process had crashed.
+    pub(crate) fn check_not_evicted(&self) -> Result<()> {
+        match self.evictions == self.inode.eviction_count() {
+            true => Ok(()),
+            false => Err(Errno::EIO.into()),
+        }
+    }
+
     /// Fails from a loss of written data until fsync has reported it: further writes would leave a gap in the file.
     pub(crate) fn check_no_loss(&self) -> Result<()> {
         self.inode
@@ -52,6 +64,7 @@ enum Handle {
 pub(crate) struct HandleTable {
     /// Whether the kernel allows mmap on direct I/O handles.
     direct_mmap: AtomicBool,
+    always_direct: bool,
     handles: DashMap<u64, Handle>,
 }
 
@@ -86,6 +99,12 @@ impl HandleTable {
             Handle::File(file) => Ok(file),
             Handle::Dir(_) => Err(Errno::EBADF.into()),
         }
+    }
+
+    /// Like [`Self::file`], for a call that uses the content.
+    pub(crate) fn usable_file(&self, number: u64) -> Result<Arc<FileHandle>> {
+        let file = self.file(number)?;
+        file.check_not_evicted().map(|()| file)
     }
 
     /// Fails unless `number` is an open directory.

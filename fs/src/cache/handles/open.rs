@@ -24,13 +24,77 @@ pub(crate) fn is_writable(flags: i32) -> bool {
     flags & libc::O_ACCMODE != libc::O_RDONLY
 }
 
-/// Whether these flags favour direct I/O, which saves a page-by-page copy into the page cache (docs/adr/0006).
-/// Synchronous writers gain nothing from it, and rely on the kernel's fsync after each cached write.
-fn is_direct(flags: i32) -> bool {
-    flags & libc::O_ACCMODE == libc::O_WRONLY && flags & (libc::O_SYNC | libc::O_DSYNC) == 0
+fn is_write_only(flags: i32) -> bool {
+    flags & libc::O_ACCMODE == libc::O_WRONLY
+}
+
+/// The properties of the mount and its kernel.
+#[derive(Clone, Copy, Default)]
+struct Support {
+    /// The option `direct_io`.
+    always_direct: bool,
+    /// Whether a direct handle can have shared mappings (Linux 6.6).
+    direct_mmap: bool,
+}
+
+impl Support {
+    /// Whether the user asks for direct I/O, on any kind of file.
+    fn is_requested(self, flags: i32) -> bool {
+        self.always_direct || (flags & libc::O_DIRECT != 0 && self.keeps_mappings(flags))
+    }
+
+    /// Whether direct I/O would take no mapping from a handle.
+    fn keeps_mappings(self, flags: i32) -> bool {
+        self.direct_mmap || is_write_only(flags)
+    }
+}
+
+/// The state of a file when it is opened.
+#[derive(Clone, Copy, Default)]
+struct Sharing {
+    /// Another client has the file open for writing.
+    has_other_writer: bool,
+    /// The kernel's size of the file may be stale, or may soon be.
+    is_size_uncertain: bool,
+    /// Other handles on this mount use the page cache.
+    uses_page_cache: bool,
+}
+
+/// Whether a new handle bypasses the page cache (docs/adr/0006). Only then are its reads independent of the kernel's
+/// size of the file. FUSE cannot change the choice later.
+fn is_direct(flags: i32, sharing: Sharing, support: Support) -> bool {
+    // The page cache would split an append at page boundaries, and keep it at an offset that may be out of date.
+    let appends = flags & libc::O_APPEND != 0 && is_writable(flags);
+    let follows = sharing.is_size_uncertain && !is_writable(flags);
+    // Saves a copy. Synchronous writers gain nothing from that.
+    let streams = is_write_only(flags)
+        && flags & (libc::O_SYNC | libc::O_DSYNC) == 0
+        && !sharing.uses_page_cache;
+    let is_better = sharing.has_other_writer || appends || follows || streams;
+    support.is_requested(flags) || (is_better && support.keeps_mappings(flags))
 }
 
 impl HandleTable {
+    /// With `always_direct`, no handle uses the page cache.
+    pub(crate) fn new(always_direct: bool) -> Self {
+        Self {
+            always_direct,
+            ..Self::default()
+        }
+    }
+
+    fn support(&self) -> Support {
+        Support {
+            always_direct: self.always_direct,
+            direct_mmap: self.has_direct_mmap(),
+        }
+    }
+
+    /// Whether the flags of an open or the mount's options ask for direct I/O.
+    pub(crate) fn is_direct_requested(&self, flags: i32) -> bool {
+        self.support().is_requested(flags)
+    }
+
     /// Sets whether the kernel allows mmap on direct I/O handles.
     pub(crate) fn set_direct_mmap(&self, direct_mmap: bool) {
         self.direct_mmap.store(direct_mmap, Ordering::Relaxed);
@@ -47,24 +111,19 @@ impl HandleTable {
     }
 
     pub(crate) fn open(&self, inode: &Arc<Inode>, flags: i32) -> Opened {
-        let direct_mmap = self.has_direct_mmap();
-        let write_only = flags & libc::O_ACCMODE == libc::O_WRONLY;
-        // The page cache would split an append at page boundaries, and keep it at an offset that may be out of date.
-        let appends =
-            flags & libc::O_APPEND != 0 && is_writable(flags) && (write_only || direct_mmap);
-        let direct = appends || (is_direct(flags) && !inode.uses_page_cache());
-        inode.add_handle(direct && write_only);
         let (version, grows) = inode.with_row(|row| (row.data_version, row.hsync_client != 0));
         let empty = inode.attr().size == 0;
         let size_stale = inode.has_unreported_size();
+        let sharing = Sharing {
+            has_other_writer: inode.has_other_writer(),
+            is_size_uncertain: size_stale || empty || grows || inode.recently_resized(),
+            uses_page_cache: inode.uses_page_cache(),
+        };
+        let direct = is_direct(flags, sharing, self.support());
+        inode.add_handle(direct);
         let overtakes =
             inode.open_may_find_old_pages() || !inode.unfinished_invalidations().is_empty();
         let keep_cache = !size_stale && inode.cache(version) && !overtakes;
-        // Cached reads stop at the kernel's file size, which may be stale: the kernel discards a size that an
-        // invalidation has overtaken. Direct reads ignore that size.
-        let size_uncertain = !is_writable(flags)
-            && direct_mmap
-            && (size_stale || empty || grows || inode.recently_resized());
         // Earlier losses are reported by the handles that were open then, if any is left.
         let failures = match inode.is_open_once() {
             true => inode.failures_reported(),
@@ -74,14 +133,63 @@ impl HandleTable {
             inode: inode.clone(),
             writable: is_writable(flags),
             direct,
+            populates: direct && is_write_only(flags) && !sharing.has_other_writer,
             closing: AtomicBool::new(false),
             failures_seen: AtomicU64::new(failures),
             failures_closed: AtomicU64::new(failures),
+            evictions: inode.eviction_count(),
         };
         Opened {
             handle: self.add_file(handle),
             keep_cache,
-            direct: direct || size_uncertain,
+            direct,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::libc::{O_APPEND, O_DIRECT, O_RDONLY, O_RDWR, O_SYNC, O_WRONLY};
+
+    use super::*;
+
+    #[test]
+    fn the_cache_mode_follows_from_flags_sharing_and_support() {
+        let alone = Sharing::default();
+        let (mut written, mut resized, mut cached) = (alone, alone, alone);
+        written.has_other_writer = true;
+        resized.is_size_uncertain = true;
+        cached.uses_page_cache = true;
+        // Whether the handle is direct before Linux 6.6, and since.
+        let cases = [
+            (O_RDONLY, alone, [false, false]),
+            (O_RDWR, alone, [false, false]),
+            (O_WRONLY, alone, [true, true]),
+            (O_WRONLY | O_SYNC, alone, [false, false]),
+            (O_WRONLY, cached, [false, false]),
+            (O_WRONLY | O_APPEND, cached, [true, true]),
+            (O_RDWR | O_APPEND, alone, [false, true]),
+            (O_RDONLY | O_APPEND, alone, [false, false]),
+            (O_RDONLY | O_DIRECT, alone, [false, true]),
+            (O_RDWR | O_DIRECT, cached, [false, true]),
+            (O_WRONLY | O_DIRECT | O_SYNC, cached, [true, true]),
+            (O_RDONLY, written, [false, true]),
+            (O_RDWR | O_SYNC, written, [false, true]),
+            (O_RDONLY, resized, [false, true]),
+            (O_RDWR, resized, [false, false]),
+        ];
+        for (case, (flags, sharing, expected)) in cases.into_iter().enumerate() {
+            let modes = |always_direct| {
+                [false, true].map(|direct_mmap| {
+                    let support = Support {
+                        always_direct,
+                        direct_mmap,
+                    };
+                    is_direct(flags, sharing, support)
+                })
+            };
+            assert_eq!(modes(false), expected, "case {case}");
+            assert_eq!(modes(true), [true, true], "case {case}");
         }
     }
 }

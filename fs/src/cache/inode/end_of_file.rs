@@ -7,6 +7,14 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// Assumption: a request that arrives this long after an invalidation was made after it.
 pub(crate) const MAX_QUEUE_DELAY: Duration = Duration::from_secs(1);
 
+/// A size of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SeenSize {
+    pub(crate) bytes: u64,
+    /// When another client last resized the file. In between, the kernel may have had a smaller size.
+    pub(super) resized: Option<Duration>,
+}
+
 /// The end of one file in the kernel's page cache. Times are monotonic.
 #[derive(Debug, Default)]
 pub(crate) struct EndOfFile {
@@ -20,6 +28,10 @@ pub(crate) struct EndOfFile {
     pub(crate) held_until: Duration,
     /// The size before the last truncation on this mount, and when that was answered: `Duration::MAX` until then.
     pub(crate) truncation: Option<(u64, Duration)>,
+    /// Whether the pages were ever invalidated, as they are when another client writes.
+    pub(crate) was_invalidated: bool,
+    /// The size to which the mount has last raised the kernel's.
+    pub(crate) raised: Option<SeenSize>,
     /// The invalidations of pages that continue in the background.
     unfinished: Vec<CancellationToken>,
     /// Set while an invalidation is past its deadline: whether another must follow it.

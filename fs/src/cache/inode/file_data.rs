@@ -20,12 +20,16 @@ pub(crate) struct FileData {
     pub(crate) buffer: Mutex<WriteBuffer>,
     /// The end of the file in the kernel's page cache.
     pub(crate) end: Mutex<EndOfFile>,
+    /// Keeps a truncation on this mount apart from `Invalidator::raise_size`, which could undo it in the kernel.
+    pub(crate) kernel_size: tokio::sync::Mutex<()>,
     /// Counts the starts and ends of reads for the page cache.
     pub(crate) page_reads: AtomicU64,
     /// Locked while a system call changes the size at the OM. Holds the last such call.
     pub(crate) resize: tokio::sync::Mutex<Option<AnsweredCall>>,
     /// The right to buffer writes.
     pub(crate) delegation: Mutex<Delegation>,
+    /// Held while a write waits for a delegation, or is committed without one.
+    pub(crate) unadmitted: tokio::sync::Mutex<()>,
     /// Writes to datanodes. Locked for a whole flush, so that flushes are ordered.
     pub(crate) writer: tokio::sync::Mutex<Option<FileWriter>>,
     /// Held while the mount populates the kernel's page cache for the file.
@@ -34,6 +38,8 @@ pub(crate) struct FileData {
     pub(crate) commit_queued: tokio::sync::Notify,
     /// Set while the write-back queue waits for the flush to repeat a refused commit. Receives whether it succeeded.
     pub(crate) retry: Mutex<Option<tokio::sync::oneshot::Sender<bool>>>,
+    /// Whether a flush has timed out, and the OM may still apply its commit.
+    pub(crate) may_commit_late: AtomicBool,
     /// Whether a program has called fsync on the file.
     pub(crate) was_synced: AtomicBool,
     /// Reads committed data. Created by the first read.

@@ -11,7 +11,7 @@ pub(crate) mod row_cache;
 pub(crate) mod table;
 mod write_delegation;
 
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -73,6 +73,7 @@ pub(crate) struct Inode {
     data: OnceLock<Box<FileData>>,
     names: OnceLock<Box<Mutex<NameCache>>>,
     failures: OnceLock<Box<Mutex<Failures>>>,
+    evictions: AtomicU32,
     leases: Arc<Leases>,
     /// Number of changes in progress during which the kernel locks this directory, or a page of this file.
     pub(crate) changing: AtomicU32,
@@ -143,6 +144,8 @@ struct InodeState {
     queued_truncations: u32,
     /// Whether the lease includes a read delegation.
     read_delegated: bool,
+    /// Whether another session had the file open for writing at the last open.
+    has_other_writer: bool,
     /// Whether an open without the OM has begun, and has no handle yet.
     opening_locally: bool,
     /// Until when the OM keeps the unlinked file for the kernel's references, on the clock of leases.
@@ -198,6 +201,7 @@ impl Inode {
             settled_at: 0,
             queued_truncations: 0,
             read_delegated: false,
+            has_other_writer: false,
             opening_locally: false,
             kept_until: Duration::ZERO,
             last_used: 0,
@@ -213,6 +217,7 @@ impl Inode {
             data: OnceLock::new(),
             names: OnceLock::new(),
             failures: OnceLock::new(),
+            evictions: AtomicU32::new(0),
             leases,
             changing: AtomicU32::new(0),
             opening: tokio::sync::Mutex::default(),
@@ -346,9 +351,13 @@ impl Inode {
         })
     }
 
-    /// Returns the fencing token for a queued change of the content.
-    pub(crate) fn content_token(&self) -> u64 {
-        self.with_row(|row| row.content_stamp.unwrap_or_default().index)
+    /// Records that the file has lost changes or locks with the session. The handles that are open now fail from now on.
+    pub(crate) fn record_eviction(&self) {
+        self.evictions.fetch_add(1, Ordering::AcqRel);
+    }
+
+    pub(crate) fn eviction_count(&self) -> u32 {
+        self.evictions.load(Ordering::Acquire)
     }
 
     /// Records that a change of this inode, or of one of its entries, was lost.

@@ -47,7 +47,19 @@ impl Inode {
             && state.read_delegated
             && !state.unlinked
             && (!writable || state.create_unsent);
+        // Another writer would exclude the read delegation.
+        state.has_other_writer &= !state.opening_locally;
         state.opening_locally
+    }
+
+    /// Records the OM's answer to an open.
+    pub(crate) fn set_other_writer(&self, has_other_writer: bool) {
+        self.state.lock().has_other_writer = has_other_writer;
+    }
+
+    /// Whether another session had the file open for writing at the last open.
+    pub(crate) fn has_other_writer(&self) -> bool {
+        self.state.lock().has_other_writer
     }
 
     /// Counts a handle, which the OM knows about unless the open was local. Unless it is `direct`, it can fill the page

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use crate::cache::inode::Inode;
+use crate::cache::inode::end_of_file::SeenSize;
 use crate::cache::leases::RequestEpoch;
 
 /// Assumption: invalidations can make the kernel discard a file's new size for this long.
@@ -32,6 +33,12 @@ impl Inode {
     /// Makes the next open drop the cached pages. The kernel keeps a store through a mapping although its write has failed.
     pub(crate) fn note_refused_write(&self) {
         self.set_cached(None);
+    }
+
+    /// Records a read for the page cache. A direct handle makes them for its mappings.
+    pub(crate) fn note_page_read(&self) {
+        let mut state = self.state.lock();
+        state.uses_page_cache |= state.handles > 0;
     }
 
     /// Records a write to a file that other clients write as well.
@@ -77,6 +84,20 @@ impl Inode {
         let version = state.row.data_version;
         let foreign = state.cached.is_some_and(|cached| cached.version != version);
         foreign && state.reported_version != version
+    }
+
+    /// Returns the file's size if the kernel may have a smaller one, because other clients write the file.
+    pub(crate) fn unraised_size(&self) -> Option<SeenSize> {
+        let (was_invalidated, raised) = self.data_if_any().map_or((false, None), |data| {
+            let end = data.end.lock();
+            (end.was_invalidated, end.raised)
+        });
+        let resized = self.state.lock().resized;
+        if !was_invalidated && resized.is_none() && !self.has_other_writer() {
+            return None;
+        }
+        let bytes = self.attr().size;
+        Some(SeenSize { bytes, resized }).filter(|size| bytes > 0 && raised != Some(*size))
     }
 
     /// The largest size that the kernel may still have after truncations by other clients.

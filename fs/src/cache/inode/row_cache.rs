@@ -103,8 +103,12 @@ impl Inode {
         // Under a lease, the cached row is at least as new as the reply.
         let is_changed = state.queued_changes > 0 || state.settled_at > issued.epoch;
         let is_current = is_changed && self.leases.is_valid(state.leased);
-        if is_current || !state.accepts_replies() {
+        if is_current {
             return;
+        }
+        if !state.accepts_replies() {
+            // Another mount may write other bytes of the file.
+            return state.take_content(row);
         }
         let cached_id = state.row.update_id;
         if row.update_id > cached_id

@@ -1,12 +1,15 @@
-//! The mount's record of its write delegation of one file (docs/adr/0007).
+//! The mount's record of its write delegation of one file (docs/adr/0068).
 
+use std::ops::Range;
 use std::time::Duration;
+
+use ozone_client::model::RangeSet;
 
 use crate::cache::leases::RequestEpoch;
 
-/// Longest gap between two parts of one append.
+/// Assumption: the longest gap between two parts of one append.
 const PART_GAP: Duration = Duration::from_secs(3);
-/// Longest time for which an append in several parts delays a recall.
+/// Assumption: the longest time for which an append in several parts delays a recall.
 const RECALL_DELAY: Duration = Duration::from_secs(10);
 
 /// All times are monotonic.
@@ -14,6 +17,9 @@ const RECALL_DELAY: Duration = Duration::from_secs(10);
 pub(crate) struct Delegation {
     /// Generation of the leases under which the delegation is valid; 0 for no delegation.
     generation: u64,
+    bytes: RangeSet,
+    /// Time of the last buffered write.
+    pub(crate) used: Duration,
     /// Epoch of the last revocation. Grants that were requested before it are void.
     revoked: u64,
     /// An append that the kernel has split, and whose last part has not arrived.
@@ -32,16 +38,24 @@ impl Delegation {
         self.generation
     }
 
-    /// Accepts the grant in the reply to a request that was sent at `issued`.
-    pub(crate) fn grant(&mut self, issued: RequestEpoch) {
-        if self.revoked <= issued.epoch {
-            self.generation = issued.generation;
+    pub(crate) fn covers(&self, bytes: &Range<u64>) -> bool {
+        self.bytes.covers(bytes)
+    }
+
+    /// Accepts the grant of `bytes` in the reply to a request that was sent at `issued`.
+    pub(crate) fn grant(&mut self, issued: RequestEpoch, bytes: Range<u64>) {
+        if self.revoked > issued.epoch || self.generation > issued.generation {
+            return;
         }
+        if std::mem::replace(&mut self.generation, issued.generation) != issued.generation {
+            self.bytes = RangeSet::default();
+        }
+        self.bytes.insert(bytes);
     }
 
     /// Ends the delegation. A split append may still finish.
     pub(crate) fn revoke(&mut self, epoch: u64, now: Duration) {
-        (self.generation, self.revoked) = (0, epoch);
+        (self.generation, self.revoked, self.bytes) = (0, epoch, RangeSet::default());
         if let Some(append) = &mut self.append {
             append.recalled.get_or_insert(now);
         }
@@ -84,10 +98,11 @@ mod tests {
         };
         let mut delegation = Delegation::default();
         delegation.revoke(5, Duration::ZERO);
-        delegation.grant(issued(4));
+        delegation.grant(issued(4), 0..10);
         assert_eq!(delegation.generation(), 0);
-        delegation.grant(issued(5));
+        delegation.grant(issued(5), 10..20);
         assert_eq!(delegation.generation(), 3);
+        assert!(delegation.covers(&(10..20)) && !delegation.covers(&(9..20)));
     }
 
     #[test]

@@ -33,8 +33,8 @@ pub(crate) struct WriteBuffer {
     dirty: DirtyMap,
     /// Handed to the writer, not committed.
     in_flight: InFlight,
-    /// Index of the file's content stamp when the oldest byte was written.
-    pub(crate) fencing_token: u64,
+    /// Whether the data has ended with its session. It is no longer shown, and the next flush drops it.
+    lost: bool,
     /// Time of the last write, and the modification time, which an application may have set since.
     written_ns: u64,
     mtime_ns: u64,
@@ -79,6 +79,16 @@ impl WriteBuffer {
         self.dirty.is_empty() && self.in_flight.map().is_empty()
     }
 
+    /// Marks the data as lost. Returns false if there is none, or it is marked already.
+    pub(crate) fn lose(&mut self) -> bool {
+        !self.is_clean() && !std::mem::replace(&mut self.lost, true)
+    }
+
+    /// Whether the buffer holds lost data, and so accepts no writes.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.lost && !self.is_clean()
+    }
+
     /// Bytes held in memory.
     pub(crate) fn bytes(&self) -> usize {
         self.dirty.bytes() + self.in_flight.map().bytes()
@@ -90,12 +100,15 @@ impl WriteBuffer {
 
     /// Returns the end offset of the buffered data.
     pub(crate) fn end(&self) -> u64 {
-        self.dirty.end().max(self.in_flight.map().end())
+        match self.lost {
+            true => 0,
+            false => self.dirty.end().max(self.in_flight.map().end()),
+        }
     }
 
     /// Returns the timestamps of the uncommitted writes, if there are any.
     pub(crate) fn times(&self) -> Option<WrittenAt> {
-        (!self.is_clean()).then_some(WrittenAt {
+        (!self.is_clean() && !self.lost).then_some(WrittenAt {
             mtime_ns: self.mtime_ns,
             ctime_ns: self.written_ns,
         })
@@ -109,7 +122,7 @@ impl WriteBuffer {
     /// Returns the buffered data for the write-back queue, where it has the unique number `ticket`. Returns `None` if
     /// more than `max_bytes` bytes are dirty, they are fragmented, or any are in flight.
     pub(crate) fn queue_commit(&mut self, max_bytes: usize, ticket: u64) -> Option<Vec<Piece>> {
-        if !self.is_idle() || self.dirty.bytes() > max_bytes {
+        if !self.is_idle() || self.lost || self.dirty.bytes() > max_bytes {
             return None;
         }
         let pieces = self.dirty.all();
@@ -181,7 +194,12 @@ impl WriteBuffer {
     pub(crate) fn content_for_cache(&mut self, size: u64) -> Option<Bytes> {
         let length = usize::try_from(size).ok()?;
         let whole = self.dirty.bytes() == length && self.dirty.run_at(0, length) == length;
-        if length == 0 || !whole || !self.in_flight.map().is_empty() || self.is_cache_populated() {
+        if length == 0
+            || !whole
+            || self.lost
+            || !self.in_flight.map().is_empty()
+            || self.is_cache_populated()
+        {
             return None;
         }
         self.page_cache = PageCache::Populated;
@@ -207,7 +225,8 @@ impl WriteBuffer {
     pub(crate) fn write(&mut self, write: (u64, &[u8]), wall_ns: u64, now: Duration) -> Written {
         let (first, before) = (self.is_clean(), self.bytes());
         let (offset, data) = write;
-        self.queued = None;
+        assert!(!self.is_lost(), "a write would revive lost data");
+        (self.queued, self.lost) = (None, false);
         let replaced = self.dirty.copy_in(offset, data);
         (self.mtime_ns, self.written_ns) = (wall_ns, wall_ns);
         self.since.get_or_insert(now);
@@ -226,6 +245,9 @@ impl WriteBuffer {
 
     /// Returns the buffered pieces in `[from, to)`. Later pieces override earlier ones.
     pub(crate) fn overlay(&self, from: u64, to: u64) -> Vec<Piece> {
+        if self.lost {
+            return Vec::new();
+        }
         let mut pieces = self.in_flight.map().slices(from, to);
         pieces.extend(self.dirty.slices(from, to));
         pieces

@@ -22,12 +22,15 @@ pub(crate) struct Write {
     pub(crate) durable: bool,
     /// Whether O_DIRECT is set.
     pub(crate) unbuffered: bool,
+    /// Whether the kernel writes back pages of a mapping, which a direct handle can have too. No invalidation of these
+    /// pages ends before the reply.
+    pub(crate) from_mapping: bool,
     /// Identifies the caller's descriptor table. A write from the page cache has none.
     pub(crate) lock_owner: Option<u64>,
 }
 
 impl Write {
-    /// Returns the commit mode for a write-through.
+    /// Returns whether the write appends, and whether a further part may follow.
     pub(crate) fn mode(self) -> WriteMode {
         match self.append {
             false => WriteMode::WriteThrough,

@@ -1,6 +1,6 @@
 //! Renewal of leases. The kernel may cache names and attributes while the leases of the mount are valid. The OM revokes
 //! them before it proposes another client's change, and the mount acknowledges after it has invalidated its caches. The
-//! mount returns a recalled directory after it has sent the changes that it has buffered there.
+//! mount returns a recalled delegation after it has sent the changes that it has buffered under it.
 
 pub(crate) mod open_files;
 
@@ -27,9 +27,8 @@ use crate::write_back::quotas::Quotas;
 
 /// Delay before a failed renewal is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Interval and maximum total duration of renewals during a recall or an invalidation. A lease lasts one second.
+/// Pacing of the renewals during a long invalidation. A lease lasts one second.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
-const MAX_RENEWAL_TIME: Duration = Duration::from_secs(10);
 /// A new leader skips at least this many sequence numbers. A wrong guess costs only time.
 const NEW_LEADER_GAP: u64 = 1 << 20;
 
@@ -99,12 +98,8 @@ impl LeaseRenewer {
             };
             match reply {
                 Ok(renewal) => {
-                    self.leases.replied();
                     if renewal.invalidate_all {
                         tracing::debug!(seen, seq = renewal.seq, "the OM demands a cache reset");
-                        self.leases.set_resetting(true);
-                    } else {
-                        self.recalls.finish_burst(&renewal.invalidations).await;
                     }
                     for notice in renewal.invalidations.iter().filter(|it| it.encrypts) {
                         self.sessions
@@ -112,11 +107,10 @@ impl LeaseRenewer {
                             .record_encryption(notice.object_id);
                     }
                     self.lock_manager.recall(&renewal.invalidations);
-                    self.recalls
-                        .handle_recalls(&renewal.invalidations, session_id);
+                    self.recalls.handle(&renewal.recalls, &session);
                     let renew = || self.renew_while_busy(&session, seen);
                     if renewal.invalidate_all {
-                        // A new leader learns of the open files before its grace period ends: they may buffer writes.
+                        // A new leader learns of the open files before its grace period ends.
                         with_renewals(&*self.clock, self.sessions.probe(), renew).await;
                     }
                     tokio::select! {
@@ -129,13 +123,13 @@ impl LeaseRenewer {
                         with_renewals(&*self.clock, self.revalidate_open_files(), renew).await;
                     }
                     was_reset = renewal.invalidate_all;
-                    self.leases.set_resetting(was_reset);
                     seen = renewal.seq;
                 }
                 Err(ClientError::SessionExpired) => {
-                    self.leases.replied();
                     self.leases.invalidate_all();
                     seen = 0;
+                    // Marks the session as expired.
+                    self.sessions.probe().await;
                     if let Err(error) = self.sessions.ensure_open().await {
                         tracing::warn!(%error, "cannot open a new session with the OM: retrying");
                     }
@@ -149,7 +143,7 @@ impl LeaseRenewer {
         }
     }
 
-    /// Handles the invalidations and directory recalls in the reply to a renewal that acknowledged changes up to `seen`.
+    /// Handles the invalidations in the reply to a renewal that acknowledged changes up to `seen`.
     async fn handle_renewal(
         &self,
         renewal: &RenewLeasesResponse,
@@ -159,17 +153,18 @@ impl LeaseRenewer {
         self.entries.expire_contention();
         self.invalidate_renewing(&renewal.invalidations, session, seen)
             .await;
-        self.recalls.return_directories(renewal, session);
         let renew = || self.renew_while_busy(session, seen);
         if renewal.invalidate_all {
-            // Must precede the cache reset: only the cache shows the queued changes.
-            with_renewals(&*self.clock, self.recalls.wait_returned(), renew).await;
+            with_renewals(&*self.clock, self.recalls.give_up_directories(), renew).await;
         }
         let quota_notices = self.recalls.handle_quota_notices(&renewal.invalidations);
         with_renewals(&*self.clock, quota_notices, renew).await;
         if renewal.invalidate_all {
             self.quotas.forget(None);
             with_renewals(&*self.clock, self.revoker.invalidate_all(), renew).await;
+            for recall in renewal.recalls.iter().filter(|it| it.is_inherited) {
+                self.recalls.reclaim(recall.number, session);
+            }
             let dropping = async {
                 // Names and attributes in the kernel expire with the leases. Pages do not.
                 self.clock.sleep(self.leases.remaining()).await;
@@ -179,18 +174,7 @@ impl LeaseRenewer {
                     false => self.invalidator.invalidate_open_files().await,
                 }
             };
-            // Reads lock their pages, and a new leader holds them until the other mounts have flushed.
-            let reporting = async {
-                if let Err(error) = session.report_flushed(seen, renewal.seq).await {
-                    tracing::debug!(%error, "cannot report the flush: reads wait for the end of the reset");
-                }
-                std::future::pending().await
-            };
-            tokio::select! {
-                biased;
-                () = with_renewals(&*self.clock, dropping, renew) => {}
-                () = reporting => {}
-            }
+            with_renewals(&*self.clock, dropping, renew).await;
         }
         if renewal.invalidations.is_empty() {
             return;
@@ -223,44 +207,44 @@ impl LeaseRenewer {
     }
 
     /// Invalidates names and attributes, and renews the leases if that takes long.
-    async fn invalidate_renewing(&self, changes: &[wire::Change], session: &Session, seen: u64) {
+    async fn invalidate_renewing(
+        &self,
+        changes: &[wire::Change],
+        session: &Arc<Session>,
+        seen: u64,
+    ) {
         let renew = || async { drop(self.extend(session, seen, 0).await) };
         with_renewals(&*self.clock, self.revoker.invalidate(changes), renew).await;
     }
 
-    /// Renews the leases while the mount works on the changes after `seen`. Carries out revocations and returns
-    /// directories meanwhile, because that work may wait for a request that waits for them.
+    /// Renews the leases while the mount works on the changes after `seen`. Carries out revocations and
+    /// recalls meanwhile, because that work may wait for a request that waits for them.
     async fn renew_while_busy(&self, session: &Arc<Session>, seen: u64) {
         let mut revoked = 0;
         while let Some(mut renewal) = self.extend(session, seen, revoked).await {
-            let has_recalls = renewal.invalidations.iter().any(|change| change.directory);
-            // An offer's invalidations must precede its recall.
-            renewal
-                .invalidations
-                .retain(|change| change.revoke || has_recalls);
-            self.invalidate_renewing(&renewal.invalidations, session, seen)
-                .await;
-            if has_recalls {
-                self.recalls.return_directories(&renewal, session);
-            }
-            if !renewal.invalidations.iter().any(|change| change.revoke) {
+            renewal.invalidations.retain(|change| change.revoke);
+            if renewal.invalidations.is_empty() {
                 return;
             }
+            self.invalidate_renewing(&renewal.invalidations, session, seen)
+                .await;
             revoked = renewal.seq;
         }
     }
 
-    /// Renews the leases. Returns `None` on failure or if the OM demands a cache reset.
+    /// Renews the leases, and starts the recalls. Returns `None` on failure or if the OM demands a cache reset.
     async fn extend(
         &self,
-        session: &Session,
+        session: &Arc<Session>,
         seen: u64,
         revoked: u64,
     ) -> Option<RenewLeasesResponse> {
         let sent = self.leases.now();
         let renewal = session.acknowledge_revocations(seen, revoked).await;
         let renewal = renewal.inspect_err(|error| tracing::debug!(%error, "cannot renew leases"));
-        let renewal = renewal.ok().inspect(|_| self.leases.replied());
+        let renewal = renewal
+            .ok()
+            .inspect(|it| self.recalls.handle(&it.recalls, session));
         let renewal = renewal.filter(|renewal| !renewal.invalidate_all)?;
         self.leases.renewed(sent + lifetime(&renewal));
         Some(renewal)
@@ -272,20 +256,16 @@ fn lifetime(renewal: &RenewLeasesResponse) -> Duration {
     Duration::from_millis(renewal.lease_ms - renewal.lease_ms / 20)
 }
 
-/// Runs `work`, which may outlast a lease, and renews the leases meanwhile. Renewals stop after [`MAX_RENEWAL_TIME`],
-/// so that a stuck mount cannot block other clients indefinitely.
+/// Runs `work`, which may outlast a lease, and renews the leases meanwhile. They also bring the recalls. The OM stops
+/// extending the leases of a mount that is stuck.
 async fn with_renewals<R: Future<Output = ()>>(
     clock: &dyn Clock,
     work: impl Future<Output = ()>,
     renew: impl Fn() -> R,
 ) {
-    let until = clock.monotonic() + MAX_RENEWAL_TIME;
     let renewing = async {
         loop {
             clock.sleep(RENEWAL_INTERVAL).await;
-            if clock.monotonic() > until {
-                return std::future::pending::<()>().await;
-            }
             renew().await;
         }
     };

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use super::*;
 
 #[tokio::test]
-async fn slow_work_renews_leases_for_a_bounded_time() {
+async fn slow_work_renews_leases_until_it_ends() {
     let clock = ManualClock::new(0);
     let (sent, sending) = oneshot::channel::<()>();
     let renewals = AtomicU32::new(0);
@@ -18,10 +18,9 @@ async fn slow_work_renews_leases_for_a_bounded_time() {
         renewals.fetch_add(1, Ordering::Relaxed);
     };
     let mut returning = Box::pin(with_renewals(&clock, work, renew));
-    let max_renewals = (MAX_RENEWAL_TIME.as_millis() / RENEWAL_INTERVAL.as_millis()) as u32;
-    for round in 0..2 * max_renewals {
+    for round in 0..100 {
         assert!(poll!(&mut returning).is_pending());
-        assert_eq!(renewals.load(Ordering::Relaxed), round.min(max_renewals));
+        assert_eq!(renewals.load(Ordering::Relaxed), round);
         clock.advance(RENEWAL_INTERVAL);
     }
     sent.send(()).unwrap();

@@ -7,6 +7,7 @@ mod pump;
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
@@ -194,9 +195,14 @@ impl Flusher {
         outcome: Result<()>,
     ) -> usize {
         let (data, lost) = (inode.data(), outcome.is_err());
-        if let Err(error) = outcome {
+        // An eviction has reported its loss, and later handles have no part in it.
+        let is_reported = data.buffer.lock().is_lost();
+        if let Some(error) = outcome.err().filter(|_| !is_reported) {
             tracing::error!(inode = inode.id, %error, "written data could not be committed and is lost");
             self.losses.record();
+            if error.is_transient() || error.is(Errno::ETIMEDOUT) {
+                data.may_commit_late.store(true, Ordering::Release);
+            }
             inode.set_cached(None);
             inode.invalidate();
             inode.record_failure(error);
@@ -236,6 +242,11 @@ impl Flusher {
         let mut expired = pin!(self.timeouts.expired());
         let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
         for attempt in 1_u64.. {
+            if data.buffer.lock().is_lost() {
+                // A stream may have handed lost bytes to a writer of the next session.
+                self.discard_writer(data, writer).await;
+                return Err(Errno::EIO.into());
+            }
             let sent = tokio::select! {
                 biased;
                 sent = progress.observe(self.send_and_commit(inode, data, writer, scope)) => sent,
@@ -245,9 +256,9 @@ impl Flusher {
                 }
             };
             let Err(error) = sent else { return Ok(()) };
-            // A writer fails when its session ends, so a new writer may succeed.
+            // A new writer may succeed where the old one has lost a block.
             let once_more = attempt == 1 && (error.is(Errno::EIO) || error.is(Errno::ESTALE));
-            if error.is_fenced() || (!error.is_transient() && !once_more) {
+            if !error.is_transient() && !once_more {
                 return Err(error);
             }
             if inode.is_abandoned() {

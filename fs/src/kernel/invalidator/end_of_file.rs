@@ -1,5 +1,8 @@
 //! Keeps the zeros with which the kernel pads a short page from reaching processes while the file is resized.
 //!
+//! This is best effort: it rests on assumptions about time, and FUSE offers nothing better for a cached handle
+//! (findings/fuse-pads-a-shrunken-file.sh). Direct handles do not need it.
+//!
 //! The kernel hides the padding by its own size of the file, which is too large in three cases:
 //!
 //! - **The file shrank.** A short reply lowers the kernel's size, unless an invalidation came after the request was made.
@@ -13,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use tokio::sync::MutexGuard;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::end_of_file::MAX_QUEUE_DELAY;
@@ -29,27 +33,38 @@ const MAX_PAGE_SIZE: u64 = 64 << 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Marks a truncation as unanswered until dropped.
-struct Truncation<'a>(&'a Invalidator, &'a Inode);
+pub(crate) struct Truncation<'a> {
+    invalidator: &'a Invalidator,
+    inode: &'a Inode,
+    _kernel_size: MutexGuard<'a, ()>,
+}
 
 impl Drop for Truncation<'_> {
     fn drop(&mut self) {
-        if let Some((_, answered)) = &mut self.1.data().end.lock().truncation {
-            *answered = self.0.clock.monotonic();
+        if let Some((_, answered)) = &mut self.inode.data().end.lock().truncation {
+            *answered = self.invalidator.clock.monotonic();
         }
     }
 }
 
 impl Invalidator {
     /// Begins a change of the size to `size`. The guard must last until just before the reply, but over no wait for a page.
-    pub(crate) fn begin_truncation<'a>(
+    pub(crate) async fn begin_truncation<'a>(
         &'a self,
         inode: &'a Inode,
         size: u64,
-    ) -> Option<impl Sized + 'a> {
+    ) -> Option<Truncation<'a>> {
         let before = inode.attr().size;
-        (size < before).then(|| {
-            inode.data().end.lock().truncation = Some((before, Duration::MAX));
-            Truncation(self, inode)
+        if size >= before {
+            return None;
+        }
+        let kernel_size = inode.data().kernel_size.lock().await;
+        let mut end = inode.data().end.lock();
+        (end.truncation, end.raised) = (Some((before, Duration::MAX)), None);
+        Some(Truncation {
+            invalidator: self,
+            inode,
+            _kernel_size: kernel_size,
         })
     }
 
@@ -136,21 +151,11 @@ impl Invalidator {
         }
     }
 
-    /// Waits for the invalidations that are due, after a resize also for those of a cache reset. The kernel discards the
-    /// size in a reply that an invalidation overtakes, and the next holder of a lock would read only to the old end.
-    pub(crate) async fn await_invalidations(&self, inode: &Inode) {
-        let is_resized = inode.recently_resized();
-        while is_resized && (!self.leases.alive() || self.leases.is_resetting()) {
-            self.clock.sleep(POLL_INTERVAL).await;
-        }
-        self.await_unfinished(inode).await;
-    }
-
     /// Waits until the kernel may learn that the file has `size` bytes.
     pub(crate) async fn before_reporting_size(self: &Arc<Self>, inode: &Arc<Inode>, size: u64) {
         let padding = inode.data_if_any().and_then(|data| data.end.lock().padding);
         if padding.is_some_and(|(start, _)| start < size) && inode.recently_resized() {
-            Box::pin(self.invalidate_file(inode.clone())).await;
+            Box::pin(self.invalidate_pages(inode.clone(), false)).await;
         }
     }
 }

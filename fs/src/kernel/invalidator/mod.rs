@@ -1,6 +1,7 @@
 //! Invalidates names, attributes and pages in the kernel's caches.
 
 mod end_of_file;
+mod growth;
 pub(crate) mod locked_pages;
 mod pages;
 mod resize;
@@ -19,7 +20,6 @@ use tokio::task::JoinHandle;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
-use crate::cache::leases::Leases;
 use crate::kernel::invalidator::locked_pages::{LockedPages, MAX_BLOCKED};
 use crate::kernel::{KernelCache, Stale};
 use crate::wire::Change;
@@ -45,7 +45,6 @@ pub(crate) struct Invalidator {
     locked: LockedPages,
     /// Has [`MAX_BLOCKED`] permits.
     blocked: Arc<Semaphore>,
-    leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
     clock: Arc<dyn Clock>,
     runtime: Handle,
@@ -54,7 +53,6 @@ pub(crate) struct Invalidator {
 
 impl Invalidator {
     pub(crate) fn new(
-        leases: &Arc<Leases>,
         inodes: &Arc<InodeTable>,
         clock: &Arc<dyn Clock>,
         runtime: &Handle,
@@ -64,7 +62,6 @@ impl Invalidator {
             kernel: OnceLock::default(),
             locked: LockedPages::default(),
             blocked: Arc::new(Semaphore::new(MAX_BLOCKED)),
-            leases: leases.clone(),
             inodes: inodes.clone(),
             clock: clock.clone(),
             runtime: runtime.clone(),
@@ -119,7 +116,7 @@ impl Invalidator {
     pub(crate) async fn invalidate_changed_pages(self: &Arc<Self>, changes: &[Change]) {
         let applied = changes
             .iter()
-            .filter(|c| !c.recall && !c.revoke && !c.unlinked && c.name.is_empty());
+            .filter(|c| !c.recall_locks && !c.revoke && !c.unlinked && c.name.is_empty());
         let files = applied.filter_map(|change| self.inodes.peek(change.object_id));
         self.invalidate_files(files.filter(|inode| !inode.is_directory()))
             .await;
@@ -136,12 +133,23 @@ impl Invalidator {
 
     /// Invalidates the attributes and pages of a file, or fences them after a deadline.
     pub(crate) async fn invalidate_file(self: &Arc<Self>, file: Arc<Inode>) {
+        self.invalidate_pages(file, true).await;
+    }
+
+    /// With `gives_way`, a call that has locked a page of the file ends the wait, as an acknowledgement requires.
+    async fn invalidate_pages(self: &Arc<Self>, file: Arc<Inode>, gives_way: bool) {
+        if file.is_open() {
+            file.data().end.lock().was_invalidated = true;
+        }
         self.before_invalidation(&file).await;
         if file.defer_invalidation() {
             return self.invalidate_attributes(&file);
         }
         let (stale, began) = (vec![vec![Stale::Inode(file.id)]], self.clock.monotonic());
-        let files = std::slice::from_ref(&file);
+        let files = match gives_way {
+            true => std::slice::from_ref(&file),
+            false => &[],
+        };
         let outcome = self.invalidate_within(stale.clone(), files, INVALIDATION_TIMEOUT);
         let Invalidation::Running(rest) = outcome.await else {
             return pages_dropped(&file, began);

@@ -1,8 +1,8 @@
 //! Keeps the page cache consistent with writes that bypass it (docs/adr/0006).
 //!
-//! Write-only handles use direct I/O, which saves a copy. The kernel drops the affected pages before it sends such a
-//! write, but a concurrent reader can cache the old data again. The mount therefore invalidates the range once more
-//! before it replies. Small files are likely to be read soon, so the mount stores them in the page cache on close.
+//! The kernel drops the affected pages before it sends a direct write, but a concurrent reader can cache the old data
+//! again. The mount therefore invalidates the range once more before it replies. Small files are likely to be read
+//! soon, so the mount stores them in the page cache on close.
 
 use std::future::poll_fn;
 use std::ops::Range;
@@ -92,7 +92,7 @@ impl Invalidator {
         let (inode, Some(kernel)) = (&file.inode, self.kernel()) else {
             return;
         };
-        let Some(data) = inode.data_if_any().filter(|_| file.direct) else {
+        let Some(data) = inode.data_if_any().filter(|_| file.populates) else {
             return;
         };
         let _populating = data.populating.lock().await;

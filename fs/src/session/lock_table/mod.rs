@@ -119,8 +119,9 @@ impl Locks {
     }
 
     /// Marks all locks as lost. Runs after the session is marked as expired and before the next one is used, so a
-    /// grant is safe if it checks its session under `table`.
-    pub(crate) fn lose(&self) {
+    /// grant is safe if it checks its session under `table`. Returns the files that have lost locks.
+    pub(crate) fn lose(&self) -> Vec<u64> {
+        let mut files = Vec::new();
         let mut table = self.table.lock();
         for delegation in table.delegations.values_mut() {
             delegation.held = false;
@@ -129,10 +130,12 @@ impl Locks {
         table.files.retain(|id, file| {
             (file.stored, file.uncertain) = (Vec::new(), false);
             if file.bucket.is_some() && !file.locks.is_empty() && self.lost.insert(*id) {
-                tracing::error!(inode = id, "locks expired with the session: writes fail until their holders unlock or close the file");
+                tracing::error!(inode = id, "locks expired with the session: the file's descriptors fail until they are closed");
+                files.push(*id);
             }
             !file.is_unused()
         });
+        files
     }
 }
 

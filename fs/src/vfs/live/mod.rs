@@ -203,6 +203,9 @@ impl Tree for LiveTree {
     }
 
     async fn set_attr(&self, caller: &Caller, ino: u64, changes: Changes) -> Result<AttrReply> {
+        if let Some(handle) = changes.handle {
+            self.handles.usable_file(handle)?;
+        }
         self.attributes.set_attr(caller, ino, changes).await
     }
 

@@ -110,6 +110,7 @@ impl Opener {
         };
         let found = self.requests.call_with_location(inode, call).await?;
         let delegated = found.delegated;
+        inode.set_other_writer(found.has_other_writer);
         inode.update_from_read(found, issued);
         if delegated {
             self.delegations.accept(inode, issued);

@@ -200,6 +200,10 @@ impl ObjectTree {
         if is_new {
             content.edit = Some(Box::pin(self.new_edit(caller, node, content, size > 0)).await?);
         }
+        if let Some(edit) = &mut content.edit {
+            // At each change, because the draft may be older than the session.
+            edit.draft.upload().set_session(self.sessions.current());
+        }
         // Truncating a file takes no quota, and neither does an unlinked file.
         let takes_quota = has_name && (size > 0 || (is_new && node.object().is_none()));
         if let Some(edit) = content.edit.as_mut().filter(|_| takes_quota) {

@@ -88,7 +88,7 @@ impl ObjectTree {
             if_absent: true,
             ..Default::default()
         };
-        Draft::new(upload, None).put(&empty).await?;
+        Draft::new(upload, None).put(&empty, Vec::new()).await?;
         Ok(())
     }
 

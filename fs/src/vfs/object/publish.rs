@@ -14,7 +14,7 @@ use crate::objects::FileHandle;
 use crate::objects::node::{Content, Edit, Node};
 use crate::objects::owners::Closer;
 use crate::vfs::object::ObjectTree;
-use crate::wire::SetAttrRequest;
+use crate::wire::{Extent, SetAttrRequest};
 
 impl ObjectTree {
     pub(super) async fn object_flush(
@@ -26,26 +26,24 @@ impl ObjectTree {
         let (node, Some(writer)) = (&file.node, &file.writer) else {
             return Ok(());
         };
-        let closer = writer.owners.close(caller.pid, lock_owner).await;
         // Any child closes inherited descriptors at its exec, and must not wait for a stuck file.
-        match closer {
-            Closer::Owner => {}
-            Closer::Unknown if node.attr().size == 0 && node.object().is_none() => {}
+        let is_owner = match writer.owners.close(caller.pid, lock_owner).await {
+            Closer::Owner => true,
+            Closer::Unknown if node.attr().size == 0 && node.object().is_none() => false,
             Closer::Unknown | Closer::Other => return Ok(()),
-        }
+        };
         let mut content = node.lock().await;
         let is_empty = content
             .edit
             .as_ref()
             .is_some_and(|edit| edit.draft.size() == 0);
-        let publishes = match closer {
+        let publishes = match is_owner {
             // A shell's `>` duplicates the descriptor and closes the first, before the command writes.
-            Closer::Owner if is_empty => {
-                !processes::can_write(caller.pid, self.mask.toggle(node.ino)).await
+            true => {
+                !is_empty || !processes::can_write(caller.pid, self.mask.toggle(node.ino)).await
             }
-            Closer::Owner => true,
             // `touch` never writes, and close(2) does not wait for the release.
-            _ => is_empty && node.object().is_none(),
+            false => is_empty && node.object().is_none(),
         };
         if publishes {
             writer.check()?;
@@ -89,29 +87,27 @@ impl ObjectTree {
         Ok(())
     }
 
-    /// Sends the draft to the datanodes, if the file has one and a name.
-    pub(super) async fn store(&self, node: &Node, content: &mut Content) -> Result<()> {
-        content.catch_up(&node.transfer).await;
-        if !content.is_unlinked
+    /// Sends the draft to the datanodes, if the file has one and a name, and returns its extents.
+    pub(super) async fn store(&self, node: &Node, content: &mut Content) -> Result<Vec<Extent>> {
+        let mut stored = Ok(Vec::new());
+        if !node.transfer.is_unlinked()
             && let Some(edit) = &mut content.edit
         {
             edit.draft.upload().rename(&node.location().path);
             let store = Box::pin(edit.draft.store());
-            let stored = node.transfer.run(edit.caller.uid, store).await;
-            content.catch_up(&node.transfer).await;
-            stored.map_err(|error| self.lose(node, content, error.into()))?;
+            stored = node.transfer.run(edit.caller.uid, store).await;
         }
-        Ok(())
+        content.catch_up(&node.transfer).await;
+        stored.map_err(|error| self.lose(node, content, error.into()))
     }
 
     /// Makes the draft, if the file has one and a name, the object of its key.
     pub(super) async fn publish(&self, node: &Arc<Node>, content: &mut Content) -> Result<()> {
-        self.store(node, content).await?;
-        let has_name = !content.is_unlinked;
-        let Some(mut edit) = content.edit.take_if(|_| has_name) else {
+        let extents = self.store(node, content).await?;
+        let Some(mut edit) = content.edit.take_if(|_| !node.transfer.is_unlinked()) else {
             return Ok(());
         };
-        let put = Box::pin(self.put(node, &mut edit)).await;
+        let put = Box::pin(self.put(node, &mut edit, extents)).await;
         let id = put.map_err(|error| self.lose(node, content, error))?;
         self.objects.nodes.set_object(node, id);
         let (caller, attributes) = (edit.caller, std::mem::take(&mut edit.attributes));
@@ -127,11 +123,11 @@ impl ObjectTree {
     }
 
     /// Returns the id of the new object.
-    async fn put(&self, node: &Node, edit: &mut Edit) -> Result<u64> {
+    async fn put(&self, node: &Node, edit: &mut Edit, extents: Vec<Extent>) -> Result<u64> {
         let location = node.location();
         // The rename of a directory may have passed the transfer.
         edit.draft.upload().rename(&location.path);
-        if let Some(id) = edit.draft.put(&edit.key).await? {
+        if let Some(id) = edit.draft.put(&edit.key, extents).await? {
             return Ok(id);
         }
         let found = self

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use ozone_client::inline_extents;
+use ozone_client::model::grants::ALL_BYTES;
 use ozone_common::clock::Clock;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -113,9 +114,6 @@ impl ContentWriteBack {
         if self.sync || self.may_lack_key(inode) || self.locks.check(inode.id).is_err() {
             return false;
         }
-        // The OM refuses a commit whose lock has ended with its session.
-        let locked = self.locks.is_locked(inode.id);
-        let session = locked.then(|| self.sessions.current().id());
         let queued = self.queue.defer_inode(&self.inodes, inode, |queue| {
             if inode.is_unlinked() {
                 return None;
@@ -142,8 +140,7 @@ impl ContentWriteBack {
             let commit = CommitRequest {
                 extents,
                 mtime_ns: times.mtime_ns,
-                fencing_token: Some(buffer.fencing_token),
-                session: session.unwrap_or_default(),
+                fencing_token: Some(ozone_client::wire::BUFFERED),
                 ..Default::default()
             };
             drop(buffer);
@@ -213,7 +210,8 @@ impl ContentWriteBack {
         let is_cheap = |row: &wire::InodeRow| {
             row.kind() == InodeKind::File && (row.size <= MAX_TRUNCATED_BYTES || size >= row.size)
         };
-        let may_buffer = inode.is_create_unanswered() || self.delegations.is_delegated(inode);
+        let may_buffer =
+            inode.is_create_unanswered() || self.delegations.may_buffer(inode, &ALL_BYTES);
         if !inode.with_row(is_cheap) || !may_buffer {
             return false;
         }

@@ -155,7 +155,6 @@ impl DirectoryDelegations {
         while self.queue.is_returning(dir.id) {
             self.clock.sleep(POLL_INTERVAL).await;
         }
-        self.queue.drain_late().await?;
         let issued = self.leases.change_epoch();
         // The page must show all earlier changes. Later ones void it.
         self.queue.drain_inode(dir).await?;

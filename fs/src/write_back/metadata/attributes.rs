@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ozone_client::acl;
 use ozone_client::model::PosixAcl;
+use ozone_client::wire::BUFFERED;
 
 use crate::cache::inode::Inode;
 use crate::host::caller::Caller;
@@ -68,7 +69,7 @@ impl MetadataWriteBack {
                 return Some(());
             }
             let precondition = request.size.map(|_| Precondition {
-                content_token: inode.content_token(),
+                content_token: BUFFERED,
                 ..Default::default()
             });
             match request.size {
@@ -129,13 +130,12 @@ fn has_plain_xattrs(request: &SetAttrRequest, inode: &Inode) -> bool {
         })
 }
 
-/// Fills in location and fencing token, and resolves requests for the current time to `now`.
+/// Fills in the location, and resolves requests for the current time to `now`.
 fn with_times(request: &SetAttrRequest, inode: &Inode, now: u64) -> SetAttrRequest {
     SetAttrRequest {
         r#ref: Some(inode.reference()),
         atime_ns: request.atime_ns.or(request.atime_now.then_some(now)),
         mtime_ns: request.mtime_ns.or(request.mtime_now.then_some(now)),
-        fencing_token: Some(inode.with_row(|row| row.attribute_stamp.unwrap_or_default().index)),
         atime_now: false,
         mtime_now: false,
         ..request.clone()

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use ozone_client::wire::BUFFERED;
 
 use crate::cache::attr::AttrReply;
 use crate::cache::inode::Inode;
@@ -260,7 +261,7 @@ fn precondition(moved_id: u64, removed: Option<&Inode>) -> Precondition {
     Precondition {
         moved_id,
         removed_id: removed.map_or(0, |inode| inode.id),
-        content_token: removed.map_or(0, Inode::content_token),
+        content_token: BUFFERED,
         removed_is_open: false,
     }
 }

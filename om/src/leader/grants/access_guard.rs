@@ -1,22 +1,22 @@
-//! Admission of requests. A request counts as active in its buckets and directories until it completes, and waits until
-//! no other session holds a delegation of those directories.
+//! Admission of requests. A request counts as active in its buckets and its footprint until it completes, and proceeds
+//! once no other session holds a conflicting delegation.
 //!
 //! An active request only prevents new delegations. It does not exclude other requests, so the guards cannot deadlock.
 
-use std::collections::BTreeMap;
+use std::ops::Range;
 
-use futures::future::join_all;
 use ozone_proto::ids::BucketId;
 use parking_lot::Mutex;
 
-use super::Leases;
-use super::directory_delegation::DelegatedBatch;
-use super::footprint::{DirectoryId, Footprint};
+use super::Grants;
+use super::footprint::{Footprint, Scope, Use, hull};
+use super::table::{Claim, Table};
+use super::users::Requester;
 
 /// Marks a request as active until dropped.
 #[must_use]
 pub struct AccessGuard<'a> {
-    leases: &'a Leases,
+    pub(super) grants: &'a Grants,
     buckets: Vec<u64>,
     /// Those of `buckets` that have directories.
     trees: Vec<u64>,
@@ -28,9 +28,36 @@ pub struct AccessGuard<'a> {
 #[derive(Default)]
 struct Covered {
     footprint: Footprint,
-    /// The table's count of events at the end of the last recall.
+    /// The table's count of events at the first recall, and at the last.
+    began: u64,
     since: u64,
     is_batch: bool,
+    /// Whether the request takes its turn among those for ranges of its file.
+    has_ticket: bool,
+    /// Whether the request proceeds beside the delegations of others.
+    passes: bool,
+}
+
+impl Covered {
+    fn requester(&self, session: u64, used: &Use) -> Requester {
+        let ticket = if self.has_ticket && used.is_file {
+            self.began
+        } else {
+            0
+        };
+        Requester { session, ticket }
+    }
+
+    /// Whether the last recall has included the bytes of the file.
+    fn has_recalled(&self, file: Scope, bytes: &Range<u64>) -> bool {
+        let includes = |scope| {
+            let used = self.footprint.uses.get(&scope);
+            used.is_some_and(|used| bytes.is_empty() || hull(&used.bytes, bytes) == used.bytes)
+        };
+        self.footprint.shown.get(&file) == Some(bytes)
+            || includes(file)
+            || includes(Scope::all(file.bucket))
+    }
 }
 
 impl AccessGuard<'_> {
@@ -44,152 +71,220 @@ impl AccessGuard<'_> {
         &self.buckets
     }
 
-    /// Whether the request has entered the bucket.
-    pub fn holds(&self, bucket: u64) -> bool {
-        self.buckets.contains(&bucket)
+    /// Those of the buckets in which mounts can buffer changes.
+    pub(crate) fn trees(&self) -> &[u64] {
+        &self.trees
     }
 
     /// Whether a mount uses one of the buckets. If not, [`cover_all`](Self::cover_all) disturbs no client, and is cheaper
-    /// than finding the request's directories.
+    /// than finding the request's footprint.
     pub(crate) fn meets_mounts(&self) -> bool {
         self.meets_mounts
     }
 
     /// Whether another session has a delegation anywhere in the buckets.
     pub(crate) fn meets_delegations(&self) -> bool {
-        let table = self.leases.delegations.lock();
+        let table = self.grants.table.lock();
         let has_any = |bucket: &u64| table.foreign_in(*bucket, self.session).next().is_some();
         self.trees.iter().any(has_any)
     }
 
-    /// Makes the request active in further directories. Returns false if the rows that it has read since the last
+    /// Makes this a request for a range of a file. Must precede the first recall.
+    pub(crate) fn take_ticket(&self) {
+        self.covered.lock().has_ticket = true;
+    }
+
+    /// From now on, the request recalls nothing and waits for no delegation.
+    pub(crate) fn pass(&self) {
+        self.covered.lock().passes = true;
+    }
+
+    pub(crate) fn passes(&self) -> bool {
+        self.covered.lock().passes
+    }
+
+    /// Adds to the request's footprint. Returns false if the rows that it has read since the last
     /// [`recall`](Self::recall) may lack buffered changes: it must then recall, and start again.
     pub(crate) fn cover(&self, footprint: &Footprint) -> bool {
-        let mut covered = self.covered.lock();
-        let has_all = |bucket: &u64| covered.footprint.contains(DirectoryId::all(*bucket));
+        let (covered, now) = (&mut *self.covered.lock(), self.grants.clock.monotonic());
+        let has_all = |bucket: &u64| covered.footprint.contains(Scope::all(*bucket));
         let since = if self.trees.iter().all(has_all) {
             u64::MAX
         } else {
             covered.since
         };
-        let new = covered.footprint.merge(footprint, &self.trees);
-        if new.is_empty() {
-            return true;
+        let (mut table, mut is_free) = (self.grants.table.lock(), true);
+        let is_inside = |scope: &Scope| self.trees.contains(&scope.bucket);
+        let mut lagging = Footprint::default();
+        for (file, bytes) in footprint.shown.iter().filter(|(it, _)| is_inside(it)) {
+            if !bytes.is_empty()
+                && let Some(holder) = self.grants.holder(self.session)
+            {
+                // The reply may fill pages. A later grant of these bytes must find the reader.
+                table.add_cache(self.session, file.object, holder.cache_state(now).1);
+            }
+            if covered.has_recalled(*file, bytes) {
+                continue;
+            }
+            let began = if bytes.is_empty() {
+                covered.began
+            } else {
+                u64::MAX
+            };
+            if table.has_ended(*file, covered.since)
+                || !table
+                    .in_the_way(*file, self.session, bytes, began)
+                    .is_empty()
+            {
+                match bytes.is_empty() {
+                    true => covered.footprint.show(*file, bytes),
+                    // Otherwise a busy writer would get the bytes again before each attempt.
+                    false => lagging.access(*file, bytes),
+                }
+                is_free = false;
+            }
         }
-        let now = self.leases.clock.monotonic();
-        let (mut table, mut is_free) = (self.leases.delegations.lock(), true);
-        for dir in new {
-            is_free &= table.enter(dir, self.session, since, now);
+        for (scope, used) in footprint
+            .uses
+            .iter()
+            .chain(&lagging.uses)
+            .filter(|(it, _)| is_inside(it))
+        {
+            let (id, is_new) = (
+                covered.requester(self.session, used),
+                !covered.footprint.contains(*scope),
+            );
+            let known = covered
+                .footprint
+                .uses
+                .entry(*scope)
+                .or_insert_with(|| used.clone());
+            let bytes = hull(&known.bytes, &used.bytes);
+            if is_new || bytes != known.bytes {
+                is_free &= table.enter((*scope, &bytes), (id, usize::from(is_new)), since, now);
+            }
+            *known = Use {
+                changes: known.changes.max(used.changes),
+                is_file: known.is_file && used.is_file,
+                bytes,
+            };
         }
         is_free
     }
 
-    /// Whether the request is active in all directories of the bucket.
-    pub(crate) fn covers_all(&self, bucket: u64) -> bool {
-        self.covered
-            .lock()
-            .footprint
-            .contains(DirectoryId::all(bucket))
-    }
-
-    /// Makes the request active in all directories of its buckets. A [`recall`](Self::recall) must follow.
-    pub(crate) fn cover_all(&self) {
-        self.cover(&self.trees.iter().copied().map(DirectoryId::all).collect());
-    }
-
-    /// Recalls other sessions' delegations of the covered directories, and waits until they have ended.
-    pub(crate) async fn recall(&self) {
-        if self.trees.is_empty() {
-            return;
+    /// Makes the request active in all directories of its buckets, and in `bytes` of all files. A
+    /// [`recall`](Self::recall) must follow.
+    pub(crate) fn cover_all(&self, bytes: &Range<u64>) {
+        let mut all = Footprint::default();
+        for bucket in &self.trees {
+            all.access(Scope::all(*bucket), bytes);
         }
-        loop {
-            let batch_applied = self.leases.batch_applied.notified();
-            match self.send_recalls() {
-                None => return,
-                Some(awaited) if awaited.is_empty() => batch_applied.await,
-                Some(awaited) => {
-                    join_all(
-                        awaited
-                            .into_iter()
-                            .map(|(holder, last)| self.wait_returned(holder, last)),
-                    )
-                    .await;
-                }
-            }
-        }
+        self.cover(&all);
     }
 
-    fn send_recalls(&self) -> Option<BTreeMap<u64, u64>> {
-        let mut covered = self.covered.lock();
-        let mut table = self.leases.delegations.lock();
-        let send =
-            |holder, directories: &[DirectoryId]| self.leases.send_recall(holder, directories);
-        let awaited = table.recall(&covered.footprint, self.session, &send);
-        covered.since = table.events();
-        awaited
+    /// Recalls the conflicting delegations of other sessions. Returns the holder and the scope of those that have not
+    /// ended yet: the request must wait for [`Grants::changed`], and call this again.
+    pub(crate) fn recall(&self) -> Vec<(u64, Scope)> {
+        let covered = &mut *self.covered.lock();
+        if self.trees.is_empty() || covered.passes {
+            return Vec::new();
+        }
+        let mut table = self.grants.table.lock();
+        covered.since = table.tick();
+        if covered.began == 0 {
+            covered.began = covered.since;
+        }
+        let found = self.in_the_way(covered, &table);
+        if !found.is_empty() {
+            table.count_recalls(&found);
+            table.recall(&found, &|holder, objects| {
+                self.grants.send_recall(holder, objects)
+            });
+        }
+        found
     }
 
-    async fn wait_returned(&self, session: u64, last: u64) {
-        if let Some(holder) = self.leases.holder(session) {
-            holder.wait_returned(last, &*self.leases.clock).await;
-        }
-        let mut table = self.leases.delegations.lock();
-        if self
-            .leases
-            .holder(session)
-            .is_some_and(|it| it.has_returned(last))
-        {
-            table.returned(session, last);
-        } else {
-            // One buffered change may rely on several delegations, so they expire together.
-            table.expire(session, last);
-        }
+    /// Whether no other session holds a conflicting delegation.
+    pub(crate) fn is_clear(&self) -> bool {
+        let covered = self.covered.lock();
+        self.in_the_way(&covered, &self.grants.table.lock())
+            .is_empty()
     }
 
-    /// Counts the changes of a batch. Returns `None` unless all covered directories are delegated to the caller.
+    fn in_the_way(&self, covered: &Covered, table: &Table) -> Vec<(u64, Scope)> {
+        let mut found = Vec::new();
+        for bucket in &self.trees {
+            let holders = table.inherited_in(*bucket, self.session);
+            found.extend(holders.map(|holder| (holder, Scope::all(*bucket))));
+        }
+        for (scope, used) in &covered.footprint.uses {
+            found.extend(table.in_the_way(*scope, self.session, &used.bytes, u64::MAX));
+        }
+        for (file, bytes) in &covered.footprint.shown {
+            found.extend(table.in_the_way(*file, self.session, bytes, covered.began));
+        }
+        found.sort_unstable();
+        found.dedup();
+        found
+    }
+
+    /// Counts the changes of a batch. Returns whether all covered directories are delegated to the caller.
     /// `new_files` is `None` if the batch removes a name.
-    pub(crate) fn begin_batch(&self, new_files: Option<&Footprint>) -> Option<DelegatedBatch<'_>> {
-        let mut covered = self.covered.lock();
+    pub(crate) fn count_batch(&self, new_files: Option<&Footprint>) -> bool {
+        let (mut covered, now) = (self.covered.lock(), self.grants.clock.monotonic());
         covered.is_batch = true;
-        self.leases
-            .begin_batch(covered.footprint.clone(), new_files, self.session)
+        let mut table = self.grants.table.lock();
+        table.count_batch(&covered.footprint, new_files, self.session, now)
     }
 
     /// Makes the caller a holder of the covered directories, after it has got leases. An offer of a directory thereby
     /// finds the sessions that cache its files.
     pub(crate) fn register_directories(&self) {
-        if let Some(holder) = self.leases.holder(self.session) {
-            let covered = self.covered.lock();
-            let is_new =
-                |dir: &DirectoryId| !dir.is_all() && self.leases.register(self.session, dir.object);
-            holder.count(covered.footprint.directories().filter(is_new).count());
+        let covered = self.covered.lock();
+        let directories = covered.footprint.directories().map(|(dir, _)| dir.object);
+        let directories: Vec<_> = directories.filter(|object| *object != 0).collect();
+        self.grants
+            .lease(self.session, self.grants.read_stamp(), &directories);
+    }
+
+    /// Returns the caller's claim of a file in its call `call`.
+    pub(super) fn claim(&self, file: Scope, call: u64) -> Claim {
+        let covered = self.covered.lock();
+        Claim {
+            file,
+            session: self.session,
+            ticket: if covered.has_ticket {
+                covered.began
+            } else {
+                u64::MAX
+            },
+            call,
         }
     }
 }
 
 impl Drop for AccessGuard<'_> {
     fn drop(&mut self) {
-        let (leases, now) = (self.leases, self.leases.clock.monotonic());
-        let Covered {
-            footprint,
-            is_batch,
-            ..
-        } = &*self.covered.get_mut();
-        if !footprint.is_empty() {
-            leases
-                .delegations
-                .lock()
-                .leave(footprint, self.session, *is_batch, now);
+        let (grants, now) = (self.grants, self.grants.clock.monotonic());
+        let covered = &*self.covered.get_mut();
+        if !covered.footprint.uses.is_empty() {
+            let mut table = grants.table.lock();
+            for (scope, used) in &covered.footprint.uses {
+                // Those changes count when the delegation ends.
+                let changed =
+                    used.changes > 0 && !(covered.is_batch && table.holds(*scope, self.session));
+                table.leave(*scope, covered.requester(self.session, used), changed, now);
+            }
         }
-        leases
+        grants
             .users
-            .leave(&self.buckets, self.session, now, |id| leases.may_cache(id));
+            .leave(&self.buckets, self.session, now, |id| grants.may_cache(id));
     }
 }
 
-impl Leases {
-    /// Admits a request of `session` to `buckets`, which must be distinct. Waits until no other session holds a
-    /// delegation from an earlier leader.
+impl Grants {
+    /// Admits a change by `session` to `buckets`, which must be distinct. Waits until no other session caches under the
+    /// leases of an earlier leader.
     pub async fn enter(&self, buckets: Vec<u64>, session: u64) -> AccessGuard<'_> {
         if !buckets.is_empty() {
             self.grace.wait_until_over(session, &*self.clock).await;
@@ -197,25 +292,15 @@ impl Leases {
         self.enter_during_grace(buckets, session).await
     }
 
-    /// Like [`enter`](Self::enter), for a read. Other sessions may still cache their earlier reads.
-    pub async fn enter_to_read(&self, buckets: Vec<u64>, session: u64) -> AccessGuard<'_> {
-        if !buckets.is_empty() {
-            self.grace.wait_for_changes(session, &*self.clock).await;
-        }
-        self.enter_during_grace(buckets, session).await
-    }
-
-    /// Like [`enter`](Self::enter), but ignores the grace period, so that sessions can flush buffered changes during
-    /// it.
+    /// Like [`enter`](Self::enter), for a read or for buffered changes, which contradict no such lease.
     pub async fn enter_during_grace(&self, buckets: Vec<u64>, session: u64) -> AccessGuard<'_> {
-        let meets_mounts = self
-            .users
-            .enter(&buckets, session, |id| self.sessions.contains_key(&id));
+        let meets_mounts = self.users.enter(&buckets, session, |id| self.is_mount(id));
         let mut trees = buckets.clone();
         trees.retain(|bucket| !BucketId(*bucket).is_object_store());
         let guard = AccessGuard {
-            leases: self,
-            meets_mounts: meets_mounts && !trees.is_empty(),
+            grants: self,
+            // After a change of leader, a holder may have sent no request for the bucket yet.
+            meets_mounts: !trees.is_empty() && (meets_mounts || self.is_delegated_in(&trees)),
             buckets,
             trees,
             session,
@@ -225,5 +310,13 @@ impl Leases {
             self.join(*bucket, session).await;
         }
         guard
+    }
+
+    fn is_delegated_in(&self, buckets: &[u64]) -> bool {
+        let table = self.table.lock();
+        buckets.iter().any(|bucket| {
+            table.foreign_in(*bucket, 0).next().is_some()
+                || table.inherited_in(*bucket, 0).next().is_some()
+        })
     }
 }

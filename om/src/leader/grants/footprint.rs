@@ -1,17 +1,19 @@
-//! The directories on which the outcome of a request depends.
+//! The directories and files on which the outcome of a request depends.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
+use ozone_model::grants::NO_BYTES;
 use ozone_proto::namespace::DirRef;
 
-/// A directory of a filesystem bucket, or all of them.
+/// A directory or a file of a filesystem bucket, or all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct DirectoryId {
+pub(crate) struct Scope {
     pub(crate) bucket: u64,
     pub(crate) object: u64,
 }
 
-impl DirectoryId {
+impl Scope {
     pub(crate) const fn new(bucket: u64, object: u64) -> Self {
         Self { bucket, object }
     }
@@ -24,7 +26,7 @@ impl DirectoryId {
         Self::new(bucket, bucket)
     }
 
-    /// Stands for every directory of the bucket.
+    /// Stands for everything in the bucket.
     pub(crate) fn all(bucket: u64) -> Self {
         Self::new(bucket, 0)
     }
@@ -34,56 +36,78 @@ impl DirectoryId {
     }
 }
 
-/// Directories, each with the number of changes that the request makes in it.
+/// How a request uses one scope.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Footprint(BTreeMap<DirectoryId, u32>);
+pub(super) struct Use {
+    /// The number of changes in a directory.
+    pub(super) changes: u32,
+    /// The bytes of the file, or of all files.
+    pub(super) bytes: Range<u64>,
+    pub(super) is_file: bool,
+}
+
+/// Returns the smallest range that includes both.
+pub(super) fn hull(a: &Range<u64>, b: &Range<u64>) -> Range<u64> {
+    match (a.is_empty(), b.is_empty()) {
+        (true, _) => b.clone(),
+        (_, true) => a.clone(),
+        _ => a.start.min(b.start)..a.end.max(b.end),
+    }
+}
+
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Footprint {
+    /// No other session gets a conflicting delegation of these while the request is active.
+    pub(super) uses: BTreeMap<Scope, Use>,
+    /// The files that a read shows. It becomes active only in those whose bytes it must recall. Attributes that are
+    /// buffered under a later delegation are concurrent with it, so a listing ends although a mount keeps creating files.
+    pub(super) shown: BTreeMap<Scope, Range<u64>>,
+}
 
 impl Footprint {
-    pub(crate) fn read(&mut self, dir: DirectoryId) {
-        self.0.entry(dir).or_default();
+    pub(crate) fn read(&mut self, dir: Scope) {
+        self.uses.entry(dir).or_default().is_file = false;
     }
 
-    pub(crate) fn change(&mut self, dir: DirectoryId) {
-        *self.0.entry(dir).or_default() += 1;
+    pub(crate) fn change(&mut self, dir: Scope) {
+        let used = self.uses.entry(dir).or_default();
+        (used.changes, used.is_file) = (used.changes + 1, false);
     }
 
-    pub(crate) fn contains(&self, dir: DirectoryId) -> bool {
-        self.0.contains_key(&dir)
+    /// Adds a file that the request changes or copies, or all files of a bucket.
+    pub(crate) fn access(&mut self, file: Scope, bytes: &Range<u64>) {
+        let used = self.uses.entry(file).or_insert(Use {
+            changes: 0,
+            bytes: NO_BYTES,
+            is_file: !file.is_all(),
+        });
+        used.bytes = hull(&used.bytes, bytes);
     }
 
-    pub(crate) fn directories(&self) -> impl Iterator<Item = DirectoryId> {
-        self.0.keys().copied()
+    pub(crate) fn show(&mut self, file: Scope, bytes: &Range<u64>) {
+        self.shown.insert(file, bytes.clone());
     }
 
-    pub(super) fn changes(&self) -> impl Iterator<Item = (DirectoryId, u32)> {
-        self.0.iter().map(|(dir, changes)| (*dir, *changes))
+    pub(crate) fn contains(&self, scope: Scope) -> bool {
+        self.uses.contains_key(&scope)
     }
 
-    pub(super) fn changes_in(&self, dir: DirectoryId) -> u32 {
-        self.0.get(&dir).copied().unwrap_or(0)
+    /// Returns the directories, each with the number of changes that the request makes in it.
+    pub(crate) fn directories(&self) -> impl Iterator<Item = (Scope, u32)> {
+        let directories = self.uses.iter().filter(|(_, used)| !used.is_file);
+        directories.map(|(dir, used)| (*dir, used.changes))
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Adds the directories of `other` that are in `buckets`. Returns the new ones.
-    pub(super) fn merge(&mut self, other: &Self, buckets: &[u64]) -> Vec<DirectoryId> {
-        let mut new = Vec::new();
-        for (dir, changes) in other.changes() {
-            if buckets.contains(&dir.bucket) {
-                new.extend((!self.contains(dir)).then_some(dir));
-                let known = self.0.entry(dir).or_default();
-                *known = changes.max(*known);
-            }
-        }
-        new
+    pub(crate) fn changes_in(&self, dir: Scope) -> u32 {
+        self.uses.get(&dir).map_or(0, |used| used.changes)
     }
 }
 
 /// Collects directories that are only read.
-impl FromIterator<DirectoryId> for Footprint {
-    fn from_iter<T: IntoIterator<Item = DirectoryId>>(directories: T) -> Self {
-        Self(directories.into_iter().map(|dir| (dir, 0)).collect())
+impl FromIterator<Scope> for Footprint {
+    fn from_iter<T: IntoIterator<Item = Scope>>(directories: T) -> Self {
+        let mut footprint = Self::default();
+        directories.into_iter().for_each(|dir| footprint.read(dir));
+        footprint
     }
 }

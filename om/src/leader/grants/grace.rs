@@ -1,5 +1,4 @@
-//! The grace period of a new leader (docs/internals/leases.md, rule 14): sessions may still cache under the leases of an earlier
-//! leader, and hold changes that they buffered under its delegations.
+//! The grace period of a new leader (docs/internals/leases.md): sessions may still cache under the leases of an earlier one.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -10,24 +9,22 @@ use tokio::sync::watch;
 
 use super::LEASE_DURATION;
 
-/// Assumption: a session that keeps renewing has sent its buffered changes this long after the start of a tenure.
-const MAX_FLUSH_TIME: Duration = Duration::from_secs(5);
+/// Assumption: a session that keeps renewing has dropped the pages of its open files this long after the start of a tenure.
+const MAX_RESET_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct GracePeriod(watch::Sender<State>);
 
 #[derive(Default)]
 struct State {
-    /// The sessions that have not acknowledged a cache reset. They do so after they have sent their changes.
+    /// The sessions that have not acknowledged a cache reset.
     sessions: HashSet<u64>,
-    /// Those of `sessions` that have sent their changes, and still drop their caches.
-    flushed: HashSet<u64>,
     /// Those of `sessions` whose leases have expired by their own clocks.
     lapsed: HashSet<u64>,
     /// No earlier leader has granted a lease after this time.
     since: Duration,
-    /// Until when buffered changes may arrive.
-    flush_until: Duration,
+    /// Until when changes wait for the resets.
+    until: Duration,
 }
 
 impl State {
@@ -46,24 +43,16 @@ impl GracePeriod {
         let sessions = sessions.iter().copied().collect();
         self.0.send_replace(State {
             sessions,
-            flushed: HashSet::new(),
             lapsed: HashSet::new(),
             since,
-            flush_until: since + LEASE_DURATION,
+            until: since + LEASE_DURATION,
         });
     }
 
-    /// Records that `session` has neither a lease nor a change from before.
+    /// Records that `session` has reset its cache.
     pub(super) fn end_for(&self, session: u64) {
         self.0
             .send_if_modified(|state| state.sessions.remove(&session));
-    }
-
-    /// Records that `session` has no change from before.
-    pub(super) fn flushed(&self, session: u64) {
-        self.0.send_if_modified(|state| {
-            state.sessions.contains(&session) && state.flushed.insert(session)
-        });
     }
 
     /// Records that `session` has no lease from before.
@@ -73,29 +62,29 @@ impl GracePeriod {
         });
     }
 
-    /// Records a renewal of a session that may still be sending its changes. A period that has ended stays so.
+    /// Records a renewal of a session that still resets its cache. A period that has ended stays so.
     pub(super) fn extend_for(&self, session: u64, now: Duration) {
         self.0.send_if_modified(|state| {
-            if now < state.flush_until && state.sessions.contains(&session) {
-                let until = (now + LEASE_DURATION).min(state.since + MAX_FLUSH_TIME);
-                if until > state.flush_until && until == state.since + MAX_FLUSH_TIME {
+            if now < state.until && state.sessions.contains(&session) {
+                let until = (now + LEASE_DURATION).min(state.since + MAX_RESET_TIME);
+                if until > state.until && until == state.since + MAX_RESET_TIME {
                     metrics::counter!(metric::TIME_ASSUMPTION_BREACHES, "assumption" => "grace_period").increment(1);
                     tracing::warn!(
                         session,
-                        "a mount is slow to send its buffers: the grace period ends without it"
+                        "a mount is slow to drop its cache: the grace period ends without it"
                     );
                 }
-                state.flush_until = state.flush_until.max(until);
+                state.until = state.until.max(until);
             }
             // Waiters read the new time when the old one has passed.
             false
         });
     }
 
-    /// Returns whether no session other than `session` can have a lease or a change from before.
+    /// Returns whether no session other than `session` can have a cache from before.
     pub(super) fn is_over(&self, session: u64, now: Duration) -> bool {
         let state = self.0.borrow();
-        state.only(session) || now >= state.flush_until
+        state.only(session) || now >= state.until
     }
 
     /// Waits for the old leases of other sessions. Buffered changes wait only for this, or two sessions would wait for
@@ -108,19 +97,8 @@ impl GracePeriod {
 
     /// Waits until [`is_over`](Self::is_over) is true.
     pub(super) async fn wait_until_over(&self, session: u64, clock: &dyn Clock) {
-        self.wait(
-            |state| state.only(session),
-            clock,
-            |state| state.flush_until,
-        )
-        .await;
-    }
-
-    /// Waits for the buffered changes of other sessions. Reads wait only for this: a read locks its page in the kernel, so
-    /// its mount cannot finish a cache reset before the reply.
-    pub(super) async fn wait_for_changes(&self, session: u64, clock: &dyn Clock) {
-        let done = |state: &State| state.others_are_in(&state.flushed, session);
-        self.wait(done, clock, |state| state.flush_until).await;
+        self.wait(|state| state.only(session), clock, |state| state.until)
+            .await;
     }
 
     async fn wait(

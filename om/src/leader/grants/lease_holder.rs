@@ -1,12 +1,11 @@
-//! The lease state of one session: its expiry time and its pending invalidations.
+//! The lease state of one session: its expiry time, and its pending invalidations and recalls.
 //!
 //! A *cache reset* invalidates the session's whole cache, and replaces all invalidations queued before it.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
-use ozone_proto::namespace::Change;
+use ozone_proto::namespace::{Change, Recall};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -14,9 +13,7 @@ use super::LEASE_DURATION;
 
 /// Maximum number of pending invalidations. An overflow becomes a cache reset.
 const MAX_PENDING: usize = 10_000;
-/// Maximum number of objects that are tracked as read during a cache reset.
-const MAX_READ_DURING_RESET: usize = 10_000;
-/// How long a session that keeps renewing may leave a notice unacknowledged. Then its lease is no longer extended.
+/// Deadline: how long a session that keeps renewing may leave a notice unacknowledged. Then its lease is no longer extended.
 pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct LeaseHolder {
@@ -29,8 +26,6 @@ pub(super) struct LeaseHolder {
     seen: watch::Sender<u64>,
     /// Highest sequence number up to which the session has acknowledged revocations.
     revoked: watch::Sender<u64>,
-    /// Highest sequence number up to which the session has carried out the recalls of directories.
-    returned: watch::Sender<u64>,
 }
 
 struct State {
@@ -45,15 +40,9 @@ struct State {
     next: u64,
     /// Sequence number of a cache reset that is not acknowledged yet.
     reset_seq: Option<u64>,
-    /// Sequence number of the latest cache reset.
-    epoch: u64,
     queue: Vec<(u64, Change)>,
-    inodes: usize,
-    /// The session is being removed from the holders of all objects.
-    unregistering: bool,
-    /// The objects read during a cache reset. The kernel caches their pages without a lease, so the session stays their
-    /// holder.
-    read_during_reset: HashSet<u64>,
+    /// A cache reset does not replace these. The table sends one for each delegation at most.
+    recalls: Vec<Recall>,
 }
 
 /// The content of the reply to a renewal.
@@ -62,6 +51,7 @@ pub(super) struct RenewalReply {
     /// By how much the renewal extended the lease.
     pub(super) lease: Duration,
     pub(super) changes: Vec<Change>,
+    pub(super) recalls: Vec<Recall>,
     /// Sequence number of a pending cache reset.
     pub(super) reset_seq: Option<u64>,
 }
@@ -78,16 +68,12 @@ impl LeaseHolder {
                 overdue: None,
                 next: first,
                 reset_seq: None,
-                epoch: 0,
                 queue: Vec::new(),
-                inodes: 0,
-                unregistering: false,
-                read_during_reset: HashSet::new(),
+                recalls: Vec::new(),
             }),
             wakeup: Notify::new(),
             seen: watch::Sender::new(0),
             revoked: watch::Sender::new(0),
-            returned: watch::Sender::new(0),
         }
     }
 
@@ -100,66 +86,31 @@ impl LeaseHolder {
         }
     }
 
-    /// Returns whether `seen` acknowledges a pending cache reset.
-    pub(super) fn acks_reset(&self, seen: u64) -> bool {
-        self.state.lock().acks_reset(seen)
+    /// Returns the number of the pending cache reset, if `seen` acknowledges it.
+    pub(super) fn acked_reset(&self, seen: u64) -> Option<u64> {
+        self.state.lock().reset_seq.filter(|number| *number <= seen)
     }
 
-    /// Returns true if `seen` acknowledges a pending cache reset and the caller must now unregister the session's
-    /// leases. The session then gets no lease until the caller calls [`finish_unregister`](Self::finish_unregister).
-    pub(super) fn begin_unregister(&self, seen: u64) -> bool {
-        let mut state = self.state.lock();
-        let acked = state.acks_reset(seen);
-        let registered = state.inodes > 0 || !state.read_during_reset.is_empty();
-        let first = acked && registered && !state.unregistering;
-        state.unregistering |= first;
-        first
-    }
-
-    /// Records a read of `object` that gets no lease. Returns whether the session must become a holder nevertheless.
-    pub(super) fn record_unleased_read(&self, object: u64) -> bool {
-        let mut state = self.state.lock();
-        let tracked = state.read_during_reset.len() < MAX_READ_DURING_RESET;
-        if tracked {
-            state.read_during_reset.insert(object);
-        }
-        tracked
-    }
-
-    /// Whether the session stays a holder of `object` after its cache reset.
-    pub(super) fn was_read_during_reset(&self, object: u64) -> bool {
-        self.state.lock().read_during_reset.contains(&object)
-    }
-
-    /// Records that all leases of the session are unregistered.
-    pub(super) fn finish_unregister(&self) {
-        let mut state = self.state.lock();
-        state.inodes = std::mem::take(&mut state.read_during_reset).len();
-        state.unregistering = false;
-    }
-
-    /// Records a renewal at `now` that acknowledges the invalidations up to `seen`. Returns whether the lease had
-    /// expired.
-    pub(super) fn renew(&self, now: Duration, seen: u64) -> bool {
-        let done = seen.min(*self.returned.borrow());
+    /// Records a renewal at `now` that acknowledges the notices up to `seen`.
+    pub(super) fn renew(&self, now: Duration, seen: u64) {
         let mut state = self.state.lock();
         let lapsed = state.is_expired(now);
         if lapsed {
             state.queue_reset();
         }
-        state.overdue.take_if(|number| *number <= done);
+        state.overdue.take_if(|number| *number <= seen);
         if state.overdue.is_none() {
             state.expired = false;
             state.until = now + LEASE_DURATION;
         }
         state.queue.retain(|(number, _)| *number > seen);
+        state.recalls.retain(|recall| recall.number > seen);
         state.reset_seq = state.reset_seq.filter(|number| *number > seen);
         state.void = (state.void || lapsed) && state.reset_seq.is_some();
         drop(state);
         self.seen
             .send_if_modified(|known| seen > std::mem::replace(known, seen.max(*known)));
         self.wakeup.notify_one();
-        lapsed
     }
 
     /// Returns whether the lease has expired. The next renewal then resets the session's cache.
@@ -167,23 +118,18 @@ impl LeaseHolder {
         self.state.lock().is_expired(now)
     }
 
-    /// Returns the sequence number of the latest cache reset, or `None` if the session may not get leases now.
-    pub(super) fn cache_epoch(&self, now: Duration) -> Option<u64> {
+    /// Returns whether the session may get leases now, and the number of its next notice.
+    pub(super) fn cache_state(&self, now: Duration) -> (bool, u64) {
         let mut state = self.state.lock();
-        let may_cache = !state.is_expired(now) && state.reset_seq.is_none() && !state.unregistering;
-        may_cache.then_some(state.epoch)
+        (
+            !state.is_expired(now) && state.reset_seq.is_none(),
+            state.next,
+        )
     }
 
     /// Returns when the leases were last extended.
     pub(super) fn renewed(&self) -> Duration {
         self.state.lock().until.saturating_sub(LEASE_DURATION)
-    }
-
-    /// Adds to the number of leased inodes, and returns the total.
-    pub(super) fn count(&self, new: usize) -> usize {
-        let mut state = self.state.lock();
-        state.inodes += new;
-        state.inodes
     }
 
     /// Requests a cache reset unless one is pending. Returns the sequence number that acknowledges it.
@@ -198,10 +144,18 @@ impl LeaseHolder {
         number
     }
 
-    /// Subtracts from the number of leased inodes.
-    pub(super) fn discount(&self, gone: usize) {
+    /// Queues a recall, and returns its number.
+    pub(super) fn recall(&self, object_ids: Vec<u64>, is_inherited: bool) -> u64 {
         let mut state = self.state.lock();
-        state.inodes = state.inodes.saturating_sub(gone);
+        let number = state.number();
+        state.recalls.push(Recall {
+            number,
+            object_ids,
+            is_inherited,
+        });
+        drop(state);
+        self.wakeup.notify_one();
+        number
     }
 
     /// Queues invalidations, and returns the sequence number that acknowledges all of them.
@@ -241,20 +195,10 @@ impl LeaseHolder {
             .send_if_modified(|known| last > std::mem::replace(known, last.max(*known)));
     }
 
-    /// Like [`wait_acked`](Self::wait_acked), for the recall of a directory.
-    pub(super) async fn wait_returned(&self, number: u64, clock: &dyn Clock) {
-        self.wait_for(self.returned.subscribe(), number, clock)
-            .await;
-    }
-
-    pub(super) fn has_returned(&self, number: u64) -> bool {
-        *self.returned.borrow() >= number
-    }
-
-    /// The session has carried out the recalls of directories up to `last`.
-    pub(super) fn acknowledge_returns(&self, last: u64) {
-        self.returned
-            .send_if_modified(|known| last > std::mem::replace(known, last.max(*known)));
+    /// Extends the lease no further, and waits until it has expired.
+    pub(super) async fn expire(&self, clock: &dyn Clock) {
+        self.state.lock().overdue = Some(u64::MAX);
+        self.wait_acked(u64::MAX, clock).await;
     }
 
     async fn wait_for(&self, mut seen: watch::Receiver<u64>, number: u64, clock: &dyn Clock) {
@@ -299,6 +243,7 @@ impl LeaseHolder {
             seq: state.next - 1,
             lease: state.overdue.map_or(LEASE_DURATION, |_| Duration::ZERO),
             changes: state.queue.iter().map(|(_, c)| c.clone()).collect(),
+            recalls: state.recalls.clone(),
             reset_seq: state.reset_seq,
         }
     }
@@ -308,7 +253,6 @@ impl LeaseHolder {
         self.state.lock().until = Duration::ZERO;
         self.seen.send_replace(u64::MAX);
         self.revoked.send_replace(u64::MAX);
-        self.returned.send_replace(u64::MAX);
     }
 }
 
@@ -326,13 +270,8 @@ impl State {
 
     fn queue_reset(&mut self) -> u64 {
         self.queue.clear();
-        self.epoch = self.number();
-        self.reset_seq = Some(self.epoch);
-        self.epoch
-    }
-
-    fn acks_reset(&self, seen: u64) -> bool {
-        self.reset_seq.is_some_and(|number| number <= seen)
+        let number = self.number();
+        *self.reset_seq.insert(number)
     }
 
     /// Returns whether the sequence numbers grow strictly, from a pending reset through the queue to `next`.
@@ -343,6 +282,6 @@ impl State {
     }
 
     fn has_pending(&self) -> bool {
-        self.reset_seq.is_some() || !self.queue.is_empty()
+        self.reset_seq.is_some() || !self.queue.is_empty() || !self.recalls.is_empty()
     }
 }

@@ -1,26 +1,25 @@
-//! Leases: the leader's soft state about the caches of sessions (docs/internals/leases.md).
+//! Grants: the leader's soft state about the caches and buffers of sessions (docs/internals/leases.md, docs/adr/0068).
 //!
-//! A read that carries a session id also grants that session a lease on the result. Before the leader proposes a
+//! A read that carries a session id also grants that session a *lease* on the result. Before the leader proposes a
 //! change, it revokes the conflicting leases ([`crate::request::runner::revoke`]): it sends invalidations to the
 //! holders, and waits until they acknowledge or have been silent for [`LEASE_DURATION`]. No client therefore sees a
-//! change while a mount still shows the old state.
+//! change while a mount still shows the old state. A lease covers a file's attributes and content, and also a directory's
+//! entries. A session keeps its grant after an invalidation, until it resets its whole cache or the object is delegated.
 //!
-//! Leases are keyed by object id. They cover a file's attributes and content, and also a directory's entries. A session
-//! stays registered as a holder after an invalidation, until it resets its whole cache or the object is delegated.
-//!
-//! A session can also hold directory delegations. No other client then reads or changes those directories until the
-//! session has sent its buffered changes and returned them, or its lease has expired.
+//! A *delegation* lets a session buffer changes. Conflicting requests wait until the session has sent them and returned
+//! the delegation, or until it is evicted.
 
 mod access_guard;
 mod bucket_users;
-mod directory_delegation;
+mod delegation;
 mod footprint;
 mod grace;
 mod lease_holder;
 mod replies;
 mod revocation;
-mod row_delegation;
 mod stripes;
+mod table;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,22 +29,26 @@ use std::time::Duration;
 use dashmap::DashMap;
 use futures::future::join_all;
 use ozone_common::clock::Clock;
-use ozone_proto::namespace::{Change, RenewLeasesRequest, RenewLeasesResponse};
-use parking_lot::{Mutex, RwLock};
-use tokio::sync::Notify;
+use ozone_model::grants::{Caps, Intent};
+use ozone_proto::namespace::{
+    Change, RenewLeasesRequest, RenewLeasesResponse, ReturnDelegationRequest, SessionRow,
+};
+use parking_lot::Mutex;
+use tokio::sync::futures::Notified;
+use tokio::sync::{Notify, RwLock};
 
-use crate::leader::leases::bucket_users::BucketUsers;
-use crate::leader::leases::grace::GracePeriod;
-use crate::leader::leases::lease_holder::LeaseHolder;
-use crate::leader::leases::revocation::InFlight;
-use crate::leader::leases::stripes::Stripes;
+use crate::leader::grants::bucket_users::BucketUsers;
+use crate::leader::grants::grace::GracePeriod;
+use crate::leader::grants::lease_holder::LeaseHolder;
+use crate::leader::grants::revocation::InFlight;
+use crate::leader::grants::stripes::Stripes;
+use crate::leader::grants::table::Table;
 
-pub use crate::leader::leases::access_guard::AccessGuard;
-pub(crate) use crate::leader::leases::directory_delegation::RETRY_DELAY;
-pub(crate) use crate::leader::leases::footprint::{DirectoryId, Footprint};
-pub(crate) use crate::leader::leases::replies::Leasable;
-pub use crate::leader::leases::revocation::{Author, Revocation, UnsharedChange};
-pub(crate) use crate::leader::leases::row_delegation::Files;
+pub use crate::leader::grants::access_guard::AccessGuard;
+pub(crate) use crate::leader::grants::delegation::{Grantor, RETRY_DELAY};
+pub(crate) use crate::leader::grants::footprint::{Footprint, Scope};
+pub(crate) use crate::leader::grants::replies::Leasable;
+pub use crate::leader::grants::revocation::{Author, Revocation, UnsharedChange};
 
 /// Lifetime of a lease after a renewal. It bounds a writer's wait for a dead mount, and the delay of the first write
 /// after a crash.
@@ -59,8 +62,10 @@ const SEQUENCE_GAP: u64 = 1 << 20;
 const MAX_SEQUENCE: u64 = i64::MAX as u64;
 /// Maximum number of leased inodes for one session. Beyond it, the session must reset its cache.
 const MAX_LEASED_INODES: usize = 500_000;
+/// So many more are tracked during that reset, and so many grants are removed under one lock.
+const PAGE: usize = 10_000;
 
-/// The value of the change counter before a read. [`Leases::grant`] uses it to detect concurrent changes.
+/// The value of the change counter before a read. [`Grants::lease`] uses it to detect concurrent changes.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadStamp(u64);
 
@@ -73,85 +78,115 @@ pub enum Notice {
     Awaited,
 }
 
-/// The leases of one session.
+/// The grants of one session.
 pub(crate) struct Held {
-    /// Time since they were last extended.
+    /// Time since its leases were last extended.
     pub(crate) age: Duration,
     pub(crate) inodes: usize,
-    /// The buckets in which it has directory delegations.
+    /// The buckets in which it has delegations.
     pub(crate) buckets: Vec<u64>,
 }
 
-/// The leases and directory delegations of all sessions.
-pub struct Leases {
+/// The grants of all sessions.
+pub struct Grants {
     clock: Arc<dyn Clock>,
-    /// By object id: the sessions that may cache the object.
-    holders: DashMap<u64, Vec<u64>>,
+    /// Locked before the state of a [`LeaseHolder`].
+    table: Mutex<Table>,
+    /// Signals that a delegation has ended, or can be recalled.
+    changed: Notify,
+    /// Held shared while a bucket is added to the row of a session, and exclusively while buckets are removed.
+    recording: RwLock<()>,
     sessions: DashMap<u64, Arc<LeaseHolder>>,
     /// Counts changes.
     changes: AtomicU64,
     stripes: Stripes,
     in_flight: InFlight,
     users: BucketUsers,
-    delegations: Mutex<directory_delegation::Table>,
-    turns: directory_delegation::Turns,
-    rows: RwLock<row_delegation::Table>,
-    /// Wakes the requests that wait for the last batch of an ended delegation.
-    batch_applied: Notify,
+    turns: delegation::Turns,
     /// The grace period for the leases of the previous leader.
     grace: GracePeriod,
-    /// Lowest sequence number of this leader's invalidations.
+    /// Lowest sequence number of this leader's notices.
     first: AtomicU64,
 }
 
-impl Leases {
+impl Grants {
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             clock,
-            holders: DashMap::new(),
+            table: Mutex::default(),
+            changed: Notify::new(),
+            recording: RwLock::default(),
             sessions: DashMap::new(),
             changes: AtomicU64::new(1),
             stripes: Stripes::new(),
             in_flight: InFlight::default(),
             users: BucketUsers::default(),
-            delegations: Mutex::default(),
-            turns: directory_delegation::Turns::default(),
-            rows: RwLock::default(),
-            batch_applied: Notify::new(),
+            turns: delegation::Turns::default(),
             grace: GracePeriod::default(),
             first: AtomicU64::new(1),
         }
     }
 
-    /// Starts the tenure of these leases. `sessions` may hold leases that the previous leader granted no later than `since`.
-    pub fn take_over(&self, sessions: &[u64], since: Duration) {
+    /// Starts the tenure. `sessions` may hold delegations, and leases that were granted no later than `since`.
+    pub fn take_over(&self, sessions: &[&SessionRow], since: Duration) {
         // Start above the sequence numbers of earlier leaders.
         self.first.store(self.clock.wall_ns(), Ordering::Release);
-        self.grace.begin(sessions, since);
+        self.grace
+            .begin(&Vec::from_iter(sessions.iter().map(|row| row.id)), since);
+        let (mut table, now) = (self.table.lock(), self.clock.monotonic());
+        sessions
+            .iter()
+            .for_each(|row| table.inherit_session(row, now));
     }
 
-    /// Drops the leases of an ended session, and wakes the requests that wait for it.
+    /// Registers a new session that will renew leases. With `is_listed`, its row must list the buckets of its delegations.
+    pub(crate) fn session_opened(&self, session: u64, is_listed: bool) {
+        self.table.lock().open_session(session, is_listed);
+    }
+
+    /// Drops the grants of an ended session, and wakes the requests that wait for it.
     pub fn session_closed(&self, session: u64) {
         if let Some((_, holder)) = self.sessions.remove(&session) {
             holder.close();
         }
         self.grace.end_for(session);
-        self.unregister(session, |_| false);
-        let now = self.clock.monotonic();
-        self.delegations.lock().end_all(session);
-        self.rows.write().end_all(session);
-        self.users.session_closed(session, now);
+        let objects = self.table.lock().close_session(session);
+        self.changed.notify_waiters();
+        self.forget(session, &objects, u64::MAX);
+        self.users.session_closed(session, self.clock.monotonic());
         self.in_flight.session_closed(session);
+    }
+
+    /// Returns when the session no longer answers from its cache, buffers changes or takes locks in memory, and never will.
+    pub(crate) async fn end_lease(&self, session: u64) {
+        self.holder_or_new(session, 0).expire(&*self.clock).await;
+        self.wait_grace_period(0).await;
+    }
+
+    /// Removes the leases of a session that must reset its cache anyway. Others no longer count it as a writer.
+    pub(crate) fn forget_expired(&self, session: u64) {
+        if let Some((false, next)) = self
+            .holder(session)
+            .map(|it| it.cache_state(self.clock.monotonic()))
+        {
+            self.table.lock().forget_writer(session);
+            self.forget_all(session, next);
+        }
+    }
+
+    /// Completes when a request that waits for delegations should look again.
+    pub(crate) fn changed(&self) -> Notified<'_> {
+        self.changed.notified()
     }
 
     /// Returns whether this renewal is the first to acknowledge a cache reset. The reset has discarded the session's
     /// earlier invalidations. Must be called before [`renew`](Self::renew).
     pub fn acks_reset(&self, request: &RenewLeasesRequest) -> bool {
         let holder = self.holder(request.session);
-        holder.is_some_and(|holder| holder.acks_reset(holder.own_number(request.acked_seq)))
+        holder.is_some_and(|it| it.acked_reset(it.own_number(request.acked_seq)).is_some())
     }
 
-    /// Extends the session's leases. Replies once there are invalidations, or after
+    /// Extends the session's leases. Replies once there are notices, or after
     /// [`POLL_TIMEOUT`]. If `may_delegate` is false, recalls its directory delegations.
     pub async fn renew(
         &self,
@@ -160,18 +195,15 @@ impl Leases {
     ) -> RenewLeasesResponse {
         let session = request.session;
         let now = self.clock.monotonic();
-        self.directories_returned(session, request.returned_seq());
         let holder = self.record_renewal(session, request.acked_seq, now);
         let acked =
             [request.revoked_seq, request.acked_seq].map(|number| holder.own_number(number));
         holder.acknowledge_revocations(acked[0].max(acked[1]));
-        if holder.own_number(request.flushed_seq) >= holder.first {
-            self.grace.flushed(session);
-        }
         if holder.own_number(request.lapsed_seq) >= holder.first {
             self.grace.lapsed(session);
         }
-        self.trim_delegations(session, may_delegate, now);
+        let send = |holder, objects| self.send_recall(holder, objects);
+        self.table.lock().trim(session, may_delegate, now, &send);
         tokio::select! {
             () = holder.wait_pending() => {}
             () = self.clock.sleep(POLL_TIMEOUT) => {}
@@ -180,40 +212,77 @@ impl Leases {
         RenewLeasesResponse {
             seq: pending.seq,
             invalidations: pending.changes,
+            recalls: pending.recalls,
             invalidate_all: pending.reset_seq.is_some(),
+            protocol: ozone_proto::CLIENT_VERSION,
             lease_ms: u64::try_from(pending.lease.as_millis()).unwrap_or(u64::MAX),
         }
     }
 
-    /// Records a renewal at `now` that acknowledges the invalidations up to `seen`.
+    /// Records a renewal at `now` that acknowledges the notices up to `seen`.
     fn record_renewal(&self, session: u64, seen: u64, now: Duration) -> Arc<LeaseHolder> {
-        let first = self.first.load(Ordering::Acquire);
-        let entry = self.sessions.entry(session);
-        // An earlier leader with a faster clock used higher numbers, and its last reply may still be in flight.
-        let first = first.max(seen.min(MAX_SEQUENCE) + SEQUENCE_GAP);
-        let holder = entry
-            .or_insert_with(|| Arc::new(LeaseHolder::new(first)))
-            .clone();
+        let holder = self.holder_or_new(session, seen);
         let seen = holder.own_number(seen);
         match seen >= holder.first {
             true => self.grace.end_for(session),
             false => self.grace.extend_for(session, now),
         }
-        if holder.begin_unregister(seen) {
-            self.unregister(session, |object| holder.was_read_during_reset(object));
-            holder.finish_unregister();
+        if let Some(reset) = holder.acked_reset(seen) {
+            // The kernel caches pages without a lease, so the grants from during the reset stay.
+            self.forget_all(session, reset);
         }
-        if holder.renew(now, seen) {
-            self.delegations.lock().end_all(session);
-        }
+        holder.renew(now, seen);
         holder
+    }
+
+    /// `seen` is the last sequence number that the session has acknowledged to any leader.
+    fn holder_or_new(&self, session: u64, seen: u64) -> Arc<LeaseHolder> {
+        if let Some(holder) = self.holder(session) {
+            return holder;
+        }
+        // An earlier leader with a faster clock used higher numbers, and its last reply may still be in flight.
+        let first = self
+            .first
+            .load(Ordering::Acquire)
+            .max(seen.min(MAX_SEQUENCE) + SEQUENCE_GAP);
+        let new = LeaseHolder::new(first);
+        if self.table.lock().is_inherited(session) {
+            new.recall(Vec::new(), true);
+        }
+        self.sessions
+            .entry(session)
+            .or_insert(Arc::new(new))
+            .clone()
+    }
+
+    fn send_recall(&self, session: u64, objects: Vec<u64>) -> Option<u64> {
+        Some(self.holder(session)?.recall(objects, false))
+    }
+
+    /// Ends the delegations that a session returns in its call `call`. Returns false if it names too many unsent files.
+    pub(crate) fn returned(&self, request: &ReturnDelegationRequest, call: u64) -> bool {
+        let (session, number) = (request.session, request.number);
+        // An answer to an earlier leader proves nothing: the session may have got new delegations since.
+        if self
+            .holder(session)
+            .is_none_or(|it| it.own_number(number) < it.first)
+        {
+            return true;
+        }
+        let (mut table, now) = (self.table.lock(), self.clock.monotonic());
+        for object in &request.object_ids {
+            table.returned(session, *object, number);
+        }
+        let unsent = request.unsent.as_ref();
+        let is_done = unsent.is_none_or(|it| table.reclaim(session, &it.files, call, now));
+        self.changed.notify_waiters();
+        is_done
     }
 
     /// Asks `session` to return the lock delegation of a bucket. Delivery is not guaranteed: callers repeat it.
     pub fn recall_locks(&self, session: u64, bucket: u64) {
         let recall = Change {
             object_id: bucket,
-            recall: true,
             recall_locks: true,
             ..Default::default()
         };
@@ -223,11 +292,30 @@ impl Leases {
     /// Returns `None` if the session has not renewed its leases at this leader.
     pub(crate) fn held_by(&self, session: u64) -> Option<Held> {
         let holder = self.holder(session)?;
+        let table = self.table.lock();
         Some(Held {
             age: self.clock.monotonic().saturating_sub(holder.renewed()),
-            inodes: holder.count(0),
-            buckets: self.delegations.lock().buckets_of(session),
+            inodes: table.objects_of(session).len(),
+            buckets: table.buckets_of(session),
         })
+    }
+
+    /// Returns the ids of up to `limit` inodes in which the session may have buffered changes. Buckets come last.
+    pub(crate) fn delegated_to(&self, session: u64, limit: usize) -> Vec<u64> {
+        let table = self.table.lock();
+        let objects = table.delegated_to(session).map(|scope| scope.object);
+        let inherited = table
+            .is_inherited(session)
+            .then(|| table.buckets_of(session));
+        objects
+            .chain(inherited.unwrap_or_default())
+            .take(limit)
+            .collect()
+    }
+
+    /// Whether the session has renewed its leases at this leader.
+    pub(crate) fn is_mount(&self, session: u64) -> bool {
+        self.sessions.contains_key(&session)
     }
 
     fn holder(&self, session: u64) -> Option<Arc<LeaseHolder>> {
@@ -252,14 +340,7 @@ impl Leases {
 
     /// Returns the sessions that may cache the inode.
     pub fn holders(&self, object: u64) -> impl Iterator<Item = u64> + use<> {
-        let held = self.holders.get(&object).map(|held| held.clone());
-        held.unwrap_or_default().into_iter()
-    }
-
-    /// Whether the session's leases are valid, and no cache reset is pending.
-    pub(crate) fn is_current(&self, session: u64) -> bool {
-        self.holder(session)
-            .is_some_and(|holder| holder.cache_epoch(self.clock.monotonic()).is_some())
+        Vec::from_iter(self.table.lock().holders(object)).into_iter()
     }
 
     /// Returns the current change counter. Call this before reading the rows to be leased.
@@ -267,68 +348,65 @@ impl Leases {
         ReadStamp(self.changes.load(Ordering::SeqCst))
     }
 
-    /// Grants `session` leases on `objects`, which were read after `read_stamp`. Returns false if the session's lease has
-    /// expired, a cache reset is pending, or an object may have changed since.
-    pub fn grant(&self, session: u64, read_stamp: ReadStamp, objects: &[u64]) -> bool {
-        let Some(holder) = self.holder(session) else {
-            return false;
+    /// Grants `session` leases on `objects`, which were read after `read_stamp`. Returns whether it has got them all.
+    pub fn lease(&self, session: u64, read_stamp: ReadStamp, objects: &[u64]) -> bool {
+        let found = self.lease_each(session, read_stamp, objects);
+        found
+            .iter()
+            .all(|it| it.is_some_and(|foreign| !foreign.intersects(Caps::BUFFER)))
+    }
+
+    /// Registers the session as a holder of `objects`, and returns for each the capabilities of other sessions that exclude
+    /// local opens. Returns `None` instead if the session's lease has expired, a cache reset is pending, or the object
+    /// may have changed since `read_stamp` although no other session buffers it.
+    fn lease_each(
+        &self,
+        session: u64,
+        read_stamp: ReadStamp,
+        objects: &[u64],
+    ) -> Vec<Option<Caps>> {
+        let mut table = self.table.lock();
+        let count = table.objects_of(session).len();
+        let Some(holder) = self
+            .holder(session)
+            .filter(|_| count < MAX_LEASED_INODES + PAGE)
+        else {
+            return vec![None; objects.len()];
         };
-        let Some(epoch) = holder.cache_epoch(self.clock.monotonic()) else {
-            for object in objects {
-                if holder.record_unleased_read(*object) {
-                    self.register(session, *object);
-                }
-            }
-            return false;
-        };
-        let new = objects.iter().filter(|id| self.register(session, **id));
-        let new = new.count();
-        if holder.count(new) > MAX_LEASED_INODES {
+        if count + objects.len() > MAX_LEASED_INODES {
             holder.invalidate_all();
         }
-        if holder.cache_epoch(self.clock.monotonic()) != Some(epoch) {
-            return false;
-        }
-        // Checked after registering: a change that missed the new holder is still in flight, or already counted.
-        let rows = self.rows.read();
-        objects.iter().all(|object| {
-            self.in_flight.allows(*object, session)
-                && !rows.is_foreign(*object, session)
-                && self
-                    .stripes
-                    .unchanged_by_others(*object, session, read_stamp.0)
-        })
+        let (may_cache, next) = holder.cache_state(self.clock.monotonic());
+        let lease = |object: &u64| {
+            let is_open = table.add_cache(session, *object, next);
+            let foreign = table.foreign(*object, session, &Intent::OpenLocally);
+            // Checked after registering: a change that missed the new holder is still in flight, or already counted.
+            let is_known =
+                foreign.intersects(Caps::BUFFER) || self.is_unchanged(*object, session, read_stamp);
+            (is_open && may_cache && is_known).then_some(foreign)
+        };
+        objects.iter().map(lease).collect()
     }
 
-    /// Adds the session to the holders of `object`. Returns false if it was one already.
-    fn register(&self, session: u64, object: u64) -> bool {
-        let mut held = self.holders.entry(object).or_default();
-        let new = !held.contains(&session);
-        if new {
-            held.push(session);
-        }
-        new
+    /// Whether no other client has changed the object since `read_stamp`, or is about to.
+    fn is_unchanged(&self, object: u64, session: u64, read_stamp: ReadStamp) -> bool {
+        self.in_flight.allows(object, session)
+            && self
+                .stripes
+                .unchanged_by_others(object, session, read_stamp.0)
     }
 
-    /// Removes the session from the holders of every object, except those to `keep`.
-    fn unregister(&self, session: u64, keep: impl Fn(u64) -> bool) {
-        self.holders.retain(|object, held| {
-            held.retain(|s| *s != session || keep(*object));
-            !held.is_empty()
-        });
+    fn forget_all(&self, session: u64, number: u64) {
+        let objects = Vec::from_iter(self.table.lock().objects_of(session));
+        self.forget(session, &objects, number);
     }
 
-    /// Removes the session from the holders of `objects`.
-    fn unregister_from(&self, session: u64, objects: impl Iterator<Item = u64>) {
-        let mut gone = 0;
-        for object in objects {
-            self.holders.remove_if_mut(&object, |_, held| {
-                gone += held.extract_if(.., |id| *id == session).count();
-                held.is_empty()
-            });
-        }
-        if let Some(holder) = self.holder(session) {
-            holder.discount(gone);
+    /// Removes the session's grants that are not newer than its notice `number`.
+    fn forget(&self, session: u64, objects: &[u64], number: u64) {
+        for page in objects.chunks(PAGE) {
+            let mut table = self.table.lock();
+            page.iter()
+                .for_each(|object| table.forget(session, *object, number));
         }
     }
 
@@ -339,7 +417,7 @@ impl Leases {
     }
 
     #[cfg(test)]
-    async fn changed(&self, changes: Vec<Change>, by: u64) {
+    async fn applied(&self, changes: Vec<Change>, by: u64) {
         self.announce(changes, by, |_, _| Some(Notice::Awaited))
             .await;
     }
@@ -381,7 +459,7 @@ impl Leases {
         unlinks
     }
 
-    /// Whether no session other than `session` can have a lease or a buffered change from an earlier leader.
+    /// Whether no session other than `session` can have a lease from an earlier leader.
     pub(crate) fn is_grace_over(&self, session: u64) -> bool {
         self.grace.is_over(session, self.clock.monotonic())
     }

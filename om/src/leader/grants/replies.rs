@@ -1,8 +1,9 @@
 //! Grants leases on the inodes and names in a reply.
 
+use ozone_model::grants::Caps;
 use ozone_proto::namespace::{DirRef, Inode};
 
-use super::{DirectoryId, Footprint, Leases, ReadStamp};
+use super::{Footprint, Grants, ReadStamp, Scope};
 use crate::state::namespace;
 
 /// The parts of a reply that a session may cache.
@@ -78,7 +79,7 @@ impl<'r> Leasable<'r> {
     pub(crate) fn directories(&self, buckets: &[u64]) -> Footprint {
         let subdirectory = |inode: &Inode| {
             let row = inode.row.as_ref().filter(|row| namespace::is_dir(row))?;
-            Some(DirectoryId::new(
+            Some(Scope::new(
                 inode.r#ref.as_ref()?.dir?.bucket_id,
                 row.object_id,
             ))
@@ -90,7 +91,7 @@ impl<'r> Leasable<'r> {
                 buckets
                     .first()
                     .zip(self.directory)
-                    .map(|(bucket, dir)| DirectoryId::new(*bucket, dir)),
+                    .map(|(bucket, dir)| Scope::new(*bucket, dir)),
             )
             .collect()
     }
@@ -104,7 +105,7 @@ impl<'r> Leasable<'r> {
     }
 }
 
-impl Leases {
+impl Grants {
     /// Grants `session` leases on a reply that was read after `read_stamp`, and marks them in the reply. `is_readable`
     /// returns whether the lease on a file may include a read delegation.
     pub(crate) fn grant_reply(
@@ -115,14 +116,19 @@ impl Leases {
         is_readable: impl Fn(u64) -> bool,
     ) {
         let objects: Vec<u64> = reply.inode_ids().chain(reply.directory).collect();
-        let is_whole = self.grant(session, read_stamp, &objects);
-        for inode in reply.inodes {
+        let found = self.lease_each(session, read_stamp, &objects);
+        // A file that another session writes has no lease, and does not keep the names from having theirs.
+        let is_leased =
+            |foreign: &Option<Caps>| foreign.is_some_and(|it| !it.intersects(Caps::BUFFER));
+        let is_whole = found.iter().all(Option::is_some)
+            && (reply.directory.is_none() || found.last().is_some_and(is_leased));
+        for (inode, foreign) in reply.inodes.into_iter().zip(&found) {
             let id = id_of(inode);
-            inode.leased =
-                is_whole || (reply.are_separate && self.grant(session, read_stamp, &[id]));
+            inode.leased = is_leased(foreign) && (is_whole || reply.are_separate);
             // The release of an orphan revokes no lease, so only the OM can tell whether it still exists.
             let has_name = inode.row.as_ref().is_some_and(|row| row.nlink > 0);
-            inode.read_delegated = inode.leased && has_name && is_readable(id);
+            inode.read_delegated =
+                inode.leased && has_name && *foreign == Some(Caps::empty()) && is_readable(id);
         }
         if let Some(leased) = reply.absence {
             *leased = is_whole;

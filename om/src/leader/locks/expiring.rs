@@ -36,13 +36,6 @@ impl<V: Copy + PartialEq> Expiring<V> {
         entries.insert(id, (value, now + self.lifetime));
     }
 
-    /// Removes and returns the live values that `wanted` selects.
-    pub(super) fn take_if(&self, now: Duration, wanted: impl Fn(V) -> bool) -> Vec<V> {
-        let mut entries = self.entries.lock();
-        let taken = entries.extract_if(|_, (value, until)| now < *until && wanted(*value));
-        taken.map(|(_, (value, _))| value).collect()
-    }
-
     /// Removes the entry if it has this value.
     pub(super) fn remove(&self, id: u64, value: V) {
         let mut entries = self.entries.lock();

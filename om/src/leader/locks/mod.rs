@@ -31,8 +31,8 @@ const PRECEDENCE: Duration = Duration::from_millis(50);
 const CLOSE_GRACE: Duration = Duration::from_millis(250);
 /// How long a lock request keeps its bucket from being delegated to another session.
 const CONTENTION_WINDOW: Duration = Duration::from_secs(10);
-/// A session that ignores the recall of a delegation for this long is expired, even if it sends renewals.
-const RECALL_LIMIT: Duration = Duration::from_secs(60);
+/// Deadline: how long a test waits for the eviction of a holder.
+const EVICTION_WAIT: Duration = Duration::from_secs(3);
 const STRIPES: u64 = 256;
 
 pub struct Locks {
@@ -47,8 +47,6 @@ pub struct Locks {
     last_user: Expiring<u64>,
     /// Buckets that must not be delegated.
     contended: Expiring<()>,
-    /// By bucket: the delegate, and the time of the first of an unbroken series of recalls.
-    recalls: Expiring<(u64, Duration)>,
 }
 
 impl Default for Locks {
@@ -60,7 +58,6 @@ impl Default for Locks {
             closing: Expiring::new(CLOSE_GRACE),
             last_user: Expiring::new(CONTENTION_WINDOW),
             contended: Expiring::new(CONTENTION_WINDOW),
-            recalls: Expiring::new(CONTENTION_WINDOW),
         }
     }
 }
@@ -75,28 +72,6 @@ impl Locks {
     /// Wakes all waiters, after the end of a session or a delegation.
     pub fn wake_all(&self) {
         self.changed.iter().for_each(Notify::notify_waiters);
-    }
-
-    /// The sessions that must expire because they do not return a delegation. Each is reported once per bucket.
-    pub fn take_overdue(&self, now: Duration) -> Vec<u64> {
-        let overdue = self
-            .recalls
-            .take_if(now, |(_, since)| now >= since + RECALL_LIMIT);
-        overdue.into_iter().map(|(session, _)| session).collect()
-    }
-
-    fn note_recall(&self, bucket: u64, session: u64, now: Duration) {
-        let since = match self.recalls.get(bucket, now) {
-            Some(((recalled, since), _)) if recalled == session => since,
-            _ => now,
-        };
-        self.recalls.insert(bucket, (session, since), now);
-    }
-
-    fn note_return(&self, bucket: u64, session: u64, now: Duration) {
-        if let Some(((_, since), _)) = self.recalls.get(bucket, now) {
-            self.recalls.remove(bucket, (session, since));
-        }
     }
 
     fn stripe(&self, file: u64) -> &Notify {
@@ -134,9 +109,6 @@ pub(crate) async fn prepare_set(request: &SetLocksRequest, leader: &Leader) {
 pub(crate) fn prepare_delegate(request: &mut DelegateLocksRequest, leader: &Leader) {
     let (locks, now) = (&leader.locks, leader.now());
     locks.note_use(request.bucket_id, request.session, now);
-    if !request.acquire {
-        locks.note_return(request.bucket_id, request.session, now);
-    }
     request.contended = locks.contended.get(request.bucket_id, now).is_some();
 }
 
@@ -184,33 +156,47 @@ async fn wait_until_free(
     let (began, mut recalled) = (leader.now(), false);
     // A mount tests its own locks itself. It waits for them here only for the sake of deadlock detection.
     let counts = |session| request.query() == LockQuery::Wait || session != request.session;
+    let note_wait = |holder, pid| {
+        let wait = Wait {
+            file: request.object_id,
+            waiter: request.session,
+            holder,
+            lock_pid: Some(pid),
+        };
+        leader.waits.note(wait, leader.now());
+    };
     loop {
         let changed = leader.locks.stripe(request.object_id).notified();
         let (response, until) = match blockers(*request, leader).await? {
             Blockers::Delegate(session) if counts(session) => {
                 if !std::mem::replace(&mut recalled, true) {
-                    leader.locks.note_recall(request.bucket_id, session, began);
-                    leader.leases.recall_locks(session, request.bucket_id);
+                    leader.grants.recall_locks(session, request.bucket_id);
+                } else {
+                    note_wait(session, 0);
                 }
+                leader.note_rival(session);
                 (reply(LockOutcome::Delegated), began + POLL_TIMEOUT)
             }
             Blockers::Delegate(_) => return Ok(reply(LockOutcome::Granted)),
-            Blockers::Locks(held) => match held.into_iter().find(|lock| counts(lock.session)) {
-                Some(lock) => {
-                    if request.query() == LockQuery::Wait {
-                        let (file, waiter) = (request.object_id, request.session);
-                        let wait = Wait {
-                            file,
-                            waiter,
-                            holder: lock.session,
-                            lock_pid: Some(lock.pid),
-                        };
-                        leader.waits.note(wait, leader.now());
-                    }
-                    (conflict(lock), until)
+            Blockers::Locks(mut held) => {
+                held.retain(|lock| counts(lock.session));
+                let Some(lock) = held.first().copied() else {
+                    return Ok(reply(LockOutcome::Granted));
+                };
+                if request.query() == LockQuery::Wait {
+                    note_wait(lock.session, lock.pid);
                 }
-                None => return Ok(reply(LockOutcome::Granted)),
-            },
+                // A program that does not wait gets the lock of a dead mount with its first attempt.
+                held.retain(|lock| !leader.note_rival(lock.session));
+                (
+                    conflict(lock),
+                    if held.is_empty() {
+                        began + EVICTION_WAIT
+                    } else {
+                        until
+                    },
+                )
+            }
         };
         let left = until.saturating_sub(leader.now());
         if left.is_zero() {
@@ -255,23 +241,4 @@ async fn blockers(request: QueryLockRequest, leader: &Leader) -> Result<Blockers
             },
         )
         .await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_delegate_that_ignores_recalls_for_the_whole_limit_is_overdue() {
-        let locks = Locks::default();
-        for now in (0..RECALL_LIMIT.as_secs()).map(Duration::from_secs) {
-            locks.note_recall(1, 11, now);
-            locks.note_recall(2, 12, now);
-            assert!(locks.take_overdue(now).is_empty());
-        }
-        locks.note_return(1, 12, RECALL_LIMIT);
-        locks.note_return(2, 12, RECALL_LIMIT);
-        assert_eq!(locks.take_overdue(RECALL_LIMIT), [11]);
-        assert!(locks.take_overdue(RECALL_LIMIT).is_empty());
-    }
 }

@@ -15,10 +15,18 @@ struct SessionState {
     client: Bytes,
     last_seen: Duration,
     announced: bool,
+    /// Whether it has been silent for so long that it counts only for the files that it is known to have open.
+    is_dormant: bool,
     /// Whether the session opens files only to download them. It expects no later writes, and is never resumed.
     only_downloads: bool,
     /// The version of its last heartbeat, or 0.
     protocol: u32,
+}
+
+impl SessionState {
+    fn may_have_all_open(&self) -> bool {
+        !self.announced && !self.is_dormant
+    }
 }
 
 /// The Open requests of one session for one inode that have no reply yet.
@@ -87,6 +95,7 @@ impl OpenFiles {
                     client,
                     last_seen: now,
                     announced: false,
+                    is_dormant: false,
                     only_downloads: false,
                     protocol: 0,
                 },
@@ -102,6 +111,7 @@ impl OpenFiles {
                 client,
                 last_seen: now,
                 announced: true,
+                is_dormant: false,
                 only_downloads: false,
                 protocol: 0,
             },
@@ -123,10 +133,23 @@ impl OpenFiles {
         }
     }
 
-    pub(crate) fn only_downloads(&self, session: u64) -> bool {
+    /// Whether the session exists, and belongs to a mount.
+    pub(crate) fn has_leases(&self, session: u64) -> bool {
         self.sessions
             .get(&session)
-            .is_some_and(|state| state.only_downloads)
+            .is_some_and(|state| !state.only_downloads)
+    }
+
+    pub(crate) fn has_announced(&self, session: u64) -> bool {
+        self.sessions
+            .get(&session)
+            .is_some_and(|state| state.announced)
+    }
+
+    /// Until its next keepalive, the session keeps no further files that it has not announced. Returns whether that is new.
+    pub(crate) fn set_dormant(&self, session: u64) -> bool {
+        let state = self.sessions.get_mut(&session);
+        state.is_some_and(|mut state| !std::mem::replace(&mut state.is_dormant, true))
     }
 
     /// Copies the open files of an expiring session to its successor.
@@ -164,6 +187,12 @@ impl OpenFiles {
         self.sessions
             .get(&session)
             .map_or(0, |state| state.protocol)
+    }
+
+    /// Returns the live sessions that `client` has opened.
+    pub(crate) fn sessions_of(&self, client: &[u8]) -> Vec<u64> {
+        let own = self.sessions.iter().filter(|it| it.client == client);
+        own.map(|it| *it.key()).collect()
     }
 
     /// Returns whether the session belongs to another client. False for an unknown or expired session.
@@ -207,13 +236,15 @@ impl OpenFiles {
     }
 
     fn waits_for_announcements(&self) -> bool {
-        self.sessions.iter().any(|session| !session.announced)
+        self.sessions
+            .iter()
+            .any(|session| session.may_have_all_open())
     }
 
     /// Records a keepalive. Returns whether the session must announce its open files, or `None` if it is unknown.
     pub fn keep_alive(&self, session: u64, now: Duration) -> Option<bool> {
         let mut state = self.sessions.get_mut(&session)?;
-        state.last_seen = now;
+        (state.last_seen, state.is_dormant) = (now, false);
         Some(!state.announced)
     }
 
@@ -234,14 +265,13 @@ impl OpenFiles {
         self.prune_locations();
     }
 
-    /// Sessions silent for longer than `lease`.
-    pub fn silent(&self, now: Duration, lease: Duration) -> Vec<u64> {
-        let gone = |s: &SessionState| now.saturating_sub(s.last_seen) > lease;
-        self.sessions
+    /// Returns the sessions that have been silent for longer than `limit`, each with that time.
+    pub fn silent(&self, now: Duration, limit: Duration) -> Vec<(u64, Duration)> {
+        let all = self
+            .sessions
             .iter()
-            .filter(|s| gone(s.value()))
-            .map(|s| *s.key())
-            .collect()
+            .map(|s| (*s.key(), now.saturating_sub(s.last_seen)));
+        all.filter(|(_, silence)| *silence > limit).collect()
     }
 
     pub(crate) fn begin_open(&self, session: u64, object: u64) -> OpenAttempt<'_> {
@@ -314,7 +344,7 @@ impl OpenFiles {
         held.extend(
             self.sessions
                 .iter()
-                .filter(|s| !s.announced)
+                .filter(|s| s.may_have_all_open())
                 .map(|s| *s.key()),
         );
         held.into_iter().collect()
@@ -322,8 +352,11 @@ impl OpenFiles {
 
     /// Returns whether the session has the inode open or has not announced its open files yet.
     pub fn may_have_open(&self, session: u64, object: u64) -> bool {
-        let announced = self.sessions.get(&session).is_none_or(|s| s.announced);
-        !announced || self.has_open(session, object)
+        let is_unknown = self
+            .sessions
+            .get(&session)
+            .is_some_and(|s| s.may_have_all_open());
+        is_unknown || self.has_open(session, object)
     }
 
     /// The sessions that certainly do not have the inode open.

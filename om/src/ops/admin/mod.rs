@@ -1,6 +1,7 @@
 //! Operations that inspect and maintain the OM service.
 
 pub(crate) mod checksum;
+pub(crate) mod clients;
 pub(crate) mod fsck;
 pub(crate) mod leaked_blocks_delete;
 pub(crate) mod members;

@@ -51,8 +51,8 @@ impl Operation for ConcatRequest {
         RowBound::PerItem(self.sources.len())
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
-        self.target.as_ref().map(ContentAccess::Write)
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::All)
     }
 }
 

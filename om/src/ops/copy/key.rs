@@ -56,8 +56,8 @@ impl Operation for CopyKeyRequest {
         RowBound::PerItem(limits::key_pieces(&self.key_args))
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
-        Some(ContentAccess::ReadKey(&self.source))
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::All)
     }
 }
 

@@ -65,7 +65,7 @@ impl Operation for CopyKeyPageRequest {
         self.copy.row_bound()
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
+    fn content_access(&self) -> Option<ContentAccess> {
         if is_from_snapshot(&self.copy) {
             ContentAccess::of_condition(&self.copy.key_args)
         } else {

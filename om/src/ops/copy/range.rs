@@ -11,7 +11,7 @@ use super::page::{self, PAGE_EXTENTS};
 use super::snapshot;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::Result;
-use crate::leader::leases::Leasable;
+use crate::leader::grants::Leasable;
 use crate::ops::inode::commit::{self, store_copied_extents};
 use crate::ops::operation::{
     ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
@@ -49,8 +49,8 @@ impl Operation for CopyRangeRequest {
         RowBound::Limited
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
-        self.target.as_ref().map(ContentAccess::Write)
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::All)
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {

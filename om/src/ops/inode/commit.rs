@@ -14,8 +14,7 @@ use ozone_tables::{FileId, InlineKey};
 
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
-use crate::leader::leases::Leasable;
-use crate::leader::write_delegation::Grantor;
+use crate::leader::grants::Leasable;
 use crate::ops::inode::incremental_truncate::{self, Steps};
 use crate::ops::operation::{
     Content, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
@@ -53,29 +52,22 @@ impl Operation for CommitRequest {
         RowBound::PerItem(item_count(self))
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
-        // A buffered write recalls nothing: `apply` checks its fencing token instead.
+    fn content_access(&self) -> Option<ContentAccess> {
         if self.fencing_token.is_some() {
             return None;
         }
-        let file = self.r#ref.as_ref()?;
-        Some(match self.mode() {
-            WriteMode::Plain => ContentAccess::Write(file),
-            _ => ContentAccess::WriteThrough(file),
+        let start = self.extents.iter().map(|it| it.file_offset).min();
+        let written = start.zip(self.extents.iter().map(extents::end).max());
+        let is_only_write =
+            self.mode() == WriteMode::WriteThrough && self.size == 0 && self.holes.is_empty();
+        Some(match written.filter(|_| is_only_write) {
+            Some((start, end)) => ContentAccess::Bytes(start..end),
+            None => ContentAccess::All,
         })
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
         Some(Leasable::inodes(&mut reply.inode))
-    }
-
-    fn grant_delegations(&self, reply: &mut Self::Reply, grantor: &Grantor<'_>) {
-        if self.mode() != WriteMode::Plain {
-            grantor.grant_if_unshared(reply.inode.as_mut());
-        }
-        if self.mode() == WriteMode::AppendPart {
-            grantor.reserve_for_append();
-        }
     }
 }
 

@@ -15,8 +15,8 @@ use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
-use crate::leader::leases::Leasable;
-use crate::leader::write_delegation::Grantor;
+use crate::leader::grants::Grantor;
+use crate::leader::grants::Leasable;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
@@ -53,7 +53,7 @@ impl Operation for CreateRequest {
 
     fn grant_delegations(&self, reply: &mut Self::Reply, grantor: &Grantor<'_>) {
         if !reply.existed {
-            grantor.grant_created_with_row(self, reply.inode.as_mut());
+            grantor.created(self, reply.inode.as_mut());
         }
     }
 }

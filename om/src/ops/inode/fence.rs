@@ -1,4 +1,5 @@
-//! Fence: voids the writes that an unresponsive mount has buffered for a file ([`crate::state::content::fencing`]).
+//! Fence, which only leaders of release 0.4.0 propose: voids the writes that a mount has buffered for a file
+//! ([`crate::state::content::fencing`]).
 
 use ozone_proto::namespace::{FenceRequest, FenceResponse};
 

@@ -1,11 +1,12 @@
 //! GetAttr: the attributes of an inode.
 
+use ozone_model::grants::{ALL_BYTES, bytes_of};
 use ozone_proto::namespace::{GetAttrRequest, GetAttrResponse};
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
 use crate::leader::Leader;
-use crate::leader::leases::Leasable;
+use crate::leader::grants::Leasable;
 use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
 use crate::state::reads::inode;
 use crate::state::target::Target;
@@ -34,8 +35,8 @@ impl Operation for GetAttrRequest {
         Some(Leasable::inodes(&mut reply.inode))
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
-        self.r#ref.as_ref().map(ContentAccess::Revalidate)
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::Bytes(self.bytes.map_or(ALL_BYTES, bytes_of)))
     }
 }
 

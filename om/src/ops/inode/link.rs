@@ -6,7 +6,7 @@ use ozone_tables::{ChildKey, FileId, InodeKey};
 
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
-use crate::leader::leases::Leasable;
+use crate::leader::grants::Leasable;
 use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::{Apply, without_location};
 use crate::state::namespace::{self, ROW_VERSION, Slot, bucket_layout, implied, links};

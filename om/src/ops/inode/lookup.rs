@@ -4,8 +4,8 @@ use ozone_proto::namespace::{LocateRequest, LocateResponse, LookupRequest, Looku
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::leader::leases::Leasable;
-use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
+use crate::leader::grants::Leasable;
+use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
 use crate::state::namespace::locations;
 use crate::state::reads::inode;
 use crate::state::target::Target;
@@ -24,6 +24,10 @@ impl Operation for LookupRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::Few
+    }
+
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::Listed)
     }
 
     fn is_cancellable(&self) -> bool {

@@ -4,8 +4,8 @@ use ozone_proto::namespace::{ReadDirRequest, ReadDirResponse};
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::leader::leases::Leasable;
-use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
+use crate::leader::grants::Leasable;
+use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
 use crate::state::reads::listing;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
@@ -23,6 +23,10 @@ impl Operation for ReadDirRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
+    }
+
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::Listed)
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {

@@ -13,7 +13,7 @@ use ozone_tables::{ChildKey, EntryKey, FileId, InodeKey};
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
-use crate::leader::leases::Leasable;
+use crate::leader::grants::Leasable;
 use crate::ops::copy;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,

@@ -10,7 +10,7 @@ use ozone_tables::FileId;
 
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
-use crate::leader::leases::Leasable;
+use crate::leader::grants::Leasable;
 use crate::ops::inode::incremental_truncate::{self, Steps};
 use crate::ops::operation::{
     ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
@@ -46,9 +46,9 @@ impl Operation for SetAttrRequest {
         RowBound::PerItem(item_count(self))
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
+    fn content_access(&self) -> Option<ContentAccess> {
         let writes = self.size.is_some() || self.mtime_ns.is_some() || self.mtime_now;
-        writes.then_some(ContentAccess::Write(self.r#ref.as_ref()?))
+        writes.then_some(ContentAccess::All)
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {

@@ -7,7 +7,7 @@ use ozone_tables::ChildKey;
 
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
-use crate::leader::leases::Leasable;
+use crate::leader::grants::Leasable;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };

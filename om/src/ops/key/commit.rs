@@ -52,7 +52,7 @@ impl Operation for CommitKeyRequest {
         RowBound::PerItem(limits::key_pieces(&self.key_args))
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
+    fn content_access(&self) -> Option<ContentAccess> {
         ContentAccess::of_condition(&self.key_args)
     }
 }

@@ -40,7 +40,7 @@ impl Operation for DeleteKeyRequest {
         RowBound::Few
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
+    fn content_access(&self) -> Option<ContentAccess> {
         ContentAccess::of_condition(&self.key_args)
     }
 }

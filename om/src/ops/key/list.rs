@@ -4,8 +4,8 @@ use ozone_proto::om::{ListKeysRequest, ListKeysResponse, ListObjectsRequest, Lis
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::leader::leases::Leasable;
-use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
+use crate::leader::grants::Leasable;
+use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
 use crate::state::reads::{keys, objects};
 use crate::state::snapshots;
 use crate::state::target::Target;
@@ -28,6 +28,10 @@ impl Operation for ListKeysRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
+    }
+
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::All)
     }
 }
 
@@ -62,6 +66,10 @@ impl Operation for ListObjectsRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
+    }
+
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::All)
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {

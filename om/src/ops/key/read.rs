@@ -47,9 +47,8 @@ impl Operation for GetKeyInfoRequest {
         true
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
-        (!self.key_args.head_op() && !self.status_only())
-            .then_some(ContentAccess::ReadKey(&self.key_args))
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::All)
     }
 }
 
@@ -105,8 +104,8 @@ impl Operation for LookupKeyRequest {
         RowBound::Limited
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
-        Some(ContentAccess::ReadKey(&self.key_args))
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::All)
     }
 }
 
@@ -154,8 +153,8 @@ impl Operation for ReadKeyRequest {
         true
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
-        Some(ContentAccess::ReadKey(&self.key_args))
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::All)
     }
 }
 

@@ -146,7 +146,7 @@ impl Operation for MultipartUploadCompleteRequest {
         RowBound::PerItem(limits::key_pieces(&self.key_args) + self.parts_list.len())
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
+    fn content_access(&self) -> Option<ContentAccess> {
         ContentAccess::of_condition(&self.key_args)
     }
 }

@@ -11,8 +11,9 @@ use ozone_proto::om::{OmRequest, OmResponse};
 use super::{Operation, check_rights};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
+use crate::leader::grants::Grantor;
 use crate::leader::pending::{EntryName, PendingGuard};
-use crate::state::message::internal_request;
+use crate::state::message::{check_mount_release, internal_request};
 use crate::state::principal::Principal;
 use crate::store::View;
 
@@ -47,6 +48,7 @@ pub(crate) struct Serve<'a> {
     /// The caller's session, or 0.
     pub(crate) session: u64,
     pub(crate) proposer: &'a dyn Proposer,
+    pub(crate) grantor: &'a Grantor<'a>,
     /// The caller, or `None` if its rights are not checked.
     pub(crate) principal: Option<Arc<Principal>>,
     /// Whether the caller may not create privileged files.
@@ -137,9 +139,9 @@ impl<'a> Prepare<'a> {
         }
     }
 
-    /// Returns the log index at which a reader has fenced the caller's session off a file that was never written.
-    pub(crate) fn read_fence(&self, inode: u64) -> Option<u64> {
-        self.leader.delegations.read_fence(inode, self.session)
+    /// See [`check_mount_release`].
+    pub(crate) fn check_mount_release(&self) -> Result<()> {
+        check_mount_release(self.request)
     }
 
     /// Reserves no further quota in the bucket for buffered changes.

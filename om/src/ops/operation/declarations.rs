@@ -1,5 +1,8 @@
 //! The types in which an operation declares its right, targets, cost and effects.
 
+use std::ops::Range;
+
+use ozone_model::grants::{ALL_BYTES, NO_BYTES};
 use ozone_proto::namespace::{CommitRequest, DirRef, InodeRef};
 use ozone_proto::om::KeyArgs;
 
@@ -53,28 +56,34 @@ impl Space {
     }
 }
 
-/// An access to the content of a file, which conflicts with the write delegations of other sessions.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum ContentAccess<'a> {
-    Read(&'a InodeRef),
-    ReadKey(&'a KeyArgs),
-    /// A read of attributes, by which a mount validates the content of a file that it may have open.
-    Revalidate(&'a InodeRef),
-    Write(&'a InodeRef),
-    /// A write that also ends the caller's own delegation.
-    WriteThrough(&'a InodeRef),
+/// The bytes of its files on which a request depends. It conflicts with the buffered writes of other sessions to them.
+#[derive(Debug, Clone)]
+pub(crate) enum ContentAccess {
+    /// All bytes, or the size, the times or the ETag.
+    All,
+    Bytes(Range<u64>),
+    /// The caller wants to buffer writes to these bytes.
+    Claim(Range<u64>),
+    /// The reply shows sizes. A mount gets them without a lease if they may lag, and asks again before it uses one.
+    Listed,
 }
 
-impl<'a> ContentAccess<'a> {
-    pub(crate) fn writes(self) -> bool {
-        matches!(self, Self::Write(_) | Self::WriteThrough(_))
+impl ContentAccess {
+    /// Returns the bytes for a caller that `is_mount` or not.
+    pub(crate) fn bytes(access: Option<Self>, is_mount: bool) -> Range<u64> {
+        match access {
+            Some(Self::Bytes(bytes) | Self::Claim(bytes)) => bytes,
+            Some(Self::Listed) if is_mount => NO_BYTES,
+            Some(Self::All | Self::Listed) => ALL_BYTES,
+            None => NO_BYTES,
+        }
     }
 
     /// The access of a change that may depend on the key's ETag or generation, and so on its buffered writes.
-    pub(crate) fn of_condition(args: &'a KeyArgs) -> Option<Self> {
+    pub(crate) fn of_condition(args: &KeyArgs) -> Option<Self> {
         let is_conditional =
             args.expected_e_tag.is_some() || etag::expected_generation(args).is_some();
-        is_conditional.then_some(Self::ReadKey(args))
+        is_conditional.then_some(Self::All)
     }
 }
 
@@ -85,7 +94,7 @@ pub(crate) struct LeaseEffects {
     pub(crate) beyond_buckets: bool,
     /// The calling mount shows the change only after the reply. It shows batches and commits before it sends them.
     pub(crate) system_call: bool,
-    /// The request sends buffered changes, which the grace period of a new leader waits for.
+    /// The request sends buffered changes. Recalls wait for it, so it waits for no delegation.
     pub(crate) write_back: bool,
     /// The request is a batch from a write-back queue, which the recalls of the sender's directories wait for.
     pub(crate) queued: bool,

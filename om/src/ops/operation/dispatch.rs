@@ -36,10 +36,10 @@ macro_rules! registry {
             use $crate::state::principal::Principal;
             use $crate::state::apply::CommandContext;
             use $crate::store::BatchOverlay;
-            use $crate::leader::write_delegation::Grantor;
+            use $crate::leader::grants::Grantor;
             use $crate::leader::Leader;
             use $crate::replica::Replica;
-            use $crate::leader::leases::{DirectoryId, Footprint, Leasable};
+            use $crate::leader::grants::{Scope, Footprint, Leasable};
             use $crate::ops::operation::*;
             use $crate::state::retry_cache::RetryCache;
             use $crate::access::privileged_attributes::Owner;
@@ -124,7 +124,7 @@ macro_rules! registry {
                 }
             }
 
-            fn wanted_delegation(&self) -> Option<(DirectoryId, u32)> {
+            fn wanted_delegation(&self) -> Option<(Scope, u32)> {
                 match self {
                     $(Body::$verb(op) => Operation::wanted_delegation(op),)*
                 }
@@ -142,7 +142,7 @@ macro_rules! registry {
                 }
             }
 
-            fn content_access(&self) -> Option<ContentAccess<'_>> {
+            fn content_access(&self) -> Option<ContentAccess> {
                 match self {
                     $(Body::$verb(op) => op.content_access(),)*
                 }
@@ -272,7 +272,7 @@ macro_rules! registry {
                 }
             }
 
-            fn new_directories(&self) -> Vec<(DirectoryId, u64)> {
+            fn new_directories(&self) -> Vec<(Scope, u64)> {
                 match self {
                     $(Body::$verb(op) => op.new_directories(),)*
                     _ => Vec::new(),

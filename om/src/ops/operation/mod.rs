@@ -21,8 +21,8 @@ use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
-use crate::leader::leases::{DirectoryId, Footprint, Leasable};
-use crate::leader::write_delegation::Grantor;
+use crate::leader::grants::Grantor;
+use crate::leader::grants::{Footprint, Leasable, Scope};
 use crate::ops::inode::incremental_truncate::Steps;
 use crate::replica::Replica;
 use crate::state::apply::{Apply, CommandContext};
@@ -83,7 +83,7 @@ pub(crate) trait Operation {
     }
 
     /// Returns the directory whose delegation the request asks for, and the number of changes that wait for it.
-    fn wanted_delegation(&self) -> Option<(DirectoryId, u32)> {
+    fn wanted_delegation(&self) -> Option<(Scope, u32)> {
         None
     }
 
@@ -103,8 +103,8 @@ pub(crate) trait Operation {
         false
     }
 
-    /// Returns the file whose write delegations must be recalled first.
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
+    /// Returns the bytes of its files that the request reads or changes. Without any, it recalls no buffered writes.
+    fn content_access(&self) -> Option<ContentAccess> {
         None
     }
 
@@ -113,7 +113,7 @@ pub(crate) trait Operation {
         None
     }
 
-    /// Grants write delegations and marks them in the reply. Not called for a retry.
+    /// Grants delegations of files, and marks them in the reply. Not called for a retry. May be repeated.
     fn grant_delegations(&self, _reply: &mut Self::Reply, _grantor: &Grantor<'_>) {}
 }
 
@@ -201,7 +201,7 @@ pub(crate) trait WriteOperation: Operation {
     }
 
     /// Returns the parent and the id of each directory that the calling mount has already created in its memory.
-    fn new_directories(&self) -> Vec<(DirectoryId, u64)> {
+    fn new_directories(&self) -> Vec<(Scope, u64)> {
         Vec::new()
     }
 

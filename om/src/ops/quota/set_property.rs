@@ -389,7 +389,7 @@ pub(crate) async fn limit_bucket(
         ..Default::default()
     };
     tokio::select! {
-        () = leader.leases.broadcast(notice) => Ok(()),
+        () = leader.grants.broadcast(notice) => Ok(()),
         () = leader.clock.sleep(FLUSH_TIMEOUT) => Err(OmError::refused(
             Status::QuotaError,
             "A mount is still sending buffered changes, which the quota might refuse: set it again.",

@@ -12,8 +12,9 @@ use ozone_tables::ChildKey;
 
 use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse, unless_refused};
-use crate::leader::leases::{DirectoryId, LEASE_DURATION, Leasable, RETRY_DELAY};
+use crate::leader::grants::{LEASE_DURATION, Leasable, RETRY_DELAY, Scope};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::session::delegations;
 use crate::state::apply::without_location;
 use crate::state::encryption;
 use crate::state::mirror;
@@ -34,8 +35,8 @@ const SCAN: usize = 256;
 impl Operation for DelegateDirectoryRequest {
     type Reply = DelegateDirectoryResponse;
 
-    fn wanted_delegation(&self) -> Option<(DirectoryId, u32)> {
-        Some((DirectoryId::of(&self.page.as_ref()?.dir?), self.changes))
+    fn wanted_delegation(&self) -> Option<(Scope, u32)> {
+        Some((Scope::of(&self.page.as_ref()?.dir?), self.changes))
     }
 
     fn access(&self) -> Access<'_> {
@@ -103,11 +104,12 @@ async fn delegate(dir: DirRef, changes: u32, ctx: &Serve<'_>) -> Result<Option<D
     if leader.group.is_out_of_space() {
         return Ok(Some(LEASE_DURATION));
     }
-    let offer = match leader
-        .leases
-        .offer(DirectoryId::of(&dir), ctx.session)
-        .await
-    {
+    // A caller that may only read must not make the next leader wait for it.
+    if ctx.principal.is_some() && !may_buffer(dir, ctx).await? {
+        return Ok(Some(LEASE_DURATION));
+    }
+    delegations::record(leader, ctx.proposer, ctx.session, dir.bucket_id).await?;
+    let offer = match leader.grants.offer(Scope::of(&dir), ctx.session).await {
         Ok(Some(offer)) => offer,
         Ok(None) => return Ok(None),
         Err(delay) => return Ok(Some(delay)),

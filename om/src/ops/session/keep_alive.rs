@@ -45,9 +45,6 @@ impl LeaderOperation for KeepAliveRequest {
             return Err(refuse::session(session));
         };
         if self.announcing {
-            for object in self.open_files.iter().filter(|_| must_announce) {
-                leader.delegations.presume(session, *object);
-            }
             leader.open_files.announced(session, &self.open_files);
             let orphans = Orphans::new(leader, ctx.proposer);
             let kept = orphans.of_session(session).await?;
@@ -82,7 +79,7 @@ impl Operation for RenewLeasesRequest {
 
 impl LeaderOperation for RenewLeasesRequest {
     fn needs_read_barrier(&self, leader: &Leader) -> bool {
-        leader.leases.acks_reset(self)
+        leader.grants.acks_reset(self)
     }
 
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
@@ -98,11 +95,11 @@ impl LeaderOperation for RenewLeasesRequest {
         let may_delegate = !leader.group.is_out_of_space();
         let orphans = Orphans::new(leader, ctx.proposer);
         // Read before the session receives further notices.
-        let kept = match leader.leases.acks_reset(self) {
+        let kept = match leader.grants.acks_reset(self) {
             true => orphans.of_session(self.session).await?,
             false => Vec::new(),
         };
-        let response = leader.leases.renew(self, may_delegate).await;
+        let response = leader.grants.renew(self, may_delegate).await;
         orphans.drop_unopened(self.session, kept).await?;
         // A deposed leader must not extend leases.
         leader.tenure.read_index().await?;

@@ -15,17 +15,18 @@ use ozone_tables::{OpenBlockKey, SessionOrphanKey, SessionScoped};
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
-use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs;
 use crate::state::namespace::{ROW_VERSION, unlink};
 use crate::state::retry_cache::RetryCache;
 use crate::state::target::Target;
 use crate::state::{limits, retained_sessions};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
-/// Silence after which a session expires, in ms.
+/// Deadline: the silence after which a session without leases expires, in ms.
 pub const LEASE_MS: u64 = 10_000;
 /// Maximum number of object ids in one reservation.
 const MAX_IDS: u64 = 1_000_000;
@@ -55,6 +56,13 @@ impl WriteOperation for OpenSessionRequest {
         limits::check_label(&self.description)
     }
 
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        match self.without_leases {
+            true => Ok(()),
+            false => ctx.check_mount_release(),
+        }
+    }
+
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         let client = ctx.command.client;
         open(self, client.as_ref().map_or(&[], |id| id.as_slice()), ctx)
@@ -75,6 +83,9 @@ impl WriteOperation for OpenSessionRequest {
         opens.session_opened(reply.session, Bytes::copy_from_slice(client), now);
         if self.without_leases {
             opens.set_only_downloads(reply.session);
+        } else {
+            let is_listed = leader.common_layout().has(Feature::Eviction);
+            leader.grants.session_opened(reply.session, is_listed);
         }
         if self.resume != 0 {
             opens.session_resumed(reply.session);
@@ -209,7 +220,7 @@ pub fn open(
     client: &[u8],
     apply: &mut Apply<'_>,
 ) -> Result<OpenSessionResponse> {
-    let row = match retained_sessions::resume(apply, request.resume, client)? {
+    let mut row = match retained_sessions::resume(apply, request.resume, client)? {
         Some(row) => row,
         None => SessionRow {
             version: ROW_VERSION,
@@ -221,6 +232,10 @@ pub fn open(
             ..Default::default()
         },
     };
+    // Without a list, the next leader would wait for this session in every bucket.
+    if !row.without_leases && apply.command.layout.has(Feature::Eviction) {
+        row.delegated_buckets.get_or_insert_default();
+    }
     let id = row.id;
     apply.put(tables::SESSION, &SessionId(id), &row);
     Ok(OpenSessionResponse {

@@ -1,15 +1,12 @@
-//! Open, Release and ReturnDelegation: the leader's record of open files.
+//! Open and Release: the leader's record of open files.
 
-use ozone_proto::namespace::{
-    OpenRequest, OpenResponse, ReleaseRequest, ReleaseResponse, ReturnDelegationRequest,
-    ReturnDelegationResponse,
-};
+use ozone_proto::namespace::{OpenRequest, OpenResponse, ReleaseRequest, ReleaseResponse};
 
 use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
-use crate::leader::leases::Leasable;
-use crate::leader::write_delegation::Grantor;
+use crate::leader::grants::Grantor;
+use crate::leader::grants::Leasable;
 use crate::ops::operation::{
     ContentAccess, LeaderOperation, Operation, ReadOperation, RowBound, Serve, Visitor,
 };
@@ -40,12 +37,8 @@ impl Operation for OpenRequest {
         RowBound::Few
     }
 
-    fn content_access(&self) -> Option<ContentAccess<'_>> {
-        let file = self.r#ref.as_ref()?;
-        Some(match self.write {
-            true => ContentAccess::Write(file),
-            false => ContentAccess::Read(file),
-        })
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::All)
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
@@ -53,9 +46,7 @@ impl Operation for OpenRequest {
     }
 
     fn grant_delegations(&self, reply: &mut Self::Reply, grantor: &Grantor<'_>) {
-        if self.write {
-            grantor.grant_if_unshared(reply.inode.as_mut());
-        }
+        grantor.opened(reply.inode.as_mut(), self.write);
     }
 }
 
@@ -120,47 +111,18 @@ impl LeaderOperation for ReleaseRequest {
         }
         for object in &self.opened_ids {
             leader.open_files.opened(self.session, *object);
-            leader.delegations.opened_late(*object, self.session);
         }
         if self.object_ids.is_empty() {
             return Ok(ReleaseResponse {});
         }
         for object in &self.object_ids {
-            leader.delegations.end(self.session, *object, None);
             leader.open_files.released(self.session, *object);
         }
-        leader.leases.end_rows(self.session, &self.object_ids);
+        ctx.grantor.released(self.session, &self.object_ids);
         let released = self.object_ids.clone();
         Orphans::new(leader, ctx.proposer)
             .release(self.session, released)
             .await?;
         Ok(ReleaseResponse {})
-    }
-}
-
-impl Operation for ReturnDelegationRequest {
-    type Reply = ReturnDelegationResponse;
-
-    fn access(&self) -> Access<'_> {
-        Access::Authenticated
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-}
-
-impl LeaderOperation for ReturnDelegationRequest {
-    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
-        let delegations = &ctx.leader.delegations;
-        delegations.end(self.session, self.object_id, Some(self.delegation));
-        ctx.leader
-            .leases
-            .directories_returned(self.session, self.returned_seq);
-        Ok(ReturnDelegationResponse {})
     }
 }

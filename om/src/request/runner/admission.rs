@@ -1,8 +1,9 @@
-//! Keeps requests out of the directories in which other sessions may have buffered changes.
+//! Keeps requests out of the directories and files in which other sessions may have buffered changes.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
+use ozone_model::grants::ALL_BYTES;
 use ozone_proto::namespace::{Change, DelegateDirectoryResponse};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -11,11 +12,11 @@ use tokio::sync::MutexGuard;
 
 use super::{Runner, client_body};
 use crate::error::Result;
-use crate::leader::leases::{AccessGuard, DirectoryId};
+use crate::leader::grants::{AccessGuard, Scope};
 use crate::ops;
-use crate::ops::operation::{Kind, Operation, WriteOperation};
+use crate::ops::operation::{ContentAccess, Kind, Operation, WriteOperation};
 use crate::request::checks;
-use crate::request::targets::{RequestTargets, buckets, directories, files};
+use crate::request::targets::{RequestTargets, buckets, footprint};
 use crate::state::message::session_of;
 use crate::state::principal::Principal;
 
@@ -31,9 +32,9 @@ impl Runner {
         else {
             return ControlFlow::Continue(None);
         };
-        let leases = &self.leader.leases;
-        let turn = Box::pin(leases.delegation_turn(dir)).await;
-        if changes == 0 && leases.is_taken(dir, session) {
+        let grants = &self.leader.grants;
+        let turn = Box::pin(grants.delegation_turn(dir)).await;
+        if changes == 0 && grants.is_taken(dir, session) {
             return ControlFlow::Break(Box::new(Reply::DelegateDirectory(
                 DelegateDirectoryResponse::default(),
             )));
@@ -50,34 +51,34 @@ impl Runner {
         session: u64,
         is_checked: bool,
     ) -> Result<AccessGuard<'_>> {
-        let leases = &self.leader.leases;
+        let grants = &self.leader.grants;
         let buckets = buckets::ids(targets, &self.leader).await?;
-        let guard = if body.lease_effects().write_back {
-            // The grace period of a new leader exists so that sessions can flush their buffered changes.
-            leases.enter_during_grace(buckets, session).await
-        } else if ops::kind(body) == Kind::Read {
-            leases.enter_to_read(buckets, session).await
-        } else {
-            leases.enter(buckets, session).await
+        let is_write_back = body.lease_effects().write_back;
+        let guard = match is_write_back || ops::kind(body) == Kind::Read {
+            true => grants.enter_during_grace(buckets, session).await,
+            false => grants.enter(buckets, session).await,
         };
+        if is_write_back && body.trailing_create().is_none() {
+            // Its sender's delegations have kept all conflicts away, and other mounts may be waiting for their return.
+            guard.pass();
+        }
+        if matches!(body.content_access(), Some(ContentAccess::Claim(_))) {
+            guard.take_ticket();
+        }
         if !guard.meets_mounts() {
-            guard.cover_all();
-        } else if !body.lease_effects().queued {
-            guard.cover(&directories::declared(body, guard.buckets(), is_checked));
+            guard.cover_all(&ALL_BYTES);
+        } else if !is_write_back {
+            guard.cover(&footprint::declared(body, guard.buckets(), is_checked));
         }
         Ok(guard)
     }
 
-    /// Recalls other sessions' row delegations of the request's files. A batch waits for no other queue.
-    pub(super) async fn recall_rows(&self, body: &Body, guard: &AccessGuard<'_>) {
-        let leases = &self.leader.leases;
-        if guard.meets_mounts()
-            && !body.lease_effects().queued
-            && leases.has_row_delegations()
-            && let Some(recall) = leases.recall_rows(files::of(body, guard), guard.session())
-        {
-            recall.await;
-        }
+    /// Returns the bytes that the request needs of each of its files.
+    pub(super) fn bytes_of(&self, body: &Body, guard: &AccessGuard<'_>) -> Range<u64> {
+        ContentAccess::bytes(
+            body.content_access(),
+            self.leader.grants.is_mount(guard.session()),
+        )
     }
 
     /// Executes a batch with its trailing create. Returns `None`, without an effect, if that would have to wait for the
@@ -88,18 +89,19 @@ impl Runner {
         principal: Option<Arc<Principal>>,
     ) -> Result<Option<OmResponse>> {
         let (leader, body, session) = (&self.leader, client_body(request)?, session_of(request));
-        if !leader.leases.is_grace_over(session) || leader.group.is_out_of_space() {
+        if !leader.grants.is_grace_over(session) || leader.group.is_out_of_space() {
             return Ok(None);
         }
         let guard = self
             .enter(body, RequestTargets::of(body), session, principal.is_some())
             .await?;
-        guard.recall().await;
+        if !guard.recall().is_empty() {
+            return Ok(None);
+        }
         self.attempt(request, body, principal, &guard).await
     }
 
-    /// Covers the directories of the request's targets, and those in which it is `predicted` to change names. Returns the
-    /// result of [`AccessGuard::cover`].
+    /// Covers the request's targets, and its `predicted` changes. Returns false if it must recall, and start again.
     pub(super) async fn cover_targets(
         &self,
         request: &OmRequest,
@@ -110,23 +112,38 @@ impl Runner {
             return Ok(true);
         }
         let (body, leader) = (client_body(request)?, &*self.leader);
-        let mut footprint = if body.lease_effects().queued {
+        let effects = body.lease_effects();
+        let bytes = (!effects.write_back).then(|| self.bytes_of(body, guard));
+        let mut found = if effects.queued {
             leader
-                .leases
+                .grants
                 .inherit_delegations(guard.session(), &body.new_directories());
-            directories::of_batch(body, guard.session(), leader).await?
+            footprint::of_batch(body, guard.session(), leader).await?
         } else {
-            directories::resolve(body, Principal::of(request).map(Arc::new), leader).await?
+            footprint::resolve(
+                body,
+                Principal::of(request).map(Arc::new),
+                bytes.clone(),
+                leader,
+            )
+            .await?
         };
-        for change in predicted.iter().filter(|change| !change.name.is_empty()) {
-            for bucket in guard.buckets() {
-                footprint.change(DirectoryId::new(*bucket, change.object_id));
+        for (change, bucket) in predicted
+            .iter()
+            .flat_map(|it| guard.trees().iter().map(move |id| (it, *id)))
+        {
+            let scope = Scope::new(bucket, change.object_id);
+            if !change.name.is_empty() {
+                found.change(scope);
+            } else if let Some(bytes) = &bytes {
+                // A file may have been created and delegated since the targets were resolved.
+                found.access(scope, bytes);
             }
         }
-        Ok(guard.cover(&footprint))
+        Ok(guard.cover(&found) || guard.passes())
     }
 
-    /// Like [`cover_targets`](Self::cover_targets), before the request has any effect. A plain read covers its directories
+    /// Like [`cover_targets`](Self::cover_targets), before the request has any effect. A read covers its footprint
     /// afterwards instead.
     pub(super) async fn cover_early(
         &self,
@@ -134,9 +151,7 @@ impl Runner {
         body: &Body,
         guard: &AccessGuard<'_>,
     ) -> Result<bool> {
-        let is_plain_read =
-            ops::kind(body) == Kind::Read && !body.content_access().is_some_and(|it| it.writes());
-        if is_plain_read || !guard.meets_mounts() {
+        if ops::kind(body) == Kind::Read || !guard.meets_mounts() {
             return Ok(true);
         }
         checks::check_size(body)?;

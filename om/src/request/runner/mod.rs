@@ -25,21 +25,24 @@ pub(crate) use self::observe::observed;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
-use crate::leader::leases::{AccessGuard, DirectoryId, ReadStamp};
-use crate::leader::write_delegation::Grantor;
+use crate::leader::grants::{AccessGuard, Grantor, ReadStamp, Scope};
 use crate::ops;
 use crate::ops::inode::incremental_truncate;
 use crate::ops::operation::{
     Kind, LeaderOperation, Operation, Prepare, ReadOperation, Serve, WriteOperation,
 };
+use crate::ops::session::delegations;
 use crate::ops::session::orphans::Orphans;
 use crate::request::activity::Activity;
 use crate::request::runner::revoke::Applied;
 use crate::request::targets::RequestTargets;
 use crate::request::{authorize, checks, disk_space, encryption, read};
-use crate::state::message::{build_response, client_of, decode, is_ordinary, session_of};
+use crate::state::message::{
+    build_response, check_mount_release, client_of, decode, is_ordinary, session_of,
+};
 use crate::state::principal::Principal;
 use crate::state::snapshots;
+use crate::state::target::Target;
 
 /// Maximum number of attempts for a lookup that keeps racing with unlinks.
 const MAX_LOOKUP_ATTEMPTS: u32 = 4;
@@ -100,6 +103,13 @@ impl Runner {
                 request.version(),
             );
         }
+        // An older mount may still close its session.
+        let has_leases = |id: &u64| *id != 0 && self.leader.open_files.has_leases(*id);
+        if has_leases(&session_of(request))
+            || (body.is_heartbeat() && targets.sessions.iter().any(has_leases))
+        {
+            check_mount_release(request)?;
+        }
         authorize::authorize(request, access, &self.leader).await?;
         if checks::is_from_old_client(request) {
             Box::pin(checks::check_old_client(body, &self.leader)).await?;
@@ -144,7 +154,9 @@ impl Runner {
         let open = opens.map(|(session, id)| self.leader.open_files.begin_open(session, id));
         let mut rounds = 0;
         let outcome = loop {
-            guard.recall().await;
+            if let Err(postponed) = self.recall(request, &guard).await {
+                break Err(postponed);
+            }
             if let Some(outcome) = self
                 .attempt(request, body, principal.clone(), &guard)
                 .await
@@ -154,7 +166,7 @@ impl Runner {
             }
             rounds += 1;
             if rounds == MAX_RECALL_ROUNDS && !body.lease_effects().queued {
-                guard.cover_all();
+                guard.cover_all(&self.bytes_of(body, &guard));
             }
         };
         if let Some(open) = open.filter(|_| outcome.is_ok()) {
@@ -166,7 +178,7 @@ impl Runner {
         outcome
     }
 
-    /// Returns `None` if the request has met a directory delegation. It then holds no lock that the recall could need.
+    /// Returns `None` if the request has met a delegation. It then holds no lock that the recall could need.
     async fn attempt(
         &self,
         request: &OmRequest,
@@ -175,10 +187,12 @@ impl Runner {
         guard: &AccessGuard<'_>,
     ) -> Result<Option<OmResponse>> {
         let kind = ops::kind(body);
-        // A repeated call neither ends nor gets a delegation. The first copy may finish while this one waits for the file.
-        let is_repeated =
-            || kind == Kind::Write && !matches!(self.leader.state.cached_reply(request), Ok(None));
-        let mut repeated = is_repeated();
+        // Before the retry cache is asked: a first copy that finishes later may have returned an older row.
+        let call = request.context.as_ref().map_or(0, |it| it.call_id());
+        let grantor = Grantor::new(guard, call, self.leader.moment());
+        // A repeated call neither recalls nor gets a delegation.
+        let mut repeated =
+            kind == Kind::Write && !matches!(self.leader.state.cached_reply(request), Ok(None));
         if !repeated && !self.cover_early(request, body, guard).await? {
             return Ok(None);
         }
@@ -188,28 +202,20 @@ impl Runner {
         {
             repeated = Box::pin(self.check_early(principal, request, body)).await?;
         }
-        self.recall_rows(body, guard).await;
         if !repeated && self.meets_write_leases(guard) {
             Box::pin(self.recall_tails(body, principal.clone(), guard)).await?;
         }
-        let file = match repeated || body.content_access().is_none() {
-            true => None,
-            false => Box::pin(self.access_file(body, guard.session())).await?,
-        };
-        repeated |= file.is_some() && is_repeated();
-        let grantor = Grantor {
-            leader: &self.leader,
-            file: file.as_ref(),
-            session: guard.session(),
-        };
         if kind == Kind::Write {
             let Some(mut response) =
                 Box::pin(self.write(request, principal.as_ref(), guard)).await?
             else {
                 return Ok(None);
             };
+            if response.status() == Status::QuotaExceeded && request.context.is_some() {
+                Box::pin(self.note_quota_rivals(guard.buckets())).await?;
+            }
             if let Some(reply) = response.body.as_mut().filter(|_| !repeated) {
-                body.grant_delegations(reply, &grantor);
+                self.grant_delegations(body, reply, guard, &grantor).await?;
             }
             if let Some(reply) = &mut response.body {
                 for secret in body.secrets(reply) {
@@ -234,10 +240,17 @@ impl Runner {
     ) -> Result<Option<Reply>> {
         let mut attempts = 1;
         loop {
-            let read_stamp = self.leader.leases.read_stamp();
+            let read_stamp = self.leader.grants.read_stamp();
             let reply = match ops::kind(body) {
                 Kind::Leader => Some(
-                    Box::pin(self.serve(request, body, principal.clone(), guard.session())).await?,
+                    Box::pin(self.serve(
+                        request,
+                        body,
+                        principal.clone(),
+                        guard.session(),
+                        grantor,
+                    ))
+                    .await?,
                 ),
                 _ => self.read(body, principal.clone(), guard).await?,
             };
@@ -250,7 +263,8 @@ impl Runner {
             if attempts == MAX_LOOKUP_ATTEMPTS
                 || resolved.is_none_or(|id| !self.leader.pending_unlinks.is_pending(&id))
             {
-                body.grant_delegations(&mut reply, grantor);
+                self.grant_delegations(body, &mut reply, guard, grantor)
+                    .await?;
                 return Ok(Some(reply));
             }
             // The file is being unlinked, and may not be kept for this caller.
@@ -259,6 +273,28 @@ impl Runner {
             }
             attempts += 1;
         }
+    }
+
+    /// Adds the delegations of files to a reply. The first in a bucket needs a command.
+    async fn grant_delegations(
+        &self,
+        body: &Body,
+        reply: &mut Reply,
+        guard: &AccessGuard<'_>,
+        grantor: &Grantor<'_>,
+    ) -> Result<()> {
+        body.grant_delegations(reply, grantor);
+        if let Some(bucket) = grantor.unrecorded() {
+            Box::pin(delegations::record(
+                &self.leader,
+                self,
+                guard.session(),
+                bucket,
+            ))
+            .await?;
+            body.grant_delegations(reply, grantor);
+        }
+        Ok(())
     }
 
     /// Refuses to act for a session that another client has opened.
@@ -283,38 +319,35 @@ impl Runner {
         body: &Body,
         reply: &mut Reply,
     ) {
-        let (leases, session) = (&self.leader.leases, guard.session());
+        let (grants, session) = (&self.leader.grants, guard.session());
         if session == 0 {
             return;
         }
         let Some(leasable) = body.leasable(reply) else {
             return;
         };
-        let delegations = &self.leader.delegations;
-        let is_bypassed = leasable
-            .inode_ids()
-            .any(|id| delegations.bypasses(id, session));
         let mut late = leasable.buckets();
-        late.retain(|bucket| !guard.holds(*bucket));
+        late.retain(|bucket| !guard.buckets().contains(bucket));
         // Invariant: no directory is delegated while another session holds a lease on it.
-        let late = leases.enter_during_grace(late, session).await;
-        let roots = late.buckets().iter().copied().map(DirectoryId::root);
+        let late = grants.enter_during_grace(late, session).await;
+        let roots = late.buckets().iter().copied().map(Scope::root);
         let grows = leasable.has_growing_file();
-        if is_bypassed
-            || grows
-            || !late.cover(&roots.collect())
+        // Buffered changes pass the delegations of others, and must get no lease beside them.
+        if grows
+            || !(late.buckets().is_empty() || (late.cover(&roots.collect()) && late.is_clear()))
             || !guard.cover(&leasable.directories(guard.buckets()))
+            || (guard.passes() && !guard.is_clear())
         {
-            if body.lease_effects().queued || grows {
+            if body.lease_effects().write_back || grows {
                 // The mount caches its new inodes, and the pages of a growing file, so it must hear of their changes.
-                leases.grant(session, read_stamp, &Vec::from_iter(leasable.inode_ids()));
+                grants.lease(session, read_stamp, &Vec::from_iter(leasable.inode_ids()));
                 guard.register_directories();
             }
             return;
         }
         let decides = self.may_decide_rights(principal, guard.buckets()).await;
-        let is_readable = |id| decides && self.leader.may_delegate_reads(id, session);
-        leases.grant_reply(session, read_stamp, leasable, is_readable);
+        let is_readable = |id| decides && !self.leader.pending_unlinks.is_pending(&id);
+        grants.grant_reply(session, read_stamp, leasable, is_readable);
         guard.register_directories();
     }
 
@@ -356,7 +389,7 @@ impl Runner {
         }
         encryption::conceal_request(&mut request, &self.leader, self).await?;
         incremental_truncate::run_steps(&request, &self.leader, self).await?;
-        let read_stamp = self.leader.leases.read_stamp();
+        let read_stamp = self.leader.grants.read_stamp();
         let applied = self
             .apply_change(&mut request, guard.buckets(), Some(guard))
             .await?;
@@ -370,6 +403,9 @@ impl Runner {
         self.register_opens(&request, &response);
         drop(preparation);
         if let Some(body) = &request.body {
+            if body.lease_effects().write_back {
+                self.leader.grants.note_use(session, &inodes_of(body));
+            }
             let reply = response.body.as_ref();
             body.after_apply(reply, client_of(&request), &self.leader)
                 .await?;
@@ -399,6 +435,7 @@ impl Runner {
         body: &Body,
         principal: Option<Arc<Principal>>,
         session: u64,
+        grantor: &Grantor<'_>,
     ) -> Result<Reply> {
         match body.needs_read_barrier(&self.leader) {
             true => self.leader.tenure.read_barrier().await?,
@@ -408,6 +445,7 @@ impl Runner {
             leader: &self.leader,
             session,
             proposer: self,
+            grantor,
             principal,
             is_ordinary: is_ordinary(request),
         })
@@ -430,7 +468,13 @@ impl Runner {
                 .await
                 .map(Some);
         }
-        let (outcome, footprint) = read::read_recorded(leader, prepared, principal.clone()).await?;
+        let (outcome, footprint) = read::read_recorded(
+            leader,
+            prepared,
+            principal.clone(),
+            self.bytes_of(body, guard),
+        )
+        .await?;
         if !guard.cover(&footprint) {
             return Ok(None);
         }
@@ -439,6 +483,17 @@ impl Runner {
             .await?;
         Ok(Some(reply))
     }
+}
+
+/// Returns the ids of the inodes that the request names.
+fn inodes_of(body: &Body) -> Vec<u64> {
+    let mut ids = Vec::new();
+    body.targets(&mut |target| {
+        if let Target::Inode(Some(inode)) = target {
+            ids.push(inode.object_id);
+        }
+    });
+    ids
 }
 
 /// Returns the body of a client's request. Followers refuse an unknown or internal one too: the leader would not help.

@@ -9,7 +9,7 @@ use ozone_proto::om::{LeaderContext, OmRequest, OmResponse};
 use prost::Message;
 
 use crate::error::Result;
-use crate::leader::leases::Notice;
+use crate::leader::grants::Notice;
 use crate::ops::operation::{Proposer, WriteOperation};
 use crate::ops::session::orphans::Orphans;
 use crate::replica::members::check_layout;
@@ -18,7 +18,7 @@ use crate::request::runner::revoke::Applied;
 use crate::request::state_machine;
 use crate::request::targets::RequestTargets;
 use crate::state::message::session_of;
-use crate::store::layout_version::LayoutVersion;
+use crate::store::layout_version::{Feature, LayoutVersion};
 
 #[async_trait]
 impl Proposer for Runner {
@@ -91,6 +91,8 @@ impl Runner {
             replication: Some(self.leader.default_replication.into()),
             layout_version: Some(layout.0),
             tenure: Some(self.leader.tenure_id),
+            needs_session: (session_of(request) != 0 && layout.has(Feature::Eviction))
+                .then_some(true),
             private: self.leader.admins.enforces_acls.then_some(true),
             ..decided
         });
@@ -124,7 +126,7 @@ impl Runner {
             }
             Some(_) => change.unlinked.then_some(Notice::Sent),
         };
-        let notified = self.leader.leases.announce(changes, session, notice).await;
+        let notified = self.leader.grants.announce(changes, session, notice).await;
         if let Err(error) = Orphans::new(&self.leader, self)
             .release_unneeded(&gone, &notified)
             .await

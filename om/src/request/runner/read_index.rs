@@ -7,10 +7,10 @@ use ozone_proto::om::{OmRequest, ReadIndexRequest, ReadIndexResponse};
 
 use super::{Runner, client_body};
 use crate::error::{Result, refuse};
-use crate::leader::leases::{DirectoryId, Footprint};
+use crate::leader::grants::Scope;
 use crate::ops::operation::Operation;
 use crate::request::read;
-use crate::request::targets::{RequestTargets, directories};
+use crate::request::targets::{RequestTargets, footprint};
 use crate::state::message::session_of;
 
 /// How long the other reads of a batch wait for the recalls of one. A slower read is repeated at the leader.
@@ -45,33 +45,35 @@ impl Runner {
             return Ok(());
         }
         let guard = self.enter(body, targets, session_of(read), false).await?;
-        guard.recall().await;
+        self.recall(read, &guard).await?;
         // Without delegations, all changes that were acknowledged before the read are in the log.
         while guard.meets_delegations() {
-            let found = if body.checks_unread_path() {
+            let mut found = if body.checks_unread_path() {
                 // Only the follower's check of rights reads the path of the key to write.
-                directories::resolve(body, None, &self.leader).await?
+                footprint::resolve(body, None, None, &self.leader).await?
             } else {
-                read::read_recorded(&self.leader, Box::new(body.clone()), None)
-                    .await?
-                    .1
+                read::read_recorded(
+                    &self.leader,
+                    Box::new(body.clone()),
+                    None,
+                    self.bytes_of(body, &guard),
+                )
+                .await?
+                .1
             };
             // As if changed, so that no mount moves a delegated directory into them before the follower reads.
-            let roots = guard.buckets().iter().copied().map(DirectoryId::root);
-            let mut kept = Footprint::default();
-            found
-                .directories()
-                .chain(roots)
-                .for_each(|dir| kept.change(dir));
-            if guard.cover(&kept) {
+            let roots = guard.buckets().iter().copied().map(Scope::root);
+            for dir in Vec::from_iter(found.directories().map(|(dir, _)| dir).chain(roots)) {
+                found.change(dir);
+            }
+            if guard.cover(&found) {
                 break;
             }
-            guard.recall().await;
+            self.recall(read, &guard).await?;
         }
-        self.recall_rows(body, &guard).await;
         if self.meets_write_leases(&guard) {
             Box::pin(self.recall_tails(body, None, &guard)).await?;
         }
-        self.access_file(body, guard.session()).await.map(drop)
+        Ok(())
     }
 }

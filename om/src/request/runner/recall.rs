@@ -1,132 +1,100 @@
-//! Recalls write delegations before a request accesses a file, and fences unresponsive holders.
+//! Waits until the delegations in a request's way are returned, or their holders evicted (docs/adr/0068).
 
-use ozone_proto::namespace::{FenceRequest, InodeRef};
-use ozone_proto::om::KeyArgs;
-use ozone_proto::om::om_request::Body;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-use crate::error::Result;
-use crate::leader::write_delegation::{FileGuard, Recall};
+use ozone_proto::om::{OmRequest, Status};
+
+use crate::error::{OmError, Result};
+use crate::leader::grants::{AccessGuard, Scope};
+use crate::leader::waits::Wait;
 use crate::ops;
-use crate::ops::operation::{ContentAccess, Kind, Operation, Proposer};
-use crate::request::runner::Runner;
-use crate::state::message::internal_request;
-use crate::state::namespace;
+use crate::ops::operation::WriteOperation;
+use crate::request::checks;
+use crate::request::runner::{Runner, client_body};
+
+/// Pacing: how often a waiting request reports its holders.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Deadline of one attempt of a native client, which has sent another by then or has gone.
+const ATTEMPT_WAIT: Duration = Duration::from_secs(25);
+/// Deadlines of the OM's own jobs: for a silent holder, and for any.
+const JOB_SILENCE: Duration = Duration::from_secs(2);
+const JOB_WAIT: Duration = Duration::from_secs(10);
 
 impl Runner {
-    /// Locks the file whose content the request accesses, and recalls the delegations of other sessions.
-    pub(super) async fn access_file(
+    /// Returns when no other session has a delegation that conflicts with the footprint of `guard`. A client's request
+    /// never goes on without it, because it must not miss an acknowledged change.
+    ///
+    /// The OM's own requests evict no one: they fail with `TIMEOUT`, or a snapshot goes without the unsent changes.
+    pub(super) async fn recall(&self, request: &OmRequest, guard: &AccessGuard<'_>) -> Result<()> {
+        match guard.recall().is_empty() {
+            true => Ok(()),
+            false => Box::pin(self.await_returns(request, guard)).await,
+        }
+    }
+
+    async fn await_returns(&self, request: &OmRequest, guard: &AccessGuard<'_>) -> Result<()> {
+        let (leader, began) = (&*self.leader, self.leader.now());
+        loop {
+            let changed = leader.grants.changed();
+            let holders: BTreeMap<u64, Scope> = guard.recall().into_iter().collect();
+            let waited = leader.now().saturating_sub(began);
+            if holders.is_empty() {
+                return Ok(());
+            }
+            if request.context.is_some() {
+                if waited >= ATTEMPT_WAIT && !checks::is_from_old_client(request) {
+                    let message =
+                        "another client has not sent its changes yet: see `ozone client list`";
+                    return Err(OmError::refused(Status::Timeout, message));
+                }
+                for (holder, scope) in holders {
+                    if leader.note_rival(holder) || waited >= CHECK_INTERVAL {
+                        let wait = Wait {
+                            file: if scope.object == 0 {
+                                scope.bucket
+                            } else {
+                                scope.object
+                            },
+                            waiter: guard.session(),
+                            holder,
+                            lock_pid: None,
+                        };
+                        leader.waits.note(wait, leader.now());
+                    }
+                }
+            } else if waited >= JOB_WAIT || holders.keys().all(|it| self.is_silent(*it)) {
+                let postponed = self.postpone(request, holders.into_keys());
+                client_body(request)?.snapshot_step().ok_or(postponed)?;
+                guard.pass();
+                return Ok(());
+            }
+            tokio::select! {
+                () = changed => {}
+                () = leader.clock.sleep(CHECK_INTERVAL) => {}
+            }
+        }
+    }
+
+    pub(super) fn is_silent(&self, session: u64) -> bool {
+        let silence = self.leader.open_files.silence(session, self.leader.now());
+        silence.is_some_and(|it| it >= JOB_SILENCE)
+    }
+
+    /// Records for the doctor that a request of the OM does not wait for `holders`, and returns its error.
+    pub(super) fn postpone(
         &self,
-        body: &Body,
-        session: u64,
-    ) -> Result<Option<FileGuard<'_>>> {
-        let Some(access) = body.content_access() else {
-            return Ok(None);
-        };
-        let (file, writes) = match access {
-            ContentAccess::Read(file) => (Some(file.clone()), false),
-            ContentAccess::Revalidate(file) => {
-                let recalls = self.leader.delegations.bypasses(file.object_id, session);
-                (recalls.then(|| file.clone()), false)
-            }
-            ContentAccess::ReadKey(args) => (self.delegated_key(args).await?, false),
-            ContentAccess::Write(file) | ContentAccess::WriteThrough(file) => {
-                (Some(file.clone()), true)
-            }
-        };
-        let in_filesystem = |file: &InodeRef| file.dir.is_some_and(|dir| !dir.is_object_store());
-        let Some(file) = file.filter(in_filesystem) else {
-            return Ok(None);
-        };
-        let object = file.object_id;
-        let guard = match access {
-            ContentAccess::WriteThrough(_) => {
-                self.leader.lock_for_write_through(object, session).await
-            }
-            _ => self.leader.delegations.lock(object, writes).await,
-        };
-        while let Some(held) = self.leader.delegations.conflict(object, session) {
-            if !writes
-                && self
-                    .leader
-                    .delegations
-                    .read_fence(object, held.session)
-                    .is_some()
-            {
-                break;
-            }
-            // No deadline: a responsive holder that cannot commit has acknowledged writes, which a read must not miss.
-            Box::pin(self.end_delegation(&file, held, session, writes)).await?;
+        request: &OmRequest,
+        holders: impl Iterator<Item = u64>,
+    ) -> OmError {
+        let job = request.body.as_ref().map_or("", ops::name);
+        for holder in holders {
+            self.leader
+                .waits
+                .note_postponed(holder, job, self.leader.now());
         }
-        // A command revokes the leases by itself.
-        if writes && ops::kind(body) == Kind::Read {
-            self.leader.revoke_readers(object, session).await;
-        }
-        Ok(Some(guard))
-    }
-
-    /// Resolves a key to its file. Skips the lookup if no file is delegated.
-    async fn delegated_key(&self, args: &KeyArgs) -> Result<Option<InodeRef>> {
-        if self.leader.delegations.is_empty() {
-            return Ok(None);
-        }
-        match self.leader.key_location(args).await {
-            // The request itself reports the refusal.
-            Err(refusal) if refusal.is_refusal() => Ok(None),
-            found => found,
-        }
-    }
-
-    async fn end_delegation(
-        &self,
-        file: &InodeRef,
-        held: Recall,
-        requester: u64,
-        writes: bool,
-    ) -> Result<()> {
-        if self.leader.recall(file, held, requester).await {
-            return Ok(());
-        }
-        let mut file = file.clone();
-        self.leader.open_files.refresh_location(Some(&mut file));
-        self.fence(&file, held.session).await?;
-        let (delegations, object) = (&self.leader.delegations, file.object_id);
-        // The holder may have closed a new file, whose only content is then in its queue.
-        if !writes
-            && let Some(index) = self.fence_of_unwritten(file).await?
-            && delegations.set_read_fence(object, held, index)
-        {
-            return Ok(());
-        }
-        delegations.end(held.session, object, Some(held.number));
-        Ok(())
-    }
-
-    /// Returns the log index of the last fence, if no mount has ever written the file.
-    async fn fence_of_unwritten(&self, file: InodeRef) -> Result<Option<u64>> {
-        let found = self
-            .leader
-            .read_cached(move |rows| namespace::find(rows, &file));
-        match found.await {
-            Ok(found) => Ok(found
-                .row
-                .content_stamp
-                .filter(|it| it.writer == 0 && it.foreign_index == 0 && found.row.size == 0)
-                .map(|it| it.index)),
-            Err(refusal) if refusal.is_refusal() => Ok(None),
-            Err(fault) => Err(fault),
-        }
-    }
-
-    async fn fence(&self, file: &InodeRef, session: u64) -> Result<()> {
-        tracing::warn!(
-            session,
-            inode = file.object_id,
-            "fencing an unresponsive mount: its buffered writes to this file will be refused"
-        );
-        let body = Body::Fence(FenceRequest {
-            r#ref: Some(file.clone()),
-        });
-        // A refusal means that the file is gone, which the waiting request reports.
-        self.propose(internal_request(body)).await.map(drop)
+        let message =
+            "the work is postponed until a client has sent its changes: see `ozone client list`";
+        OmError::refused(Status::Timeout, message)
     }
 }

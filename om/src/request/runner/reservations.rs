@@ -2,19 +2,52 @@
 
 use std::time::Duration;
 
-use ozone_proto::namespace::Change;
+use ozone_proto::ids::BucketId;
+use ozone_proto::namespace::{Change, LocateRequest};
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 
-use crate::error::Result;
+use crate::error::{Result, unless_refused};
 use crate::request::runner::Runner;
+use crate::state::namespace::{self, locations};
 
-/// How long a change waits: beyond the end of a dead mount's session, within a client's attempt.
+/// Deadline: how long a change waits for mounts that use their reservations. A silent one is waited for, or evicted.
 const MAX_WAIT: Duration = Duration::from_secs(15);
 /// The pause between attempts. After a recall it starts with the shorter one, and doubles.
 const POLL: Duration = Duration::from_millis(250);
 const RECALL_POLL: Duration = Duration::from_millis(30);
 
 impl Runner {
+    /// Makes a client that has exceeded a quota a rival of the sessions with reservations there. Those of uploads count
+    /// as used, and would otherwise outlast a dead mount by the retention time.
+    pub(super) async fn note_quota_rivals(&self, buckets: &[u64]) -> Result<()> {
+        let (leader, buckets) = (&self.leader, buckets.to_vec());
+        if leader
+            .open_files
+            .silent(leader.now(), leader.eviction_timeout)
+            .is_empty()
+        {
+            return Ok(());
+        }
+        let holders = leader.read(move |rows| {
+            let mut holders = Vec::new();
+            for object_id in buckets {
+                let found = unless_refused(locations::locate(&LocateRequest { object_id }, rows))?;
+                let volume = found
+                    .and_then(|it| it.r#ref?.dir)
+                    .unwrap_or_default()
+                    .volume();
+                if let Some(bucket) = namespace::bucket_by_id(rows, volume, BucketId(object_id))? {
+                    holders.extend(bucket.reservations().map(|it| it.session));
+                }
+            }
+            Ok(holders)
+        });
+        for holder in holders.await? {
+            leader.note_rival(holder);
+        }
+        Ok(())
+    }
+
     /// Mounts return unused reservations unasked. A move out of a scope recalls those in use too.
     pub(super) async fn execute_when_unreserved(&self, request: &OmRequest) -> Result<OmResponse> {
         let (mut deadline, mut pause, mut poll) = (None, None, POLL);
@@ -24,11 +57,21 @@ impl Runner {
                 return Ok(response);
             }
             let (now, recall) = (self.leader.now(), response.reservation_recall.take());
+            let holders = recall.iter().flat_map(|it| &it.sessions).copied();
+            for holder in
+                holders.filter(|it| self.leader.open_files.has_leases(*it) && self.is_silent(*it))
+            {
+                if request.context.is_none() {
+                    return Err(self.postpone(request, [holder].into_iter()));
+                }
+                self.leader.note_rival(holder);
+                deadline = None;
+            }
             if now >= *deadline.get_or_insert(now + MAX_WAIT) {
                 response.set_status(Status::QuotaExceeded);
                 return Ok(response);
             }
-            if let Some(recall) = recall {
+            if let Some(recall) = recall.filter(|it| !it.only_waits) {
                 if pause.is_none() {
                     pause = Some(self.leader.reservation_pauses.begin(recall.bucket));
                     poll = RECALL_POLL;
@@ -39,7 +82,7 @@ impl Runner {
                         quota: true,
                         ..Default::default()
                     };
-                    self.leader.leases.notify(session, notice);
+                    self.leader.grants.notify(session, notice);
                 }
             }
             self.leader.clock.sleep(poll).await;

@@ -13,7 +13,7 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse};
 
 use crate::error::Result;
-use crate::leader::leases::{AccessGuard, Author, Files, Notice, Revocation};
+use crate::leader::grants::{AccessGuard, Author, Notice, Revocation};
 use crate::ops::operation::{LeaseEffects, Operation, WriteOperation};
 use crate::request::runner::Runner;
 use crate::request::state_machine::{self, digest};
@@ -40,7 +40,7 @@ fn inodes_with(request: &OmRequest, effect: fn(&LeaseEffects) -> bool) -> HashSe
 
 impl Runner {
     /// Revokes the leases that contradict the request, then proposes it. `buckets` are those that it touches.
-    /// Returns `None`, without an effect, if a client's request must recall directories with its `guard` first.
+    /// Returns `None`, without an effect, if a client's request must recall delegations with its `guard` first.
     ///
     /// Fails if this OM stops leading. There is no timeout: no lease may be granted while the command can still apply.
     pub(super) async fn apply_change(
@@ -57,21 +57,19 @@ impl Runner {
             caches_old_state: !anywhere && effects.system_call,
         };
         if effects.queued
-            && let Some(_batch) = guard
-                .and_then(|guard| {
-                    guard.begin_batch(request.body.as_ref().and_then(Body::new_files).as_ref())
-                })
-                .filter(|_| !effects.system_call)
+            && let Some(guard) = guard
+            && guard.count_batch(body.and_then(Body::new_files).as_ref())
+            && !effects.system_call
         {
             return Box::pin(self.log_delegated(request, author.session))
                 .await
                 .map(Some);
         }
         if anywhere {
-            self.leader.leases.wait_grace_period(author.session).await;
+            self.leader.grants.wait_grace_period(author.session).await;
             return Box::pin(self.revoke_and_log(request, author, effects, buckets, guard)).await;
         }
-        let Some(unshared) = self.leader.leases.begin_unshared(buckets.to_vec(), author) else {
+        let Some(unshared) = self.leader.grants.begin_unshared(buckets.to_vec(), author) else {
             return Box::pin(self.revoke_and_log(request, author, effects, buckets, guard)).await;
         };
         let response = decode(self.propose_raw(request).await?)?;
@@ -90,7 +88,7 @@ impl Runner {
             changes.into_iter().partition(|change| change.unlinked);
         // Mounts that have one of the files open are still registered, but have no lease.
         self.leader
-            .leases
+            .grants
             .announce(others, session, |_, change| {
                 written.contains(&change.object_id).then_some(Notice::Sent)
             })
@@ -106,10 +104,10 @@ impl Runner {
         changes: &[Change],
         author: Author,
     ) -> Vec<Revocation<'_>> {
-        let leases = &self.leader.leases;
+        let grants = &self.leader.grants;
         let create = request.body.as_ref().and_then(Body::trailing_create);
         let Some((dir, name)) = create.and_then(|it| Some((it.dir?, it.name.clone()))) else {
-            return vec![leases.revoke(changes, author).await];
+            return vec![grants.revoke(changes, author).await];
         };
         let (mut created, buffered): (Vec<_>, Vec<_>) = changes
             .iter()
@@ -128,8 +126,8 @@ impl Runner {
             ..author
         };
         let (created, buffered) = tokio::join!(
-            leases.revoke(&created, author),
-            leases.revoke(&buffered, exempt)
+            grants.revoke(&created, author),
+            grants.revoke(&buffered, exempt)
         );
         vec![created, buffered]
     }
@@ -159,15 +157,6 @@ impl Runner {
                 change.content = effects.content && change.name.is_empty() && !is_intact;
             }
             let revocation = self.revoke(request, &revoked, author).await;
-            if guard.is_some() && !effects.queued {
-                // A file may have been created and delegated since the request began.
-                let files = revoked.iter().map(|it| Files::Id(it.object_id)).collect();
-                if let Some(recall) = self.leader.leases.recall_rows(files, author.session) {
-                    // The holder's batch may need the turn.
-                    drop(turn.take());
-                    recall.await;
-                }
-            }
             // The targets may have moved. From here on, the digest reveals that of a name, and no mount gets the lease that
             // it needs to change a file in memory.
             if let Some(guard) = guard
@@ -192,7 +181,7 @@ impl Runner {
             revoked = response.invalidations;
             if turn.is_none() {
                 let bucket = buckets.first().copied().unwrap_or_default();
-                turn = Some(self.leader.leases.retry_turn(bucket).await);
+                turn = Some(self.leader.grants.retry_turn(bucket).await);
             }
         }
     }

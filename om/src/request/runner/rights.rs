@@ -31,7 +31,7 @@ impl Runner {
         body: &Body,
     ) -> bool {
         match ops::kind(body) {
-            Kind::Read => body.content_access().is_some_and(|it| it.writes()),
+            Kind::Read => false,
             Kind::Leader => true,
             Kind::Write => {
                 let keys = request.context.as_ref().and_then(|it| it.keys.as_ref());

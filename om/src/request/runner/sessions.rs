@@ -1,44 +1,58 @@
-//! The expiry of sessions.
+//! What becomes of silent sessions.
 
-use ozone_proto::namespace::{CloseSessionRequest, ResumableState};
+use std::time::Duration;
+
+use ozone_proto::namespace::CloseSessionRequest;
 use ozone_proto::om::om_request::Body;
 
 use super::Runner;
-use crate::error::Result;
-use crate::ops;
+use crate::error::{Result, unless_refused};
 use crate::ops::operation::Proposer;
+use crate::ops::session::eviction::{Cause, evict};
 use crate::ops::session::orphans::Orphans;
-use crate::state::message::internal_request;
-use crate::state::retained_sessions;
+use crate::ops::session::{delegations, lifecycle};
 
 impl Runner {
-    /// Expires the sessions that have been silent, or have ignored a lock recall, for too long.
-    pub async fn expire_sessions(&self) -> Result<()> {
-        let lease = std::time::Duration::from_millis(ops::session::lifecycle::LEASE_MS);
-        let mut sessions = self.leader.open_files.silent(self.leader.now(), lease);
-        sessions.extend(self.leader.locks.take_overdue(self.leader.now()));
-        sessions.sort_unstable();
-        sessions.dedup();
-        for session in sessions {
-            tracing::info!(session, "session is silent: expiring it");
-            let mut orphans = Orphans::new(&self.leader, self).of_session(session).await?;
-            orphans.retain(|object| self.leader.open_files.has_open(session, *object));
-            orphans.truncate(retained_sessions::MAX_ORPHANS);
-            let may_resume = !self.leader.open_files.only_downloads(session);
-            let body = Body::CloseSession(CloseSessionRequest {
-                session,
-                expired: true,
-                resumable: may_resume.then_some(ResumableState { orphans }),
-            });
-            self.propose(internal_request(body)).await?;
-            if let Some(successor) = retained_sessions::successor(session).filter(|_| may_resume) {
-                self.leader.open_files.copy_to_successor(session, successor);
-                self.leader
-                    .delegations
-                    .session_ended(session, Some(successor));
-            }
-            self.leader.session_closed(session);
+    /// Ends the silent sessions of gateways and commands. That of a mount ends for a rival, or after `retention`.
+    pub async fn expire_sessions(&self, retention: Duration) -> Result<()> {
+        let (leader, open_files) = (&*self.leader, &self.leader.open_files);
+        for session in leader.take_evictions() {
+            unless_refused(evict(leader, self, session, Cause::Rival).await)?;
         }
+        let lease = Duration::from_millis(lifecycle::LEASE_MS);
+        for (session, silence) in open_files.silent(
+            leader.now(),
+            lease.min(retention).min(leader.eviction_timeout),
+        ) {
+            if !open_files.has_leases(session) {
+                if silence > lease {
+                    self.expire(session).await?;
+                }
+            } else if silence > retention {
+                unless_refused(evict(leader, self, session, Cause::Retention).await)?;
+            } else if silence > leader.eviction_timeout && open_files.set_dormant(session) {
+                // Otherwise a dead mount would keep all removed files that it had cached.
+                leader.grants.forget_expired(session);
+                let orphans = Orphans::new(leader, self);
+                if open_files.has_announced(session) {
+                    orphans
+                        .drop_unopened(session, orphans.of_session(session).await?)
+                        .await?;
+                }
+            }
+        }
+        delegations::clear_records(leader, self).await
+    }
+
+    async fn expire(&self, session: u64) -> Result<()> {
+        tracing::info!(session, "session is silent: expiring it");
+        let request = CloseSessionRequest {
+            session,
+            expired: true,
+            resumable: None,
+        };
+        self.propose_checked(Body::CloseSession(request)).await?;
+        self.leader.session_closed(session);
         Ok(())
     }
 }

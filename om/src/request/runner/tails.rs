@@ -9,7 +9,7 @@ use ozone_tables::WriteLeaseKey;
 
 use super::Runner;
 use crate::error::Result;
-use crate::leader::leases::AccessGuard;
+use crate::leader::grants::AccessGuard;
 use crate::ops;
 use crate::ops::operation::{Kind, Operation, WriteOperation};
 use crate::ops::write_lease::Tails;

@@ -1,16 +1,19 @@
-//! Resolves the targets of a request to the directories whose delegations must be recalled.
+//! Resolves the targets of a request to the directories and files whose delegations must be recalled.
 
+use std::ops::Range;
 use std::sync::Arc;
 
+use ozone_model::grants::{ALL_BYTES, NO_BYTES};
 use ozone_proto::namespace::{DirRef, InodeRef};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::version;
 
 use super::recorder::{Recorder, directory_of_link};
-use crate::error::Result;
+use crate::error::{Result, unless_refused};
 use crate::leader::Leader;
-use crate::leader::leases::{DirectoryId, Footprint};
-use crate::ops::operation::{Operation, RowBound, check_rights};
+use crate::leader::grants::{Footprint, Scope};
+use crate::ops;
+use crate::ops::operation::{Kind, Operation, RowBound, check_rights};
 use crate::state::namespace::{self, Slot, key_path};
 use crate::state::principal::Principal;
 use crate::state::target::Target;
@@ -33,27 +36,29 @@ pub(crate) fn declared(body: &Body, buckets: &[u64], is_checked: bool) -> Footpr
     });
     let of_bucket = |bucket: &u64| {
         [
-            all.then(|| DirectoryId::all(*bucket)),
-            root.then(|| DirectoryId::root(*bucket)),
+            all.then(|| Scope::all(*bucket)),
+            root.then(|| Scope::root(*bucket)),
         ]
     };
     buckets.iter().flat_map(of_bucket).flatten().collect()
 }
 
-/// Returns the directories of the targets as they are now, and those that decide about the rights of `principal`.
+/// Returns the directories of the targets as they are now, those that decide about the rights of `principal`, and with
+/// `bytes` the files. A caller without the rights needs no bytes, and so recalls no data.
 pub(crate) async fn resolve(
     body: &Body,
     principal: Option<Arc<Principal>>,
+    bytes: Option<Range<u64>>,
     leader: &Leader,
 ) -> Result<Footprint> {
-    resolve_except(body, principal, Footprint::default(), leader).await
+    resolve_except(body, principal, (Footprint::default(), bytes), leader).await
 }
 
 /// Like [`resolve`], for a batch. Targets in the sender's own directories need no lookup: it has proved their locations.
 pub(crate) async fn of_batch(body: &Body, session: u64, leader: &Leader) -> Result<Footprint> {
     let mut candidates = Footprint::default();
     body.targets(&mut |target| named(target).for_each(|dir| candidates.read(dir)));
-    let held = leader.leases.delegated_among(&candidates, session);
+    let held = leader.grants.delegated_among(&candidates, session);
     let (mut found, mut is_complete) = (Footprint::default(), true);
     body.targets(
         &mut |target| match named(target).find(|dir| held.contains(*dir)) {
@@ -64,13 +69,13 @@ pub(crate) async fn of_batch(body: &Body, session: u64, leader: &Leader) -> Resu
     if is_complete {
         return Ok(found);
     }
-    resolve_except(body, None, held, leader).await
+    resolve_except(body, None, (held, None), leader).await
 }
 
 /// Returns the directories that may cover a target, as the request names them. An inode may be a directory itself.
-fn named(target: Target<'_>) -> impl Iterator<Item = DirectoryId> + use<> {
+fn named(target: Target<'_>) -> impl Iterator<Item = Scope> + use<> {
     let found = match target {
-        Target::Entry(dir, _) | Target::EntryInBucket(dir, _) => [dir.map(DirectoryId::of), None],
+        Target::Entry(dir, _) | Target::EntryInBucket(dir, _) => [dir.map(Scope::of), None],
         Target::Inode(Some(InodeRef {
             dir: Some(dir),
             object_id,
@@ -81,7 +86,7 @@ fn named(target: Target<'_>) -> impl Iterator<Item = DirectoryId> + use<> {
             } else {
                 dir.bucket_id
             };
-            [DirectoryId::new(bucket, *object_id), DirectoryId::of(dir)].map(Some)
+            [Scope::new(bucket, *object_id), Scope::of(dir)].map(Some)
         }
         _ => [None, None],
     };
@@ -91,22 +96,40 @@ fn named(target: Target<'_>) -> impl Iterator<Item = DirectoryId> + use<> {
 async fn resolve_except(
     body: &Body,
     principal: Option<Arc<Principal>>,
-    held: Footprint,
+    (held, bytes): (Footprint, Option<Range<u64>>),
     leader: &Leader,
 ) -> Result<Footprint> {
     let is_small = matches!(body.row_bound(), RowBound::Few | RowBound::PerItem(0..=4));
     let body = Box::new(body.clone());
     let query = move |rows: &View<'_>| -> Result<Footprint> {
         let recorder = Recorder::new(rows, false);
-        if let Some(principal) = &principal {
-            ignore_refusal(check_rights(principal, &*body, &recorder).map(drop))?;
-        }
-        let (mut found, mut outcome) = (recorder.into_footprint(), Ok(()));
+        let is_allowed = match &principal {
+            Some(principal) => {
+                unless_refused(check_rights(principal, &*body, &recorder))?.is_some()
+            }
+            None => true,
+        };
+        let (mut found, mut outcome) = (recorder.into_footprint(&NO_BYTES), Ok(()));
         body.targets(&mut |target| {
             if let Some(dir) = named(target).find(|dir| held.contains(*dir)) {
                 found.change(dir);
-            } else if let Err(fault) = ignore_refusal(add(target, rows, &mut found)) {
-                outcome = Err(fault);
+                return;
+            }
+            let needed = match target {
+                _ if !is_allowed => Some(NO_BYTES),
+                Target::Bucket(..) if body.usage_may_lag() => None,
+                // A snapshot or a new quota depends on the content of all files.
+                Target::Bucket(..) if ops::kind(&body) == Kind::Write => Some(ALL_BYTES),
+                _ => bytes.clone(),
+            };
+            // The request itself reports a refusal.
+            match (
+                unless_refused(add(target, rows, &mut found)),
+                bytes.as_ref().and(needed),
+            ) {
+                (Ok(Some(Some(file))), Some(bytes)) => found.access(file, &bytes),
+                (Err(fault), _) => outcome = Err(fault),
+                (Ok(_), _) => {}
             }
         });
         outcome.map(|()| found)
@@ -118,67 +141,77 @@ async fn resolve_except(
     }
 }
 
-/// The request itself reports a refusal.
-fn ignore_refusal(outcome: Result<()>) -> Result<()> {
-    outcome.or_else(|error| {
-        if error.is_refusal() {
-            Ok(())
-        } else {
-            Err(error)
-        }
-    })
-}
-
-fn add(target: Target<'_>, rows: &impl Rows, found: &mut Footprint) -> Result<()> {
+/// Adds the directories of a target. Returns its files, if it has any.
+fn add(target: Target<'_>, rows: &impl Rows, found: &mut Footprint) -> Result<Option<Scope>> {
     match target {
+        Target::Bucket(volume, bucket) => {
+            return Ok(Some(Scope::all(
+                namespace::root_of(rows, volume, bucket)?.bucket_id,
+            )));
+        }
         Target::Key(volume, bucket, key) => {
-            add_key(namespace::root_of(rows, volume, bucket)?, key, rows, found)?;
+            return add_key(namespace::root_of(rows, volume, bucket)?, key, rows, found);
         }
         Target::Entry(Some(dir), name) | Target::EntryInBucket(Some(dir), name)
             if dir.bucket_id != 0 =>
         {
-            found.change(DirectoryId::of(dir));
-            if let Some(child) = namespace::subdirectory_id(rows, dir, name)? {
-                found.read(DirectoryId::new(dir.bucket_id, child));
-                // The rename of a directory changes the paths, rights and quotas of all below it.
-                if matches!(target, Target::EntryInBucket(..)) {
-                    found.read(DirectoryId::all(dir.bucket_id));
-                }
+            found.change(Scope::of(dir));
+            let Some(child) = namespace::subdirectory_id(rows, dir, name)? else {
+                return file_at(rows, dir, name);
+            };
+            found.read(Scope::new(dir.bucket_id, child));
+            // The rename of a directory changes the paths, rights and quotas of all below it.
+            if matches!(target, Target::EntryInBucket(..)) {
+                found.read(Scope::all(dir.bucket_id));
             }
         }
-        Target::Listing(page) => found.read(DirectoryId::of(namespace::dir_of(page.dir.as_ref())?)),
+        Target::Listing(page) => found.read(Scope::of(namespace::dir_of(page.dir.as_ref())?)),
         Target::Inode(Some(inode)) => {
             if let Some(dir) = covering(inode, rows)? {
                 found.change(dir);
             }
+            let own = inode
+                .dir
+                .map(|dir| Scope::new(dir.bucket_id, inode.object_id));
+            return Ok(own.filter(|it| it.bucket != 0 && it.object != 0));
         }
         _ => {}
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Adds the directories on the path. A change of a key that is a directory may concern all below it.
-fn add_key(mut dir: DirRef, key: &str, rows: &impl Rows, found: &mut Footprint) -> Result<()> {
+fn add_key(
+    mut dir: DirRef,
+    key: &str,
+    rows: &impl Rows,
+    found: &mut Footprint,
+) -> Result<Option<Scope>> {
     if !key.trim_matches('/').is_empty() {
         for name in key_path::split(&dir, version::split(key).0)? {
             let Some(child) = namespace::subdirectory_id(rows, &dir, name)? else {
-                found.change(DirectoryId::of(&dir));
-                return Ok(());
+                found.change(Scope::of(&dir));
+                return file_at(rows, &dir, name);
             };
-            found.read(DirectoryId::of(&dir));
+            found.read(Scope::of(&dir));
             dir.parent_id = child;
         }
     }
-    found.read(DirectoryId::all(dir.bucket_id));
-    Ok(())
+    found.read(Scope::all(dir.bucket_id));
+    Ok(None)
+}
+
+fn file_at(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<Scope>> {
+    let found = namespace::child(rows, dir, name)?;
+    Ok(found.map(|it| Scope::new(dir.bucket_id, it.row.object_id)))
 }
 
 /// Returns the directory whose delegation covers the inode's row. The location in the request may be out of date.
-fn covering(inode: &InodeRef, rows: &impl Rows) -> Result<Option<DirectoryId>> {
+fn covering(inode: &InodeRef, rows: &impl Rows) -> Result<Option<Scope>> {
     Ok(match namespace::find(rows, inode)?.slot {
-        Slot::Bucket { .. } => Some(DirectoryId::root(inode.object_id)),
-        Slot::Directory(key) => Some(DirectoryId::new(key.bucket().0, inode.object_id)),
-        Slot::File(key) => Some(DirectoryId::new(key.bucket().0, key.parent().0)),
+        Slot::Bucket { .. } => Some(Scope::root(inode.object_id)),
+        Slot::Directory(key) => Some(Scope::new(key.bucket().0, inode.object_id)),
+        Slot::File(key) => Some(Scope::new(key.bucket().0, key.parent().0)),
         Slot::Inode(key) => directory_of_link(rows, &key)?,
         Slot::Root | Slot::Volume(_) | Slot::Key { .. } | Slot::Version(_) | Slot::Orphan(_) => {
             None

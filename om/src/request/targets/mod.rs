@@ -1,8 +1,7 @@
-//! Collects the targets of a request for the session check, snapshot routing and directory delegations.
+//! Collects the targets of a request for the session check, snapshot routing and recalls.
 
 pub(crate) mod buckets;
-pub(crate) mod directories;
-pub(crate) mod files;
+pub(crate) mod footprint;
 pub(crate) mod recorder;
 pub(crate) mod write_leases;
 
@@ -167,7 +166,7 @@ mod tests {
             ..Default::default()
         });
         assert_eq!(ids(&rename), [5, 3]);
-        let get = |r#ref| Body::GetAttr(GetAttrRequest { r#ref });
+        let get = |r#ref| Body::GetAttr(GetAttrRequest { r#ref, bytes: None });
         assert_eq!(ids(&get(inode(dir(5), 42))), [5]);
         let bucket = get(inode(Some(VOLUME), 7));
         assert_eq!(ids(&bucket), [7], "the bucket itself");

@@ -1,17 +1,20 @@
-//! Finds the directories of a read from the rows that it asks for, whether they exist or not.
+//! Finds the directories and files of a read from the rows that it asks for, whether they exist or not.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::ops::Range;
 
 use ozone_kv::{KeyCodec, Row, RowSource, TableSpec};
-use ozone_tables::{ChildKey, FileId, InodeId, InodeKey};
+use ozone_proto::ids::ObjectId;
+use ozone_tables::{ChildKey, FileId, InodeId, InodeKey, InodeWriter};
 
 use crate::error::{OmError, Result};
-use crate::leader::leases::{DirectoryId, Footprint};
+use crate::leader::grants::{Footprint, Scope};
 use crate::state::namespace::links;
 use crate::store::rows::Rows;
 use crate::tables;
 
-/// Passes reads on, and records the directories whose delegations cover the rows.
+/// Passes reads on, and records the scopes whose delegations cover the rows.
 pub(crate) struct Recorder<'a> {
     rows: &'a dyn Rows,
     /// Whether the reply shows the attributes of scanned subdirectories. A listing of keys scans those that it shows.
@@ -19,6 +22,8 @@ pub(crate) struct Recorder<'a> {
     /// Whether entries were scanned. Their directory then stands for the hard links among them.
     has_scanned: Cell<bool>,
     footprint: RefCell<Footprint>,
+    /// The files, each with whether it may have a write lease.
+    files: RefCell<BTreeSet<(FileId, bool)>>,
 }
 
 impl<'a> Recorder<'a> {
@@ -28,17 +33,41 @@ impl<'a> Recorder<'a> {
             shows_subdirectories,
             has_scanned: Cell::new(false),
             footprint: RefCell::default(),
+            files: RefCell::default(),
         }
     }
 
-    pub(crate) fn into_footprint(self) -> Footprint {
-        self.footprint.into_inner()
+    /// `bytes` are those that the request needs of each file.
+    pub(crate) fn into_footprint(self, bytes: &Range<u64>) -> Footprint {
+        let mut footprint = self.footprint.into_inner();
+        for (file, _) in self.files.into_inner() {
+            footprint.show(Scope::new(file.bucket.0, file.object.0), bytes);
+        }
+        footprint
+    }
+
+    /// Returns the files that may have a write lease.
+    pub(super) fn into_tails(self) -> impl Iterator<Item = FileId> {
+        let files = self.files.into_inner().into_iter();
+        files.filter_map(|(file, may_grow)| may_grow.then_some(file))
+    }
+
+    fn record_file(&self, table: TableSpec, key: &[u8], row: &[u8]) -> Result<()> {
+        let mut files = self.files.borrow_mut();
+        if table == tables::FILE.spec() {
+            let InodeWriter { id, hsync_client } = tables::FILE.decode_value_as(row)?;
+            let file = ChildKey::decode(key).map(|key| FileId::new(key.bucket(), ObjectId(id)));
+            files.extend(file.map(|file| (file, hsync_client != 0)));
+        } else if table == tables::INODE.spec() || table == tables::ORPHAN.spec() {
+            files.extend(
+                InodeKey::decode(key).map(|key| (FileId::new(key.bucket, key.object), true)),
+            );
+        }
+        Ok(())
     }
 
     fn record(&self, bucket: u64, object: u64) {
-        self.footprint
-            .borrow_mut()
-            .read(DirectoryId::new(bucket, object));
+        self.footprint.borrow_mut().read(Scope::new(bucket, object));
     }
 
     /// A mount moves, removes or changes a directory in memory only if it holds that directory too.
@@ -49,6 +78,9 @@ impl<'a> Recorder<'a> {
     }
 
     fn record_scan(&self, table: TableSpec, prefix: &[u8], found: Vec<Row>) -> Result<Vec<Row>> {
+        for (key, row) in &found {
+            self.record_file(table, key, row)?;
+        }
         if let Some(entries) = entry_key(table, prefix) {
             self.has_scanned.set(true);
             self.record(entries.bucket().0, entries.parent().0);
@@ -68,12 +100,12 @@ fn entry_key(table: TableSpec, key: &[u8]) -> Option<ChildKey> {
 }
 
 /// Returns a directory of a hard-linked file. Any will do: a mount changes the file in memory only while it holds all.
-pub(super) fn directory_of_link(rows: &impl Rows, key: &InodeKey) -> Result<Option<DirectoryId>> {
+pub(super) fn directory_of_link(rows: &impl Rows, key: &InodeKey) -> Result<Option<Scope>> {
     let file = FileId {
         bucket: key.bucket,
         object: key.object,
     };
-    Ok(links::first(rows, file)?.map(|(dir, _)| DirectoryId::new(key.bucket.0, dir.0)))
+    Ok(links::first(rows, file)?.map(|(dir, _)| Scope::new(key.bucket.0, dir.0)))
 }
 
 impl RowSource for Recorder<'_> {
@@ -81,6 +113,9 @@ impl RowSource for Recorder<'_> {
 
     fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
         let found = self.rows.get_raw(table, key)?;
+        if let Some(row) = &found {
+            self.record_file(table, key, row)?;
+        }
         match (entry_key(table, key), &found) {
             (Some(entry), Some(row)) if table == tables::DIRECTORY.spec() => {
                 self.record_subdirectory(&entry, row)?;

@@ -3,7 +3,6 @@
 
 mod keys;
 mod mirrors;
-mod mounts;
 mod space;
 
 use std::sync::Arc;
@@ -32,6 +31,7 @@ use tonic::{Request, Response, Status};
 
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
+use crate::ops::admin::clients::mount_reports;
 use crate::replica::Replica;
 use crate::request::activity::Activity;
 use crate::request::serving::Serving;
@@ -271,7 +271,8 @@ impl MonitorService {
         let clients = self.read(move |store| {
             let (rows, now) = (&store.view(), leader.now());
             Ok(LeaderReport {
-                mounts: mounts::report(&leader, rows)?,
+                mounts: mount_reports(&leader, rows)?,
+                evictions: leader.evictions.recent(),
                 waits: leader.waits.report(now, rows),
                 lifecycle_stall: leader.lifecycle.report(now),
                 clock_doubt_ms: leader.expiry.doubt_ms(rows)?,

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ozone_common::ids::BlockId;
+use ozone_model::RangeSet;
 use ozone_proto::ids::{BucketId, VolumeId};
 use ozone_proto::namespace::{
     BlockRefRow, BlockRow, Extent, InodeRow, SnapshotId, SurveyedBlock, Urgency,
@@ -17,7 +18,6 @@ use ozone_tables::{BlockRefKey, FileId, NewestFirst, SnapshotIndexKey};
 use super::plan::Piece;
 use crate::error::{OmError, Result};
 use crate::state::content::block_usage::{self, SPARSE, STEP, WINDOW};
-use crate::state::content::range_set::RangeSet;
 use crate::state::content::{block_refs, extents, file_map};
 use crate::state::namespace::locations;
 use crate::state::snapshots;

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use ozone_common::ids::BlockId;
 use ozone_kv::Keys;
+use ozone_model::RangeSet;
 use ozone_model::{Redundancy, Scheme};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
@@ -20,7 +21,6 @@ use ozone_tables::{
 
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
-use crate::state::content::range_set::RangeSet;
 use crate::state::limits::MAX_BLOCK;
 use crate::state::namespace::ROW_VERSION;
 use crate::store::rows::Rows;

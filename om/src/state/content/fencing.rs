@@ -1,8 +1,7 @@
-//! Fencing of buffered changes (docs/adr/0007).
+//! The stamps by which release 0.4.0 fenced buffered changes (docs/adr/0007). Its logs and its OMs need the same results.
 //!
-//! An inode has one stamp for its content and one for its attributes. A change that a mount has buffered carries the index
-//! of the stamp that the mount knew, as its fencing token. Apply refuses the change if another client has set the stamp
-//! since. Stamps are part of the row, so the check holds across restarts and changes of leader.
+//! An inode has one stamp for its content and one for its attributes. Apply refuses a change if another client has set
+//! the stamp after the index in the change's token. Newer mounts send [`ozone_proto::BUFFERED`], which always passes.
 
 use ozone_proto::namespace::WriteStamp;
 use ozone_proto::om::Status;

@@ -9,5 +9,4 @@ pub(crate) mod fencing;
 pub mod file_map;
 pub(crate) mod fragmented_files;
 pub mod packing_queue;
-pub mod range_set;
 pub(crate) mod write_lease;

@@ -4,7 +4,8 @@ use ozone_common::ids::SessionId;
 use ozone_model::BucketQuota;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
-    Amount, BucketRow, DirRef, LocationRow, Quota, QuotaMode, Reservation, Usage, VolumeRow,
+    Amount, BucketRow, DirRef, LocationRow, Quota, QuotaMode, Reservation, ReservationRecall,
+    Usage, VolumeRow,
 };
 use ozone_proto::om::Status;
 use ozone_tables::{BucketKey, InodeKey};
@@ -89,13 +90,16 @@ fn limits_of_unpaid(quota: Quota, unpaid: Amount) -> Quota {
     }
 }
 
-fn reserved(kind: &str, name: &str) -> OmError {
-    OmError::refused(
-        Status::QuotaReserved,
-        format!(
-            "The quota of {kind}:{name} is reserved for the writes of other mounts: try again, or raise it."
-        ),
-    )
+fn reserved<'a>(kind: &str, name: &str, by: impl Iterator<Item = &'a Reservation>) -> OmError {
+    let holders = ReservationRecall {
+        bucket: 0,
+        sessions: by.map(|it| it.session).collect(),
+        only_waits: true,
+    };
+    let message = format!(
+        "The quota of {kind}:{name} is reserved for the writes of other mounts: try again, or raise it."
+    );
+    OmError::Reserved(message, Box::new(holders))
 }
 
 /// Returns the usage of a directory with the reservations below it.
@@ -134,7 +138,10 @@ pub(super) fn check_directory(
     if fits(bucket) {
         Ok(())
     } else {
-        Err(reserved("directory", &name))
+        let below = bucket
+            .reservations()
+            .filter(|it| it.directories.contains(&id));
+        Err(reserved("directory", &name, below))
     }
 }
 
@@ -164,7 +171,7 @@ pub(crate) fn check_bucket(apply: &Apply<'_>, bucket: &mut BucketRow, change: Us
     if fits(bucket) {
         Ok(())
     } else {
-        Err(reserved("bucket", &bucket.name))
+        Err(reserved("bucket", &bucket.name, bucket.reservations()))
     }
 }
 

@@ -117,8 +117,10 @@ pub(super) fn cross(
         let recall = ReservationRecall {
             bucket: to.bucket_id,
             sessions,
+            only_waits: false,
         };
-        return Err(OmError::Reserved(Box::new(recall)));
+        let message = "A mount still buffers changes under the quota that the entry would leave: try again, or copy the entry.";
+        return Err(OmError::Reserved(message.to_owned(), Box::new(recall)));
     }
     begin_epoch(apply, &mut bucket);
     apply.put_bucket(&bucket);

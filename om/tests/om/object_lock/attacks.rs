@@ -18,7 +18,7 @@ pub(super) const EXEMPT: &[&str] = &[
     "AbortMultiPartUploadRequest AllocateBlockRequest AllocateBlocks CommitMultiPartUploadRequest InitiateMultiPartUploadRequest",
     "CancelDelegationToken GetDelegationToken RenewDelegationToken VerifyDelegationToken RefetchSecretKey ManageKeys StoreNamedKey",
     "CreateS3Key DeleteS3Key EncryptS3Secrets GetS3SecretRequest RevokeS3SecretRequest SetS3SecretRequest",
-    "BeginEpoch FinalizeLayout RemoveOm TransferLeadership OpenSession ReserveIds",
+    "BeginEpoch FinalizeLayout RemoveOm TransferLeadership OpenSession RecordDelegations ReserveIds",
     "DeleteSnapshotRequest ReclaimSnapshot RenameSnapshotRequest",
     // They change only rights, quotas or advisory locks.
     "AddAclRequest RemoveAclRequest SetAclRequest SetBucketPolicy DelegateLocks SetLocks",
@@ -28,7 +28,8 @@ pub(super) const EXEMPT: &[&str] = &[
     // They read, change soft state, or propose other verbs.
     "CancelSnapshotDiffRequest ListSnapshotDiffJobRequest SnapshotDiffRequest SubmitSnapshotDiffRequest",
     "Checksum Fsck ListChanges ListOpenFiles MeasureSnapshot PreviewRestore ServiceListRequest StatFs",
-    "DelegateDirectory KeepAlive QueryLock RecoverWriteLease Release RenewLeases ReturnDelegation",
+    "DelegateDirectory DelegateRange KeepAlive QueryLock RecoverWriteLease Release RenewLeases ReturnDelegation",
+    "EvictClient ListClients ReportDeath",
     // It refuses every block that a file refers to.
     "DeleteLeakedBlocks",
 ];

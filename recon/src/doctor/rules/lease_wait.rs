@@ -1,21 +1,35 @@
-//! A write delegation blocks another client.
+//! A delegation blocks another client.
 
-use super::time;
+use super::{evict, silence, time, why_not_returned};
 use crate::cluster::Observation;
 use crate::doctor::Finding;
 use crate::doctor::Severity::Warning;
 
-const LIMIT_MS: u64 = 2000;
+const LIMIT_MS: u64 = 3000;
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let waits = seen.om().into_iter().flat_map(|om| &om.waits);
     waits
         .filter(|wait| !wait.for_lock && wait.waited_ms >= LIMIT_MS)
         .map(|wait| {
-            Finding::new(Warning, format!("{} has waited {} for {}", seen.client(wait.waiter), time(wait.waited_ms), wait.path))
-                .cause(format!("{} holds the lease to write it and does not return it: it is paused, or cannot store its buffer", seen.client(wait.holder)))
-                .effect("others cannot read or write the file. The OM ends the lease of a silent mount, which loses its unsynced writes")
-                .command("ps -o pid,stat,wchan,args -C ozone   # on the host of the holder")
+            let until = match silence(seen, wait.holder) {
+                Some(_) => {
+                    "the mount returns, or the OM evicts it after ozone.om.session.eviction.timeout"
+                }
+                None => "the mount has sent its changes. The OM evicts no live client by itself",
+            };
+            Finding::new(
+                Warning,
+                format!(
+                    "{} has waited {} for {}",
+                    seen.client(wait.waiter),
+                    time(wait.waited_ms),
+                    wait.path
+                ),
+            )
+            .cause(why_not_returned(seen, wait.holder))
+            .effect(format!("requests for that path wait until {until}"))
+            .command(evict(wait.holder))
         })
         .collect()
 }

@@ -1,6 +1,6 @@
 //! A file lock blocks a process of another mount.
 
-use super::time;
+use super::{evict, silence, time};
 use crate::cluster::Observation;
 use crate::doctor::Finding;
 use crate::doctor::Severity::{Notice, Warning};
@@ -33,11 +33,11 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 wait.holder_pid,
                 seen.client(wait.holder)
             ))
-            .effect("the waiting program hangs until that process unlocks or ends")
-            .command(format!(
-                "ps -fp {}   # on the host of the holder",
-                wait.holder_pid
-            ))
+            .effect("the waiting program hangs until that process unlocks or ends, or its mount is evicted")
+            .command(match silence(seen, wait.holder) {
+                Some(_) => evict(wait.holder),
+                None => format!("ps -fp {}   # on the host of the holder", wait.holder_pid),
+            })
         })
         .collect()
 }

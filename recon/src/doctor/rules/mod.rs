@@ -25,6 +25,7 @@ mod disk_stalled;
 mod drain_blocked;
 mod few_members;
 mod garbage;
+mod job_postponed;
 mod leader_changes;
 mod lease_wait;
 mod lifecycle_stalled;
@@ -135,6 +136,7 @@ pub(super) const ALL: &[Rule] = rules![
     mount_silent,
     lease_wait,
     lock_wait,
+    job_postponed,
     old_mount,
     lifecycle_stalled,
     schedule_overdue,
@@ -148,6 +150,8 @@ pub(super) const ALL: &[Rule] = rules![
 /// With less than this left, a disk takes no chunk.
 const FULL_BYTES: u64 = 4 << 20;
 const LISTED_IDS: usize = 5;
+/// Pacing. A mount renews four times a second, and counts as silent after this time.
+const SILENT_MS: u64 = 3000;
 /// Pacing. A disk or a link with this delay is named. An idle hard disk needs a tenth of it.
 const SLOW_MS: u64 = 100;
 /// Pacing. The delays that are a warning. Bulk transfers keep the disks and links of datanodes busy by intent.
@@ -193,6 +197,31 @@ fn restart(member: &Member) -> String {
         "systemctl {verb} ozone-{}   # on the host of {member}; or start `ozone up` again",
         member.service.word()
     )
+}
+
+/// Returns the command that ends a session.
+fn evict(session: u64) -> String {
+    format!("ozone client evict {session}   # discards its unsent changes and its locks")
+}
+
+/// Returns how long the mount of a session has been silent, unless it renews its leases.
+fn silence(seen: &Observation, session: u64) -> Option<u64> {
+    let silent_ms = seen.mount(session)?.silent_ms;
+    (silent_ms >= SILENT_MS).then_some(silent_ms)
+}
+
+/// Explains why a mount keeps a recalled delegation.
+fn why_not_returned(seen: &Observation, session: u64) -> String {
+    let holder = seen.client(session);
+    match silence(seen, session) {
+        Some(ms) => format!(
+            "{holder} may have unsent changes, and has been silent for {}",
+            time(ms)
+        ),
+        None => format!(
+            "{holder} is alive, but does not finish a recall: it may be unable to reach the datanodes"
+        ),
+    }
 }
 
 fn directories(report: &ReplicaReport) -> String {

@@ -1,25 +1,47 @@
 //! A mount has stopped renewing its leases.
 
-use super::{counted, time};
+use super::{SILENT_MS, counted, evict, time};
 use crate::cluster::Observation;
 use crate::doctor::Finding;
-use crate::doctor::Severity::Warning;
-
-/// A mount renews four times a second.
-const LIMIT_MS: u64 = 3000;
+use crate::doctor::Severity::{Notice, Warning};
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let silent = seen
         .om()
         .into_iter()
         .flat_map(|om| &om.mounts)
-        .filter(|mount| mount.silent_ms >= LIMIT_MS);
+        .filter(|mount| mount.silent_ms >= SILENT_MS);
     silent
         .map(|mount| {
-            Finding::new(Warning, format!("{} has not renewed its leases for {}", mount.description, time(mount.silent_ms)))
-                .cause("its process is paused or killed, or its host is suspended or cut off")
-                .effect(format!("others wait for the files that it writes and for its {}, until its session expires", counted(mount.locks, "lock")))
-                .command("ps -o pid,stat,wchan,args -C ozone   # on the host of the mount")
+            let mut held = Vec::new();
+            if mount.locks > 0 {
+                held.push(counted(mount.locks, "lock"));
+            }
+            if !mount.buckets.is_empty() {
+                held.push(format!("delegations in {}", mount.buckets.join(", ")));
+            }
+            // The session of a sleeping laptop lasts for a day.
+            let (severity, effect) = match held.is_empty() {
+                true => (Notice, "it has no locks and no delegations".to_owned()),
+                false => (
+                    Warning,
+                    format!(
+                        "it keeps {}. A client that needs them waits until the OM evicts the mount",
+                        held.join(" and ")
+                    ),
+                ),
+            };
+            Finding::new(
+                severity,
+                format!(
+                    "{} has not renewed its leases for {}",
+                    mount.description,
+                    time(mount.silent_ms)
+                ),
+            )
+            .cause("its process is paused or killed, or its host is suspended or cut off")
+            .effect(effect)
+            .command(evict(mount.session))
         })
         .collect()
 }

@@ -1,6 +1,6 @@
 //! A mount speaks an older protocol.
 
-use ozone_proto::CLIENT_VERSION;
+use ozone_proto::{CLIENT_VERSION, GRANTS_CLIENT_VERSION};
 
 use crate::cluster::Observation;
 use crate::doctor::Finding;
@@ -13,7 +13,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .map(|mount| {
             Finding::new(Notice, format!("{} runs an older release", mount.description))
                 .cause(format!("it has protocol {} instead of {CLIENT_VERSION}: it was not mounted again after an upgrade", mount.protocol))
-                .effect("it lacks the fixes of this release")
+                .effect(if mount.protocol < GRANTS_CLIENT_VERSION { "the OM refuses it" } else { "it lacks the fixes of this release" })
                 .command("umount MOUNTPOINT && mount MOUNTPOINT   # on its host, after the upgrade there")
         })
         .collect()

@@ -1,7 +1,7 @@
 //! The effect of each action, and its description in a trace.
 
 use super::{Action, Config, Stage, World};
-use crate::mount::{Batch, Cached, Delegation, Renewal};
+use crate::mount::{Cached, Renewal};
 use crate::om::{Reply, Request};
 use crate::spec::{Op, PROGRAMS};
 
@@ -19,8 +19,7 @@ impl World {
             }
             Action::Request(program, copy) => {
                 let request = self.programs[program].net[copy];
-                let (op, id) = request.map_or((Op::Fsync, 0), |request| (request.op, request.id));
-                format!("OM receives request {id} of program {program}, {op:?}")
+                format!("OM receives from program {program}: {request:?}")
             }
             Action::Proceed(program) => format!("OM resumes the request of program {program}"),
             Action::Reply(program) => match self.programs[program].reply {
@@ -30,16 +29,12 @@ impl World {
                 None => String::new(),
             },
             Action::Repeat(program) => format!("the request of program {program} is sent twice"),
-            Action::Synced(program) => format!("the queue is flushed for {}", label(program)),
             Action::Renew(mount) => format!("mount {mount} sends a renewal"),
             Action::Renewal(mount) => format!("OM receives the renewal of mount {mount}"),
             Action::RenewalReply(mount) => format!(
                 "mount {mount} receives the reply to its renewal: {:?}",
                 self.mounts[mount].renewal
             ),
-            Action::Send(mount) => format!("mount {mount} sends a batch"),
-            Action::Batch(mount) => format!("OM receives the batch of mount {mount}"),
-            Action::BatchReply(mount) => format!("mount {mount} receives the reply to its batch"),
             Action::KernelInvalidate(mount) => {
                 format!("the kernel of mount {mount} completes a deferred invalidation")
             }
@@ -74,57 +69,28 @@ impl World {
                 net[free] = Some(request);
                 self.duplicates -= 1;
             }
-            Action::Synced(program) => return self.synced(program, config),
             Action::Renew(mount) => return self.renew(mount, config),
             Action::Renewal(mount) => {
-                let Renewal::Sent { acknowledges, owns } = self.mounts[mount].renewal else {
+                let Renewal::Sent { acknowledges } = self.mounts[mount].renewal else {
                     return false;
                 };
-                let reply = self.om.renew(mount, acknowledges, owns, config);
-                self.mounts[mount].renewal = Renewal::Replied(reply);
+                let invalidations = self.om.renew(mount, acknowledges, config);
+                self.mounts[mount].renewal = Renewal::Replied { invalidations };
             }
             Action::RenewalReply(mount) => {
-                let Renewal::Replied(reply) = self.mounts[mount].renewal else {
+                let Renewal::Replied { invalidations } = self.mounts[mount].renewal else {
                     return false;
                 };
-                if reply.invalidations != 0 {
+                if invalidations != 0 {
                     self.mark_replies_stale(mount, config);
                 }
                 let in_use = self.directory_in_use(mount, config);
                 self.mounts[mount].handle_renewal_reply(
-                    reply,
+                    invalidations,
                     config.mount_lease(),
                     in_use,
                     config.rules,
                 );
-            }
-            Action::Send(mount) => {
-                let mount = &mut self.mounts[mount];
-                mount.send_batch();
-                self.requests += u8::from(config.counts);
-            }
-            Action::Batch(mount) => {
-                let Batch::Sent { count, token } = self.mounts[mount].batch else {
-                    return false;
-                };
-                let waiting = self.mounts[mount].queue.into_iter().flatten().take(count);
-                let (all_applied, token) = self.om.apply_batch(mount, token, waiting);
-                self.mounts[mount].batch = Batch::Replied {
-                    count,
-                    all_applied,
-                    token,
-                };
-            }
-            Action::BatchReply(mount) => {
-                let Batch::Replied {
-                    count,
-                    all_applied,
-                    token,
-                } = self.mounts[mount].batch
-                else {
-                    return false;
-                };
-                self.mounts[mount].handle_batch_reply(count, all_applied, token);
             }
             Action::KernelInvalidate(mount) => {
                 if self.directory_in_use(mount, config) {
@@ -144,7 +110,7 @@ impl World {
                     .enumerate()
                     .filter(|(number, _)| config.uses(*number))
                 {
-                    mount.tick(slow == Some(number), config.drift);
+                    mount.tick(slow == Some(number));
                 }
             }
         }
@@ -154,17 +120,12 @@ impl World {
     fn renew(&mut self, mount: usize, config: &Config) -> bool {
         let lease = config.mount_lease();
         let unsent = self.om.sessions[mount].unsent != 0;
-        let concurrent_request = (0..PROGRAMS).any(|program| {
-            config.hosts[program] == Some(mount) && self.programs[program].stage != Stage::Idle
-        });
         let mount = &mut self.mounts[mount];
-        let wants = config.grants && mount.delegation == Delegation::No;
         // A renewal has no effect if the lease is fresh and no invalidation is pending.
-        if !(unsent || mount.can_acknowledge(config.entry_lock) || mount.left < lease || wants) {
+        if !(unsent || mount.can_acknowledge(config.entry_lock) || mount.left < lease) {
             return false;
         }
         mount.send_renewal(lease, config.entry_lock);
-        mount.concurrent_request = concurrent_request && config.grants;
         true
     }
 
@@ -181,20 +142,15 @@ impl World {
             };
             let op = match self.programs[program].stage {
                 Stage::LookingUp(name) => Op::Lookup(name),
-                Stage::Reading => Op::Read,
                 Stage::Calling => op,
-                Stage::Idle | Stage::Syncing => continue,
+                Stage::Idle => continue,
             };
-            let (mark, token) = (
-                self.mark(program),
-                config.hosts[program].map_or(0, |host| self.mounts[host].token),
-            );
+            let mark = self.mark(program);
             let program = &mut self.programs[program];
             let request = Request {
                 id: program.request_id,
                 op,
                 mark,
-                token,
             };
             let free = program.net.iter().position(Option::is_none);
             if let (Some(free), false) = (free, program.net.contains(&Some(request))) {

@@ -6,12 +6,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ozone_model::grants::ALL_BYTES;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedMutexGuard, RwLock};
 
 use super::connection::{Connection, preempt};
 use super::messages::{Attr, AttrReply, Entry, Request};
+use super::pages::Pages;
 use crate::kernel::now;
 use crate::trace;
 
@@ -41,6 +43,7 @@ pub(crate) struct Inode {
     pub(super) node: u64,
     /// `i_rwsem`.
     pub(super) lock: RwLock<()>,
+    pub(super) pages: Pages,
     superblock: Arc<Superblock>,
     lookups: AtomicU64,
     attributes: Mutex<Attributes>,
@@ -114,6 +117,7 @@ impl Superblock {
         let inode = Arc::new(Inode {
             node,
             lock: RwLock::default(),
+            pages: Pages::default(),
             superblock: self.clone(),
             lookups: AtomicU64::default(),
             attributes: Mutex::default(),
@@ -125,13 +129,13 @@ impl Superblock {
     }
 
     /// `fuse_iget`: counts one lookup.
-    pub(super) fn accept(self: &Arc<Self>, entry: Entry, sent: Stamp) -> Arc<Inode> {
+    pub(super) async fn accept(self: &Arc<Self>, entry: Entry, sent: Stamp) -> Arc<Inode> {
         let known = self.find(entry.node);
         // An evicted inode may have had newer attributes.
         let is_suspect = known.is_none() && self.evicted.load(Relaxed) > sent.version;
         let inode = known.unwrap_or_else(|| self.add(entry.node));
         inode.lookups.fetch_add(1, Relaxed);
-        inode.update(entry.attrs, sent);
+        inode.update(entry.attrs, sent).await;
         if is_suspect {
             inode.expire();
         }
@@ -181,8 +185,17 @@ impl Inode {
         self.attributes.lock().version > stamp.version
     }
 
-    /// `fuse_change_attributes`.
-    pub(super) fn update(&self, reply: AttrReply, sent: Stamp) {
+    /// `fuse_change_attributes`: a new size drops all pages, but other threads see the size before that.
+    pub(super) async fn update(&self, reply: AttrReply, sent: Stamp) {
+        let size = self.attr().size;
+        self.set_attributes(reply, sent);
+        if self.attr().size != size && !self.pages.is_empty() {
+            preempt().await;
+            self.pages.invalidate(ALL_BYTES).await;
+        }
+    }
+
+    fn set_attributes(&self, reply: AttrReply, sent: Stamp) {
         let mut cached = self.attributes.lock();
         if cached.version > sent.version || cached.is_resizing {
             return trace::event("overtaken attributes", self.node);
@@ -193,6 +206,14 @@ impl Inode {
             version: self.superblock.next_version(),
             ..Attributes::default()
         };
+    }
+
+    /// `fuse_read_update_size`, after a short read.
+    pub(super) fn lower_size(&self, size: u64, sent: Stamp) {
+        let mut cached = self.attributes.lock();
+        if cached.version <= sent.version && size < cached.attr.size && !cached.is_resizing {
+            (cached.attr.size, cached.version) = (size, self.superblock.next_version());
+        }
     }
 
     /// Records a change that the kernel knows of. It discards the attributes in replies that are in flight.
@@ -227,10 +248,14 @@ impl Inode {
     }
 
     /// Caches the entry in a reply.
-    pub(super) fn add_child(&self, name: &str, entry: Entry, sent: Stamp) -> Arc<Dentry> {
+    pub(super) async fn add_child(&self, name: &str, entry: Entry, sent: Stamp) -> Arc<Dentry> {
         tracing::debug!(dir = self.node, name, "{entry:?}");
+        let inode = match entry.node {
+            0 => None,
+            _ => Some(self.superblock.accept(entry, sent).await),
+        };
         let dentry = Arc::new(Dentry {
-            inode: (entry.node != 0).then(|| self.superblock.accept(entry, sent)),
+            inode,
             epoch: sent.epoch,
             valid_until: Mutex::new(now() + entry.valid),
         });

@@ -35,12 +35,23 @@ pub(super) async fn preempt() {
 impl Connection {
     /// Sends a request. Notifications and other replies can overtake its reply.
     pub(super) async fn call(&self, thread: u32, node: u64, request: Request<'_>) -> Result<Bytes> {
+        let reply = self.call_promptly(thread, node, request).await;
+        preempt().await;
+        reply
+    }
+
+    /// Sends a request whose reply takes effect at once.
+    pub(super) async fn call_promptly(
+        &self,
+        thread: u32,
+        node: u64,
+        request: Request<'_>,
+    ) -> Result<Bytes> {
         preempt().await;
         let (sender, reply) = oneshot::channel();
         let unique = self.send(thread, node, request)?;
         self.queues.lock().unanswered.insert(unique, sender);
         let reply = reply.await.unwrap_or(Err(Errno::ENOTCONN));
-        preempt().await;
         tracing::debug!(
             thread,
             node,

@@ -1,13 +1,17 @@
-//! Open files and directories. All reads and writes are direct.
+//! Open files and directories.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use libc::{O_APPEND, O_CREAT, O_DIRECTORY, O_EXCL};
+use libc::{O_APPEND, O_CREAT, O_DIRECT, O_DIRECTORY, O_EXCL};
 use nix::errno::Errno;
+use ozone_model::grants::ALL_BYTES;
 
 use super::cache::Inode;
-use super::messages::{Attr, AttrReply, Handle, Listed, Lock, Request};
+use super::messages::{
+    Attr, AttrReply, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, Handle, Listed, Lock, Request,
+};
 use super::walk::{Trust, retry_stale};
 use super::{Result, Thread};
 
@@ -16,9 +20,9 @@ const LAST_BYTE: u64 = i64::MAX as u64;
 
 /// An open file or directory.
 pub(crate) struct File {
-    thread: Thread,
-    inode: Arc<Inode>,
-    handle: Handle,
+    pub(super) thread: Thread,
+    pub(super) inode: Arc<Inode>,
+    pub(super) handle: Handle,
 }
 
 /// The extent and the family of a lock.
@@ -46,7 +50,7 @@ impl Thread {
             _ => Request::OpenDir,
         };
         let reply = self.call(&inode, request).await?;
-        Ok(self.file(inode, flags, reply))
+        Ok(self.file(inode, flags, reply).await)
     }
 
     /// `open_last_lookups` and `fuse_atomic_open`.
@@ -67,15 +71,25 @@ impl Thread {
             .create_entry(&dir, name, Request::Create(name, flags))
             .await;
         let (inode, reply) = created.inspect_err(|_| dir.detach(name, &dentry))?;
-        Ok(self.file(inode, flags, reply))
+        Ok(self.file(inode, flags, reply).await)
     }
 
-    fn file(&self, inode: Arc<Inode>, flags: i32, mut reply: Bytes) -> File {
+    /// The end of `fuse_open`.
+    async fn file(&self, inode: Arc<Inode>, flags: i32, mut reply: Bytes) -> File {
+        let (number, mode) = (reply.get_u64_ne(), reply.get_u32_ne());
+        if mode & FOPEN_KEEP_CACHE == 0 {
+            inode.pages.invalidate(ALL_BYTES).await;
+        }
         let handle = Handle {
-            number: reply.get_u64_ne(),
+            number,
             flags,
             owner: self.id.into(),
+            is_direct: mode & FOPEN_DIRECT_IO != 0,
         };
+        assert!(
+            handle.is_direct || flags & O_DIRECT == 0,
+            "the mount ignores O_DIRECT"
+        );
         File {
             thread: self.clone(),
             inode,
@@ -85,8 +99,19 @@ impl Thread {
 }
 
 impl File {
-    async fn call(&self, request: Request<'_>) -> Result<Bytes> {
+    pub(super) async fn call(&self, request: Request<'_>) -> Result<Bytes> {
         self.thread.call(&self.inode, request).await
+    }
+
+    pub(super) async fn call_promptly(&self, request: Request<'_>) -> Result<Bytes> {
+        let (thread, node) = (&self.thread, self.inode.node);
+        let connection = &thread.superblock.connection;
+        connection.call_promptly(thread.id, node, request).await
+    }
+
+    /// Whether the mount has chosen to bypass the page cache.
+    pub(crate) fn is_direct(&self) -> bool {
+        self.handle.is_direct
     }
 
     fn is_dir(&self) -> bool {
@@ -102,7 +127,10 @@ impl File {
     }
 
     pub(crate) async fn read(&self, offset: u64, length: u32) -> Result<Bytes> {
-        self.call(Request::Read(self.handle, offset, length)).await
+        match self.is_direct() {
+            true => self.call(Request::Read(self.handle, offset, length)).await,
+            false => Box::pin(self.read_cached(offset..offset + u64::from(length))).await,
+        }
     }
 
     /// Writes `count` bytes of one value. With `O_APPEND`, the cached size replaces `offset`, however old it is.
@@ -112,26 +140,35 @@ impl File {
             0 => offset,
             _ => self.inode.attr().size,
         };
-        self.call(Request::Write(self.handle, offset, count as u32, value))
-            .await?;
-        self.inode
-            .modify(|attr| attr.size = attr.size.max(offset + count as u64));
+        let end = offset + count as u64;
+        if self.is_direct() {
+            // `fuse_direct_io`: a reader can cache the old bytes again before the reply.
+            self.inode.pages.invalidate(offset..end).await;
+            self.call(Request::Write(self.handle, offset, count as u32, value))
+                .await?;
+        } else {
+            self.inode.set_resizing(self.inode.attr().size < end);
+            let written = Box::pin(self.write_cached(offset..end, value)).await;
+            self.inode.set_resizing(false);
+            written?;
+        }
+        self.inode.modify(|attr| attr.size = attr.size.max(end));
         Ok(())
     }
 
-    /// `fuse_do_setattr`, to length 0.
+    /// `fuse_do_setattr`, to length 0. Mounts assume that the thread runs soon after the reply.
     pub(crate) async fn truncate(&self) -> Result<()> {
         let _locked = self.inode.lock.write().await;
         let sent = self.thread.superblock.stamp();
         self.inode.set_resizing(true);
-        let reply = self.call(Request::Truncate).await;
+        let reply = self.call_promptly(Request::Truncate).await;
         self.inode.set_resizing(false);
-        let reply = AttrReply::decode(&mut reply?);
+        let mut reply = AttrReply::decode(&mut reply?);
         let is_overtaken = self.inode.has_changed_since(sent);
-        self.inode.update(reply, sent.of_change());
         if is_overtaken {
-            self.inode.expire();
+            reply.valid = Duration::ZERO;
         }
+        self.inode.update(reply, sent.of_change()).await;
         Ok(())
     }
 
@@ -182,7 +219,7 @@ impl File {
                 let Listed { entry, next, name } = Listed::decode(&mut reply);
                 if entry.node != 0 && name != "." && name != ".." {
                     let _turn = self.inode.lock_name(&name).await;
-                    self.inode.add_child(&name, entry, sent);
+                    self.inode.add_child(&name, entry, sent).await;
                 }
                 names.push(name);
                 position = next;

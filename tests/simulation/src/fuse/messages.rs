@@ -13,7 +13,11 @@ const CAPABILITY_BITS: [u32; 16] = [0, 1, 4, 5, 6, 10, 13, 14, 15, 18, 20, 22, 2
 /// `FUSE_READ_LOCKOWNER` and `FUSE_WRITE_LOCKOWNER`, which mark direct I/O.
 const HAS_OWNER: u32 = 2;
 const FATTR_SIZE: u32 = 8;
-const PAGE: u32 = 4096;
+const GETATTR_FH: u32 = 1;
+pub(super) const FOPEN_DIRECT_IO: u32 = 1;
+pub(super) const FOPEN_KEEP_CACHE: u32 = 2;
+pub(super) const PAGE: u64 = 4096;
+pub(super) const READ_AHEAD_PAGES: u64 = 32;
 
 /// Concatenates integers of any widths.
 macro_rules! fields {
@@ -27,6 +31,8 @@ pub(super) struct Handle {
     pub(super) flags: i32,
     /// The owner of POSIX locks.
     pub(super) owner: u64,
+    /// Whether it bypasses the page cache.
+    pub(super) is_direct: bool,
 }
 
 /// `fuse_lk_in`.
@@ -45,7 +51,8 @@ pub(super) enum Request<'a> {
     Lookup(&'a str),
     /// With a count of lookups.
     Forget(u64),
-    GetAttr,
+    /// With the file of a read.
+    GetAttr(Option<Handle>),
     /// To length 0.
     Truncate,
     Mkdir(&'a str),
@@ -93,20 +100,17 @@ impl Request<'_> {
             start
         };
         let transfer = |file: Handle, offset: u64, length: u32| {
-            fields!(
-                file.number,
-                offset,
-                length,
-                HAS_OWNER,
-                file.owner,
-                file.flags,
-                0u32
-            )
+            let (mode, owner) = match file.is_direct {
+                true => (HAS_OWNER, file.owner),
+                false => (0, 0),
+            };
+            fields!(file.number, offset, length, mode, owner, file.flags, 0u32)
         };
         match self {
             Self::Lookup(name) => (1, named(vec![], name)),
             Self::Forget(lookups) => (2, fields!(lookups)),
-            Self::GetAttr => (3, vec![0; 16]),
+            Self::GetAttr(None) => (3, vec![0; 16]),
+            Self::GetAttr(Some(file)) => (3, fields!(GETATTR_FH, 0u32, file.number)),
             Self::Truncate => (4, padded(fields!(FATTR_SIZE), 88)),
             Self::Mkdir(name) => (9, named(fields!(0o755u32, 0u32), name)),
             Self::Unlink(name) => (10, named(vec![], name)),
@@ -124,7 +128,8 @@ impl Request<'_> {
             Self::Init => {
                 let flags: u64 = CAPABILITY_BITS.iter().map(|bit| 1 << bit).sum();
                 let (low, high) = (flags as u32, (flags >> 32) as u32);
-                (26, padded(fields!(7u32, 40u32, PAGE, low, high), 64))
+                let read_ahead = (READ_AHEAD_PAGES * PAGE) as u32;
+                (26, padded(fields!(7u32, 40u32, read_ahead, low, high), 64))
             }
             Self::OpenDir => (27, vec![0; 8]),
             Self::ReleaseDir(dir) => (29, padded(fields!(dir.number), 24)),
@@ -143,7 +148,7 @@ impl Request<'_> {
             Self::Create(name, flags) => {
                 (35, named(fields!(flags, libc::S_IFREG | 0o644, 0u64), name))
             }
-            Self::ReadDirPlus(dir, position) => (44, transfer(dir, position, PAGE)),
+            Self::ReadDirPlus(dir, position) => (44, transfer(dir, position, PAGE as u32)),
             Self::Rename(old, dir, new, flags) => {
                 (45, named(named(fields!(dir, flags, 0u32), old), new))
             }

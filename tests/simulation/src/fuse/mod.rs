@@ -1,5 +1,5 @@
-//! A model of Linux's VFS and FUSE driver. It turns system calls into the messages of `/dev/fuse`, and caches names and
-//! attributes. It has no page cache. Comments name the functions of Linux that a rule comes from.
+//! A model of Linux's VFS and FUSE driver. It turns system calls into the messages of `/dev/fuse`, and caches names,
+//! attributes and pages. Comments name the functions of Linux that a rule comes from.
 
 mod cache;
 mod connection;
@@ -7,6 +7,7 @@ mod files;
 mod messages;
 mod names;
 mod notifications;
+mod pages;
 mod walk;
 
 use std::os::fd::OwnedFd;
@@ -19,6 +20,7 @@ use ozone_fs::{KernelCache, NodeIds};
 pub(crate) use self::cache::Inode;
 use self::cache::Superblock;
 pub(crate) use self::files::{File, Range};
+pub(crate) use self::messages::Attr;
 use self::messages::Request;
 use crate::kernel;
 

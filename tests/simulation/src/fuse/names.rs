@@ -79,7 +79,7 @@ impl Thread {
         self.check_permission(dir).await?;
         let sent = self.superblock.stamp().of_change();
         let mut reply = self.call(dir, request).await?;
-        let dentry = dir.add_child(name, Entry::decode(&mut reply), sent);
+        let dentry = dir.add_child(name, Entry::decode(&mut reply), sent).await;
         dir.expire();
         Ok((dentry.inode.clone().expect("the reply has an inode"), reply))
     }

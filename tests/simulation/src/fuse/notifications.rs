@@ -1,12 +1,14 @@
 //! The notifications with which a mount invalidates the kernel's caches.
 
+use std::ops::Range;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ozone_common::preemption;
 use ozone_fs::{KernelCache, NodeIds, Stale};
+use ozone_model::grants::ALL_BYTES;
 
-use super::cache::Superblock;
+use super::cache::{Inode, Superblock};
 use crate::kernel::one_in;
 use crate::trace;
 
@@ -46,55 +48,75 @@ impl Receiver {
         }
     }
 
-    /// `fuse_reverse_inval_inode`.
-    fn invalidate_inode(&self, ino: u64) -> bool {
+    /// The first part of `fuse_reverse_inval_inode`.
+    fn expire_inode(&self, ino: u64) -> Option<Arc<Inode>> {
         let inode = self.superblock.find(self.nodes.node(ino));
         tracing::debug!(ino, is_cached = inode.is_some(), "invalidated inode");
-        if let Some(inode) = &inode {
+        inode.inspect(|inode| {
             inode.modify(|_| {});
             inode.expire();
-        }
-        inode.is_some()
+        })
     }
-}
 
-impl KernelCache for Receiver {
-    fn invalidate(&self, stale: Vec<Vec<Stale>>) {
+    /// `fuse_reverse_inval_inode`: waits for the calls that have locked a page. No bytes stand for the rest of the file.
+    async fn invalidate_inode(&self, ino: u64, mut bytes: Range<u64>) {
+        if bytes.is_empty() {
+            bytes.end = u64::MAX;
+        }
+        if let Some(inode) = self.expire_inode(ino) {
+            inode.pages.invalidate(bytes).await;
+        }
+    }
+
+    async fn invalidate_group(self, group: Vec<Stale>) {
+        for stale in group {
+            match stale {
+                Stale::Name { dir, name } => {
+                    let name = String::from_utf8_lossy(&name);
+                    self.invalidate_name(dir, &name).await;
+                }
+                Stale::Inode(ino) => self.invalidate_inode(ino, ALL_BYTES).await,
+                Stale::Bytes(ino, bytes) => self.invalidate_inode(ino, bytes).await,
+            }
+        }
+    }
+
+    /// Blocks the thread of the mount until the kernel has done all jobs, which run concurrently.
+    fn run(&self, jobs: impl IntoIterator<Item: Future<Output = ()> + Send + 'static>) {
         preemption::point();
         let (sender, finished) = mpsc::channel();
-        for group in stale {
-            let (receiver, sender) = (self.clone(), sender.clone());
+        for job in jobs {
+            let sender = sender.clone();
             self.superblock.runtime.spawn(async move {
-                for stale in group {
-                    match stale {
-                        Stale::Name { dir, name } => {
-                            let name = String::from_utf8_lossy(&name);
-                            receiver.invalidate_name(dir, &name).await;
-                        }
-                        Stale::Inode(ino) | Stale::Bytes(ino, _) => {
-                            _ = receiver.invalidate_inode(ino)
-                        }
-                    }
-                }
+                job.await;
                 sender.send(())
             });
         }
         drop(sender);
         while finished.recv().is_ok() {}
     }
+}
 
-    /// `fuse_notify_store`: without pages, only its effect on the size remains.
+impl KernelCache for Receiver {
+    fn invalidate(&self, stale: Vec<Vec<Stale>>) {
+        let groups = stale.into_iter();
+        self.run(groups.map(|group| self.clone().invalidate_group(group)));
+    }
+
     fn store_pages(&self, ino: u64, content: &[u8]) {
-        if let Some(inode) = self.superblock.find(self.nodes.node(ino))
-            && inode.attr().size < content.len() as u64
-        {
-            inode.modify(|attr| attr.size = content.len() as u64);
-        }
+        let (inode, content) = (self.superblock.find(self.nodes.node(ino)), content.to_vec());
+        self.run(inode.map(|inode| async move { inode.store(&content).await }));
+    }
+
+    fn raise_size(&self, ino: u64, size: u64) {
+        let inode = self.superblock.find(self.nodes.node(ino));
+        tracing::debug!(ino, size, "raised size");
+        self.run(inode.map(|inode| async move { inode.store_unreadable_byte(size).await }));
     }
 
     fn invalidate_attributes(&self, ino: u64) -> bool {
         preemption::point();
-        self.invalidate_inode(ino)
+        self.expire_inode(ino).is_some()
     }
 
     fn invalidate_all_names(&self) -> bool {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use nix::errno::Errno;
 
 use super::cache::{Dentry, Inode};
-use super::messages::{Attr, AttrReply, Entry, Request};
+use super::messages::{Attr, AttrReply, Entry, Handle, Request};
 use super::{Result, Thread};
 use crate::trace;
 
@@ -49,14 +49,19 @@ impl Thread {
         .await
     }
 
-    /// `fuse_update_get_attr`: the caller gets the attributes of a reply even if the cache discards them.
+    /// `fuse_update_get_attr`.
     pub(crate) async fn fstat(&self, inode: &Inode) -> Result<Attr> {
         if inode.has_valid_attr() {
             return Ok(inode.attr());
         }
+        self.request_attr(inode, None).await
+    }
+
+    /// `fuse_do_getattr`: the caller gets the attributes of the reply even if the cache discards them.
+    pub(super) async fn request_attr(&self, inode: &Inode, file: Option<Handle>) -> Result<Attr> {
         let sent = self.superblock.stamp();
-        let reply = AttrReply::decode(&mut self.call(inode, Request::GetAttr).await?);
-        inode.update(reply, sent);
+        let reply = AttrReply::decode(&mut self.call(inode, Request::GetAttr(file)).await?);
+        inode.update(reply, sent).await;
         Ok(reply.attr)
     }
 
@@ -127,7 +132,8 @@ impl Thread {
             let turn = dir.lock_name(name).await;
             if dir.child(name).is_none() {
                 let sent = self.superblock.stamp();
-                return Ok(dir.add_child(name, self.request_entry(dir, name).await?, sent));
+                let entry = self.request_entry(dir, name).await?;
+                return Ok(dir.add_child(name, entry, sent).await);
             }
             drop(turn);
             if let Some(dentry) = self.lookup_cached(dir, name, trust).await {
@@ -150,7 +156,7 @@ impl Thread {
         };
         let entry = self.request_entry(dir, name).await.unwrap_or_default();
         if entry.node == inode.node {
-            self.superblock.accept(entry, sent);
+            self.superblock.accept(entry, sent).await;
             dentry.set_validity(entry.valid);
         } else if entry.node != 0 {
             self.superblock.forget(entry.node, 1);

@@ -22,6 +22,8 @@ pub(super) struct Mount {
     pub(super) host: Host,
     pub(super) via: Via,
     pub(super) driver: Driver,
+    /// The report of its death names this.
+    pub(super) client_id: [u8; 16],
     process: Process,
     ended: oneshot::Receiver<Result<(), MountError>>,
 }
@@ -35,6 +37,7 @@ impl Mount {
             source: host.to_string(),
             subdir: format!("{VOLUME}/{BUCKET}"),
             threads: 2,
+            direct_io: one_in(12),
             cached_inodes: pick(&[16, 160_000]),
             ..MountOptions::default()
         };
@@ -45,9 +48,11 @@ impl Mount {
         trace::event("mount", format_args!("{via:?} on {host}"));
         let (driver, (exited, mut ended)) = (Driver::new(), oneshot::channel());
         let (device, kernel) = (driver.open_device(), driver.clone());
+        let (connected, client_id) = oneshot::channel();
         let process = Process::spawn(host.name(), up_to_ms(MAX_SKEW_MS), move || {
             preemption::runtime().block_on(async {
                 let client = Client::connect(config).await.expect("an OM replies");
+                connected.send(client.id()).expect("the start waits");
                 let caches = Box::new(move |nodes| kernel.caches(nodes));
                 let served = ozone_fs::serve_device(client, device, options, caches).await;
                 exited.send(served).expect("only an unmount ends a mount");
@@ -63,6 +68,7 @@ impl Mount {
             host,
             via,
             driver,
+            client_id: client_id.await.expect("the mount has connected"),
             process,
             ended,
         }
@@ -70,10 +76,6 @@ impl Mount {
 
     /// The kernel goes on answering from its caches.
     pub(super) fn pause(&self, duration: Duration) {
-        trace::event(
-            "paused mount",
-            format_args!("{} for {duration:?}", self.host),
-        );
         self.process.pause(duration);
     }
 

@@ -1,17 +1,18 @@
 //! One process on a mount, which records the results of its calls.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use libc::{O_CREAT, O_EXCL, O_RDONLY, O_RDWR};
+use libc::{O_CREAT, O_EXCL, O_RDONLY, O_RDWR, O_WRONLY};
 use nix::errno::Errno;
 
 use super::round::{Round, failure};
 use crate::check::Via;
-use crate::check::model::{Op, Outcome, Run};
+use crate::check::model::{Descriptor, Op, Outcome, Run};
 use crate::fuse::{File, Result, Thread};
-use crate::kernel::{self, one_in, up_to_ms};
+use crate::kernel::{self, one_in, pick, up_to_ms};
 
 /// No file of a round is larger.
 pub(super) const WHOLE_FILE: u32 = 1 << 20;
@@ -24,6 +25,7 @@ pub(super) struct Program<'a> {
     pub(super) thread: Thread,
     pub(super) round: &'a Round,
     via: Via,
+    subjects: RefCell<Range<usize>>,
     steps_left: Cell<usize>,
     end: Duration,
 }
@@ -43,6 +45,7 @@ impl<'a> Program<'a> {
             thread,
             round,
             via,
+            subjects: RefCell::new(0..1),
             steps_left: STEPS.into(),
             end,
         }
@@ -67,10 +70,16 @@ impl<'a> Program<'a> {
         left > 0 && kernel::now() < self.end
     }
 
+    /// Selects the histories for the following calls, in a round that has one for each name or cell.
+    pub(super) fn focus(&self, subjects: Range<usize>) {
+        self.subjects.replace(subjects);
+    }
+
     /// Records a call that has just ended. A failure ends the program.
     pub(super) fn record(&self, start: Duration, op: Op, result: Result<Outcome>) -> Outcome {
         let outcome = result.unwrap_or_else(|errno| match (errno, op) {
             (_, Op::Sync | Op::Other(_) | Op::Reread(_)) => failure(errno),
+            (Errno::ENOENT, Op::Put(..) | Op::PutIfAbsent(..)) => failure(errno),
             (Errno::ENOENT, _) => Outcome::Missing,
             (Errno::EEXIST, _) => Outcome::Exists,
             (Errno::EAGAIN, Op::Lock(_)) => Outcome::Refused,
@@ -79,8 +88,10 @@ impl<'a> Program<'a> {
         if matches!(outcome, Outcome::Failed(_)) {
             self.steps_left.set(0);
         }
+        let caller = (self.id, self.via);
+        let subjects = self.subjects.borrow().clone();
         self.round
-            .record((self.id, self.via), start, op, outcome.clone());
+            .record(caller, subjects, start, op, outcome.clone());
         outcome
     }
 
@@ -101,6 +112,26 @@ impl<'a> Program<'a> {
         result.ok()
     }
 
+    /// Records a read without a lock through an older descriptor. It is exact if it is direct. A cached read ends at the
+    /// kernel's size, which FUSE cannot keep current.
+    pub(super) async fn observe_kept(
+        &self,
+        op: fn(Descriptor) -> Op,
+        file: &File,
+        (offset, length): (u64, u32),
+        decode: fn(&[u8]) -> Outcome,
+    ) {
+        let start = kernel::now();
+        let read = file.read(offset, length).await;
+        let (start, op) = match read.as_ref().map(Bytes::len) {
+            _ if file.is_direct() => (start, op(Descriptor::Fresh)),
+            Ok(0) => (start, Op::Other("read at the end")),
+            Ok(found) if found < length as usize => (Duration::ZERO, op(Descriptor::Kept)),
+            _ => (start, op(Descriptor::Kept)),
+        };
+        self.record(start, op, read.map(|it| decode(&it)));
+    }
+
     pub(super) async fn perform<T>(
         &self,
         op: Op,
@@ -118,23 +149,37 @@ impl<'a> Program<'a> {
         self.perform(Op::Other(name), call).await
     }
 
+    /// Opens the shared file of the round.
+    pub(super) async fn open(&self, flags: i32) -> Option<File> {
+        self.attempt("open", self.thread.open("file", flags)).await
+    }
+
+    pub(super) async fn sync_and_close(&self, file: File) -> Option<()> {
+        self.perform(Op::Sync, file.fsync()).await;
+        self.attempt("close", file.close()).await
+    }
+
     /// Creates a file that does not exist.
-    pub(super) async fn create(&self, path: &str) -> Result<File> {
-        let file = self.thread.open(path, O_RDWR | O_CREAT | O_EXCL).await?;
+    pub(super) async fn create(&self, path: &str, access: i32) -> Result<File> {
+        let file = self.thread.open(path, access | O_CREAT | O_EXCL).await?;
         self.round.add_file(file.inode().attr().ino);
         Ok(file)
     }
 
     /// Creates a file with a content.
     pub(super) async fn store(&self, path: &str, content: Run) -> Result<()> {
-        let file = self.create(path).await?;
+        let file = self.create(path, pick(&[O_RDWR, O_WRONLY])).await?;
         file.write(0, content).await?;
         file.close().await
     }
 
     pub(super) async fn cat(&self, path: &str) -> Result<Bytes> {
+        self.read_anew(path, 0, WHOLE_FILE).await
+    }
+
+    pub(super) async fn read_anew(&self, path: &str, offset: u64, length: u32) -> Result<Bytes> {
         let file = self.thread.open(path, O_RDONLY).await?;
-        let content = file.read(0, WHOLE_FILE).await?;
+        let content = file.read(offset, length).await?;
         file.close().await.map(|()| content)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,24 +16,33 @@ use tokio::time::sleep;
 
 use super::{BUCKET, PROGRAMS};
 use crate::admin::VOLUME;
-use crate::check::model::{Op, Outcome, Value};
+use crate::check::model::{Key, Op, Outcome, Value};
 use crate::check::{Event, History, Verdict, Via};
 use crate::plan::{Fault, Plan};
 use crate::{kernel, trace};
 
-/// A call that takes this long shows that a lease may have expired.
-const STALL: Duration = Duration::from_millis(400);
 /// How long the OM may keep a file that has neither a name nor a descriptor.
 const RELEASE_LIMIT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The death of a mount, or a silence for which the OM may evict it. Nothing else excuses an error or a loss.
+#[derive(Clone, Copy)]
+pub(super) struct Crash {
+    pub(super) via: Via,
+    pub(super) since: Duration,
+    /// The errors that its programs may get.
+    pub(super) errors: &'static [Errno],
+}
+
 pub(super) struct Round {
     dir: String,
     client: Client,
-    /// Whether no fault of the run excuses an error or an exception.
+    /// Whether the run has no outage, which could end a lease.
     is_calm: bool,
     turns: Option<Mutex<()>>,
-    events: RefCell<Vec<Event>>,
+    /// Each with the numbers of the histories that it belongs to.
+    events: RefCell<Vec<(Range<usize>, Event)>>,
+    crashes: RefCell<Vec<Crash>>,
     last_value: Cell<Value>,
     /// The inode numbers of the files that programs have created.
     files: RefCell<BTreeSet<u64>>,
@@ -54,6 +64,7 @@ impl Round {
             is_calm: !plan.has_outages(),
             turns: (!plan.injects(Fault::UnlinkDuringCreate)).then(Mutex::default),
             events: RefCell::default(),
+            crashes: RefCell::default(),
             last_value: Cell::default(),
             files: RefCell::default(),
         }
@@ -68,6 +79,14 @@ impl Round {
         self.last_value
             .update(|last| last.checked_add(1).expect("a round has few steps"));
         self.last_value.get()
+    }
+
+    pub(super) fn last_value(&self) -> Value {
+        self.last_value.get()
+    }
+
+    pub(super) fn add_crash(&self, crash: Crash) {
+        self.crashes.borrow_mut().push(crash);
     }
 
     /// Runs a create or a removal. These overlap only with [`Fault::UnlinkDuringCreate`].
@@ -87,6 +106,7 @@ impl Round {
     pub(super) fn record(
         &self,
         (client, via): (usize, Via),
+        subjects: Range<usize>,
         start: Duration,
         op: Op,
         outcome: Outcome,
@@ -106,9 +126,14 @@ impl Round {
             } else {
                 "system call"
             },
-            &event,
+            format_args!("{event} in {subjects:?}"),
         );
-        self.events.borrow_mut().push(event);
+        self.events.borrow_mut().push((subjects, event));
+    }
+
+    /// Records a read without a mount that has just ended.
+    pub(super) fn record_stored(&self, subject: usize, start: Duration, op: Op, found: Outcome) {
+        self.record((PROGRAMS, Via::S3), subject..subject + 1, start, op, found);
     }
 
     /// Deletes a file or a tree without a mount. A failure is one more course of the race.
@@ -125,13 +150,19 @@ impl Round {
         }
     }
 
-    /// Reads a file without a mount until that succeeds, and records the result as `op`.
+    /// Reads a file without a mount, and records the result as `op`.
     pub(super) async fn observe(
         &self,
         op: Op,
         path: &str,
         decode: impl Fn(Option<Bytes>) -> Outcome,
     ) {
+        let (start, content) = self.read_stored(path).await;
+        self.record_stored(0, start, op, decode(content));
+    }
+
+    /// Reads a file without a mount until that succeeds. Returns the start too.
+    pub(super) async fn read_stored(&self, path: &str) -> (Duration, Option<Bytes>) {
         let (start, key) = (kernel::now(), format!("{}/{path}", self.dir));
         let content = loop {
             match self.read(&key).await {
@@ -141,7 +172,7 @@ impl Round {
             }
             sleep(POLL_INTERVAL).await;
         };
-        self.record((PROGRAMS, Via::S3), start, op, decode(content));
+        (start, content)
     }
 
     async fn read(&self, key: &str) -> Result<Bytes> {
@@ -151,23 +182,16 @@ impl Round {
         }
     }
 
-    /// Returns the start of the first call that an outage may have held up.
-    fn first_stall(&self) -> Option<Duration> {
-        let events = self.events.borrow();
-        let stalls = events.iter().filter(|it| it.end - it.start >= STALL);
-        stalls.map(|it| it.start).min().filter(|_| !self.is_calm)
-    }
-
-    /// A call may fail if its mount was killed, or if a fault may have ended a lease before.
+    /// Mounts wait through all outages, so a call may fail only after the crash of its own mount.
     pub(super) fn assert_failures_explained(&self) {
         let events = self.events.borrow();
-        let trouble = self.first_stall();
-        for event in events.iter().filter(|event| event.failed()) {
-            let is = |errno| event.outcome == failure(errno);
-            let is_troubled = trouble.is_some_and(|since| since <= event.end);
+        for (_, event) in events.iter().filter(|(_, event)| event.failed()) {
+            let is = |errno: &Errno| event.outcome == failure(*errno);
+            let explains = |crash: &Crash| {
+                crash.via == event.via && crash.since <= event.end && crash.errors.iter().any(is)
+            };
             assert!(
-                is(Errno::ENOTCONN)
-                    || is_troubled && [Errno::EIO, Errno::ESTALE].into_iter().any(is),
+                self.crashes.borrow().iter().any(explains),
                 "no fault explains this error in {}: {event}",
                 self.dir
             );
@@ -203,24 +227,41 @@ impl Round {
         }
     }
 
-    pub(super) fn assert_linearizable(self) {
+    /// Of the calls on other subjects, a history keeps the errors, the durations, the syncs, and that writes lock pages.
+    fn history(&self, subject: usize) -> History {
+        let select = |(subjects, event): &(Range<usize>, Event)| {
+            let mut event = event.clone();
+            event.op = match event.op {
+                op if subjects.contains(&subject) || op == Op::Sync => op,
+                Op::Write(..) => Op::Write(Key::B, 0),
+                _ => Op::Other("elsewhere"),
+            };
+            event
+        };
+        let crashes = self.crashes.borrow();
         let mut history = History {
-            // An election stalls the calls.
-            new_term: self.first_stall(),
-            events: self.events.take(),
+            events: self.events.borrow().iter().map(select).collect(),
+            lease_fault: (!self.is_calm).then_some(Duration::ZERO),
+            killed: crashes.iter().map(|it| (it.via, it.since)).collect(),
             ..History::default()
         };
         history.events.sort_by_key(|event| event.start);
-        // Until an append is answered, other mounts can read it while its own mount does not.
-        let is_strict = |event: &&mut Event| self.is_calm && !matches!(event.op, Op::Read(_));
-        for event in history.events.iter_mut().filter(is_strict) {
-            // The checker allows this interface no exception.
-            event.via = Via::S3;
+        history
+    }
+
+    pub(super) fn assert_linearizable(&self) {
+        let count = self.events.borrow().iter().map(|it| it.0.end).max();
+        let mut results = Some(0);
+        for subject in 0..count.unwrap_or(0) {
+            match self.history(subject).check() {
+                Verdict::Linearizable(more) => results = results.map(|sum| sum + more),
+                Verdict::Undecided => results = None,
+                Verdict::Violation(example) => panic!("{}, history {subject}: {example}", self.dir),
+            }
         }
-        match history.check() {
-            Verdict::Linearizable(results) => trace::event("linearizable round", results),
-            Verdict::Undecided => trace::event("undecided round", &self.dir),
-            Verdict::Violation(counterexample) => panic!("{}: {counterexample}", self.dir),
+        match results {
+            Some(results) => trace::event("linearizable round", results),
+            None => trace::event("undecided round", &self.dir),
         }
     }
 }

@@ -30,13 +30,13 @@ pub(crate) struct Workloads<'a> {
     keys: Option<SharedKeys>,
     objects: Vec<ObjectClient<'a>>,
     overwriter: Option<Overwriter<'a>>,
-    mounts: Option<Mounts>,
+    mounts: Option<Mounts<'a>>,
     retained: Option<Retained<'a>>,
 }
 
 impl<'a> Workloads<'a> {
     /// Creates the buckets and the clients of the workloads in `plan`.
-    pub(crate) async fn start(plan: &'a Plan, site: &Config, admin: &Admin) -> Result<Self> {
+    pub(crate) async fn start(plan: &'a Plan, site: &Config, admin: &'a Admin) -> Result<Self> {
         let mut all = Self::default();
         if plan.injects(Fault::ClockDaysAhead) {
             all.retained = Some(Retained::start(plan, admin).await?);

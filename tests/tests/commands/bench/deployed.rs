@@ -36,7 +36,7 @@ fn assert_clean(dir: &Path) {
 #[test]
 fn all_rows_are_measured_over_a_delayed_link() {
     let dir = tempfile::tempdir().unwrap();
-    let options = "--rounds 1 --unpack-files 6 --set-files 6 --stream-mib 2 --commits 3 --link-clients 4 --idle-seconds 0 --settle-seconds 0";
+    let options = "--rounds 1 --unpack-files 6 --set-files 6 --stream-mib 2 --commits 3 --log-lines 20 --records 8 --link-clients 4 --idle-seconds 0 --settle-seconds 0";
     let output = bench(dir.path(), options).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -53,7 +53,7 @@ fn all_rows_are_measured_over_a_delayed_link() {
         words.filter_map(|word| word.parse().ok()).collect()
     };
     assert!(figures(header, "network")[0] >= 0.4, "{text}");
-    assert_eq!(rates.lines().skip(1).count(), 34, "{text}");
+    assert_eq!(rates.lines().skip(1).count(), 36, "{text}");
     assert!(
         figures(costs, "stream: write, MiB")[..4]
             .iter()

@@ -73,10 +73,10 @@ pub(crate) struct History {
     pub(crate) initial: State,
     /// Sorted by start.
     pub(crate) events: Vec<Event>,
-    /// When a mount or the OM was first stopped or killed.
+    /// When a mount or the OM was first stopped, killed or cut off.
     pub(crate) lease_fault: Option<Duration>,
-    /// When the OM's leader was killed or replaced.
-    pub(crate) new_term: Option<Duration>,
+    /// The mounts that were killed or evicted, each with the time from which it may have been dead.
+    pub(crate) killed: Vec<(Via, Duration)>,
 }
 
 #[derive(Debug, PartialEq, Eq)]

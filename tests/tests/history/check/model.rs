@@ -29,25 +29,13 @@ impl Lock {
     }
 }
 
-/// One bit for each value.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct ValueSet([u64; 4]);
-
-impl ValueSet {
-    pub(crate) fn with(mut self, value: Value) -> Self {
-        self.0[usize::from(value / 64)] |= 1 << (value % 64);
-        self
-    }
-
-    fn contains(self, value: Value) -> bool {
-        self.with(value) == self
-    }
-}
-
-/// Whether a read includes the open of its file, which revalidates the kernel's pages.
+/// How a read gets its descriptor. An open and a lock revalidate the kernel's pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Descriptor {
+    /// The read includes the open.
     Fresh,
+    /// The client has a lock on the bytes.
+    Locked,
     Kept,
 }
 
@@ -58,8 +46,6 @@ pub(crate) enum Op {
     Listed(Key),
     Put(Key, Value),
     PutIfAbsent(Key, Value),
-    /// A `Put` that was queued, and is refused if the name has one of the newer values in the set.
-    LatePut(Key, Value, ValueSet),
     /// The expected value, then the new one.
     PutIfMatch(Key, Value, Value),
     Unlink(Key),
@@ -80,6 +66,7 @@ pub(crate) enum Op {
     ReadByte(Key, Descriptor),
     /// Offset and length of a part of a read that was not atomic.
     ReadPart(usize, usize),
+    /// `stat` or HEAD.
     Size,
     Lock(Lock),
     /// The owner.
@@ -187,9 +174,6 @@ impl State {
             Op::Lock(lock) if self.locks.iter().any(|held| held.conflicts_with(&lock)) => {
                 return Outcome::Refused;
             }
-            Op::LatePut(key, _, newer) if self.get(key).is_some_and(|now| newer.contains(now)) => {
-                return Outcome::Refused;
-            }
             Op::Versioned(op) => return self.apply_versioned(op),
             Op::Listed(_) => return Outcome::Exists,
             Op::Reread(value) => return Outcome::Value(value),
@@ -197,7 +181,6 @@ impl State {
             Op::ReadPart(offset, length) => return Outcome::Content(self.part(offset, length)),
             Op::Size => return Outcome::Size(length(&self.file)),
             Op::Put(key, value)
-            | Op::LatePut(key, value, _)
             | Op::Write(key, value)
             | Op::PutIfAbsent(key, value)
             | Op::PutIfMatch(key, _, value) => {

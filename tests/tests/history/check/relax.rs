@@ -2,38 +2,32 @@
 
 use std::time::Duration;
 
-use super::model::{Descriptor, Key, Op, Outcome, ValueSet};
+use super::model::{Descriptor, Op, Outcome};
 use super::{Event, History, NEVER, Via};
 
-const LEASE: Duration = Duration::from_secs(1);
 /// A call that takes this long shows that a mount or the OM may have been starved until a lease (1 s) expired.
 const LEASE_STALL: Duration = Duration::from_millis(400);
-/// The same for a session (10 s).
-const SESSION_STALL: Duration = Duration::from_secs(4);
-/// No mount gets the delegation of a directory this soon after another client has changed it.
-const SHARED_FOR: Duration = Duration::from_millis(900);
 /// The kernel raises the size of a file page by page during a write.
 const PAGE: usize = 4096;
 
 /// The events that must be linearizable, sorted by start. A failed one takes effect within its interval, or not at all.
 pub(super) fn relax(history: &History) -> Vec<Event> {
     let mut events = history.events.clone();
-    if let Some(since) = first_trouble(&history.events, SESSION_STALL) {
-        allow_lost_locks(&mut events, &history.events, since);
+    for &(mount, since) in &history.killed {
+        for event in events
+            .iter_mut()
+            .filter(|e| e.via == mount && e.end >= since)
+        {
+            allow_lost_lock(event, since);
+        }
     }
-    let trouble = first_trouble(&history.events, LEASE_STALL);
+    let trouble = first_trouble(&history.events);
     let trouble = trouble.into_iter().chain(history.lease_fault).min();
     for read in events.iter_mut().filter(|e| on_mount(e)) {
         allow_cached_pages(read, &history.events, trouble);
     }
-    if let Some(killed) = history.new_term {
-        allow_late_writes(&mut events, &history.events, killed);
-    }
     for event in events.iter_mut().filter(|e| e.failed()) {
         event.end = NEVER;
-    }
-    if let Some(since) = trouble {
-        allow_late_names(&mut events, &history.events, since);
     }
     allow_lost_changes(&mut events, &history.events);
     events.retain(|e| e.op.is_change() || !e.failed() && !matches!(e.op, Op::Sync | Op::Other(_)));
@@ -46,9 +40,9 @@ fn on_mount(event: &Event) -> bool {
     matches!(event.via, Via::Mount(_))
 }
 
-/// The start of the first call on a mount that failed, or took as long as `stall`.
-fn first_trouble(recorded: &[Event], stall: Duration) -> Option<Duration> {
-    let troubled = |e: &&Event| on_mount(e) && (e.failed() || e.end - e.start >= stall);
+/// The start of the first call on a mount that failed, or took as long as [`LEASE_STALL`].
+fn first_trouble(recorded: &[Event]) -> Option<Duration> {
+    let troubled = |e: &&Event| on_mount(e) && (e.failed() || e.end - e.start >= LEASE_STALL);
     recorded.iter().find(troubled).map(|e| e.start)
 }
 
@@ -60,24 +54,21 @@ fn ignore_witnesses(events: &mut [Event], change: &Event, until: Duration) {
             && !e.changes()
             && !matches!(e.op, Op::Reread(_))
     };
-    events.iter_mut().filter(witness).for_each(ignore);
+    for event in events.iter_mut().filter(witness) {
+        event.op = Op::Other("ignored");
+    }
 }
 
-fn ignore(event: &mut Event) {
-    event.op = Op::Other("ignored");
-}
-
-/// The later events of the same client on the same mount, with their indexes.
-fn following(events: &[Event], index: usize) -> impl Iterator<Item = (usize, &Event)> {
-    let first = &events[index];
-    let later = events.iter().enumerate().skip(index + 1);
-    later.filter(move |(_, e)| e.client == first.client && e.via == first.via)
-}
-
-/// The end of the next successful fsync by the client of a change.
+/// The end of the next successful fsync by the client of a change, on the same mount.
 fn synced_at(recorded: &[Event], index: usize) -> Duration {
-    let sync = following(recorded, index).find(|(_, e)| e.op == Op::Sync && !e.failed());
-    sync.map_or(NEVER, |(_, e)| e.end)
+    let change = &recorded[index];
+    let is_sync = |e: &&Event| {
+        (e.client, e.via, e.op) == (change.client, change.via, Op::Sync) && !e.failed()
+    };
+    recorded[index..]
+        .iter()
+        .find(is_sync)
+        .map_or(NEVER, |e| e.end)
 }
 
 /// Whether a mount may have lost a change, and until when it may show the change all the same. A change is safe once its
@@ -89,7 +80,7 @@ fn at_risk_until(recorded: &[Event], index: usize) -> Option<Duration> {
     (until == NEVER || recorded.iter().any(reports)).then_some(until)
 }
 
-/// A mount that is killed or fenced loses buffered changes, which its own programs have seen.
+/// A mount that is killed, or cannot store them, loses buffered changes, which its own programs have seen.
 fn allow_lost_changes(events: &mut [Event], recorded: &[Event]) {
     for (index, change) in recorded.iter().enumerate() {
         if !on_mount(change)
@@ -108,153 +99,26 @@ fn allow_lost_changes(events: &mut [Event], recorded: &[Event]) {
     }
 }
 
-/// From `since` on, a lease may have expired. The OM applies a queued change of a name late, even if another client has
-/// seen the old state. A late unlink has no effect, and is no loss, if another client has removed the file first.
-fn allow_late_names(events: &mut [Event], recorded: &[Event], since: Duration) {
-    for (index, change) in recorded.iter().enumerate() {
-        let is_name = matches!(
-            change.op,
-            Op::Put(..)
-                | Op::PutIfAbsent(..)
-                | Op::Unlink(_)
-                | Op::Rename(..)
-                | Op::RenameIfAbsent(..)
-        );
-        if !is_name || !on_mount(change) || change.outcome != Outcome::Done {
-            continue;
+/// The locks of a mount that was killed at `since` end when the OM learns of that, whenever its programs unlock.
+fn allow_lost_lock(event: &mut Event, since: Duration) {
+    match event.op {
+        Op::Unlock(_) => {
+            event.start = event.start.min(since);
+            event.outcome = Outcome::Failed("the mount was killed".to_owned());
         }
-        let others = || {
-            recorded
-                .iter()
-                .filter(|e| e.via != change.via && e.changes())
-        };
-        let shares = |e: &Event| {
-            e.end < change.start
-                && e.start + SHARED_FOR > change.end
-                && !e.failed()
-                && directories(e.op) & directories(change.op) != 0
-        };
-        let until = synced_at(recorded, index);
-        if until < since || others().any(shares) {
-            continue;
-        }
-        events[index].end = until;
-        ignore_witnesses(events, change, until);
-        if let Op::Put(key, value) = change.op {
-            let later = others().filter(|e| e.start > change.end);
-            // Empty files share the value 0.
-            let newer = later.fold(ValueSet::default(), |newer, e| match e.op {
-                Op::Put(at, new @ 1..)
-                | Op::PutIfAbsent(at, new @ 1..)
-                | Op::PutIfMatch(at, _, new @ 1..)
-                    if at == key =>
-                {
-                    newer.with(new)
-                }
-                _ => newer,
-            });
-            events[index].op = Op::LatePut(key, value, newer);
-        }
-        if let Op::Unlink(key) = change.op
-            && others().any(|e| {
-                removes(e.op, key) && e.start <= until && (e.failed() || e.end >= change.start)
-            })
-        {
-            events[index].outcome = Outcome::Failed("done, but possibly overtaken".to_owned());
-        }
-    }
-}
-
-/// The directories whose names `op` changes, as bits. `Key::C` has a directory of its own.
-fn directories(op: Op) -> u8 {
-    let of = |key| if key == Key::C { 2 } else { 1 };
-    match op {
-        Op::Put(key, _)
-        | Op::PutIfAbsent(key, _)
-        | Op::PutIfMatch(key, ..)
-        | Op::Unlink(key)
-        | Op::Delete(key) => of(key),
-        Op::Rename(from, to) | Op::RenameIfAbsent(from, to) => of(from) | of(to),
-        _ => 0,
-    }
-}
-
-/// Whether `op` takes the name `key` from the file that has it.
-fn removes(op: Op, key: Key) -> bool {
-    match op {
-        Op::Unlink(at)
-        | Op::Delete(at)
-        | Op::Put(at, _)
-        | Op::PutIfMatch(at, ..)
-        | Op::RenameIfAbsent(at, _) => at == key,
-        Op::Rename(from, to) => from == key || to == key,
-        _ => false,
-    }
-}
-
-/// A new leader does not know the delegations of a silent mount. Other clients' changes fence its buffered writes, but their
-/// reads do not (docs/adr/0007).
-fn allow_late_writes(events: &mut [Event], recorded: &[Event], killed: Duration) {
-    let is_write =
-        |e: &Event| matches!(e.op, Op::Write(..) | Op::Append(_) | Op::Truncate) && !e.failed();
-    for (index, write) in recorded
-        .iter()
-        .enumerate()
-        .filter(|(_, e)| on_mount(e) && is_write(e))
-    {
-        let synced = synced_at(recorded, index);
-        let fences = recorded
-            .iter()
-            .filter(|e| is_write(e) && e.via != write.via && e.start > write.end);
-        let until = fences.map(|e| e.end).fold(synced, Duration::min);
-
-        if until >= killed && write.start <= killed + LEASE + LEASE_STALL {
-            events[index].end = until;
-            ignore_witnesses(events, write, until);
-        }
-    }
-}
-
-/// From `since` on, a session may have expired. A lock then counts only until the last write under it that was
-/// not lost. Any request may be refused, because the locks of a silent mount outlive their programs.
-fn allow_lost_locks(events: &mut [Event], recorded: &[Event], since: Duration) {
-    for (index, lock) in recorded.iter().enumerate() {
-        if !matches!(lock.op, Op::Lock(_)) {
-            continue;
-        }
-        if lock.outcome == Outcome::Refused {
-            if lock.end >= since {
-                ignore(&mut events[index]);
-            }
-            continue;
-        }
-        let (last, unlock) = following(recorded, index)
-            .find(|(_, e)| matches!(e.op, Op::Unlock(_)))
-            .expect("a client unlocks after each request that was not refused");
-        if unlock.end < since {
-            continue;
-        }
-        let proofs = following(recorded, index)
-            .filter(|&(at, e)| at < last && e.changes() && at_risk_until(recorded, at).is_none());
-        let proven = proofs.last().map(|(_, write)| write.start);
-        if proven.is_none() && lock.start >= since {
-            ignore(&mut events[index]);
-            ignore(&mut events[last]);
-        } else {
-            events[last].start = proven.unwrap_or(lock.start).max(since.min(unlock.start));
-            events[last].outcome = Outcome::Done;
-        }
+        Op::ReadByte(key, Descriptor::Locked) => event.op = Op::ReadByte(key, Descriptor::Kept),
+        _ => {}
     }
 }
 
 /// The kernel serves cached pages without calling its mount. Until a write returns, reads may see the old and the new
-/// data in any order. An open descriptor may also see old pages while a write on its own mount keeps a page locked, and
-/// after `trouble`, because a stalled mount invalidates no pages.
+/// data in any order. An older descriptor without a lock may also see old pages while a write on its own mount keeps a
+/// page locked, and after `trouble`, until the mount has dropped the pages that it had under an expired lease.
 fn allow_cached_pages(read: &mut Event, recorded: &[Event], trouble: Option<Duration>) {
     let (key, kept) = match read.op {
         Op::ReadByte(key, descriptor) => (Some(key), descriptor == Descriptor::Kept),
         Op::Read(descriptor) => (None, descriptor == Descriptor::Kept),
-        Op::Size => (None, true),
+        Op::Size => (None, false),
         _ => return,
     };
     if kept && trouble.is_some_and(|since| read.end >= since) {
@@ -285,8 +149,8 @@ fn allow_cached_pages(read: &mut Event, recorded: &[Event], trouble: Option<Dura
 }
 
 /// A read concurrent with a truncation may mix pages of several versions, as on ext4. A read concurrent with an append
-/// may end early: the kernel discards a size that an invalidation has overtaken. Each run of its bytes must still have
-/// been at its offset at some time during the read.
+/// may end within it, and on an older descriptor before it: the kernel discards a size that an invalidation has overtaken.
+/// Each run of its bytes must still have been at its offset at some time during the read.
 fn split_read(read: &Event, events: &[Event]) -> Vec<Event> {
     let concurrent = || events.iter().filter(|e| e.overlaps(read.start, read.end));
     let truncations = || concurrent().filter(|e| e.op == Op::Truncate);
@@ -317,6 +181,13 @@ fn split_read(read: &Event, events: &[Event]) -> Vec<Event> {
             });
         }
         offset += count;
+    }
+    if read.op == Op::Read(Descriptor::Fresh) && truncations().count() == 0 {
+        parts.push(Event {
+            op: Op::ReadPart(offset, 1),
+            outcome: Outcome::Content(Vec::new()),
+            ..*read
+        });
     }
     parts
 }

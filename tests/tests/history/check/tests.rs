@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::model::Descriptor::{Fresh, Kept};
-use super::model::Key::{A, B, C};
+use super::model::Descriptor::{Fresh, Kept, Locked};
+use super::model::Key::{A, B};
 use super::model::Op::*;
 use super::model::Outcome::{self, Content, Done, Exists, Missing, Refused, Value};
 use super::model::{self, Op};
@@ -12,9 +12,10 @@ use super::{Event, History, Verdict, Via};
 /// Client, start and end in milliseconds, operation, outcome. Each client has a mount of its own.
 type Row = (usize, u64, u64, Op, Outcome);
 
-/// Every client but those in `killed` ends with a successful fsync.
-fn verdict(rows: &[Row], killed: &[usize], fault: Option<u64>) -> Verdict {
-    let syncs = (0..20).filter(|client| !killed.contains(client));
+/// Every client but the `killed` one ends with a successful fsync. `fault` is the time of the kill, or of a pause.
+fn verdict(rows: &[Row], killed: Option<usize>, fault: Option<u64>) -> Verdict {
+    let syncs = (0..20).filter(|client| killed != Some(*client));
+    let fault = fault.map(Duration::from_millis);
     let rows = rows
         .iter()
         .cloned()
@@ -29,21 +30,22 @@ fn verdict(rows: &[Row], killed: &[usize], fault: Option<u64>) -> Verdict {
     };
     let mut history = History {
         events: rows.map(event).collect(),
-        lease_fault: fault.map(Duration::from_millis),
+        lease_fault: fault,
+        killed: Vec::from_iter(killed.map(Via::Mount).zip(fault)),
         ..History::default()
     };
     history.events.sort_by_key(|event| event.start);
     history.check()
 }
 
-fn passes_with(rows: &[Row], killed: &[usize], fault: Option<u64>) -> bool {
+fn passes_with(rows: &[Row], killed: Option<usize>, fault: Option<u64>) -> bool {
     let verdict = verdict(rows, killed, fault);
     assert_ne!(verdict, Verdict::Undecided);
     matches!(verdict, Verdict::Linearizable(_))
 }
 
 fn passes(rows: &[Row]) -> bool {
-    passes_with(rows, &[], None)
+    passes_with(rows, None, None)
 }
 
 fn eio() -> Outcome {
@@ -123,16 +125,13 @@ fn a_change_is_lost_only_before_fsync_and_with_an_error_or_a_kill() {
         ]
     };
     assert!(passes(&rows(Sync, eio())));
-    assert!(passes_with(&rows(Other("close"), Done), &[0], None));
-    // A pause delays the change, but not beyond the client's last fsync.
-    let mut paused = rows(Other("close"), Done);
-    (paused[3].1, paused[3].2) = (30_000, 30_001);
-    assert!(!passes_with(&paused, &[], Some(5)));
-    assert!(!passes_with(&rows(Sync, Done), &[0], None));
+    assert!(passes_with(&rows(Other("close"), Done), Some(0), Some(6)));
+    assert!(!passes_with(&rows(Other("close"), Done), None, Some(6)));
+    assert!(!passes_with(&rows(Sync, Done), Some(0), Some(6)));
 }
 
 #[test]
-fn a_fenced_write_does_not_replace_newer_data() {
+fn a_lost_write_does_not_replace_newer_data() {
     let finds = |value| {
         passes(&[
             (0, 1, 2, Put(A, 1), Done),
@@ -191,22 +190,32 @@ fn a_reader_excludes_a_writer_and_no_other_reader() {
 }
 
 #[test]
-fn a_write_under_a_lost_lock_fails() {
-    let fsync = |outcome| {
+fn a_lock_ends_with_its_mount_and_outlasts_a_pause() {
+    let taken_at = |start, killed| {
         let rows = [
             (0, 1, 2, lock(0, true), Done),
-            (1, 4, 5, lock(1, true), Done),
-            (1, 6, 7, Put(A, 1), Done),
-            (1, 8, 9, Unlock(1), Done),
-            (0, 3, 11_000, Get(B), Missing),
-            (0, 11_010, 11_011, Put(A, 2), Done),
-            (0, 11_012, 11_013, Sync, outcome),
-            (0, 11_014, 11_015, Unlock(0), Done),
+            (1, start, start + 1, lock(1, true), Done),
+            (1, start + 2, start + 3, Unlock(1), Done),
+            (0, 10, 19_000, Get(B), Missing),
+            (0, 19_001, 19_002, Unlock(0), Done),
         ];
-        passes_with(&rows, &[], Some(3))
+        passes_with(&rows, killed, Some(10))
     };
-    assert!(fsync(eio()));
-    assert!(!fsync(Done));
+    assert!(taken_at(15_000, Some(0)));
+    assert!(!taken_at(3, Some(0)) && !taken_at(15_000, None));
+}
+
+#[test]
+fn a_read_after_an_open_has_all_earlier_appends() {
+    let finds = |runs| {
+        passes(&[
+            (0, 1, 2, Append((1, 10)), Done),
+            (0, 3, 6, Append((2, 5000)), Done),
+            (1, 4, 5, Read(Fresh), Content(runs)),
+        ])
+    };
+    assert!(finds(vec![(1, 10)]) && finds(vec![(1, 10), (2, 4086)]));
+    assert!(!finds(vec![]) && !finds(vec![(1, 5)]));
 }
 
 #[test]
@@ -215,58 +224,40 @@ fn a_search_that_reaches_its_bound_is_undecided() {
         .map(|n| (usize::from(n), 1, 2, Append((n, 1)), Done))
         .collect();
     rows.push((0, 3, 4, Size, Outcome::Size(99)));
-    assert_eq!(verdict(&rows, &[], None), Verdict::Undecided);
+    assert_eq!(verdict(&rows, None, None), Verdict::Undecided);
 }
 
 #[test]
-fn only_a_descriptor_that_was_open_before_a_fault_reads_old_data() {
+fn only_an_older_descriptor_without_a_lock_reads_old_data_after_a_fault() {
     let stale = |descriptor, fault| {
         let rows = [
             (0, 1, 2, Write(A, 1), Done),
             (0, 4, 5, Write(A, 2), Done),
             (1, 6, 7, ReadByte(A, descriptor), Value(1)),
         ];
-        passes_with(&rows, &[], fault)
+        passes_with(&rows, None, fault)
     };
     assert!(stale(Kept, Some(3)));
-    assert!(!stale(Kept, None) && !stale(Fresh, Some(3)));
+    assert!(!stale(Kept, None) && !stale(Fresh, Some(3)) && !stale(Locked, Some(3)));
 }
 
 #[test]
-fn a_create_is_late_only_after_a_fault() {
-    let rows = [
-        (0, 1, 2, PutIfAbsent(A, 0), Done),
-        (1, 4, 5, Get(A), Missing),
-    ];
-    assert!(passes_with(&rows, &[], Some(3)));
-    assert!(!passes(&rows));
-}
-
-#[test]
-fn an_unlink_is_late_only_after_a_fault_in_an_unshared_directory_and_until_fsync() {
-    let rows = |unlinked, read| {
-        [
-            (1, 1, 2, Put(A, 1), Done),
-            (1, 3, 4, Sync, Done),
-            (0, unlinked, unlinked + 1, Unlink(A), Done),
-            (1, read, read + 1, Get(A), Value(1)),
-        ]
-    };
-    assert!(passes_with(&rows(2000, 3000), &[], Some(2500)));
-    assert!(!passes(&rows(2000, 3000)));
-    assert!(!passes_with(&rows(10, 3000), &[], Some(2500)));
-    assert!(!passes_with(&rows(2000, 30_000), &[], Some(2500)));
-}
-
-#[test]
-fn a_change_by_another_client_rules_out_late_names_only_in_its_directory() {
-    let late_after = |key| {
-        let rows = [
-            (1, 1, 2, Put(key, 1), Done),
-            (0, 3, 4, PutIfAbsent(A, 0), Done),
-            (2, 6, 7, Get(A), Missing),
-        ];
-        passes_with(&rows, &[], Some(5))
-    };
-    assert!(late_after(C) && !late_after(B));
+fn a_pause_delays_no_change() {
+    for (change, read, old, new) in [
+        (PutIfAbsent(B, 0), Get(B), Missing, Value(0)),
+        (PutIfAbsent(B, 0), PutIfAbsent(B, 0), Done, Exists),
+        (Unlink(A), Get(A), Value(1), Missing),
+        (Write(A, 2), ReadByte(A, Fresh), Value(1), Value(2)),
+        (Append((2, 10)), Size, Outcome::Size(0), Outcome::Size(10)),
+    ] {
+        let finds = |outcome| {
+            let rows = [
+                (1, 1, 2, Put(A, 1), Done),
+                (0, 2000, 2001, change, Done),
+                (1, 3000, 19_000, read, outcome),
+            ];
+            passes_with(&rows, None, Some(2500))
+        };
+        assert!(finds(new) && !finds(old), "{change:?}");
+    }
 }

@@ -80,7 +80,7 @@ impl Cluster {
             .map(|(role, host)| Server { role, host })
             .collect();
         let mut cluster = Self {
-            network: Network::new(SUBNET, servers.len()),
+            network: Network::new(SUBNET, servers.len() + 1),
             running: BTreeMap::new(),
             gateway: None,
             servers,
@@ -176,8 +176,13 @@ impl Cluster {
         Remote::connect(GATEWAY.to_owned(), self.site_file())
     }
 
-    /// Starts a mount with `options`, on the host of the test or on that of a server.
-    pub(super) fn mount(&mut self, options: &[&str], beside: Option<Server>) -> Mount {
+    /// The host without a server.
+    pub(super) fn client_host(&self) -> usize {
+        self.servers.len() + 1
+    }
+
+    /// Starts a mount with `options`, on the host of the test or on another.
+    pub(super) fn mount(&mut self, options: &[&str], host: Option<usize>) -> Mount {
         let oms: Vec<_> = self
             .all(Role::Om)
             .iter()
@@ -189,8 +194,8 @@ impl Cluster {
             .arg(oms.join(","));
         self.mounts_started += 1;
         let start = || Mount::start(command, self.dir(), self.mounts_started);
-        match beside {
-            Some(server) => self.network.on(server.host, start),
+        match host {
+            Some(host) => self.network.on(host, start),
             None => start(),
         }
     }

@@ -23,7 +23,7 @@ fn shell_beside(cluster: &Cluster, om: Server, [noun, verb]: [&str; 2], path: &s
 /// The read on the mount is a single request, so that no other one can hide a stale reply by blocking.
 fn cut_off_leader(cluster: &mut Cluster, asleep: bool) {
     let old = cluster.leader(Role::Om);
-    let (inside, outside) = (cluster.mount(&[], Some(old)), cluster.mount(&[], None));
+    let (inside, outside) = (cluster.mount(&[], Some(old.host)), cluster.mount(&[], None));
     let [mut reader, mut writer, mut majority] = [&inside, &inside, &outside].map(program);
     let dir = format!("bucket/{asleep}");
     run(

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
 use ozone_tests::content::{number, rng};
 use ozone_tests::fsck::FsckOutcome;
 use rand::Rng;
@@ -17,7 +18,7 @@ use super::load::Load;
 use super::pauses::Pauses;
 use crate::check::Verdict;
 use crate::client::Root;
-use crate::plan::{Deck, Plan};
+use crate::plan::{Deck, MAX_SILENCE, Plan};
 use crate::process::Mount;
 use crate::remote::{BUCKET, Remote};
 use crate::round::{self, Effect, UnderTest};
@@ -60,6 +61,23 @@ const FAULTS: [&str; 18] = [
 /// A run without options has only the first faults.
 const QUICK_FAULTS: usize = 6;
 
+/// What happens to the first mount during a fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Silence {
+    None,
+    /// SIGSTOP, later SIGCONT.
+    Stop,
+    /// All packets from and to its host vanish.
+    Isolate,
+}
+
+const SILENCES: [Silence; 4] = [
+    Silence::None,
+    Silence::None,
+    Silence::Stop,
+    Silence::Isolate,
+];
+
 fn parse(fault: &str) -> (Failure, &str) {
     let (failure, target) = fault.split_once('-').unwrap();
     let failure = match failure {
@@ -76,13 +94,14 @@ fn parse(fault: &str) -> (Failure, &str) {
 
 struct Stage {
     load: Load,
-    /// Those of the history checker. The last one reads from followers.
+    /// Those of the history checker. The first has a host of its own, and the last reads from followers.
     mounts: Vec<Mount>,
     alone: Mount,
     remote: Remote,
     cluster: Cluster,
     /// The name of the current fault, and its start.
     fault: (&'static str, Instant),
+    silence: Silence,
     pauses: Pauses,
     /// Whether the ledger clients rest between faults, which shortens a run on a busy machine.
     rests: bool,
@@ -96,14 +115,19 @@ impl Stage {
         } else {
             &[]
         };
-        let options = [&[], &[], last];
+        let mounts = vec![
+            cluster.mount(&[], Some(cluster.client_host())),
+            cluster.mount(&[], None),
+            cluster.mount(last, None),
+        ];
         let mut stage = Self {
             load: Load::default(),
-            mounts: options.map(|options| cluster.mount(options, None)).into(),
+            mounts,
             alone: cluster.mount(&[], None),
             remote: cluster.start_gateway(),
             cluster,
             fault: ("", Instant::now()),
+            silence: Silence::None,
             pauses: Pauses::default(),
             rests,
         };
@@ -153,6 +177,16 @@ impl Stage {
             .collect()
     }
 
+    fn set_silent(&self, is_silent: bool) {
+        let (process, host) = (&self.mounts[0].process, self.cluster.client_host());
+        match self.silence {
+            Silence::None => {}
+            Silence::Stop if is_silent => process.signal(Signal::SIGSTOP),
+            Silence::Stop => process.signal(Signal::SIGCONT),
+            Silence::Isolate => self.cluster.network.set_plugged(host, !is_silent),
+        }
+    }
+
     /// Waits until all ledger clients have recovered from an event, and records their pause.
     fn recover(&mut self, event: &str, began: Instant, complete: Instant) {
         self.load.await_progress(complete);
@@ -193,22 +227,30 @@ impl UnderTest for Stage {
         self.remote.clone()
     }
 
-    fn effect((failure, server): Self::Fault) -> Effect {
-        match server.role == Role::Om && failure.deposes() {
-            true => Effect::NewTerm,
+    fn effect(&self, faults: &[Self::Fault]) -> Effect {
+        let deposes =
+            |(failure, server): &Self::Fault| server.role == Role::Om && failure.deposes();
+        match self.silence != Silence::None || faults.iter().any(deposes) {
+            true => Effect::LeasesExpire,
             false => Effect::None,
         }
     }
 
     fn inject(&mut self, faults: &[Self::Fault]) {
         self.fault.1 = Instant::now();
+        self.set_silent(true);
         for &(failure, server) in faults {
             failure.begin(&mut self.cluster, server);
         }
     }
 
     fn heal(&mut self, faults: &[Self::Fault]) {
+        self.set_silent(false);
         let (name, mut began) = self.fault;
+        let name = match self.silence {
+            Silence::None => name,
+            _ => "with a silent mount",
+        };
         let is_tolerated = |(failure, server): &Self::Fault| {
             !failure.deposes() || !self.cluster.peers(*server).is_empty()
         };
@@ -241,6 +283,7 @@ fn programs_only_pause_while_leaders_fail() {
         &FAULTS[..if is_quick { QUICK_FAULTS } else { FAULTS.len() }],
     );
     let mut workloads = Deck::selected("WORKLOADS", &Workload::ALL);
+    let mut silences = Deck::selected("SILENCES", &SILENCES);
     let mut stage = Stage::start(minutes == 0, &mut rng);
     let mut workers = [(); WORKERS].map(|()| Worker::start());
     let start = Instant::now();
@@ -251,14 +294,18 @@ fn programs_only_pause_while_leaders_fail() {
     {
         rounds += 1;
         let (name, began) = (faults.draw(&mut rng), Instant::now());
+        stage.silence = silences.draw(&mut rng);
+        let is_silent = stage.silence != Silence::None;
         let plan = Plan {
             workload: workloads.draw(&mut rng),
-            alone: rng.random_bool(0.2).then_some(0),
+            alone: rng
+                .random_bool(if is_silent { 0.6 } else { 0.2 })
+                .then_some(0),
             faults: stage.faults(name, &mut rng),
-            outage: if minutes > 0 {
-                LONG_OUTAGE
-            } else {
-                SHORT_OUTAGE
+            outage: match (minutes, is_silent) {
+                (0, _) => SHORT_OUTAGE,
+                (_, false) => LONG_OUTAGE,
+                (_, true) => rng.random_range(LONG_OUTAGE..=MAX_SILENCE),
             },
         };
         let now = time::OffsetDateTime::now_utc().time();
@@ -268,8 +315,8 @@ fn programs_only_pause_while_leaders_fail() {
             .map(|(_, server)| server.to_string())
             .collect();
         println!(
-            "round {rounds} at {now}: {name} {servers:?}, {:?}",
-            plan.workload
+            "round {rounds} at {now}: {name} {servers:?} for {:.1?}, silence {:?}, {:?}",
+            plan.outage, stage.silence, plan.workload
         );
         stage.fault.0 = name;
         stage.load.set_resting(false);

@@ -2,6 +2,7 @@
 
 use std::thread;
 
+use nix::sys::signal::Signal;
 use ozone_tests::wait::wait_for;
 
 use super::cluster::{Cluster, Role, Server};
@@ -172,13 +173,14 @@ fn an_om_that_leads_again_keeps_sessions_and_forgets_the_state_of_its_earlier_te
     let home = cluster.leader(Role::Om);
     cluster.transfer_to(cluster.peers(home)[0]);
 
-    // The lock of a dead mount ends with its session, so the first OM is away for longer than a session lasts.
-    drop(doomed);
+    // The lock of a silent mount ends with its eviction, so the first OM is away for longer than the timeout of that.
+    doomed.process.signal(Signal::SIGSTOP);
     let mut other = Holdings {
         holder: program(&second),
         rival: program(&first),
     };
     run(&mut other.holder, take);
+    drop(doomed);
     other.acquire("meanwhile");
     assert_eq!(
         run(
@@ -264,7 +266,7 @@ fn two_mounts_send_their_buffers_to_the_next_leader_without_waiting_for_each_oth
     depose(&mut cluster, Failure::Kill, |cluster, new| {
         let content = cluster.succeed(&["fs", "-cat", "/s3v/*/dirty"]);
         assert_eq!(crate::remote::runs_of(content.as_bytes()), [(1, 200_000)]);
-        assert!(!cluster.log(new).contains("slow to send its buffers"));
+        assert!(!cluster.log(new).contains("evicting a client"));
     });
 }
 

@@ -24,6 +24,19 @@ fn content(text: &str) -> Outcome {
     Outcome::Content(runs(text))
 }
 
+fn size(text: &str) -> Outcome {
+    Outcome::Size(text.parse().unwrap())
+}
+
+fn head(client: &mut Client<'_>) {
+    let (path, start) = (client.path("file"), client.now());
+    let outcome = match client.remote().request("HEAD", &path, None, &[]) {
+        Ok(response) => size(response.header("content-length").unwrap()),
+        Err(outcome) => outcome,
+    };
+    client.record(start, Op::Size, outcome);
+}
+
 impl Program for Appends {
     fn open(&mut self, client: &mut Client<'_>) -> bool {
         let access = client.pick(&["WRONLY", "RDWR"]);
@@ -46,11 +59,8 @@ impl Program for Appends {
             7 => _ = client.run(Op::Truncate, "truncate writer"),
             8..13 => _ = client.call(Op::Read(Kept), "read reader", content),
             13..16 => self.observe(client),
-            16..18 => {
-                _ = client.call(Op::Size, "open_size reader", |size| {
-                    Outcome::Size(size.parse().unwrap())
-                })
-            }
+            16 => _ = client.call(Op::Size, "open_size reader", size),
+            17 => _ = client.call(Op::Size, "size file", size),
             18 => self.finish(client),
             _ => {
                 self.finish(client);
@@ -64,7 +74,9 @@ impl Program for Appends {
     }
 
     fn remote_step(&mut self, client: &mut Client<'_>) {
-        if client.via == Via::S3 || client.rng.random() {
+        if client.via == Via::S3 && client.rng.random() {
+            head(client);
+        } else if client.via == Via::S3 || client.rng.random() {
             self.observe(client);
         } else if let Some((value, count)) = new_record(client) {
             let (path, start) = (client.path("file"), client.now());

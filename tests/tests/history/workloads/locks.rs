@@ -5,7 +5,7 @@ use rand::Rng;
 use super::overwrites::{BYTES, Overwrites, offset, read, write};
 use super::{Program, Workload};
 use crate::check::Via;
-use crate::check::model::{Key, Lock, Op, Outcome};
+use crate::check::model::{Descriptor, Key, Lock, Op, Outcome};
 use crate::client::Client;
 use crate::worker::done;
 
@@ -92,7 +92,7 @@ impl Program for Locks {
             return self.acquire(client, exclusive, wait);
         };
         let key = client.pick(&[lock.first, lock.last]);
-        read(client, "read file", key);
+        read(client, Descriptor::Locked, key);
         // The writes come late, when all readers have cached the file.
         if lock.exclusive && (self.workload != Workload::Large || client.events.len() > 60) {
             write(client, key);

@@ -72,13 +72,7 @@ impl Workload {
             ),
             Self::Versions => (Vec::new(), State::default()),
             Self::Appends => {
-                // The truncation counts as a write. The first content of a file may be late, like a new name.
-                let requests = [
-                    "open new file WRONLY CREAT EXCL",
-                    "truncate new",
-                    "fsync new",
-                    "close new",
-                ];
+                let requests = ["open new file WRONLY CREAT EXCL", "fsync new", "close new"];
                 (requests.map(String::from).to_vec(), State::default())
             }
             Self::Overwrites | Self::Flock | Self::Fcntl => (file(20_000), State::filled(INITIAL)),

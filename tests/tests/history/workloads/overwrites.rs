@@ -4,7 +4,7 @@ use rand::Rng;
 
 use super::Program;
 use crate::check::Via;
-use crate::check::model::Descriptor::{Fresh, Kept};
+use crate::check::model::Descriptor::{self, Fresh, Kept, Locked};
 use crate::check::model::{Key, Op, Outcome};
 use crate::client::Client;
 use crate::worker::runs;
@@ -25,17 +25,16 @@ pub(super) fn write(client: &mut Client<'_>, key: Key) {
     }
 }
 
-/// `source` is the start of the request: `read LABEL` or `cat PATH`.
-pub(super) fn read(client: &mut Client<'_>, source: &str, key: Key) {
+pub(super) fn read(client: &mut Client<'_>, descriptor: Descriptor, key: Key) {
     let decode = |text: &str| {
         runs(text)
             .first()
             .map_or(Outcome::Missing, |run| Outcome::Value(run.0))
     };
-    let descriptor = if source.starts_with("cat") {
-        Fresh
-    } else {
-        Kept
+    let source = match descriptor {
+        Fresh => "cat file",
+        Locked => "read file",
+        Kept => "read reader",
     };
     client.call(
         Op::ReadByte(key, descriptor),
@@ -57,8 +56,8 @@ impl Program for Overwrites {
         let key = client.pick(&BYTES);
         match client.rng.random_range(0..16) {
             0..6 => write(client, key),
-            6..12 => read(client, "read reader", key),
-            12..15 => read(client, "cat file", key),
+            6..12 => read(client, Kept, key),
+            12..15 => read(client, Fresh, key),
             _ => self.finish(client),
         }
     }
@@ -83,9 +82,7 @@ impl Program for Overwrites {
 
     fn observe(&mut self, client: &mut Client<'_>) {
         match client.via {
-            Via::Mount(_) => BYTES
-                .into_iter()
-                .for_each(|key| read(client, "cat file", key)),
+            Via::Mount(_) => BYTES.into_iter().for_each(|key| read(client, Fresh, key)),
             _ => self.remote_step(client),
         }
     }

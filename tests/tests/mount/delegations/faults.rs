@@ -2,16 +2,21 @@
 
 use std::fs::{self, File};
 
-use nix::sys::signal::Signal;
+use ozone_tests::ClusterOptions;
+use ozone_tests::cluster::{EVICTION_TIMEOUT, Paused};
 use ozone_tests::content::{number, rng};
 use ozone_tests::tree::compare;
 use rand::Rng;
 
 use super::{BUCKET, Team, ensure, fsync, names};
 
+fn start() -> Team {
+    Team::with(ClusterOptions::default().evicting_after(EVICTION_TIMEOUT))
+}
+
 #[test]
-fn the_late_changes_of_a_paused_holder_yield_to_those_that_the_next_holder_has_buffered() {
-    let team = Team::start();
+fn an_evicted_holder_sends_nothing_into_the_directory_of_the_next_holder() {
+    let team = start();
     team.retry(|top| {
         let (here, there) = (team.holder.join(top), team.neighbour.join(top));
         team.hold(&here);
@@ -19,27 +24,23 @@ fn the_late_changes_of_a_paused_holder_yield_to_those_that_the_next_holder_has_b
         dir.sync_all().unwrap();
         team.buffer(|| {
             fs::create_dir(here.join("free")).unwrap();
-            fs::write(here.join("free/file"), "late").unwrap();
-            fs::write(here.join("taken"), "late").unwrap();
+            fs::write(here.join("free/file"), "lost").unwrap();
+            fs::write(here.join("taken"), "lost").unwrap();
         })?;
-        team.mount.signal(Signal::SIGSTOP);
-        let overtaken = ensure(
+        let paused = Paused::new(team.mount.pid());
+        ensure(
             names(&there).is_empty(),
             "the queue was sent before the pause",
-        )
-        .and_then(|()| {
-            team.hold(&there);
-            fsync(&there);
-            team.buffer(|| fs::write(there.join("taken"), "timely").unwrap())
-        });
-        team.mount.signal(Signal::SIGCONT);
-        let synced = dir.sync_all();
-        overtaken?;
-        assert!(synced.is_err(), "the loss is not reported");
-        assert_eq!(names(&there), ["free", "taken"]);
+        )?;
+        team.hold(&there);
+        fsync(&there);
+        team.buffer(|| fs::write(there.join("taken"), "kept").unwrap())?;
+        drop(paused);
+        assert!(dir.sync_all().is_err(), "the loss is not reported");
+        assert_eq!([names(&here), names(&there)], [["taken"]; 2]);
         let read = |name| fs::read_to_string(there.join(name)).unwrap();
-        assert_eq!([read("free/file"), read("taken")], ["late", "timely"]);
-        // The late mkdir has brought no delegation.
+        assert_eq!(read("taken"), "kept");
+        fs::create_dir(here.join("free")).unwrap();
         fs::write(here.join("free/next"), "next").unwrap();
         assert_eq!(read("free/next"), "next");
         compare(&here, &there, "after the pause");
@@ -48,8 +49,8 @@ fn the_late_changes_of_a_paused_holder_yield_to_those_that_the_next_holder_has_b
 }
 
 #[test]
-fn each_handle_of_a_mounted_directory_reports_a_create_that_was_lost_there() {
-    let team = Team::start();
+fn each_handle_of_a_mounted_directory_reports_a_create_that_was_lost_there_once() {
+    let team = start();
     team.retry(|top| {
         let there = team.neighbour.join(top);
         fs::create_dir(&there).unwrap();
@@ -60,11 +61,14 @@ fn each_handle_of_a_mounted_directory_reports_a_create_that_was_lost_there() {
         fsync(mount.path());
         let handles = [(); 2].map(|()| File::open(mount.path()).unwrap());
         team.buffer(|| fs::create_dir(mount.path().join("taken")).unwrap())?;
-        mount.signal(Signal::SIGSTOP);
+        let paused = Paused::new(mount.pid());
         let taken = File::create_new(there.join("taken")).and_then(|file| file.sync_all());
-        mount.signal(Signal::SIGCONT);
+        drop(paused);
         ensure(taken.is_ok(), "the queue was sent before the pause")?;
-        assert_eq!(handles.map(|root| root.sync_all().is_err()), [true; 2]);
+        for root in handles {
+            assert!(root.sync_all().is_err(), "the loss is not reported");
+            root.sync_all().expect("a loss is reported once");
+        }
         Ok(())
     });
 }
@@ -80,7 +84,7 @@ fn directory_of(n: usize) -> &'static str {
 
 #[test]
 fn a_crash_keeps_the_order_of_changes_across_directories_and_all_that_another_mount_has_seen() {
-    let (mut team, mut rng) = (Team::start(), rng());
+    let (mut team, mut rng) = (start(), rng());
     for round in 0..number("ROUNDS", 2) {
         let (here, there) = (
             team.holder.join(round.to_string()),

@@ -29,7 +29,11 @@ struct Team {
 
 impl Team {
     fn start() -> Self {
-        let cluster = Cluster::start(ClusterOptions::default());
+        Self::with(ClusterOptions::default())
+    }
+
+    fn with(options: ClusterOptions) -> Self {
+        let cluster = Cluster::start(options);
         let neighbour = cluster.bucket("s3v", "bucket");
         let mount = cluster.mount_again();
         Self {
@@ -41,7 +45,7 @@ impl Team {
         }
     }
 
-    /// Calls `attempt` with a new name until it succeeds. A stall of the machine ends delegations and empties queues.
+    /// Calls `attempt` with a new name until it succeeds. A stall of the machine empties queues.
     fn retry<T>(&self, mut attempt: impl FnMut(&str) -> Result<T, String>) -> T {
         wait_for(TIMEOUT, || {
             let number = self.attempts.replace(self.attempts.get() + 1);

@@ -3,58 +3,72 @@
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use ozone_tests::cluster::SecondMount;
-use ozone_tests::{Daemon, DaemonOptions, Daemons};
+use ozone_tests::cluster::{EVICTION_TIMEOUT, Paused, SecondMount};
+use ozone_tests::{ClusterOptions, Daemon, DaemonOptions, Daemons};
 
-use super::program::{Program, signal};
+use super::program::{Program, wait_until};
 use super::{KINDS, TwoMounts, await_lock_delegation, open_durable};
 
-/// Silence after which the OM ends a session.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The last renewal of a mount is at most this much older than its pause.
+const LEASE: Duration = Duration::from_secs(1);
+
+fn start() -> TwoMounts {
+    TwoMounts::with(ClusterOptions::default().evicting_after(EVICTION_TIMEOUT))
+}
 
 #[test]
-fn a_delegated_lock_of_a_killed_mount_lasts_until_its_session_expires() {
-    let mut two = TwoMounts::start();
+fn a_delegated_lock_of_a_silent_mount_lasts_until_its_eviction() {
+    let mut two = start();
     let [waiter, holder] = two.open("file", [0, 1]);
     await_lock_delegation(&two.cluster, &holder);
     holder.run("lock('flock', 'write')");
     let alive = Instant::now();
-    // An open renews the session.
     let [neighbour] = two.open("file", [1]);
     neighbour.block_on("flock");
+    two.second.signal(Signal::SIGSTOP);
+    waiter.run("lock('flock', 'write', wait=True)");
+    assert!(alive.elapsed() + LEASE >= EVICTION_TIMEOUT);
     two.second.kill9();
     assert_ne!(neighbour.reply(), "ok");
-    waiter.run("lock('flock', 'write', wait=True)");
-    assert!(alive.elapsed() >= SESSION_TIMEOUT);
 }
 
 #[test]
-fn a_paused_mount_loses_its_locks_and_its_writes_are_fenced() {
-    let two = TwoMounts::start();
+fn refused_locks_evict_a_paused_holder_whose_descriptors_then_fail_until_they_are_closed() {
+    let two = start();
     let [next, holder] = two.open("file", [0, 1]);
     holder.run("lock('fcntl', 'write')");
     assert_eq!(next.eval("lock('fcntl', 'write')"), "EAGAIN");
     let alive = Instant::now();
-    // No other client accesses this file, so only the loss of the lock can refuse its writes.
+    // No other client accesses this file.
     let [alone] = two.open("alone", [1]);
     alone.run("lock('flock', 'write') or write('old') or os.fsync(fd) or write('mid')");
-    signal(two.second.pid(), Signal::SIGSTOP);
-    next.run("lock('fcntl', 'write', wait=True)");
-    assert!(alive.elapsed() >= SESSION_TIMEOUT);
+    let paused = Paused::new(two.second.pid());
+    wait_until("the lock is free", || {
+        let reply = next.eval("lock('fcntl', 'write')");
+        assert!(reply == "ok" || reply == "EAGAIN", "{reply}");
+        reply == "ok"
+    });
+    assert!(alive.elapsed() + LEASE >= EVICTION_TIMEOUT);
     next.run("write('new') or os.fsync(fd) or lock('fcntl', 'none')");
     // These reach the mount before it learns of the loss.
     holder.send("os.ftruncate(fd, 1)");
     alone.send("write('bad') or os.fsync(fd)");
-    signal(two.second.pid(), Signal::SIGCONT);
+    drop(paused);
     assert_eq!([holder.reply(), alone.reply()], ["EIO", "EIO"]);
-    assert_eq!(holder.eval("write('bad')"), "EIO");
     assert_eq!(holder.eval("lock('fcntl', 'write')"), "EIO");
+    for program in [&holder, &alone] {
+        // An unlock does not end the errors.
+        program.eval("lock('fcntl', 'none') or lock('flock', 'none')");
+        for call in ["write('bad')", "read()", "os.fsync(fd)"] {
+            assert_eq!(program.eval(call), "EIO", "{call}");
+        }
+        program.eval("os.close(fd)");
+        program.run("start()");
+    }
 
-    holder.run("lock('fcntl', 'none') or lock('fcntl', 'write')");
-    assert_eq!(holder.eval("read()"), "new");
+    assert_eq!(holder.eval("lock('fcntl', 'write') or read()"), "new");
     holder.run("write('end') or os.fsync(fd) or lock('fcntl', 'none')");
     assert_eq!(next.eval("lock('fcntl', 'read') or read()"), "end");
-    alone.run("lock('flock', 'none')");
     let content = Program::open(&two.buckets[0].join("alone")).eval("read()");
     // "mid" may have been committed before the stop.
     assert!(content == "old" || content == "mid", "{content}");

@@ -13,13 +13,13 @@ use ozone_tests::signal::kill;
 use ozone_tests::wait::wait_for;
 
 /// After this time a test counts as hung.
-const TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(300);
 
-pub(super) fn signal(pid: u32, signal: Signal) {
+pub(crate) fn signal(pid: u32, signal: Signal) {
     kill(Pid::from_raw(pid.try_into().unwrap()), signal).unwrap();
 }
 
-pub(super) fn wait_until(goal: &str, mut reached: impl FnMut() -> bool) {
+pub(crate) fn wait_until(goal: &str, mut reached: impl FnMut() -> bool) {
     wait_for(TIMEOUT, || {
         reached()
             .then_some(())
@@ -27,18 +27,18 @@ pub(super) fn wait_until(goal: &str, mut reached: impl FnMut() -> bool) {
     });
 }
 
-pub(super) struct Program {
+pub(crate) struct Program {
     child: Child,
     replies: Receiver<String>,
 }
 
 impl Program {
     /// Opens or creates the file for reading and writing.
-    pub(super) fn open(path: &Path) -> Self {
+    pub(crate) fn open(path: &Path) -> Self {
         Self::start(path, "start()")
     }
 
-    pub(super) fn start(path: &Path, first_command: &str) -> Self {
+    pub(crate) fn start(path: &Path, first_command: &str) -> Self {
         let mut command = Command::new("python3");
         command.args(["-Sc", include_str!("program.py")]).arg(path);
         let mut child = command
@@ -58,33 +58,38 @@ impl Program {
         program
     }
 
-    pub(super) fn pid(&self) -> u32 {
+    /// Like [`Program::open`], but leaves the path alone until the first command.
+    pub(crate) fn at(path: &Path) -> Self {
+        Self::start(path, "None")
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    pub(super) fn send(&self, command: &str) {
+    pub(crate) fn send(&self, command: &str) {
         writeln!(self.child.stdin.as_ref().unwrap(), "{command}").unwrap();
     }
 
     #[track_caller]
-    pub(super) fn reply(&self) -> String {
+    pub(crate) fn reply(&self) -> String {
         self.replies.recv_timeout(TIMEOUT).unwrap()
     }
 
     #[track_caller]
-    pub(super) fn eval(&self, command: &str) -> String {
+    pub(crate) fn eval(&self, command: &str) -> String {
         self.send(command);
         self.reply()
     }
 
     /// Runs a command that must succeed.
     #[track_caller]
-    pub(super) fn run(&self, command: &str) {
+    pub(crate) fn run(&self, command: &str) {
         assert_eq!(self.eval(command), "ok", "{command}");
     }
 
     /// Requests a write lock that is taken, and returns when the process is in the system call.
-    pub(super) fn block_on(&self, kind: &str) {
+    pub(crate) fn block_on(&self, kind: &str) {
         self.send(&format!("lock('{kind}', 'write', wait=True)"));
         wait_until("the process blocks", || {
             self.assert_waiting();
@@ -97,11 +102,11 @@ impl Program {
     }
 
     #[track_caller]
-    pub(super) fn assert_waiting(&self) {
+    pub(crate) fn assert_waiting(&self) {
         assert_eq!(self.replies.try_recv().ok(), None);
     }
 
-    pub(super) fn kill9(mut self) {
+    pub(crate) fn kill9(mut self) {
         self.child.kill().unwrap();
         wait_until("the process ends", || {
             self.child.try_wait().unwrap().is_some()

@@ -78,25 +78,40 @@ def one_page():
     assert content(HERE + "/page") == content(THERE + "/page") == b"ab" * 100
 
 
-def delegation():
-    fd = os.open(HERE + "/file", os.O_WRONLY | os.O_CREAT)
+def commits():
+    return int(input("count commits\n"))
 
-    def write_until_buffered():
-        for _ in range(200):
-            os.listdir(THERE)  # Keeps the bucket shared.
-            before = int(input("count commits\n"))
-            for _ in range(50):
-                os.write(fd, b"x")
-            if int(input("count commits\n")) - before < 5:
-                return b"x" * os.lseek(fd, 0, os.SEEK_CUR)
-        raise AssertionError("every write is a commit")
 
-    for _ in range(3):
-        assert write_until_buffered() == content(THERE + "/file")
-    reader = os.open(THERE + "/file", os.O_RDONLY)
+def followed_log():
+    writer = os.open(HERE + "/log", os.O_RDWR | os.O_CREAT)
+    reader, before = os.open(THERE + "/log", os.O_RDONLY), commits()
+    for step in range(10):
+        lines = [b"step %d, line %d\n" % (step, n) for n in range(200)]
+        for line in lines:
+            os.write(writer, line)
+        # The calls of `tail -f`.
+        assert os.fstat(reader).st_size == os.lseek(writer, 0, os.SEEK_CUR), step
+        assert os.read(reader, 1 << 16) == b"".join(lines), step
+    assert (sent := commits() - before) <= 200, f"{sent} commits for 2,000 lines"
     for byte in b"y", b"z":
-        os.pwrite(fd, byte, 0)
+        os.pwrite(writer, byte, 0)
         assert os.pread(reader, 1, 0) == byte
+
+
+def ranges():
+    fds = [os.open(mount + "/file", os.O_WRONLY | os.O_CREAT) for mount in (HERE, THERE)]
+    model, before = bytearray(), commits()
+
+    def write(n, offset, length):
+        model[offset:offset + length] = data = bytes([n % 251]) * length
+        assert os.pwrite(fds[n % 2], data, offset) == length
+
+    for n in range(200):
+        write(n, n * 1000, 1000)
+    assert (sent := commits() - before) <= 50, f"{sent} commits for 200 strided writes"
+    for n in range(20):
+        write(n, n * 300, 1000)
+    assert content(HERE + "/file") == content(THERE + "/file") == model
 
 
 def size_after_own_write():

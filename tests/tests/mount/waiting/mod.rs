@@ -6,11 +6,11 @@ mod signals;
 use std::fs;
 use std::io::Read;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use ozone_tests::daemons::{is_mounted, unmount};
-use ozone_tests::wait::wait_for;
+use ozone_tests::wait::{outlast, wait_for};
 use ozone_tests::{Daemon, DaemonOptions, Daemons, content, corrupt};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -101,12 +101,8 @@ fn remount(cluster: &mut Daemons, options: &str) {
 
 /// Lets an outage last, during which no program may end.
 fn keep_waiting(programs: &mut [Program], seconds: usize) {
-    let (began, outage) = (Instant::now(), Duration::from_secs(seconds as u64));
-    wait_for(outage + TIMEOUT, || {
+    outlast(Duration::from_secs(seconds as u64), || {
         programs.iter_mut().for_each(Program::assert_runs);
-        (began.elapsed() > outage)
-            .then_some(())
-            .ok_or("the outage is not over".to_owned())
     });
 }
 
@@ -140,7 +136,7 @@ fn programs_outlast(options: DaemonOptions, managers: &[Daemon]) {
     servers.extend(cluster.datanode_numbers().map(Daemon::Datanode));
     servers.iter().for_each(|server| cluster.kill9(*server));
     programs.iter_mut().for_each(Program::resume);
-    // Longer than a session, and than SCM needs to call a datanode dead.
+    // Longer than SCM needs to call a datanode dead.
     keep_waiting(&mut programs, content::number("OUTAGE", 15));
     servers.iter().for_each(|server| cluster.spawn(*server));
     programs.into_iter().for_each(Program::succeeds);

@@ -23,6 +23,7 @@ mod replication;
 mod roles;
 mod scm_replicas;
 mod secure;
+mod sessions;
 mod snapshot_changes;
 mod snapshot_owners;
 mod tokens;

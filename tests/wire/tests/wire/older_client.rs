@@ -1,11 +1,14 @@
-//! The OM refuses a client from before release 0.4.0, and serves one of that release.
+//! The OM refuses a client from before release 0.4.0, and serves one of that release unless it is a mount.
 
-use ozone_proto::ENCRYPTION_CLIENT_VERSION;
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{BlockSource, Extent, InlineSource, Secret};
+use ozone_proto::namespace::{
+    BlockSource, Extent, InlineSource, KeepAliveRequest, OpenSessionRequest, RenewLeasesRequest,
+    Secret,
+};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{KeyArgs, ListBucketsRequest, PutKeyRequest, ReadKeyRequest, Status};
+use ozone_proto::{ENCRYPTION_CLIENT_VERSION, GRANTS_CLIENT_VERSION};
 use tokio::runtime::Runtime;
 
 use crate::secure::{User, start};
@@ -31,6 +34,48 @@ fn a_client_below_the_oldest_supported_protocol_is_refused() {
         refused.message().contains("upgrade the client"),
         "{refused:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_older_mount_is_refused_and_an_older_gateway_keeps_its_session() {
+    let cluster = start(0);
+    let user = User::new(&cluster, "root");
+    let send = async |version: u32, body: Body| {
+        let mut request = user.request(Some(body));
+        request.version = Some(version);
+        user.send(request).await
+    };
+    let open = |without_leases| {
+        Body::OpenSession(OpenSessionRequest {
+            without_leases,
+            ..Default::default()
+        })
+    };
+    let keep_alive = |session| {
+        Body::KeepAlive(KeepAliveRequest {
+            session,
+            ..Default::default()
+        })
+    };
+    // It stands for a session that the mount has opened before the upgrade.
+    let session = user.open_session().await;
+    let renew = Body::RenewLeases(RenewLeasesRequest {
+        session,
+        ..Default::default()
+    });
+    for body in [open(false), renew, keep_alive(session)] {
+        let refused = send(GRANTS_CLIENT_VERSION - 1, body.clone()).await;
+        assert_eq!(refused.status(), Status::NotSupportedOperation, "{body:?}");
+        assert!(refused.message().contains("mount it again"), "{refused:?}");
+        assert_eq!(send(GRANTS_CLIENT_VERSION, body).await.status(), Status::Ok);
+    }
+
+    let opened = send(ENCRYPTION_CLIENT_VERSION, open(true)).await;
+    let Some(Reply::OpenSession(gateway)) = &opened.body else {
+        panic!("{opened:?}")
+    };
+    let kept = send(ENCRYPTION_CLIENT_VERSION, keep_alive(gateway.session)).await;
+    assert_eq!(kept.status(), Status::Ok, "{kept:?}");
 }
 
 #[test]

@@ -38,6 +38,16 @@ pub(crate) fn start(datanodes: usize) -> Daemons {
 /// Like [`start`]. Under ACLs, the unprivileged user may read and create in the volume and the bucket.
 /// Hadoop clients in `simple_networks` need no credentials.
 pub(crate) fn start_with(datanodes: usize, acls: bool, simple_networks: &str) -> Daemons {
+    let networks = ("ozone.security.simple.networks", simple_networks);
+    start_with_properties(datanodes, acls, &[networks])
+}
+
+/// Like [`start_with`], with any properties.
+pub(crate) fn start_with_properties(
+    datanodes: usize,
+    acls: bool,
+    properties: &[(&str, &str)],
+) -> Daemons {
     let mut cluster = Daemons::new(DaemonOptions {
         datanodes,
         replication: if datanodes < 3 { "ONE" } else { "THREE" },
@@ -50,7 +60,9 @@ pub(crate) fn start_with(datanodes: usize, acls: bool, simple_networks: &str) ->
         ],
         ..DaemonOptions::default()
     });
-    cluster.set("ozone.security.simple.networks", simple_networks);
+    for (key, value) in properties {
+        cluster.set(key, value);
+    }
     cluster.start_secure_scm();
     cluster.succeed(&["om", "--init"]);
     cluster.start_one(Daemon::Om);

@@ -95,9 +95,14 @@ impl Attributes {
             self.requests.revalidate(&inode).await?;
         }
         let mut request = request(&changes)?;
-        let truncation = changes
-            .size
-            .and_then(|size| self.invalidator.begin_truncation(&inode, size));
+        if let Some(data) = inode.data_if_any().filter(|_| changes.size.is_some()) {
+            // The kernel admits no truncation between the parts of an append, and the end moves out of its range.
+            data.delegation.lock().end_append();
+        }
+        let truncation = match changes.size {
+            Some(size) => self.invalidator.begin_truncation(&inode, size).await,
+            None => None,
+        };
         if kills && changes.mode.is_none() {
             let outsider = self.is_outside_sgid_group(caller, &inode).await;
             inode.with_row(|row| drop_privileges(&mut request, row, outsider));

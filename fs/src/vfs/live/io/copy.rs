@@ -13,9 +13,8 @@ use crate::wire::{CopyRangeRequest, InodeRef};
 impl FileIo {
     /// Commits all earlier writes to the file, and returns its location.
     pub(crate) async fn copy_source(&self, handle: u64) -> Result<InodeRef> {
-        let file = self.handles.file(handle)?;
+        let file = self.handles.usable_file(handle)?;
         self.flusher.write_out(&file.inode).await;
-        // As before a read, this recalls a delegation that has bypassed this mount.
         self.requests.revalidate(&file.inode).await?;
         Ok(file.inode.reference())
     }
@@ -27,7 +26,7 @@ impl FileIo {
         (source, offset): (InodeRef, u64),
         to: FileRange,
     ) -> Result<u64> {
-        let file = self.handles.file(to.handle)?;
+        let file = self.handles.usable_file(to.handle)?;
         let inode = &file.inode;
         if !file.writable {
             return Err(Errno::EBADF.into());

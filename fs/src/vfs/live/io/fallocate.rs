@@ -19,7 +19,7 @@ impl FileIo {
         range: FileRange,
         mode: i32,
     ) -> Result<()> {
-        let file = self.handles.file(range.handle)?;
+        let file = self.handles.usable_file(range.handle)?;
         if !file.writable {
             return Err(Errno::EBADF.into());
         }
@@ -71,7 +71,7 @@ impl FileIo {
 
     /// lseek(2) with SEEK_DATA or SEEK_HOLE.
     pub(crate) async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64> {
-        let file = self.handles.file(handle)?;
+        let file = self.handles.usable_file(handle)?;
         self.flusher.write_out(&file.inode).await;
         file.report_failure()?;
         self.requests.revalidate(&file.inode).await?;

@@ -74,8 +74,8 @@ impl FileIo {
 
     /// Reads up to `len` bytes; fewer only at the end of the file.
     pub(super) async fn read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {
-        let file = self.handles.file(handle)?;
-        self.reader.read_inode(&file.inode, offset, len).await
+        let file = self.handles.usable_file(handle)?;
+        self.reader.read(&file, offset, len, false).await
     }
 
     /// `Vfs::read` for the kernel's page cache. Fails with EINTR to have the read repeated.
@@ -83,12 +83,12 @@ impl FileIo {
         let arrived = self.clock.monotonic();
         loop {
             self.count_page_read(handle);
-            let data = self.read(handle, offset, len).await?;
+            let file = self.handles.usable_file(handle)?;
+            let data = self.reader.read(&file, offset, len, true).await?;
             self.count_page_read(handle);
-            let short = (data.len() < len).then(|| self.handles.file(handle).ok());
-            let Some(file) = short.flatten() else {
+            if data.len() == len {
                 return Ok(data);
-            };
+            }
             let (inode, end) = (&file.inode, offset + data.len() as u64);
             inode.data().end.lock().padding = Some((end, arrived));
             self.invalidator
@@ -107,6 +107,7 @@ impl FileIo {
     fn count_page_read(&self, handle: u64) {
         if let Ok(file) = self.handles.file(handle) {
             let data = file.inode.data();
+            file.inode.note_page_read();
             data.page_reads.fetch_add(1, Ordering::Relaxed);
             data.end.lock().last_read = Some(self.clock.monotonic());
         }
@@ -137,7 +138,8 @@ impl FileIo {
         file.inode.data().was_synced.store(true, Ordering::Relaxed);
         self.flusher.write_out(&file.inode).await;
         self.queue.drain_inode(&file.inode).await?;
-        file.report_failure()
+        file.report_failure()?;
+        file.check_not_evicted()
     }
 
     /// Handles close(2) of one descriptor. Commits the data, so that other clients see it and errors are reported. In a

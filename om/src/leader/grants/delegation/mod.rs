@@ -1,23 +1,23 @@
-//! Directory delegations: the right of one mount to buffer changes in one directory (docs/adr/0028).
+//! Grants delegations. This module has those of directories (docs/adr/0028).
 //!
-//! A delegation covers the directory's entries, its own row, and the rows of its files. No other session has a lease on
-//! those, and other clients' requests wait until the holder has sent its changes or its lease has expired.
+//! Such a delegation covers the directory's entries, its own row, and the rows of the files on which its holder has a
+//! lease. No other session has a lease on any of them.
 
-mod directory;
-mod table;
+mod files;
 mod turns;
 
 use std::time::Duration;
 
 use futures::future::join_all;
-use ozone_proto::namespace::Change;
+use ozone_model::grants::NO_BYTES;
+use ozone_proto::namespace::{Change, RecordDelegationsRequest};
 
-use self::directory::READ_QUIET;
-use self::table::MAX_DELEGATIONS;
-pub(super) use self::table::Table;
+pub(crate) use self::files::Grantor;
 pub(super) use self::turns::Turns;
-use super::Leases;
-use super::footprint::{DirectoryId, Footprint};
+use super::Grants;
+use super::footprint::{Footprint, Scope};
+use super::users::READ_QUIET;
+use crate::error::Result;
 
 /// How long a request for a delegation waits for readers to leave, and its polling interval.
 const READER_WAIT: Duration = Duration::from_millis(30);
@@ -30,8 +30,9 @@ pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// A delegation that is about to be granted. Any request of another client for the directory cancels it.
 #[must_use]
 pub(crate) struct Offer<'a> {
-    leases: &'a Leases,
-    dir: DirectoryId,
+    grants: &'a Grants,
+    dir: Scope,
+    session: u64,
     number: u64,
     /// The other sessions that may cache the directory or its files.
     rivals: Vec<u64>,
@@ -50,7 +51,7 @@ impl Offer<'_> {
         files: Option<&[u64]>,
         is_open: impl Fn(u64, u64) -> bool,
     ) -> bool {
-        let leases = self.leases;
+        let grants = self.grants;
         let dropped = join_all(
             self.rivals
                 .iter()
@@ -59,88 +60,70 @@ impl Offer<'_> {
         tokio::select! {
             biased;
             _ = dropped => {}
-            () = leases.clock.sleep(OFFER_TIMEOUT) => return false,
+            () = grants.clock.sleep(OFFER_TIMEOUT) => return false,
         }
         // The lock keeps the rivals from getting new leases before they are unregistered.
-        let mut table = leases.delegations.lock();
-        if !table.confirm(self.dir, self.number) {
+        let mut table = grants.table.lock();
+        if !table.confirm(self.dir, self.session, self.number) {
             return false;
         }
         for rival in &self.rivals {
             let files = files.unwrap_or_default().iter().copied();
-            let closed = files.filter(|file| !is_open(*rival, *file));
-            leases.unregister_from(*rival, closed.chain([self.dir.object]));
+            for object in files
+                .filter(|file| !is_open(*rival, *file))
+                .chain([self.dir.object])
+            {
+                table.forget(*rival, object, u64::MAX);
+            }
         }
         true
     }
 
     async fn invalidate(&self, session: u64, files: Option<&[u64]>) {
-        let leases = self.leases;
-        let Some(holder) = leases.holder(session) else {
+        let grants = self.grants;
+        let Some(files) = files else {
+            if let Some(holder) = grants.holder(session) {
+                holder
+                    .wait_acked(holder.invalidate_all(), &*grants.clock)
+                    .await;
+            }
             return;
         };
-        let number = match files {
-            Some(files) => holder.push(self.notices(session, files)),
-            None => holder.invalidate_all(),
+        let is_cached = |file: &u64| grants.holders(*file).any(|id| id == session);
+        let revocation = |object_id| Change {
+            object_id,
+            revoke: true,
+            all_names: object_id == self.dir.object,
+            ..Default::default()
         };
-        holder.wait_acked(number, &*leases.clock).await;
-        holder.wait_returned(number, &*leases.clock).await;
-    }
-
-    fn notices(&self, session: u64, files: &[u64]) -> Vec<Change> {
-        let is_cached = |file: &u64| self.leases.holders(*file).any(|id| id == session);
-        let inodes = files
+        let objects = files
             .iter()
             .copied()
             .filter(is_cached)
             .chain([self.dir.object]);
-        let invalidation = |object_id| Change {
-            object_id,
-            ..Default::default()
-        };
-        let names = Change {
-            all_names: true,
-            ..recall_of(self.dir)
-        };
-        inodes.map(invalidation).chain([names]).collect()
+        grants
+            .revoke_from(session, objects.map(revocation).collect())
+            .await;
     }
 }
 
 impl Drop for Offer<'_> {
     fn drop(&mut self) {
-        self.leases
-            .delegations
+        self.grants
+            .table
             .lock()
-            .withdraw(self.dir, self.number);
+            .withdraw(self.dir, self.session, self.number);
     }
 }
 
-/// A batch that contradicts no lease. Its delegations last until this is dropped, even if their holder's lease does not.
-#[must_use]
-pub(crate) struct DelegatedBatch<'a> {
-    leases: &'a Leases,
-    session: u64,
-    footprint: Footprint,
-}
-
-impl Drop for DelegatedBatch<'_> {
-    fn drop(&mut self) {
-        self.leases
-            .delegations
-            .lock()
-            .end_batch(&self.footprint, self.session);
-        self.leases.batch_applied.notify_waiters();
-    }
-}
-
-impl Leases {
+impl Grants {
     /// Begins to delegate a directory. Returns `None` if the session has the delegation already, or as an error the time
     /// after which it may ask again.
     pub(crate) async fn offer(
         &self,
-        dir: DirectoryId,
+        dir: Scope,
         session: u64,
-    ) -> Result<Option<Offer<'_>>, Duration> {
+    ) -> std::result::Result<Option<Offer<'_>>, Duration> {
         let deadline = self.clock.monotonic() + READER_WAIT;
         loop {
             match self.try_offer(dir, session) {
@@ -151,104 +134,107 @@ impl Leases {
         }
     }
 
-    fn try_offer(&self, dir: DirectoryId, session: u64) -> Result<Option<Offer<'_>>, Duration> {
+    fn try_offer(
+        &self,
+        dir: Scope,
+        session: u64,
+    ) -> std::result::Result<Option<Offer<'_>>, Duration> {
         let now = self.clock.monotonic();
-        // Locked first: if the lease ends after the check, its end finds the offer.
-        let mut table = self.delegations.lock();
-        let has_lease = self
-            .holder(session)
-            .is_some_and(|it| it.cache_epoch(now).is_some());
+        let has_lease = self.holder(session).is_some_and(|it| it.cache_state(now).0);
         if dir.is_all() || !has_lease || !self.grace.is_over(session, now) {
             return Err(RETRY_DELAY);
         }
-        let number = table.offer(dir, session, now)?;
-        drop(table);
+        let number = self.table.lock().offer(dir, session, now)?;
         let is_rival = |id: &u64| *id != session && self.may_cache(*id);
         Ok(number.map(|number| Offer {
-            leases: self,
+            grants: self,
             dir,
+            session,
             number,
             rivals: self.holders(dir.object).filter(is_rival).collect(),
         }))
     }
 
     /// Whether a client other than `session` holds or uses the directory.
-    pub(crate) fn is_taken(&self, dir: DirectoryId, session: u64) -> bool {
-        let table = self.delegations.lock();
+    pub(crate) fn is_taken(&self, dir: Scope, session: u64) -> bool {
+        let table = self.table.lock();
         dir.is_all()
-            || !table.foreign(dir, session).is_empty()
-            || table.is_busy(dir, session, self.clock.monotonic())
+            || !table
+                .in_the_way(dir, session, &NO_BYTES, u64::MAX)
+                .is_empty()
+            || table.inherited_in(dir.bucket, session).next().is_some()
+            || !table
+                .busy_for(dir, session, self.clock.monotonic())
+                .is_zero()
     }
 
     /// Delegates the directories that a batch creates in delegated ones. Each is given by its parent and its id.
-    pub(crate) fn inherit_delegations(&self, session: u64, created: &[(DirectoryId, u64)]) {
-        let (mut table, now) = (self.delegations.lock(), self.clock.monotonic());
+    pub(crate) fn inherit_delegations(&self, session: u64, created: &[(Scope, u64)]) {
+        let (mut table, now) = (self.table.lock(), self.clock.monotonic());
         for (parent, object) in created {
-            // The client chooses the id, and could name an existing directory.
-            if self.holders(*object).all(|holder| holder == session) {
-                table.inherit(*parent, *object, session, now);
-            }
+            table.inherit(*parent, *object, session, now);
         }
     }
 
     /// Returns those of the `candidates` that are delegated to the session.
     pub(crate) fn delegated_among(&self, candidates: &Footprint, session: u64) -> Footprint {
-        let table = self.delegations.lock();
+        let table = self.table.lock();
         candidates
             .directories()
+            .map(|(dir, _)| dir)
             .filter(|dir| table.holds(*dir, session))
             .collect()
     }
 
-    pub(super) fn begin_batch(
+    /// Keeps the session's delegations of `objects` from counting as idle.
+    pub(crate) fn note_use(&self, session: u64, objects: &[u64]) {
+        let (mut table, now) = (self.table.lock(), self.clock.monotonic());
+        objects
+            .iter()
+            .for_each(|object| table.note_use(session, *object, now));
+    }
+
+    /// Makes sure that the next leader knows of the session's delegations in the bucket. Must precede each grant.
+    pub(crate) async fn record<F: Future<Output = Result<()>>>(
         &self,
-        footprint: Footprint,
-        new_files: Option<&Footprint>,
         session: u64,
-    ) -> Option<DelegatedBatch<'_>> {
-        let now = self.clock.monotonic();
-        if !self
-            .delegations
-            .lock()
-            .begin_batch(&footprint, new_files, session, now)
+        bucket: u64,
+        propose: impl FnOnce(RecordDelegationsRequest) -> F,
+    ) -> Result<()> {
+        if !self.is_mount(session)
+            || !self
+                .table
+                .lock()
+                .lacks_bucket(session, bucket, self.clock.monotonic())
         {
-            return None;
+            return Ok(());
         }
-        Some(DelegatedBatch {
-            leases: self,
-            session,
-            footprint,
-        })
-    }
-
-    /// Records that the session has carried out the recalls of directories up to the sequence number `last`.
-    pub(crate) fn directories_returned(&self, session: u64, last: u64) {
-        if let Some(holder) = self.holder(session) {
-            let last = holder.own_number(last);
-            self.delegations.lock().returned(session, last);
-            holder.acknowledge_returns(last);
+        let _adding = self.recording.read().await;
+        let command = self.table.lock().addition(session, bucket);
+        if let Some(command) = command {
+            Box::pin(propose(command)).await?;
         }
+        self.table
+            .lock()
+            .add_bucket(session, bucket, self.clock.monotonic());
+        Ok(())
     }
 
-    /// Recalls the delegations that the session need not keep, or unless it `may_keep` any, all of them. Does not wait.
-    pub(super) fn trim_delegations(&self, session: u64, may_keep: bool, now: Duration) {
-        let keep = if may_keep { MAX_DELEGATIONS } else { 0 };
-        let send = |holder, directories: &[DirectoryId]| self.send_recall(holder, directories);
-        self.delegations.lock().trim(session, keep, now, &send);
-    }
-
-    pub(super) fn send_recall(&self, session: u64, directories: &[DirectoryId]) -> Option<u64> {
-        let recalls = directories.iter().copied().map(recall_of);
-        Some(self.holder(session)?.push(recalls.collect()))
-    }
-}
-
-fn recall_of(dir: DirectoryId) -> Change {
-    Change {
-        object_id: dir.object,
-        recall: true,
-        directory: true,
-        ..Default::default()
+    /// Removes the buckets without delegations from the rows of the sessions. `may_list` is whether rows may list buckets.
+    pub(crate) async fn clear_records<F: Future<Output = Result<()>>>(
+        &self,
+        may_list: bool,
+        propose: impl Fn(RecordDelegationsRequest) -> F,
+    ) -> Result<()> {
+        let _removing = self.recording.write().await;
+        let commands = self
+            .table
+            .lock()
+            .remove_idle_buckets(may_list, self.clock.monotonic());
+        join_all(commands.into_iter().map(propose))
+            .await
+            .into_iter()
+            .collect()
     }
 }
 

@@ -2,86 +2,172 @@
 
 use futures::{FutureExt, poll};
 use ozone_common::clock::{Clock, ManualClock};
-use ozone_proto::namespace::RenewLeasesRequest;
+use ozone_model::grants::ALL_BYTES;
+use ozone_proto::namespace::{
+    DirRef, Inode, InodeKind, InodeRef, InodeRow, Moment, Recall, ReturnDelegationRequest,
+    UnsentFile, UnsentFiles,
+};
 
-use super::table::IDLE_TIME;
 use super::*;
-use crate::leader::leases::lease_holder::ACK_TIMEOUT;
-use crate::leader::leases::tests::{attach, leases, renew};
-use crate::leader::leases::{AccessGuard, LEASE_DURATION, POLL_TIMEOUT};
+use crate::leader::grants::table::{IDLE_TIME, MAX_DIRECTORIES};
+use crate::leader::grants::tests::{attach, grants, renew, take_over};
+use crate::leader::grants::{AccessGuard, LEASE_DURATION};
 
 const BUCKET: u64 = 5;
-const DIR: DirectoryId = DirectoryId::new(BUCKET, 10);
-const OTHER: DirectoryId = DirectoryId::new(BUCKET, 11);
+const DIR: Scope = Scope::new(BUCKET, 10);
+const OTHER: Scope = Scope::new(BUCKET, 11);
 const FILE: u64 = 42;
 const HOLDER: u64 = 7;
 
+async fn admit<'a>(grants: &'a Grants, footprint: &Footprint, session: u64) -> AccessGuard<'a> {
+    let bucket = footprint.uses.keys().next().map_or(BUCKET, |it| it.bucket);
+    let guard = grants.enter_during_grace(vec![bucket], session).await;
+    guard.recall();
+    guard.cover(footprint);
+    loop {
+        let changed = grants.changed();
+        if guard.recall().is_empty() {
+            return guard;
+        }
+        changed.await;
+    }
+}
+
 /// Admits a read of `dir`.
-async fn access(leases: &Leases, dir: DirectoryId, session: u64) -> AccessGuard<'_> {
-    let guard = leases.enter(vec![dir.bucket], session).await;
-    guard.cover(&Footprint::from_iter([dir]));
-    guard.recall().await;
-    guard
+async fn access(grants: &Grants, dir: Scope, session: u64) -> AccessGuard<'_> {
+    admit(grants, &Footprint::from_iter([dir]), session).await
 }
 
-fn is_free(leases: &Leases, dir: DirectoryId, session: u64) -> bool {
-    access(leases, dir, session).now_or_never().is_some()
+fn is_free(grants: &Grants, dir: Scope, session: u64) -> bool {
+    access(grants, dir, session).now_or_never().is_some()
 }
 
-async fn delegate(leases: &Leases, session: u64) -> bool {
-    match leases.try_offer(DIR, session) {
+fn read_of(bytes: std::ops::Range<u64>) -> Footprint {
+    let mut read = Footprint::default();
+    read.show(Scope::new(BUCKET, FILE), &bytes);
+    read
+}
+
+fn can_read(grants: &Grants, bytes: std::ops::Range<u64>) -> bool {
+    admit(grants, &read_of(bytes), 0).now_or_never().is_some()
+}
+
+fn file() -> Inode {
+    let dir = DirRef {
+        bucket_id: BUCKET,
+        ..Default::default()
+    };
+    Inode {
+        r#ref: Some(InodeRef {
+            dir: Some(dir),
+            ..Default::default()
+        }),
+        row: Some(InodeRow {
+            object_id: FILE,
+            kind: InodeKind::File.into(),
+            size: 100,
+            ..Default::default()
+        }),
+        ..Default::default()
+    }
+}
+
+/// Asks for bytes of `FILE` in the call number 10.
+async fn claim(
+    grants: &Grants,
+    session: u64,
+    bytes: std::ops::Range<u64>,
+) -> Option<std::ops::Range<u64>> {
+    record(grants, session).await;
+    let guard = grants.enter(vec![BUCKET], session).await;
+    guard.take_ticket();
+    guard.recall();
+    Grantor::new(&guard, 10, Moment::default())
+        .delegate_range(&file(), &bytes)
+        .await
+}
+
+async fn record(grants: &Grants, session: u64) {
+    grants
+        .record(session, BUCKET, |_| async { Ok(()) })
+        .await
+        .unwrap();
+}
+
+/// Answers the recalls of a renewal, and returns their objects.
+fn give_back(grants: &Grants, session: u64, recalls: &[Recall]) -> Vec<u64> {
+    for recall in recalls {
+        assert!(grants.returned(
+            &ReturnDelegationRequest {
+                session,
+                number: recall.number,
+                object_ids: recall.object_ids.clone(),
+                unsent: None,
+            },
+            0
+        ));
+    }
+    recalls
+        .iter()
+        .flat_map(|it| it.object_ids.clone())
+        .collect()
+}
+
+async fn delegate(grants: &Grants, session: u64) -> bool {
+    record(grants, session).await;
+    match grants.try_offer(DIR, session) {
         Ok(Some(offer)) => offer.confirm(Some(&[]), |_, _| false).await,
         outcome => outcome.is_ok(),
     }
 }
 
 /// Delegates `DIR` to `HOLDER`, and returns the session's last sequence number.
-async fn hold(leases: &Leases, clock: &ManualClock) -> u64 {
-    let seen = attach(leases, clock, HOLDER).await;
-    assert!(delegate(leases, HOLDER).await);
+async fn hold(grants: &Grants, clock: &ManualClock) -> u64 {
+    let seen = attach(grants, clock, HOLDER).await;
+    assert!(delegate(grants, HOLDER).await);
     seen
 }
 
 #[tokio::test]
 async fn a_request_waits_only_for_the_return_of_its_own_directory() {
-    let (clock, leases) = leases();
-    let seen = hold(&leases, &clock).await;
-    let mut first = Box::pin(access(&leases, DIR, 8));
-    assert!(poll!(&mut first).is_pending() && !is_free(&leases, DIR, 0));
-    assert!(is_free(&leases, OTHER, 8) && is_free(&leases, DIR, HOLDER));
-    let renewal = renew(&leases, &clock, HOLDER, seen).await;
-    assert_eq!(renewal.invalidations, [recall_of(DIR)]);
+    let (clock, grants) = grants();
+    let seen = hold(&grants, &clock).await;
+    let mut first = Box::pin(access(&grants, DIR, 8));
+    assert!(poll!(&mut first).is_pending() && !is_free(&grants, DIR, 0));
+    assert!(is_free(&grants, OTHER, 8) && is_free(&grants, DIR, HOLDER));
+    let renewal = renew(&grants, &clock, HOLDER, seen).await;
+    renew(&grants, &clock, HOLDER, renewal.seq).await;
     assert!(poll!(&mut first).is_pending());
-    renew(&leases, &clock, HOLDER, renewal.seq).await;
+    assert_eq!(give_back(&grants, HOLDER, &renewal.recalls), [DIR.object]);
     assert!(
-        !delegate(&leases, HOLDER).await,
+        !delegate(&grants, HOLDER).await,
         "waiting requests come first"
     );
     assert!(poll!(&mut first).is_ready());
     clock.advance(READ_QUIET);
-    assert!(delegate(&leases, HOLDER).await);
+    assert!(delegate(&grants, HOLDER).await);
 }
 
 #[tokio::test]
 async fn a_directory_has_one_holder_which_needs_a_lease() {
-    let (clock, leases) = leases();
-    assert!(renew(&leases, &clock, 9, 0).await.invalidate_all);
-    assert!(!delegate(&leases, 9).await);
-    attach(&leases, &clock, 8).await;
-    hold(&leases, &clock).await;
-    assert!(!delegate(&leases, 8).await);
+    let (clock, grants) = grants();
+    assert!(renew(&grants, &clock, 9, 0).await.invalidate_all);
+    assert!(!delegate(&grants, 9).await);
+    attach(&grants, &clock, 8).await;
+    hold(&grants, &clock).await;
+    assert!(!delegate(&grants, 8).await);
 }
 
 #[tokio::test]
 async fn a_change_by_another_client_delays_the_grant_for_a_lease() {
-    let (clock, leases) = leases();
-    let seen = attach(&leases, &clock, HOLDER).await;
+    let (clock, grants) = grants();
+    let seen = attach(&grants, &clock, HOLDER).await;
     let mut changed = Footprint::default();
     changed.change(DIR);
-    access(&leases, DIR, 0).await.cover(&changed);
+    access(&grants, DIR, 0).await.cover(&changed);
     let since = clock.monotonic();
-    while !delegate(&leases, HOLDER).await {
-        renew(&leases, &clock, HOLDER, seen).await;
+    while !delegate(&grants, HOLDER).await {
+        renew(&grants, &clock, HOLDER, seen).await;
     }
     assert_eq!(clock.monotonic(), since + LEASE_DURATION);
 }
@@ -89,94 +175,87 @@ async fn a_change_by_another_client_delays_the_grant_for_a_lease() {
 #[tokio::test]
 async fn a_directory_passes_to_the_next_mount_at_once_only_after_many_new_files_and_no_removal() {
     for (changes, only_adds, passes) in [(3, true, false), (40, false, false), (40, true, true)] {
-        let (clock, leases) = leases();
-        attach(&leases, &clock, 8).await;
-        let seen = hold(&leases, &clock).await;
+        let (clock, grants) = grants();
+        attach(&grants, &clock, 8).await;
+        let seen = hold(&grants, &clock).await;
         let mut changed = Footprint::default();
         (0..changes).for_each(|_| changed.change(DIR));
-        let batch = access(&leases, DIR, HOLDER).await;
-        assert!(
-            batch.cover(&changed) && batch.begin_batch(only_adds.then_some(&changed)).is_some()
-        );
+        let batch = access(&grants, DIR, HOLDER).await;
+        assert!(batch.cover(&changed) && batch.count_batch(only_adds.then_some(&changed)));
         drop(batch);
-        assert!(leases.is_taken(DIR, 8) && !is_free(&leases, DIR, 8));
-        leases.directories_returned(HOLDER, seen + 1);
+        assert!(grants.is_taken(DIR, 8) && !is_free(&grants, DIR, 8));
+        give_back(
+            &grants,
+            HOLDER,
+            &renew(&grants, &clock, HOLDER, seen).await.recalls,
+        );
         clock.advance(READ_QUIET);
-        assert_eq!(delegate(&leases, 8).await, passes);
+        record(&grants, 8).await;
+        assert_eq!(grants.try_offer(DIR, 8).is_ok(), passes);
     }
 }
 
 #[tokio::test]
 async fn requests_for_one_delegation_take_turns_but_pass_a_stalled_one() {
-    let (clock, leases) = leases();
-    let _first = leases.delegation_turn(DIR).await.unwrap();
-    let mut second = Box::pin(leases.delegation_turn(DIR));
+    let (clock, grants) = grants();
+    let _first = grants.delegation_turn(DIR).await.unwrap();
+    let mut second = Box::pin(grants.delegation_turn(DIR));
     assert!(poll!(&mut second).is_pending());
-    assert!(leases.delegation_turn(OTHER).now_or_never().is_some());
+    assert!(grants.delegation_turn(OTHER).now_or_never().is_some());
     clock.advance(LEASE_DURATION);
     assert!(second.await.is_none());
 }
 
 #[tokio::test]
 async fn useless_delegations_become_rarer() {
-    let (clock, leases) = leases();
-    let (mut seen, mut grants) = (attach(&leases, &clock, HOLDER).await, 0);
+    let (clock, grants) = grants();
+    let (mut seen, mut count) = (attach(&grants, &clock, HOLDER).await, 0);
     for _ in 0..40 {
-        grants += u32::from(delegate(&leases, HOLDER).await);
-        is_free(&leases, DIR, 0);
-        seen = renew(&leases, &clock, HOLDER, seen).await.seq;
-        renew(&leases, &clock, HOLDER, seen).await;
+        count += u32::from(delegate(&grants, HOLDER).await);
+        is_free(&grants, DIR, 0);
+        let renewal = renew(&grants, &clock, HOLDER, seen).await;
+        give_back(&grants, HOLDER, &renewal.recalls);
+        seen = renewal.seq;
+        renew(&grants, &clock, HOLDER, seen).await;
     }
-    assert!((5..15).contains(&grants), "{grants} grants");
+    assert!((5..15).contains(&count), "{count} grants");
 }
 
 #[tokio::test]
 async fn a_read_is_repeated_if_a_delegation_has_ended_since_it_began() {
-    let (clock, leases) = leases();
-    hold(&leases, &clock).await;
-    let guard = access(&leases, OTHER, 0).await;
-    leases.session_closed(HOLDER);
+    let (clock, grants) = grants();
+    hold(&grants, &clock).await;
+    let guard = access(&grants, OTHER, 0).await;
+    grants.session_closed(HOLDER);
     assert!(!guard.cover(&Footprint::from_iter([DIR])));
 }
 
 #[tokio::test]
-async fn a_silent_holder_loses_all_directories_after_its_lease_and_its_batch() {
-    let (clock, leases) = leases();
-    let seen = hold(&leases, &clock).await;
-    leases.inherit_delegations(HOLDER, &[(DIR, OTHER.object)]);
-    let own = access(&leases, DIR, HOLDER).await;
-    let batch = own.begin_batch(None).unwrap();
-    let mut foreign = Box::pin(access(&leases, OTHER, 8));
+async fn a_delegation_and_its_recall_outlast_the_lease_and_end_with_the_session() {
+    let (clock, grants) = grants();
+    let seen = hold(&grants, &clock).await;
+    let mut foreign = Box::pin(access(&grants, DIR, 8));
     assert!(poll!(&mut foreign).is_pending());
-    clock.advance(LEASE_DURATION);
-    assert!(poll!(&mut foreign).is_pending() && own.begin_batch(None).is_none());
-    drop(batch);
+    clock.advance(LEASE_DURATION * 3600);
+    let renewal = renew(&grants, &clock, HOLDER, seen).await;
+    assert!(renewal.invalidate_all && renewal.recalls[0].object_ids == [DIR.object]);
+    renew(&grants, &clock, HOLDER, renewal.seq).await;
+    assert!(poll!(&mut foreign).is_pending());
+    grants.session_closed(HOLDER);
     assert!(poll!(&mut foreign).is_ready());
-    assert!(renew(&leases, &clock, HOLDER, seen).await.invalidate_all);
-}
-
-#[tokio::test]
-async fn a_late_renewal_ends_the_delegation_and_late_directories_inherit_none() {
-    let (clock, leases) = leases();
-    let seen = hold(&leases, &clock).await;
-    clock.advance(LEASE_DURATION);
-    renew(&leases, &clock, HOLDER, seen).await;
-    leases.inherit_delegations(HOLDER, &[(DIR, OTHER.object)]);
-    assert!(is_free(&leases, DirectoryId::all(BUCKET), 8));
 }
 
 #[tokio::test]
 async fn a_recall_of_the_bucket_includes_the_directories_that_the_flush_creates() {
-    let (clock, leases) = leases();
-    let mut seen = hold(&leases, &clock).await;
-    let mut snapshot = Box::pin(access(&leases, DirectoryId::all(BUCKET), 0));
+    let (clock, grants) = grants();
+    let mut seen = hold(&grants, &clock).await;
+    let mut snapshot = Box::pin(access(&grants, Scope::all(BUCKET), 0));
     for dir in [DIR, OTHER] {
         assert!(poll!(&mut snapshot).is_pending());
-        let renewal = renew(&leases, &clock, HOLDER, seen).await;
-        assert_eq!(renewal.invalidations, [recall_of(dir)]);
-        leases.inherit_delegations(HOLDER, &[(DIR, OTHER.object)]);
+        let renewal = renew(&grants, &clock, HOLDER, seen).await;
+        grants.inherit_delegations(HOLDER, &[(DIR, OTHER.object)]);
         seen = renewal.seq;
-        leases.directories_returned(HOLDER, seen);
+        assert_eq!(give_back(&grants, HOLDER, &renewal.recalls), [dir.object]);
     }
     assert!(poll!(&mut snapshot).is_ready());
 }
@@ -188,117 +267,207 @@ async fn a_grant_takes_the_leases_of_others_unless_they_come_back() {
         (Some(&[FILE][..]), true),
         (None, false),
     ] {
-        let (clock, leases) = leases();
-        let seen = attach(&leases, &clock, 8).await;
-        assert!(leases.grant(8, leases.read_stamp(), &[FILE]));
-        access(&leases, DIR, 8).await.register_directories();
-        attach(&leases, &clock, HOLDER).await;
-        let offer = leases.try_offer(DIR, HOLDER).unwrap().unwrap();
+        let (clock, grants) = grants();
+        let seen = attach(&grants, &clock, 8).await;
+        assert!(grants.lease(8, grants.read_stamp(), &[FILE]));
+        access(&grants, DIR, 8).await.register_directories();
+        attach(&grants, &clock, HOLDER).await;
+        record(&grants, HOLDER).await;
+        let offer = grants.try_offer(DIR, HOLDER).unwrap().unwrap();
         let mut confirmed = Box::pin(offer.confirm(files, |_, _| false));
         assert!(poll!(&mut confirmed).is_pending());
-        let renewal = renew(&leases, &clock, 8, seen).await;
+        let renewal = renew(&grants, &clock, 8, seen).await;
         assert_eq!(renewal.invalidate_all, files.is_none());
         assert_eq!(
             renewal.invalidations.iter().any(|it| it.object_id == FILE),
             files.is_some()
         );
-        assert!(!comes_back || is_free(&leases, DIR, 8));
-        renew(&leases, &clock, 8, renewal.seq).await;
+        assert!(!comes_back || is_free(&grants, DIR, 8));
+        renew(&grants, &clock, 8, renewal.seq).await;
         assert_eq!(confirmed.await, !comes_back);
-        assert_eq!(leases.holders(FILE).count(), usize::from(comes_back));
+        assert_eq!(grants.holders(FILE).count(), usize::from(comes_back));
     }
-}
-
-#[tokio::test]
-async fn a_holder_that_renews_and_never_returns_loses_its_lease() {
-    let (clock, leases) = leases();
-    let seen = hold(&leases, &clock).await;
-    let (mut foreign, since) = (Box::pin(access(&leases, DIR, 8)), clock.monotonic());
-    let request = RenewLeasesRequest {
-        session: HOLDER,
-        acked_seq: seen + 1,
-        returned_seq: Some(seen),
-        ..Default::default()
-    };
-    while poll!(&mut foreign).is_pending() {
-        leases.renew(&request, true).now_or_never();
-        clock.advance(POLL_TIMEOUT);
-        assert!(clock.monotonic() < since + 2 * ACK_TIMEOUT);
-    }
-    assert!(clock.monotonic() >= since + ACK_TIMEOUT);
 }
 
 #[tokio::test]
 async fn idle_surplus_and_forbidden_delegations_are_recalled() {
     for (more, may_keep, after) in [
         (0, true, IDLE_TIME),
-        (MAX_DELEGATIONS, true, Duration::ZERO),
+        (MAX_DIRECTORIES, true, Duration::ZERO),
         (0, false, Duration::ZERO),
     ] {
-        let (clock, leases) = leases();
-        let seen = hold(&leases, &clock).await;
+        let (clock, grants) = grants();
+        let seen = hold(&grants, &clock).await;
         let created: Vec<_> = (100..).take(more).map(|id| (DIR, id)).collect();
-        leases.inherit_delegations(HOLDER, &created);
+        grants.inherit_delegations(HOLDER, &created);
         let end = clock.monotonic() + after;
-        leases.trim_delegations(HOLDER, may_keep, clock.monotonic());
+        let send = |holder, objects| grants.send_recall(holder, objects);
+        grants
+            .table
+            .lock()
+            .trim(HOLDER, may_keep, clock.monotonic(), &send);
         while clock.monotonic() < end {
             assert!(
-                renew(&leases, &clock, HOLDER, seen)
+                renew(&grants, &clock, HOLDER, seen)
                     .await
-                    .invalidations
+                    .recalls
                     .is_empty()
             );
         }
         assert_eq!(
-            renew(&leases, &clock, HOLDER, seen).await.invalidations,
-            [recall_of(DIR)]
+            renew(&grants, &clock, HOLDER, seen).await.recalls[0].object_ids,
+            [DIR.object]
         );
     }
 }
 
 #[tokio::test]
-async fn the_grace_period_blocks_requests_and_grants_but_admits_batches() {
-    let (clock, leases) = leases();
-    leases.take_over(&[HOLDER, 8], clock.monotonic());
-    assert!(!is_free(&leases, OTHER, 9) && !is_free(&leases, OTHER, 8));
-    assert!(poll!(Box::pin(leases.enter_during_grace(vec![BUCKET], HOLDER))).is_ready());
-    assert!(poll!(Box::pin(leases.enter(Vec::new(), 9))).is_ready());
-    let seen = attach(&leases, &clock, HOLDER).await;
-    assert!(!is_free(&leases, OTHER, 9) && is_free(&leases, OTHER, 8));
-    for _ in 0..3 {
-        assert!(!delegate(&leases, HOLDER).await);
-        renew(&leases, &clock, HOLDER, seen).await;
+async fn a_new_leader_waits_in_the_listed_buckets_and_then_only_for_the_unsent_files() {
+    for listed in [Some(&[BUCKET][..]), None] {
+        let (clock, grants) = grants();
+        take_over(&grants, &[HOLDER], listed);
+        clock.advance(LEASE_DURATION * 3600);
+        assert!(!is_free(&grants, OTHER, 0) && is_free(&grants, OTHER, HOLDER));
+        assert_eq!(
+            is_free(&grants, Scope::root(BUCKET + 1), 0),
+            listed.is_some()
+        );
+        let recall = renew(&grants, &clock, HOLDER, 3).await.recalls.remove(0);
+        assert!(recall.is_inherited);
+        let files = vec![UnsentFile {
+            bucket_id: BUCKET,
+            object_id: FILE,
+        }];
+        for (number, is_current) in [(3, false), (recall.number, true)] {
+            grants.returned(
+                &ReturnDelegationRequest {
+                    session: HOLDER,
+                    number,
+                    unsent: Some(UnsentFiles {
+                        files: files.clone(),
+                    }),
+                    ..Default::default()
+                },
+                10,
+            );
+            assert_eq!(is_free(&grants, OTHER, 0), is_current);
+        }
+        grants.table.lock().release(HOLDER, FILE, 9);
+        assert!(can_read(&grants, NO_BYTES) && !can_read(&grants, 0..1));
     }
-    assert!(is_free(&leases, OTHER, 9) && delegate(&leases, HOLDER).await);
+}
+
+#[tokio::test]
+async fn a_bucket_is_listed_before_its_first_delegation_and_until_well_after_its_last() {
+    let ((clock, grants), commands) = (grants(), parking_lot::Mutex::new(Vec::new()));
+    let propose = |command: RecordDelegationsRequest| {
+        commands.lock().push((command.added, command.removed));
+        std::future::ready(Ok(()))
+    };
+    let seen = attach(&grants, &clock, HOLDER).await;
+    grants.clear_records(true, propose).await.unwrap();
+    assert!(grants.try_offer(DIR, HOLDER).is_err());
+    grants.record(HOLDER, BUCKET, propose).await.unwrap();
+    assert!(delegate(&grants, HOLDER).await);
+    for _ in 0..2 {
+        assert_eq!(*commands.lock(), [(vec![], vec![]), (vec![BUCKET], vec![])]);
+        clock.advance(IDLE_TIME);
+        grants.clear_records(true, propose).await.unwrap();
+        give_back(
+            &grants,
+            HOLDER,
+            &renew(&grants, &clock, HOLDER, seen).await.recalls,
+        );
+    }
+    assert_eq!(commands.lock()[2..], [(vec![], vec![BUCKET])]);
+}
+
+#[tokio::test]
+async fn a_sole_writer_gets_more_than_it_asks_for_and_readers_recall_only_their_bytes() {
+    let (clock, grants) = grants();
+    let seen = attach(&grants, &clock, HOLDER).await;
+    assert_eq!(claim(&grants, HOLDER, 100..110).await, Some(100..u64::MAX));
+    assert!(can_read(&grants, 0..100));
+    assert_eq!(claim(&grants, HOLDER, 0..10).await, Some(ALL_BYTES));
+    let read = read_of(0..100);
+    let mut reader = Box::pin(admit(&grants, &read, 0));
+    assert!(poll!(&mut reader).is_pending());
+    let recalls = renew(&grants, &clock, HOLDER, seen).await.recalls;
+    let mut again = Box::pin(claim(&grants, HOLDER, 0..10));
+    assert!(poll!(&mut again).is_pending());
+    give_back(&grants, HOLDER, &recalls);
+    assert!(poll!(&mut again).is_pending(), "the reader comes first");
+    drop(reader.await);
+    clock.advance(READ_QUIET);
+    assert!(again.await.is_some());
+    give_back(&grants, HOLDER, &recalls);
+    assert!(
+        !can_read(&grants, 0..1),
+        "a late copy of a return ends nothing"
+    );
+}
+
+#[tokio::test]
+async fn two_writers_hold_disjoint_ranges_and_a_late_release_ends_none() {
+    let (clock, grants) = grants();
+    attach(&grants, &clock, HOLDER).await;
+    attach(&grants, &clock, 8).await;
+    grants.table.lock().add_writer(8, FILE);
+    assert_eq!(claim(&grants, HOLDER, 0..10).await, Some(0..10));
+    assert_eq!(claim(&grants, 8, 10..20).await, Some(10..20));
+    assert_eq!(claim(&grants, 8, 9..20).await, None);
+    grants.table.lock().release(HOLDER, FILE, 9);
+    assert_eq!(claim(&grants, 8, 9..20).await, None);
+    grants.table.lock().release(HOLDER, FILE, 11);
+    assert_eq!(claim(&grants, 8, 9..20).await, Some(ALL_BYTES));
+}
+
+#[tokio::test]
+async fn a_range_is_granted_after_readers_have_dropped_the_file_and_leaves_them_no_lease() {
+    let (clock, grants) = grants();
+    let seen = attach(&grants, &clock, 8).await;
+    attach(&grants, &clock, HOLDER).await;
+    assert!(grants.lease(8, grants.read_stamp(), &[FILE]));
+    let mut claiming = Box::pin(claim(&grants, HOLDER, 0..10));
+    assert!(poll!(&mut claiming).is_pending());
+    let renewal = renew(&grants, &clock, 8, seen).await;
+    assert_eq!(renewal.invalidations[0].object_id, FILE);
+    renew(&grants, &clock, 8, renewal.seq).await;
+    assert!(claiming.await.is_some());
+    assert!(claim(&grants, HOLDER, 10..20).now_or_never().is_some());
+    assert!(!grants.lease(8, grants.read_stamp(), &[FILE]));
 }
 
 #[tokio::test]
 async fn unused_buckets_and_directories_are_evicted() {
-    let (clock, leases) = leases();
-    let seen = attach(&leases, &clock, HOLDER).await;
-    assert!(is_free(&leases, DIR, HOLDER));
+    let (clock, grants) = grants();
+    let seen = attach(&grants, &clock, HOLDER).await;
+    assert!(is_free(&grants, DIR, HOLDER));
     for n in 0..20_000 {
         // Alternate between no session and an unknown session.
-        assert!(is_free(&leases, DirectoryId::root(1000 + n), n % 2 * 99));
+        assert!(is_free(&grants, Scope::root(1000 + n), n % 2 * 99));
         if n % 100 == 0 {
-            renew(&leases, &clock, HOLDER, seen).await;
+            renew(&grants, &clock, HOLDER, seen).await;
         }
     }
-    assert!(leases.users.bucket_count() < 5000);
-    assert!(leases.delegations.lock().directory_count() < 5000);
-    assert!(access(&leases, DIR, 0).await.meets_mounts());
+    assert!(grants.users.bucket_count() < 5000);
+    assert!(grants.table.lock().scope_count() < 5000);
+    assert!(access(&grants, DIR, 0).await.meets_mounts());
 }
 
 #[tokio::test]
 async fn the_recall_of_an_idle_delegation_takes_the_other_idle_ones_along() {
-    let (clock, leases) = leases();
-    let seen = hold(&leases, &clock).await;
-    leases.inherit_delegations(HOLDER, &[(DIR, OTHER.object)]);
+    let (clock, grants) = grants();
+    let seen = hold(&grants, &clock).await;
+    grants.inherit_delegations(HOLDER, &[(DIR, OTHER.object)]);
     for _ in 0..4 {
-        renew(&leases, &clock, HOLDER, seen).await;
+        renew(&grants, &clock, HOLDER, seen).await;
     }
-    leases.inherit_delegations(HOLDER, &[(DIR, OTHER.object + 1)]);
-    assert!(!is_free(&leases, DIR, 0));
-    let renewal = renew(&leases, &clock, HOLDER, seen).await;
-    assert_eq!(renewal.invalidations, [DIR, OTHER].map(recall_of));
+    grants.inherit_delegations(HOLDER, &[(DIR, OTHER.object + 1)]);
+    assert!(!is_free(&grants, DIR, 0));
+    let renewal = renew(&grants, &clock, HOLDER, seen).await;
+    assert_eq!(
+        give_back(&grants, HOLDER, &renewal.recalls),
+        [DIR.object, OTHER.object]
+    );
 }

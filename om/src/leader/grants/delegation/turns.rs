@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, MutexGuard};
 
-use crate::leader::leases::{DirectoryId, Leases};
+use crate::leader::grants::{Grants, Scope};
 
 /// A prime, because object ids advance in powers of two.
 const STRIPES: u64 = 1021;
@@ -23,9 +23,9 @@ impl Default for Turns {
     }
 }
 
-impl Leases {
+impl Grants {
     /// Waits for the earlier requests for the delegation of `dir`. Later ones wait until the guard is dropped.
-    pub(crate) async fn delegation_turn(&self, dir: DirectoryId) -> Option<MutexGuard<'_, ()>> {
+    pub(crate) async fn delegation_turn(&self, dir: Scope) -> Option<MutexGuard<'_, ()>> {
         let stripe = &self.turns.0[usize::try_from(dir.object % STRIPES).unwrap_or_default()];
         if let Ok(turn) = stripe.try_lock() {
             return Some(turn);

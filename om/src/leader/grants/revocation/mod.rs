@@ -12,7 +12,7 @@ use ozone_proto::namespace::Change;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::Leases;
+use super::Grants;
 
 /// The client that requests a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +86,7 @@ impl InFlight {
 /// Excludes leases on some objects until it is dropped.
 #[must_use]
 pub struct Revocation<'a> {
-    leases: &'a Leases,
+    grants: &'a Grants,
     objects: Vec<u64>,
     exempt: u64,
 }
@@ -94,8 +94,8 @@ pub struct Revocation<'a> {
 impl Drop for Revocation<'_> {
     fn drop(&mut self) {
         // Counted first: a reader that no longer finds the revocation finds the count.
-        self.leases.count(self.objects.iter().copied(), self.exempt);
-        let revoked = &self.leases.in_flight.revoked;
+        self.grants.count(self.objects.iter().copied(), self.exempt);
+        let revoked = &self.grants.in_flight.revoked;
         for object in &self.objects {
             revoked.remove_if_mut(object, |_, exempt| {
                 remove_one(exempt, &self.exempt);
@@ -108,7 +108,7 @@ impl Drop for Revocation<'_> {
 /// Registers a change that needs no revocation, until dropped.
 #[must_use]
 pub struct UnsharedChange<'a> {
-    leases: &'a Leases,
+    grants: &'a Grants,
     buckets: Vec<u64>,
     author: Author,
 }
@@ -116,11 +116,11 @@ pub struct UnsharedChange<'a> {
 impl UnsharedChange<'_> {
     /// Records the effects of the change.
     pub fn applied(self, changes: &[Change]) {
-        let (leases, session) = (self.leases, self.author.session);
-        leases.count(changes.iter().map(|change| change.object_id), session);
+        let (grants, session) = (self.grants, self.author.session);
+        grants.count(changes.iter().map(|change| change.object_id), session);
         if self.author.caches_old_state && !changes.is_empty() {
             for id in &self.buckets {
-                leases
+                grants
                     .in_flight
                     .update(*id, |b| b.stale_author = Some(session));
             }
@@ -130,7 +130,7 @@ impl UnsharedChange<'_> {
 
 impl Drop for UnsharedChange<'_> {
     fn drop(&mut self) {
-        let in_flight = &self.leases.in_flight;
+        let in_flight = &self.grants.in_flight;
         for id in &self.buckets {
             in_flight.update(*id, |b| remove_one(&mut b.authors, &self.author));
         }
@@ -146,7 +146,7 @@ fn remove_one<T: PartialEq>(list: &mut Vec<T>, item: &T) {
     }
 }
 
-impl Leases {
+impl Grants {
     /// Revokes the leases that `changes` contradict. Returns when each holder has acknowledged or its lease has expired.
     pub async fn revoke(&self, changes: &[Change], author: Author) -> Revocation<'_> {
         let exempt = author.exempt();
@@ -156,13 +156,18 @@ impl Leases {
             revoked.or_default().push(exempt);
         }
         let revocation = Revocation {
-            leases: self,
+            grants: self,
             objects,
             exempt,
         };
         let mut notices: BTreeMap<u64, Vec<Change>> = BTreeMap::new();
         for change in changes {
-            for session in self.holders(change.object_id).filter(|id| *id != exempt) {
+            for session in self
+                .table
+                .lock()
+                .caching(change.object_id)
+                .filter(|id| *id != exempt)
+            {
                 notices.entry(session).or_default().push(Change {
                     revoke: true,
                     own: session == author.session,
@@ -175,7 +180,7 @@ impl Leases {
         revocation
     }
 
-    async fn revoke_from(&self, session: u64, changes: Vec<Change>) {
+    pub(super) async fn revoke_from(&self, session: u64, changes: Vec<Change>) {
         if let Some(holder) = self.holder(session) {
             let number = holder.push(changes);
             holder.wait_revoked(number, &*self.clock).await;
@@ -201,7 +206,7 @@ impl Leases {
             self.in_flight.update(*id, |b| b.authors.push(author));
         }
         let unshared = UnsharedChange {
-            leases: self,
+            grants: self,
             buckets,
             author,
         };

@@ -1,89 +1,207 @@
-//! The table of directory delegations, and of the requests that are active in each directory.
+//! The table of grants, and of the requests that are active in each scope. It has no clock, and never waits.
 //!
-//! A request counts as active before it starts to wait, so its directories cannot be delegated again ahead of it.
+//! A request counts as active before it starts to wait, so its scopes cannot be delegated again ahead of it.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+mod buckets;
+mod delegations;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use ozone_common::metric;
+use ozone_model::RangeSet;
+use ozone_model::grants::{Caps, Intent, conflicts};
 
-use super::directory::{Delegation, Directory, Phase, READ_QUIET};
-use crate::leader::leases::footprint::{DirectoryId, Footprint};
-use crate::leader::leases::{LEASE_DURATION, POLL_TIMEOUT};
+pub(super) use self::delegations::{Claim, RangeRefusal};
+#[cfg(test)]
+pub(super) use self::delegations::{IDLE_TIME, MAX_DIRECTORIES};
+use super::LEASE_DURATION;
+use super::footprint::Scope;
+use super::users::{Benefit, Requester, Users};
 
-/// Unused directories are swept once the table has doubled since the last sweep, counting from at least this size.
+/// Unused scopes are swept once their number has doubled since the last sweep, counting from at least this size.
 const MIN_SWEEP_SIZE: usize = 1024;
-/// A delegation without a change for this long is recalled.
-pub(super) const IDLE_TIME: Duration = Duration::from_secs(5);
-/// Beyond this many delegations of one session, those used least recently are recalled.
-pub(super) const MAX_DELEGATIONS: usize = 4096;
 
-/// Queues the recall of directories for a session. Returns its sequence number, or `None` if the session is gone.
-pub(crate) type SendRecall<'a> = &'a dyn Fn(u64, &[DirectoryId]) -> Option<u64>;
+/// Queues a recall of objects for a session. Returns its number, or `None` if the session has not renewed its leases yet.
+pub(super) type SendRecall<'a> = &'a dyn Fn(u64, Vec<u64>) -> Option<u64>;
 
-#[derive(Default)]
-pub(crate) struct Table {
-    directories: HashMap<DirectoryId, Directory>,
-    /// Index of the delegations: bucket, session and directory.
-    by_bucket: BTreeSet<(u64, u64, u64)>,
-    by_session: HashMap<u64, Holdings>,
-    /// By session.
-    in_flight: HashMap<u64, Batches>,
-    /// Counts offers, and the ends of delegations.
-    events: u64,
-    /// The highest [`Directory::ended`] among the swept directories.
-    forgotten: u64,
-    /// Number of directories after the last sweep.
-    swept: usize,
+/// The capabilities of one session for one inode. Even without any, the session gets notices of the changes that were applied.
+struct Grant {
+    session: u64,
+    caps: Caps,
+    /// The number of the session's next notice when it last got [`Caps::CACHE`]. Earlier notices do not take that away.
+    sequence: u64,
+    delegation: Option<Box<Delegation>>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// Other sessions still drop their caches of the directory. The number identifies the offer.
+    Offered(u64),
+    Held,
+    /// With the number of the recall.
+    Recalled(u64),
+}
+
+/// The details of the capabilities [`Caps::BUFFER`].
+struct Delegation {
+    bucket: u64,
+    phase: Phase,
+    bytes: RangeSet,
+    /// The count of events before the first change that it covers.
+    began: u64,
+    /// The id of the session's last call that has got it.
+    call: u64,
+    /// The number of grants of ranges whose replies wait for other caches. A recall would overtake them.
+    replies: u32,
+    /// Time of the grant or of the last change.
+    used: Duration,
+    benefit: Benefit,
+}
+
+/// The grants of one session.
 #[derive(Default)]
 struct Holdings {
-    directories: BTreeSet<DirectoryId>,
-    /// The open recalls, by ascending sequence number.
-    recalled: VecDeque<(u64, DirectoryId)>,
+    objects: HashSet<u64>,
+    delegated: BTreeSet<Scope>,
     next_trim: Duration,
     /// Whether another client has met an idle delegation since the last trim. It is likely to meet the others too.
     is_in_the_way: bool,
+    buckets: buckets::Buckets,
 }
 
-/// The batches of a session that were proposed under its delegations, and are not applied yet.
 #[derive(Default)]
-struct Batches {
-    count: usize,
-    /// The delegations that have expired meanwhile. The batches may move or remove those directories.
-    expired: Vec<DirectoryId>,
+pub(super) struct Table {
+    /// By object id.
+    grants: HashMap<u64, Vec<Grant>>,
+    sessions: HashMap<u64, Holdings>,
+    /// Index of the delegations: bucket, session and object.
+    by_bucket: BTreeSet<(u64, u64, u64)>,
+    /// Bucket and session of the delegations from earlier leaders. Bucket 0 stands for all.
+    inherited: BTreeSet<(u64, u64)>,
+    users: HashMap<Scope, Users>,
+    /// Counts requests, and the beginnings and ends of delegations.
+    events: u64,
+    /// The highest [`Users::ended`] among the swept scopes.
+    forgotten: u64,
+    /// Number of scopes after the last sweep.
+    swept: usize,
+}
+
+impl Grant {
+    fn conflicts(&self, wanted: &Intent) -> Caps {
+        match &self.delegation {
+            Some(delegation) => conflicts(self.caps, &delegation.bytes, wanted),
+            None => conflicts(self.caps, &RangeSet::default(), wanted),
+        }
+    }
 }
 
 impl Table {
-    pub(crate) fn events(&self) -> u64 {
+    /// Counts an event, and returns its number.
+    pub(super) fn tick(&mut self) -> u64 {
+        self.events += 1;
         self.events
     }
 
-    /// Registers an active request, and cancels the offers to other sessions. Returns whether no other session has had a
-    /// delegation of the directory since the count of events was `since`.
-    pub(crate) fn enter(
+    /// Ends the delegations of the session, and returns the objects whose grants [`forget`](Self::forget) must remove.
+    pub(super) fn close_session(&mut self, session: u64) -> Vec<u64> {
+        self.inherited.retain(|(_, holder)| *holder != session);
+        let holdings = self.sessions.remove(&session).unwrap_or_default();
+        for scope in holdings.delegated {
+            self.end(session, scope.object);
+        }
+        holdings.objects.into_iter().collect()
+    }
+
+    /// Returns the sessions that have a grant.
+    pub(super) fn holders(&self, object: u64) -> impl Iterator<Item = u64> {
+        self.of(object).map(|grant| grant.session)
+    }
+
+    /// Returns the sessions that must drop their caches before the object changes.
+    pub(super) fn caching(&self, object: u64) -> impl Iterator<Item = u64> {
+        let wanted = Intent::Change(Range::default());
+        self.of(object)
+            .filter(move |grant| grant.conflicts(&wanted).contains(Caps::CACHE))
+            .map(|grant| grant.session)
+    }
+
+    /// Returns the capabilities of other sessions that conflict with `wanted`.
+    pub(super) fn foreign(&self, object: u64, session: u64, wanted: &Intent) -> Caps {
+        let others = self.of(object).filter(|grant| grant.session != session);
+        others.fold(Caps::empty(), |all, grant| all | grant.conflicts(wanted))
+    }
+
+    pub(super) fn objects_of(&self, session: u64) -> impl ExactSizeIterator<Item = u64> {
+        let objects = self.sessions.get(&session).map(|it| it.objects.iter());
+        objects.unwrap_or_default().copied()
+    }
+
+    /// Records that the session may cache the object. `sequence` is the number of its next notice. Returns false if the
+    /// session has ended.
+    pub(super) fn add_cache(&mut self, session: u64, object: u64, sequence: u64) -> bool {
+        let grant = self.add(session, object, Caps::CACHE);
+        grant.map(|grant| grant.sequence = sequence).is_some()
+    }
+
+    /// Records that the session has dropped its cache of the object on the notice `number`.
+    pub(super) fn cache_dropped(&mut self, session: u64, object: u64, number: u64) {
+        if let Some(grant) = self
+            .grant(session, object)
+            .filter(|it| it.sequence <= number)
+        {
+            grant.caps -= Caps::CACHE;
+        }
+    }
+
+    /// Removes a grant that is not newer than the notice `number`, unless an open session still writes under it.
+    pub(super) fn forget(&mut self, session: u64, object: u64, number: u64) {
+        let Some(grants) = self.grants.get_mut(&object) else {
+            return;
+        };
+        let holdings = self.sessions.get_mut(&session);
+        let is_kept = |grant: &Grant| {
+            holdings.is_some()
+                && (grant.sequence > number || !(grant.caps - Caps::CACHE).is_empty())
+        };
+        let at = grants.iter().position(|it| it.session == session);
+        if let Some(at) = at.filter(|at| !is_kept(&grants[*at])) {
+            grants.remove(at);
+            if let Some(holdings) = holdings {
+                holdings.objects.remove(&object);
+            }
+        }
+        if grants.is_empty() {
+            self.grants.remove(&object);
+        }
+    }
+
+    /// Registers a request as active, and cancels the offers to other sessions. `requests` is that of [`Users::enter`].
+    /// Returns whether no other session has had a conflicting delegation since the count of events was `since`.
+    pub(super) fn enter(
         &mut self,
-        dir: DirectoryId,
-        session: u64,
+        (scope, bytes): (Scope, &Range<u64>),
+        (id, requests): (Requester, usize),
         since: u64,
         now: Duration,
     ) -> bool {
-        let directory = self.entry(dir);
-        directory.enter(session);
-        let mut is_free = directory.ended <= since;
-        for foreign in self.foreign(dir, session) {
-            let Some(delegation) = self.delegation(foreign) else {
+        let users = self.users_of(scope);
+        users.enter(id, requests, bytes);
+        let mut is_free = users.ended <= since;
+        for (holder, found) in self.in_the_way(scope, id.session, bytes, u64::MAX) {
+            let Some(delegation) = self.delegation(holder, found.object) else {
                 continue;
             };
-            if !dir.is_all() {
-                delegation.contested = Some(now);
+            if !scope.is_all() {
+                delegation.benefit.contested = Some(now);
             }
-            let (holder, is_idle) = (delegation.session, delegation.used + LEASE_DURATION <= now);
+            let is_idle = delegation.used + LEASE_DURATION <= now;
             match delegation.phase {
-                Phase::Offered(_) => self.end(foreign),
+                Phase::Offered(_) => self.end(holder, found.object),
                 Phase::Held if is_idle => {
-                    let holdings = self.by_session.entry(holder).or_default();
+                    let holdings = self.sessions.entry(holder).or_default();
                     (holdings.is_in_the_way, holdings.next_trim) = (true, now);
                     is_free = false;
                 }
@@ -93,368 +211,171 @@ impl Table {
         is_free
     }
 
-    /// Unregisters a request. Clients can name arbitrary ids, so this also evicts unused directories.
-    pub(crate) fn leave(
-        &mut self,
-        footprint: &Footprint,
-        session: u64,
-        is_batch: bool,
-        now: Duration,
-    ) {
-        for (dir, changes) in footprint.changes() {
-            // Those changes count when the delegation ends.
-            let is_buffered = is_batch && self.holds(dir, session);
-            self.entry(dir)
-                .leave(session, changes > 0 && !is_buffered, now);
-        }
-        if self.directories.len() >= 2 * self.swept.max(MIN_SWEEP_SIZE) {
-            for (_, unused) in self.directories.extract_if(|_, it| it.is_unused(now)) {
+    /// Unregisters a request. Clients can name arbitrary ids, so this also evicts unused scopes.
+    pub(super) fn leave(&mut self, scope: Scope, id: Requester, changed: bool, now: Duration) {
+        self.users_of(scope).leave(id, changed, now);
+        if self.users.len() >= 2 * self.swept.max(MIN_SWEEP_SIZE) {
+            for (_, unused) in self.users.extract_if(|_, it| it.is_unused(now)) {
                 self.forgotten = self.forgotten.max(unused.ended);
             }
-            self.swept = self.directories.len();
+            self.swept = self.users.len();
         }
     }
 
-    /// Recalls other sessions' delegations in the footprint. Returns `None` if there are none, or else the sequence
-    /// number that each holder has to return. That list is empty if only their batches remain.
-    pub(crate) fn recall(
-        &mut self,
-        footprint: &Footprint,
+    /// Whether a delegation of the scope may have ended after the count of events was `since`.
+    pub(super) fn has_ended(&self, scope: Scope, since: u64) -> bool {
+        self.users.get(&scope).map_or(self.forgotten, |it| it.ended) > since
+    }
+
+    /// Returns the holder and the scope of each delegation that conflicts with a request of `session` for `bytes` of
+    /// `scope`, unless it began after the count of events was `began`.
+    pub(super) fn in_the_way(
+        &self,
+        scope: Scope,
         session: u64,
-        send: SendRecall<'_>,
-    ) -> Option<BTreeMap<u64, u64>> {
-        let directories = footprint.directories();
-        let foreign: BTreeSet<_> = directories
-            .flat_map(|dir| self.foreign(dir, session))
-            .collect();
-        let mut held: BTreeMap<u64, Vec<DirectoryId>> = BTreeMap::new();
-        for dir in &foreign {
-            if let Some(delegation) = self.delegation(*dir).filter(|it| it.phase == Phase::Held) {
-                held.entry(delegation.session).or_default().push(*dir);
+        bytes: &Range<u64>,
+        began: u64,
+    ) -> Vec<(u64, Scope)> {
+        let (wanted, bucket) = (Intent::Read(bytes.clone()), scope.bucket);
+        let conflicts = |grant: &&Grant| {
+            let delegation = grant.delegation.as_ref();
+            delegation.is_some_and(|it| it.bucket == bucket && it.began <= began)
+                && grant.session != session
+                && !grant.conflicts(&wanted).is_empty()
+        };
+        if !scope.is_all() {
+            let found = self.of(scope.object).filter(conflicts);
+            return found.map(|grant| (grant.session, scope)).collect();
+        }
+        let is_conflict = |(holder, found): &(u64, Scope)| {
+            let mut grants = self.of(found.object).filter(conflicts);
+            grants.any(|grant| grant.session == *holder)
+        };
+        self.foreign_in(bucket, session)
+            .filter(is_conflict)
+            .collect()
+    }
+
+    /// Returns the holder and the scope of other sessions' delegations in the bucket.
+    pub(super) fn foreign_in(
+        &self,
+        bucket: u64,
+        session: u64,
+    ) -> impl Iterator<Item = (u64, Scope)> {
+        let below = self.by_bucket.range((bucket, 0, 0)..(bucket, session, 0));
+        let above = (bucket, session, u64::MAX)..=(bucket, u64::MAX, u64::MAX);
+        below
+            .chain(self.by_bucket.range(above))
+            .map(|(bucket, holder, object)| (*holder, Scope::new(*bucket, *object)))
+    }
+
+    /// Recalls those of the `delegations` that are not recalled yet. Each is given by its holder and its scope.
+    pub(super) fn recall(&mut self, delegations: &[(u64, Scope)], send: SendRecall<'_>) {
+        let mut due: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+        for (holder, scope) in delegations {
+            let found = self.delegation(*holder, scope.object);
+            if found.is_some_and(|it| it.phase == Phase::Held && it.replies == 0) {
+                due.entry(*holder).or_default().push(scope.object);
             }
         }
-        for (holder, directories) in held {
-            metrics::counter!(metric::OM_DIRECTORY_RECALLS).increment(directories.len() as u64);
-            self.recall_from(holder, &directories, send);
-        }
-        let mut awaited: Option<BTreeMap<u64, u64>> = None;
-        for dir in foreign {
-            let Some(delegation) = self.delegation(dir) else {
+        for (holder, objects) in due {
+            let Some(number) = send(holder, objects.clone()) else {
                 continue;
             };
-            let awaited = awaited.get_or_insert_default();
-            if let Phase::Recalled(number) = delegation.phase {
-                let last = awaited.entry(delegation.session).or_default();
-                *last = number.max(*last);
-            }
-        }
-        awaited
-    }
-
-    /// Recalls the idle delegations of the session, and the oldest ones beyond the number `keep`.
-    pub(super) fn trim(&mut self, session: u64, keep: usize, now: Duration, send: SendRecall<'_>) {
-        let Some(holdings) = self
-            .by_session
-            .get_mut(&session)
-            .filter(|it| it.next_trim <= now)
-        else {
-            return;
-        };
-        holdings.next_trim = now + POLL_TIMEOUT;
-        let idle_time = if std::mem::take(&mut holdings.is_in_the_way) {
-            LEASE_DURATION
-        } else {
-            IDLE_TIME
-        };
-        let last_use = |dir: &DirectoryId| {
-            let delegation = self.directories.get(dir)?.delegation.as_ref()?;
-            (delegation.phase == Phase::Held).then_some((delegation.used, *dir))
-        };
-        let mut held: Vec<_> = holdings.directories.iter().filter_map(last_use).collect();
-        held.sort_unstable();
-        let idle = held.partition_point(|(used, _)| *used + idle_time <= now);
-        held.truncate(idle.max(held.len().saturating_sub(keep)));
-        let surplus: Vec<_> = held.into_iter().map(|(_, dir)| dir).collect();
-        if !surplus.is_empty() {
-            self.recall_from(session, &surplus, send);
-        }
-    }
-
-    fn recall_from(&mut self, session: u64, directories: &[DirectoryId], send: SendRecall<'_>) {
-        let Some(number) = send(session, directories) else {
-            return self.end_all(session);
-        };
-        for dir in directories {
-            if let Some(delegation) = self.delegation(*dir) {
-                delegation.phase = Phase::Recalled(number);
-            }
-        }
-        let recalled = &mut self.by_session.entry(session).or_default().recalled;
-        recalled.extend(directories.iter().map(|dir| (number, *dir)));
-    }
-
-    /// Ends the session's delegations that were recalled with sequence numbers up to `last`.
-    pub(crate) fn returned(&mut self, session: u64, last: u64) {
-        let Some(Holdings { recalled, .. }) = self.by_session.get_mut(&session) else {
-            return;
-        };
-        let count = recalled.partition_point(|(number, _)| *number <= last);
-        let returned: Vec<_> = recalled.drain(..count).collect();
-        for (_, dir) in returned {
-            self.end(dir);
-        }
-    }
-
-    /// Like [`end_all`](Self::end_all), if the recall with the sequence number `last` is still open.
-    pub(crate) fn expire(&mut self, session: u64, last: u64) {
-        let oldest = self
-            .by_session
-            .get(&session)
-            .and_then(|it| it.recalled.front());
-        if oldest.is_some_and(|(number, _)| *number <= last) {
-            self.end_all(session);
-        }
-    }
-
-    /// Ends all delegations of a session whose lease has ended.
-    pub(crate) fn end_all(&mut self, session: u64) {
-        let held = self.by_session.remove(&session).unwrap_or_default();
-        for dir in held.directories {
-            if let Some(batches) = self.in_flight.get_mut(&session)
-                && let Some(delegation) = self
-                    .directories
-                    .get_mut(&dir)
-                    .and_then(|it| it.delegation.as_mut())
-            {
-                batches.expired.push(dir);
-                delegation.batches += 1;
-            }
-            self.end(dir);
-        }
-    }
-
-    /// Offers the directory to the session. Returns the number of the offer, `None` if the session has the delegation
-    /// already, or as an error the time before which another attempt is useless.
-    pub(super) fn offer(
-        &mut self,
-        dir: DirectoryId,
-        session: u64,
-        now: Duration,
-    ) -> Result<Option<u64>, Duration> {
-        match self.delegation(dir) {
-            Some(held) if held.session == session && held.phase == Phase::Held => {
-                held.used = now;
-                return Ok(None);
-            }
-            Some(_) => return Err(READ_QUIET),
-            None => {}
-        }
-        let [here, anywhere] =
-            [dir, DirectoryId::all(dir.bucket)].map(|dir| self.entry(dir).busy_for(session, now));
-        if !here.max(anywhere).is_zero() {
-            return Err(here.max(anywhere));
-        }
-        if self
-            .by_session
-            .get(&session)
-            .is_some_and(|it| it.directories.len() >= 2 * MAX_DELEGATIONS)
-        {
-            return Err(POLL_TIMEOUT);
-        }
-        self.events += 1;
-        self.insert(dir, session, Phase::Offered(self.events), now);
-        Ok(Some(self.events))
-    }
-
-    /// Turns an offer into a delegation. Returns false if it was cancelled.
-    pub(super) fn confirm(&mut self, dir: DirectoryId, offer: u64) -> bool {
-        let Some(offered) = self
-            .delegation(dir)
-            .filter(|it| it.phase == Phase::Offered(offer))
-        else {
-            return false;
-        };
-        offered.phase = Phase::Held;
-        metrics::counter!(metric::OM_DIRECTORY_DELEGATIONS).increment(1);
-        true
-    }
-
-    pub(super) fn withdraw(&mut self, dir: DirectoryId, offer: u64) {
-        if self
-            .delegation(dir)
-            .is_some_and(|it| it.phase == Phase::Offered(offer))
-        {
-            self.end(dir);
-        }
-    }
-
-    /// Delegates a directory that the session is about to create in `parent`, if it holds that.
-    pub(super) fn inherit(
-        &mut self,
-        parent: DirectoryId,
-        object: u64,
-        session: u64,
-        now: Duration,
-    ) {
-        let dir = DirectoryId::new(parent.bucket, object);
-        if !dir.is_all() && self.holds(parent, session) && self.delegation(dir).is_none() {
-            self.insert(dir, session, Phase::Held, now);
-            metrics::counter!(metric::OM_DIRECTORY_DELEGATIONS).increment(1);
-        }
-    }
-
-    /// Whether a client other than `session` uses the directory.
-    pub(crate) fn is_busy(&self, dir: DirectoryId, session: u64, now: Duration) -> bool {
-        self.directories
-            .get(&dir)
-            .is_some_and(|it| !it.busy_for(session, now).is_zero())
-    }
-
-    /// Whether the directory is delegated to the session, even if it is recalled.
-    pub(super) fn holds(&self, dir: DirectoryId, session: u64) -> bool {
-        let found = self
-            .directories
-            .get(&dir)
-            .and_then(|it| it.delegation.as_ref());
-        found.is_some_and(|it| {
-            it.session == session && matches!(it.phase, Phase::Held | Phase::Recalled(_))
-        })
-    }
-
-    /// Counts the changes of a batch. If the session holds all its directories, keeps those delegations from ending until
-    /// [`end_batch`](Self::end_batch), and returns true.
-    pub(super) fn begin_batch(
-        &mut self,
-        footprint: &Footprint,
-        new_files: Option<&Footprint>,
-        session: u64,
-        now: Duration,
-    ) -> bool {
-        let holds_all =
-            !footprint.is_empty() && footprint.directories().all(|dir| self.holds(dir, session));
-        for (dir, changes) in footprint.changes() {
-            if let Some(held) = self.delegation(dir).filter(|it| it.session == session) {
-                held.batches += usize::from(holds_all);
-                (held.changes, held.used) = (held.changes.saturating_add(changes), now);
-                held.new_files = held
-                    .new_files
-                    .zip(new_files)
-                    .map(|(count, more)| count.saturating_add(more.changes_in(dir)));
-            }
-        }
-        if holds_all {
-            self.in_flight.entry(session).or_default().count += 1;
-        }
-        holds_all
-    }
-
-    pub(super) fn end_batch(&mut self, footprint: &Footprint, session: u64) {
-        let batches = self.in_flight.entry(session).or_default();
-        batches.count -= 1;
-        let last = if batches.count == 0 {
-            self.in_flight.remove(&session)
-        } else {
-            None
-        };
-        for dir in footprint
-            .directories()
-            .chain(last.unwrap_or_default().expired)
-        {
-            if let Some(delegation) = self.delegation(dir) {
-                delegation.batches -= 1;
-                if delegation.phase == Phase::Ending {
-                    self.end(dir);
+            for object in objects {
+                if let Some(delegation) = self.delegation(holder, object) {
+                    delegation.phase = Phase::Recalled(number);
                 }
             }
         }
     }
 
-    /// Returns the buckets in which the session has delegations.
-    pub(crate) fn buckets_of(&self, session: u64) -> Vec<u64> {
-        let held = self
-            .by_session
-            .get(&session)
-            .into_iter()
-            .flat_map(|it| &it.directories);
-        let mut buckets: Vec<_> = held.map(|dir| dir.bucket).collect();
-        buckets.dedup();
-        buckets
+    /// Counts the directories among the `delegations` that a request is about to recall.
+    pub(super) fn count_recalls(&self, delegations: &[(u64, Scope)]) {
+        let is_new =
+            |(holder, dir): &&(u64, Scope)| self.phase_of(*dir, *holder) == Some(Phase::Held);
+        let count = delegations.iter().filter(is_new).count();
+        metrics::counter!(metric::OM_DIRECTORY_RECALLS).increment(count as u64);
     }
 
-    /// Returns the directories of the bucket that are delegated or offered to other sessions.
-    pub(crate) fn foreign_in(
-        &self,
-        bucket: u64,
-        session: u64,
-    ) -> impl Iterator<Item = DirectoryId> {
-        let below = self.by_bucket.range((bucket, 0, 0)..(bucket, session, 0));
-        let above = self
-            .by_bucket
-            .range((bucket, session, u64::MAX)..=(bucket, u64::MAX, u64::MAX));
-        below
-            .chain(above)
-            .map(|(bucket, _, object)| DirectoryId::new(*bucket, *object))
-    }
-
-    pub(super) fn foreign(&self, dir: DirectoryId, session: u64) -> Vec<DirectoryId> {
-        if dir.is_all() {
-            return self.foreign_in(dir.bucket, session).collect();
+    /// Ends a delegation that was recalled with `number`. A late copy of an earlier return ends no newer one.
+    pub(super) fn returned(&mut self, session: u64, object: u64, number: u64) {
+        let found = self.delegation(session, object);
+        if found.is_some_and(|it| it.phase == Phase::Recalled(number)) {
+            self.end(session, object);
         }
-        let found = self
-            .directories
-            .get(&dir)
-            .and_then(|it| it.delegation.as_ref());
-        Vec::from_iter(found.filter(|it| it.session != session).map(|_| dir))
     }
 
-    fn entry(&mut self, dir: DirectoryId) -> &mut Directory {
+    fn of(&self, object: u64) -> impl Iterator<Item = &Grant> {
+        self.grants.get(&object).into_iter().flatten()
+    }
+
+    fn grant(&mut self, session: u64, object: u64) -> Option<&mut Grant> {
+        let grants = self.grants.get_mut(&object)?;
+        grants.iter_mut().find(|grant| grant.session == session)
+    }
+
+    fn delegation(&mut self, session: u64, object: u64) -> Option<&mut Delegation> {
+        self.grant(session, object)?.delegation.as_deref_mut()
+    }
+
+    /// Returns the phase of the session's delegation of a directory.
+    fn phase_of(&self, dir: Scope, session: u64) -> Option<Phase> {
+        let is_own = |it: &&Grant| it.session == session && it.caps.contains(Caps::BUFFER_NAMES);
+        let delegation = self.of(dir.object).find(is_own)?.delegation.as_ref()?;
+        (delegation.bucket == dir.bucket).then_some(delegation.phase)
+    }
+
+    fn users_of(&mut self, scope: Scope) -> &mut Users {
         let forgotten = self.forgotten;
-        self.directories
-            .entry(dir)
-            .or_insert_with(|| Directory::new(forgotten))
+        self.users
+            .entry(scope)
+            .or_insert_with(|| Users::new(forgotten))
     }
 
-    fn delegation(&mut self, dir: DirectoryId) -> Option<&mut Delegation> {
-        self.directories.get_mut(&dir)?.delegation.as_mut()
-    }
-
-    fn insert(&mut self, dir: DirectoryId, session: u64, phase: Phase, now: Duration) {
-        self.entry(dir).delegation = Some(Delegation {
-            session,
-            phase,
-            batches: 0,
-            changes: 0,
-            new_files: Some(0),
-            used: now,
-            contested: None,
-        });
-        self.by_bucket.insert((dir.bucket, session, dir.object));
-        self.by_session
-            .entry(session)
-            .or_default()
-            .directories
-            .insert(dir);
-    }
-
-    fn end(&mut self, dir: DirectoryId) {
-        if let Some(busy) = self.delegation(dir).filter(|it| it.batches > 0) {
-            busy.phase = Phase::Ending;
-            return;
+    /// Adds capabilities. Returns `None` if the session has ended.
+    fn add(&mut self, session: u64, object: u64, caps: Caps) -> Option<&mut Grant> {
+        if self.sessions.get_mut(&session)?.objects.insert(object) {
+            let grants = self
+                .grants
+                .entry(object)
+                .or_insert_with(|| Vec::with_capacity(1));
+            grants.push(Grant {
+                session,
+                caps,
+                sequence: 0,
+                delegation: None,
+            });
         }
-        let Some(ended) = self.entry(dir).take_delegation() else {
+        let grant = self.grant(session, object)?;
+        grant.caps |= caps;
+        Some(grant)
+    }
+
+    /// Ends the session's delegation of the object.
+    fn end(&mut self, session: u64, object: u64) {
+        let Some(grant) = self.grant(session, object) else {
             return;
         };
-        self.events += 1;
-        self.entry(dir).ended = self.events;
-        self.by_bucket
-            .remove(&(dir.bucket, ended.session, dir.object));
-        if let Some(holdings) = self.by_session.get_mut(&ended.session) {
-            holdings.directories.remove(&dir);
+        let is_directory = grant.caps.contains(Caps::BUFFER_NAMES);
+        grant.caps -= Caps::BUFFER;
+        let Some(ended) = grant.delegation.take() else {
+            return;
+        };
+        let (scope, event) = (Scope::new(ended.bucket, object), self.tick());
+        let users = self.users_of(scope);
+        users.ended = event;
+        if is_directory {
+            users.learn(session, &ended.benefit, ended.used);
+        }
+        self.by_bucket.remove(&(scope.bucket, session, object));
+        if let Some(holdings) = self.sessions.get_mut(&session) {
+            holdings.delegated.remove(&scope);
         }
     }
 
     #[cfg(test)]
-    pub(super) fn directory_count(&self) -> usize {
-        self.directories.len()
+    pub(super) fn scope_count(&self) -> usize {
+        self.users.len()
     }
 }

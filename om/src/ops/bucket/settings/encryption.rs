@@ -22,7 +22,7 @@ pub(super) async fn notify_mounts(volume: String, name: String, leader: &Leader)
             encrypts: true,
             ..Default::default()
         };
-        leader.leases.broadcast(notice).await;
+        leader.grants.broadcast(notice).await;
     }
     Ok(())
 }

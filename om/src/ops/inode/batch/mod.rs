@@ -21,8 +21,8 @@ use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
-use crate::leader::leases::{DirectoryId, Footprint, Leasable};
-use crate::leader::write_delegation::Grantor;
+use crate::leader::grants::Grantor;
+use crate::leader::grants::{Footprint, Leasable, Scope};
 use crate::ops::inode::incremental_truncate::Steps;
 use crate::ops::operation::{
     Content, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
@@ -52,7 +52,7 @@ impl Operation for BatchRequest {
         for change in self.parts.iter().filter_map(|part| part.change.as_ref()) {
             match change {
                 Part::Create(request) => {
-                    created.insert(request.object_id, DirectoryId::of(request.dir.as_ref()?));
+                    created.insert(request.object_id, Scope::of(request.dir.as_ref()?));
                 }
                 Part::Commit(request)
                     if request.extents.iter().any(|it| it.length > MAX_CLAIM_BYTES) =>
@@ -116,7 +116,7 @@ impl Operation for BatchRequest {
         }
         for (part, outcome) in self.parts.iter().zip(&mut reply.outcomes) {
             if let Some(Part::Create(r)) = &part.change {
-                grantor.grant_created(r, outcome.inode.as_mut());
+                grantor.created_in_buffer(r, outcome.inode.as_mut());
             }
         }
     }
@@ -151,7 +151,6 @@ impl WriteOperation for BatchRequest {
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         for part in &mut self.parts {
-            pass_read_fence(part, ctx);
             let expected = part.precondition.unwrap_or_default();
             let removed = Some(expected.removed_id).filter(|id| *id != 0);
             if let Some(id) = removed.filter(|_| expected.removed_is_open) {
@@ -196,10 +195,10 @@ impl WriteOperation for BatchRequest {
         self.parts.iter().filter_map(effects).collect()
     }
 
-    fn new_directories(&self) -> Vec<(DirectoryId, u64)> {
+    fn new_directories(&self) -> Vec<(Scope, u64)> {
         let created = |part: &BatchPart| match &part.change {
             Some(Part::Create(r)) if r.kind() == InodeKind::Directory => {
-                Some((DirectoryId::of(r.dir.as_ref()?), r.object_id))
+                Some((Scope::of(r.dir.as_ref()?), r.object_id))
             }
             _ => None,
         };
@@ -286,20 +285,6 @@ impl WriteOperation for BatchRequest {
     }
 }
 
-/// Raises the fencing token of a new file's queued content, if other clients have only read the file (docs/adr/0029).
-fn pass_read_fence(part: &mut BatchPart, ctx: &Prepare<'_>) {
-    let (file, token) = match (&mut part.change, &mut part.precondition) {
-        (Some(Part::Commit(r)), _) => (r.r#ref.as_ref(), r.fencing_token.as_mut()),
-        (Some(Part::SetAttr(r)), Some(expected)) => {
-            (r.r#ref.as_ref(), Some(&mut expected.content_token))
-        }
-        _ => return,
-    };
-    if let Some((token, fence)) = token.zip(file.and_then(|it| ctx.read_fence(it.object_id))) {
-        *token = fence.max(*token);
-    }
-}
-
 fn validate_part(part: &BatchPart) -> Result<()> {
     match &part.change {
         Some(Part::Create(r)) => r.validate(),
@@ -319,7 +304,7 @@ pub fn apply(
     command: &CommandContext,
     rows: &mut BatchOverlay,
 ) -> Result<(BatchResponse, Vec<Change>)> {
-    // Refuse the whole batch, so that the mount can resend it in its next session.
+    // An evicted mount loses its unsent changes as a whole.
     command.apply(rows, |apply| commit::check_session(apply, command.session))?;
     let mut outcomes = Vec::with_capacity(request.parts.len());
     let mut changes = Vec::new();
@@ -474,7 +459,11 @@ mod tests {
                 parts: parts.to_vec(),
                 ..Default::default()
             };
-            assert_eq!(!batch.new_files().unwrap().is_empty(), counts, "{length}");
+            assert_eq!(
+                batch.new_files().unwrap().directories().next().is_some(),
+                counts,
+                "{length}"
+            );
         }
     }
 }

@@ -1,5 +1,4 @@
-//! Fencing of queued removals. A mount that was paused sends its queue late: its unlinks, renames and truncations must
-//! not destroy what other clients have created or written since.
+//! The preconditions of queued removals: after a refused change, they must not destroy another file than the mount meant.
 
 use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::{DirRef, InodeRow, Precondition};

@@ -12,7 +12,7 @@ use ozone_proto::om::{
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{ContentAccess, LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::state::target::Target;
 
 impl Operation for SubmitSnapshotDiffRequest {
@@ -34,6 +34,10 @@ impl Operation for SubmitSnapshotDiffRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::Background
+    }
+
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::All)
     }
 }
 

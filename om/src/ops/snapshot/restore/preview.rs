@@ -7,7 +7,7 @@ use super::job;
 use super::plan::{self, scope};
 use crate::access::rights::Access;
 use crate::error::Result;
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{ContentAccess, LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::state::snapshots;
 use crate::state::target::Target;
 
@@ -24,6 +24,10 @@ impl Operation for PreviewRestoreRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
+    }
+
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::All)
     }
 }
 

@@ -1,57 +1,107 @@
-//! One file that all programs append to, truncate and read. They close it at times, so that one mount can buffer.
+//! One file that programs append to and read.
 
 use bytes::Bytes;
-use libc::{O_APPEND, O_RDWR};
+use libc::{O_APPEND, O_DIRECT, O_RDONLY, O_RDWR, O_WRONLY};
+use nix::errno::Errno;
 
 use crate::check::model::{Descriptor, Op, Outcome};
+use crate::fuse::{Attr, File, Result};
 use crate::kernel::{below, one_in, pick, up_to_ms};
 use crate::mounts::program::{Program, WHOLE_FILE, runs};
 use crate::mounts::round::Round;
 
 const READ: Op = Op::Read(Descriptor::Fresh);
 
-fn decode(content: &Bytes) -> Outcome {
+fn decode(content: &[u8]) -> Outcome {
     Outcome::Content(runs(content))
 }
 
-pub(super) async fn run(program: &Program<'_>) -> Option<()> {
+/// All programs append, truncate and read. They close the file at times.
+pub(super) async fn share(program: &Program<'_>) -> Option<()> {
     let idle_ms = pick(&[20, 400, 1000]);
     while program.continues().await {
         tokio::time::sleep(up_to_ms(idle_ms)).await;
         match one_in(3) {
-            true => _ = program.observe(READ, program.cat("file"), decode).await?,
+            true => _ = program.observe(READ, cat(program), |it| decode(it)).await?,
             false => write(program).await?,
         }
     }
     Some(())
 }
 
+/// A truncation on another mount can interrupt a cached read.
+async fn cat(program: &Program<'_>) -> Result<Bytes> {
+    loop {
+        match program.cat("file").await {
+            Err(Errno::EINTR) => {}
+            content => return content,
+        }
+    }
+}
+
 async fn write(program: &Program<'_>) -> Option<()> {
-    let file = program
-        .attempt("open", program.thread.open("file", O_RDWR | O_APPEND))
-        .await?;
+    let file = program.open(O_RDWR | O_APPEND).await?;
     while !one_in(6) && program.continues().await {
         match below(16) {
             0 => program.perform(Op::Truncate, file.truncate()).await?,
             1 | 2 => program.perform(Op::Sync, file.fsync()).await?,
-            3..7 => {
-                _ = program
-                    .observe(Op::Read(Descriptor::Kept), file.read(0, WHOLE_FILE), decode)
-                    .await?
-            }
-            _ => {
-                // The largest record is not stored inline.
-                let record = (
-                    program.round.new_value(),
-                    pick(&[10, 10, 100, 100, 3000, 17_000]),
-                );
-                program
-                    .perform(Op::Append(record), file.write(0, record))
-                    .await?;
-            }
+            3..7 => reread(program, &file).await,
+            _ => append(program, &file).await?,
         }
     }
-    program.perform(Op::Sync, file.fsync()).await?;
+    program.sync_and_close(file).await
+}
+
+async fn append(program: &Program<'_>, file: &File) -> Option<()> {
+    // The largest record is not stored inline.
+    let length = pick(&[10, 10, 100, 100, 3000, 17_000]);
+    let record = (program.round.new_value(), length);
+    program
+        .perform(Op::Append(record), file.write(0, record))
+        .await
+}
+
+async fn reread(program: &Program<'_>, file: &File) {
+    program
+        .observe_kept(Op::Read, file, (0, WHOLE_FILE), decode)
+        .await;
+}
+
+/// The first program writes a log, and keeps it open. The others follow it.
+pub(super) async fn log(program: &Program<'_>) -> Option<()> {
+    if program.id != 0 {
+        return follow(program).await;
+    }
+    let file = program.open(O_WRONLY | O_APPEND).await?;
+    while program.continues().await {
+        tokio::time::sleep(up_to_ms(pick(&[1, 250]))).await;
+        append(program, &file).await?;
+        if one_in(8) {
+            program.perform(Op::Sync, file.fsync()).await?;
+        }
+    }
+    program.sync_and_close(file).await
+}
+
+async fn follow(program: &Program<'_>) -> Option<()> {
+    let file = program.open(O_RDONLY | pick(&[0, O_DIRECT])).await?;
+    let size = |attr: &Attr| Outcome::Size(attr.size as usize);
+    let idle_ms = pick(&[200, 1000]);
+    while program.continues().await {
+        tokio::time::sleep(up_to_ms(idle_ms)).await;
+        match below(4) {
+            0 => {
+                let stat = program.thread.stat("file");
+                program.observe(Op::Size, stat, size).await?;
+            }
+            1 => _ = program.observe(Op::Size, file.stat(), size).await?,
+            2 => {
+                let content = program.cat("file");
+                program.observe(READ, content, |it| decode(it)).await?;
+            }
+            _ => reread(program, &file).await,
+        }
+    }
     program.attempt("close", file.close()).await
 }
 

@@ -25,9 +25,7 @@ fn decode(byte: Option<&u8>) -> Outcome {
 
 pub(super) async fn run(program: &Program<'_>, is_flock: bool) -> Option<()> {
     while program.continues().await {
-        let file = program
-            .attempt("open", program.thread.open("file", O_RDWR))
-            .await?;
+        let file = program.open(O_RDWR).await?;
         let (one, other) = (pick(&BYTES), pick(&BYTES));
         let (first, last) = (one.min(other), one.max(other));
         let (range, first, last) = match is_flock {
@@ -69,7 +67,7 @@ pub(super) async fn run(program: &Program<'_>, is_flock: bool) -> Option<()> {
 
 async fn access(program: &Program<'_>, file: &File, lock: Lock) -> Option<()> {
     let key = pick(&[lock.first, lock.last]);
-    let read = Op::ReadByte(key, Descriptor::Fresh);
+    let read = Op::ReadByte(key, Descriptor::Locked);
     program
         .observe(read, file.read(offset(key), 1), |found| {
             decode(found.first())

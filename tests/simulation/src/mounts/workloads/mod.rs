@@ -1,6 +1,8 @@
 //! The programs of a round. Its directory starts with the directories `p` and `q`, and the empty file `file`.
 
 mod appends;
+mod cells;
+mod claims;
 mod locks;
 mod names;
 mod orphans;
@@ -8,7 +10,7 @@ mod orphans;
 use std::time::Duration;
 
 use futures::future::join_all;
-use libc::O_DIRECTORY;
+use libc::{O_DIRECTORY, O_RDWR};
 
 use super::program::Program;
 use super::round::Round;
@@ -23,9 +25,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 pub(super) enum Workload {
     Names,
     Holders,
+    Claims,
     Appends,
+    Log,
     Flock,
     Fcntl,
+    Records,
+    Strides,
     Unlinks,
     Replacements,
 }
@@ -42,8 +48,12 @@ impl Workload {
         pick(&[
             Names,
             Holders,
+            Claims,
             Appends,
+            Log,
             pick(&[Flock, Fcntl]),
+            Records,
+            Strides,
             Unlinks,
             Unlinks,
             Replacements,
@@ -64,7 +74,11 @@ impl Workload {
             match self {
                 Self::Names => Box::pin(names::share(program)).await,
                 Self::Holders => Box::pin(names::hold(program)).await,
-                Self::Appends => Box::pin(appends::run(program)).await,
+                Self::Claims => Box::pin(claims::run(program)).await,
+                Self::Appends => Box::pin(appends::share(program)).await,
+                Self::Log => Box::pin(appends::log(program)).await,
+                Self::Records => Box::pin(cells::update(program)).await,
+                Self::Strides => Box::pin(cells::stride(program)).await,
                 Self::Flock | Self::Fcntl => {
                     Box::pin(locks::run(program, matches!(self, Self::Flock))).await
                 }
@@ -79,9 +93,10 @@ impl Workload {
     pub(super) async fn observe_stored(self, round: &Round) {
         match self {
             Self::Names | Self::Holders => names::observe_stored(round).await,
-            Self::Appends => appends::observe_stored(round).await,
+            Self::Appends | Self::Log => appends::observe_stored(round).await,
+            Self::Records | Self::Strides => cells::observe_stored(round).await,
             Self::Flock | Self::Fcntl => locks::observe_stored(round).await,
-            Self::Unlinks | Self::Replacements => {}
+            Self::Claims | Self::Unlinks | Self::Replacements => {}
         }
     }
 }
@@ -92,7 +107,7 @@ async fn prepare(program: &Program<'_>) -> Result<()> {
         thread.mkdir(&format!("{dir}{suffix}")).await?;
     }
     program
-        .create(&format!("{dir}/file"))
+        .create(&format!("{dir}/file"), O_RDWR)
         .await?
         .close()
         .await?;

@@ -2,7 +2,7 @@
 //! size both identify it.
 
 use bytes::Bytes;
-use libc::{O_DIRECTORY, RENAME_NOREPLACE};
+use libc::{O_DIRECTORY, O_RDWR, RENAME_NOREPLACE};
 
 use crate::check::model::{Key, Op, Outcome, Value};
 use crate::fuse::File;
@@ -108,7 +108,7 @@ async fn change(program: &Program<'_>, dir: &str, keys: &[Key]) -> Option<()> {
         }
         6 => {
             let file = program
-                .perform(Op::PutIfAbsent(key, 0), program.create(path(key)))
+                .perform(Op::PutIfAbsent(key, 0), program.create(path(key), O_RDWR))
                 .await?;
             program.attempt("close", file.close()).await
         }

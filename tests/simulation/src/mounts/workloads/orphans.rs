@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use libc::O_RDONLY;
+use libc::{O_RDONLY, O_RDWR};
 use nix::errno::Errno;
 use tokio::time::sleep;
 
@@ -79,7 +79,8 @@ pub(super) async fn replace(program: &Program<'_>) -> Option<()> {
 }
 
 async fn create(program: &Program<'_>) -> Option<()> {
-    let create = program.attempt("create", unless(Errno::EEXIST, program.create(PATH)));
+    let create = unless(Errno::EEXIST, program.create(PATH, O_RDWR));
+    let create = program.attempt("create", create);
     let file = program.round.in_turn(create).await??;
     linger().await;
     let value = program.round.new_value();

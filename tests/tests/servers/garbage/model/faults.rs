@@ -26,7 +26,7 @@ pub(super) enum Fault {
 
 pub(super) fn start(disk: &PowerDisk) -> Daemons {
     let mut cluster = Daemons::new(DaemonOptions {
-        // The blocks of a killed mount are released with its session.
+        // The blocks of a killed mount are released with its session, also if its guard reaches no OM.
         properties: [&EAGER[..], &[("ozone.om.session.retention", "70s")]].concat(),
         datanodes_in: Some(disk.path()),
         ..DaemonOptions::default()

@@ -22,7 +22,7 @@ use self::files::Files;
 use self::user::User;
 use super::TIMEOUT;
 
-/// Rounds between kills of a mount, whose session then takes over a minute to end.
+/// Rounds between kills of a mount.
 const ROUNDS_PER_MOUNT_KILL: usize = 7;
 
 /// Runs commands with a site file, while another thread owns the cluster.

@@ -84,7 +84,10 @@ pub(super) async fn inodes(root: &User, depth: usize) -> Vec<InodeRow> {
         ..Default::default()
     };
     let Reply::GetAttr(top) = root
-        .succeed(Body::GetAttr(GetAttrRequest { r#ref: Some(top) }))
+        .succeed(Body::GetAttr(GetAttrRequest {
+            r#ref: Some(top),
+            bytes: None,
+        }))
         .await
     else {
         panic!("no attributes of /");
@@ -265,6 +268,13 @@ pub(super) fn changes_of(inode: Option<Inode>) -> Vec<Body> {
             r#ref: location.clone(),
             extents: vec![byte_at(3)],
             ..Default::default()
+        }),
+        Body::DelegateRange(DelegateRangeRequest {
+            r#ref: location.clone(),
+            bytes: Some(ByteRange {
+                offset: 0,
+                length: 10,
+            }),
         }),
         Body::Link(LinkRequest {
             source: location,

@@ -23,6 +23,7 @@ use ozone_proto::namespace::{BlockLocation, DirRef, KeepAliveRequest};
 use ozone_proto::om::OmResponse;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
+use ozone_tests::cluster::EVICTION_KEY;
 use ozone_tests::content::{number, rng, rounds};
 use ozone_tests::{Daemon, Daemons};
 use prost::Message;
@@ -93,7 +94,12 @@ struct Fuzzer {
 
 impl Fuzzer {
     async fn new(acls: bool) -> Self {
-        let cluster = secure::start_with(3, acls, "127.0.0.0/8");
+        let properties = [
+            ("ozone.security.simple.networks", "127.0.0.0/8"),
+            // The user's sessions return no delegations.
+            (EVICTION_KEY, "1s"),
+        ];
+        let cluster = secure::start_with_properties(3, acls, &properties);
         let (root, user) = (
             User::new(&cluster, "root"),
             User::new(&cluster, UNPRIVILEGED_USER),

@@ -146,6 +146,7 @@ impl Rights {
             Body::Purge(_)
             | Body::BeginEpoch(_)
             | Body::Fence(_)
+            | Body::RecordDelegations(_)
             | Body::UpdateWriteLease(_)
             | Body::PackInline(_)
             | Body::RewriteExtents(_)
@@ -162,6 +163,8 @@ impl Rights {
             | Body::GetGarbage(_)
             | Body::DeleteLeakedBlocks(_)
             | Body::ListOpenFiles(_)
+            | Body::ListClients(_)
+            | Body::EvictClient(_)
             | Body::RefetchSecretKey(_)
             | Body::RemoveOm(_)
             | Body::UpdateMirror(_)
@@ -172,6 +175,7 @@ impl Rights {
             Body::CloseSession(r) => !r.expired,
             Body::KeepAlive(r) => r.session != self.root_session,
             Body::RenewLeases(r) => r.session != self.root_session,
+            Body::ReturnDelegation(r) => r.session != self.root_session,
             Body::GetS3SecretRequest(r) => r.kerberos_id == UNPRIVILEGED_USER,
             Body::RevokeS3SecretRequest(r) => r.kerberos_id == UNPRIVILEGED_USER,
             Body::SetS3SecretRequest(r) => r.access_id == UNPRIVILEGED_USER,

@@ -1,26 +1,10 @@
-//! The scenarios of directory delegations. Each change may request one or not.
+//! The scenarios of delegations. Each change may request one or not.
 
-use super::Config;
 use super::tree::Op::{self, *};
 use super::tree::{DIRECTORIES, P, Q};
-use super::world::Action::{self, Ask, Expire, Local, Receive, Serve};
+use super::{Budget, Config};
 use crate::rules::Rules;
 use crate::scenarios::Scenario;
-
-/// Each mount gets a directory, and buffers its first change there. Then the first one pauses.
-const BOTH_BUFFER: &[Action] = &[
-    Ask(0, P),
-    Serve(0),
-    Serve(0),
-    Receive(0),
-    Local(0),
-    Ask(1, Q),
-    Serve(1),
-    Serve(1),
-    Receive(1),
-    Local(1),
-    Expire(0),
-];
 
 fn scenario(
     name: &'static str,
@@ -32,9 +16,7 @@ fn scenario(
         rules: Rules::ALL,
         programs,
         links: P,
-        prelude: &[],
-        pauses: 0,
-        failovers: 0,
+        budget: Budget::default(),
     };
     change(&mut config);
     Scenario {
@@ -45,40 +27,56 @@ fn scenario(
 }
 
 pub(crate) fn all() -> Vec<Scenario<Config>> {
-    [with_faults(), healthy(), single_files()]
+    [data(), disturbed(), names()]
         .into_iter()
         .flatten()
         .collect()
 }
 
-fn single_files() -> Vec<Scenario<Config>> {
+fn data() -> Vec<Scenario<Config>> {
     vec![
         scenario(
-            "local-open",
-            "a mount opens the file in memory while the other writes it, and the leader changes",
-            [&[Stat, Open, Read, Read], &[Write, Write], &[]],
-            |config| config.failovers = 1,
+            "follow",
+            "a mount reads a log that the other writes",
+            [&[Append(1), Append(2)], &[Read(0), Read(1), Stat], &[]],
+            |_| {},
         ),
         scenario(
-            "held-open",
-            "the writer also holds the directory",
-            [&[Lookup(P), Open, Read, Stat], &[Chmod, Write, Chmod], &[]],
+            "appends",
+            "two mounts append, and one also writes beyond the end",
+            [&[Append(1), Append(2)], &[Write(1, 3), Append(4)], &[]],
+            |_| {},
+        ),
+        scenario(
+            "strided",
+            "two mounts write their own bytes during a read",
+            [
+                &[Write(0, 1), Write(2, 2)],
+                &[Write(1, 3)],
+                &[Read(1), Stat],
+            ],
+            |_| {},
+        ),
+        scenario(
+            "beside",
+            "a mount holds the directory while the other writes a file in it",
+            [&[Create(P), Head(P), Truncate], &[Write(0, 1), Stat], &[]],
             |_| {},
         ),
         scenario(
             "new-file",
-            "a new file in a shared directory is delegated, and its holder pauses",
+            "a new file is written before the OM knows it, or in a shared directory",
             [
-                &[CreateFile(P), Chmod, Chmod],
-                &[Lookup(P), Unlink(P)],
-                &[Snapshot],
+                &[CreateFile(P), Write(0, 1), Chmod],
+                &[Lookup(P)],
+                &[Head(P)],
             ],
-            |config| (config.links, config.pauses) = (0, 1),
+            |config| config.links = 0,
         ),
     ]
 }
 
-fn healthy() -> Vec<Scenario<Config>> {
+fn names() -> Vec<Scenario<Config>> {
     vec![
         scenario(
             "regain",
@@ -159,53 +157,64 @@ fn healthy() -> Vec<Scenario<Config>> {
     ]
 }
 
-fn with_faults() -> Vec<Scenario<Config>> {
+fn disturbed() -> Vec<Scenario<Config>> {
     vec![
         scenario(
-            "late-move",
-            "a holder pauses with a rename in its queue or in the log",
-            [&[Rename(P), Chmod], &[Lookup(Q), Create(Q), Stat], &[]],
-            |config| config.pauses = 1,
+            "repeats",
+            "a return or a release arrives again",
+            [&[Write(0, 1), Write(0, 2)], &[], &[Stat, Stat]],
+            |config| (config.budget.releases, config.budget.copies) = (1, 1),
         ),
         scenario(
-            "late-mkdir",
-            "a holder pauses with a new directory",
-            [&[Mkdir, Create(Q), Unlink(Q)], &[Walk, Walk], &[]],
-            |config| config.pauses = 1,
+            "reopened",
+            "a release arrives again, at a new leader",
+            [&[Write(0, 1), Write(0, 2)], &[], &[Stat]],
+            |config| {
+                let budget = &mut config.budget;
+                (budget.releases, budget.copies, budget.failovers) = (1, 1, 1);
+            },
         ),
         scenario(
-            "late-swap",
-            "both mounts pause, and then want each other's directory",
-            [&[Create(P), Create(Q)], &[Create(Q), Create(P)], &[]],
-            |config| (config.links, config.prelude, config.pauses) = (0, BOTH_BUFFER, 2),
+            "two-queues",
+            "the leader changes while both mounts have a queue",
+            [&[Create(P)], &[Create(Q)], &[]],
+            |config| (config.links, config.budget.failovers) = (0, 1),
+        ),
+        scenario(
+            "same-name",
+            "two mounts claim one name across pauses and a change of leader",
+            [&[Create(Q)], &[Create(Q)], &[]],
+            |config| (config.budget.pauses, config.budget.failovers) = (1, 1),
+        ),
+        scenario(
+            "evicted",
+            "an operator evicts a holder, and the leader changes",
+            [&[Create(Q), Lookup(Q), Append(1)], &[], &[Create(Q), Stat]],
+            |config| (config.budget.evictions, config.budget.failovers) = (1, 1),
+        ),
+        scenario(
+            "halted",
+            "a holder pauses for good, and the leader changes",
+            [&[Chmod, Append(1)], &[Stat, Append(2)], &[]],
+            |config| (config.budget.halts, config.budget.failovers) = (1, 1),
         ),
         scenario(
             "new-term",
             "the leader changes under two holders",
-            [&[Chmod, Rename(P)], &[Create(Q), Stat], &[Snapshot]],
-            |config| config.failovers = 1,
+            [&[Create(Q), Write(0, 1)], &[Write(1, 2)], &[Stat]],
+            |config| (config.budget.failovers, config.budget.copies) = (1, 1),
+        ),
+        scenario(
+            "slow-move",
+            "a holder pauses with a rename in its queue",
+            [&[Rename(P), Chmod], &[Lookup(Q), Create(Q), Stat], &[]],
+            |config| config.budget.pauses = 1,
         ),
         scenario(
             "new-tree",
             "the leader changes while a holder with a new directory and a link pauses",
             [&[Mkdir, Link(Q), Chmod], &[], &[Walk, Unlink(P)]],
-            |config| (config.pauses, config.failovers) = (1, 1),
+            |config| (config.budget.pauses, config.budget.failovers) = (1, 1),
         ),
     ]
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::checker::check;
-
-    #[test]
-    fn at_a_new_leader_a_late_create_can_overtake_that_of_the_next_holder() {
-        let fails = |pauses, failovers| {
-            let mut config = scenario("", "", [&[Create(Q)], &[Create(Q)], &[]], |_| {}).config;
-            (config.pauses, config.failovers) = (pauses, failovers);
-            check(&config, 60_000).fault.is_some()
-        };
-        assert!(fails(1, 1) && !fails(1, 0) && !fails(0, 1));
-    }
 }

@@ -1,10 +1,11 @@
-//! The model of directory delegations (docs/internals/leases.md, section 3).
+//! The model of delegations (docs/internals/leases.md). Its OM decides conflicts by the function of the real one.
 //!
 //! It builds on the results of the other model, and has neither kernels nor clocks: a lease ends at the mount and at the
-//! OM in one step. Each operation takes effect at a fixed step: when it is buffered, read from a cache, or executed by the
-//! OM. Its result and its effect must be those on the *true tree*, which is the OM's tree with all queued changes.
-//! Changes whose lease has ended are late, and take effect when the OM applies them.
+//! OM in one step. A change takes effect when it is buffered, or executed by the OM. Its result and its effect must be
+//! those on the *true tree*, which is the OM's tree with the unsent changes of all sessions that are not evicted. A read
+//! must have its result on the true tree at some time during the read.
 
+mod grants;
 mod mount;
 mod om;
 pub(crate) mod scenarios;
@@ -25,12 +26,23 @@ pub(crate) struct Config {
     programs: [&'static [Op]; PROGRAMS],
     /// The directories that name the file at the start.
     links: Objects,
-    /// The steps before the search begins.
-    prelude: &'static [Action],
-    /// Maximum number of leases that end. Without one, waiting for an expiry is a deadlock.
+    budget: Budget,
+}
+
+/// How often each disturbance may happen. No request may need one to finish.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+struct Budget {
+    /// A mount is silent until its lease has ended.
     pauses: u8,
-    /// Maximum number of leader changes.
+    /// The first mount pauses for good. Only then may a request need its eviction.
+    halts: u8,
+    /// An operator evicts the first mount.
+    evictions: u8,
     failovers: u8,
+    /// A mount closes the file, and so gives up its delegation.
+    releases: u8,
+    /// A return or a release arrives a second time.
+    copies: u8,
 }
 
 impl Model for Config {
@@ -38,7 +50,7 @@ impl Model for Config {
     type Action = Action;
     type Fault = Fault;
 
-    const RULES: &[Rule] = &Rule::DIRECTORIES;
+    const RULES: &[Rule] = &Rule::DELEGATIONS;
 
     fn with_rules(self, rules: Rules) -> Self {
         Self { rules, ..self }

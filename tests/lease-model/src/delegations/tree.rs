@@ -1,23 +1,32 @@
 //! The specification: two directories with one name each, and one file that has attributes and content.
 
-/// A set of [`P`], [`Q`], [`FILE`] and [`DATA`].
+/// A set of [`P`], [`Q`] and [`FILE`].
 pub(super) type Objects = u8;
 
 /// A directory, or its one name.
 pub(super) const P: Objects = 1;
 pub(super) const Q: Objects = 2;
 pub(super) const DIRECTORIES: Objects = P | Q;
-/// The row of the file.
+/// The file, with its content.
 pub(super) const FILE: Objects = 4;
-/// Its content. A lease on it is a read delegation, and its delegation a write delegation.
-pub(super) const DATA: Objects = 8;
-pub(super) const ALL: Objects = DIRECTORIES | FILE | DATA;
+pub(super) const ALL: Objects = DIRECTORIES | FILE;
+
+/// The bytes of the file. Each is 0 until it is written.
+pub(super) type Data = [u8; 5];
+
+pub(super) fn size_of(data: Data) -> u8 {
+    let last = data.iter().rposition(|byte| *byte != 0);
+    last.map_or(0, |last| last as u8 + 1)
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Op {
     /// Creates another file, with `O_EXCL`.
     Create(Objects),
+    /// A mount's lookup, whose reply need not have the size.
     Lookup(Objects),
+    /// A lookup with the size, as by S3.
+    Head(Objects),
     Unlink(Objects),
     /// Moves the name in this directory to the other one.
     Rename(Objects),
@@ -34,19 +43,24 @@ pub(super) enum Op {
     Snapshot,
     /// Creates the file itself.
     CreateFile(Objects),
-    /// Opens the file for reading, and keeps it open.
-    Open,
-    /// Reads the open file. The request recalls nothing.
-    Read,
-    Write,
+    /// Reads the byte at an offset.
+    Read(u8),
+    /// Writes a value at an offset.
+    Write(u8, u8),
+    Append(u8),
+    Truncate,
 }
 
 impl Op {
     pub(super) fn is_read(self) -> bool {
         matches!(
             self,
-            Op::Lookup(_) | Op::Stat | Op::Walk | Op::Snapshot | Op::Open | Op::Read
+            Op::Lookup(_) | Op::Head(_) | Op::Stat | Op::Walk | Op::Snapshot | Op::Read(_)
         )
+    }
+
+    pub(super) fn is_write(self) -> bool {
+        matches!(self, Op::Write(..) | Op::Append(_))
     }
 }
 
@@ -57,7 +71,8 @@ pub(super) enum Ret {
     Refused,
     /// The part of the tree that a read shows.
     Found(Tree),
-    Data(u8),
+    /// `None` at the end of the file.
+    Byte(Option<u8>),
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -70,7 +85,7 @@ pub(super) struct Tree {
     /// The row of the file.
     nlink: u8,
     mode: u8,
-    data: u8,
+    data: Data,
 }
 
 impl Tree {
@@ -82,7 +97,7 @@ impl Tree {
             lacks_q,
             nlink: links.count_ones() as u8,
             mode: 0,
-            data: 0,
+            data: Data::default(),
         }
     }
 
@@ -92,6 +107,17 @@ impl Tree {
 
     pub(super) fn nlink(self) -> u8 {
         self.nlink
+    }
+
+    pub(super) fn size(self) -> u8 {
+        size_of(self.data)
+    }
+
+    /// Lays buffered writes over the content.
+    pub(super) fn write(&mut self, writes: Data) {
+        for (byte, written) in self.data.iter_mut().zip(writes) {
+            *byte = if written == 0 { *byte } else { written };
+        }
     }
 
     pub(super) fn directories(self) -> Objects {
@@ -112,11 +138,11 @@ impl Tree {
     pub(super) fn objects(self, op: Op) -> Objects {
         match op {
             Op::Create(dir) => dir,
-            Op::Lookup(dir) | Op::Unlink(dir) => self.with_children(dir),
+            Op::Lookup(dir) | Op::Head(dir) | Op::Unlink(dir) => self.with_children(dir),
             Op::Rename(_) => self.with_children(DIRECTORIES),
             Op::Link(dir) | Op::CreateFile(dir) => dir | FILE,
-            Op::Chmod | Op::Stat | Op::Open => FILE,
-            Op::Read | Op::Write => DATA,
+            Op::Chmod | Op::Stat | Op::Truncate => FILE,
+            Op::Read(_) | Op::Write(..) | Op::Append(_) => FILE,
             Op::Mkdir => P,
             Op::Rmdir => self.directories(),
             Op::Walk => P | self.with_children(Q & self.directories()),
@@ -124,7 +150,7 @@ impl Tree {
         }
     }
 
-    /// Takes the state of `objects` from `other`. Content is never cached.
+    /// Takes the state of `objects` from `other`.
     pub(super) fn copy(&mut self, other: Tree, objects: Objects) {
         self.names = self.names & !objects | other.names & objects;
         self.links = self.links & !objects | other.links & objects;
@@ -132,7 +158,7 @@ impl Tree {
             self.lacks_q = other.lacks_q;
         }
         if objects & FILE != 0 {
-            (self.nlink, self.mode) = (other.nlink, other.mode);
+            (self.nlink, self.mode, self.data) = (other.nlink, other.mode, other.data);
         }
     }
 
@@ -145,8 +171,18 @@ impl Tree {
     pub(super) fn apply(&mut self, op: Op) -> Ret {
         let free = self.directories() & !self.names;
         match op {
-            Op::Read => return Ret::Data(self.data),
-            Op::Write => self.data += 1,
+            Op::Read(at) => {
+                return Ret::Byte((at < self.size()).then_some(self.data[usize::from(at)]));
+            }
+            Op::Write(at, value) => self.data[usize::from(at)] = value,
+            Op::Append(value) => self.data[usize::from(self.size())] = value,
+            Op::Truncate => self.data = Data::default(),
+            Op::Lookup(_) | Op::Walk => {
+                return Ret::Found(Tree {
+                    data: Data::default(),
+                    ..self.only(self.objects(op))
+                });
+            }
             _ if op.is_read() => return Ret::Found(self.only(self.objects(op))),
             Op::Create(dir) if free & dir != 0 => self.names |= dir,
             Op::Unlink(dir) if self.names & dir != 0 => self.unlink(dir),

@@ -1,0 +1,65 @@
+//! Drops the unsent changes after the OM has ended the session (docs/adr/0068).
+//!
+//! Other clients may have used the same files and names since, so no change may reach the OM through the next session.
+
+use std::sync::Arc;
+
+use nix::errno::Errno;
+use ozone_common::clock::Clock;
+
+use crate::cache::dirty_files::DirtyFiles;
+use crate::cache::inode::Inode;
+use crate::cache::inode::table::InodeTable;
+use crate::cache::leases::Leases;
+use crate::session::lock_table::Locks;
+use crate::session::losses::Losses;
+use crate::write_back_queue::WriteBackQueue;
+
+/// All that ends with a session.
+pub(crate) struct Eviction {
+    pub(crate) leases: Arc<Leases>,
+    pub(crate) inodes: Arc<InodeTable>,
+    pub(crate) dirty: Arc<DirtyFiles>,
+    pub(crate) queue: Arc<WriteBackQueue>,
+    pub(crate) locks: Arc<Locks>,
+    pub(crate) losses: Arc<Losses>,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+impl Eviction {
+    /// Must precede the first use of the next session, and may be repeated. Flushes and batches free the memory later.
+    pub(super) fn drop_unsent(&self) {
+        self.leases.invalidate_all();
+        self.queue.session_expired();
+        for file in self.inodes.open() {
+            let Some(data) = file.data_if_any() else {
+                continue;
+            };
+            let mut delegation = data.delegation.lock();
+            // Its further parts would follow the writes of others.
+            if delegation.is_appending(self.clock.monotonic()) {
+                file.record_eviction();
+            }
+            delegation.end_append();
+        }
+        self.dirty.drain_admitted();
+        for file in Vec::from_iter(self.dirty.files()) {
+            self.lose_buffer(&file);
+        }
+        for id in self.locks.lose() {
+            if let Some(file) = self.inodes.peek(id) {
+                file.record_eviction();
+            }
+        }
+    }
+
+    fn lose_buffer(&self, file: &Inode) {
+        if file.data().buffer.lock().lose() {
+            tracing::error!(inode = file.id, name = ?file.reference().name, "written data has ended with the session and is lost");
+            self.losses.record();
+            file.set_cached(None);
+            file.record_eviction();
+            file.record_failure(Errno::EIO.into());
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! DelegateRange, ReturnDelegation and RecordDelegations (docs/adr/0068).
+
+use ozone_common::ids::SessionId;
+use ozone_model::grants::{byte_range, bytes_of};
+use ozone_proto::namespace::{
+    DelegateRangeRequest, DelegateRangeResponse, GetAttrRequest, Inode, RecordDelegationsRequest,
+    RecordDelegationsResponse, ReturnDelegationRequest, ReturnDelegationResponse,
+};
+use ozone_proto::om::om_request::Body;
+
+use crate::access::rights::{Access, Right};
+use crate::error::{Result, refuse, unless_refused};
+use crate::leader::Leader;
+use crate::ops::operation::{
+    ContentAccess, LeaderOperation, Operation, Proposer, RowBound, Serve, Space, Visitor,
+    WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::message::internal_request;
+use crate::state::reads::inode;
+use crate::state::target::Target;
+use crate::state::{mirror, namespace};
+use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::tables;
+
+impl Operation for DelegateRangeRequest {
+    type Reply = DelegateRangeResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Write)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Inode(self.r#ref.as_ref()));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::Claim(bytes_of(self.bytes?)))
+    }
+}
+
+impl LeaderOperation for DelegateRangeRequest {
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        let (leader, bytes) = (ctx.leader, bytes_of(self.bytes.unwrap_or_default()));
+        let dir = *namespace::ref_of(self.r#ref.as_ref())?.1;
+        if bytes.is_empty() || dir.snapshot != 0 {
+            return Err(refuse::invalid(
+                "only bytes of a live file can be delegated",
+            ));
+        }
+        if !leader.open_files.has_leases(ctx.session) {
+            return Err(refuse::session(ctx.session));
+        }
+        let Some(file) = read_writable(self, leader)
+            .await?
+            .filter(|it| ctx.grantor.accepts_writes(it))
+        else {
+            return Ok(DelegateRangeResponse::default());
+        };
+        record(leader, ctx.proposer, ctx.session, dir.bucket_id).await?;
+        let granted = ctx.grantor.delegate_range(&file, &bytes).await;
+        // Only now is the size exact: no other client can change it through these bytes.
+        let inode = read_writable(self, leader).await?;
+        Ok(DelegateRangeResponse {
+            granted: granted
+                .filter(|_| inode.is_some())
+                .map(|it| byte_range(&it)),
+            inode,
+        })
+    }
+}
+
+/// Returns the file, or `None` if its bucket is the read-only target of a mirror.
+async fn read_writable(request: &DelegateRangeRequest, leader: &Leader) -> Result<Option<Inode>> {
+    let mut get = GetAttrRequest {
+        r#ref: request.r#ref.clone(),
+        bytes: None,
+    };
+    leader.open_files.refresh_location(get.r#ref.as_mut());
+    let found = leader.read_cached(move |rows| {
+        let file = inode::get_attr(&get, rows)?.inode;
+        let writable = mirror::check_writable(rows, namespace::ref_of(get.r#ref.as_ref())?.1);
+        Ok(unless_refused(writable)?.and(file))
+    });
+    found.await
+}
+
+impl Operation for ReturnDelegationRequest {
+    type Reply = ReturnDelegationResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Authenticated
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl LeaderOperation for ReturnDelegationRequest {
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        ctx.leader.waits.note_return(self.session);
+        match ctx.leader.grants.returned(self, ctx.grantor.call) {
+            true => Ok(ReturnDelegationResponse {}),
+            false => Err(refuse::invalid(
+                "too many files have unsent writes: send some, and try again",
+            )),
+        }
+    }
+}
+
+impl Operation for RecordDelegationsRequest {
+    type Reply = RecordDelegationsResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Internal
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for RecordDelegationsRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::Eviction.layout()
+    }
+
+    fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
+        let id = SessionId(self.session);
+        if let Some(mut row) = tables::SESSION.get(ctx, &id)? {
+            let buckets = &mut row.delegated_buckets.get_or_insert_default().ids;
+            buckets.retain(|bucket| !self.removed.contains(bucket));
+            buckets.extend(&self.added);
+            buckets.sort_unstable();
+            buckets.dedup();
+            ctx.put(tables::SESSION, &id, &row);
+        }
+        Ok(RecordDelegationsResponse {})
+    }
+}
+
+/// See [`Grants::record`](crate::leader::grants::Grants::record). The caller has checked the session's rights.
+pub(crate) async fn record(
+    leader: &Leader,
+    proposer: &dyn Proposer,
+    session: u64,
+    bucket: u64,
+) -> Result<()> {
+    leader
+        .grants
+        .record(session, bucket, |command| propose(proposer, command))
+        .await
+}
+
+/// Removes the buckets without delegations from the rows of the sessions.
+pub(crate) async fn clear_records(leader: &Leader, proposer: &dyn Proposer) -> Result<()> {
+    let may_list = leader.common_layout().has(Feature::Eviction);
+    leader
+        .grants
+        .clear_records(may_list, |command| propose(proposer, command))
+        .await
+}
+
+async fn propose(proposer: &dyn Proposer, command: RecordDelegationsRequest) -> Result<()> {
+    proposer
+        .propose_without_revocation(internal_request(Body::RecordDelegations(command)))
+        .await
+}

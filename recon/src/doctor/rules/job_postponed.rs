@@ -1,0 +1,40 @@
+//! A mount holds up a background job of the OM.
+
+use super::{evict, why_not_returned};
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Warning;
+
+/// Returns the problem and the effect for the name of one of the OM's own requests.
+fn describe(job: &str) -> (String, &'static str) {
+    let work = match job {
+        "TakeScheduledSnapshots" => {
+            return (
+                "scheduled snapshots go without the unsent changes of a mount".to_owned(),
+                "they have only the committed data. Jobs evict no client",
+            );
+        }
+        "ApplyLifecycle" => "lifecycle rules",
+        "AdvanceRestore" => "a restore or a clone",
+        "DeleteKeyRequest" => "the emptying of the trash",
+        other => other,
+    };
+    (
+        format!("the OM postpones {work}"),
+        "the work waits until the mount has sent its changes. Jobs evict no client",
+    )
+}
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for mount in seen.om().into_iter().flat_map(|om| &om.mounts) {
+        findings.extend(mount.postponed_jobs.iter().map(|job| {
+            let (problem, effect) = describe(job);
+            Finding::new(Warning, problem)
+                .cause(why_not_returned(seen, mount.session))
+                .effect(effect)
+                .command(evict(mount.session))
+        }));
+    }
+    findings
+}

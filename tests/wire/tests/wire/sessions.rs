@@ -1,0 +1,148 @@
+//! The requests of a mount's session: the right to a delegation, and the end of the session.
+
+use ozone_proto::namespace::{
+    ByteRange, CloseSessionRequest, DelegateRangeRequest, Inode, InodeKind, Recall,
+    RenewLeasesRequest, ReturnDelegationRequest,
+};
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::om_response::Body as Reply;
+use ozone_proto::om::{OmResponse, Status};
+
+use crate::secure::{self, TIMEOUT, UNPRIVILEGED_USER, User, create_request};
+
+/// A session that behaves like that of a mount.
+struct Mount {
+    user: User,
+    session: u64,
+    /// The last notice that it has received.
+    seen: u64,
+}
+
+impl Mount {
+    async fn open(user: User) -> Self {
+        let mut mount = Self {
+            session: user.open_session().await,
+            user,
+            seen: 0,
+        };
+        // The second renewal acknowledges the cache reset of the first.
+        mount.renew().await;
+        mount.renew().await;
+        mount
+    }
+
+    async fn call(&self, body: Body) -> OmResponse {
+        let mut request = self.user.request(Some(body));
+        request.context.as_mut().unwrap().session = Some(self.session);
+        self.user.send(request).await
+    }
+
+    async fn renew(&mut self) -> Vec<Recall> {
+        let request = RenewLeasesRequest {
+            session: self.session,
+            acked_seq: self.seen,
+            ..Default::default()
+        };
+        let reply = self.call(Body::RenewLeases(request)).await;
+        let Some(Reply::RenewLeases(renewed)) = reply.body else {
+            panic!("{reply:?}")
+        };
+        self.seen = renewed.seq;
+        renewed.recalls
+    }
+
+    /// Renews the leases, and returns the number of a recall of `file`.
+    async fn recall_of(&mut self, file: &Inode) -> Option<u64> {
+        let recalls = self.renew().await;
+        let found = recalls.iter().find(|it| it.object_ids.contains(&id(file)));
+        found.map(|recall| recall.number)
+    }
+
+    async fn ask_for(&self, file: &Inode) -> OmResponse {
+        let request = DelegateRangeRequest {
+            r#ref: file.r#ref.clone(),
+            bytes: Some(ByteRange {
+                offset: 0,
+                length: 10,
+            }),
+        };
+        self.call(Body::DelegateRange(request)).await
+    }
+
+    /// Asks until the OM grants the delegation.
+    async fn acquire(&self, file: &Inode) {
+        let asking = async {
+            loop {
+                let reply = self.ask_for(file).await;
+                let Some(Reply::DelegateRange(answer)) = &reply.body else {
+                    panic!("{reply:?}")
+                };
+                if answer.granted.is_some() {
+                    return;
+                }
+            }
+        };
+        let granted = tokio::time::timeout(TIMEOUT, asking).await;
+        granted.expect("a delegation");
+    }
+}
+
+fn id(file: &Inode) -> u64 {
+    file.row.as_ref().unwrap().object_id
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn only_a_caller_that_may_write_gets_a_range_or_recalls_one() {
+    let cluster = secure::start_with(0, true, "");
+    let mut holder = Mount::open(User::new(&cluster, "root")).await;
+    let rival = Mount::open(User::new(&cluster, UNPRIVILEGED_USER)).await;
+    let tree = holder.user.bucket("tree").await;
+    // On a busy machine, the OM may recall the delegation because it is idle.
+    for attempt in 0.. {
+        assert!(attempt < 5, "a refused request recalls the delegation");
+        let name = format!("read-only-{attempt}");
+        let file = holder.user.create(tree, &name, 0o644).await;
+        holder.acquire(&file).await;
+        let refused = rival.ask_for(&file).await;
+        assert_eq!(refused.status(), Status::PermissionDenied, "{refused:?}");
+        if holder.recall_of(&file).await.is_none() {
+            break;
+        }
+    }
+
+    let file = holder.user.create(tree, "writable", 0o666).await;
+    holder.acquire(&file).await;
+    let give_way = async {
+        let number = loop {
+            if let Some(number) = holder.recall_of(&file).await {
+                break number;
+            }
+        };
+        let request = ReturnDelegationRequest {
+            session: holder.session,
+            number,
+            object_ids: vec![id(&file)],
+            unsent: None,
+        };
+        holder.call(Body::ReturnDelegation(request)).await.status()
+    };
+    let ((), returned) = tokio::join!(rival.acquire(&file), give_way);
+    assert_eq!(returned, Status::Ok);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_command_of_an_ended_session_is_refused() {
+    let cluster = secure::start(0);
+    let mount = Mount::open(User::new(&cluster, "root")).await;
+    let tree = mount.user.bucket("tree").await;
+    let mkdir = |name| Body::Create(create_request(tree, name, InodeKind::Directory, 0o755));
+    assert_eq!(mount.call(mkdir("early")).await.status(), Status::Ok);
+    let close = CloseSessionRequest {
+        session: mount.session,
+        ..Default::default()
+    };
+    mount.user.succeed(Body::CloseSession(close)).await;
+    let late = mount.call(mkdir("late")).await;
+    assert_eq!(late.status(), Status::SessionExpired, "{late:?}");
+    assert_eq!(mount.user.lookup(tree, "late").await, None);
+}
