@@ -278,6 +278,8 @@ impl DataWriter {
         let file = self.handles.file(write.handle)?;
         self.check_writable(&file, write)
             .inspect_err(|_| file.inode.note_refused_write())?;
+        file.inode
+            .kernel_grew(write.offset.saturating_add(write.length as u64));
         Ok(file)
     }
 

@@ -83,7 +83,7 @@ impl Filesystem for Fuse {
         let work = async move {
             // Only reads and seeks name a handle.
             match fh {
-                Some(_) => vfs.attributes_for_read(ino.0).await,
+                Some(handle) => vfs.attributes_for_read(ino.0, handle.0).await,
                 None => vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await,
             }
         };

@@ -170,10 +170,13 @@ impl Entries {
     pub(crate) fn attr_reply(&self, inode: &Inode) -> AttrReply {
         let dirty = inode.has_unqueued_data();
         inode.mark_size_reported();
+        let valid = self.valid(!dirty && inode.lease_to_kernel() && !inode.is_resizing());
+        let attr = inode.attr();
+        inode.set_likely_kernel_size(attr.size);
         AttrReply {
-            valid: self.valid(!dirty && inode.lease_to_kernel() && !inode.is_resizing()),
+            valid,
             entry_valid: self.ttl,
-            attr: inode.attr(),
+            attr,
         }
     }
 

@@ -164,10 +164,18 @@ impl Vfs {
         Ok(AttrReply::new(attrs.attr, Duration::ZERO))
     }
 
-    /// The attributes for a read or a seek, which then uses the kernel's size of the file.
-    pub(crate) async fn attributes_for_read(&self, node: u64) -> Result<AttrReply> {
-        let attrs = self.attributes_of(node, |ino| self.get_attr(ino)).await?;
+    /// The attributes for a read or a seek through `handle`, which then uses the kernel's size of the file.
+    pub(crate) async fn attributes_for_read(&self, node: u64, handle: u64) -> Result<AttrReply> {
         let inode = self.inodes.peek(self.ino(node));
+        let known = inode.as_ref().map_or(0, |inode| inode.likely_kernel_size());
+        let attrs = self.attributes_of(node, |ino| self.get_attr(ino)).await;
+        if let Ok(file) = self.handles.file(handle) {
+            // The kernel sends no read for a file that has lost all its bytes.
+            file.check_not_evicted()?;
+        }
+        let attrs = attrs?;
+        // Only this reply can lower the kernel's size, and a notification would make the kernel discard it.
+        let inode = inode.filter(|_| attrs.attr.size >= known);
         if let Some(inode) = inode.filter(|inode| inode.unraised_size().is_some()) {
             let raised = async {
                 self.invalidator.raise_size(&inode).await;

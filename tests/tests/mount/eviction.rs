@@ -3,6 +3,7 @@
 //! Descriptors and waiting calls belong to other processes, so that the test itself never waits for the paused mount.
 
 use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -191,6 +192,8 @@ fn an_evicted_mount_drops_all_unsent_changes_and_serves_new_work() {
         fs::write(there.join("created"), bytes(1, UPLOAD)).unwrap();
         fs::rename(there.join("moved"), there.join("target")).unwrap();
         fs::remove_file(there.join("removed")).unwrap();
+        let unborn = File::create_new(there.join("open")).unwrap();
+        unborn.write_all_at(b"lost", 0).unwrap();
 
         let paused = Paused::new(two.second.pid());
         if wanted.eval("read()") != "old" || state(&here) != before {
@@ -208,6 +211,7 @@ fn an_evicted_mount_drops_all_unsent_changes_and_serves_new_work() {
                 assert_eq!(writer.eval(call), "EIO", "{call}");
             }
         }
+        assert!(unborn.read_at(&mut [0; 4], 0).is_err());
         assert!(state(&there) == before && state(&here) == before);
         write_durably(&there.join("wanted"), b"new").unwrap();
         assert_eq!(writers[0].eval("write('bad')"), "EIO");

@@ -132,6 +132,7 @@ struct InodeState {
     old_pages_until: Duration,
     /// The largest size that the kernel may still have after truncations by other clients.
     size_before_shrink: u64,
+    likely_kernel_size: u64,
     /// The lease generation under which the row is cached; 0 for none.
     leased: u64,
     /// Epoch of the last invalidation. Replies to earlier requests grant no lease.
@@ -195,6 +196,7 @@ impl Inode {
             resized: None,
             old_pages_until: Duration::ZERO,
             size_before_shrink: 0,
+            likely_kernel_size: 0,
             leased: 0,
             invalidated_at: 0,
             queued_changes: 0,

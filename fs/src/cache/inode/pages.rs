@@ -78,6 +78,21 @@ impl Inode {
         state.reported_version = state.row.data_version;
     }
 
+    pub(crate) fn set_likely_kernel_size(&self, size: u64) {
+        self.state.lock().likely_kernel_size = size;
+    }
+
+    /// The kernel's size of the file, unless it has discarded a reply.
+    pub(crate) fn likely_kernel_size(&self) -> u64 {
+        self.state.lock().likely_kernel_size
+    }
+
+    /// Records that the kernel's size of the file is at least `size`.
+    pub(crate) fn kernel_grew(&self, size: u64) {
+        let mut state = self.state.lock();
+        state.likely_kernel_size = state.likely_kernel_size.max(size);
+    }
+
     /// Whether another client has written since the kernel last received the file's size.
     pub(crate) fn has_unreported_size(&self) -> bool {
         let state = self.state.lock();
@@ -107,7 +122,8 @@ impl Inode {
 
     /// Records that the kernel's size of the file is at most `size`.
     pub(crate) fn kernel_shrank(&self, size: u64) {
-        self.state.lock().size_before_shrink = size;
+        let mut state = self.state.lock();
+        (state.size_before_shrink, state.likely_kernel_size) = (size, size);
     }
 
     /// Records that another client has resized the file while the kernel assumes `kernel_size`.

@@ -47,6 +47,7 @@ impl Invalidator {
             () = self.clock.sleep(INVALIDATION_TIMEOUT) => false,
         };
         inode.data().end.lock().raised = (is_done && bytes == size.bytes).then_some(size);
+        inode.kernel_grew(bytes);
         drop(no_truncation);
         if inode.attr().size < bytes {
             // Another client has truncated the file meanwhile.

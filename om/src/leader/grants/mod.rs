@@ -80,7 +80,7 @@ pub enum Notice {
 
 /// The grants of one session.
 pub(crate) struct Held {
-    /// Time since its leases were last extended.
+    /// Time since its leases were last extended; `Duration::MAX` if this leader has never done that.
     pub(crate) age: Duration,
     pub(crate) inodes: usize,
     /// The buckets in which it has delegations.
@@ -289,15 +289,16 @@ impl Grants {
         self.notify(session, recall);
     }
 
-    /// Returns `None` if the session has not renewed its leases at this leader.
-    pub(crate) fn held_by(&self, session: u64) -> Option<Held> {
-        let holder = self.holder(session)?;
+    pub(crate) fn held_by(&self, session: u64) -> Held {
+        let renewed = self.holder(session).map(|holder| holder.renewed());
         let table = self.table.lock();
-        Some(Held {
-            age: self.clock.monotonic().saturating_sub(holder.renewed()),
+        Held {
+            age: renewed.map_or(Duration::MAX, |it| {
+                self.clock.monotonic().saturating_sub(it)
+            }),
             inodes: table.objects_of(session).len(),
             buckets: table.buckets_of(session),
-        })
+        }
     }
 
     /// Returns the ids of up to `limit` inodes in which the session may have buffered changes. Buckets come last.

@@ -289,3 +289,10 @@ async fn the_grace_period_lasts_while_a_session_drops_its_cache() {
     renew(&grants, &clock, 7, renewal.seq).await;
     assert!(poll!(&mut reading).is_ready());
 }
+
+#[test]
+fn a_new_leader_reports_the_buckets_of_a_mount_that_it_has_not_heard_from() {
+    let (_, grants) = grants();
+    take_over(&grants, &[7], Some(&[5]));
+    assert_eq!(grants.held_by(7).buckets, [5]);
+}

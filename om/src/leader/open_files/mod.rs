@@ -19,6 +19,8 @@ struct SessionState {
     is_dormant: bool,
     /// Whether the session opens files only to download them. It expects no later writes, and is never resumed.
     only_downloads: bool,
+    /// Whether it is from before a restore, so that its client can never use it again.
+    is_stale: bool,
     /// The version of its last heartbeat, or 0.
     protocol: u32,
 }
@@ -97,6 +99,7 @@ impl OpenFiles {
                     announced: false,
                     is_dormant: false,
                     only_downloads: false,
+                    is_stale: false,
                     protocol: 0,
                 },
             );
@@ -113,6 +116,7 @@ impl OpenFiles {
                 announced: true,
                 is_dormant: false,
                 only_downloads: false,
+                is_stale: false,
                 protocol: 0,
             },
         );
@@ -138,6 +142,17 @@ impl OpenFiles {
         self.sessions
             .get(&session)
             .is_some_and(|state| !state.only_downloads)
+    }
+
+    /// Records that a new epoch makes the positions of all present clients stale.
+    pub(crate) fn mark_all_stale(&self) {
+        self.sessions
+            .iter_mut()
+            .for_each(|mut it| it.is_stale = true);
+    }
+
+    pub(crate) fn is_stale(&self, session: u64) -> bool {
+        self.sessions.get(&session).is_some_and(|it| it.is_stale)
     }
 
     pub(crate) fn has_announced(&self, session: u64) -> bool {

@@ -41,8 +41,8 @@ pub(crate) fn mount_reports(leader: &Leader, rows: &impl Rows) -> Result<Vec<Mou
             continue;
         };
         let held = leader.grants.held_by(session.id);
-        let silent = held.as_ref().map_or(silence, |held| held.age.min(silence));
-        let buckets = held.iter().flat_map(|held| &held.buckets).take(MAX_BUCKETS);
+        let silent = held.age.min(silence);
+        let buckets = held.buckets.iter().take(MAX_BUCKETS);
         mounts.push(MountReport {
             session: session.id,
             protocol: leader.open_files.protocol(session.id),
@@ -50,7 +50,7 @@ pub(crate) fn mount_reports(leader: &Leader, rows: &impl Rows) -> Result<Vec<Mou
             buckets: buckets
                 .map(|bucket| Place::Object(*bucket).path(rows))
                 .collect(),
-            leases: held.map_or(0, |held| held.inodes as u64),
+            leases: held.inodes as u64,
             locks: session.locks,
             postponed_jobs: leader.waits.postponed_by(session.id, now),
             description: session.description,

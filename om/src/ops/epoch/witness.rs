@@ -154,6 +154,8 @@ impl<'a> Witness<'a> {
         known: &mut Witnessed,
     ) -> Result<()> {
         let request = internal_request(Body::BeginEpoch(BeginEpochRequest { lost }));
+        // First, so that no session of the new epoch is among them.
+        self.leader.open_files.mark_all_stale();
         self.proposer.propose_without_revocation(request).await?;
         (known.awaits_epoch, known.began_epoch) = (false, true);
         tracing::warn!(

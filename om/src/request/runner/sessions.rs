@@ -13,7 +13,8 @@ use crate::ops::session::orphans::Orphans;
 use crate::ops::session::{delegations, lifecycle};
 
 impl Runner {
-    /// Ends the silent sessions of gateways and commands. That of a mount ends for a rival, or after `retention`.
+    /// Ends the silent sessions of gateways and commands, and those from before a restore. That of a mount
+    /// ends for a rival, or after `retention`.
     pub async fn expire_sessions(&self, retention: Duration) -> Result<()> {
         let (leader, open_files) = (&*self.leader, &self.leader.open_files);
         for session in leader.take_evictions() {
@@ -24,7 +25,7 @@ impl Runner {
             leader.now(),
             lease.min(retention).min(leader.eviction_timeout),
         ) {
-            if !open_files.has_leases(session) {
+            if !open_files.has_leases(session) || open_files.is_stale(session) {
                 if silence > lease {
                     self.expire(session).await?;
                 }

@@ -56,7 +56,10 @@ impl FileIo {
         match (outcome, to.length - rest.length) {
             (Err(_), 0) if is_refused => Err(Errno::EOPNOTSUPP.into()),
             (Err(error), 0) => Err(error),
-            (_, copied) => Ok(copied),
+            (_, copied) => {
+                inode.kernel_grew(to.offset + copied);
+                Ok(copied)
+            }
         }
     }
 

@@ -53,6 +53,9 @@ impl FileIo {
         if caller.uid != 0 {
             self.attributes.kill_privileges(caller, &file.inode).await?;
         }
+        if grows {
+            file.inode.kernel_grew(end);
+        }
         let hole = ByteRange {
             offset: range.offset,
             length: range.length,
