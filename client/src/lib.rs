@@ -97,6 +97,14 @@ impl Client {
         Self::assemble(self.config.clone(), namespace, data, self.session.clone())
     }
 
+    /// Returns a client for periodic work, which evicts no mount. Its snapshots go without the unsent changes of a silent
+    /// one, and its other requests for those changes time out.
+    pub fn in_background(&self) -> Self {
+        let mut claims = self.namespace.om().claims().clone();
+        claims.background = true;
+        self.with_claims(self.caller(), claims)
+    }
+
     /// Returns a client that reads blocks through `store`, and shares the connections and the session.
     pub fn with_page_store(&self, store: Arc<dyn data::PageStore>) -> Self {
         let data = self.data.with_page_store(store);

@@ -148,7 +148,10 @@ async fn dispatch<E: From<MirrorError>>(
             every,
             options,
         } => {
-            let source = open(&ends.from, ends.from_conf.as_deref()).await?;
+            let mut source = open(&ends.from, ends.from_conf.as_deref()).await?;
+            if every.is_some() {
+                source.client = source.client.in_background();
+            }
             let target = match is_store(&ends.to) {
                 true => None,
                 false => Some(open(&ends.to, ends.to_conf.as_deref()).await?),

@@ -50,6 +50,8 @@ pub struct Claims {
     pub kernel_checked: bool,
     /// The caller asks to override governance retention. The OM checks its right.
     pub bypass_governance: bool,
+    /// The caller does periodic work, which gives way to a silent mount instead of evicting it.
+    pub background: bool,
     /// The caller has not authenticated.
     pub anonymous: bool,
     /// The encryption of new keys, and the keys of a customer.
@@ -196,6 +198,7 @@ impl OmClient {
     pub(crate) fn as_process(&self) -> Self {
         let claims = Claims {
             kernel_checked: self.claims.kernel_checked,
+            background: self.claims.background,
             ..Claims::default()
         };
         Self {
@@ -333,6 +336,7 @@ impl OmClient {
             groups: caller.groups.clone(),
             session,
             follower_read: None,
+            background: self.claims.background.then_some(true),
             bypass_governance: self.claims.bypass_governance.then_some(true),
             subtree: None,
             keys: self.claims.keys.clone(),

@@ -50,7 +50,8 @@ impl Leader {
             .collect()
     }
 
-    fn is_overdue(&self, session: u64) -> bool {
+    /// Whether a rival would evict the session now.
+    pub(crate) fn is_overdue(&self, session: u64) -> bool {
         let silence = self.open_files.silence(session, self.now());
         silence.is_some_and(|it| it >= self.eviction_timeout) && self.open_files.has_leases(session)
     }

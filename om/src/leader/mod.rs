@@ -151,8 +151,12 @@ impl Leader {
         leader.grants.take_over(&Vec::from_iter(caching), since);
         let clients = sessions.iter().map(|row| (row.id, row.client_id.clone()));
         leader.open_files.reset(clients, leader.now());
-        for session in sessions.iter().filter(|session| session.without_leases) {
-            leader.open_files.set_only_downloads(session.id);
+        for session in &sessions {
+            let dormancy = Duration::from_millis(session.dormant_ms);
+            leader.open_files.inherit_dormancy(session.id, dormancy);
+            if session.without_leases {
+                leader.open_files.set_only_downloads(session.id);
+            }
         }
         Ok(leader)
     }

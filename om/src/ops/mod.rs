@@ -90,7 +90,7 @@ registry! {
         PutKey => PutKey,
         PutObjectTaggingRequest => PutObjectTaggingResponse,
         Receive => Receive,
-        RecordDelegations => RecordDelegations,
+        UpdateSession => UpdateSession,
         ReclaimSnapshot => ReclaimSnapshot,
         ReleaseBlocks => ReleaseBlocks,
         ReleaseSnapshot => ReleaseSnapshot,

@@ -50,6 +50,7 @@ pub(crate) fn retain(apply: &mut Apply<'_>, session: u64, orphans: &[u64]) -> Re
         created_ms: apply.time_ms(),
         locks: 0,
         delegated_buckets: None,
+        dormant_ms: 0,
         ..row
     };
     apply.put(tables::RETAINED_SESSION, &SessionId(id), &row);

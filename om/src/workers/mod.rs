@@ -102,7 +102,9 @@ impl Worker for SessionWatch {
         if before.is_none_or(|before| now.saturating_sub(before) > PAUSE_THRESHOLD) {
             leader.open_files.keep_all_alive(now);
         }
-        self.runner.expire_sessions(self.retention).await?;
+        self.runner
+            .expire_sessions(self.retention, SESSION_CHECK_INTERVAL)
+            .await?;
         Ok(Next::After(SESSION_CHECK_INTERVAL))
     }
 }

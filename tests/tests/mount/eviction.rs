@@ -226,6 +226,37 @@ fn an_evicted_mount_drops_all_unsent_changes_and_serves_new_work() {
     });
 }
 
+#[test]
+fn an_exceeded_quota_evicts_no_mount_that_writes_under_another() {
+    let two = TwoMounts::start(EVICTION_TIMEOUT);
+    for name in ["alice", "bob"] {
+        fs::create_dir(two.here.join(name)).unwrap();
+        two.cluster.sh(&format!(
+            "key setquota vol/bucket/{name} --space-quota 30MB"
+        ));
+    }
+    let bob = Program::at(&two.here.join("bob/file"));
+    let alice = open_old(&two.there.join("alice/file"));
+    wait_for(TIMEOUT, || {
+        alice.run("os.write(fd, bytes(4096)) and None");
+        let has_reserved = two.cluster.om_requests("ReserveQuota") > 0;
+        has_reserved
+            .then_some(())
+            .ok_or("no reservation".to_owned())
+    });
+    bob.run("start()");
+    let paused = Paused::new(two.second.pid());
+    outlast(BEYOND_EVICTION, || {
+        assert_eq!(
+            bob.eval("[os.write(fd, bytes(1 << 19)) for _ in range(99)]"),
+            "EDQUOT"
+        );
+    });
+    drop(paused);
+    assert!(!two.cluster.log().contains(EVICTION_MESSAGE));
+    alice.run("os.fsync(fd)");
+}
+
 fn configure(eviction_timeout: Duration, properties: &[(&'static str, &'static str)]) -> Daemons {
     let mut cluster = Daemons::new(DaemonOptions {
         properties: properties.to_vec(),

@@ -29,7 +29,8 @@ use std::time::Duration;
 use dashmap::DashMap;
 use futures::future::join_all;
 use ozone_common::clock::Clock;
-use ozone_model::grants::{Caps, Intent};
+use ozone_model::RangeSet;
+use ozone_model::grants::{Caps, Intent, conflicts};
 use ozone_proto::namespace::{
     Change, RenewLeasesRequest, RenewLeasesResponse, ReturnDelegationRequest, SessionRow,
 };
@@ -352,9 +353,7 @@ impl Grants {
     /// Grants `session` leases on `objects`, which were read after `read_stamp`. Returns whether it has got them all.
     pub fn lease(&self, session: u64, read_stamp: ReadStamp, objects: &[u64]) -> bool {
         let found = self.lease_each(session, read_stamp, objects);
-        found
-            .iter()
-            .all(|it| it.is_some_and(|foreign| !foreign.intersects(Caps::BUFFER)))
+        found.iter().all(|it| it.is_some_and(permits_lease))
     }
 
     /// Registers the session as a holder of `objects`, and returns for each the capabilities of other sessions that exclude
@@ -383,7 +382,7 @@ impl Grants {
             let foreign = table.foreign(*object, session, &Intent::OpenLocally);
             // Checked after registering: a change that missed the new holder is still in flight, or already counted.
             let is_known =
-                foreign.intersects(Caps::BUFFER) || self.is_unchanged(*object, session, read_stamp);
+                !permits_lease(foreign) || self.is_unchanged(*object, session, read_stamp);
             (is_open && may_cache && is_known).then_some(foreign)
         };
         objects.iter().map(lease).collect()
@@ -469,6 +468,11 @@ impl Grants {
     pub(crate) async fn wait_grace_period(&self, session: u64) {
         self.grace.wait_for_leases(session, &*self.clock).await;
     }
+}
+
+/// Whether a session may get a lease while others hold `foreign`.
+fn permits_lease(foreign: Caps) -> bool {
+    conflicts(foreign, &RangeSet::default(), &Intent::Cache).is_empty()
 }
 
 #[cfg(test)]

@@ -118,8 +118,7 @@ impl Grants {
         let objects: Vec<u64> = reply.inode_ids().chain(reply.directory).collect();
         let found = self.lease_each(session, read_stamp, &objects);
         // A file that another session writes has no lease, and does not keep the names from having theirs.
-        let is_leased =
-            |foreign: &Option<Caps>| foreign.is_some_and(|it| !it.intersects(Caps::BUFFER));
+        let is_leased = |foreign: &Option<Caps>| foreign.is_some_and(super::permits_lease);
         let is_whole = found.iter().all(Option::is_some)
             && (reply.directory.is_none() || found.last().is_some_and(is_leased));
         for (inode, foreign) in reply.inodes.into_iter().zip(&found) {

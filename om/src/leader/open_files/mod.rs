@@ -10,6 +10,7 @@ use bytes::Bytes;
 use dashmap::DashMap;
 use ozone_proto::namespace::{DirRef, InodeRef};
 
+#[derive(Default)]
 struct SessionState {
     /// Id of the client that opened the session.
     client: Bytes,
@@ -17,6 +18,9 @@ struct SessionState {
     announced: bool,
     /// Whether it has been silent for so long that it counts only for the files that it is known to have open.
     is_dormant: bool,
+    /// How long it has been dormant since its last keepalive, under all leaders, and the value in its row.
+    dormancy: Duration,
+    recorded_dormancy: Duration,
     /// Whether the session opens files only to download them. It expects no later writes, and is never resumed.
     only_downloads: bool,
     /// Whether it is from before a restore, so that its client can never use it again.
@@ -96,11 +100,7 @@ impl OpenFiles {
                 SessionState {
                     client,
                     last_seen: now,
-                    announced: false,
-                    is_dormant: false,
-                    only_downloads: false,
-                    is_stale: false,
-                    protocol: 0,
+                    ..Default::default()
                 },
             );
         }
@@ -114,10 +114,7 @@ impl OpenFiles {
                 client,
                 last_seen: now,
                 announced: true,
-                is_dormant: false,
-                only_downloads: false,
-                is_stale: false,
-                protocol: 0,
+                ..Default::default()
             },
         );
     }
@@ -165,6 +162,35 @@ impl OpenFiles {
     pub(crate) fn set_dormant(&self, session: u64) -> bool {
         let state = self.sessions.get_mut(&session);
         state.is_some_and(|mut state| !std::mem::replace(&mut state.is_dormant, true))
+    }
+
+    /// Continues the count of earlier leaders.
+    pub(crate) fn inherit_dormancy(&self, session: u64, recorded: Duration) {
+        if let Some(mut state) = self.sessions.get_mut(&session) {
+            (state.dormancy, state.recorded_dormancy) = (recorded, recorded);
+        }
+    }
+
+    /// Adds `time` to the dormancy of the session if it is dormant, and returns the total.
+    pub(crate) fn add_dormancy(&self, session: u64, time: Duration) -> Duration {
+        let state = self.sessions.get_mut(&session).filter(|it| it.is_dormant);
+        state.map_or(Duration::ZERO, |mut state| {
+            state.dormancy += time;
+            state.dormancy
+        })
+    }
+
+    /// Returns each session whose dormancy has ended or grown by `step`, with the new value for its row.
+    pub(crate) fn take_dormancies(&self, step: Duration) -> Vec<(u64, Duration)> {
+        let mut due = Vec::new();
+        for mut state in self.sessions.iter_mut() {
+            let recorded = state.recorded_dormancy;
+            if state.dormancy < recorded || state.dormancy - recorded > step {
+                state.recorded_dormancy = state.dormancy;
+                due.push((*state.key(), state.dormancy));
+            }
+        }
+        due
     }
 
     /// Copies the open files of an expiring session to its successor.
@@ -259,7 +285,7 @@ impl OpenFiles {
     /// Records a keepalive. Returns whether the session must announce its open files, or `None` if it is unknown.
     pub fn keep_alive(&self, session: u64, now: Duration) -> Option<bool> {
         let mut state = self.sessions.get_mut(&session)?;
-        (state.last_seen, state.is_dormant) = (now, false);
+        (state.last_seen, state.is_dormant, state.dormancy) = (now, false, Duration::ZERO);
         Some(!state.announced)
     }
 

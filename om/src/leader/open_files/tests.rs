@@ -175,3 +175,19 @@ fn a_refused_open_undoes_only_its_own_hold() {
     drop(begin());
     assert!(opens.has_open(7, 42) && opens.attempts.is_empty());
 }
+
+#[test]
+fn dormancy_continues_under_a_new_leader_and_ends_with_a_keepalive() {
+    let (opens, hour) = (OpenFiles::default(), Duration::from_secs(3600));
+    opens.reset([(7, Bytes::from_static(CLIENT))], NOW);
+    opens.inherit_dormancy(7, hour * 5);
+    let early = opens.add_dormancy(7, hour);
+    assert!(early.is_zero(), "it has had no time to find this leader");
+    opens.set_dormant(7);
+    opens.keep_all_alive(NOW);
+    assert_eq!(opens.add_dormancy(7, hour), hour * 6);
+    assert_eq!(opens.take_dormancies(hour * 2), []);
+    assert_eq!(opens.take_dormancies(hour / 2), [(7, hour * 6)]);
+    opens.keep_alive(7, NOW);
+    assert_eq!(opens.take_dormancies(hour), [(7, Duration::ZERO)]);
+}

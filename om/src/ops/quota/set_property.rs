@@ -260,6 +260,8 @@ impl Operation for SetDirectoryQuotaRequest {
 
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::Key(&self.volume, &self.bucket, &self.key));
+        // Recalls all buffered writes, which have no reservation under the new quota.
+        visit(Target::Bucket(&self.volume, &self.bucket));
     }
 
     fn row_bound(&self) -> RowBound {

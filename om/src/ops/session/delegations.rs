@@ -1,10 +1,10 @@
-//! DelegateRange, ReturnDelegation and RecordDelegations (docs/adr/0068).
+//! DelegateRange, ReturnDelegation and UpdateSession (docs/adr/0068).
 
 use ozone_common::ids::SessionId;
 use ozone_model::grants::{byte_range, bytes_of};
 use ozone_proto::namespace::{
-    DelegateRangeRequest, DelegateRangeResponse, GetAttrRequest, Inode, RecordDelegationsRequest,
-    RecordDelegationsResponse, ReturnDelegationRequest, ReturnDelegationResponse,
+    DelegateRangeRequest, DelegateRangeResponse, GetAttrRequest, Inode, ReturnDelegationRequest,
+    ReturnDelegationResponse, UpdateSessionRequest, UpdateSessionResponse,
 };
 use ozone_proto::om::om_request::Body;
 
@@ -117,8 +117,8 @@ impl LeaderOperation for ReturnDelegationRequest {
     }
 }
 
-impl Operation for RecordDelegationsRequest {
-    type Reply = RecordDelegationsResponse;
+impl Operation for UpdateSessionRequest {
+    type Reply = UpdateSessionResponse;
 
     fn access(&self) -> Access<'_> {
         Access::Internal
@@ -131,7 +131,7 @@ impl Operation for RecordDelegationsRequest {
     }
 }
 
-impl WriteOperation for RecordDelegationsRequest {
+impl WriteOperation for UpdateSessionRequest {
     fn space(&self) -> Space {
         Space::Frees
     }
@@ -143,14 +143,18 @@ impl WriteOperation for RecordDelegationsRequest {
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         let id = SessionId(self.session);
         if let Some(mut row) = tables::SESSION.get(ctx, &id)? {
-            let buckets = &mut row.delegated_buckets.get_or_insert_default().ids;
-            buckets.retain(|bucket| !self.removed.contains(bucket));
-            buckets.extend(&self.added);
-            buckets.sort_unstable();
-            buckets.dedup();
+            if let Some(dormant_ms) = self.dormant_ms {
+                row.dormant_ms = dormant_ms;
+            } else {
+                let buckets = &mut row.delegated_buckets.get_or_insert_default().ids;
+                buckets.retain(|bucket| !self.removed.contains(bucket));
+                buckets.extend(&self.added);
+                buckets.sort_unstable();
+                buckets.dedup();
+            }
             ctx.put(tables::SESSION, &id, &row);
         }
-        Ok(RecordDelegationsResponse {})
+        Ok(UpdateSessionResponse {})
     }
 }
 
@@ -176,8 +180,8 @@ pub(crate) async fn clear_records(leader: &Leader, proposer: &dyn Proposer) -> R
         .await
 }
 
-async fn propose(proposer: &dyn Proposer, command: RecordDelegationsRequest) -> Result<()> {
+pub(crate) async fn propose(proposer: &dyn Proposer, command: UpdateSessionRequest) -> Result<()> {
     proposer
-        .propose_without_revocation(internal_request(Body::RecordDelegations(command)))
+        .propose_without_revocation(internal_request(Body::UpdateSession(command)))
         .await
 }

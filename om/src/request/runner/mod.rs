@@ -211,7 +211,7 @@ impl Runner {
             else {
                 return Ok(None);
             };
-            if response.status() == Status::QuotaExceeded && request.context.is_some() {
+            if response.status() == Status::QuotaExceeded && !recall::is_job(request) {
                 Box::pin(self.note_quota_rivals(guard.buckets())).await?;
             }
             if let Some(reply) = response.body.as_mut().filter(|_| !repeated) {

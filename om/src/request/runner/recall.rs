@@ -1,31 +1,39 @@
 //! Waits until the delegations in a request's way are returned, or their holders evicted (docs/adr/0068).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_model::grants::ALL_BYTES;
+use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, Status};
 
 use crate::error::{OmError, Result};
 use crate::leader::grants::{AccessGuard, Scope};
 use crate::leader::waits::Wait;
 use crate::ops;
-use crate::ops::operation::WriteOperation;
 use crate::request::checks;
 use crate::request::runner::{Runner, client_body};
+use crate::state::principal::Principal;
 
 /// Pacing: how often a waiting request reports its holders.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Deadline of one attempt of a native client, which has sent another by then or has gone.
 const ATTEMPT_WAIT: Duration = Duration::from_secs(25);
-/// Deadlines of the OM's own jobs: for a silent holder, and for any.
+/// Deadlines of background jobs: for a silent holder, and for any.
 const JOB_SILENCE: Duration = Duration::from_secs(2);
 const JOB_WAIT: Duration = Duration::from_secs(10);
+
+/// Whether the request is the OM's own, or periodic work of a client.
+pub(super) fn is_job(request: &OmRequest) -> bool {
+    request.context.as_ref().is_none_or(|it| it.background())
+}
 
 impl Runner {
     /// Returns when no other session has a delegation that conflicts with the footprint of `guard`. A client's request
     /// never goes on without it, because it must not miss an acknowledged change.
     ///
-    /// The OM's own requests evict no one: they fail with `TIMEOUT`, or a snapshot goes without the unsent changes.
+    /// Background jobs evict no one: they fail with `TIMEOUT`, or a snapshot goes without the unsent changes.
     pub(super) async fn recall(&self, request: &OmRequest, guard: &AccessGuard<'_>) -> Result<()> {
         match guard.recall().is_empty() {
             true => Ok(()),
@@ -35,6 +43,16 @@ impl Runner {
 
     async fn await_returns(&self, request: &OmRequest, guard: &AccessGuard<'_>) -> Result<()> {
         let (leader, began) = (&*self.leader, self.leader.now());
+        let body = client_body(request)?;
+        let may_pass = is_job(request)
+            && matches!(
+                body,
+                Body::TakeScheduledSnapshots(_) | Body::CreateSnapshotRequest(_)
+            );
+        if may_pass {
+            // Once it has passed a silent mount, it can no longer recall the writes of the others.
+            guard.cover_all(&ALL_BYTES);
+        }
         loop {
             let changed = leader.grants.changed();
             let holders: BTreeMap<u64, Scope> = guard.recall().into_iter().collect();
@@ -42,14 +60,18 @@ impl Runner {
             if holders.is_empty() {
                 return Ok(());
             }
-            if request.context.is_some() {
+            if !is_job(request) {
                 if waited >= ATTEMPT_WAIT && !checks::is_from_old_client(request) {
                     let message =
                         "another client has not sent its changes yet: see `ozone client list`";
                     return Err(OmError::refused(Status::Timeout, message));
                 }
+                let evicts = holders.keys().any(|it| leader.is_overdue(*it));
+                if evicts {
+                    self.check_rival(request, body).await?;
+                }
                 for (holder, scope) in holders {
-                    if leader.note_rival(holder) || waited >= CHECK_INTERVAL {
+                    if (evicts && leader.note_rival(holder)) || waited >= CHECK_INTERVAL {
                         let wait = Wait {
                             file: if scope.object == 0 {
                                 scope.bucket
@@ -65,7 +87,9 @@ impl Runner {
                 }
             } else if waited >= JOB_WAIT || holders.keys().all(|it| self.is_silent(*it)) {
                 let postponed = self.postpone(request, holders.into_keys());
-                client_body(request)?.snapshot_step().ok_or(postponed)?;
+                if !may_pass {
+                    return Err(postponed);
+                }
                 guard.pass();
                 return Ok(());
             }
@@ -76,12 +100,26 @@ impl Runner {
         }
     }
 
+    /// Refuses a caller that would lack the right after the eviction, so that a stranger costs no mount its changes.
+    async fn check_rival(&self, request: &OmRequest, body: &Body) -> Result<()> {
+        let Some(principal) = Principal::of(request).map(Arc::new) else {
+            return Ok(());
+        };
+        match self.check_early(&principal, request, body).await {
+            // For example, the name may be among the unsent changes.
+            Err(error) if error.is_refusal() && error.status() != Status::PermissionDenied => {
+                Ok(())
+            }
+            outcome => outcome.map(drop),
+        }
+    }
+
     pub(super) fn is_silent(&self, session: u64) -> bool {
         let silence = self.leader.open_files.silence(session, self.leader.now());
         silence.is_some_and(|it| it >= JOB_SILENCE)
     }
 
-    /// Records for the doctor that a request of the OM does not wait for `holders`, and returns its error.
+    /// Records for the doctor that a job does not wait for `holders`, and returns its error.
     pub(super) fn postpone(
         &self,
         request: &OmRequest,

@@ -8,6 +8,7 @@ use ozone_proto::om::{OmRequest, OmResponse, Status};
 
 use crate::error::{Result, unless_refused};
 use crate::request::runner::Runner;
+use crate::request::runner::recall::is_job;
 use crate::state::namespace::{self, locations};
 
 /// Deadline: how long a change waits for mounts that use their reservations. A silent one is waited for, or evicted.
@@ -17,7 +18,7 @@ const POLL: Duration = Duration::from_millis(250);
 const RECALL_POLL: Duration = Duration::from_millis(30);
 
 impl Runner {
-    /// Makes a client that has exceeded a quota a rival of the sessions with reservations there. Those of uploads count
+    /// Makes a client that has exceeded a quota a rival of the sessions with uploads there. Their reservations count
     /// as used, and would otherwise outlast a dead mount by the retention time.
     pub(super) async fn note_quota_rivals(&self, buckets: &[u64]) -> Result<()> {
         let (leader, buckets) = (&self.leader, buckets.to_vec());
@@ -37,7 +38,7 @@ impl Runner {
                     .unwrap_or_default()
                     .volume();
                 if let Some(bucket) = namespace::bucket_by_id(rows, volume, BucketId(object_id))? {
-                    holders.extend(bucket.reservations().map(|it| it.session));
+                    holders.extend(bucket.uploads().map(|it| it.session));
                 }
             }
             Ok(holders)
@@ -61,7 +62,7 @@ impl Runner {
             for holder in
                 holders.filter(|it| self.leader.open_files.has_leases(*it) && self.is_silent(*it))
             {
-                if request.context.is_none() {
+                if is_job(request) {
                     return Err(self.postpone(request, [holder].into_iter()));
                 }
                 self.leader.note_rival(holder);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ozone_proto::namespace::CloseSessionRequest;
+use ozone_proto::namespace::{CloseSessionRequest, UpdateSessionRequest};
 use ozone_proto::om::om_request::Body;
 
 use super::Runner;
@@ -11,11 +11,18 @@ use crate::ops::operation::Proposer;
 use crate::ops::session::eviction::{Cause, evict};
 use crate::ops::session::orphans::Orphans;
 use crate::ops::session::{delegations, lifecycle};
+use crate::store::layout_version::Feature;
+
+/// Pacing: how often the row of a dormant session is updated during the retention time.
+const DORMANCY_RECORDS: u32 = 100;
 
 impl Runner {
     /// Ends the silent sessions of gateways and commands, and those from before a restore. That of a mount
-    /// ends for a rival, or after `retention`.
-    pub async fn expire_sessions(&self, retention: Duration) -> Result<()> {
+    /// ends for a rival, or after `retention`. The previous call was at least `interval` ago.
+    ///
+    /// A failover or a lost quorum restarts all silences. Dormancy adds up instead, or daily failovers would keep the
+    /// session of a dead host for ever.
+    pub async fn expire_sessions(&self, retention: Duration, interval: Duration) -> Result<()> {
         let (leader, open_files) = (&*self.leader, &self.leader.open_files);
         for session in leader.take_evictions() {
             unless_refused(evict(leader, self, session, Cause::Rival).await)?;
@@ -29,7 +36,7 @@ impl Runner {
                 if silence > lease {
                     self.expire(session).await?;
                 }
-            } else if silence > retention {
+            } else if silence.max(open_files.add_dormancy(session, interval)) > retention {
                 unless_refused(evict(leader, self, session, Cause::Retention).await)?;
             } else if silence > leader.eviction_timeout && open_files.set_dormant(session) {
                 // Otherwise a dead mount would keep all removed files that it had cached.
@@ -40,6 +47,16 @@ impl Runner {
                         .drop_unopened(session, orphans.of_session(session).await?)
                         .await?;
                 }
+            }
+        }
+        if leader.common_layout().has(Feature::Eviction) {
+            for (session, dormancy) in open_files.take_dormancies(retention / DORMANCY_RECORDS) {
+                let command = UpdateSessionRequest {
+                    session,
+                    dormant_ms: Some(dormancy.as_millis() as u64),
+                    ..Default::default()
+                };
+                delegations::propose(self, command).await?;
             }
         }
         delegations::clear_records(leader, self).await

@@ -1,14 +1,14 @@
-//! A mount holds up a background job of the OM.
+//! A mount holds up a background job.
 
 use super::{evict, why_not_returned};
 use crate::cluster::Observation;
 use crate::doctor::Finding;
 use crate::doctor::Severity::Warning;
 
-/// Returns the problem and the effect for the name of one of the OM's own requests.
+/// Returns the problem and the effect for the name of a job's request.
 fn describe(job: &str) -> (String, &'static str) {
     let work = match job {
-        "TakeScheduledSnapshots" => {
+        "TakeScheduledSnapshots" | "CreateSnapshotRequest" => {
             return (
                 "scheduled snapshots go without the unsent changes of a mount".to_owned(),
                 "they have only the committed data. Jobs evict no client",
@@ -16,7 +16,8 @@ fn describe(job: &str) -> (String, &'static str) {
         }
         "ApplyLifecycle" => "lifecycle rules",
         "AdvanceRestore" => "a restore or a clone",
-        "DeleteKeyRequest" => "the emptying of the trash",
+        "InfoBucketRequest" => "the rounds of a mirror",
+        "DeleteKeyRequest" | "RenameKeyRequest" => "the emptying of the trash",
         other => other,
     };
     (

@@ -5,9 +5,11 @@ use std::fs;
 use nix::errno::Errno;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use ozone_tests::cluster::{EVICTION_MESSAGE, EVICTION_TIMEOUT, Paused};
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::shell::errno;
 use ozone_tests::signal::kill;
+use ozone_tests::wait::outlast;
 
 use super::*;
 
@@ -196,6 +198,31 @@ fn a_paused_mirror_changes_nothing_after_another_has_taken_over() {
     assert!(!paused.0.wait().unwrap().success());
     assert_equal(&source, &target, "after the pause");
     assert_eq!(mirror(&cluster, RUN)["bytes"], 0);
+}
+
+#[test]
+fn a_continuous_mirror_evicts_no_silent_mount() {
+    let cluster = Cluster::start(ClusterOptions::single_replica().evicting_after(EVICTION_TIMEOUT));
+    script(&cluster.bucket("vol", "source"), "echo >first");
+    let target = cluster.mountpoint().join("vol/target");
+    let running = start_until(
+        &cluster,
+        &format!("{RUN} --every 200ms"),
+        &target.join("first"),
+        1,
+    );
+    let laptop = cluster.mount_again();
+    let dir = laptop.path().join("vol/source/dir");
+    let between_rounds = Paused::new(running.0.id());
+    std::fs::create_dir(&dir).unwrap();
+    cluster.await_delegation(&dir);
+    std::fs::write(dir.join("unsent"), "kept").unwrap();
+    let asleep = Paused::new(laptop.pid());
+    drop(between_rounds);
+    outlast(EVICTION_TIMEOUT * 2, || ());
+    drop(asleep);
+    assert!(!cluster.log().contains(EVICTION_MESSAGE));
+    await_size(&target.join("dir/unsent"), 4);
 }
 
 #[test]

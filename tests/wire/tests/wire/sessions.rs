@@ -1,12 +1,17 @@
 //! The requests of a mount's session: the right to a delegation, and the end of the session.
 
+use std::time::Duration;
+
 use ozone_proto::namespace::{
-    ByteRange, CloseSessionRequest, DelegateRangeRequest, Inode, InodeKind, Recall,
-    RenewLeasesRequest, ReturnDelegationRequest,
+    ByteRange, CloseSessionRequest, DelegateRangeRequest, Inode, InodeKind, KeepAliveRequest,
+    Recall, RenewLeasesRequest, ReturnDelegationRequest, UnsentFile, UnsentFiles,
 };
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
-use ozone_proto::om::{OmResponse, Status};
+use ozone_proto::om::{CreateSnapshotRequest, OmResponse, Status};
+use ozone_tests::cluster::{EVICTION_KEY, EVICTION_MESSAGE};
+use ozone_tests::wait::{outlast, wait_for};
+use ozone_tests::{Daemon, Daemons};
 
 use crate::secure::{self, TIMEOUT, UNPRIVILEGED_USER, User, create_request};
 
@@ -69,6 +74,14 @@ impl Mount {
         self.call(Body::DelegateRange(request)).await
     }
 
+    async fn is_evicted(&self) -> bool {
+        let request = KeepAliveRequest {
+            session: self.session,
+            ..Default::default()
+        };
+        self.call(Body::KeepAlive(request)).await.status() == Status::SessionExpired
+    }
+
     /// Asks until the OM grants the delegation.
     async fn acquire(&self, file: &Inode) {
         let asking = async {
@@ -85,6 +98,25 @@ impl Mount {
         let granted = tokio::time::timeout(TIMEOUT, asking).await;
         granted.expect("a delegation");
     }
+}
+
+/// Starts a cluster with ACLs, and a mount that holds `tree/dir/file` and then stays silent.
+async fn with_silent_holder(properties: &[(&str, &str)]) -> (Daemons, Mount, Inode) {
+    let properties = [properties, &[(EVICTION_KEY, "3s")]].concat();
+    let cluster = secure::start_with_properties(0, true, &properties);
+    cluster.succeed(&["fs", "-mkdir", "/vol/tree/dir"]);
+    let holder = Mount::open(User::new(&cluster, "root")).await;
+    let tree = holder.user.bucket("tree").await;
+    let dir = secure::dir_ref(&holder.user.lookup(tree, "dir").await.unwrap());
+    let file = holder.user.create(dir, "file", 0o644).await;
+    holder.acquire(&file).await;
+    (cluster, holder, file)
+}
+
+/// The new leader waits for each holder in its whole bucket.
+fn restart_om(cluster: &mut Daemons) {
+    cluster.kill9(Daemon::Om);
+    cluster.start_one(Daemon::Om);
 }
 
 fn id(file: &Inode) -> u64 {
@@ -145,4 +177,68 @@ async fn a_command_of_an_ended_session_is_refused() {
     let late = mount.call(mkdir("late")).await;
     assert_eq!(late.status(), Status::SessionExpired, "{late:?}");
     assert_eq!(mount.user.lookup(tree, "late").await, None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_new_directory_quota_does_not_bypass_the_writes_of_a_silent_mount() {
+    let (cluster, holder, _) = with_silent_holder(&[]).await;
+    cluster.succeed(&["sh", "key", "setquota", "vol/tree/dir", "--space-quota=1MB"]);
+    assert!(holder.is_evicted().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_caller_without_the_right_evicts_no_mount() {
+    let (mut cluster, holder, file) = with_silent_holder(&[]).await;
+    restart_om(&mut cluster);
+    let stranger = Mount::open(User::new(&cluster, UNPRIVILEGED_USER)).await;
+    assert_eq!(
+        stranger.ask_for(&file).await.status(),
+        Status::PermissionDenied
+    );
+    assert!(!holder.is_evicted().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_background_snapshot_passes_a_silent_mount_but_recalls_the_writes_of_others() {
+    let (mut cluster, silent, _) = with_silent_holder(&[]).await;
+    let mut writer = Mount::open(User::new(&cluster, "root")).await;
+    let tree = writer.user.bucket("tree").await;
+    let file = writer.user.create(tree, "written", 0o644).await;
+    writer.acquire(&file).await;
+    restart_om(&mut cluster);
+    let files = vec![UnsentFile {
+        bucket_id: tree.bucket_id,
+        object_id: id(&file),
+    }];
+    let reclaim = ReturnDelegationRequest {
+        number: writer.renew().await[0].number,
+        session: writer.session,
+        object_ids: Vec::new(),
+        unsent: Some(UnsentFiles { files }),
+    };
+    writer.user.succeed(Body::ReturnDelegation(reclaim)).await;
+
+    let snapshot = Body::CreateSnapshotRequest(CreateSnapshotRequest {
+        volume_name: Some("vol".to_owned()),
+        bucket_name: Some("tree".to_owned()),
+        ..Default::default()
+    });
+    let mut request = writer.user.request(Some(snapshot));
+    request.context.as_mut().unwrap().background = Some(true);
+    assert_eq!(writer.user.send(request).await.status(), Status::Ok);
+    assert!(!silent.is_evicted().await);
+    assert!(writer.recall_of(&file).await.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_retention_of_a_dead_mount_ends_although_no_leader_lasts_that_long() {
+    let (mut cluster, ..) = with_silent_holder(&[("ozone.om.session.retention", "12s")]).await;
+    wait_for(TIMEOUT, || {
+        outlast(Duration::from_secs(9), || ());
+        if cluster.log(Daemon::Om).contains(EVICTION_MESSAGE) {
+            return Ok(());
+        }
+        restart_om(&mut cluster);
+        Err("the session remains".to_owned())
+    });
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ozone_model::grants::NO_BYTES;
-use ozone_proto::namespace::{Change, RecordDelegationsRequest};
+use ozone_proto::namespace::{Change, UpdateSessionRequest};
 
 pub(crate) use self::files::Grantor;
 pub(super) use self::turns::Turns;
@@ -199,7 +199,7 @@ impl Grants {
         &self,
         session: u64,
         bucket: u64,
-        propose: impl FnOnce(RecordDelegationsRequest) -> F,
+        propose: impl FnOnce(UpdateSessionRequest) -> F,
     ) -> Result<()> {
         if !self.is_mount(session)
             || !self
@@ -224,7 +224,7 @@ impl Grants {
     pub(crate) async fn clear_records<F: Future<Output = Result<()>>>(
         &self,
         may_list: bool,
-        propose: impl Fn(RecordDelegationsRequest) -> F,
+        propose: impl Fn(UpdateSessionRequest) -> F,
     ) -> Result<()> {
         let _removing = self.recording.write().await;
         let commands = self

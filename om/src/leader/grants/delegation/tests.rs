@@ -360,7 +360,7 @@ async fn a_new_leader_waits_in_the_listed_buckets_and_then_only_for_the_unsent_f
 #[tokio::test]
 async fn a_bucket_is_listed_before_its_first_delegation_and_until_well_after_its_last() {
     let ((clock, grants), commands) = (grants(), parking_lot::Mutex::new(Vec::new()));
-    let propose = |command: RecordDelegationsRequest| {
+    let propose = |command: UpdateSessionRequest| {
         commands.lock().push((command.added, command.removed));
         std::future::ready(Ok(()))
     };

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ozone_proto::namespace::{RecordDelegationsRequest, SessionRow, UnsentFile};
+use ozone_proto::namespace::{SessionRow, UnsentFile, UpdateSessionRequest};
 
 use super::delegations::{IDLE_TIME, MAX_DELEGATIONS};
 use super::{Claim, Table};
@@ -109,13 +109,13 @@ impl Table {
     }
 
     /// Returns the command that must precede [`Self::add_bucket`], if any.
-    pub(crate) fn addition(&self, session: u64, bucket: u64) -> Option<RecordDelegationsRequest> {
+    pub(crate) fn addition(&self, session: u64, bucket: u64) -> Option<UpdateSessionRequest> {
         let buckets = &self.sessions.get(&session)?.buckets;
         // With all others, in case the command that began the list has failed.
-        buckets.is_listed.then(|| RecordDelegationsRequest {
+        buckets.is_listed.then(|| UpdateSessionRequest {
             session,
             added: buckets.used.keys().copied().chain([bucket]).collect(),
-            removed: Vec::new(),
+            ..Default::default()
         })
     }
 
@@ -131,7 +131,7 @@ impl Table {
         &mut self,
         may_list: bool,
         now: Duration,
-    ) -> Vec<RecordDelegationsRequest> {
+    ) -> Vec<UpdateSessionRequest> {
         let mut commands = Vec::new();
         for (session, holdings) in &mut self.sessions {
             let Buckets {
@@ -153,10 +153,11 @@ impl Table {
                 !is_idle
             });
             if may_list && (!std::mem::replace(is_listed, true) || !removed.is_empty()) {
-                commands.push(RecordDelegationsRequest {
+                commands.push(UpdateSessionRequest {
                     session: *session,
                     added: used.keys().copied().collect(),
                     removed,
+                    dormant_ms: None,
                 });
             }
         }

@@ -146,7 +146,7 @@ impl Rights {
             Body::Purge(_)
             | Body::BeginEpoch(_)
             | Body::Fence(_)
-            | Body::RecordDelegations(_)
+            | Body::UpdateSession(_)
             | Body::UpdateWriteLease(_)
             | Body::PackInline(_)
             | Body::RewriteExtents(_)
