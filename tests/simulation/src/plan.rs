@@ -37,6 +37,8 @@ choices!(Feature {
     OnlyUnlinks: 10,
     /// The same for `Replacements`, unless the plan has `OnlyUnlinks`.
     OnlyReplacements: 10,
+    /// The same for `Log` and `Strides`, which read through older descriptors, unless the plan has one of those two.
+    OnlyReaders: 10,
     Snapshots: 50,
     Versions: 50,
     Encryption: 35,

@@ -2,17 +2,47 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tracing::field::Field;
+use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::layer::{Context, Layer};
 use tracing_subscriber::prelude::*;
 
+use crate::check::{RESET_MESSAGE, RESET_TARGET};
 use crate::kernel;
 
 const DEFAULT_LEVELS: &str = "info,openraft=off";
 
 static COUNTS: Mutex<BTreeMap<&str, u64>> = Mutex::new(BTreeMap::new());
+/// Each with the name of its process.
+static RESETS: Mutex<Vec<(&str, Duration)>> = Mutex::new(Vec::new());
+
+/// Fills [`RESETS`] from the logs of mounts.
+struct ResetRecorder;
+
+impl<S: Subscriber> Layer<S> for ResetRecorder {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        if event.metadata().target() != RESET_TARGET {
+            return;
+        }
+        event.record(&mut |_: &Field, value: &dyn fmt::Debug| {
+            if format!("{value:?}") == RESET_MESSAGE {
+                RESETS.lock().push((kernel::process_name(), kernel::now()));
+            }
+        });
+    }
+}
+
+/// The times from `since` on at which the OM has demanded a cache reset of a process.
+pub(crate) fn cache_resets(process: &str, since: Duration) -> Vec<Duration> {
+    let resets = RESETS.lock();
+    let own = resets.iter().filter(|it| it.0 == process && it.1 >= since);
+    own.map(|it| it.1).collect()
+}
 
 /// Prints the logs that `OZONE_LOGLEVEL` selects, and makes a panic of any thread fail the run.
 pub(crate) fn install() {
@@ -25,7 +55,8 @@ pub(crate) fn install() {
     let logs = tracing_subscriber::fmt::layer().with_ansi(false);
     tracing_subscriber::registry()
         .with(logs.with_timer(prefix))
-        .with(levels)
+        .with(ResetRecorder)
+        .with(levels.with_target(RESET_TARGET, Level::DEBUG))
         .init();
     std::panic::set_hook(Box::new(|panic| {
         println!("{}\nFAILED: {panic}", std::backtrace::Backtrace::capture());

@@ -18,6 +18,8 @@ use crate::worker::{Worker, done};
 pub(crate) struct Root {
     pub(crate) mount: usize,
     pub(crate) path: PathBuf,
+    /// A local directory has none.
+    pub(crate) log: Option<PathBuf>,
 }
 
 /// The state that the clients of a round share.

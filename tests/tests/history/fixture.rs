@@ -104,12 +104,15 @@ impl UnderTest for Fixture {
     }
 
     fn effect(&self, faults: &[Fault]) -> Effect {
-        let of = |fault: &Fault| match (fault.victim(), fault.target()) {
-            (Some(index), _) => Effect::Kill(self.mounts[index].number),
-            (None, Target::Server(Daemon::Om) | Target::Mount(_)) => Effect::LeasesExpire,
-            (None, Target::Server(_)) => Effect::None,
-        };
-        faults.iter().map(of).max().unwrap_or(Effect::None)
+        let mut effect = Effect::default();
+        for fault in faults {
+            match (fault.victim(), fault.target()) {
+                (Some(index), _) => effect.killed = Some(index),
+                (None, Target::Mount(index)) => effect.silent = Some(index),
+                (None, Target::Server(daemon)) => effect.ends_all_leases |= daemon == Daemon::Om,
+            }
+        }
+        effect
     }
 
     fn inject(&mut self, faults: &[Fault]) {

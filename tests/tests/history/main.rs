@@ -7,6 +7,7 @@ mod check;
 mod client;
 mod failover;
 mod fixture;
+mod lapses;
 mod plan;
 mod process;
 mod remote;
@@ -112,14 +113,17 @@ fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
         recorded += calls;
         let recalls = fixture.recalls().saturating_sub(recalls_before);
         println!("  {recalls} directories recalled");
-        lacks_recalls &= recalls <= SETUP_RECALLS;
+        // The canary of a silent mount causes recalls too.
+        lacks_recalls &= recalls <= SETUP_RECALLS || fixture.effect(&plan.faults).silent.is_some();
         if let Some(slowest) = history.events.iter().max_by_key(|e| e.end - e.start) {
             println!("  slowest: {slowest}");
         }
-        let is_pause = |fault: &Fault| matches!(fault, Fault::Stop(Target::Mount(_)));
-        let verdict = match errors.is_empty() || !plan.faults.iter().all(is_pause) {
-            true => history.check(),
-            false => Verdict::Violation(format!("errors although nothing has failed: {errors:?}")),
+        let hits_mount = |fault: &Fault| matches!(fault.target(), Target::Mount(_));
+        let verdict = match history.error_of_survivor() {
+            Some(call) if plan.faults.iter().all(hits_mount) => {
+                Verdict::Violation(format!("no fault explains this error: {call}"))
+            }
+            _ => history.check(),
         };
         match verdict {
             Verdict::Linearizable(results) => {
@@ -131,10 +135,7 @@ fn histories_of_all_interfaces_are_linearizable_while_processes_stop_and_die() {
                 println!("  {calls} calls, undecided, errors {errors:?}");
             }
             Verdict::Violation(counterexample) => {
-                println!(
-                    "  VIOLATION (lease fault at {:?}): {counterexample}",
-                    history.lease_fault
-                );
+                println!("  VIOLATION (with {:?}): {counterexample}", history.lapses);
                 save(fixture.dir(), &history);
                 violations += 1;
                 if violations >= number("VIOLATIONS", 1) {
@@ -167,6 +168,7 @@ fn a_local_directory_has_no_violations() {
         };
         let root = Root {
             mount: 0,
+            log: None,
             path: dir.path().to_owned(),
         };
         let history = round::run::<Fixture>(&plan, vec![root], None, &mut workers, &mut rng);

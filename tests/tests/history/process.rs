@@ -12,6 +12,7 @@ use ozone_tests::signal::kill;
 use ozone_tests::wait::wait_for;
 
 use crate::TIMEOUT;
+use crate::check::RESET_TARGET;
 use crate::client::Root;
 
 /// A process that is killed when it is dropped.
@@ -75,6 +76,8 @@ impl Mount {
         let name = format!("mount-{number}");
         let path = dir.join(&name);
         fs::create_dir(&path).unwrap();
+        let levels = std::env::var("OZONE_LOGLEVEL").unwrap_or_else(|_| "info".to_owned());
+        command.env("OZONE_LOGLEVEL", format!("{levels},{RESET_TARGET}=debug"));
         command.arg(&path);
         let mut mount = Self {
             process: Process::start(command, dir, &name),
@@ -94,6 +97,7 @@ impl Mount {
     pub(crate) fn root(&self, bucket: &str) -> Root {
         Root {
             mount: self.number,
+            log: Some(self.process.log.clone()),
             path: self.path.join("s3v").join(bucket),
         }
     }

@@ -1,5 +1,6 @@
 //! Runs one round. All clients start a few operations at each tick, which makes races likely and needs little CPU.
 
+use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -14,6 +15,7 @@ use crate::TIMEOUT;
 use crate::check::model::{Op, Outcome};
 use crate::check::{Event, History, Via};
 use crate::client::{Client, Root, Shared};
+use crate::lapses::{Canary, Lapses, await_current_pages};
 use crate::plan::Plan;
 use crate::remote::Remote;
 use crate::worker::Worker;
@@ -29,13 +31,13 @@ const ALONE: Duration = Duration::from_millis(2400);
 /// A client stops after this many changes with an unknown result: each multiplies the cost of the search.
 const MAX_UNKNOWN: usize = 2;
 
-/// The worst consequence of faults for the mounts.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Effect {
-    None,
-    LeasesExpire,
-    /// The mount with this number dies.
-    Kill(usize),
+/// The consequences of faults for the mounts, which are given by their index among the roots.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Effect {
+    pub(crate) ends_all_leases: bool,
+    /// Stopped or cut off.
+    pub(crate) silent: Option<usize>,
+    pub(crate) killed: Option<usize>,
 }
 
 /// A cluster with mounts, and its faults.
@@ -129,7 +131,7 @@ impl Actor<'_> {
 }
 
 /// Creates a directory with durable content, and returns its name.
-fn set_up(worker: &mut Worker, root: &Root, requests: &[String]) -> String {
+pub(crate) fn set_up(worker: &mut Worker, root: &Root, requests: &[String]) -> String {
     wait_for(TIMEOUT, || {
         let dir = format!("{:016x}", rand::random::<u64>());
         worker.enter(&root.path)?;
@@ -166,14 +168,16 @@ fn tick(clients: &[SyncSender<()>], time: Duration) {
     }
 }
 
-/// Sends the ticks, injects the faults and heals them. Returns the time at which the faults began.
+/// Sends the ticks, injects the faults and heals them. Returns the time of the faults.
 fn drive<C: UnderTest>(
     plan: &Plan<C::Fault>,
     fixture: &mut C,
     shared: &Shared,
     clients: &[SyncSender<()>],
+    lapses: &mut Lapses,
+    canary: Option<Canary>,
     rng: &mut StdRng,
-) -> Duration {
+) -> Range<Duration> {
     match plan.alone {
         Some(mount) => tick(
             &[
@@ -186,13 +190,19 @@ fn drive<C: UnderTest>(
         None => tick(clients, CALM),
     }
     thread::sleep(Duration::from_micros(rng.random_range(0..20_000)));
+    lapses.before_fault();
     let began = shared.start.elapsed();
     fixture.inject(&plan.faults);
+    let canary = canary.map(|it| thread::spawn(|| it.overwrite()));
     tick(clients, plan.outage);
     fixture.heal(&plan.faults);
+    let healed = shared.start.elapsed();
     *shared.roots.lock().unwrap() = in_bucket(fixture.roots(), shared.remote.as_ref());
     tick(clients, CALM);
-    began
+    if let Some(canary) = canary {
+        canary.join().expect("the silent mount drops its pages");
+    }
+    began..healed
 }
 
 /// Worker `n` uses root `n` modulo their number; there are two or more for each. Without a cluster there are no faults.
@@ -205,6 +215,14 @@ pub(crate) fn run<C: UnderTest>(
 ) -> History {
     let (requests, initial) = plan.workload.setup();
     let effect = fixture.as_ref().map(|fixture| fixture.effect(&plan.faults));
+    let effect = effect.unwrap_or_default();
+    let killed = effect.killed.map(|index| Via::Mount(roots[index].mount));
+    let mut lapses = Lapses::watch(&roots);
+    // A mount that works alone must have the bucket to itself.
+    let watched = effect
+        .silent
+        .filter(|_| plan.alone.is_none() && roots.len() > 1);
+    let canary = watched.map(|index| Canary::new(&roots[index], &roots[(index + 1) % roots.len()]));
     let mut remote = fixture.as_ref().map(|fixture| fixture.remote());
     if plan.workload == Workload::Versions {
         remote = remote.map(versions::create_bucket);
@@ -241,7 +259,7 @@ pub(crate) fn run<C: UnderTest>(
             ready: false,
         });
     }
-    let began = thread::scope(|scope| {
+    let outage = thread::scope(|scope| {
         let mut clients = Vec::new();
         for actor in &mut actors {
             let (sender, ticks) = sync_channel(1);
@@ -250,19 +268,23 @@ pub(crate) fn run<C: UnderTest>(
         }
         let Some(fixture) = fixture else {
             (0..3).for_each(|_| tick(&clients, CALM / 10));
-            return None;
+            return Range::default();
         };
-        Some(drive(plan, fixture, &shared, &clients, rng))
+        drive(plan, fixture, &shared, &clients, &mut lapses, canary, rng)
     });
+    // Before the opens of the last reads, which would drop the pages.
+    if matches!(plan.workload, Workload::Appends | Workload::Overwrites) {
+        let workers = actors
+            .iter_mut()
+            .filter_map(|it| it.client.worker.as_deref_mut());
+        workers.for_each(await_current_pages);
+    }
     let mut events: Vec<_> = actors.into_iter().flat_map(Actor::observe).collect();
     events.sort_by_key(|event| event.start);
     History {
         initial,
+        lapses: lapses.finish(effect, &outage, &events),
         events,
-        lease_fault: began.filter(|_| effect >= Some(Effect::LeasesExpire)),
-        killed: match effect {
-            Some(Effect::Kill(mount)) => Vec::from_iter(began.map(|at| (Via::Mount(mount), at))),
-            _ => Vec::new(),
-        },
+        killed: Vec::from_iter(killed.map(|via| (via, outage.start))),
     }
 }

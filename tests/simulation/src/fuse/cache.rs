@@ -1,6 +1,7 @@
 //! The inodes and directory entries of one mount. An inode lives while an entry, an open file or a call refers to it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -30,6 +31,8 @@ pub(super) struct Superblock {
     evicted: AtomicU64,
     /// Entries from earlier epochs are invalid.
     epoch: AtomicU64,
+    /// For the checks: when valid attributes have arrived, and until when their lease has lasted at least.
+    pub(super) leases: Mutex<Vec<Range<Duration>>>,
 }
 
 /// The counters before a request. They show whether a change has overtaken its reply.
@@ -37,6 +40,7 @@ pub(super) struct Superblock {
 pub(super) struct Stamp {
     version: u64,
     epoch: u64,
+    time: Duration,
 }
 
 pub(crate) struct Inode {
@@ -89,6 +93,7 @@ impl Superblock {
             version: AtomicU64::default(),
             evicted: AtomicU64::default(),
             epoch: AtomicU64::default(),
+            leases: Mutex::default(),
         });
         let root = superblock.add(ROOT);
         (superblock, root)
@@ -98,6 +103,7 @@ impl Superblock {
         Stamp {
             version: self.version.load(Relaxed),
             epoch: self.epoch.load(Relaxed),
+            time: now(),
         }
     }
 
@@ -187,6 +193,12 @@ impl Inode {
 
     /// `fuse_change_attributes`: a new size drops all pages, but other threads see the size before that.
     pub(super) async fn update(&self, reply: AttrReply, sent: Stamp) {
+        if !reply.valid.is_zero() {
+            self.superblock
+                .leases
+                .lock()
+                .push(now()..sent.time + reply.valid);
+        }
         let size = self.attr().size;
         self.set_attributes(reply, sent);
         if self.attr().size != size && !self.pages.is_empty() {

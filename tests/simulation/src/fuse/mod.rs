@@ -12,6 +12,7 @@ mod walk;
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use nix::errno::Errno;
@@ -74,6 +75,11 @@ impl Driver {
     /// Frees the unused names and inodes, as a shortage of memory does.
     pub(crate) fn drop_caches(&self) {
         self.superblock.prune(|_| true);
+    }
+
+    /// The times in which the mount had leases, as its replies show, in their order.
+    pub(crate) fn leases(&self) -> Vec<std::ops::Range<Duration>> {
+        self.superblock.leases.lock().clone()
     }
 
     /// Returns a thread that works in the root of the mount.

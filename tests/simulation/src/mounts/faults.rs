@@ -107,6 +107,9 @@ impl Mounts<'_> {
         trace::event("killed mount", format_args!("{host}, guarded: {has_guard}"));
         self.begin_crash(victim, &[Errno::ENOTCONN]);
         self.mounts.borrow()[victim].kill();
+        self.lapses
+            .borrow_mut()
+            .extend(self.mounts.borrow()[victim].lapses());
         sleep(up_to_ms(500)).await;
         match has_guard {
             true => self.report_death(client_id).await,

@@ -1,6 +1,7 @@
 //! Three mounts of one bucket: their programs, their faults, and the checks of both.
 
 mod faults;
+mod lapses;
 mod mount;
 mod program;
 mod round;
@@ -18,6 +19,7 @@ use self::program::Program;
 use self::round::{Crash, Round};
 use self::workloads::Workload;
 use crate::admin::Admin;
+use crate::check::Lapse;
 use crate::hosts::MOUNTS;
 use crate::kernel::{self, below, pick};
 use crate::plan::{Fault, Plan};
@@ -35,6 +37,8 @@ pub(crate) struct Mounts<'a> {
     rounds: RefCell<Vec<(Workload, Round)>>,
     /// Each with the time at which the host served new work again, if it does.
     crashes: RefCell<Vec<(Crash, Option<Duration>)>>,
+    /// Those of the mounts that were killed.
+    lapses: RefCell<Vec<Lapse>>,
     /// The client ids of the mounts that have died together with their guards.
     unreported: RefCell<Vec<[u8; 16]>>,
 }
@@ -52,6 +56,7 @@ impl<'a> Mounts<'a> {
             mounts: mounts.into(),
             rounds: RefCell::default(),
             crashes: RefCell::default(),
+            lapses: RefCell::default(),
             unreported: RefCell::default(),
         }
     }
@@ -97,6 +102,17 @@ impl<'a> Mounts<'a> {
     /// Unmounts, and checks each history together with the state that the cluster has stored.
     pub(crate) async fn verify(&self) {
         let rounds = self.rounds.take();
+        join_all(rounds.iter().map(|it| it.1.assert_pages_current())).await;
+        for index in 0..MOUNTS.len() {
+            // The reply shows whether the mount has leases.
+            let thread = self.mounts.borrow()[index].driver.thread(PROGRAMS);
+            _ = Box::pin(thread.stat(rounds[0].1.dir())).await;
+        }
+        let mut lapses = self.lapses.take();
+        lapses.extend(self.mounts.borrow().iter().flat_map(Mount::lapses));
+        for lapse in &lapses {
+            trace::event("lapse", format_args!("{lapse:?}"));
+        }
         // The end of a session would hide a leak. A killed mount may keep its files.
         if self.plan.injects(Fault::LateUnmount) && !self.plan.has_outages() {
             for (_, round) in &rounds {
@@ -106,7 +122,7 @@ impl<'a> Mounts<'a> {
         join_all(self.mounts.take().into_iter().map(Mount::unmount)).await;
         for (workload, round) in rounds {
             workload.observe_stored(&round).await;
-            round.assert_linearizable();
+            round.assert_linearizable(&lapses);
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::admin::VOLUME;
 use crate::check::Via;
 use crate::fuse::Driver;
 use crate::hosts::Host;
-use crate::kernel::{Process, one_in, pick, up_to_ms};
+use crate::kernel::{Process, now, one_in, pick, up_to_ms};
 use crate::{network, preemption, trace};
 
 const MAX_SKEW_MS: u64 = 5000;
@@ -24,6 +24,7 @@ pub(super) struct Mount {
     pub(super) driver: Driver,
     /// The report of its death names this.
     pub(super) client_id: [u8; 16],
+    pub(super) started: Duration,
     process: Process,
     ended: oneshot::Receiver<Result<(), MountError>>,
 }
@@ -33,6 +34,7 @@ impl Mount {
     pub(super) async fn start(host: Host, site: &Config) -> Self {
         static STARTS: AtomicUsize = AtomicUsize::new(0);
         let via = Via::Mount(STARTS.fetch_add(1, Ordering::Relaxed));
+        let started = now();
         let options = MountOptions {
             source: host.to_string(),
             subdir: format!("{VOLUME}/{BUCKET}"),
@@ -69,6 +71,7 @@ impl Mount {
             via,
             driver,
             client_id: client_id.await.expect("the mount has connected"),
+            started,
             process,
             ended,
         }

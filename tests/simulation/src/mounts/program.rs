@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use libc::{O_CREAT, O_EXCL, O_RDONLY, O_RDWR, O_WRONLY};
+use libc::{O_CREAT, O_DIRECT, O_EXCL, O_RDONLY, O_RDWR, O_WRONLY};
 use nix::errno::Errno;
 
 use super::round::{Round, failure};
@@ -19,6 +19,7 @@ pub(super) const WHOLE_FILE: u32 = 1 << 20;
 /// A program ends after this many steps, or after this time.
 const STEPS: usize = 25;
 const RUN_TIME: Duration = Duration::from_millis(2000);
+pub(super) const HEAD_START: Duration = Duration::from_millis(50);
 
 pub(super) struct Program<'a> {
     pub(super) id: usize,
@@ -81,6 +82,7 @@ impl<'a> Program<'a> {
             (_, Op::Sync | Op::Other(_) | Op::Reread(_)) => failure(errno),
             (Errno::ENOENT, Op::Put(..) | Op::PutIfAbsent(..)) => failure(errno),
             (Errno::ENOENT, _) => Outcome::Missing,
+            (Errno::EINTR, Op::Read(_)) => Outcome::Interrupted,
             (Errno::EEXIST, _) => Outcome::Exists,
             (Errno::EAGAIN, Op::Lock(_)) => Outcome::Refused,
             _ => failure(errno),
@@ -112,8 +114,7 @@ impl<'a> Program<'a> {
         result.ok()
     }
 
-    /// Records a read without a lock through an older descriptor. It is exact if it is direct. A cached read ends at the
-    /// kernel's size, which FUSE cannot keep current.
+    /// Records a read without a lock through an older descriptor.
     pub(super) async fn observe_kept(
         &self,
         op: fn(Descriptor) -> Op,
@@ -121,15 +122,34 @@ impl<'a> Program<'a> {
         (offset, length): (u64, u32),
         decode: fn(&[u8]) -> Outcome,
     ) {
-        let start = kernel::now();
-        let read = file.read(offset, length).await;
-        let (start, op) = match read.as_ref().map(Bytes::len) {
-            _ if file.is_direct() => (start, op(Descriptor::Fresh)),
-            Ok(0) => (start, Op::Other("read at the end")),
-            Ok(found) if found < length as usize => (Duration::ZERO, op(Descriptor::Kept)),
-            _ => (start, op(Descriptor::Kept)),
+        let op = op(match file.is_direct() {
+            true => Descriptor::Direct,
+            false => Descriptor::Kept,
+        });
+        let decode = |content: &Bytes| match op {
+            Op::ReadByte(_, Descriptor::Kept) if content.is_empty() => Outcome::EndOfFile,
+            _ => decode(content),
         };
-        self.record(start, op, read.map(|it| decode(&it)));
+        self.observe(op, file.read(offset, length), decode).await;
+    }
+
+    /// Opens the shared file for [`Self::observe_kept`]. A mount caches an empty file only for a writable descriptor, and
+    /// only before other mounts have one. Program 1 therefore gets a head start.
+    pub(super) async fn open_reader(&self) -> Option<File> {
+        if self.id == 1 && !one_in(3) {
+            return self.open(O_RDWR).await;
+        }
+        tokio::time::sleep(HEAD_START).await;
+        self.open(O_RDONLY | pick(&[0, O_DIRECT])).await
+    }
+
+    /// Closes a direct descriptor, and leaves a cached one to the last check of the round.
+    pub(super) async fn finish_reader(&self, file: File) -> Option<()> {
+        if file.is_direct() {
+            return self.attempt("close", file.close()).await;
+        }
+        self.round.keep_reader(self.via, file);
+        Some(())
     }
 
     pub(super) async fn perform<T>(

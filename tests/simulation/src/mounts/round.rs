@@ -14,15 +14,19 @@ use ozone_client::{Client, Result};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
+use super::program::{WHOLE_FILE, runs};
 use super::{BUCKET, PROGRAMS};
 use crate::admin::VOLUME;
 use crate::check::model::{Key, Op, Outcome, Value};
-use crate::check::{Event, History, Verdict, Via};
+use crate::check::{Event, History, Lapse, Verdict, Via};
+use crate::fuse::File;
 use crate::plan::{Fault, Plan};
 use crate::{kernel, trace};
 
 /// How long the OM may keep a file that has neither a name nor a descriptor.
 const RELEASE_LIMIT: Duration = Duration::from_secs(15);
+/// How long a mount may keep old pages after the repairs.
+const RESET_LIMIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The death of a mount, or a silence for which the OM may evict it. Nothing else excuses an error or a loss.
@@ -37,8 +41,6 @@ pub(super) struct Crash {
 pub(super) struct Round {
     dir: String,
     client: Client,
-    /// Whether the run has no outage, which could end a lease.
-    is_calm: bool,
     turns: Option<Mutex<()>>,
     /// Each with the numbers of the histories that it belongs to.
     events: RefCell<Vec<(Range<usize>, Event)>>,
@@ -46,6 +48,8 @@ pub(super) struct Round {
     last_value: Cell<Value>,
     /// The inode numbers of the files that programs have created.
     files: RefCell<BTreeSet<u64>>,
+    /// Cached descriptors of the shared file, which stay open until all faults have ended.
+    readers: RefCell<Vec<(Via, File)>>,
 }
 
 fn key_name(key: &str) -> KeyName<'_> {
@@ -61,12 +65,12 @@ impl Round {
         Self {
             dir: format!("round{number}"),
             client: client.clone(),
-            is_calm: !plan.has_outages(),
             turns: (!plan.injects(Fault::UnlinkDuringCreate)).then(Mutex::default),
             events: RefCell::default(),
             crashes: RefCell::default(),
             last_value: Cell::default(),
             files: RefCell::default(),
+            readers: RefCell::default(),
         }
     }
 
@@ -100,6 +104,10 @@ impl Round {
 
     pub(super) fn add_file(&self, ino: u64) {
         self.files.borrow_mut().insert(ino);
+    }
+
+    pub(super) fn keep_reader(&self, via: Via, file: File) {
+        self.readers.borrow_mut().push((via, file));
     }
 
     /// Records an operation that has just ended.
@@ -198,6 +206,27 @@ impl Round {
         }
     }
 
+    /// Each older descriptor must come to show the stored bytes, without a new open. That of a crashed mount may fail.
+    pub(super) async fn assert_pages_current(&self) {
+        for (via, file) in self.readers.take() {
+            let stored = self.read_stored("file").await.1.unwrap_or_default();
+            let deadline = kernel::now() + RESET_LIMIT;
+            while let Ok(cached) = Box::pin(file.read(0, WHOLE_FILE)).await
+                && cached != stored
+            {
+                assert!(
+                    kernel::now() < deadline,
+                    "{via:?} still reads {:?} instead of {:?} in {}",
+                    runs(&cached),
+                    runs(&stored),
+                    self.dir
+                );
+                sleep(POLL_INTERVAL).await;
+            }
+            _ = file.close().await;
+        }
+    }
+
     /// All descriptors are closed, so the OM must free each file that has no name.
     pub(super) async fn assert_orphans_released(&self) {
         let info = self
@@ -228,7 +257,7 @@ impl Round {
     }
 
     /// Of the calls on other subjects, a history keeps the errors, the durations, the syncs, and that writes lock pages.
-    fn history(&self, subject: usize) -> History {
+    fn history(&self, subject: usize, lapses: &[Lapse]) -> History {
         let select = |(subjects, event): &(Range<usize>, Event)| {
             let mut event = event.clone();
             event.op = match event.op {
@@ -241,7 +270,7 @@ impl Round {
         let crashes = self.crashes.borrow();
         let mut history = History {
             events: self.events.borrow().iter().map(select).collect(),
-            lease_fault: (!self.is_calm).then_some(Duration::ZERO),
+            lapses: lapses.to_vec(),
             killed: crashes.iter().map(|it| (it.via, it.since)).collect(),
             ..History::default()
         };
@@ -249,11 +278,11 @@ impl Round {
         history
     }
 
-    pub(super) fn assert_linearizable(&self) {
+    pub(super) fn assert_linearizable(&self, lapses: &[Lapse]) {
         let count = self.events.borrow().iter().map(|it| it.0.end).max();
         let mut results = Some(0);
         for subject in 0..count.unwrap_or(0) {
-            match self.history(subject).check() {
+            match self.history(subject, lapses).check() {
                 Verdict::Linearizable(more) => results = results.map(|sum| sum + more),
                 Verdict::Undecided => results = None,
                 Verdict::Violation(example) => panic!("{}, history {subject}: {example}", self.dir),

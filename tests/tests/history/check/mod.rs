@@ -12,7 +12,14 @@ use std::time::Duration;
 use model::{Op, Outcome, State};
 
 /// The end of an operation that may still take effect.
-const NEVER: Duration = Duration::MAX;
+pub(crate) const NEVER: Duration = Duration::MAX;
+/// A call that takes this long may have held up an invalidation, or shows an overloaded machine.
+pub(crate) const STALL: Duration = Duration::from_millis(400);
+/// Assumption: the time in which a mount finishes an invalidation that nothing holds up any more.
+pub(crate) const CATCH_UP: Duration = Duration::from_secs(1);
+/// The module and the debug message with which a mount logs that its leases have lapsed.
+pub(crate) const RESET_TARGET: &str = "ozone_fs::coherence::renewal";
+pub(crate) const RESET_MESSAGE: &str = "the OM demands a cache reset";
 
 /// The interface of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +44,10 @@ pub(crate) struct Event {
 impl Event {
     pub(crate) fn failed(&self) -> bool {
         matches!(self.outcome, Outcome::Failed(_))
+    }
+
+    pub(crate) fn is_slow(&self) -> bool {
+        self.end - self.start >= STALL
     }
 
     /// Whether the operation has, or may have, changed the state.
@@ -67,14 +78,31 @@ impl fmt::Display for Event {
     }
 }
 
+/// A time in which other clients may change a file although the kernel of this mount still has its pages.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Lapse {
+    pub(crate) via: Via,
+    pub(crate) since: Duration,
+    pub(crate) until: Duration,
+}
+
+impl Lapse {
+    pub(crate) fn during(call: &Event, via: Via) -> Self {
+        Self {
+            via,
+            since: call.start,
+            until: call.end + CATCH_UP,
+        }
+    }
+}
+
 /// The record of one round.
 #[derive(Default)]
 pub(crate) struct History {
     pub(crate) initial: State,
     /// Sorted by start.
     pub(crate) events: Vec<Event>,
-    /// When a mount or the OM was first stopped, killed or cut off.
-    pub(crate) lease_fault: Option<Duration>,
+    pub(crate) lapses: Vec<Lapse>,
     /// The mounts that were killed or evicted, each with the time from which it may have been dead.
     pub(crate) killed: Vec<(Via, Duration)>,
 }
@@ -90,6 +118,16 @@ pub(crate) enum Verdict {
 }
 
 impl History {
+    /// The first call that has failed although its own mount was alive.
+    pub(crate) fn error_of_survivor(&self) -> Option<&Event> {
+        let is_dead = |e: &Event| {
+            self.killed
+                .iter()
+                .any(|&(via, since)| via == e.via && since <= e.end)
+        };
+        self.events.iter().find(|e| e.failed() && !is_dead(e))
+    }
+
     pub(crate) fn check(&self) -> Verdict {
         search::linearize(&self.initial, &relax::relax(self))
     }

@@ -36,6 +36,9 @@ pub(crate) enum Descriptor {
     Fresh,
     /// The client has a lock on the bytes.
     Locked,
+    /// An older descriptor that bypasses the page cache.
+    Direct,
+    /// An older descriptor that may use the page cache.
     Kept,
 }
 
@@ -102,6 +105,10 @@ pub(crate) enum Outcome {
     Value(Value),
     Size(usize),
     Content(Vec<Run>),
+    /// A cached read of a register has found the end of the file.
+    EndOfFile,
+    /// A read has returned `EINTR`. That excuses no loss.
+    Interrupted,
     /// Any other error. The operation may take effect at any later time, or never.
     Failed(String),
 }
@@ -148,6 +155,7 @@ impl State {
         let allowed = match (op, outcome) {
             // When two errors apply, either is right.
             (Op::RenameIfAbsent(_, to), Outcome::Exists) => self.get(to).is_some(),
+            (Op::ReadByte(key, _), Outcome::EndOfFile) => self.get(key).is_none(),
             _ => next.apply(op) == *outcome,
         };
         allowed.then_some(next)

@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use super::model::{Descriptor, Op, Outcome};
-use super::{Event, History, NEVER, Via};
+use super::{Event, History, Lapse, NEVER, STALL, Via};
 
-/// A call that takes this long shows that a mount or the OM may have been starved until a lease (1 s) expired.
-const LEASE_STALL: Duration = Duration::from_millis(400);
 /// The kernel raises the size of a file page by page during a write.
 const PAGE: usize = 4096;
 
@@ -21,10 +19,11 @@ pub(super) fn relax(history: &History) -> Vec<Event> {
             allow_lost_lock(event, since);
         }
     }
-    let trouble = first_trouble(&history.events);
-    let trouble = trouble.into_iter().chain(history.lease_fault).min();
+    let lapses = lapses(history);
     for read in events.iter_mut().filter(|e| on_mount(e)) {
-        allow_cached_pages(read, &history.events, trouble);
+        let lapse = start_of_lapse(read, &lapses);
+        allow_wrong_size(read, &history.events, lapse.is_some());
+        allow_cached_pages(read, &history.events, lapse);
     }
     for event in events.iter_mut().filter(|e| e.failed()) {
         event.end = NEVER;
@@ -40,10 +39,27 @@ fn on_mount(event: &Event) -> bool {
     matches!(event.via, Via::Mount(_))
 }
 
-/// The start of the first call on a mount that failed, or took as long as [`LEASE_STALL`].
-fn first_trouble(recorded: &[Event]) -> Option<Duration> {
-    let troubled = |e: &&Event| on_mount(e) && (e.failed() || e.end - e.start >= LEASE_STALL);
-    recorded.iter().find(troubled).map(|e| e.start)
+/// Adds two kinds to the recorded lapses. A dead mount drops no pages. A slow call may keep a page locked, and
+/// its mount then acknowledges an invalidation that still waits for that page.
+fn lapses(history: &History) -> Vec<Lapse> {
+    let dead = history.killed.iter().map(|&(via, since)| Lapse {
+        via,
+        since,
+        until: NEVER,
+    });
+    let stalled = history.events.iter().filter(|e| e.failed() || e.is_slow());
+    let stalled = stalled.map(|call| Lapse::during(call, call.via));
+    dead.chain(stalled).chain(history.lapses.clone()).collect()
+}
+
+/// The start of the overlapping lapses of its own mount that a read falls into.
+fn start_of_lapse(read: &Event, lapses: &[Lapse]) -> Option<Duration> {
+    let earliest = |from: Duration| {
+        let covers = |it: &&Lapse| it.via == read.via && it.since <= read.end && from <= it.until;
+        lapses.iter().filter(covers).map(|it| it.since).min()
+    };
+    let earlier = |&since: &Duration| earliest(since).filter(|it| *it < since);
+    std::iter::successors(earliest(read.start), earlier).last()
 }
 
 /// Ignores the observations on the mount of a buffered change, which the other clients may not share.
@@ -111,20 +127,47 @@ fn allow_lost_lock(event: &mut Event, since: Duration) {
     }
 }
 
+/// A cached read ends at the kernel's size, and the kernel discards a new size that a write or an invalidation overtakes.
+/// During a change or a lapse, an older descriptor may therefore find an earlier end; [`split_read`] has the case of
+/// appends. If the file was truncated, the mount may interrupt the read instead of showing zeros.
+fn allow_wrong_size(read: &mut Event, recorded: &[Event], has_lapsed: bool) {
+    let resizes = |e: &Event| {
+        matches!(e.op, Op::Write(..) | Op::Append(_) | Op::Truncate)
+            && e.overlaps(read.start, read.end)
+    };
+    let is_uncertain = has_lapsed || recorded.iter().any(resizes);
+    let was_truncated = || {
+        recorded
+            .iter()
+            .any(|e| e.op == Op::Truncate && e.start <= read.end)
+    };
+    match (read.op, &read.outcome) {
+        (Op::Read(Descriptor::Fresh | Descriptor::Kept), Outcome::Interrupted)
+            if is_uncertain && was_truncated() =>
+        {
+            read.op = Op::Other("interrupted");
+        }
+        (Op::ReadByte(_, Descriptor::Kept), Outcome::EndOfFile) if is_uncertain => {
+            read.start = Duration::ZERO
+        }
+        (Op::Read(Descriptor::Kept), _) if has_lapsed => read.start = Duration::ZERO,
+        _ => {}
+    }
+}
+
 /// The kernel serves cached pages without calling its mount. Until a write returns, reads may see the old and the new
 /// data in any order. An older descriptor without a lock may also see old pages while a write on its own mount keeps a
-/// page locked, and after `trouble`, until the mount has dropped the pages that it had under an expired lease.
-fn allow_cached_pages(read: &mut Event, recorded: &[Event], trouble: Option<Duration>) {
+/// page locked, and during a lapse of that mount the pages from its start, `lapse`.
+fn allow_cached_pages(read: &mut Event, recorded: &[Event], lapse: Option<Duration>) {
     let (key, kept) = match read.op {
         Op::ReadByte(key, descriptor) => (Some(key), descriptor == Descriptor::Kept),
         Op::Read(descriptor) => (None, descriptor == Descriptor::Kept),
         Op::Size => (None, false),
         _ => return,
     };
-    if kept && trouble.is_some_and(|since| read.end >= since) {
-        read.start = Duration::ZERO;
-    } else if kept {
-        let from = read.start.saturating_sub(LEASE_STALL);
+    if kept {
+        read.start = read.start.min(lapse.unwrap_or(NEVER));
+        let from = read.start.saturating_sub(STALL);
         let locks_page = |e: &&Event| {
             e.via == read.via && matches!(e.op, Op::Write(..)) && e.overlaps(from, read.end)
         };
@@ -170,7 +213,8 @@ fn split_read(read: &Event, events: &[Event]) -> Vec<Event> {
     // truncation, a known defect of descriptors that use the page cache (docs/reference/status.md).
     let local = |e: &Event| e.via == read.via;
     let zeros_allowed = truncations().any(|e| local(e) || read.op == Op::Read(Descriptor::Kept))
-        && appends().any(local);
+        && appends().any(local)
+        && read.op != Op::Read(Descriptor::Direct);
     let (mut parts, mut offset) = (Vec::new(), 0);
     for &(value, count) in runs {
         if value != 0 || !zeros_allowed {
@@ -182,7 +226,7 @@ fn split_read(read: &Event, events: &[Event]) -> Vec<Event> {
         }
         offset += count;
     }
-    if read.op == Op::Read(Descriptor::Fresh) && truncations().count() == 0 {
+    if read.op != Op::Read(Descriptor::Kept) && truncations().count() == 0 {
         parts.push(Event {
             op: Op::ReadPart(offset, 1),
             outcome: Outcome::Content(Vec::new()),

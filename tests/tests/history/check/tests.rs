@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
-use super::model::Descriptor::{Fresh, Kept, Locked};
+use super::model::Descriptor::{Direct, Fresh, Kept, Locked};
 use super::model::Key::{A, B};
 use super::model::Op::*;
 use super::model::Outcome::{self, Content, Done, Exists, Missing, Refused, Value};
 use super::model::{self, Op};
-use super::{Event, History, Verdict, Via};
+use super::{Event, History, Lapse, Verdict, Via};
 
 /// Client, start and end in milliseconds, operation, outcome. Each client has a mount of its own.
 type Row = (usize, u64, u64, Op, Outcome);
 
-/// Every client but the `killed` one ends with a successful fsync. `fault` is the time of the kill, or of a pause.
-fn verdict(rows: &[Row], killed: Option<usize>, fault: Option<u64>) -> Verdict {
+/// Every client but the `killed` one ends with a successful fsync. `fault` is the time of the kill, or of a lapse of
+/// mount 1 that lasts 100 ms.
+fn history(rows: &[Row], killed: Option<usize>, fault: Option<u64>) -> History {
     let syncs = (0..20).filter(|client| killed != Some(*client));
     let fault = fault.map(Duration::from_millis);
     let rows = rows
@@ -30,16 +31,20 @@ fn verdict(rows: &[Row], killed: Option<usize>, fault: Option<u64>) -> Verdict {
     };
     let mut history = History {
         events: rows.map(event).collect(),
-        lease_fault: fault,
+        lapses: Vec::from_iter(fault.map(|since| Lapse {
+            via: Via::Mount(1),
+            since,
+            until: since + Duration::from_millis(100),
+        })),
         killed: Vec::from_iter(killed.map(Via::Mount).zip(fault)),
         ..History::default()
     };
     history.events.sort_by_key(|event| event.start);
-    history.check()
+    history
 }
 
 fn passes_with(rows: &[Row], killed: Option<usize>, fault: Option<u64>) -> bool {
-    let verdict = verdict(rows, killed, fault);
+    let verdict = history(rows, killed, fault).check();
     assert_ne!(verdict, Verdict::Undecided);
     matches!(verdict, Verdict::Linearizable(_))
 }
@@ -224,7 +229,7 @@ fn a_search_that_reaches_its_bound_is_undecided() {
         .map(|n| (usize::from(n), 1, 2, Append((n, 1)), Done))
         .collect();
     rows.push((0, 3, 4, Size, Outcome::Size(99)));
-    assert_eq!(verdict(&rows, None, None), Verdict::Undecided);
+    assert_eq!(history(&rows, None, None).check(), Verdict::Undecided);
 }
 
 #[test]
@@ -237,7 +242,7 @@ fn only_an_older_descriptor_without_a_lock_reads_old_data_after_a_fault() {
         ];
         passes_with(&rows, None, fault)
     };
-    assert!(stale(Kept, Some(3)));
+    assert!(stale(Kept, Some(3)) && !stale(Direct, Some(3)));
     assert!(!stale(Kept, None) && !stale(Fresh, Some(3)) && !stale(Locked, Some(3)));
 }
 
@@ -260,4 +265,69 @@ fn a_pause_delays_no_change() {
         };
         assert!(finds(new) && !finds(old), "{change:?}");
     }
+}
+
+#[test]
+fn a_lapse_excuses_only_its_own_mount_and_its_own_time() {
+    let finds = |mount, at, value| {
+        let rows = [
+            (0, 1, 2, Write(A, 1), Done),
+            (0, 3, 4, Write(A, 2), Done),
+            (0, 11, 12, Write(A, 3), Done),
+            (mount, at, at + 1, ReadByte(A, Kept), Value(value)),
+        ];
+        passes_with(&rows, None, Some(10))
+    };
+    assert!(finds(1, 50, 2));
+    assert!(!finds(2, 50, 2) && !finds(1, 200, 2) && !finds(1, 50, 1));
+}
+
+#[test]
+fn a_slow_call_excuses_old_pages_on_its_mount_until_soon_after_its_end() {
+    let stale = |mount, at| {
+        passes(&[
+            (0, 1, 2, Write(A, 1), Done),
+            (1, 3, 3000, ReadByte(B, Kept), Missing),
+            (0, 4, 2500, Write(A, 2), Done),
+            (mount, at, at + 1, ReadByte(A, Kept), Value(1)),
+        ])
+    };
+    assert!(stale(1, 3100));
+    assert!(!stale(2, 3100) && !stale(1, 5000));
+}
+
+#[test]
+fn a_false_end_or_an_interruption_needs_a_concurrent_change_or_a_lapse() {
+    let append = Append((2, 10));
+    for (first, second, read, outcome) in [
+        (
+            Write(A, 1),
+            Write(B, 2),
+            ReadByte(A, Kept),
+            Outcome::EndOfFile,
+        ),
+        (Append((1, 10)), append, Read(Kept), Content(vec![])),
+        (Truncate, append, Read(Fresh), Outcome::Interrupted),
+    ] {
+        let read_at = |at, fault| {
+            let rows = [
+                (0, 1, 2, first, Done),
+                (0, 3, 6, second, Done),
+                (1, at, at + 1, read, outcome.clone()),
+            ];
+            passes_with(&rows, None, fault)
+        };
+        assert!(read_at(4, None) && read_at(8, Some(7)), "{read:?}");
+        assert!(!read_at(8, None) && !read_at(200, Some(7)), "{read:?}");
+    }
+}
+
+#[test]
+fn a_kill_explains_only_later_errors_of_its_victim() {
+    let is_explained = |mount, at| {
+        let history = history(&[(mount, at, at + 1, Sync, eio())], Some(0), Some(5));
+        history.error_of_survivor().is_none()
+    };
+    assert!(is_explained(0, 6));
+    assert!(!is_explained(1, 6) && !is_explained(0, 1));
 }

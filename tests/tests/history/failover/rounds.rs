@@ -230,9 +230,10 @@ impl UnderTest for Stage {
     fn effect(&self, faults: &[Self::Fault]) -> Effect {
         let deposes =
             |(failure, server): &Self::Fault| server.role == Role::Om && failure.deposes();
-        match self.silence != Silence::None || faults.iter().any(deposes) {
-            true => Effect::LeasesExpire,
-            false => Effect::None,
+        Effect {
+            ends_all_leases: faults.iter().any(deposes),
+            silent: (self.silence != Silence::None).then_some(0),
+            killed: None,
         }
     }
 

@@ -2,7 +2,7 @@
 
 use rand::Rng;
 
-use super::Program;
+use super::{Program, direct_kind, open_readers};
 use crate::check::Via;
 use crate::check::model::Descriptor::{Fresh, Kept};
 use crate::check::model::{Op, Outcome, Run};
@@ -43,11 +43,11 @@ impl Program for Appends {
         client.run(
             Op::Other("open"),
             &format!("open writer file {access} APPEND"),
-        ) && client.run(Op::Other("open"), "open reader file RDONLY")
+        ) && open_readers(client)
     }
 
     fn step(&mut self, client: &mut Client<'_>) {
-        match client.rng.random_range(0..20) {
+        match client.rng.random_range(0..23) {
             0..7 => {
                 if let Some((value, count)) = new_record(client) {
                     client.run(
@@ -61,7 +61,8 @@ impl Program for Appends {
             13..16 => self.observe(client),
             16 => _ = client.call(Op::Size, "open_size reader", size),
             17 => _ = client.call(Op::Size, "size file", size),
-            18 => self.finish(client),
+            18..21 => _ = client.call(Op::Read(direct_kind(client)), "read direct", content),
+            21 => self.finish(client),
             _ => {
                 self.finish(client);
                 self.open(client);

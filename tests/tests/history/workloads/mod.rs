@@ -7,11 +7,33 @@ mod names;
 mod overwrites;
 pub(crate) mod versions;
 
-use crate::check::model::{State, Value};
+use crate::check::model::{Descriptor, Op, State, Value};
 use crate::client::Client;
 
 /// The content of the shared file before the first overwrite.
 pub(crate) const INITIAL: Value = 1;
+
+/// The kind of the descriptor `direct`. A mount honours `O_DIRECT` since Linux 6.6, and a local directory needs alignment.
+fn direct_kind(client: &Client<'_>) -> Descriptor {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    let version = release
+        .split(['.', '-'])
+        .map_while(|it| it.parse::<u32>().ok());
+    match client.shared.remote.is_some() && version.ge([6, 6]) {
+        true => Descriptor::Direct,
+        false => Descriptor::Kept,
+    }
+}
+
+/// Opens the shared file as `reader` and as `direct`.
+fn open_readers(client: &mut Client<'_>) -> bool {
+    let direct = match direct_kind(client) {
+        Descriptor::Direct => "open direct file RDONLY DIRECT",
+        _ => "open direct file RDONLY",
+    };
+    client.run(Op::Other("open"), "open reader file RDONLY")
+        && client.run(Op::Other("open"), direct)
+}
 
 /// The part that one client plays in a workload.
 pub(crate) trait Program: Send {

@@ -2,9 +2,9 @@
 
 use rand::Rng;
 
-use super::Program;
+use super::{Program, direct_kind, open_readers};
 use crate::check::Via;
-use crate::check::model::Descriptor::{self, Fresh, Kept, Locked};
+use crate::check::model::Descriptor::{self, Direct, Fresh, Kept, Locked};
 use crate::check::model::{Key, Op, Outcome};
 use crate::client::Client;
 use crate::worker::runs;
@@ -34,6 +34,7 @@ pub(super) fn read(client: &mut Client<'_>, descriptor: Descriptor, key: Key) {
     let source = match descriptor {
         Fresh => "cat file",
         Locked => "read file",
+        Direct => "read direct",
         Kept => "read reader",
     };
     client.call(
@@ -48,16 +49,16 @@ pub(super) struct Overwrites;
 impl Program for Overwrites {
     fn open(&mut self, client: &mut Client<'_>) -> bool {
         let access = client.pick(&["WRONLY", "RDWR"]);
-        client.run(Op::Other("open"), &format!("open file file {access}"))
-            && client.run(Op::Other("open"), "open reader file RDONLY")
+        client.run(Op::Other("open"), &format!("open file file {access}")) && open_readers(client)
     }
 
     fn step(&mut self, client: &mut Client<'_>) {
         let key = client.pick(&BYTES);
-        match client.rng.random_range(0..16) {
+        match client.rng.random_range(0..19) {
             0..6 => write(client, key),
             6..12 => read(client, Kept, key),
             12..15 => read(client, Fresh, key),
+            15..18 => read(client, direct_kind(client), key),
             _ => self.finish(client),
         }
     }

@@ -1,13 +1,11 @@
 //! One file that programs append to and read.
 
-use bytes::Bytes;
-use libc::{O_APPEND, O_DIRECT, O_RDONLY, O_RDWR, O_WRONLY};
-use nix::errno::Errno;
+use libc::{O_APPEND, O_RDWR, O_WRONLY};
 
 use crate::check::model::{Descriptor, Op, Outcome};
-use crate::fuse::{Attr, File, Result};
+use crate::fuse::{Attr, File};
 use crate::kernel::{below, one_in, pick, up_to_ms};
-use crate::mounts::program::{Program, WHOLE_FILE, runs};
+use crate::mounts::program::{HEAD_START, Program, WHOLE_FILE, runs};
 use crate::mounts::round::Round;
 
 const READ: Op = Op::Read(Descriptor::Fresh);
@@ -22,21 +20,15 @@ pub(super) async fn share(program: &Program<'_>) -> Option<()> {
     while program.continues().await {
         tokio::time::sleep(up_to_ms(idle_ms)).await;
         match one_in(3) {
-            true => _ = program.observe(READ, cat(program), |it| decode(it)).await?,
+            true => {
+                _ = program
+                    .observe(READ, program.cat("file"), |it| decode(it))
+                    .await
+            }
             false => write(program).await?,
         }
     }
     Some(())
-}
-
-/// A truncation on another mount can interrupt a cached read.
-async fn cat(program: &Program<'_>) -> Result<Bytes> {
-    loop {
-        match program.cat("file").await {
-            Err(Errno::EINTR) => {}
-            content => return content,
-        }
-    }
 }
 
 async fn write(program: &Program<'_>) -> Option<()> {
@@ -72,6 +64,7 @@ pub(super) async fn log(program: &Program<'_>) -> Option<()> {
     if program.id != 0 {
         return follow(program).await;
     }
+    tokio::time::sleep(HEAD_START).await;
     let file = program.open(O_WRONLY | O_APPEND).await?;
     while program.continues().await {
         tokio::time::sleep(up_to_ms(pick(&[1, 250]))).await;
@@ -84,12 +77,12 @@ pub(super) async fn log(program: &Program<'_>) -> Option<()> {
 }
 
 async fn follow(program: &Program<'_>) -> Option<()> {
-    let file = program.open(O_RDONLY | pick(&[0, O_DIRECT])).await?;
+    let file = program.open_reader().await?;
     let size = |attr: &Attr| Outcome::Size(attr.size as usize);
     let idle_ms = pick(&[200, 1000]);
     while program.continues().await {
         tokio::time::sleep(up_to_ms(idle_ms)).await;
-        match below(4) {
+        match below(if file.is_direct() { 4 } else { 12 }) {
             0 => {
                 let stat = program.thread.stat("file");
                 program.observe(Op::Size, stat, size).await?;
@@ -102,7 +95,7 @@ async fn follow(program: &Program<'_>) -> Option<()> {
             _ => reread(program, &file).await,
         }
     }
-    program.attempt("close", file.close()).await
+    program.finish_reader(file).await
 }
 
 pub(super) async fn observe_stored(round: &Round) {

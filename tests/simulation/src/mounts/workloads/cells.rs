@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use libc::{F_UNLCK, F_WRLCK, O_DIRECT, O_RDONLY, O_RDWR, O_WRONLY};
+use libc::{F_UNLCK, F_WRLCK, O_RDWR, O_WRONLY};
 
 use crate::check::model::{Descriptor, Key, Lock, Op, Outcome};
 use crate::fuse::{self, File};
@@ -66,19 +66,19 @@ pub(super) async fn update(program: &Program<'_>) -> Option<()> {
 
 /// Each program writes every sixth cell without a lock. At times it overwrites or reads those of the others.
 pub(super) async fn stride(program: &Program<'_>) -> Option<()> {
+    let reader = program.open_reader().await?;
     let writer = program.open(pick(&[O_WRONLY, O_RDWR])).await?;
-    let reader = program.open(O_RDONLY | pick(&[0, O_DIRECT])).await?;
     let mut own = program.id;
     while program.continues().await {
         tokio::time::sleep(up_to_ms(pick(&[1, 200]))).await;
         let cell = recent(own);
-        match below(10) {
+        match below(if reader.is_direct() { 10 } else { 20 }) {
             0 => {
                 let end = CELLS.min(cell + pick(&[1, 2, 6]));
                 write(program, &writer, cell..end).await;
             }
             1 => _ = program.perform(Op::Sync, writer.fsync()).await,
-            2..5 => look(program, &reader, cell).await,
+            2..5 | 10.. => look(program, &reader, cell).await,
             _ => {
                 write(program, &writer, own % CELLS..own % CELLS + 1).await;
                 own += PROGRAMS;
@@ -86,7 +86,7 @@ pub(super) async fn stride(program: &Program<'_>) -> Option<()> {
         }
     }
     program.sync_and_close(writer).await?;
-    program.attempt("close", reader.close()).await
+    program.finish_reader(reader).await
 }
 
 async fn write(program: &Program<'_>, file: &File, cells: Range<usize>) {
@@ -99,7 +99,7 @@ async fn write(program: &Program<'_>, file: &File, cells: Range<usize>) {
 async fn look(program: &Program<'_>, kept: &File, cell: usize) {
     program.focus(cell..cell + 1);
     let (offset, length) = (offset(cell), CELL_BYTES as u32);
-    if one_in(2) {
+    if one_in(if kept.is_direct() { 2 } else { 6 }) {
         let content = program.read_anew("file", offset, length);
         let op = read(Descriptor::Fresh);
         program.observe(op, content, |it| decode(it)).await;

@@ -45,6 +45,9 @@ impl Workload {
         if plan.has(Feature::OnlyReplacements) {
             return Replacements;
         }
+        if plan.has(Feature::OnlyReaders) {
+            return pick(&[Log, Strides]);
+        }
         pick(&[
             Names,
             Holders,
