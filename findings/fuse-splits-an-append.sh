@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Linux splits an append that exceeds the largest request. No request says that another follows: one append of 2 MiB
 # looks exactly like two of 1 MiB. A server cannot know for how long it must keep the appends of other hosts out.
+# Each buffer of a writev takes at least one of a request's 256 pages, so even 3,000 bytes can arrive in two parts.
 #
 # Expected: the requests differ.
 set -euo pipefail
@@ -20,5 +21,15 @@ with Filesystem(b"", direct=True) as fs:
     one, two = requests(2 * MAX_WRITE), requests(MAX_WRITE, MAX_WRITE)
     print("Linux", os.uname().release, "\nexpected: a difference in (handle, offset, size, write flags, owner, flags)")
     print("seen for one append: ", one, "\nseen for two appends:", two)
+    assert one == two and len(one) == 2
+
+    def gathered(count):
+        fs.content, fs.writes = bytearray(), []
+        file = os.open(fs.path, os.O_WRONLY | os.O_APPEND)
+        assert os.writev(file, [mmap.mmap(-1, 10)] * count) == 10 * count
+        return fs.writes
+
+    one, two = gathered(300), requests(2560, 440)
+    print("seen for one writev of 300 buffers:", one, "\nseen for two small appends:        ", two)
     assert one == two and len(one) == 2
 PYTHON

@@ -364,6 +364,7 @@ pub(crate) fn lock_manager(base: &Base, metadata: &Metadata, data: &DataPath) ->
     LockManager::new(
         &base.leases,
         &base.inodes,
+        &base.handles,
         &base.locks,
         &base.sessions,
         &metadata.invalidator,

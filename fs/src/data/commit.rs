@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 
+use crate::cache::handles::FileHandle;
 use crate::cache::inode::Inode;
 use crate::cache::inode::file_data::FileData;
 use crate::errno::Result;
@@ -72,13 +73,18 @@ impl Committer {
     }
 
     /// Commits `change`, after filling in location and session. `is_last` is that of `ContentWriteBack::queue_commit`.
+    /// Fails with EIO if `change` names a session that has ended.
     pub(crate) async fn commit(
         &self,
         inode: &Inode,
         mut change: wire::CommitRequest,
         is_last: bool,
     ) -> Result<()> {
-        change.session = self.sessions.ensure_open().await?.id();
+        let session = self.sessions.ensure_open().await?.id();
+        if ![0, session].contains(&change.session) {
+            return Err(Errno::EIO.into());
+        }
+        change.session = session;
         self.locks.check(inode.id)?;
         if change.fencing_token.is_some() && inode.data().buffer.lock().is_lost() {
             return Err(Errno::EIO.into());
@@ -125,14 +131,13 @@ impl Committer {
         Ok(())
     }
 
-    /// Commits the first page of a copy into `inode`, and returns its length in bytes.
+    /// Commits the first page of a copy into `file`, and returns its length in bytes.
     pub(crate) async fn copy_page(
         &self,
-        inode: &Inode,
+        file: &FileHandle,
         copy: &wire::CopyRangeRequest,
     ) -> Result<u64> {
-        self.queue.drain().await?;
-        let session = self.sessions.ensure_open().await?.id();
+        let (inode, session) = (&file.inode, self.requests.session_for(file).await?);
         self.locks.check(inode.id)?;
         let issued = inode.request_epoch();
         let call = |location| {

@@ -13,6 +13,7 @@ use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
 use tokio::sync::watch;
 
+use crate::cache::handles::HandleTable;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::data::flush::Flusher;
@@ -39,6 +40,7 @@ pub(crate) struct OpenFile {
 pub(crate) struct LockManager {
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
+    handles: Arc<HandleTable>,
     locks: Arc<Locks>,
     sessions: Arc<Sessions>,
     invalidator: Arc<Invalidator>,
@@ -55,6 +57,7 @@ impl LockManager {
     pub(crate) fn new(
         leases: &Arc<Leases>,
         inodes: &Arc<InodeTable>,
+        handles: &Arc<HandleTable>,
         locks: &Arc<Locks>,
         sessions: &Arc<Sessions>,
         invalidator: &Arc<Invalidator>,
@@ -68,6 +71,7 @@ impl LockManager {
         Arc::new(Self {
             leases: leases.clone(),
             inodes: inodes.clone(),
+            handles: handles.clone(),
             locks: locks.clone(),
             sessions: sessions.clone(),
             invalidator: invalidator.clone(),
@@ -83,8 +87,8 @@ impl LockManager {
     /// Takes or converts a lock. `interrupted` is polled while the request waits for another holder.
     ///
     /// Fails with EAGAIN on a conflict unless `blocking`, EINTR once `interrupted` completes, EDEADLK, ENOLCK above
-    /// the limits of [`FileLock`], and EIO while a process relies on a lost lock on the file. Fails with
-    /// ETIMEDOUT on a soft mount, or during the shutdown.
+    /// the limits of [`FileLock`], and EIO for an evicted handle or while a process relies on a lost lock on the file.
+    /// Fails with ETIMEDOUT on a soft mount, or during the shutdown.
     pub(crate) async fn lock(
         self: &Arc<Self>,
         open: OpenFile,
@@ -96,7 +100,7 @@ impl LockManager {
         let file = self.locks.file(open.ino, bucket);
         let mut interrupted = pin!(interrupted);
         if let Some(inode) = self.inodes.peek(open.ino) {
-            // A lock that is granted in memory revalidates nothing.
+            // A lock that is granted in memory usually revalidates nothing.
             tokio::select! {
                 biased;
                 () = self.invalidator.await_unfinished(&inode) => {}
@@ -156,6 +160,20 @@ impl LockManager {
             .is_none_or(|bucket| table.use_delegation(bucket) && self.leases.alive())
     }
 
+    /// Fails with EIO for a handle of the live tree that has lost changes or locks.
+    fn check_not_evicted(&self, handle: u64) -> Result<()> {
+        self.handles
+            .file(handle)
+            .map_or(Ok(()), |file| file.check_not_evicted())
+    }
+
+    /// Whether the kernel may lack the writes of another client. A lock delegation does not exclude them.
+    fn may_be_stale(&self, file: &LockedFile<'_>) -> bool {
+        self.inodes
+            .peek(file.id)
+            .is_some_and(|inode| !inode.is_leased() || inode.unraised_size().is_some())
+    }
+
     /// Tries once to take the lock. Returns false if there may be a conflict.
     async fn try_lock(
         self: &Arc<Self>,
@@ -168,6 +186,13 @@ impl LockManager {
             table.file(file.id).handles.insert(lock.owner, handle);
             file.replace(table, locks);
         };
+        self.check_not_evicted(handle)?;
+        let mut is_stale = self.may_be_stale(file);
+        if is_stale && self.can_decide_locally(&mut self.locks.table.lock(), file) {
+            self.revalidate_locked_data(file).await?;
+            self.check_not_evicted(handle)?;
+            is_stale = false;
+        }
         let locks = {
             let mut table = self.locks.table.lock();
             if table.file(file.id).conflict(&lock).is_some() {
@@ -176,7 +201,7 @@ impl LockManager {
             self.locks.check(file.id)?;
             let locks = ranges::with(table.file(file.id).locks(), lock);
             table.check_limits(file.id, locks.len())?;
-            if self.can_decide_locally(&mut table, file) {
+            if !is_stale && self.can_decide_locally(&mut table, file) {
                 grant(&mut table, locks);
                 return Ok(true);
             }
@@ -194,7 +219,9 @@ impl LockManager {
         }
         // After a failure the OM has a lock that no process holds.
         let revalidated = self.revalidate_locked_data(file).await;
-        revalidated.inspect_err(|_| self.sync_locks_later(file))?;
+        revalidated
+            .and_then(|()| self.check_not_evicted(handle))
+            .inspect_err(|_| self.sync_locks_later(file))?;
         {
             let mut table = self.locks.table.lock();
             if session.check().is_err() {

@@ -225,6 +225,13 @@ pub(crate) struct FileHandle {
     pub(crate) writer: Option<Arc<Writer>>,
 }
 
+impl FileHandle {
+    /// Fails if the handle has lost a draft. The caller has locked the content.
+    pub(crate) fn check_no_loss(&self) -> Result<()> {
+        self.writer.iter().try_for_each(|writer| writer.check())
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Objects {
     pub(crate) nodes: NodeTable,

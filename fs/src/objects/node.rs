@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use ozone_client::FileReader;
+use nix::errno::Errno;
 use ozone_client::objects::{Draft, S3Key};
+use ozone_client::{FileReader, Session};
 use parking_lot::Mutex;
 
 use crate::cache::alias::KernelView;
@@ -43,8 +44,8 @@ pub(crate) struct Node {
     pub(crate) ino: u64,
     /// The table changes the location and the object, because it indexes them.
     pub(super) entry: Mutex<Entry>,
-    /// Whether the row shows a draft, so that replies of the OM must not replace it.
-    pub(super) is_edited: AtomicBool,
+    /// The session of the draft that the row shows.
+    pub(super) edited_in: Mutex<Option<Arc<Session>>>,
     /// Whether this mount has removed a key below, possibly the last that implied the directory. The directory then
     /// stays visible until rmdir, as `rm -r` needs.
     pub(super) emptied: AtomicBool,
@@ -58,7 +59,7 @@ impl Node {
         Arc::new(Self {
             ino,
             entry: Mutex::new(entry),
-            is_edited: AtomicBool::new(false),
+            edited_in: Mutex::default(),
             emptied: AtomicBool::new(false),
             kernel_view: Mutex::default(),
             content: tokio::sync::Mutex::default(),
@@ -66,10 +67,26 @@ impl Node {
         })
     }
 
-    /// Locks the content. Several files are locked in the order of their inode numbers. Cancel safe.
+    /// Whether the row shows a draft, so that replies of the OM must not replace it. A draft ends with its session.
+    pub(super) fn is_edited(&self) -> bool {
+        self.edited_in
+            .lock()
+            .as_ref()
+            .is_some_and(|it| it.check().is_ok())
+    }
+
+    /// Locks the content, and drops the draft of an evicted session. Several files are locked in the order of their inode
+    /// numbers. Cancel safe.
     pub(crate) async fn lock(&self) -> tokio::sync::MutexGuard<'_, Content> {
-        let content = self.content.lock().await;
+        let mut content = self.content.lock().await;
         self.transfer.await_pass().await;
+        if content
+            .edit
+            .as_ref()
+            .is_some_and(|edit| edit.session.check().is_err())
+        {
+            content.lose(&Errno::EIO.into());
+        }
         content
     }
 
@@ -138,6 +155,12 @@ pub(crate) struct Content {
 }
 
 impl Content {
+    /// Drops the draft after `error`, which all present write handles return from now on.
+    pub(crate) fn lose(&mut self, error: &FsError) {
+        self.edit = None;
+        self.writers.iter().for_each(|writer| writer.fail(error));
+    }
+
     /// Frees the quota of the draft if `transfer` has recorded an unlink.
     pub(crate) async fn catch_up(&mut self, transfer: &Transfer) {
         if let Some(edit) = self.edit.as_mut().filter(|_| transfer.is_unlinked()) {
@@ -149,6 +172,8 @@ impl Content {
 /// Unpublished changes of a file.
 pub(crate) struct Edit {
     pub(crate) draft: Draft,
+    /// The only session that may publish them.
+    pub(crate) session: Arc<Session>,
     /// The user that has begun them.
     pub(crate) caller: Caller,
     pub(crate) key: S3Key,
@@ -177,7 +202,7 @@ impl Writer {
     }
 
     /// Records that a draft was lost while the handle was open.
-    pub(crate) fn fail(&self, error: &FsError) {
+    fn fail(&self, error: &FsError) {
         *self.lost.lock() = Some(error.clone());
     }
 

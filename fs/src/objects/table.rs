@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use nix::errno::Errno;
+use ozone_client::Session;
 use parking_lot::Mutex;
 
 use crate::cache::alias::KernelView;
@@ -65,7 +66,7 @@ impl State {
     /// Changes the location or the object of a node.
     fn change(&mut self, node: &Arc<Node>, change: impl FnOnce(&mut Entry)) {
         self.remove_identity(node);
-        let has_draft = self.remove_draft(node);
+        let has_draft = self.remove_draft(node) && node.is_edited();
         let mut entry = node.entry.lock();
         change(&mut entry);
         if let Some(identity) = entry
@@ -130,7 +131,7 @@ impl NodeTable {
             // A reply from before a rename by this mount must not move the file back.
             let is_old =
                 known.location != entry.location && entry.row.update_id <= known.row.update_id;
-            if !is_old && !node.is_edited.load(Relaxed) {
+            if !is_old && !node.is_edited() {
                 *known = entry;
             }
             drop(known);
@@ -166,7 +167,7 @@ impl NodeTable {
     pub(crate) fn refresh(&self, node: &Node, row: InodeRow) {
         let _state = self.0.lock();
         let mut entry = node.entry.lock();
-        if entry.row.object_id == row.object_id && !node.is_edited.load(Relaxed) {
+        if entry.row.object_id == row.object_id && !node.is_edited() {
             entry.row = row;
         }
     }
@@ -253,9 +254,9 @@ impl NodeTable {
     }
 
     /// Records that the file has a draft.
-    pub(crate) fn begin_draft(&self, node: &Arc<Node>, has_name: bool) {
+    pub(crate) fn begin_draft(&self, node: &Arc<Node>, session: Arc<Session>, has_name: bool) {
         let mut state = self.0.lock();
-        node.is_edited.store(true, Relaxed);
+        *node.edited_in.lock() = Some(session);
         if has_name {
             state.drafts.insert(node.location().id(), node.clone());
         }
@@ -264,7 +265,7 @@ impl NodeTable {
     /// Records that the draft was published or lost.
     pub(crate) fn end_draft(&self, node: &Node) {
         let mut state = self.0.lock();
-        node.is_edited.store(false, Relaxed);
+        *node.edited_in.lock() = None;
         state.remove_draft(node);
     }
 
@@ -277,23 +278,31 @@ impl NodeTable {
 
     /// Returns the file that has a draft at a path.
     pub(crate) fn draft_at(&self, location: &ObjectPath) -> Option<Arc<Node>> {
-        self.0.lock().drafts.get(&location.id()).cloned()
+        self.0
+            .lock()
+            .drafts
+            .get(&location.id())
+            .filter(|it| it.is_edited())
+            .cloned()
     }
 
     /// Like [`draft_at`](Self::draft_at), and counts one lookup.
     pub(crate) fn look_up_draft(&self, location: &ObjectPath) -> Option<Arc<Node>> {
         let mut state = self.0.lock();
-        let node = state.drafts.get(&location.id())?.clone();
+        let node = state
+            .drafts
+            .get(&location.id())
+            .filter(|it| it.is_edited())?
+            .clone();
         Some(state.count_lookup(node))
     }
 
     /// Returns the files with a draft whose path in the bucket has the prefix.
     pub(crate) fn drafts(&self, bucket: u64, prefix: &str) -> Vec<Arc<Node>> {
         let state = self.0.lock();
-        let found = state
-            .drafts
-            .iter()
-            .filter(|((of, path), _)| *of == bucket && path.starts_with(prefix));
+        let found = state.drafts.iter().filter(|((of, path), node)| {
+            *of == bucket && path.starts_with(prefix) && node.is_edited()
+        });
         found.map(|(_, node)| node.clone()).collect()
     }
 }

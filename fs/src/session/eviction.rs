@@ -57,9 +57,8 @@ impl Eviction {
         if file.data().buffer.lock().lose() {
             tracing::error!(inode = file.id, name = ?file.reference().name, "written data has ended with the session and is lost");
             self.losses.record();
-            file.set_cached(None);
-            file.record_eviction();
             file.record_failure(Errno::EIO.into());
+            file.record_eviction();
         }
     }
 }

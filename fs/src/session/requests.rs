@@ -8,6 +8,7 @@ use nix::errno::Errno;
 use ozone_client::model::grants::ALL_BYTES;
 use ozone_client::{ClientError, Namespace};
 
+use crate::cache::handles::FileHandle;
 use crate::cache::inode::Inode;
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
@@ -54,6 +55,20 @@ impl Requests {
         self.sessions.ensure_open().await?;
         self.queue.drain().await?;
         self.callers.call_as(caller, call).await
+    }
+
+    /// Returns the session that a change through `file` must name, so that a later eviction fences it. Fails with EIO
+    /// after an earlier one.
+    pub(crate) async fn session_for(&self, file: &FileHandle) -> Result<u64> {
+        loop {
+            let session = self.sessions.ensure_open().await?;
+            // The rollback of a queued change marks its file as evicted.
+            self.queue.drain().await?;
+            file.check_not_evicted()?;
+            if session.check().is_ok() {
+                return Ok(session.id());
+            }
+        }
     }
 
     /// Fetches the inode's row unless a lease covers the cached one.

@@ -139,6 +139,8 @@ pub(super) struct FakeKernel {
     pub(super) epochs: AtomicU64,
     /// The lock of all directories, for which invalidations wait.
     pub(super) lock: tokio::sync::Mutex<()>,
+    /// The lock for which a raise of the size waits.
+    pub(super) last_page: tokio::sync::Mutex<()>,
     /// Makes the kernel lack all inodes.
     pub(super) is_empty: AtomicBool,
     /// Makes invalidations panic.
@@ -156,6 +158,7 @@ impl KernelCache for FakeKernel {
 
     fn raise_size(&self, _: u64, size: u64) {
         self.raised.lock().push(size);
+        drop(self.last_page.blocking_lock());
     }
 
     fn invalidate_attributes(&self, ino: u64) -> bool {

@@ -154,6 +154,17 @@ async fn an_eviction_drops_the_buffer_and_fails_only_the_handles_from_before() {
 }
 
 #[tokio::test]
+async fn a_file_that_the_kernel_has_forgotten_stays_cached_until_its_loss_is_reported() {
+    let it = Fixture::new().await;
+    it.file.record_failure(nix::errno::Errno::EIO.into());
+    it.base.inodes.forget(FILE_ID, 1);
+    let kept = it.base.inodes.get(FILE_ID).unwrap();
+    assert!(kept.report_loss_if_closed().is_err());
+    it.base.inodes.drop_unused(FILE_ID);
+    assert!(it.base.inodes.peek(FILE_ID).is_none());
+}
+
+#[tokio::test]
 async fn old_data_is_flushed_in_the_background_despite_a_transient_error() {
     let it = Fixture::new().await;
     let open = OpenFile::new(&it);

@@ -3,6 +3,7 @@
 mod caches;
 mod fakes;
 mod flush;
+mod locks;
 mod orphans;
 mod pending_replies;
 mod releases;

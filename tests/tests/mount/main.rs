@@ -10,6 +10,7 @@ mod copies;
 mod delegations;
 mod direct_writes;
 mod disk_cache;
+mod evicted_descriptors;
 mod eviction;
 mod exact_reads;
 mod file_servers;

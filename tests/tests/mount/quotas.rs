@@ -453,7 +453,7 @@ fn the_bytes_of_an_open_file_in_an_object_store_keep_their_quota_from_other_writ
 }
 
 #[test]
-fn an_evicted_mount_loses_the_quota_of_its_uploads_but_not_a_small_file_that_still_fits() {
+fn an_evicted_mount_loses_the_quota_of_its_uploads_and_even_small_files_that_still_fit() {
     let cluster = Cluster::start(ClusterOptions::single_replica().evicting_after(EVICTION_TIMEOUT));
     let store = object_store(&cluster, "--space-quota 1MB");
     let rival = File::create(cluster.bucket("vol", "files").join("lock")).unwrap();
@@ -463,7 +463,7 @@ fn an_evicted_mount_loses_the_quota_of_its_uploads_but_not_a_small_file_that_sti
     held.lock().unwrap();
     let [closed, mut continued] = ["closed", "continued"].map(|name| {
         let mut file = File::create(other.path().join("vol/store").join(name)).unwrap();
-        file.write_all(b"kept").unwrap();
+        file.write_all(b"lost").unwrap();
         file
     });
     let paused = Paused::new(other.pid());
@@ -471,9 +471,11 @@ fn an_evicted_mount_loses_the_quota_of_its_uploads_but_not_a_small_file_that_sti
     fs::write(store.join("all"), vec![1; MIB as usize]).unwrap();
     fs::remove_file(store.join("all")).unwrap();
     drop(paused);
-    closed.sync_all().unwrap();
-    continued.write_all(b" too").unwrap();
-    continued.sync_all().unwrap();
-    assert_eq!(fs::read(store.join("closed")).unwrap(), b"kept");
-    assert_eq!(fs::read(store.join("continued")).unwrap(), b"kept too");
+    assert_eq!(errno(closed.sync_all()), Errno::EIO);
+    let written = continued.write_all(b" too");
+    assert_eq!(
+        errno(written.and_then(|()| continued.sync_all())),
+        Errno::EIO
+    );
+    assert_eq!(fs::read_dir(&store).unwrap().count(), 0);
 }

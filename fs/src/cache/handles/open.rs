@@ -58,6 +58,8 @@ struct Sharing {
     is_size_uncertain: bool,
     /// Other handles on this mount use the page cache.
     uses_page_cache: bool,
+    /// The reads of another handle must fail, but the kernel would serve them from cached pages.
+    has_evicted_handle: bool,
 }
 
 /// Whether a new handle bypasses the page cache (docs/adr/0006). Only then are its reads independent of the kernel's
@@ -70,7 +72,8 @@ fn is_direct(flags: i32, sharing: Sharing, support: Support) -> bool {
     let streams = is_write_only(flags)
         && flags & (libc::O_SYNC | libc::O_DSYNC) == 0
         && !sharing.uses_page_cache;
-    let is_better = sharing.has_other_writer || appends || follows || streams;
+    let is_better =
+        sharing.has_other_writer || sharing.has_evicted_handle || appends || follows || streams;
     support.is_requested(flags) || (is_better && support.keeps_mappings(flags))
 }
 
@@ -118,6 +121,7 @@ impl HandleTable {
             has_other_writer: inode.has_other_writer(),
             is_size_uncertain: size_stale || empty || grows || inode.recently_resized(),
             uses_page_cache: inode.uses_page_cache(),
+            has_evicted_handle: inode.has_evicted_handle(),
         };
         let direct = is_direct(flags, sharing, self.support());
         inode.add_handle(direct);
@@ -126,7 +130,7 @@ impl HandleTable {
         let keep_cache = !size_stale && inode.cache(version) && !overtakes;
         // Earlier losses are reported by the handles that were open then, if any is left.
         let failures = match inode.is_open_once() {
-            true => inode.failures_reported(),
+            true => inode.failures_reported().max(inode.failures_at_eviction()),
             false => inode.failure_count(),
         };
         let handle = FileHandle {

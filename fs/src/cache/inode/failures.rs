@@ -1,7 +1,7 @@
 //! Write-back errors: changes that were lost after their system call succeeded.
 //!
 //! fsync and close report an error once to each handle that was open at the time. Handles opened later see the error
-//! only if it has not been reported yet.
+//! only if it has not been reported yet. After an eviction, only their fsync sees it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,6 +13,8 @@ pub(crate) struct Failures {
     count: u64,
     /// The value of `count` at the last report.
     reported: u64,
+    /// The value of `count` at the last eviction.
+    pub(super) at_eviction: u64,
     last: Option<FsError>,
 }
 
@@ -29,6 +31,11 @@ impl Failures {
     /// Returns the number of errors that a newly opened handle skips.
     pub(crate) fn reported(&self) -> u64 {
         self.reported
+    }
+
+    /// Counts the first `count` errors as reported.
+    pub(super) fn dismiss(&mut self, count: u64) {
+        self.reported = self.reported.max(count);
     }
 
     /// Returns the last error if the handle's counter `seen` is behind, without marking the error as reported.

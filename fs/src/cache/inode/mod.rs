@@ -109,6 +109,8 @@ struct InodeState {
     uses_page_cache: bool,
     /// Whether several handles were open at once since `handles` was last zero.
     shared: bool,
+    /// Whether an eviction has failed a handle since `handles` was last zero.
+    has_evicted_handle: bool,
     /// Number of handles with a closed descriptor.
     closing: u32,
     /// Whether the OM counts the file as open by this mount.
@@ -184,6 +186,7 @@ impl Inode {
             handles: 0,
             uses_page_cache: false,
             shared: false,
+            has_evicted_handle: false,
             closing: 0,
             open_at_om: false,
             kept_again: false,
@@ -356,6 +359,11 @@ impl Inode {
     /// Records that the file has lost changes or locks with the session. The handles that are open now fail from now on.
     pub(crate) fn record_eviction(&self) {
         self.evictions.fetch_add(1, Ordering::AcqRel);
+        if let Some(mut failures) = self.failures.get().map(|it| it.lock()) {
+            failures.at_eviction = failures.count();
+        }
+        let mut state = self.state.lock();
+        (state.has_evicted_handle, state.cached) = (state.handles > 0, None);
     }
 
     pub(crate) fn eviction_count(&self) -> u32 {
@@ -380,6 +388,29 @@ impl Inode {
             .map_or(0, |failures| failures.lock().reported())
     }
 
+    /// Returns the number of errors up to the last eviction.
+    pub(crate) fn failures_at_eviction(&self) -> u64 {
+        self.failures.get().map_or(0, |it| it.lock().at_eviction)
+    }
+
+    /// See [`Failures::dismiss`].
+    pub(crate) fn dismiss_failures(&self, count: u64) {
+        if let Some(failures) = self.failures.get() {
+            failures.lock().dismiss(count);
+        }
+    }
+
+    /// Fails with a write-back error that no call has reported, and leaves it unreported.
+    pub(crate) fn check_no_loss(&self) -> Result<()> {
+        self.unreported_failure(&AtomicU64::new(self.failures_reported()))
+            .map_or(Ok(()), Err)
+    }
+
+    /// Fails once with a write-back error that no call has reported.
+    pub(crate) fn report_loss(&self) -> Result<()> {
+        self.report_failure(&AtomicU64::new(self.failures_reported()))
+    }
+
     /// See [`Failures::unreported`].
     pub(crate) fn unreported_failure(&self, seen: &AtomicU64) -> Option<FsError> {
         let failures = self.failures.get();
@@ -398,7 +429,7 @@ impl Inode {
     pub(crate) fn report_loss_if_closed(&self) -> Result<()> {
         match self.is_directory() || (self.is_open() && !self.only_closing()) {
             true => Ok(()),
-            false => self.report_failure(&AtomicU64::new(self.failures_reported())),
+            false => self.report_loss(),
         }
     }
 
@@ -414,8 +445,10 @@ impl Inode {
         if buffer.is_some_and(|data| !data.buffer.lock().is_clean()) {
             return false;
         }
+        let has_loss = self.check_no_loss().is_err();
         let state = self.state.lock();
         let referenced = state.lookups > 0
+            || (has_loss && !state.unlinked)
             || state.handles > 0
             || state.open_at_om
             || state.tracked

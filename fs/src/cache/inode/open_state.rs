@@ -84,6 +84,7 @@ impl Inode {
         state.handles -= 1;
         state.uses_page_cache &= state.handles > 0;
         state.shared &= state.handles > 0;
+        state.has_evicted_handle &= state.handles > 0;
         state.handles
     }
 
@@ -94,6 +95,11 @@ impl Inode {
     /// Whether the file had several handles at a time since it was opened.
     pub(crate) fn was_shared(&self) -> bool {
         self.state.lock().shared
+    }
+
+    /// Whether a handle that an eviction has failed may still be open.
+    pub(crate) fn has_evicted_handle(&self) -> bool {
+        self.state.lock().has_evicted_handle
     }
 
     /// Whether the kernel may have cached pages since the file was opened.

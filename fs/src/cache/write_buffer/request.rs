@@ -2,8 +2,9 @@
 
 use crate::wire::WriteMode;
 
-/// The kernel splits a write after 256 pages, the first of which may be partial: a longer part may not be the last.
-const SPLIT_THRESHOLD: usize = 255 << 12;
+/// The kernel splits a write after 256 pages. Each buffer of a `writev` can begin and end with an almost empty page, so
+/// with up to 64 buffers, every part but the last is longer than this. A last part that is longer delays a recall.
+const SPLIT_THRESHOLD: usize = 128 << 12;
 
 /// The parameters of a write.
 #[derive(Debug, Clone, Copy)]

@@ -207,17 +207,18 @@ impl Flusher {
             inode.invalidate();
             inode.record_failure(error);
         }
-        let mut freed = data
-            .buffer
-            .lock()
-            .finish_flush(scope, self.clock.monotonic());
+        let freed = {
+            // One guard: an emptied buffer admits the writes of new handles, which must stay.
+            let mut buffer = data.buffer.lock();
+            let flushed = buffer.finish_flush(scope, self.clock.monotonic());
+            // Later writes would leave a gap in the file.
+            flushed + if lost { buffer.abandon() } else { 0 }
+        };
         if let Some(queue) = data.retry.lock().take() {
             // The queue may have stopped waiting.
             let _ = queue.send(!lost);
         }
         if lost {
-            // Later writes would leave a gap in the file.
-            freed += data.buffer.lock().abandon();
             drop(
                 self.invalidator
                     .spawn_invalidation(vec![vec![Stale::Inode(inode.id)]]),

@@ -37,20 +37,25 @@ impl Invalidator {
             return;
         };
         let supervisor = self.supervisor.clone();
-        let raised = self.runtime.spawn_blocking(move || {
+        let mut raised = self.runtime.spawn_blocking(move || {
             supervisor.watch("invalidation", || kernel.raise_size(ino, bytes));
         });
         // The kernel sets the size first. It then waits for the last page, whose write-back may wait for a truncation.
-        let is_done = tokio::select! {
+        let in_time = tokio::select! {
             biased;
-            done = raised => done.is_ok(),
-            () = self.clock.sleep(INVALIDATION_TIMEOUT) => false,
+            done = &mut raised => Some(done.is_ok()),
+            () = self.clock.sleep(INVALIDATION_TIMEOUT) => None,
         };
-        inode.data().end.lock().raised = (is_done && bytes == size.bytes).then_some(size);
+        inode.data().end.lock().raised =
+            (in_time == Some(true) && bytes == size.bytes).then_some(size);
         inode.kernel_grew(bytes);
         drop(no_truncation);
+        if in_time.is_none() {
+            // The notification may not even have begun. A panic has failed the mount.
+            let _ = raised.await;
+        }
         if inode.attr().size < bytes {
-            // Another client has truncated the file meanwhile.
+            // The file was truncated meanwhile.
             inode.note_resized(bytes);
             self.invalidate_pages(inode.clone(), false).await;
         }

@@ -203,10 +203,13 @@ impl Tree for LiveTree {
     }
 
     async fn set_attr(&self, caller: &Caller, ino: u64, changes: Changes) -> Result<AttrReply> {
-        if let Some(handle) = changes.handle {
-            self.handles.usable_file(handle)?;
-        }
-        self.attributes.set_attr(caller, ino, changes).await
+        let file = changes
+            .handle
+            .map(|it| self.handles.usable_file(it))
+            .transpose()?;
+        self.attributes
+            .set_attr(caller, ino, file.as_deref(), changes)
+            .await
     }
 
     async fn set_xattr(&self, caller: &Caller, ino: u64, xattr: XAttr, flags: i32) -> Result<()> {

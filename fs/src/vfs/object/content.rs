@@ -165,6 +165,7 @@ impl ObjectTree {
         len: usize,
     ) -> Result<Bytes> {
         let mut content = file.node.lock().await;
+        file.check_no_loss()?;
         if let Some(edit) = &mut content.edit {
             let read = Box::pin(edit.draft.read(offset, len));
             let read = file.node.transfer.run(edit.caller.uid, read).await;
@@ -200,10 +201,6 @@ impl ObjectTree {
         if is_new {
             content.edit = Some(Box::pin(self.new_edit(caller, node, content, size > 0)).await?);
         }
-        if let Some(edit) = &mut content.edit {
-            // At each change, because the draft may be older than the session.
-            edit.draft.upload().set_session(self.sessions.current());
-        }
         // Truncating a file takes no quota, and neither does an unlinked file.
         let takes_quota = has_name && (size > 0 || (is_new && node.object().is_none()));
         if let Some(edit) = content.edit.as_mut().filter(|_| takes_quota) {
@@ -216,10 +213,13 @@ impl ObjectTree {
             }
             reserved?;
         }
+        let edit = content.edit.as_deref_mut().ok_or(Errno::EIO)?;
         if is_new {
-            self.objects.nodes.begin_draft(node, has_name);
+            self.objects
+                .nodes
+                .begin_draft(node, edit.session.clone(), has_name);
         }
-        Ok(content.edit.as_deref_mut().ok_or(Errno::EIO)?)
+        Ok(edit)
     }
 
     async fn new_edit(
@@ -242,8 +242,15 @@ impl ObjectTree {
         }
         let mut upload = objects.upload(node.location().key(), None);
         upload.set_mode(node.attr().mode);
+        if !self.leases.alive() {
+            // New work must not begin in a session whose eviction the mount has yet to notice.
+            self.sessions.probe().await;
+        }
+        let session = self.sessions.ensure_open().await?;
+        upload.set_session(session.clone());
         Ok(Box::new(Edit {
             draft: Draft::new(upload, base),
+            session,
             caller: *caller,
             key,
             attributes: SetAttrRequest::default(),

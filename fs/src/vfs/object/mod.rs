@@ -175,6 +175,9 @@ impl ObjectTree {
         let node = self.objects.nodes.get(ino)?;
         let (mut content, _held) = self.hold_node(&node).await;
         check_writable(&node.location())?;
+        if let Some(handle) = changes.handle {
+            self.objects.file(handle)?.check_no_loss()?;
+        }
         let mut request = request(&changes);
         if let Some(size) = changes.size {
             self.object_resize(caller, &node, &mut content, |_| size)

@@ -54,7 +54,7 @@ impl ObjectTree {
 
     pub(super) async fn object_fsync(&self, file: &FileHandle) -> Result<()> {
         let mut content = file.node.lock().await;
-        file.writer.iter().try_for_each(|writer| writer.check())?;
+        file.check_no_loss()?;
         self.publish(&file.node, &mut content).await?;
         self.keep_content(&file.caller, &file.node, &mut content)
             .await;
@@ -78,8 +78,9 @@ impl ObjectTree {
         }
         content.handles -= 1;
         if content.handles == 0 {
-            // Only an unlinked file still has a draft.
+            // Only an unlinked file still has a draft. The table may still list that of an evicted session.
             content.edit = None;
+            self.objects.nodes.end_draft(node);
             self.unpin(&mut content).await;
         }
         // Last, so that an unlink or a rename waits for the publication.
@@ -124,6 +125,16 @@ impl ObjectTree {
 
     /// Returns the id of the new object.
     async fn put(&self, node: &Node, edit: &mut Edit, extents: Vec<Extent>) -> Result<u64> {
+        // An inline object needs no session at the OM. A lease proves that the session lives, and so does a command.
+        if !self.leases.alive() {
+            let session = Arc::new(edit.session.id().into());
+            self.sessions
+                .namespace()
+                .for_session(session)
+                .batch(Vec::new())
+                .await?;
+        }
+        edit.session.check()?;
         let location = node.location();
         // The rename of a directory may have passed the transfer.
         edit.draft.upload().rename(&location.path);
@@ -164,11 +175,7 @@ impl ObjectTree {
 
     /// Drops the draft after `error`, which all present write handles return from now on.
     pub(super) fn lose(&self, node: &Node, content: &mut Content, error: FsError) -> FsError {
-        content.edit = None;
-        content
-            .writers
-            .iter()
-            .for_each(|writer| writer.fail(&error));
+        content.lose(&error);
         self.objects.nodes.end_draft(node);
         error
     }

@@ -82,6 +82,13 @@ impl ObjectTree {
             if is_moved(node)
                 && let Held::Content(content) = held
             {
+                if let Some(Err(loss)) = content.writers.last().map(|newest| newest.check())
+                    && node.object().is_some()
+                    && self.entry_at(caller, to).await?.is_some()
+                {
+                    // An object that lacks its writes must replace no other.
+                    return Err(loss);
+                }
                 self.publish(node, content).await?;
                 self.keep_content(caller, node, content).await;
             }

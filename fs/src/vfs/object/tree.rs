@@ -131,6 +131,7 @@ impl Tree for ObjectTree {
     async fn copy_source(&self, handle: u64) -> Result<InodeRef> {
         let file = self.objects.file(handle)?;
         let content = file.node.lock().await;
+        file.check_no_loss()?;
         let reader = content.reader.as_ref().filter(|_| content.edit.is_none());
         Ok(reader.ok_or(Errno::EOPNOTSUPP)?.location()?)
     }
@@ -255,6 +256,7 @@ impl Tree for ObjectTree {
             range.offset.saturating_add(range.length),
         );
         let mut content = file.node.lock().await;
+        file.check_no_loss()?;
         Box::pin(self.object_resize(caller, &file.node, &mut content, |size| size.max(end))).await
     }
 

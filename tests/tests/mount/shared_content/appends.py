@@ -66,6 +66,19 @@ def large_records():
     check_log([a, b])
 
 
+def gathered_records():
+    def gather(mount, lines):
+        fd = os.open(mount + "/log", os.O_WRONLY | os.O_APPEND)
+        for line in lines:
+            assert os.writev(fd, [line[n:n + 20_000] for n in range(0, len(line), 20_000)]) == len(line)
+        os.close(fd)
+
+    a, b = ([mark * (1_200_000 + n) + b"\n" for n in range(40)] for mark in (b"a", b"b"))
+    open(HERE + "/log", "w").close()
+    together((gather, HERE, a), (gather, THERE, b))
+    check_log([a, b])
+
+
 def one_page():
     def write(mount, first, byte):
         fd = os.open(mount + "/page", os.O_RDWR | os.O_CREAT)

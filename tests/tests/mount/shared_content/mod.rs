@@ -46,6 +46,11 @@ fn appends_that_the_kernel_splits_are_not_interleaved() {
 }
 
 #[test]
+fn appends_from_many_buffers_are_not_interleaved() {
+    run(APPENDS, "gathered_records");
+}
+
+#[test]
 fn two_mounts_that_write_one_page_keep_each_others_bytes() {
     run(APPENDS, "one_page");
 }

@@ -193,7 +193,7 @@ impl InodeTable {
         self.drop_unused(ino);
     }
 
-    /// Evicts the inode unless it is referenced, open at the OM, or has uncommitted changes.
+    /// Evicts the inode unless it is referenced, open at the OM, or has uncommitted changes or an unreported loss.
     pub(crate) fn drop_unused(&self, ino: u64) {
         self.inodes.remove_if(&ino, |_, inode| {
             let unused = inode.unused();
@@ -269,12 +269,12 @@ impl InodeTable {
             .then_some(dir)
     }
 
-    /// Finds a cached inode by location. Scans the whole table.
-    pub(crate) fn at(&self, dir: &wire::DirRef, name: &[u8]) -> Option<Arc<Inode>> {
+    /// Finds an inode with an unreported loss by location. Scans the whole table.
+    pub(crate) fn lost_at(&self, dir: &wire::DirRef, name: &[u8]) -> Option<Arc<Inode>> {
         self.inodes
             .iter()
             .map(|entry| entry.value().clone())
-            .find(|inode| inode.is_at(dir, name))
+            .find(|inode| inode.check_no_loss().is_err() && inode.is_at(dir, name))
     }
 
     /// Returns the inodes that are open, on this mount or at the OM.

@@ -237,7 +237,7 @@ fn an_unlinked_inode_has_no_links() {
     table.record_unlink(7, 0);
     assert!(cached.is_unlinked());
     assert_eq!(cached.attr().nlink, 0);
-    assert!(table.at(&BUCKET, b"a").is_none());
+    assert!(!cached.is_at(&BUCKET, b"a"));
 }
 
 #[test]

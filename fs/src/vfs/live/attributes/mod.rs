@@ -10,6 +10,7 @@ use nix::errno::Errno;
 use ozone_common::clock::Clock;
 
 use crate::cache::attr::AttrReply;
+use crate::cache::handles::FileHandle;
 use crate::cache::inode::Inode;
 use crate::cache::inode::privileges::{
     CAPABILITY, SGID, drop_privileges, has_capabilities, has_privileges,
@@ -78,11 +79,12 @@ impl Attributes {
         })
     }
 
-    /// Changes attributes atomically.
+    /// Changes attributes atomically. `file` is the handle of an ftruncate.
     pub(super) async fn set_attr(
         &self,
         caller: &Caller,
         ino: u64,
+        file: Option<&FileHandle>,
         changes: Changes,
     ) -> Result<AttrReply> {
         let inode = self.inodes.get(ino)?;
@@ -115,12 +117,19 @@ impl Attributes {
         }
         self.write_back.acquire_inode(&inode).await;
         self.queue.wait_for_room().await;
+        file.map_or(Ok(()), FileHandle::check_not_evicted)?;
+        // An emptied file lacks none of the writes that an eviction has dropped.
+        let obsolete = match changes.size {
+            Some(0) => inode.failures_at_eviction(),
+            _ => 0,
+        };
         if self
             .write_back
             .queue_set_attr(caller, &inode, &request)
             .await
         {
             if let Some(size) = changes.size {
+                inode.dismiss_failures(obsolete);
                 inode.kernel_shrank(size);
                 drop(truncation);
                 inode.await_pages().await;
@@ -134,8 +143,12 @@ impl Attributes {
         }
         if changes.size.is_some() {
             request.locking_session = self.lock_manager.locking_session(inode.id).await?;
+            if let Some(file) = file {
+                request.locking_session = self.requests.session_for(file).await?;
+            }
             let _resize = self.invalidator.begin_resize(caller, &inode).await;
             self.apply(caller, &inode, request).await?;
+            inode.dismiss_failures(obsolete);
             drop(truncation);
             inode.await_pages().await;
         } else {

@@ -293,7 +293,11 @@ impl Creator {
                 kill_privileges: caller.uid != 0,
                 ..Default::default()
             };
-            if let Err(error) = self.attributes.set_attr(caller, inode.id, truncate).await {
+            if let Err(error) = self
+                .attributes
+                .set_attr(caller, inode.id, None, truncate)
+                .await
+            {
                 self.opener.release(opened.handle).await?;
                 return Err(error);
             }

@@ -3,7 +3,7 @@
 use nix::errno::Errno;
 use ozone_client::ClientError;
 
-use crate::cache::inode::Inode;
+use crate::cache::handles::FileHandle;
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::vfs::arguments::FileRange;
@@ -16,6 +16,7 @@ impl FileIo {
         let file = self.handles.usable_file(handle)?;
         self.flusher.write_out(&file.inode).await;
         self.requests.revalidate(&file.inode).await?;
+        file.check_not_evicted()?;
         Ok(file.inode.reference())
     }
 
@@ -44,7 +45,7 @@ impl FileIo {
             ..Default::default()
         };
         let _resize = self.invalidator.begin_resize(caller, inode).await;
-        let outcome = self.copy_pages(inode, &mut rest).await;
+        let outcome = self.copy_pages(&file, &mut rest).await;
         let is_refused = outcome.as_ref().is_err_and(needs_data_copy);
         if outcome.is_err() && !is_refused {
             // The last request may have taken effect, and the kernel drops only the pages that the reply counts.
@@ -64,9 +65,9 @@ impl FileIo {
     }
 
     /// Advances `rest` until it is empty or the source ends.
-    async fn copy_pages(&self, inode: &Inode, rest: &mut CopyRangeRequest) -> Result<()> {
+    async fn copy_pages(&self, file: &FileHandle, rest: &mut CopyRangeRequest) -> Result<()> {
         while rest.length > 0 {
-            let copied = self.committer.copy_page(inode, rest).await?;
+            let copied = self.committer.copy_page(file, rest).await?;
             if copied == 0 {
                 break;
             }

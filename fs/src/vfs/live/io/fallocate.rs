@@ -64,6 +64,7 @@ impl FileIo {
             holes: if zeros { vec![hole] } else { Vec::new() },
             preallocate: allocates.then_some(hole),
             size: if grows { end } else { 0 },
+            session: self.requests.session_for(&file).await?,
             ..Default::default()
         };
         let _resize = self.invalidator.begin_resize(caller, &file.inode).await;

@@ -139,6 +139,10 @@ impl FileIo {
         self.flusher.write_out(&file.inode).await;
         self.queue.drain_inode(&file.inode).await?;
         file.report_failure()?;
+        if file.inode.is_open_once() {
+            // A program may open a file again to sync it.
+            file.inode.report_loss()?;
+        }
         file.check_not_evicted()
     }
 

@@ -69,7 +69,10 @@ impl Remover {
         self.queue.forget_files();
         // A queued commit of the file may be refused.
         self.drain_without_loss().await?;
-        self.publish_at(&source, from.name, false).await?;
+        self.publish_at(&source, from.name, replaces).await?;
+        if target == Target::Exchange {
+            self.publish_at(&destination, to.name, true).await?;
+        }
         self.send_rename(caller, (&source, from), (&destination, to), request)
             .await
     }
@@ -119,7 +122,7 @@ impl Remover {
     }
 
     /// Prepares the file at `name` for a new name. Fails if it is closed and its content was lost. If it `replaces`
-    /// another file, its buffered data is queued or committed first.
+    /// another file, its buffered data is queued or committed first, and the loss of an open file counts too.
     async fn publish_at(&self, dir: &Inode, name: &[u8], replaces: bool) -> Result<()> {
         let Some(inode) = self.written_file_at(dir, name) else {
             return Ok(());
@@ -127,7 +130,11 @@ impl Remover {
         if replaces {
             self.flusher.queue_or_write_out(&inode).await;
         }
-        inode.report_loss_if_closed()
+        inode.report_loss_if_closed()?;
+        match replaces && !inode.is_directory() {
+            true => inode.check_no_loss(),
+            false => Ok(()),
+        }
     }
 
     /// Returns the inode at `name`. If the name is not cached, finds only a file with buffered or lost data.
@@ -137,10 +144,15 @@ impl Remover {
         match cached {
             CachedName::Inode(id) => self.inodes.peek(id),
             CachedName::Absent => None,
-            CachedName::Unknown if self.losses.count() > 0 => self.inodes.at(&location, name),
             CachedName::Unknown => {
-                let mut dirty = self.dirty.files();
-                dirty.find(|inode| inode.is_at(&location, name))
+                let dirty = self
+                    .dirty
+                    .files()
+                    .find(|inode| inode.is_at(&location, name));
+                match dirty {
+                    None if self.losses.count() > 0 => self.inodes.lost_at(&location, name),
+                    dirty => dirty,
+                }
             }
         }
     }
