@@ -143,15 +143,17 @@ impl Revoker {
         let Some(inode) = self.inodes.peek(change.object_id) else {
             return;
         };
+        let has_pages = change.own || !inode.has_no_pages();
         if !change.own {
             inode.kernel_view.lock().revoke(self.leases.next_epoch());
-            if change.content && inode.uses_page_cache() && !inode.defer_invalidation() {
+            if change.content && has_pages && inode.uses_page_cache() && !inode.defer_invalidation()
+            {
                 plan.pages.push(inode.clone());
             }
         }
         // A needless invalidation does harm: the kernel discards the size in replies that are in flight.
         let cached = inode.kernel_view.lock().take_cached();
-        if cached || !change.revoke || !self.ttl.is_zero() {
+        if cached || (has_pages && !change.revoke) || !self.ttl.is_zero() {
             plan.attributes.push(inode);
         }
     }

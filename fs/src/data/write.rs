@@ -276,6 +276,9 @@ impl DataWriter {
 
     pub(crate) fn writable(&self, write: Write) -> Result<Arc<FileHandle>> {
         let file = self.handles.file(write.handle)?;
+        if !file.direct || write.from_mapping {
+            file.inode.note_page_write();
+        }
         self.check_writable(&file, write)
             .inspect_err(|_| file.inode.note_refused_write())?;
         file.inode

@@ -98,6 +98,21 @@ def read_during_truncations(truncating, plain, direct):
         assert seen == set(b"x"), (name, seen)
 
 
+def seek_after_truncations(here, *others):
+    """The seek itself recalls the write. A lapsed lease can still make the kernel discard a size."""
+    for number, there in enumerate(others):
+        seeker = open_alone(f"{there}/{number}")
+        writer = os.open(f"{here}/{number}", os.O_WRONLY)
+        ends = []
+        for _ in range(10):
+            os.pwrite(writer, b"x" * 9000, 0)
+            assert len(os.pread(seeker, 10_000, 0)) == 9000
+            os.ftruncate(writer, 0)
+            os.pwrite(writer, b"new", 0)
+            ends.append(os.lseek(seeker, 0, os.SEEK_END))
+        assert ends.count(3) > len(ends) / 2, ends
+
+
 def map_shared_file(here, there):
     """The kernel writes a mapping back through the direct descriptor, and cannot drop that page before the reply."""
     other = open_alone(f"{there}/f")

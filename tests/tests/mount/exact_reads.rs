@@ -36,3 +36,8 @@ fn direct_reads_return_no_zeros_while_another_mount_truncates() {
 fn a_descriptor_that_was_opened_beside_another_writer_can_be_mapped_and_written() {
     run_on_mounts("map_shared_file", &["rw"]);
 }
+
+#[test]
+fn a_seek_finds_the_end_after_another_mount_has_truncated_the_file_and_buffered_a_write() {
+    run_on_mounts("seek_after_truncations", &["rw", "direct_io"]);
+}

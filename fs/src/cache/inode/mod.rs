@@ -135,6 +135,9 @@ struct InodeState {
     /// The largest size that the kernel may still have after truncations by other clients.
     size_before_shrink: u64,
     likely_kernel_size: u64,
+    /// Counts the calls that may fill pages, and their number at the start of the last finished invalidation of all pages.
+    page_fills: u64,
+    dropped_fills: Option<u64>,
     /// The lease generation under which the row is cached; 0 for none.
     leased: u64,
     /// Epoch of the last invalidation. Replies to earlier requests grant no lease.
@@ -200,6 +203,8 @@ impl Inode {
             old_pages_until: Duration::ZERO,
             size_before_shrink: 0,
             likely_kernel_size: 0,
+            page_fills: 0,
+            dropped_fills: None,
             leased: 0,
             invalidated_at: 0,
             queued_changes: 0,

@@ -39,6 +39,32 @@ impl Inode {
     pub(crate) fn note_page_read(&self) {
         let mut state = self.state.lock();
         state.uses_page_cache |= state.handles > 0;
+        state.page_fills += 1;
+    }
+
+    /// Records that a write or a notification puts data into the page cache.
+    pub(crate) fn note_page_write(&self) {
+        self.state.lock().page_fills += 1;
+    }
+
+    pub(crate) fn page_fills(&self) -> u64 {
+        self.state.lock().page_fills
+    }
+
+    /// Records the end of an invalidation of all pages, which began at the count `fills`.
+    pub(crate) fn note_pages_dropped(&self, fills: u64) {
+        let mut state = self.state.lock();
+        state.dropped_fills = state.dropped_fills.max(Some(fills));
+    }
+
+    /// Whether the file is open, and the kernel certainly has none of its pages. An invalidation would then only do harm.
+    ///
+    /// Suppose that mount A truncates the file and buffers a write, and a process on mount B seeks to the end. B's request for
+    /// the size recalls that write, whose commit sends B a notice. After an invalidation, B's kernel would discard the reply
+    /// and seek to the old end.
+    pub(crate) fn has_no_pages(&self) -> bool {
+        let state = self.state.lock();
+        state.handles > 0 && state.dropped_fills == Some(state.page_fills)
     }
 
     /// Records a write to a file that other clients write as well.

@@ -118,7 +118,7 @@ impl Invalidator {
             .iter()
             .filter(|c| !c.recall_locks && !c.revoke && !c.unlinked && c.name.is_empty());
         let files = applied.filter_map(|change| self.inodes.peek(change.object_id));
-        self.invalidate_files(files.filter(|inode| !inode.is_directory()))
+        self.invalidate_files(files.filter(|inode| !inode.is_directory() && !inode.has_no_pages()))
             .await;
     }
 
@@ -146,13 +146,14 @@ impl Invalidator {
             return self.invalidate_attributes(&file);
         }
         let (stale, began) = (vec![vec![Stale::Inode(file.id)]], self.clock.monotonic());
+        let fills = file.page_fills();
         let files = match gives_way {
             true => std::slice::from_ref(&file),
             false => &[],
         };
         let outcome = self.invalidate_within(stale.clone(), files, INVALIDATION_TIMEOUT);
         let Invalidation::Running(rest) = outcome.await else {
-            return pages_dropped(&file, began);
+            return pages_dropped(&file, began, fills);
         };
         let is_late = self.clock.monotonic() > began + INVALIDATION_TIMEOUT;
         let is_stuck = is_late && file.data().end.lock().mark_stuck();
@@ -162,7 +163,7 @@ impl Invalidator {
         let this = self.clone();
         self.distrust_pages(&file.clone(), async move {
             rest.await;
-            pages_dropped(&file, began);
+            pages_dropped(&file, began, fills);
             while is_stuck && file.data().end.lock().take_deferred() {
                 this.before_invalidation(&file).await;
                 this.spawn_invalidation(stale.clone()).await;
@@ -235,8 +236,13 @@ impl Invalidator {
     }
 }
 
-fn pages_dropped(file: &Inode, began: Duration) {
+fn pages_dropped(file: &Inode, began: Duration, fills: u64) {
     if let Some(data) = file.data_if_any() {
         data.end.lock().pages_dropped(began);
+        // Until that is set, no notice may be skipped.
+        let was_invalidated = data.end.lock().was_invalidated;
+        if was_invalidated {
+            file.note_pages_dropped(fills);
+        }
     }
 }

@@ -97,8 +97,11 @@ impl Invalidator {
         };
         let _populating = data.populating.lock().await;
         if let Some(content) = self.cacheable_content(inode) {
+            inode.note_page_write();
             // No other handle is open, so no page is locked and the call cannot block.
             kernel.store_pages(inode.id, &content);
+            // An invalidation may have ended in between.
+            inode.note_page_write();
         }
     }
 
