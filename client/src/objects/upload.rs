@@ -65,8 +65,9 @@ impl Upload {
     }
 
     /// Makes `session` the owner of the blocks and of the quota, unless they have one. The default is the client's own
-    /// session, which expires during a pause of the process.
+    /// session, which expires during a pause of the process. The OM refuses the key once `session` has ended.
     pub fn set_session(&mut self, session: Arc<Session>) {
+        self.args.session = Some(session.id());
         self.objects.session = Arc::new(Some(session).into());
     }
 
@@ -163,7 +164,10 @@ impl Upload {
         let mut args = KeyArgs {
             data_size: Some(size),
             extents,
-            session: self.writer.as_ref().map(|(_, session)| *session),
+            session: self
+                .args
+                .session
+                .or(self.writer.as_ref().map(|(_, session)| *session)),
             ..self.args.clone()
         };
         if let Some(reservation) = &self.reservation {

@@ -125,15 +125,6 @@ impl ObjectTree {
 
     /// Returns the id of the new object.
     async fn put(&self, node: &Node, edit: &mut Edit, extents: Vec<Extent>) -> Result<u64> {
-        // An inline object needs no session at the OM. A lease proves that the session lives, and so does a command.
-        if !self.leases.alive() {
-            let session = Arc::new(edit.session.id().into());
-            self.sessions
-                .namespace()
-                .for_session(session)
-                .batch(Vec::new())
-                .await?;
-        }
         edit.session.check()?;
         let location = node.location();
         // The rename of a directory may have passed the transfer.

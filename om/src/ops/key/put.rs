@@ -22,6 +22,7 @@ use crate::state::limits;
 use crate::state::namespace::{self, bucket_layout, key_path, versions};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::{lifecycle, object_lock};
+use crate::store::layout_version::Feature;
 
 impl Operation for PutKeyRequest {
     type Reply = PutKeyResponse;
@@ -107,10 +108,10 @@ pub(crate) fn apply_over(
     fill: impl FnOnce(InodeRow, &DirRef, &mut Apply<'_>) -> Result<InodeRow>,
 ) -> Result<PutKeyResponse> {
     let args = &request.key_args;
-    // The bytes of an inline upload outlive the session of its reservation.
+    // In release 0.4.0, the bytes of an inline upload outlive the session of its reservation.
     let is_inline = |extent: &Extent| !matches!(extent.source, Some(Source::Block(_)));
-    let has_reservation = args.upload() != 0;
-    if !(has_reservation && args.key_locations.is_empty() && args.extents.iter().all(is_inline)) {
+    let may_outlive = args.upload() != 0 && !apply.command.layout.has(Feature::Eviction);
+    if !(may_outlive && args.key_locations.is_empty() && args.extents.iter().all(is_inline)) {
         inode::commit::check_session(apply, args.session())?;
     }
     let mut bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
