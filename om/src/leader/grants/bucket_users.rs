@@ -16,15 +16,10 @@ pub(super) struct BucketUsers(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    buckets: HashMap<u64, Bucket>,
+    /// Current and past users, by bucket and session. Clients without a session share the key 0.
+    buckets: HashMap<u64, BTreeMap<u64, BucketUser>>,
     /// Number of buckets after the last sweep.
     swept: usize,
-}
-
-#[derive(Default)]
-struct Bucket {
-    /// Current and past users by session. Clients without a session share the key 0.
-    users: BTreeMap<u64, BucketUser>,
 }
 
 #[derive(Default)]
@@ -46,7 +41,7 @@ impl BucketUsers {
         let mut state = self.0.lock();
         let mut has_mount = false;
         for bucket in buckets {
-            let users = &mut state.buckets.entry(*bucket).or_default().users;
+            let users = state.buckets.entry(*bucket).or_default();
             users.entry(session).or_default().active += 1;
             has_mount |= users.keys().any(|id| *id != 0 && is_mount(*id));
         }
@@ -65,7 +60,7 @@ impl BucketUsers {
         let mut state = self.0.lock();
         for bucket in buckets {
             let bucket = state.buckets.get_mut(bucket);
-            if let Some(user) = bucket.and_then(|b| b.users.get_mut(&session)) {
+            if let Some(user) = bucket.and_then(|users| users.get_mut(&session)) {
                 debug_assert!(user.active > 0, "a request leaves a bucket twice");
                 user.active = user.active.saturating_sub(1);
                 user.last = now;
@@ -96,11 +91,7 @@ impl BucketUsers {
         matters: impl Fn(u64, bool) -> bool,
     ) -> bool {
         let state = self.0.lock();
-        let mut users = state
-            .buckets
-            .get(&bucket)
-            .into_iter()
-            .flat_map(|b| &b.users);
+        let mut users = state.buckets.get(&bucket).into_iter().flatten();
         users.any(|(id, user)| matters(*id, !user.is_idle(now)))
     }
 
@@ -113,9 +104,9 @@ impl BucketUsers {
 impl State {
     /// Evicts the users that `keep` rejects, and the buckets that have no users.
     fn sweep(&mut self, keep: impl Fn(u64, &BucketUser) -> bool) {
-        self.buckets.retain(|_, bucket| {
-            bucket.users.retain(|id, user| keep(*id, user));
-            !bucket.users.is_empty()
+        self.buckets.retain(|_, users| {
+            users.retain(|id, user| keep(*id, user));
+            !users.is_empty()
         });
     }
 }

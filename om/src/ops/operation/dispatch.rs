@@ -118,6 +118,12 @@ macro_rules! registry {
                 }
             }
 
+            fn may_omit_unsent_changes(&self) -> bool {
+                match self {
+                    $(Body::$verb(op) => op.may_omit_unsent_changes(),)*
+                }
+            }
+
             fn checks_unread_path(&self) -> bool {
                 match self {
                     $(Body::$verb(op) => Operation::checks_unread_path(op),)*

@@ -77,6 +77,11 @@ pub(crate) trait Operation {
         false
     }
 
+    /// Whether the request, as a background job, goes without the unsent changes of a mount instead of being postponed.
+    fn may_omit_unsent_changes(&self) -> bool {
+        false
+    }
+
     /// Whether only the check of rights reads the path of the target, and the request itself does not.
     fn checks_unread_path(&self) -> bool {
         false

@@ -41,6 +41,10 @@ impl Operation for CreateSnapshotRequest {
         });
     }
 
+    fn may_omit_unsent_changes(&self) -> bool {
+        true
+    }
+
     fn row_bound(&self) -> RowBound {
         RowBound::Few
     }

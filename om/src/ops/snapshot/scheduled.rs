@@ -36,6 +36,10 @@ impl Operation for TakeScheduledSnapshotsRequest {
         }
     }
 
+    fn may_omit_unsent_changes(&self) -> bool {
+        true
+    }
+
     fn row_bound(&self) -> RowBound {
         RowBound::PerItem(self.buckets.len())
     }

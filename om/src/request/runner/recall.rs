@@ -12,6 +12,7 @@ use crate::error::{OmError, Result};
 use crate::leader::grants::{AccessGuard, Scope};
 use crate::leader::waits::Wait;
 use crate::ops;
+use crate::ops::operation::Operation;
 use crate::request::checks;
 use crate::request::runner::{Runner, client_body};
 use crate::state::principal::Principal;
@@ -44,11 +45,7 @@ impl Runner {
     async fn await_returns(&self, request: &OmRequest, guard: &AccessGuard<'_>) -> Result<()> {
         let (leader, began) = (&*self.leader, self.leader.now());
         let body = client_body(request)?;
-        let may_pass = is_job(request)
-            && matches!(
-                body,
-                Body::TakeScheduledSnapshots(_) | Body::CreateSnapshotRequest(_)
-            );
+        let may_pass = is_job(request) && body.may_omit_unsent_changes();
         if may_pass {
             // Once it has passed a silent mount, it can no longer recall the writes of the others.
             guard.cover_all(&ALL_BYTES);
