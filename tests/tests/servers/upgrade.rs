@@ -173,11 +173,19 @@ fn start_secure(binary: &Path) -> Scms {
     cluster
 }
 
-fn start_gateway(cluster: &Daemons) -> Gateway {
-    let file = cluster.dir().join("gateway.pem").display().to_string();
-    cluster.succeed(&["admin", "cert", "gateway", &file, "--host", "127.0.0.1"]);
+fn start_gateway(cluster: &Scms) -> Gateway {
+    let file = cluster
+        .daemons
+        .dir()
+        .join("gateway.pem")
+        .display()
+        .to_string();
+    cluster.succeed(
+        1,
+        &["admin", "cert", "gateway", &file, "--host", "127.0.0.1"],
+    );
     let certificate = format!("--set=ozone.security.client.certificate.file={file}");
-    Gateway::start_with(cluster, "root", &[&certificate])
+    Gateway::start_with(&cluster.daemons, "root", &[&certificate])
 }
 
 /// Asserts that a mount of `binary` ends with a message that has `words`.
@@ -214,7 +222,7 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
     let bucket = cluster.daemons.bucket("s3v", "bucket");
     write_durably(&bucket.join("log"), b"first ").unwrap();
     let open_log = || fs::File::options().append(true).open(bucket.join("log"));
-    let gateway = start_gateway(&cluster.daemons);
+    let gateway = start_gateway(&cluster);
     let load = Load::start(&cluster.daemons, gateway.s3.clone());
     for (binary, snapshot) in [(None, "new"), (Some(&old), "old"), (None, "again")] {
         cluster.daemons.stop(Daemon::Mount);
