@@ -105,10 +105,11 @@ impl InodeRow {
     }
 
     /// Returns the time that orders the entries of a key, in ms since the epoch. A key from before versioning has its
-    /// modification time, unless that was set to the future.
+    /// arrival, or else its modification time, unless that was set to the future.
     pub fn version_time_ms(&self) -> u64 {
         match &self.object_version {
             Some(version) => version.time_ms,
+            None if self.arrival_ms != 0 => self.arrival_ms,
             None => self.mtime_ns.min(self.ctime_ns) / 1_000_000,
         }
     }

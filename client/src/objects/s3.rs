@@ -86,10 +86,13 @@ pub(super) fn request(volume: &str, bucket: &str, list: &ListRequest) -> ListObj
 }
 
 impl S3Key {
-    /// Returns a key with the metadata and the tags of an object, but not its ETag.
+    /// Returns a key with the metadata and the tags of an object, but without the descriptions of its content.
     pub fn with_metadata_of(row: &crate::proto::InodeRow) -> Self {
         let pair = |pair: &KeyValue| (pair.key.clone(), pair.value().to_owned());
-        let kept = row.metadata.iter().filter(|it| it.key != ETAG);
+        let kept = row
+            .metadata
+            .iter()
+            .filter(|it| it.key != ETAG && !it.describes_content());
         Self {
             metadata: kept.map(pair).collect(),
             tags: row.tags.iter().map(pair).collect(),

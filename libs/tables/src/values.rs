@@ -107,6 +107,17 @@ pub struct InodeId {
 
 impl Projection<InodeRow> for InodeId {}
 
+/// The object id and the arrival of an [`InodeRow`].
+#[derive(prost::Message)]
+pub struct InodeArrival {
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+    #[prost(uint64, tag = "37")]
+    pub arrival_ms: u64,
+}
+
+impl Projection<InodeRow> for InodeArrival {}
+
 /// The fields of an [`InodeRow`] that show a write lease.
 #[derive(prost::Message)]
 pub struct InodeWriter {

@@ -17,7 +17,7 @@ use crate::ops::operation::{
     ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
-use crate::state::lifecycle::{self, Action, Rank, Schedule, scan};
+use crate::state::lifecycle::{self, Action, Schedule, scan};
 use crate::state::namespace::{self, versions};
 use crate::state::target::Target;
 use crate::state::{assignment, clock};
@@ -105,7 +105,7 @@ impl WriteOperation for ApplyLifecycleRequest {
                     reply.transitioned += 1;
                 }
                 Some(Action::Expire) => {
-                    if rank != Rank::Current {
+                    if !rank.is_current() {
                         versions::remove(
                             apply,
                             &root,

@@ -1,6 +1,7 @@
 //! The replicated state and its rules. This code is deterministic and has no async functions.
 
 pub mod apply;
+pub(crate) mod arrival;
 pub mod assignment;
 pub(crate) mod bucket_settings;
 pub(crate) mod clock;

@@ -42,13 +42,15 @@ pub enum Feature {
     GuardedClock,
     /// The row of a session lists the buckets of its delegations, and apply refuses all commands of an ended session.
     Eviction,
+    /// An inode records its arrival, and an edit drops the metadata that describes the old content.
+    Arrivals,
 }
 
 impl Feature {
     /// Returns the first layout with this feature. Logs hold these numbers, so they never change.
     pub const fn layout(self) -> LayoutVersion {
         LayoutVersion(match self {
-            Self::Eviction | Self::GuardedClock | Self::ReferenceChecks => 17,
+            Self::Arrivals | Self::Eviction | Self::GuardedClock | Self::ReferenceChecks => 17,
         })
     }
 }

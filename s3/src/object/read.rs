@@ -77,7 +77,7 @@ impl Key {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         State {
             etag: &self.etag,
-            modified_ms: self.info.modification_time,
+            modified_ms: self.info.last_modified_ms(),
             now_ms: now.map_or(u64::MAX, |now| {
                 u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
             }),
@@ -210,7 +210,7 @@ impl Gateway {
             ));
         }
         check(&requested.conditions, &key)?;
-        let modified = http_date(&timestamp(key.info.modification_time))?;
+        let modified = http_date(&timestamp(key.info.last_modified_ms()))?;
         let range = match requested.part {
             Some(number) => key.part(number)?,
             None => key.range(requested.range(&key.etag, &modified))?,

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod arrivals;
 mod audit;
 mod clients;
 mod concurrent_replace;

@@ -18,6 +18,7 @@ use crate::ops::operation::{
     WriteOperation, visit_key,
 };
 use crate::state::apply::Apply;
+use crate::state::arrival;
 use crate::state::content::{etag, fencing};
 use crate::state::lifecycle;
 use crate::state::namespace::{self, StoredInode, key_path, versions};
@@ -182,16 +183,16 @@ pub(super) fn source(args: &KeyArgs, rows: &Apply<'_>) -> Result<(FileId, Stored
 }
 
 /// Sets the checksum, metadata and tags of the copy, from the source or from the request.
-fn attributes(request: &CopyKeyRequest, source: &InodeRow, row: &mut InodeRow) {
+fn attributes(request: &CopyKeyRequest, source: &InodeRow, row: &mut InodeRow, apply: &Apply<'_>) {
     let requested = request.key_args.checksum.clone();
     row.checksum = requested.or_else(|| etag::checksum(source));
-    let digest = etag::metadata(source);
+    let digest = etag::metadata(source, apply.command.layout);
     let digest = digest.into_iter().filter(|pair| pair.key == etag::KEY);
     if request.replace_metadata() {
         row.metadata = request.key_args.metadata.clone();
         row.metadata.extend(digest);
     } else {
-        row.metadata = etag::metadata(source);
+        row.metadata = etag::metadata(source, apply.command.layout);
     }
     row.tags = match request.replace_tags() {
         true => request.key_args.tags.clone(),
@@ -208,7 +209,7 @@ fn update_metadata(
     etag::check_conditions(&request.key_args, Some(&found.row))?;
     let mut row = found.row;
     let source = row.clone();
-    attributes(request, &source, &mut row);
+    attributes(request, &source, &mut row, apply);
     if row.tags != source.tags {
         new_objects::check_tagging(apply, &request.key_args)?;
     }
@@ -223,6 +224,7 @@ fn update_metadata(
         row.uploaded = None;
     }
     etag::bind(&mut row);
+    arrival::record(apply, &mut row);
     row.mtime_ns = apply.time_ns;
     row.ctime_ns = apply.time_ns;
     apply.store(&found.slot, &row)?;
@@ -246,7 +248,7 @@ pub(super) fn new_key(
         new_objects::check_copied_tags(apply, args, source)?;
     }
     let mut new = new_inode(args, &bucket, apply)?;
-    attributes(request, source, &mut new);
+    attributes(request, source, &mut new, apply);
     new.uploaded = etag::parts(source);
     Ok((root, new))
 }

@@ -14,6 +14,7 @@ use crate::ops::operation::{
     Content, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
+use crate::state::arrival;
 use crate::state::namespace;
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
@@ -82,7 +83,7 @@ impl WriteOperation for PatchKeyRequest {
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         let args = &self.put.key_args;
         let (location, dir) = namespace::ref_of(self.base.as_ref())?;
-        put::apply_over(&self.put, ctx, |new, root, apply| {
+        put::apply_over(&self.put, ctx, |mut new, root, apply| {
             if !root.is_object_store() || dir != root {
                 return Err(refuse::invalid(
                     "the base of a key must be in the same object-store bucket",
@@ -95,6 +96,7 @@ impl WriteOperation for PatchKeyRequest {
             let (from, to) = (FileId::of(root, &base), FileId::of(root, &new));
             let shared = page::share_all(apply, (from, &base), (0, kept), (to, 0))?;
             page::check_same_storage(&base, &new, &shared)?;
+            arrival::record_edit(apply, &mut new, args.data_size() == 0);
             with_content(args, new, (kept, shared), root, apply)
         })
     }

@@ -69,7 +69,7 @@ fn copy(
         replication: assignment::awaited_by(apply, root, source)?.or(source.replication),
         lock: None,
         acls: Vec::new(),
-        metadata: etag::metadata(source),
+        metadata: etag::metadata(source, apply.command.layout),
         uploaded: etag::parts(source),
         ..source.clone()
     };

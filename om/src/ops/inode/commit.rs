@@ -21,6 +21,7 @@ use crate::ops::operation::{
     WriteOperation,
 };
 use crate::state::apply::Apply;
+use crate::state::arrival;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{
     block_refs, block_usage, extents, fencing, packing_queue, write_lease,
@@ -172,6 +173,7 @@ pub(crate) fn write(
         request.mtime_ns
     };
     row.ctime_ns = apply.time_ns;
+    arrival::record_edit(apply, &mut row, false);
     row.update_id = apply.index;
     apply.command.caller.drop_privileges_on_write(&mut row);
     apply.store(&found.slot, &row)?;

@@ -22,6 +22,7 @@ use crate::ops::operation::{
 };
 use crate::ops::{bucket, session, volume};
 use crate::state::apply::{Apply, without_location};
+use crate::state::arrival;
 use crate::state::encryption;
 use crate::state::namespace::{self, Level, ROW_VERSION, SETGID, bucket_layout, implied};
 use crate::state::target::Target;
@@ -119,9 +120,9 @@ pub fn apply(request: &CreateRequest, apply: &mut Apply<'_>) -> Result<CreateRes
             (row, namespace::directory(apply, &dir)?.row)
         }
         Level::Bucket { .. } => {
-            let row = new_row(request, apply, &dir, &parent)?;
+            let mut row = new_row(request, apply, &dir, &parent)?;
             implied::keep(apply, &dir, &parent)?;
-            let parent = insert_entry(apply, &dir, &request.name, &row)?;
+            let parent = insert_entry(apply, &dir, &request.name, &mut row)?;
             (row, parent)
         }
     };
@@ -350,8 +351,10 @@ pub fn insert_entry(
     apply: &mut Apply<'_>,
     dir: &DirRef,
     name: &[u8],
-    row: &InodeRow,
+    row: &mut InodeRow,
 ) -> Result<InodeRow> {
+    arrival::record(apply, row);
+    let row = &*row;
     let directory = namespace::is_dir(row);
     if directory {
         let key = ChildKey::of(dir, name);

@@ -9,6 +9,7 @@ use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
 use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::{Apply, without_location};
+use crate::state::arrival;
 use crate::state::namespace::{self, ROW_VERSION, Slot, bucket_layout, implied, links};
 use crate::state::target::Target;
 use crate::state::usage;
@@ -106,6 +107,7 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
     };
     row.nlink += 1;
     row.ctime_ns = apply.time_ns;
+    arrival::record(apply, &mut row);
     row.update_id = apply.index;
     let shared = InodeKey::of(&dir, row.id());
     match &found.slot {

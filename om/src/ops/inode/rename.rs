@@ -19,6 +19,7 @@ use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::{Apply, without_location};
+use crate::state::arrival;
 use crate::state::content::packing_queue;
 use crate::state::namespace::{
     self, ROW_VERSION, StoredInode, bucket_layout, implied, links, unlink, versions,
@@ -345,10 +346,11 @@ fn attach(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], id: u64, row: InodeR
     Ok(())
 }
 
-/// Updates the ctime of the renamed inode.
+/// Updates the ctime and the arrival of the renamed inode.
 fn touch_ctime(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8]) -> Result<()> {
     if let Some(StoredInode { slot, mut row }) = namespace::child(apply, dir, name)? {
         row.ctime_ns = apply.time_ns;
+        arrival::record(apply, &mut row);
         apply.store(&slot, &row)?;
     }
     Ok(())

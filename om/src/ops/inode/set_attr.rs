@@ -16,6 +16,7 @@ use crate::ops::operation::{
     ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::{Apply, CommandContext};
+use crate::state::arrival;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{fencing, write_lease};
 use crate::state::limits;
@@ -236,6 +237,9 @@ fn resize(
     }
     if size != row.size {
         row.data_version = apply.index;
+    }
+    if size != row.size || size == 0 {
+        arrival::record_edit(apply, row, size == 0);
     }
     apply.command.caller.drop_privileges_on_write(row);
     row.size = size;

@@ -74,7 +74,7 @@ pub(super) fn link(
     row.update_id = apply.index;
     apply.inode_changed(row.object_id);
     packing_queue::update_location(apply, dir, name, &row)?;
-    let parent = create::insert_entry(apply, dir, name, &row)?;
+    let parent = create::insert_entry(apply, dir, name, &mut row)?;
     Ok(LinkResponse {
         inode: Some(namespace::inode(dir, name, row)),
         parent: without_location(parent),

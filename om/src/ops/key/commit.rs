@@ -224,7 +224,7 @@ pub(crate) fn publish(
     row.first_object_id = old.as_ref().map_or(0, |old| old.row.first_id());
     object_lock::on_upload(apply, &dir, name, &mut row)?;
     versions::supersede(apply, (&dir, name), old, &mut row, args.holders.as_ref())?;
-    insert_entry(apply, &dir, name, &row)?;
+    insert_entry(apply, &dir, name, &mut row)?;
     Ok((dir, row))
 }
 
@@ -382,6 +382,6 @@ fn create_directory(
     if is_shared {
         new_objects::follow_parent(apply, &mut row);
     }
-    insert_entry(apply, dir, name, &row)?;
+    insert_entry(apply, dir, name, &mut row)?;
     Ok(row.object_id)
 }

@@ -7,6 +7,7 @@ use ozone_tables::FileId;
 use crate::error::{Result, refuse};
 use crate::ops::inode::commit;
 use crate::state::apply::Apply;
+use crate::state::arrival;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{etag, extents, packing_queue};
 use crate::state::limits;
@@ -55,7 +56,7 @@ pub(super) fn write(
     file_map::change(apply, referrer, &mut row, Change { holes, extents })?;
     row.size = size;
     if let Some(source) = &data.row {
-        row = with_attributes(row, source);
+        row = with_attributes(apply, row, source);
     }
     locations::set_key(apply, &row, dir, &location.name);
     apply.account_content(dir, &slot, before, &row)?;
@@ -63,7 +64,7 @@ pub(super) fn write(
 }
 
 /// Returns `row`, whose content equals that of `source`, with the attributes of `source`.
-pub(super) fn with_attributes(row: InodeRow, source: &InodeRow) -> InodeRow {
+pub(super) fn with_attributes(apply: &Apply<'_>, row: InodeRow, source: &InodeRow) -> InodeRow {
     let mut row = InodeRow {
         mode: source.mode & 0o7777,
         uid: source.uid,
@@ -73,10 +74,11 @@ pub(super) fn with_attributes(row: InodeRow, source: &InodeRow) -> InodeRow {
         mtime_ns: source.mtime_ns,
         ctime_ns: source.ctime_ns,
         btime_ns: source.btime_ns,
+        arrival_ms: arrival::of_mirrored(apply, source),
         xattrs: source.xattrs.clone(),
         acls: source.acls.clone(),
         tags: source.tags.clone(),
-        metadata: etag::metadata(source),
+        metadata: etag::metadata(source, apply.command.layout),
         uploaded: etag::parts(source),
         checksum: etag::checksum(source),
         implied: source.implied,

@@ -167,7 +167,7 @@ impl<'a> Tree<'a> {
                 ..self.root
             };
             if let Some(found) = unless_refused(namespace::directory(apply, &dir))? {
-                apply.store_unchanged(&found.slot, with_attributes(found.row, &before))?;
+                apply.store_unchanged(&found.slot, with_attributes(apply, found.row, &before))?;
             }
         }
         Ok(())
@@ -205,9 +205,9 @@ impl<'a> Tree<'a> {
         if let Some(found) = self.in_stage(apply, &name)? {
             return Ok(found);
         }
-        let row = self.closed_row(apply, InodeKind::Directory)?;
+        let mut row = self.closed_row(apply, InodeKind::Directory)?;
         self.touch(apply, self.root)?;
-        insert_entry(apply, &self.root, &self.stage.name, &row)?;
+        insert_entry(apply, &self.root, &self.stage.name, &mut row)?;
         Ok(Name {
             dir: self.root.with_parent(row.id()),
             name: name.into(),
@@ -271,7 +271,7 @@ impl<'a> Tree<'a> {
         }
         self.touch(apply, at.dir)?;
         versions::supersede(apply, (&at.dir, &at.name), None, &mut row, None)?;
-        insert_entry(apply, &at.dir, &at.name, &row)?;
+        insert_entry(apply, &at.dir, &at.name, &mut row)?;
         if has_links {
             let staged = self.open_stage(apply, source.object_id)?;
             self.link(apply, at.reference(&row), &staged)?;
@@ -304,7 +304,7 @@ impl<'a> Tree<'a> {
     ) -> Result<()> {
         self.touched.remove(&found.row.object_id);
         let before = found.row.content_usage();
-        let row = with_attributes(found.row, source);
+        let row = with_attributes(apply, found.row, source);
         apply.account_content(&self.root, &found.slot, before, &row)?;
         apply.store(&found.slot, &row)
     }

@@ -9,7 +9,8 @@ use ozone_proto::namespace::{InodeRow, ObjectChecksum, UploadedParts};
 use ozone_proto::om::{KeyArgs, Status};
 
 use crate::error::{OmError, Result};
-use crate::state::namespace::key_path;
+use crate::state::namespace::{self, key_path};
+use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// Metadata key of the digest, as in Apache Ozone.
 pub const KEY: &str = "ETag";
@@ -36,11 +37,13 @@ pub fn of(row: &InodeRow) -> String {
     }
 }
 
-/// Returns the row's metadata, without a stale digest.
-pub fn metadata(row: &InodeRow) -> Vec<KeyValue> {
+/// Returns the row's metadata, without a stale digest. Also omits the descriptions of the content that an edit under
+/// release 0.4.0 has left behind.
+pub fn metadata(row: &InodeRow, layout: LayoutVersion) -> Vec<KeyValue> {
     let mut metadata = row.metadata.clone();
     if !is_bound(row) {
-        metadata.retain(|pair| pair.key != KEY);
+        let is_edited = layout.has(Feature::Arrivals) && !namespace::is_dir(row);
+        metadata.retain(|pair| !(pair.key == KEY || (is_edited && pair.describes_content())));
     }
     metadata
 }
@@ -94,15 +97,15 @@ mod tests {
             object_id: 7,
             data_version: 3,
             size: 5,
-            metadata: vec![KeyValue {
-                key: KEY.to_owned(),
+            metadata: Vec::from([KEY, "md5chksum"].map(|key| KeyValue {
+                key: key.to_owned(),
                 value: Some("abc".to_owned()),
-            }],
+            })),
             ..Default::default()
         };
         bind(&mut row);
         assert_eq!(of(&row), "abc");
-        assert_eq!(metadata(&row).len(), 1);
+        assert_eq!(metadata(&row, LayoutVersion::CURRENT).len(), 2);
         for changed in [
             InodeRow {
                 size: 6,
@@ -114,7 +117,8 @@ mod tests {
             },
         ] {
             assert!(of(&changed).ends_with("-0"));
-            assert!(metadata(&changed).is_empty());
+            assert!(metadata(&changed, LayoutVersion::CURRENT).is_empty());
+            assert_eq!(metadata(&changed, LayoutVersion::FIRST).len(), 1);
         }
     }
 }

@@ -15,6 +15,7 @@ use super::extents;
 use super::file_map::{self, Change};
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
+use crate::state::arrival;
 use crate::state::limits;
 use crate::state::namespace::{self, Slot, links, locations, unlink};
 use crate::state::object_lock;
@@ -95,6 +96,7 @@ impl WriteLease {
             file_map::change(apply, referrer, row, change)?;
             if reach > row.size {
                 (row.size, row.mtime_ns, row.ctime_ns) = (reach, apply.time_ns, apply.time_ns);
+                arrival::record_edit(apply, row, false);
                 // Set-uid and set-gid were granted to the earlier content.
                 row.mode &= !0o6000;
             }

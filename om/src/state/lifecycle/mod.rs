@@ -10,6 +10,7 @@ use ozone_proto::settings::{Due, Expiry, LifecycleFilter, LifecycleRule, Setting
 use ozone_tables::BucketSettingKey;
 
 use crate::error::Result;
+use crate::state::arrival;
 use crate::state::mirror;
 use crate::state::namespace;
 use crate::store::rows::Rows;
@@ -24,14 +25,24 @@ const MIN_TRANSITION_BYTES: u64 = 128 << 10;
 /// The place of a version among those of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rank {
-    Current,
+    /// `ancestors_ms` is the [arrival of its directories](arrival::of_ancestors).
+    Current { ancestors_ms: u64 },
     /// A delete marker without other versions.
     LoneMarker,
     /// `newer` counts the noncurrent versions before it.
-    Noncurrent {
-        since_ms: u64,
-        newer: usize,
-    },
+    Noncurrent { since_ms: u64, newer: usize },
+}
+
+impl Rank {
+    /// Returns the rank of the current version of `key`.
+    fn current(rows: &impl Rows, root: &DirRef, key: &str) -> Result<Self> {
+        let ancestors_ms = arrival::of_ancestors(rows, root, key)?;
+        Ok(Self::Current { ancestors_ms })
+    }
+
+    pub(crate) fn is_current(self) -> bool {
+        matches!(self, Self::Current { .. })
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +74,10 @@ pub(crate) fn expiry(
         day_ms: DAY_MS,
         keeps_versions: false,
     };
-    Ok(schedule.expiry(key, row))
+    if schedule.rules.is_empty() {
+        return Ok(None);
+    }
+    Ok(schedule.expiry(key, row, arrival::of_ancestors(rows, root, key)?))
 }
 
 /// Returns when a rule aborts `upload`, for `x-amz-abort-date`.
@@ -153,7 +167,8 @@ impl Schedule {
     ) -> Option<Action> {
         let (since_ms, newer) = match rank {
             Rank::Noncurrent { since_ms, newer } => (since_ms, newer),
-            Rank::Current | Rank::LoneMarker => (created_ms(row), 0),
+            Rank::Current { ancestors_ms } => (created_ms(row).max(ancestors_ms), 0),
+            Rank::LoneMarker => (created_ms(row), 0),
         };
         let is_due = |due: Option<Due>| {
             due.is_some_and(|due| {
@@ -161,13 +176,13 @@ impl Schedule {
             })
         };
         let may_expire =
-            (rank == Rank::Current && self.keeps_versions) || !row.object_lock().is_active(now);
+            (rank.is_current() && self.keeps_versions) || !row.object_lock().is_active(now);
         let has_copies =
             !row.is_delete_marker() && Redundancy::of_row(row.replication).scheme().is_none();
         let mut action = None;
         for rule in self.matching(key, row) {
             let (expires, transition) = match rank {
-                Rank::Current => (is_due(rule.expiration), rule.transition),
+                Rank::Current { .. } => (is_due(rule.expiration), rule.transition),
                 Rank::LoneMarker => (rule.expires_lone_markers() || is_due(rule.expiration), None),
                 Rank::Noncurrent { .. } => (
                     is_due(rule.noncurrent_expiration),
@@ -209,10 +224,11 @@ impl Schedule {
         )
     }
 
-    fn expiry(&self, key: &str, row: &InodeRow) -> Option<Expiry> {
+    fn expiry(&self, key: &str, row: &InodeRow, ancestors_ms: u64) -> Option<Expiry> {
+        let since_ms = created_ms(row).max(ancestors_ms);
         let times = self
             .matching(key, row)
-            .filter_map(|rule| Some((self.time_ms(rule.expiration?, created_ms(row)), &rule.id)));
+            .filter_map(|rule| Some((self.time_ms(rule.expiration?, since_ms), &rule.id)));
         earliest(times)
     }
 
@@ -276,7 +292,13 @@ fn prefix_of(rule: &LifecycleRule) -> &str {
     rule.filter.as_ref().map_or("", |filter| filter.prefix())
 }
 
-/// A copy that keeps an old modification time is still new.
+/// Returns the start of a key's age. A modification time can postpone it, as after `touch`, but not advance it.
 fn created_ms(row: &InodeRow) -> u64 {
-    row.version_time_ms().max(row.btime_ns / 1_000_000)
+    let modified_ms = match &row.object_version {
+        Some(version) => version.time_ms,
+        None => row.mtime_ns.min(row.ctime_ns) / 1_000_000,
+    };
+    modified_ms
+        .max(row.btime_ns / 1_000_000)
+        .max(row.arrival_ms)
 }

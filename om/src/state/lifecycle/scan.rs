@@ -67,7 +67,7 @@ impl Scan {
             if let Some((_, _, found)) =
                 unless_refused(key_path::resolve(rows, &root, key))?.flatten()
                 && schedule
-                    .action(key, &found.row, Rank::Current, now)
+                    .action(key, &found.row, Rank::current(rows, &root, key)?, now)
                     .is_some()
             {
                 due.push(LifecycleCandidate {
@@ -101,7 +101,7 @@ impl Scan {
             due.extend(marker.take().filter(|_| is_first));
             let rank = match (is_first, entry.row.is_delete_marker()) {
                 (true, true) => Rank::LoneMarker,
-                (true, false) => Rank::Current,
+                (true, false) => Rank::Current { ancestors_ms: 0 },
                 (false, _) => Rank::Noncurrent {
                     since_ms: self.time_ms,
                     newer: self.noncurrent,
@@ -144,7 +144,7 @@ pub(crate) fn confirm(
         return Ok(candidate
             .noncurrent_since_ms
             .is_none()
-            .then_some((current, Rank::Current)));
+            .then_some((current, Rank::current(rows, root, &candidate.key)?)));
     }
     // `namespace::find` hides delete markers.
     let id = InodeKey::of(root, ObjectId(object_id));

@@ -36,7 +36,7 @@ fn actions_are_due_at_the_midnight_after_their_age_and_expiry_goes_first() {
         rules.action(
             "k",
             &file(size),
-            Rank::Current,
+            Rank::Current { ancestors_ms: 0 },
             Moment {
                 wall_ms,
                 uptime_ms: 0,

@@ -13,6 +13,7 @@ use ozone_tables::FileId;
 
 use super::{PAGE_BYTES, reply_size};
 use crate::error::Result;
+use crate::state::arrival;
 use crate::state::content::file_map;
 use crate::state::lifecycle;
 use crate::state::namespace::cursor::{Order, TreeCursor};
@@ -54,8 +55,10 @@ fn describe(args: &KeyArgs, with_locations: bool, rows: &impl Rows) -> Result<Ke
     }
     let is_versioned = row.object_version.is_some() || versions::setting(rows, &root)?.is_some();
     let version_id = is_versioned.then(|| row.version_id().to_string());
+    let ancestors_ms = arrival::of_ancestors(rows, &root, names.key)?;
     Ok(KeyInfo {
         version_id,
+        arrival_time: Some(arrival::of_key(&row, ancestors_ms)),
         expiry: lifecycle::expiry(rows, &root, names.key, &row)?,
         ..key_info::of(names, row, Some(inode_ref))
     })

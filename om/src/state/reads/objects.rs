@@ -16,6 +16,7 @@ use ozone_proto::version::VersionId;
 use super::inode::without_map;
 use super::{PAGE_BYTES, reply_size};
 use crate::error::{Result, refuse};
+use crate::state::arrival;
 use crate::state::content::etag;
 use crate::state::namespace::cursor::{Order, TreeCursor, before};
 use crate::state::namespace::{self, bucket_layout, flat, implied, versions};
@@ -47,6 +48,7 @@ pub fn list(request: &ListObjectsRequest, rows: &impl Rows) -> Result<ListObject
         page: ListObjectsResponse::default(),
         count: 0,
         bytes: 0,
+        arrivals: Vec::new(),
     };
     if walk.common_prefix(request.after()).as_deref() == Some(request.after()) {
         // The previous page ended with this common prefix, so skip all its keys.
@@ -99,6 +101,8 @@ pub struct PageBuilder<'a> {
     count: usize,
     /// Approximate encoded size of the page.
     bytes: usize,
+    /// For each directory that the walk has entered, the latest arrival among it and its ancestors.
+    arrivals: Vec<u64>,
 }
 
 /// Whether the walk continues.
@@ -204,7 +208,10 @@ impl PageBuilder<'_> {
                 (Some((_, row)), _) => self.entry(&mut cursor, row, &mut if_empty)?,
                 // A scan that starts inside the directory cannot prove that it is empty, but `offer` skips keys before the start.
                 (None, Some(row)) => self.offer(cursor.key(), &row)?,
-                (None, None) if cursor.ascend() => Flow::Continue,
+                (None, None) if cursor.ascend() => {
+                    self.arrivals.pop();
+                    Flow::Continue
+                }
                 (None, None) => Flow::Stop,
             };
             if flow == Flow::Stop {
@@ -246,8 +253,13 @@ impl PageBuilder<'_> {
             return Ok(Flow::Stop);
         }
         cursor.descend(row.id(), &self.from);
+        self.arrivals.push(self.ancestors_ms().max(row.arrival_ms));
         *if_empty = (inside && !explicit).then_some(row);
         Ok(Flow::Continue)
+    }
+
+    fn ancestors_ms(&self) -> u64 {
+        self.arrivals.last().copied().unwrap_or(0)
     }
 
     /// Returns the common prefix under which the delimiter groups the key.
@@ -281,7 +293,7 @@ impl PageBuilder<'_> {
         self.page.objects.push(ListedObject {
             key: Some(text.to_owned()),
             size: Some(row.size),
-            modification_time: Some(row.mtime_ns / 1_000_000),
+            modification_time: Some(arrival::of_key(row, self.ancestors_ms())),
             etag: (!namespace::is_dir(row)).then(|| etag::of(row)),
             owner: Some(row.owner.clone()),
             erasure_coded: Redundancy::of_row(row.replication).scheme().map(|_| true),

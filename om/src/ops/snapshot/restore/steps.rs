@@ -209,7 +209,7 @@ impl Entry<'_> {
             .and_then(|it| it.holders.as_ref());
         let replaced = self.replaced(apply)?;
         versions::supersede(apply, (dir, name), replaced, &mut row, holders)?;
-        create::insert_entry(apply, dir, name, &row)?;
+        create::insert_entry(apply, dir, name, &mut row)?;
         match copy.quota {
             Some(quota) => self.limit(apply, row.id(), quota),
             None => Ok(()),

@@ -9,6 +9,7 @@ use ozone_tables::FileId;
 use super::super::attributes;
 use crate::error::Result;
 use crate::state::apply::Apply;
+use crate::state::arrival;
 use crate::state::content::block_refs::NewReferences;
 use crate::state::content::extents;
 use crate::state::content::file_map::MAX_ROW_EXTENTS;
@@ -68,6 +69,7 @@ impl<'a> NewFiles<'a> {
             extents: copy.extents.clone(),
             ..copy.row.clone().unwrap_or_default()
         };
+        arrival::record(apply, &mut row);
         attributes::restrict(&mut row, self.job, self.bucket);
         bucket_layout::of(dir)
             .row_key(&*apply, dir, name)?

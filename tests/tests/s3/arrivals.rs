@@ -1,0 +1,215 @@
+//! The metadata and the `Last-Modified` of files that other interfaces have changed.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use ozone_tests::s3::S3;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions, content};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const BUCKETS: [&str; 2] = ["fso", "obs"];
+/// The keys that [`arrive`] changes in either layout.
+const ARRIVED: [&str; 4] = ["new/moved", "new/dir/sub/file", "new/copied", "new/cut"];
+
+fn start(sets: &[&str]) -> (Cluster, S3) {
+    let cluster = Cluster::start(ClusterOptions {
+        sets: sets.iter().map(ToString::to_string).collect(),
+        ..ClusterOptions::default()
+    });
+    cluster.sh("volume create s3v");
+    for layout in BUCKETS {
+        cluster.sh(&format!("bucket create --layout {layout} s3v/{layout}"));
+    }
+    let s3 = S3::of(&cluster, "root");
+    (cluster, s3)
+}
+
+fn open(path: &Path) -> File {
+    File::options().write(true).open(path).unwrap()
+}
+
+/// Uploads the keys that [`arrive`] needs, and last `new/untouched`.
+fn prepare(s3: &S3, bucket: &str) {
+    for key in [
+        "moved",
+        "dir/sub/file",
+        "linked",
+        "new/copied",
+        "new/cut",
+        "new/untouched",
+    ] {
+        assert_eq!(
+            s3.call("PUT", &format!("/{bucket}/{key}"), b"old").status,
+            200
+        );
+    }
+}
+
+/// Brings content with old modification times under keys in `new/`, and returns those.
+fn arrive(cluster: &Cluster, bucket: &str) -> Vec<&'static str> {
+    let root = cluster.mountpoint().join("s3v").join(bucket);
+    for name in ["moved", "dir"] {
+        fs::rename(root.join(name), root.join("new").join(name)).unwrap();
+    }
+    let [copied, cut] = ["new/copied", "new/cut"].map(|key| open(&root.join(key)));
+    copied.write_all_at(b"new", 0).unwrap();
+    cut.set_len(1).unwrap();
+    for file in [copied, cut] {
+        file.set_modified(UNIX_EPOCH + Duration::from_secs(1))
+            .unwrap();
+    }
+    let mut keys = ARRIVED.to_vec();
+    if bucket == "fso" {
+        fs::hard_link(root.join("linked"), root.join("new/linked")).unwrap();
+        keys.push("new/linked");
+    }
+    keys
+}
+
+fn last_modified(s3: &S3, path: &str) -> String {
+    s3.call("HEAD", path, b"")
+        .header("last-modified")
+        .unwrap()
+        .to_owned()
+}
+
+/// Returns a date that is not before any earlier change, and is before all later ones.
+fn past_second(s3: &S3) -> String {
+    let now = || {
+        s3.call("PUT", "/obs/clock", b"");
+        last_modified(s3, "/obs/clock")
+    };
+    let second = now();
+    wait_for(TIMEOUT, || {
+        (now() != second).then_some(()).ok_or(second.clone())
+    });
+    second
+}
+
+#[test]
+fn an_edit_drops_the_descriptions_of_the_content_and_emptying_drops_all_metadata() {
+    let (cluster, s3) = start(&[]);
+    let sent = [
+        ("content-encoding", "identity"),
+        ("x-amz-meta-colour", "red"),
+        ("x-amz-meta-mtime", "1"),
+        ("x-amz-meta-md5chksum", "2"),
+        ("x-amz-meta-s3cmd-attrs", "3"),
+        ("x-amz-meta-mc-attrs", "4"),
+    ];
+    for bucket in BUCKETS {
+        let key = format!("/{bucket}/key");
+        let path = cluster.mountpoint().join(format!("s3v{key}"));
+        for size in [10, 100_000] {
+            let kept_by = |change: &dyn Fn() -> std::io::Result<()>| {
+                s3.call_with_headers(("PUT", &key, &[]), &sent, &content::bytes(1, size));
+                change().unwrap();
+                let head = s3.call("HEAD", &key, b"");
+                assert_eq!(head.status, 200);
+                Vec::from_iter(
+                    sent.into_iter()
+                        .filter(|(name, value)| head.header(name) == Some(*value)),
+                )
+            };
+            let other = path.with_file_name("other");
+            let rename = || fs::rename(&path, &other).and_then(|()| fs::rename(&other, &path));
+            assert_eq!(kept_by(&rename), sent, "{key}");
+            for at in [1, size as u64] {
+                assert_eq!(
+                    kept_by(&|| open(&path).write_all_at(b"x", at)),
+                    sent[..2],
+                    "{key}"
+                );
+                assert_eq!(kept_by(&|| open(&path).set_len(at + 1)), sent[..2], "{key}");
+            }
+            assert_eq!(kept_by(&|| fs::write(&path, "new")), [], "{key}");
+            assert_eq!(kept_by(&|| open(&path).set_len(0)), [], "{key}");
+        }
+    }
+}
+
+#[test]
+fn last_modified_is_the_time_at_which_the_content_came_under_its_key() {
+    let (cluster, s3) = start(&[]);
+    cluster.sh("bucket create --layout obs --versioning s3v/versions");
+    let buckets = ["fso", "obs", "versions"];
+    for bucket in buckets {
+        prepare(&s3, bucket);
+        cluster.sh(&format!("snapshot create s3v/{bucket} before"));
+    }
+    let since = past_second(&s3);
+    for bucket in buckets {
+        let status = |key: &str| {
+            let condition = [("if-modified-since", since.as_str())];
+            s3.call_with_headers(("GET", &format!("/{bucket}/{key}"), &[]), &condition, b"")
+                .status
+        };
+        let listed = |key: &str| {
+            let page = s3.call_with_query("GET", (&format!("/{bucket}"), &[("prefix", key)]), b"");
+            page.element("LastModified").to_owned()
+        };
+        let untouched = listed("new/untouched");
+        for key in arrive(&cluster, bucket) {
+            assert_eq!(status(key), 200, "{bucket}/{key}");
+            assert!(listed(key) > untouched, "{bucket}/{key}");
+        }
+        let all = s3.call("GET", &format!("/{bucket}"), b"").text;
+        assert!(all.contains(&untouched), "{all}");
+        cluster.sh(&format!("snapshot restore s3v/{bucket} before"));
+        for (key, expected) in [
+            ("new/copied", 200),
+            ("dir/sub/file", 200),
+            ("new/untouched", 304),
+            (".snapshot/before/moved", 304),
+        ] {
+            assert_eq!(status(key), expected, "{bucket}/{key}");
+        }
+    }
+}
+
+#[test]
+fn lifecycle_rules_count_from_the_arrival_of_a_file_or_its_directory() {
+    let (cluster, s3) = start(&[
+        "ozone.lifecycle.day=2s",
+        "ozone.lifecycle.service.interval=100ms",
+    ]);
+    let expire = |bucket: &str, prefix: &str| {
+        cluster.sh(&format!(
+            "bucket lifecycle set s3v/{bucket} --id rule --prefix {prefix} --expire 1"
+        ))
+    };
+    let exists = |path: &str| s3.call("HEAD", path, b"").status == 200;
+    for bucket in BUCKETS {
+        prepare(&s3, bucket);
+    }
+    expire("obs", "new/untouched");
+    wait_for(TIMEOUT, || {
+        (!exists("/obs/new/untouched"))
+            .then_some(())
+            .ok_or("no day has passed".to_owned())
+    });
+
+    let (began, mut left) = (std::time::Instant::now(), Vec::new());
+    for bucket in BUCKETS {
+        left.extend(
+            arrive(&cluster, bucket)
+                .iter()
+                .map(|key| format!("/{bucket}/{key}")),
+        );
+        expire(bucket, "new/");
+    }
+    wait_for(TIMEOUT, || {
+        left.retain(|path| {
+            let stays = exists(path);
+            assert!(
+                stays || began.elapsed() >= Duration::from_secs(2),
+                "{path} has expired early"
+            );
+            stays
+        });
+        left.is_empty().then_some(()).ok_or(format!("{left:?}"))
+    });
+}
