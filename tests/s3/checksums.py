@@ -93,6 +93,13 @@ def a_copied_part_counts_in_a_composite_checksum():
     assert stored("composite") == composite + "-1"
 
 
+def a_part_that_copies_a_whole_object_has_its_md5():
+    upload, digest = begin("joined"), hashlib.md5(b"hello")
+    etag = s3.upload_part_copy(PartNumber=1, CopySource="sums/copy", **upload)["CopyPartResult"]["ETag"]
+    done = s3.complete_multipart_upload(MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]}, **upload)
+    assert done["ETag"] == f'"{hashlib.md5(digest.digest()).hexdigest()}-1"'
+
+
 def attributes_list_the_parts_in_pages():
     found = s3.get_object_attributes(ObjectAttributes=["ETag", "ObjectParts"], MaxParts=1, **at("full"))
     assert found["ETag"] == s3.head_object(**at("full"))["ETag"].strip('"') and "ObjectSize" not in found
@@ -114,5 +121,6 @@ a_checksum_follows_copies_and_ends_with_its_content()
 an_upload_without_a_checksum_gets_a_crc64()
 completion_verifies_the_crc_of_the_content()
 a_copied_part_counts_in_a_composite_checksum()
+a_part_that_copies_a_whole_object_has_its_md5()
 attributes_list_the_parts_in_pages()
 encrypting_an_object_keeps_its_parts()

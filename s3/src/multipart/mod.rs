@@ -23,14 +23,20 @@ use crate::object::attributes::{Headers, tags_from_header};
 use crate::object::conditions::{self, Conditions};
 use crate::object::copy::{Source, source, source_conditions, source_header};
 use crate::object::encryption::Sse;
+use crate::object::read::Key;
 use crate::object::write::stored;
 use crate::object::{expiration, lock, names, storage_class};
 
 /// Maximum number of entries per page.
 const MAX_PAGE: i32 = 1000;
 
-/// Derives the ETag of a copied part from the source ETag and range, because the copy never reads the data.
-fn copied_part_etag(etag: &str, range: Option<&std::ops::Range<u64>>) -> String {
+/// Derives the ETag of a copied part from the source's, because the copy never reads the data. It is the part's MD5 only
+/// if the part is a whole source that has one.
+fn copied_part_etag(source: &Key, range: Option<&std::ops::Range<u64>>) -> String {
+    let etag = &source.etag;
+    if !etag.contains('-') && range.is_none_or(|it| *it == (0..source.size())) {
+        return etag.clone();
+    }
     hex::encode(Md5::checksum(format!("{etag} {range:?}").as_bytes()))
 }
 
@@ -196,7 +202,7 @@ impl Gateway {
         };
         let found = self.source_key(&objects, source).await?;
         let range = copied_range(input.copy_source_range.as_ref(), found.size())?;
-        let etag = copied_part_etag(&found.etag, range.as_ref());
+        let etag = copied_part_etag(&found, range.as_ref());
         let copy = CopyFrom {
             name: from,
             etag: Some(&found.etag),

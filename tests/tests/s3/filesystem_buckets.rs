@@ -115,7 +115,7 @@ fn a_write_through_the_mount_replaces_the_md5_etag() {
     let changed = call("HEAD");
     assert_ne!(changed, md5);
     assert!(
-        changed.ends_with("-0\""),
+        changed.replace(|it: char| it.is_ascii_digit(), "") == "\"-\"",
         "{changed} must not look like an MD5 digest"
     );
     assert_eq!(call("HEAD"), changed, "the same content has the same ETag");

@@ -147,7 +147,9 @@ fn new_ids(dir: &Path, gateway: &Gateway) -> [u64; 2] {
         .header("etag")
         .expect(&response.text)
         .trim_matches('"');
-    [&etag[..16], &etag[16..32]].map(|hex| u64::from_str_radix(hex, 16).unwrap())
+    let digits = etag.trim_end_matches('-');
+    let (id, version) = digits.split_at(digits.len() - 20);
+    [id, version].map(|number| number.parse().unwrap())
 }
 
 fn assert_grown(ids: &[[u64; 2]]) {
