@@ -137,8 +137,8 @@ pub(crate) struct Create {
     /// Keep replaced and deleted keys as versions; needs --layout obs
     #[arg(long)]
     versioning: bool,
-    /// Allow retention and legal holds; an object-store bucket gets versioning too
-    #[arg(long)]
+    /// Allow retention and legal holds; needs --layout. S3's backup tools need obs, which gets versioning too
+    #[arg(long, requires = "layout")]
     object_lock: bool,
     /// Owner of the bucket (default: the current user)
     #[arg(short, long)]

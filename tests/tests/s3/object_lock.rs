@@ -23,6 +23,11 @@ fn a_compliance_lock_binds_root_after_a_kill_and_a_jump_of_a_year() {
     let tree = cluster.bucket("vol", "tree");
     fs::create_dir_all(tree.join("a/b")).unwrap();
     cluster.await_delegation(&tree.join("a/b"));
+    let unsure = cluster.ozone(&["sh", "bucket", "create", "/vol/flat", "--object-lock"]);
+    assert!(
+        String::from_utf8_lossy(&unsure.stderr).contains("--layout"),
+        "{unsure:?}"
+    );
     cluster.sh("bucket create /vol/flat --layout obs --object-lock");
     for bucket in ["tree", "flat"] {
         cluster.sh(&format!(

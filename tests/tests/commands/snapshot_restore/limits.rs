@@ -47,7 +47,7 @@ fn neither_a_lock_nor_the_limit_of_snapshots_keeps_other_files_from_a_restore() 
         ..ClusterOptions::default()
     });
     cluster.sh("volume create vol");
-    cluster.sh("bucket create --object-lock vol/data");
+    cluster.sh("bucket create --layout fso --object-lock vol/data");
     let bucket = cluster.mountpoint().join("vol/data");
     script(&bucket, "mkdir dir; echo good | tee dir/f locked plain");
     let before = snapshot(&cluster, "good");
