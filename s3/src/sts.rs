@@ -49,6 +49,11 @@ fn check_role(arn: Option<String>, user: &str) -> S3Result<()> {
     }
 }
 
+/// Table catalogs label their sessions. Such tags restrict nothing, because the OM refuses policies that test them.
+fn is_session_tag(field: &str) -> bool {
+    field.starts_with("Tags.member.") || field.starts_with("TransitiveTagKeys.member.")
+}
+
 fn escaped(text: &str) -> String {
     text.replace(|c| !is_xml_char(c), "")
         .replace('&', "&amp;")
@@ -121,7 +126,7 @@ impl Gateway {
         }
         if let Some((name, _)) = form
             .iter()
-            .find(|(name, _)| !FIELDS.contains(&name.as_str()))
+            .find(|(name, _)| !FIELDS.contains(&name.as_str()) && !is_session_tag(name))
         {
             return Err(refusal(
                 "ValidationError",

@@ -100,6 +100,22 @@ def a_part_that_copies_a_whole_object_has_its_md5():
     assert done["ETag"] == f'"{hashlib.md5(digest.digest()).hexdigest()}-1"'
 
 
+def a_part_has_one_valid_checksum_of_its_uploads_algorithm():
+    upload = begin("strict", ChecksumAlgorithm="CRC32")
+    part, right, other = {"PartNumber": 1, "Body": b"a", **upload}, {"ChecksumCRC32": crc(b"a")}, {"ChecksumSHA256": sha(b"a")}
+    for sums in [other, right | other, right | {"ChecksumSHA1": ""}, {"ChecksumCRC32": ""}, {"ChecksumCRC32": sha(b"a")}]:
+        refused(400, "InvalidRequest", s3.upload_part, **part, **sums)
+    listed = {"PartNumber": 1, "ETag": s3.upload_part(**part, **right)["ETag"]}
+    refused(400, "InvalidPart", s3.complete_multipart_upload, MultipartUpload={"Parts": [listed | other]}, **upload)
+
+
+def listings_name_the_kind_of_each_checksum():
+    for entries in [s3.list_object_versions(Bucket="sums")["Versions"], s3.list_objects_v2(Bucket="sums")["Contents"]]:
+        kinds = {it["Key"]: (it.get("ChecksumAlgorithm"), it.get("ChecksumType")) for it in entries}
+        assert (kinds["full"], kinds["composite"]) == ((["CRC32"], "FULL_OBJECT"), (["SHA256"], "COMPOSITE")), kinds
+        assert kinds["one"] == (None, None)
+
+
 def attributes_list_the_parts_in_pages():
     found = s3.get_object_attributes(ObjectAttributes=["ETag", "ObjectParts"], MaxParts=1, **at("full"))
     assert found["ETag"] == s3.head_object(**at("full"))["ETag"].strip('"') and "ObjectSize" not in found
@@ -122,5 +138,7 @@ an_upload_without_a_checksum_gets_a_crc64()
 completion_verifies_the_crc_of_the_content()
 a_copied_part_counts_in_a_composite_checksum()
 a_part_that_copies_a_whole_object_has_its_md5()
+a_part_has_one_valid_checksum_of_its_uploads_algorithm()
+listings_name_the_kind_of_each_checksum()
 attributes_list_the_parts_in_pages()
 encrypting_an_object_keeps_its_parts()

@@ -34,12 +34,12 @@ def refused(status, code, call, **arguments):
     raise AssertionError(f"not refused with {status} {code}: {answer}")
 
 
-def signed(method, target, headers=None, body=b"", **context):
+def signed(method, target, headers=None, body=b"", region="us-east-1", **context):
     """Returns `headers` with a signature of Version 4. `context` has options of the signer."""
     request = AWSRequest(method, os.environ["S3_ENDPOINT"] + target, headers, body)
     request.context.update(context)
     key = Credentials(os.environ["AWS_ACCESS_KEY_ID"], os.environ["AWS_SECRET_ACCESS_KEY"])
-    S3SigV4Auth(key, "s3", "us-east-1").add_auth(request)
+    S3SigV4Auth(key, "s3", region).add_auth(request)
     return dict(request.headers)
 
 

@@ -1,8 +1,10 @@
 """Details of requests and responses on which single clients depend."""
 
+import hashlib
 import os
 import socket
 
+import boto3
 from common import client, refused, send, signed
 
 s3 = client()
@@ -119,6 +121,42 @@ def version_2_allows_no_unsigned_subresource():
     assert send("PUT", target + "&legal-hold").outcome == (403, "AccessDenied")
 
 
+def a_signature_may_name_no_region():
+    assert send("PUT", "/details/k", signed("PUT", "/details/k", region="")).status == 200
+
+
+def a_session_may_have_tags():
+    sts = boto3.client("sts", endpoint_url=os.environ["S3_ENDPOINT"], region_name="us-east-1")
+    role = {"RoleArn": "arn:aws:iam::1:role/" + os.environ["AWS_ACCESS_KEY_ID"], "RoleSessionName": "catalog"}
+    assert sts.assume_role(Tags=[{"Key": "table", "Value": "t"}], TransitiveTagKeys=["table"], **role)["Credentials"]
+
+
+def an_object_lists_no_annotations():
+    assert "<AnnotationCount>0<" in call("GET", "/details/k?annotation").text
+    assert call("GET", "/details/missing?annotation").outcome == (404, "NoSuchKey")
+
+
+def repeated_metadata_is_joined():
+    headers = signed("PUT", "/details/k", {"x-amz-meta-a": "1,2"}) | {"x-amz-meta-a": "1", "X-Amz-Meta-A": "2"}
+    assert send("PUT", "/details/k", headers).status == 200
+    assert s3.head_object(Key="k", **BUCKET)["Metadata"] == {"a": "1,2"}
+    assert send("PUT", "/details/k", headers | {"X-AMZ-META-A": "3"}).outcome == (403, "SignatureDoesNotMatch")
+
+
+def a_wrong_payload_hash_is_the_clients_error():
+    mismatch = (400, "XAmzContentSHA256Mismatch")
+    for target in ["/details/k", "/details/k?tagging", "/details?encryption", "/another"]:
+        for body in [b"", b"sent"]:
+            outcome = send("PUT", target, signed("PUT", target, body=b"signed"), body).outcome
+            assert outcome == mismatch, (target, body, outcome)
+    public = '{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:PutObject","Resource":"arn:aws:s3:::details/*"}}'
+    s3.put_bucket_policy(Policy=public, **BUCKET)
+    declared = {"x-amz-content-sha256": hashlib.sha256(b"right").hexdigest()}
+    assert send("PUT", "/details/k", declared, b"right").status == 200
+    assert send("PUT", "/details/k", declared, b"wrong").outcome == mismatch
+    assert s3.get_object(Key="k", **BUCKET)["Body"].read() == b"right"
+
+
 s3.create_bucket(**BUCKET)
 listings_ignore_vendor_options_and_escape_keys()
 errors_have_their_details()
@@ -128,3 +166,8 @@ newer_elements_of_documents_are_not_skipped()
 stored_headers_are_kept_as_sent()
 both_signatures_work_with_both_addresses()
 version_2_allows_no_unsigned_subresource()
+a_signature_may_name_no_region()
+a_session_may_have_tags()
+an_object_lists_no_annotations()
+repeated_metadata_is_joined()
+a_wrong_payload_hash_is_the_clients_error()

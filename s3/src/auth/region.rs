@@ -1,5 +1,5 @@
-//! The gateway's single region. A request may be signed for any well-formed region name. A malformed name (s3cmd first
-//! tries `US`) gets S3's wrong-region error, from which the client learns the region to use.
+//! The gateway's single region. A request may be signed for any well-formed region name, or for none (libcloud).
+//! A malformed name (s3cmd first tries `US`) gets S3's wrong-region error, from which the client learns the region to use.
 
 use http::request::Parts;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -14,7 +14,7 @@ pub(crate) fn error_response(request: &Parts) -> Option<Response<Body>> {
     // `<access id>/<day>/<region>/s3/aws4_request`
     let region = rest.split(',').next()?.trim().rsplit('/').nth(2)?;
     let is_region = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    if !region.is_empty() && region.bytes().all(is_region) {
+    if region.bytes().all(is_region) {
         return None;
     }
     let code = "AuthorizationHeaderMalformed";
@@ -51,7 +51,7 @@ mod tests {
         assert!(!refused(&signed("us-east-1")));
         assert!(!refused(&signed("eu-central-1")));
         assert!(refused(&signed("US")));
-        assert!(refused(&signed("")));
+        assert!(!refused(&signed("")));
         assert!(!refused("AWS bilbo:abc"), "left to the signature check");
     }
 }

@@ -61,6 +61,39 @@ pub(crate) fn declared(headers: &HeaderMap) -> S3Result<Option<(Algorithm, Strin
     }
 }
 
+/// Refuses a part with several checksums, a malformed one, or one that lacks the algorithm `of_upload`. `announced` is
+/// that of its trailer.
+pub(crate) fn check_part(
+    headers: &HeaderMap,
+    announced: Option<Algorithm>,
+    of_upload: Option<Algorithm>,
+) -> S3Result<()> {
+    let refuse = |message| Err(error_with_message(S3ErrorCode::InvalidRequest, message));
+    let mut sent = announced;
+    for (name, value) in headers {
+        let Some(algorithm) = of_header(name.as_str()) else {
+            continue;
+        };
+        if sent.replace(algorithm).is_some_and(|it| it != algorithm) {
+            return refuse("A part can have only one x-amz-checksum- value".to_owned());
+        }
+        let length = Hasher::new(algorithm).finish().digest.len();
+        if !STANDARD.decode(value).is_ok_and(|it| it.len() == length) {
+            return refuse(format!(
+                "The value of {name} is invalid: send {length} bytes in Base64"
+            ));
+        }
+    }
+    match (sent.or(requested(headers)), of_upload) {
+        (Some(sent), Some(wanted)) if sent != wanted => refuse(format!(
+            "The part has the checksum {}, but its upload was created with {}",
+            sent.as_str_name(),
+            wanted.as_str_name()
+        )),
+        _ => Ok(()),
+    }
+}
+
 pub(crate) fn mismatch(algorithm: Algorithm) -> S3Error {
     let name = algorithm.as_str_name();
     error_with_message(

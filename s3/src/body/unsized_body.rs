@@ -3,18 +3,14 @@
 
 use std::sync::Arc;
 
-use futures::StreamExt;
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{Extensions, Method};
-use http_body_util::StreamBody;
-use hyper::body::Frame;
 use parking_lot::Mutex;
+use s3s::Body;
 use s3s::dto::StreamingBlob;
-use s3s::{Body, StdError};
-use sha2::{Digest, Sha256};
 
-use crate::body::upload::payload_mismatch;
+use crate::body::payload_hash::verified;
 use crate::body::xml_digests::is_document;
 
 /// A request extension that holds the body.
@@ -46,21 +42,4 @@ pub(crate) fn attach(extensions: &Extensions, body: &mut Option<StreamingBlob>) 
     if let Some(Detached(detached)) = extensions.get() {
         *body = Some(std::mem::take(&mut *detached.lock()).into());
     }
-}
-
-fn verified(body: Body, hash: Vec<u8>) -> Body {
-    let frames = futures::stream::try_unfold(
-        (body, Sha256::new(), hash),
-        |(mut body, mut hasher, hash)| async move {
-            let Some(data) = body.next().await.transpose()? else {
-                return match hasher.finalize().to_vec() == hash {
-                    true => Ok(None),
-                    false => Err(StdError::from(payload_mismatch())),
-                };
-            };
-            hasher.update(&data);
-            Ok(Some((Frame::data(data), (body, hasher, hash))))
-        },
-    );
-    Body::http_body_unsync(StreamBody::new(frames))
 }

@@ -25,7 +25,7 @@ pub(crate) struct Declared {
     /// The checksum in a header.
     checksum: Option<(Algorithm, String)>,
     /// The checksum that a trailer must have.
-    announced: Option<Algorithm>,
+    pub(crate) announced: Option<Algorithm>,
     /// The checksum to store, if it is not the one that the client sends.
     pub(crate) algorithm: Option<Algorithm>,
     trailers: Option<TrailingHeaders>,

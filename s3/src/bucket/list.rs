@@ -8,6 +8,7 @@ use ozone_client::wire::om::Status;
 use s3s::dto::*;
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
+use crate::body::checksum;
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, HandlerResult};
 use crate::http::fields::{owner, timestamp};
@@ -222,6 +223,11 @@ fn listed(page: ListedPage, encoding: &Encoding, owners: bool) -> Listing {
         e_tag: Some(ETag::Strong(
             found.etag.clone().unwrap_or_else(|| EMPTY_ETAG.to_owned()),
         )),
+        checksum_algorithm: found
+            .checksum
+            .as_ref()
+            .map(|it| vec![checksum::name_of(it)]),
+        checksum_type: found.checksum.as_ref().map(checksum::type_of),
         last_modified: found.modification_time.map(timestamp),
         owner: owners.then(|| owner(found.owner())),
         size: i64::try_from(found.size()).ok(),

@@ -18,6 +18,7 @@ use s3s::xml::{SerResult, Serializer};
 use s3s::{Body, S3Request, S3Response, S3Result, s3_error};
 
 use super::list::{Encoding, from_token, limit, page_or_empty};
+use crate::body::checksum;
 use crate::gateway::{Gateway, HandlerResult};
 use crate::http::fields::{owner, timestamp, version_id};
 use crate::http::uri::{bucket_and_key, bucket_of, has_parameter, parameters};
@@ -50,7 +51,7 @@ impl Gateway {
         });
         Ok(S3Response::new(GetBucketVersioningOutput {
             status: status.map(BucketVersioningStatus::from_static),
-            ..Default::default()
+            mfa_delete: status.map(|_| MFADeleteStatus::from_static(MFADeleteStatus::DISABLED)),
         }))
     }
 
@@ -224,6 +225,10 @@ impl Listing {
         if !entry.is_delete_marker() {
             let etag = entry.etag.as_deref().unwrap_or(EMPTY_ETAG);
             out.content("ETag", &ETag::Strong(etag.to_owned()))?;
+            if let Some(kind) = &entry.checksum {
+                out.content("ChecksumAlgorithm", &checksum::name_of(kind))?;
+                out.content("ChecksumType", &checksum::type_of(kind))?;
+            }
             out.content("Size", &entry.size().to_string())?;
             out.content("StorageClass", storage_class::name(entry.erasure_coded()))?;
         }

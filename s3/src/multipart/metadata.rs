@@ -270,19 +270,21 @@ fn check_part(listed: &CompletedPart, stored: &PartInfo) -> S3Result<()> {
     let Some(sum) = &stored.checksum else {
         return Ok(());
     };
-    let value = match sum.algorithm() {
-        Algorithm::Crc32 => &listed.checksum_crc32,
-        Algorithm::Crc32c => &listed.checksum_crc32c,
-        Algorithm::Crc64nvme => &listed.checksum_crc64nvme,
-        Algorithm::Sha1 => &listed.checksum_sha1,
-        Algorithm::Sha256 => &listed.checksum_sha256,
-    };
-    match value {
-        Some(value) if !value.is_empty() && *value != checksum::text(sum) => {
-            Err(invalid_part(stored.part_number, "checksum"))
+    let values = [
+        (Algorithm::Crc32, &listed.checksum_crc32),
+        (Algorithm::Crc32c, &listed.checksum_crc32c),
+        (Algorithm::Crc64nvme, &listed.checksum_crc64nvme),
+        (Algorithm::Sha1, &listed.checksum_sha1),
+        (Algorithm::Sha256, &listed.checksum_sha256),
+    ];
+    for (algorithm, value) in values {
+        if let Some(value) = value.clone().filter(|it| !it.is_empty())
+            && !checksum::matches(sum, &(algorithm, value))
+        {
+            return Err(invalid_part(stored.part_number, "checksum"));
         }
-        _ => Ok(()),
     }
+    Ok(())
 }
 
 fn invalid_part(number: u32, field: &str) -> s3s::S3Error {

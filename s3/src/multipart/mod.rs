@@ -146,6 +146,7 @@ impl Gateway {
         let objects = sse
             .attach(objects)
             .encrypting_like(begun.encryption.as_ref());
+        checksum::check_part(&request.headers, declared.announced, begun.algorithm)?;
         let is_named = declared.has_checksum()
             || begun
                 .algorithm

@@ -14,7 +14,7 @@ use s3s::{Body, S3Error, S3ErrorCode, S3Result, s3_error};
 
 use crate::auth::unsigned::{Admission, unsigned};
 use crate::auth::{region, signature};
-use crate::body::{unsized_body, xml_copy, xml_digests};
+use crate::body::{payload_hash, unsized_body, xml_copy, xml_digests};
 use crate::cors;
 use crate::form::{self, Form, Signer};
 use crate::gateway::Gateway;
@@ -24,7 +24,7 @@ use crate::http::uri::bucket_of;
 use crate::object::names::AnyBucketName;
 use crate::server::access_check::AccessCheck;
 use crate::server::preflight;
-use crate::server::raw_headers::FirstPass;
+use crate::server::raw_headers::{self, FirstPass};
 use crate::server::route::CustomRoute;
 
 pub(super) struct Dispatcher {
@@ -77,17 +77,28 @@ impl Dispatcher {
         if let Some(refusal) = region::error_response(&request) {
             return Ok(refusal);
         }
-        preflight::inspect(&request)?;
+        let is_v4 = matches!(
+            preflight::inspect(&request)?,
+            signature::Signed::Named { .. }
+        );
         signature::copy_query_headers(&mut request)?;
         signature::copy_date(&mut request.headers);
+        raw_headers::join_metadata(&mut request.headers)?;
         let body = chunks::bounded(&request.headers, body);
+        let (body, document_hash) = payload_hash::watch(&request, body, is_v4);
         let body = xml_copy::watch(&mut request, body);
         let body = xml_digests::watch(&mut request, body);
         let body = unsized_body::detach(&mut request, body);
-        match signature::v2_bucket_with_slash(&request) {
+        let response = match signature::v2_bucket_with_slash(&request) {
             Some(other) => Box::pin(self.call_or_retry(request, body, other)).await,
             None => self.call(request, body).await,
+        }?;
+        if let Some(hash) = document_hash
+            && response.status() == StatusCode::INTERNAL_SERVER_ERROR
+        {
+            hash.check()?;
         }
+        Ok(response)
     }
 
     /// Repeats a request with the URI `other` if its signature does not match. The body is still unread then.

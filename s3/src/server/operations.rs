@@ -121,6 +121,7 @@ operations! {
     + "GetObjectInput"
         ["versionId" "partNumber" "response-content-type" "response-content-language" "response-expires"
          "response-cache-control" "response-content-disposition" "response-content-encoding"];
+    "ListObjectAnnotationsInput" ["annotation" "versionId" "annotation-prefix" "max-annotation-results"];
     "GetObjectAttributesInput" ["attributes" "versionId"];
     "ListObjectVersionsInput"
         ["versions" "prefix" "delimiter" "key-marker" "version-id-marker" "continuation-token" "max-keys" "encoding-type"];

@@ -15,8 +15,8 @@ const MAX_HEADERS: usize = 16 << 10;
 /// Maximum URI length in bytes: enough for a fully escaped 1024-byte key plus presigned URL parameters.
 const MAX_TARGET: usize = 16 << 10;
 
-/// Rejects a request that cannot be served even if its signature is valid.
-pub(crate) fn inspect(request: &Parts) -> S3Result<()> {
+/// Rejects a request that cannot be served even if its signature is valid. Returns the kind of that signature.
+pub(crate) fn inspect(request: &Parts) -> S3Result<signature::Signed> {
     check_size(request)?;
     let signed = signature::find(request)?;
     let mut names = request.headers.keys().map(|name| name.as_str());
@@ -28,7 +28,8 @@ pub(crate) fn inspect(request: &Parts) -> S3Result<()> {
     if !signed.has_host() {
         return Err(s3_error!(AccessDenied, "The Host header has to be signed"));
     }
-    unsupported_headers::check(request)
+    unsupported_headers::check(request)?;
+    Ok(signed)
 }
 
 fn check_size(request: &Parts) -> S3Result<()> {

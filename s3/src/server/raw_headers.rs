@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use http::header::{AUTHORIZATION, EXPIRES};
 use http::request::Parts;
-use http::{Extensions, HeaderMap, Method, Request, Uri};
+use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Uri};
 use parking_lot::Mutex;
 use s3s::dto::{Timestamp, TimestampFormat};
 use s3s::{Body, S3Error, S3Request, S3Response, S3Result, TrailingHeaders};
@@ -89,6 +89,23 @@ pub(super) fn restore<T>(request: &mut S3Request<T>) {
         request.headers = original.headers;
         request.trailing_headers = original.trailers;
     }
+}
+
+/// Joins the lines of each repeated metadata header, which `s3s` would refuse. Both signatures cover this form.
+pub(super) fn join_metadata(headers: &mut HeaderMap) -> S3Result<()> {
+    let repeated = headers.keys().filter(|name| {
+        name.as_str().starts_with("x-amz-meta-") && headers.get_all(*name).iter().count() > 1
+    });
+    for name in repeated.cloned().collect::<Vec<_>>() {
+        let lines: Vec<_> = headers
+            .get_all(&name)
+            .iter()
+            .map(HeaderValue::as_bytes)
+            .collect();
+        let joined = HeaderValue::from_bytes(&lines.join(&b','));
+        headers.insert(name, joined.map_err(S3Error::internal_error)?);
+    }
+    Ok(())
 }
 
 fn has_raw(headers: &HeaderMap) -> bool {

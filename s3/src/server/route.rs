@@ -82,13 +82,15 @@ impl S3Route for CustomRoute {
             true => "HeadObject",
             false if lists_versions => "ListObjectVersions",
             false if has_parameter(&request.uri, "attributes") => "GetObjectAttributes",
+            false if has_parameter(&request.uri, "annotation") => "ListObjectAnnotations",
             false => "GetObject",
         };
         operations::check(operation, &request.uri)?;
         allowed_headers::check(operation, &request.method, &request.headers)?;
-        if lists_versions {
-            return self.0.versions_list(&request).await;
+        match operation {
+            "ListObjectVersions" => self.0.versions_list(&request).await,
+            "ListObjectAnnotations" => self.0.annotations_list(&request).await,
+            _ => self.0.object_read(&request).await,
         }
-        self.0.object_read(&request).await
     }
 }

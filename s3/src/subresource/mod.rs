@@ -1,6 +1,7 @@
 //! The subresources of buckets and objects, such as `?acl`, `?policy` and `?tagging`.
 
 mod access;
+mod annotations;
 mod encryption;
 mod lifecycle;
 mod object_lock;

@@ -9,7 +9,7 @@
 //! An object-store bucket already stores its keys in listing order.
 
 use ozone_model::Redundancy;
-use ozone_proto::namespace::{DirRef, InodeKind, InodeRow};
+use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, ObjectChecksum};
 use ozone_proto::om::{ListObjectsRequest, ListObjectsResponse, ListedObject};
 use ozone_proto::version::VersionId;
 
@@ -295,6 +295,11 @@ impl PageBuilder<'_> {
             size: Some(row.size),
             modification_time: Some(arrival::of_key(row, self.ancestors_ms())),
             etag: (!namespace::is_dir(row)).then(|| etag::of(row)),
+            checksum: etag::checksum(row).map(|it| ObjectChecksum {
+                algorithm: it.algorithm,
+                composite: it.composite,
+                ..Default::default()
+            }),
             owner: Some(row.owner.clone()),
             erasure_coded: Redundancy::of_row(row.replication).scheme().map(|_| true),
             ..Default::default()

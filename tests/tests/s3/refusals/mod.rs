@@ -104,7 +104,7 @@ fn unknown_query_parameters_are_refused_without_side_effects() {
         ("PUT", key, &[("x-amz-meta-a", "b")]),
         ("DELETE", key, &[("annotation", "")]),
         ("DELETE", key, &[("acl", "")]),
-        ("GET", key, &[("annotation", "")]),
+        ("GET", key, &[("annotation", ""), ("annotationName", "a")]),
         ("HEAD", key, &[("tagging", "")]),
         ("DELETE", bucket, &[("metadataConfiguration", "")]),
         ("GET", bucket, &[("inventory-table", "")]),
