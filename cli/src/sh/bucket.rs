@@ -199,9 +199,7 @@ impl BucketCommand {
                 replication,
                 wait,
             } => target.set_replication(&replication, wait, shell).await,
-            Self::SetEncryptionKey { target, key } => {
-                target.set(Encryption::named(key), shell).await
-            }
+            Self::SetEncryptionKey { target, key } => target.set_encryption_key(key, shell).await,
             Self::SetVersioning { target, state } => {
                 let enabled = state == "enabled";
                 target.set(Versioning { enabled }, shell).await
@@ -304,6 +302,19 @@ impl Target {
         let address = Address::parse(&self.uri)?;
         let (volume, bucket) = address.bucket()?;
         let objects = shell.client(&address).await?.objects();
+        Ok(objects.set_bucket_setting(volume, bucket, setting).await?)
+    }
+
+    /// Keeps a block of SSE-C, which is part of the same setting.
+    async fn set_encryption_key(self, key: String, shell: &Shell<'_>) -> Result<()> {
+        let address = Address::parse(&self.uri)?;
+        let (volume, bucket) = address.bucket()?;
+        let objects = shell.client(&address).await?.objects();
+        let old: Option<Encryption> = objects.bucket_setting(volume, bucket).await?;
+        let setting = Encryption {
+            blocks_customer_keys: old.and_then(|it| it.blocks_customer_keys),
+            ..Encryption::named(key)
+        };
         Ok(objects.set_bucket_setting(volume, bucket, setting).await?)
     }
 

@@ -3,7 +3,7 @@
 use ozone_common::ids::BlockId;
 use ozone_proto::encryption::{FileEncryption, WrappingKey};
 use ozone_proto::namespace::{BucketRow, DirRef, Extent, InodeRow, Secret};
-use ozone_proto::om::Status;
+use ozone_proto::om::{KeyArgs, Status};
 use sha2::{Digest, Sha256};
 
 use crate::error::{OmError, Result};
@@ -35,6 +35,29 @@ pub(crate) fn default_of(bucket: &BucketRow) -> Option<Box<FileEncryption>> {
 pub(crate) fn default_in(rows: &impl Rows, dir: &DirRef) -> Result<Option<Box<FileEncryption>>> {
     let bucket = namespace::bucket_by_id(rows, dir.volume(), dir.bucket())?;
     Ok(bucket.as_ref().and_then(default_of))
+}
+
+/// Refuses to write the key of `args` with a kind of encryption that its bucket blocks.
+pub(crate) fn check_allowed(
+    rows: &impl Rows,
+    args: &KeyArgs,
+    encryption: Option<&FileEncryption>,
+) -> Result<()> {
+    if !encryption.is_some_and(FileEncryption::is_customer) {
+        return Ok(());
+    }
+    let bucket = namespace::bucket(rows, &args.volume_name, &args.bucket_name)?;
+    if bucket
+        .encryption
+        .is_some_and(|it| it.blocks_customer_keys())
+    {
+        let message = format!(
+            "Bucket {} blocks SSE-C: send no customer's key, or change its BlockedEncryptionTypes",
+            bucket.name
+        );
+        return Err(OmError::refused(Status::PermissionDenied, message));
+    }
+    Ok(())
 }
 
 /// Refuses new extents of an encrypted file, unless its key wraps their secrets.

@@ -44,13 +44,19 @@ pub enum Feature {
     Eviction,
     /// An inode records its arrival, and an edit drops the metadata that describes the old content.
     Arrivals,
+    /// A bucket can refuse new objects with SSE-C.
+    BlockedCustomerKeys,
 }
 
 impl Feature {
     /// Returns the first layout with this feature. Logs hold these numbers, so they never change.
     pub const fn layout(self) -> LayoutVersion {
         LayoutVersion(match self {
-            Self::Arrivals | Self::Eviction | Self::GuardedClock | Self::ReferenceChecks => 17,
+            Self::Arrivals
+            | Self::BlockedCustomerKeys
+            | Self::Eviction
+            | Self::GuardedClock
+            | Self::ReferenceChecks => 17,
         })
     }
 }

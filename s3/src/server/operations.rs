@@ -52,8 +52,6 @@ operations! {
     put_bucket_versioning(PutBucketVersioningInput) -> PutBucketVersioningOutput => versioning_put ["versioning"];
     get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput => bucket_acl_get ["acl"];
     put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput => bucket_acl_put ["acl"];
-    get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput => encryption_get ["encryption"];
-    put_bucket_encryption(PutBucketEncryptionInput) -> PutBucketEncryptionOutput => encryption_put ["encryption"];
     delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput => encryption_delete ["encryption"];
     get_object_acl(GetObjectAclInput) -> GetObjectAclOutput => object_acl_get ["acl" "versionId"];
     put_object_acl(PutObjectAclInput) -> PutObjectAclOutput => object_acl_put ["acl" "versionId"];
@@ -122,6 +120,8 @@ operations! {
         ["versionId" "partNumber" "response-content-type" "response-content-language" "response-expires"
          "response-cache-control" "response-content-disposition" "response-content-encoding"];
     "ListObjectAnnotationsInput" ["annotation" "versionId" "annotation-prefix" "max-annotation-results"];
+    "GetBucketEncryptionInput" ["encryption"];
+    "PutBucketEncryptionInput" ["encryption"];
     "GetObjectAttributesInput" ["attributes" "versionId"];
     "ListObjectVersionsInput"
         ["versions" "prefix" "delimiter" "key-marker" "version-id-marker" "continuation-token" "max-keys" "encoding-type"];

@@ -11,7 +11,7 @@ use crate::http::uri::{bucket_and_key, has_parameter, is_sts, parameters};
 use crate::http::{address, allowed_headers};
 use crate::server::operations;
 use crate::server::raw_headers::FirstPass;
-use crate::subresource::unconfigured;
+use crate::subresource::{encryption, unconfigured};
 
 /// Query parameters that select a subresource instead of the object.
 const SUBRESOURCES: [&str; 6] = [
@@ -23,7 +23,7 @@ const SUBRESOURCES: [&str; 6] = [
     "uploadId",
 ];
 
-/// The custom route for GetObject, HeadObject, ListObjectVersions, AssumeRole, [`unconfigured`] subresources
+/// The custom route for reads of objects, ListObjectVersions, AssumeRole, [`encryption`], [`unconfigured`] subresources
 /// and a [`FirstPass`].
 pub(crate) struct CustomRoute(pub(crate) Gateway);
 
@@ -39,6 +39,7 @@ impl S3Route for CustomRoute {
         let uri = &address::path_style(uri, extensions);
         if FirstPass::is_in(extensions)
             || unconfigured::is_match(method, uri)
+            || encryption::is_match(method, uri)
             || is_sts(method, uri)
             || versions::is_listing(method, uri)
         {
@@ -60,8 +61,9 @@ impl S3Route for CustomRoute {
             return Ok(());
         }
         request.uri = address::path_style(&request.uri, &request.extensions);
-        match request.credentials.is_none() && unconfigured::is_match(&request.method, &request.uri)
-        {
+        let (method, uri) = (&request.method, &request.uri);
+        let is_setting = unconfigured::is_match(method, uri) || encryption::is_match(method, uri);
+        match request.credentials.is_none() && is_setting {
             true => Err(unsigned()),
             false => Ok(()),
         }
@@ -77,19 +79,23 @@ impl S3Route for CustomRoute {
         if unconfigured::is_match(&request.method, &request.uri) {
             return self.0.unconfigured(&request).await;
         }
-        let lists_versions = versions::is_listing(&request.method, &request.uri);
-        let operation = match request.method == Method::HEAD {
-            true => "HeadObject",
-            false if lists_versions => "ListObjectVersions",
-            false if has_parameter(&request.uri, "attributes") => "GetObjectAttributes",
-            false if has_parameter(&request.uri, "annotation") => "ListObjectAnnotations",
-            false => "GetObject",
+        let (method, uri) = (&request.method, &request.uri);
+        let operation = match *method {
+            Method::HEAD => "HeadObject",
+            Method::PUT if encryption::is_match(method, uri) => "PutBucketEncryption",
+            _ if encryption::is_match(method, uri) => "GetBucketEncryption",
+            _ if versions::is_listing(method, uri) => "ListObjectVersions",
+            _ if has_parameter(uri, "attributes") => "GetObjectAttributes",
+            _ if has_parameter(uri, "annotation") => "ListObjectAnnotations",
+            _ => "GetObject",
         };
         operations::check(operation, &request.uri)?;
         allowed_headers::check(operation, &request.method, &request.headers)?;
         match operation {
             "ListObjectVersions" => self.0.versions_list(&request).await,
             "ListObjectAnnotations" => self.0.annotations_list(&request).await,
+            "GetBucketEncryption" => self.0.encryption_get(&request).await,
+            "PutBucketEncryption" => self.0.encryption_put(request).await,
             _ => self.0.object_read(&request).await,
         }
     }

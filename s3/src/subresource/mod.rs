@@ -2,7 +2,7 @@
 
 mod access;
 mod annotations;
-mod encryption;
+pub(crate) mod encryption;
 mod lifecycle;
 mod object_lock;
 mod tagging;

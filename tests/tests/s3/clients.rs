@@ -81,6 +81,16 @@ fn boto3_keeps_metadata_and_tags_and_copies_keys() {
 }
 
 #[test]
+fn a_block_of_customer_keys_is_enforced_and_outlasts_a_new_bucket_key() {
+    let (cluster, s3) = cluster();
+    s3.script("settings.py");
+    cluster.succeed(&["admin", "encryption", "create", "team"]);
+    cluster.sh("bucket set-encryption-key s3v/settings --key team");
+    let setting = s3.call_with_query("GET", ("/settings", &[("encryption", "")]), b"");
+    assert_eq!(setting.element("EncryptionType"), "SSE-C");
+}
+
+#[test]
 fn boto3_works_with_its_defaults() {
     let (_cluster, s3) = cluster();
     s3.script("defaults.py");

@@ -20,6 +20,7 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::arrival;
 use crate::state::content::{etag, fencing};
+use crate::state::encryption;
 use crate::state::lifecycle;
 use crate::state::namespace::{self, StoredInode, key_path, versions};
 use crate::state::redundancy::RequestedRedundancy;
@@ -208,6 +209,7 @@ fn update_metadata(
 ) -> Result<InodeRow> {
     etag::check_conditions(&request.key_args, Some(&found.row))?;
     let mut row = found.row;
+    encryption::check_allowed(apply, &request.key_args, row.encryption.as_deref())?;
     let source = row.clone();
     attributes(request, &source, &mut row, apply);
     if row.tags != source.tags {

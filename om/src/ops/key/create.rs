@@ -14,6 +14,7 @@ use crate::ops::operation::{
     Content, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
 };
 use crate::state::apply::Apply;
+use crate::state::encryption;
 use crate::state::limits;
 use crate::state::namespace::{self, ROW_VERSION, key_path};
 use crate::state::open_keys::OpenedKey;
@@ -156,6 +157,7 @@ pub fn new_inode(args: &KeyArgs, bucket: &BucketRow, apply: &mut Apply<'_>) -> R
     if !args.tags.is_empty() {
         new_objects::check_tagging(apply, args)?;
     }
+    encryption::check_allowed(apply, args, args.encryption.as_deref())?;
     let replication = replication_of(args, bucket, apply)?;
     Ok(InodeRow {
         object_id: apply.next_id()?,

@@ -29,6 +29,7 @@ use crate::state::apply::Apply;
 use crate::state::assignment;
 use crate::state::content::extents::in_block;
 use crate::state::content::{conversion, etag};
+use crate::state::encryption;
 use crate::state::lifecycle;
 use crate::state::limits::MAX_PARTS;
 use crate::state::namespace::{self, ROW_VERSION, key_path, unlink, versions};
@@ -266,6 +267,7 @@ pub fn complete(
         }),
         ..upload.row.inode.clone().unwrap_or_default()
     };
+    encryption::check_allowed(apply, args, new.encryption.as_deref())?;
     new.metadata.extend(args.metadata.iter().cloned());
     let (mut size, mut extents) = (0u64, Vec::new());
     for part in &parts {

@@ -26,6 +26,7 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::target::Target;
 use crate::state::{bucket_settings, namespace};
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 
 /// The conditions under which one kind of setting may change. They hold for a new bucket too.
@@ -45,6 +46,18 @@ impl Rules for PublicAccessBlock {}
 
 fn unknown_kind() -> OmError {
     refuse::invalid("this kind of bucket setting is unknown: upgrade the OMs")
+}
+
+/// Returns the first layout that can store all of `values`.
+pub(super) fn since_layout(values: &[BucketSetting]) -> LayoutVersion {
+    match values
+        .iter()
+        .filter_map(Encryption::of)
+        .any(|it| it.blocks_customer_keys.is_some())
+    {
+        true => Feature::BlockedCustomerKeys.layout(),
+        false => LayoutVersion::FIRST,
+    }
 }
 
 pub(super) async fn prepare(value: &mut BucketSetting, ctx: &mut Prepare<'_>) -> Result<()> {
@@ -141,6 +154,10 @@ impl WriteOperation for SetBucketSettingRequest {
             Some(value) => prepare(value, ctx).await,
             None => Ok(()),
         }
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        since_layout(self.value.as_slice())
     }
 
     fn lease_effects(&self) -> LeaseEffects {
