@@ -46,6 +46,8 @@ pub enum Feature {
     Arrivals,
     /// A bucket can refuse new objects with SSE-C.
     BlockedCustomerKeys,
+    /// The Java client writes keys in buckets of either layout.
+    JavaKeys,
 }
 
 impl Feature {
@@ -56,6 +58,7 @@ impl Feature {
             | Self::BlockedCustomerKeys
             | Self::Eviction
             | Self::GuardedClock
+            | Self::JavaKeys
             | Self::ReferenceChecks => 17,
         })
     }

@@ -38,6 +38,7 @@ fn open(om: &mut Om, blocks: &[i64]) -> u64 {
     let create = CreateKeyRequest {
         key_args: args(&blocks[..1]),
         file: Some(FileOptions {
+            any_layout: None,
             overwrite: true,
             recursive: true,
         }),

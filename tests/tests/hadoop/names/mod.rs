@@ -2,6 +2,7 @@
 
 mod buckets;
 mod changes;
+mod keys;
 mod listings;
 mod rights;
 
@@ -86,6 +87,7 @@ fn listings_and_changes_follow_hadoops_rules() {
     changes::a_rename_replaces_nothing(&site);
     changes::a_tree_moves_and_is_deleted_with_one_command(&site);
     changes::times_reach_the_mount(&site);
+    keys::the_java_api_writes_and_lists_keys_in_both_layouts(&site);
 }
 
 #[test]

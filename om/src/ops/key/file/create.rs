@@ -59,7 +59,13 @@ pub(crate) fn apply(
         Status::FileAlreadyExists => OmError::refused(Status::NotAFile, error.message()),
         _ => error,
     })?;
-    bucket_layout::of(&opened.root).check_filesystem()?;
+    let layout = bucket_layout::of(&opened.root);
+    if !options.any_layout() {
+        layout.check_filesystem()?;
+    } else if layout.is_directory_name(&args.key_name) {
+        let message = format!("{} names a directory: use createDirectory", args.key_name);
+        return Err(OmError::refused(Status::NotAFile, message));
+    }
     if opened.root.bucket().is_gdpr() {
         let message = "a Hadoop client cannot encrypt the files of a GDPR bucket: use a mount, S3 or `ozone fs`";
         return Err(OmError::refused(Status::NotSupportedOperation, message));

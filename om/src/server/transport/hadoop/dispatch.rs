@@ -29,6 +29,9 @@ pub(super) async fn dispatch(call: &Call<'_>, request: Request, light: bool) -> 
         Request::CreateFile(r) => {
             Response::CreateFile(Box::pin(super::write::create_file(call, r)).await?)
         }
+        Request::CreateKey(r) => {
+            Response::CreateKey(Box::pin(super::write::create_key(call, r.key_args)).await?)
+        }
         Request::AllocateBlock(r) => {
             Response::AllocateBlock(Box::pin(super::write::allocate_block(call, r)).await?)
         }

@@ -83,7 +83,10 @@ impl HadoopService {
                 "a request of Apache Ozone's S3 gateway",
             ));
         }
-        let light = request.cmd_type() == Verb::ListStatusLight;
+        let light = matches!(
+            request.cmd_type(),
+            Verb::ListStatusLight | Verb::ListKeysLight
+        );
         let Some(body) = request.body else {
             return Err(errors::unsupported(&format!(
                 "request type {}",

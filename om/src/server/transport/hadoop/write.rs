@@ -1,15 +1,16 @@
-//! CreateFile, AllocateBlock and CommitKey (docs/adr/0033).
+//! CreateFile, CreateKey, AllocateBlock and CommitKey (docs/adr/0033).
 
 use ozone_hadoop::om::{CreateFileRequest, CreateFileResponse};
 use ozone_proto::hdds::ReplicationFactor;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{
     AllocateBlockRequest, AllocateBlockResponse, CommitKeyRequest, CommitKeyResponse,
-    CreateKeyRequest, FileOptions, KeyArgs, KeyLocation, Status,
+    CreateKeyRequest, CreateKeyResponse, FileOptions, KeyArgs, KeyLocation, Status,
 };
 use prost::Message;
 
 use super::call::{Call, reply_of};
+use super::errors::unsupported;
 use super::reads::hide_scheme;
 use crate::error::Result;
 use crate::ops::key::file::allocated;
@@ -20,15 +21,41 @@ pub(super) async fn create_file(
     call: &Call<'_>,
     request: CreateFileRequest,
 ) -> Result<CreateFileResponse> {
-    let name = name_of(&request.key_args);
+    let options = FileOptions {
+        overwrite: request.is_overwrite,
+        recursive: request.is_recursive,
+        any_layout: None,
+    };
+    let created = open(call, request.key_args, options).await?;
+    Ok(CreateFileResponse {
+        key_info: created.key_info,
+        id: created.id,
+        open_version: created.open_version,
+    })
+}
+
+pub(super) async fn create_key(call: &Call<'_>, args: KeyArgs) -> Result<CreateKeyResponse> {
+    if args.is_multipart_key() || args.multipart_upload_id.is_some() {
+        return Err(unsupported("a multipart upload"));
+    }
+    if args.expected_data_generation.is_some() || args.expected_e_tag.is_some() {
+        return Err(unsupported("a conditional write"));
+    }
+    let options = FileOptions {
+        overwrite: true,
+        recursive: true,
+        any_layout: Some(true),
+    };
+    open(call, args, options).await
+}
+
+async fn open(call: &Call<'_>, args: KeyArgs, options: FileOptions) -> Result<CreateKeyResponse> {
+    let name = name_of(&args);
     let create = CreateKeyRequest {
-        file: Some(FileOptions {
-            overwrite: request.is_overwrite,
-            recursive: request.is_recursive,
-        }),
+        file: Some(options),
         key_args: KeyArgs {
             owner_name: None,
-            ..request.key_args
+            ..args
         },
         ..Default::default()
     };
@@ -46,11 +73,7 @@ pub(super) async fn create_file(
             .and_then(|list| list.key_locations.first_mut());
         add_cipher(call, name, created.id.unwrap_or_default(), first).await?;
     }
-    Ok(CreateFileResponse {
-        key_info: created.key_info,
-        id: created.id,
-        open_version: created.open_version,
-    })
+    Ok(created)
 }
 
 pub(super) async fn allocate_block(

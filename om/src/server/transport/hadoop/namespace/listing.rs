@@ -10,7 +10,7 @@ use ozone_model::hadoop::{join, split};
 use ozone_proto::om::{KeyArgs, Status};
 
 use super::entry::Entry;
-use super::status;
+use super::{keys, status};
 use crate::error::{OmError, Result, refuse};
 use crate::server::transport::hadoop::call::Call;
 use crate::server::transport::hadoop::errors::unsupported;
@@ -20,9 +20,9 @@ const MAX_NAME: usize = 255;
 /// The client refuses a colon, and `java.net.URI` replaces these two spaces with others.
 const UNADDRESSABLE: [char; 3] = [':', '\u{2000}', '\u{2001}'];
 /// The hidden entries that one call passes over. The client cannot continue from one of them.
-const MAX_HIDDEN: usize = 20_000;
+pub(super) const MAX_HIDDEN: usize = 20_000;
 /// The least number of entries in a further read of a call.
-const SEARCH_PAGE: u32 = 256;
+pub(super) const SEARCH_PAGE: u32 = 256;
 
 pub(super) async fn located(
     call: &Call<'_>,
@@ -50,8 +50,11 @@ pub(super) async fn light(
 
 /// Returns the entries with their keys. A file lists itself.
 async fn page(call: &Call<'_>, request: &ListStatusRequest) -> Result<Vec<(String, Entry)>> {
-    if request.recursive || request.allow_partial_prefix() {
-        return Err(unsupported("a listing by prefix"));
+    if request.recursive {
+        return Err(unsupported("a recursive listing"));
+    }
+    if request.allow_partial_prefix() {
+        return keys::children(call, request).await;
     }
     let (key, start) = (
         request.key_args.key_name.trim_matches('/'),
@@ -141,7 +144,7 @@ fn shown_name(entry: &Entry) -> Option<&str> {
 }
 
 /// Returns the greatest possible name below `name`.
-fn predecessor(name: &str) -> Bytes {
+pub(super) fn predecessor(name: &str) -> Bytes {
     let mut below = name.as_bytes().to_vec();
     if let Some(last) = below.pop().and_then(|last| last.checked_sub(1)) {
         below.push(last);

@@ -3,6 +3,7 @@
 mod buckets;
 mod delete;
 mod entry;
+mod keys;
 mod listing;
 mod mkdirs;
 mod rename;
@@ -32,6 +33,9 @@ pub(super) async fn dispatch(call: &Call<'_>, request: Request, light: bool) -> 
             Response::ListStatusLight(Box::pin(listing::light(call, r)).await?)
         }
         Request::ListStatus(r) => Response::ListStatus(Box::pin(listing::located(call, r)).await?),
+        Request::ListKeys(r) if light => {
+            Response::ListKeysLight(Box::pin(keys::light(call, r)).await?)
+        }
         Request::CreateDirectory(r) => {
             Response::CreateDirectory(Box::pin(mkdirs::create(call, r)).await?)
         }
@@ -72,6 +76,7 @@ forwarded! {
     CreateBucket: CreateBucketRequest => CreateBucketResponse,
     SetBucketProperty: SetBucketPropertyRequest => SetBucketPropertyResponse,
     DeleteBucket: DeleteBucketRequest => DeleteBucketResponse,
+    ListKeys: ListKeysRequest => ListKeysResponse,
     AddAcl: AddAclRequest => AddAclResponse,
     RemoveAcl: RemoveAclRequest => RemoveAclResponse,
     SetAcl: SetAclRequest => SetAclResponse,
