@@ -12,5 +12,6 @@ pub(crate) mod lock;
 pub(crate) mod names;
 pub(crate) mod read;
 mod response_headers;
+mod s3cmd;
 pub(crate) mod storage_class;
 pub(crate) mod write;

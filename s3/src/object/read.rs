@@ -7,7 +7,7 @@ use std::ops::Range as Bytes;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, ETAG, LAST_MODIFIED};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use ozone_client::FileReader;
 use ozone_client::objects::KeyName;
 use ozone_client::proto::{InodeKind, PartRun};
@@ -26,7 +26,9 @@ use crate::object::attributes::{Headers, from_pairs, http_date};
 use crate::object::conditions::{Conditions, State};
 use crate::object::encryption::Sse;
 use crate::object::get_request::GetRequest;
-use crate::object::{expiration, get_attributes, lock, names, response_headers, storage_class};
+use crate::object::{
+    expiration, get_attributes, lock, names, response_headers, s3cmd, storage_class,
+};
 
 /// The ETag of empty content, also used for directories.
 pub(crate) const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
@@ -198,7 +200,19 @@ impl Gateway {
         let sse = Sse::of_read(&request.headers)?;
         let objects = sse.attach(objects);
         let found = find(&objects, name, requested.head).await;
-        let (info, reader) = found.map_err(to_s3_error)?;
+        let (mut info, mut reader) = found.map_err(to_s3_error)?;
+        let needs_md5 = |info: &KeyInfo| {
+            request.method == Method::HEAD
+                && info.is_file()
+                && s3cmd::needs_md5(&request.headers, info)
+        };
+        if needs_md5(&info) {
+            // The response must describe the content that this reader has opened.
+            (info, reader) = objects.read_object(name).await.map_err(to_s3_error)?;
+            if needs_md5(&info) {
+                s3cmd::add_md5(&mut info, reader.take(), self.memory.clone()).await?;
+            }
+        }
         let key = Key::new(info, &requested.key)?;
         if key.info.is_file() {
             sse.check_source(key.info.encryption())?;

@@ -132,6 +132,23 @@ fn an_edit_drops_the_descriptions_of_the_content_and_emptying_drops_all_metadata
 }
 
 #[test]
+fn s3cmd_downloads_an_edit_that_keeps_the_size() {
+    let (cluster, s3) = start(&[]);
+    let (file, backup) = (
+        cluster.mountpoint().join("s3v/fso/key"),
+        cluster.scratch().join("backup/"),
+    );
+    fs::create_dir(&backup).unwrap();
+    let sync = || s3.s3cmd(&["sync", "s3://fso/", backup.to_str().unwrap()]);
+    for text in ["old", "new"] {
+        fs::write(&file, text).unwrap();
+        assert!(sync().contains("download"));
+        assert_eq!(fs::read_to_string(backup.join("key")).unwrap(), text);
+    }
+    assert!(!sync().contains("download"));
+}
+
+#[test]
 fn last_modified_is_the_time_at_which_the_content_came_under_its_key() {
     let (cluster, s3) = start(&[]);
     cluster.sh("bucket create --layout obs --versioning s3v/versions");
