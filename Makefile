@@ -24,7 +24,7 @@ help:
 	@echo 'make test    set up, and run the checks and tests; without root, it names the tests that it skips'
 	@echo 'make long-test   run the tests of .config/long-tests.txt, which "make test" leaves out'
 	@echo 'make conformance   run the S3 clients, pjdfstest, fsx, the contract tests of Hadoop, Spark and DistCp; needs root   (OPERATIONS=10000 SEED=)'
-	@echo 'make s3-clients   run only the S3 clients   (CLIENTS="mc rclone s5cmd s3fs dvc opentofu pgbackrest")'
+	@echo 'make s3-clients   run only the S3 clients   (CLIENTS="mc rclone s5cmd s3fs dvc opentofu pgbackrest mount")'
 	@echo 'make upgrade-test   upgrade a cluster from the previous release, and go back; needs root   (OLD_BINARY=)'
 	@echo 'make erasure-test   run the POSIX, S3, crash and ageing tests and the drill on RS 3-2 with seven datanodes; needs root'
 	@echo 'make one     run selected cluster tests   (TEST="--test mount posix::")'

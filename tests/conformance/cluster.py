@@ -10,10 +10,11 @@ START_SECONDS = 120
 
 
 class Cluster:
-    def __init__(self, binary, work, properties):
+    def __init__(self, binary, work, properties, options=()):
         self.binary, self.data, self.output = binary, work / "data", work / "output"
         command = [binary, "up", "--dir", self.data, "--auto-ports", "--datanodes=3", "--no-local-calls", "--no-recon"]
         command += [f"--set={key}={value}" for key, value in properties.items()]
+        command += options
         with self.output.open("w") as output:
             self.process = subprocess.Popen(command, stdout=output, stderr=output)
 

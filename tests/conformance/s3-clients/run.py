@@ -18,11 +18,12 @@ sys.path.append(str(Path(__file__).resolve().parents[1]))
 from cluster import Cluster
 from copy_tools import mc, rclone, s5cmd
 from data_tools import dvc, s3fs
+from mount import MOUNTPOINT, mount
 from opentofu import opentofu
 from pgbackrest import pgbackrest
 from scenario import Gateway, Scenario
 
-CLIENTS = {client.__name__: client for client in [mc, rclone, s5cmd, s3fs, dvc, opentofu, pgbackrest]}
+CLIENTS = {client.__name__: client for client in [mc, rclone, s5cmd, s3fs, dvc, opentofu, pgbackrest, mount]}
 
 
 def issue_certificate(certificate, key):
@@ -32,10 +33,10 @@ def issue_certificate(certificate, key):
     subprocess.run(command, check=True, capture_output=True)
 
 
-def passes(name, gateway, work):
+def passes(name, cluster, gateway, work):
     started = time.monotonic()
     try:
-        CLIENTS[name](Scenario(gateway, f"of-{name}", work / name))
+        CLIENTS[name](Scenario(cluster, gateway, f"of-{name}", work / name))
     except Exception:
         print(f"FAILED {name} over {gateway.scheme}\n{traceback.format_exc()}", flush=True)
         return False
@@ -53,11 +54,12 @@ def all_pass(binary, scheme, names):
         properties["ozone.web.tls.enabled"] = "true"
         properties["ozone.web.tls.certificate.file"] = certificate
         properties["ozone.web.tls.key.file"] = key
-    cluster = Cluster(binary, work, properties)
+    (work / MOUNTPOINT).mkdir()
+    cluster = Cluster(binary, work, properties, ["--mount", work / MOUNTPOINT] if "mount" in names else [])
     try:
         gateway = Gateway(scheme, cluster.s3_port(), str(certificate), "alice", secrets.token_hex())
         cluster.ozone("s3", "setsecret", "--user", gateway.user, "--secret", gateway.secret)
-        results = [passes(name, gateway, work) for name in names]
+        results = [passes(name, cluster, gateway, work) for name in names]
         cluster.ozone("admin", "fsck", "--deep", "--settle", "60s")
     finally:
         cluster.stop()

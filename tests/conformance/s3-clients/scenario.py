@@ -37,8 +37,8 @@ class Gateway:
 
 
 class Scenario:
-    def __init__(self, gateway, bucket, directory):
-        self.gateway, self.bucket, self.dir = gateway, bucket, directory
+    def __init__(self, cluster, gateway, bucket, directory):
+        self.cluster, self.gateway, self.bucket, self.dir = cluster, gateway, bucket, directory
         directory.mkdir()
         self.env = {
             "PATH": os.environ["PATH"],
