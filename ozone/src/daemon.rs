@@ -251,7 +251,7 @@ async fn run_gateway(name: &str, server: Server, client: Client) -> Result<()> {
 /// `ozone recon`.
 pub(crate) async fn recon(config: Config) -> Result<()> {
     let mut signals = signals::StopSignals::watch()?;
-    let server = ozone_recon::ReconServer::start(config).await?;
+    let server = ozone_recon::ReconServer::start(config, TcpNet::shared()).await?;
     tracing::info!(address = %server.address(), "Recon is listening");
     signals.recv().await;
     server.shutdown().await;

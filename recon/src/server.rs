@@ -9,6 +9,7 @@ use ozone_client::ClientConfig;
 use ozone_common::audit::AuditLog;
 use ozone_common::config::Config;
 use ozone_common::http::{Health, HttpServer, Monitoring, TLS_KEY, health_check};
+use ozone_common::net::Net;
 use ozone_common::supervisor;
 use ozone_security::https::web_net;
 use ozone_security::settings::tls_enabled;
@@ -82,8 +83,11 @@ fn health(recon: &Recon) -> Health {
 }
 
 impl ReconServer {
-    /// Starts Recon. The other servers need not run. With security on, it needs a certificate with the role `recon`.
-    pub fn start(config: Config) -> BoxFuture<'static, Result<Self, ReconError>> {
+    /// Starts Recon on `net`. The other servers need not run. With security on, it needs a certificate with the role `recon`.
+    pub fn start(
+        config: Config,
+        net: Arc<dyn Net>,
+    ) -> BoxFuture<'static, Result<Self, ReconError>> {
         Box::pin(async move {
             let (reading, secure) = (config.clone(), tls_enabled(&config)?);
             let opened = ozone_kv::blocking(move || open(&reading)).await;
@@ -95,7 +99,7 @@ impl ReconServer {
                 keys,
             } = opened.map_err(|error| ReconError::Listen(error.to_string()))??;
             let probe = Probe::new(&config, &client)?;
-            let net = web_net(&config, client.net.clone()).await?;
+            let net = web_net(&config, net).await?;
             let recon = Arc::new(Recon::new(probe, mirror, client, events).await);
             let app = App {
                 recon: recon.clone(),

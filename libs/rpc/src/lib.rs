@@ -8,6 +8,7 @@
 //! - [`tls`] ends the connections of revoked peers.
 //! - [`trust`] turns TLS failures into readable errors.
 //! - [`local`] passes file descriptors to clients on the same host.
+//! - [`own_user`] closes listeners to the other users of the host.
 //! - [`call`] assigns call ids, which distinguish a retry from a new call.
 
 mod activity;
@@ -17,6 +18,7 @@ pub mod discovery;
 pub mod failover;
 pub mod liveness;
 pub mod local;
+pub mod own_user;
 mod probation;
 pub mod server;
 mod stream;

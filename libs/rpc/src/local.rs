@@ -29,7 +29,7 @@ fn address(uuid: &str) -> io::Result<SocketAddr> {
 }
 
 /// Rejects a peer that runs as neither root nor this process's user.
-fn check_peer(uid: u32) -> io::Result<()> {
+pub(crate) fn check_peer(uid: u32) -> io::Result<()> {
     if uid == 0 || uid == rustix::process::geteuid().as_raw() {
         return Ok(());
     }

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::io;
 
+use ozone_common::net::BoxStream;
 use rustls::CertificateError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Status;
@@ -10,7 +11,9 @@ use tonic::Status;
 /// The message that a TLS listener sends to a plaintext HTTP/2 client.
 const TLS_REQUIRED: &str =
     "this server speaks TLS only: set ozone.security.enabled=true on this side as well";
-/// The HTTP/2 error code sent with that message.
+/// The message for another user of the host.
+pub(crate) const OWN_USER_ONLY: &str = "this cluster admits only root and the user that has started it: use its mount or S3, or run `ozone up` with --allow-other-users";
+/// The HTTP/2 error code sent with these messages.
 const INADEQUATE_SECURITY: u32 = 0xc;
 
 /// The server was reachable, but the TLS handshake failed.
@@ -68,14 +71,17 @@ impl TrustError {
     }
 }
 
-/// Returns whether the call failed because of a TLS mismatch, which a retry cannot fix.
+/// Returns whether the call failed because of a TLS mismatch or its user, which a retry cannot fix.
 pub(crate) fn is_refused(status: &Status) -> bool {
-    TrustError::of_status(status).is_some() || is_plaintext_rejected(status)
+    TrustError::of_status(status).is_some() || rejection(status).is_some()
 }
 
-/// Returns whether a TLS listener rejected this plaintext connection.
-fn is_plaintext_rejected(status: &Status) -> bool {
-    root_cause(status).is_some_and(|cause| cause.contains(TLS_REQUIRED))
+/// Returns the reason for which a listener has rejected this plaintext connection.
+fn rejection(status: &Status) -> Option<&'static str> {
+    let cause = root_cause(status)?;
+    [TLS_REQUIRED, OWN_USER_ONLY]
+        .into_iter()
+        .find(|reason| cause.contains(reason))
 }
 
 /// Returns the message of the root cause of `status`.
@@ -94,8 +100,10 @@ pub fn describe(status: &Status) -> String {
     if let Some(trust) = TrustError::of_status(status) {
         return trust.to_string();
     }
+    if let Some(reason) = rejection(status) {
+        return reason.to_owned();
+    }
     match root_cause(status) {
-        Some(_) if is_plaintext_rejected(status) => TLS_REQUIRED.to_owned(),
         Some(cause) if !status.message().contains(&cause) => {
             format!("{}: {cause}", status.message())
         }
@@ -103,17 +111,26 @@ pub fn describe(status: &Status) -> String {
     }
 }
 
-/// Sends a plaintext client an HTTP/2 GOAWAY that explains the problem. Then waits for the client to disconnect, so
-/// that a connection reset does not discard the message.
-pub(crate) async fn reject_plaintext(mut stream: ozone_common::net::BoxStream) -> io::Result<()> {
-    let text = TLS_REQUIRED.as_bytes();
+/// Explains to a plaintext HTTP/2 client that it needs TLS.
+pub(crate) async fn reject_plaintext(stream: BoxStream) -> io::Result<()> {
+    reject(stream, &go_away(TLS_REQUIRED)).await
+}
+
+/// Encodes empty HTTP/2 settings, and a GOAWAY with `reason`.
+pub(crate) fn go_away(reason: &str) -> Vec<u8> {
+    let text = reason.as_bytes();
     let mut frames = vec![0, 0, 0, 4, 0, 0, 0, 0, 0];
     let length = u32::try_from(8 + text.len()).unwrap_or(8).to_be_bytes();
     frames.extend_from_slice(&length[1..]);
     frames.extend_from_slice(&[7, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     frames.extend_from_slice(&INADEQUATE_SECURITY.to_be_bytes());
     frames.extend_from_slice(text);
-    stream.write_all(&frames).await?;
+    frames
+}
+
+/// Sends `reply`. Then waits for the client to disconnect, so that a connection reset does not discard it.
+pub(crate) async fn reject(mut stream: BoxStream, reply: &[u8]) -> io::Result<()> {
+    stream.write_all(reply).await?;
     stream.shutdown().await?;
     let mut rest = [0; 1024];
     while stream.read(&mut rest).await? > 0 {}

@@ -66,6 +66,9 @@ pub(crate) struct UpArgs {
     /// Picks free ports instead of the default ones. An existing cluster keeps its ports unless they are in use.
     #[arg(long)]
     auto_ports: bool,
+    /// While security is off, opens the servers, HttpFS and the console to all users of this host. Each can then act as root.
+    #[arg(long)]
+    allow_other_users: bool,
     /// Runs no Recon, and so no console. `ozone doctor` still works.
     #[arg(long)]
     no_recon: bool,
@@ -139,11 +142,13 @@ pub(crate) async fn run(args: UpArgs, config: Config) -> Result<()> {
     }
     let config = shared_config(&args, &config, &plan)?;
     let mount_target = check_mount(&args).await?;
+    let net = start::network(&config, args.allow_other_users).await?;
     let mut cluster = start::start(
         &plan.dir,
         &config,
         &plan.ports,
         plan.counts,
+        &net,
         !args.no_local_calls,
     )
     .await?;
@@ -162,7 +167,7 @@ pub(crate) async fn run(args: UpArgs, config: Config) -> Result<()> {
         return shrink::run(cluster, plan).await;
     }
     if !args.no_recon {
-        cluster.recon = Some(start::start_recon(&plan.dir, &cluster.config).await);
+        cluster.recon = Some(start::start_recon(&plan.dir, &cluster.config, net).await);
     }
     print_status(summary::text(&args, &cluster, started.elapsed(), warning));
     let ended = tokio::select! {

@@ -1,19 +1,21 @@
 //! Starts the servers of an embedded cluster, each in its own directories.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Error, Result};
+use anyhow::{Context, Error, Result};
 use futures::future::{join_all, select_all, try_join_all};
 use ozone_client::{Client, ClientConfig, LocalOm};
 use ozone_common::caller::Caller;
 use ozone_common::config::Config;
 use ozone_common::gateway::Server;
-use ozone_common::net::TcpNet;
+use ozone_common::net::{Net, TcpNet};
 use ozone_datanode::DatanodeServer;
 use ozone_om::OmServer;
 use ozone_om::store::storage_dirs::StorageDirs;
 use ozone_recon::ReconServer;
+use ozone_rpc::own_user::OwnUserNet;
 use ozone_scm::{CertificateFor, ScmOptions, ScmServer};
 use ozone_security::https::web_net;
 use ozone_security::settings::{CLIENT_FILE, JOIN_FILE, tls_enabled};
@@ -24,6 +26,14 @@ use crate::daemon::{blocking, datanode_options, om_options};
 
 /// Validity period of the join certificate.
 const JOIN_LIFETIME: Duration = Duration::from_secs(3600);
+
+/// Returns the network for all listeners but that of S3. Without TLS they believe any name, so they refuse other users.
+pub(super) async fn network(config: &Config, allows_other_users: bool) -> Result<Arc<dyn Net>> {
+    if allows_other_users || tls_enabled(config)? {
+        return Ok(TcpNet::shared());
+    }
+    OwnUserNet::shared().await.context("the kernel does not name the users of connections: run `modprobe tcp_diag`, or use --allow-other-users")
+}
 
 /// The running servers, in the order of their start.
 #[derive(Default)]
@@ -62,6 +72,7 @@ impl Servers {
         config: &Config,
         ports: &Ports,
         counts: Counts,
+        net: &Arc<dyn Net>,
     ) -> Result<Config> {
         // New SCMs need a certificate to join, and issuing it needs a quorum of the existing ones.
         let mut new = Vec::new();
@@ -70,22 +81,22 @@ impl Servers {
                 .join(member_dir("scm", node))
                 .join("data/scm/current/VERSION");
             match node == 0 || blocking(move || version.exists()).await? {
-                true => self.scms.push(start_scm(dir, config, node).await?),
+                true => self.scms.push(start_scm(dir, config, node, net).await?),
                 false => new.push(node),
             }
         }
         self.wait_for_scms().await?;
         let config = with_certificates(dir, config, !new.is_empty()).await?;
         for node in new {
-            self.scms.push(start_scm(dir, &config, node).await?);
+            self.scms.push(start_scm(dir, &config, node, net).await?);
         }
         self.wait_for_scms().await?;
         for node in 0..counts.datanodes {
             self.datanodes
-                .push(start_datanode(dir, &config, ports, node).await?);
+                .push(start_datanode(dir, &config, ports, node, net).await?);
         }
         for node in 0..counts.oms {
-            self.oms.push(start_om(dir, &config, node).await?);
+            self.oms.push(start_om(dir, &config, node, net).await?);
         }
         Ok(config)
     }
@@ -97,6 +108,7 @@ pub(super) async fn start(
     config: &Config,
     ports: &Ports,
     counts: Counts,
+    net: &Arc<dyn Net>,
     local_calls: bool,
 ) -> Result<Cluster> {
     for node in 0..counts.oms {
@@ -104,12 +116,12 @@ pub(super) async fn start(
     }
     let mut servers = Servers::default();
     let started = async {
-        let mut config = servers.start(dir, config, ports, counts).await?;
+        let mut config = servers.start(dir, config, ports, counts, net).await?;
         write_site_file(dir, &config).await?;
         let scm = ScmOptions::new(scm_config(dir, &config, 0)?);
         let renewal = super::https::certify(dir, &scm, &mut config).await?;
         Ok((
-            start_gateways(&config, &servers.oms, local_calls).await?,
+            start_gateways(&config, &servers.oms, net, local_calls).await?,
             renewal,
             config,
         ))
@@ -154,6 +166,7 @@ async fn write_site_file(dir: &Path, config: &Config) -> Result<()> {
 async fn start_gateways(
     config: &Config,
     oms: &[OmServer],
+    net: &Arc<dyn Net>,
     local_calls: bool,
 ) -> Result<(Client, Server, Server)> {
     let mut client = ClientConfig::from_config(config)?;
@@ -169,8 +182,10 @@ async fn start_gateways(
         client.local_om = Some(LocalOm(only.service()));
     }
     let client = Client::connect(client).await?;
-    let net = web_net(config, TcpNet::shared()).await?;
-    let s3 = ozone_s3::start(config, &*net, client.clone()).await?;
+    let net = web_net(config, net.clone()).await?;
+    // S3 authenticates its callers.
+    let open = web_net(config, TcpNet::shared()).await?;
+    let s3 = ozone_s3::start(config, &*open, client.clone()).await?;
     match ozone_httpfs::start(config, &*net, client.clone()).await {
         Ok(httpfs) => Ok((client, s3, httpfs)),
         Err(error) => {
@@ -181,13 +196,17 @@ async fn start_gateways(
 }
 
 /// Starts Recon, with a client of its own.
-pub(super) async fn start_recon(dir: &Path, config: &Config) -> Result<ReconServer> {
+pub(super) async fn start_recon(
+    dir: &Path,
+    config: &Config,
+    net: Arc<dyn Net>,
+) -> Result<ReconServer> {
     let keys = [
         ("ozone.recon.db.dir", "data"),
         ("ozone.metadata.dirs", "ozone-metadata"),
     ];
     let config = with_dirs(config, &dir.join("recon"), &keys)?;
-    Ok(ReconServer::start(config).await?)
+    Ok(ReconServer::start(config, net).await?)
 }
 
 /// Returns the configuration of the OM or SCM with this zero-based index: its node id and its directories.
@@ -249,8 +268,14 @@ async fn with_certificates(dir: &Path, config: &Config, scms_join: bool) -> Resu
 }
 
 /// Formats an SCM if necessary, and starts it. The first one is the primary, and must be running for the others.
-async fn start_scm(dir: &Path, config: &Config, node: u16) -> Result<ScmServer> {
-    let options = ScmOptions::new(scm_config(dir, config, node)?);
+async fn start_scm(
+    dir: &Path,
+    config: &Config,
+    node: u16,
+    net: &Arc<dyn Net>,
+) -> Result<ScmServer> {
+    let mut options = ScmOptions::new(scm_config(dir, config, node)?);
+    options.net = net.clone();
     let config = options.config.clone();
     let formatted = match node {
         0 => blocking(move || ozone_scm::init(&config, None)).await?,
@@ -298,10 +323,13 @@ async fn start_datanode(
     config: &Config,
     ports: &Ports,
     node: u16,
+    net: &Arc<dyn Net>,
 ) -> Result<DatanodeServer> {
     let config = datanode_config(dir, config, node)?;
     let config = config.with(ports::of_datanode(ports, node))?;
-    let server = DatanodeServer::start(datanode_options(config)).await?;
+    let mut options = datanode_options(config);
+    options.net = net.clone();
+    let server = DatanodeServer::start(options).await?;
     server.wait_registered().await?;
     Ok(server)
 }
@@ -326,8 +354,9 @@ async fn check_om_layout(dir: &Path, config: &Config, node: u16) -> Result<()> {
     )
 }
 
-async fn start_om(dir: &Path, config: &Config, node: u16) -> Result<OmServer> {
-    let options = om_options(om_config(dir, config, node)?);
+async fn start_om(dir: &Path, config: &Config, node: u16, net: &Arc<dyn Net>) -> Result<OmServer> {
+    let mut options = om_options(om_config(dir, config, node)?);
+    options.net = net.clone();
     ozone_om::server::init(&options).await?;
     Ok(OmServer::start(options).await?)
 }

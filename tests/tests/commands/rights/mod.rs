@@ -4,6 +4,7 @@ mod acls;
 mod checked_mount;
 mod intruders;
 mod kerberos;
+mod local_users;
 mod matrix;
 mod pauses;
 mod restores;

@@ -3,12 +3,10 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
 
-use ozone_tests::cluster::copy_binary;
+use ozone_tests::cluster::binary;
 use ozone_tests::content::{number, rng};
 use ozone_tests::s3::{Request, S3};
 use rand::Rng;
@@ -107,12 +105,6 @@ fn well_known_default_credentials_are_refused() {
 #[test]
 fn no_user_gets_sets_or_revokes_the_secret_of_another() {
     let vault = vault();
-    let scratch = vault.cluster.scratch();
-    std::fs::set_permissions(scratch, std::fs::Permissions::from_mode(0o755)).unwrap();
-    // The build directory may be inaccessible to other users.
-    let program = scratch.join("ozone");
-    copy_binary(&program);
-    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
     let om = format!("ozone.om.address={}", vault.cluster.om_address());
     for arguments in [
         &["getsecret", "-u", "bilbo"][..],
@@ -120,11 +112,10 @@ fn no_user_gets_sets_or_revokes_the_secret_of_another() {
         &["setsecret", "-u", "bilbo", "-s", "a known secret"],
         &["revokesecret", "-u", "bilbo", "-y"],
     ] {
-        let output = Command::new(&program)
+        let output = Command::new(binary())
             .args(["--set", &om, "s3"])
             .args(arguments)
-            .current_dir("/")
-            .uid(65_534)
+            .env("HADOOP_USER_NAME", "nobody")
             .output()
             .unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
