@@ -15,6 +15,7 @@ use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
 use ozone_rpc::channel::ClientIdentity;
 use ozone_security::settings::client_identity;
 use ozone_security::settings::local_hostname;
+use ozone_security::subtree::MountLimits;
 
 use crate::{ClientError, Result};
 
@@ -44,6 +45,8 @@ pub struct ClientConfig {
     pub caller: Caller,
     /// Whether the credentials are those of an ordinary user, and cannot act for others.
     pub is_single_user: bool,
+    /// The limits in the certificate of a mount host. The OM enforces them.
+    pub limits: MountLimits,
     /// A flush of up to this many bytes is stored as inline data in the OM.
     pub inline_limit: usize,
     /// Free space that the allocation of a block requires, in bytes.
@@ -79,6 +82,7 @@ impl ClientConfig {
             follower_reads: false,
             caller: Caller::of_process(),
             is_single_user: false,
+            limits: MountLimits::default(),
             inline_limit: 16 << 10,
             block_size: 256 << 20,
             blocks: BlockConfig::default(),
@@ -109,13 +113,20 @@ impl ClientConfig {
         client.connect_timeout = config.get_duration("ozone.client.connection.timeout")?;
         client.blocks.read_timeout = config.get_duration("ozone.client.read.timeout")?;
         client.blocks.write_timeout = config.get_duration("ozone.client.write.timeout")?;
-        let (identity, user) =
+        let (identity, subject) =
             client_identity(config).map_err(|e| ClientError::Config(e.to_string()))?;
         client.identity = identity;
-        if let Some(user) = user.filter(|user| user != "root") {
+        let Some(subject) = subject else {
+            return Ok(client);
+        };
+        client.limits = subject
+            .limits()
+            .map_err(|e| ClientError::Config(e.to_string()))?;
+        let user = subject.user();
+        if user != "root" {
             client.is_single_user = true;
             if user != client.caller.user {
-                client.caller = Caller::named(&user);
+                client.caller = Caller::named(user);
             }
         }
         Ok(client)

@@ -12,6 +12,7 @@ mod mirror;
 mod monitoring;
 mod mount;
 mod mount_helper;
+mod mount_limits;
 mod notices;
 mod otlp;
 mod output;

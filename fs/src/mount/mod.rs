@@ -195,6 +195,9 @@ pub fn mount(
 ) -> BoxFuture<'_, Result<MountedFs, MountError>> {
     Box::pin(async move {
         let path = check(mountpoint, &options).await?;
+        options.read_only |= client.config().limits.read_only;
+        // The kernel would let root pass every check.
+        options.asks_om |= client.config().limits.squash_root;
         let disk_cache = open_disk_cache(&client, &path, &options).await?;
         let mut epochs = Epochs::new(
             client.clone(),

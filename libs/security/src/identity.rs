@@ -9,6 +9,8 @@ use std::str::FromStr;
 use ozone_rpc::channel::ServerRole;
 use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 
+use crate::subtree::{InvalidSubtree, MountLimits};
+
 /// The user that may act for others.
 pub const SUPERUSER: &str = "root";
 
@@ -29,7 +31,7 @@ pub enum Role {
     Token,
     /// A join bundle, which may request server certificates. The subject's id lists the allowed node types.
     Join,
-    /// A mount for all users of a host. The subject's id is its [`Subtree`](crate::subtree::Subtree).
+    /// A mount for all users of a host. The subject's id is its [`MountLimits`].
     Mount,
     /// An S3 or HttpFS gateway.
     Gateway,
@@ -155,6 +157,14 @@ impl Subject {
         match self.role.is_service() {
             true => SUPERUSER,
             false => &self.id,
+        }
+    }
+
+    /// Returns the limits of a mount. Other roles have none.
+    pub fn limits(&self) -> Result<MountLimits, InvalidSubtree> {
+        match self.role {
+            Role::Mount => self.id.parse(),
+            _ => Ok(MountLimits::default()),
         }
     }
 

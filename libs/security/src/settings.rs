@@ -82,10 +82,10 @@ pub enum ClientIdentityError {
 }
 
 /// Loads the credentials and trust root from a token file, or else from the client file, or else gets them by Kerberos.
-/// Also returns the user that they name. Blocking.
+/// Also returns their subject. Blocking.
 pub fn client_identity(
     config: &Config,
-) -> Result<(ClientIdentity, Option<String>), ClientIdentityError> {
+) -> Result<(ClientIdentity, Option<Subject>), ClientIdentityError> {
     if !tls_enabled(config)? {
         return Ok((ClientIdentity::Plaintext, None));
     }
@@ -107,9 +107,8 @@ pub fn client_identity(
         }
         (None, None) => return Err(ClientIdentityError::Missing),
     };
-    let user = Subject::of_certificate(live.credentials().certificate())
-        .map(|subject| subject.user().to_owned());
-    Ok((ClientIdentity::Tls(client_config(&live)?), user))
+    let subject = Subject::of_certificate(live.credentials().certificate());
+    Ok((ClientIdentity::Tls(client_config(&live)?), subject))
 }
 
 pub(crate) fn file(config: &Config, key: &str) -> Option<PathBuf> {

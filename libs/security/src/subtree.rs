@@ -1,4 +1,4 @@
-//! The part of the namespace to which the certificate of a mount is limited.
+//! The limits in the certificate of a mount.
 
 use std::fmt;
 use std::str::FromStr;
@@ -39,6 +39,57 @@ impl FromStr for Subtree {
 impl fmt::Display for Subtree {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "/{}", self.0.join("/"))
+    }
+}
+
+/// The limits of a mount host. Their text is the id in its certificate: the subtree, after a prefix for each further limit. No
+/// volume can have such a name, so an OM that does not know a limit refuses everything.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MountLimits {
+    /// The only part of the namespace that the host may use.
+    pub subtree: Subtree,
+    /// The host changes nothing.
+    pub read_only: bool,
+    /// The host acts for no administrator.
+    pub squash_root: bool,
+}
+
+const READ_ONLY: &str = "/+read-only";
+const SQUASH_ROOT: &str = "/+squash-root";
+
+impl MountLimits {
+    /// Returns the path of the subtree, unless that is the whole namespace.
+    pub fn path(&self) -> Option<String> {
+        (!self.subtree.0.is_empty()).then(|| self.subtree.to_string())
+    }
+}
+
+impl FromStr for MountLimits {
+    type Err = InvalidSubtree;
+
+    fn from_str(mut text: &str) -> Result<Self, InvalidSubtree> {
+        let [read_only, squash_root] = [READ_ONLY, SQUASH_ROOT].map(|prefix| {
+            let rest = text.strip_prefix(prefix);
+            text = rest.unwrap_or(text);
+            rest.is_some()
+        });
+        let subtree = match text {
+            "" if read_only || squash_root => Subtree::default(),
+            path => path.parse()?,
+        };
+        Ok(Self {
+            subtree,
+            read_only,
+            squash_root,
+        })
+    }
+}
+
+impl fmt::Display for MountLimits {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let read_only = if self.read_only { READ_ONLY } else { "" };
+        let squash_root = if self.squash_root { SQUASH_ROOT } else { "" };
+        write!(f, "{read_only}{squash_root}{}", self.subtree)
     }
 }
 

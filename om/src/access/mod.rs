@@ -6,6 +6,7 @@
 
 pub(crate) mod actions;
 pub mod admins;
+mod any_user;
 pub(crate) mod controls;
 mod decision;
 pub(crate) mod new_objects;
@@ -107,7 +108,9 @@ impl Principal {
         let Some(place) = found else {
             return Ok(Filter::default());
         };
-        let ground = self.decide(right, action, &place)?;
+        let ground = self
+            .decide(right, action, &place)
+            .or_else(|refusal| self.ground_of_any_user(right, &place).ok_or(refusal))?;
         let is_recursive = right == Right::List && matches!(target, Target::Key(..));
         let mut listing = None;
         if is_recursive && ground != Ground::Authority {

@@ -1,5 +1,6 @@
 //! The rights that a request can need.
 
+use ozone_proto::om::KeyArgs;
 use ozone_security::identity::Role;
 
 use crate::state::target::Target;
@@ -38,6 +39,24 @@ pub(crate) enum Right {
 /// Receives each right that a request needs, with its target.
 pub(crate) type NeedVisitor<'v> = &'v mut dyn FnMut(Right, Target<'_>);
 
+/// The mounts that need a request. The certificate of a mount host allows no other requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mounts {
+    None,
+    Writable,
+    All,
+}
+
+impl Mounts {
+    /// For a change of a key. No system call sets a lock or a native ACL with it, or deletes a whole tree.
+    pub(crate) fn changing(key: &KeyArgs) -> Self {
+        match key.lock.is_some() || !key.acls.is_empty() || key.recursive() {
+            true => Self::None,
+            false => Self::Writable,
+        }
+    }
+}
+
 /// The callers that may make a request. [`crate::request::authorize::authorize`] enforces all but [`Access::Right`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access<'a> {
@@ -69,11 +88,14 @@ pub(crate) enum Access<'a> {
 }
 
 impl Access<'_> {
-    /// Whether a mount, a gateway or Recon may make such a request for a user that has the right.
+    /// Whether a gateway or Recon may make such a request for a user that has the right.
     pub(crate) fn admits(self, role: Role) -> bool {
         match self {
-            Self::Authenticated | Self::Right(_) => true,
-            Self::BucketOwner { .. } | Self::VolumeOwner { .. } | Self::AllSecrets => {
+            Self::Authenticated
+            | Self::Right(_)
+            | Self::BucketOwner { .. }
+            | Self::VolumeOwner { .. }
+            | Self::AllSecrets => {
                 matches!(role, Role::Gateway | Role::Recon)
             }
             Self::OwnCredentials => role == Role::Gateway,

@@ -58,13 +58,6 @@ impl Peer {
         }
     }
 
-    /// Returns the path to which the peer is limited.
-    pub(super) fn subtree(&self) -> Option<&str> {
-        self.service()
-            .map(|it| it.id.as_str())
-            .filter(|path| *path != "/")
-    }
-
     pub(super) fn has_tls(&self) -> bool {
         match self {
             Self::InProcess | Self::Loopback(_) | Self::Hadoop { .. } => false,

@@ -16,6 +16,8 @@ pub struct Principal {
     pub(crate) is_confined: bool,
     /// The path outside which the caller's host has no rights.
     pub(crate) subtree: Option<String>,
+    /// Whether the request is from a host that squashes root, for a file that any of its users may have open.
+    pub(crate) is_for_any_user: bool,
     pub(crate) session_policy: Option<Policy>,
     /// The action that a gateway names in place of the request's own.
     pub(crate) s3_action: Option<String>,
@@ -49,6 +51,7 @@ impl Principal {
             },
             standing: decided.standing(),
             is_confined: decided.confined(),
+            is_for_any_user: decided.for_any_user(),
             subtree: context.subtree.clone(),
             session_policy: context.session_policy.as_ref().map(decode),
             s3_action: context.s3_action.clone(),

@@ -35,6 +35,8 @@ impl fmt::Display for LayoutVersion {
 /// A change to the result of apply. It takes effect once its layout is finalized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
+    /// A mount host can be limited to the rights of ordinary users.
+    RootSquash,
     /// Apply halts at a command that releases more of a block than its file has counted. Release 0.4.0 applies and
     /// acknowledges such a command, so its logs must replay without the check.
     ReferenceChecks,
@@ -59,7 +61,8 @@ impl Feature {
             | Self::Eviction
             | Self::GuardedClock
             | Self::JavaKeys
-            | Self::ReferenceChecks => 17,
+            | Self::ReferenceChecks
+            | Self::RootSquash => 17,
         })
     }
 }

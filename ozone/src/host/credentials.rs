@@ -187,7 +187,6 @@ pub(super) fn completed(host: &Host) -> Option<String> {
 pub(super) fn subtree(host: &Host) -> Result<String> {
     let own = Credentials::load_bundle(&Holder::Mount.file(&host.dir))?;
     let subject = Subject::of_certificate(own.certificate());
-    Ok(subject
-        .context("the mount's certificate has no subject")?
-        .id)
+    let subject = subject.context("the mount's certificate has no subject")?;
+    Ok(subject.limits()?.subtree.to_string())
 }

@@ -7,10 +7,12 @@ use clap::{Args, ValueEnum};
 use ozone_common::units::parse_duration_with_unit;
 use ozone_scm::ScmOptions;
 use ozone_security::join::{JoinRole, JoinTerms, JoinToken};
+use ozone_security::subtree::MountLimits;
 
 use super::block_on;
 use super::service::Service;
 use super::site::Host;
+use crate::mount_limits::LimitArgs;
 use crate::output;
 
 const DEFAULT_VALIDITY: Duration = Duration::from_secs(24 * 3600);
@@ -51,9 +53,8 @@ pub(crate) struct TokenArgs {
     /// Number of hosts that may use the token.
     #[arg(long, default_value_t = 1)]
     uses: u32,
-    /// Limits a client to this volume, bucket or directory.
-    #[arg(long, value_name = "PATH")]
-    subtree: Option<String>,
+    #[command(flatten)]
+    limits: LimitArgs,
     /// The --address of the new host. A server needs it if its connections come from another address.
     #[arg(long, value_name = "HOST")]
     address: Option<String>,
@@ -68,7 +69,7 @@ pub(super) fn run(args: &TokenArgs, host: &Host) -> Result<()> {
             .copied()
             .collect(),
         address: args.address.clone(),
-        subtree: args.subtree.clone(),
+        limits: args.limits.clone().into(),
         valid: args.valid.unwrap_or(DEFAULT_VALIDITY),
         uses: args.uses,
     };
@@ -82,7 +83,7 @@ pub(super) fn single(host: &Host, roles: &[JoinRole], address: Option<&str>) -> 
         host,
         &JoinTerms {
             roles,
-            subtree: None,
+            limits: MountLimits::default(),
             address: address.map(str::to_owned),
             valid: DEFAULT_VALIDITY,
             uses: 1,

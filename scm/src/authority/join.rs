@@ -13,7 +13,7 @@ use ozone_security::digest;
 use ozone_security::hosts::{addresses_of, canonical, find_unproven_host, requested_hosts};
 use ozone_security::identity::Role;
 use ozone_security::join::{JoinRole, JoinToken, bound_host};
-use ozone_security::subtree::Subtree;
+use ozone_security::subtree::MountLimits;
 use ozone_security::summary::Summary;
 
 use super::records::Record;
@@ -103,19 +103,19 @@ impl JoinTokens {
         &self,
         request: &CreateJoinTokenRequest,
     ) -> Result<(), ScmError> {
-        let subtree = request.subtree.parse::<Subtree>().map_err(bad)?;
+        let limits = request.subtree.parse::<MountLimits>().map_err(bad)?;
         if request.roles.is_empty() || request.uses == 0 || request.valid_ms == 0 {
             return Err(bad("a join token needs a role, a use and a period above 0"));
         }
-        if subtree != Subtree::default() && request.roles != [JoinRole::Mount.to_string()] {
+        if limits != MountLimits::default() && request.roles != [JoinRole::Mount.to_string()] {
             return Err(bad(
-                "only a token for nothing but a mount can have a subtree",
+                "only a token for nothing but a mount can have a subtree, squash root or be read-only",
             ));
         }
         let created_ms = self.clock.wall_ms();
         let token = JoinTokenRecord {
             digest: request.digest.to_vec(),
-            subtree: subtree.to_string(),
+            subtree: limits.to_string(),
             created_ms,
             expires_ms: created_ms.saturating_add(request.valid_ms),
             max_uses: request.uses,

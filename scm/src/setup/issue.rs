@@ -20,7 +20,7 @@ use ozone_security::join::{JoinTerms, JoinToken};
 use ozone_security::live::LiveCredentials;
 use ozone_security::settings::{SecuritySettings, local_hostname};
 use ozone_security::signer::{CertificateSpec, SecurityClient, Signer};
-use ozone_security::subtree::Subtree;
+use ozone_security::subtree::{MountLimits, Subtree};
 use ozone_security::tls::client_config;
 
 use crate::authority::transport::OwnCertificate;
@@ -41,7 +41,7 @@ pub enum CertificateFor {
     /// Servers that will join the cluster, by node type: `OM`, `DATANODE`, `SCM`.
     Servers(Vec<String>),
     /// A mount for all users of a host.
-    Mount(Subtree),
+    Mount(MountLimits),
     /// A gateway that serves HTTPS under these names, or else under that of this host.
     Gateway(Vec<String>),
     /// Recon, with names as for a gateway.
@@ -54,7 +54,7 @@ impl CertificateFor {
         let (role, id, mut hosts) = match self {
             Self::User(user) => (Role::Client, user, Vec::new()),
             Self::Servers(kinds) => (Role::Join, kinds.join(","), Vec::new()),
-            Self::Mount(subtree) => (Role::Mount, subtree.to_string(), Vec::new()),
+            Self::Mount(limits) => (Role::Mount, limits.to_string(), Vec::new()),
             Self::Gateway(hosts) => (Role::Gateway, everything, hosts),
             Self::Recon(hosts) => (Role::Recon, everything, hosts),
         };
@@ -144,7 +144,7 @@ pub fn create_join_token<'a>(
         let request = CreateJoinTokenRequest {
             digest: token.digest().into(),
             roles: terms.roles.iter().map(ToString::to_string).collect(),
-            subtree: terms.subtree.as_deref().unwrap_or("/").to_owned(),
+            subtree: terms.limits.to_string(),
             valid_ms: u64::try_from(terms.valid.as_millis()).unwrap_or(u64::MAX),
             uses: terms.uses,
             address: terms.address.clone().unwrap_or_default(),

@@ -21,6 +21,7 @@ pub use self::redeem::Joined;
 use crate::credentials::CredentialError;
 use crate::identity::{Role, Subject};
 use crate::signer::SignError;
+use crate::subtree::MountLimits;
 
 const VERSION: &str = "oz1";
 const SECRET_LEN: usize = 16;
@@ -96,8 +97,8 @@ impl FromStr for JoinRole {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinTerms {
     pub roles: BTreeSet<JoinRole>,
-    /// The path to which the role `mount` is limited. The token can then have no other role.
-    pub subtree: Option<String>,
+    /// The limits of the role `mount`. With any, the token can have no other role.
+    pub limits: MountLimits,
     /// The name or IP address of the host, if its requests come from another address.
     pub address: Option<String>,
     /// The time until the token expires.

@@ -21,8 +21,6 @@ const HOST_KEY: &str = "host.key";
 #[derive(Debug, Clone, Default)]
 pub struct Joined {
     pub cluster_id: String,
-    /// The path to which `mount` is limited.
-    pub subtree: Option<String>,
     /// The join bundle for the token's server roles. It lasts an hour, and is valid only from this host's address.
     pub join: Option<PathBuf>,
     pub gateway: Option<PathBuf>,
@@ -60,10 +58,7 @@ impl JoinToken {
             match role {
                 Role::Gateway => joined.gateway = file,
                 Role::Recon => joined.recon = file,
-                Role::Mount => {
-                    joined.mount = file;
-                    joined.subtree = Some(subject.id).filter(|path| path != "/");
-                }
+                Role::Mount => joined.mount = file,
                 _ => joined.join = file,
             }
         }

@@ -11,7 +11,7 @@ use ozone_proto::namespace::{CloseSessionRequest, ReportDeathRequest, ReportDeat
 use ozone_proto::om::om_request::Body;
 use ozone_tables::{BucketLocksKey, SessionLockKey, SessionScoped};
 
-use crate::access::rights::Access;
+use crate::access::rights::{Access, Mounts};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
@@ -168,6 +168,10 @@ impl Operation for ReportDeathRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Authenticated
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, _visit: Visitor<'_>) {}

@@ -11,7 +11,7 @@ use ozone_proto::om::{
 };
 use ozone_raft::{Member, RaftError};
 
-use crate::access::rights::Access;
+use crate::access::rights::{Access, Mounts};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::replica::Replica;
@@ -24,6 +24,10 @@ impl Operation for ServiceListRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Authenticated
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, _visit: Visitor<'_>) {}

@@ -5,7 +5,7 @@ use ozone_proto::om::{
     InfoBucketRequest, InfoBucketResponse, ListBucketsRequest, ListBucketsResponse, Standing,
 };
 
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::Result;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::replica::Replica;
@@ -28,6 +28,10 @@ impl Operation for InfoBucketRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Read)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -6,7 +6,7 @@ use ozone_tables::FileId;
 
 use super::page;
 use crate::access::privileged_attributes::Owner;
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{Result, refuse};
 use crate::ops::key::commit::with_content;
 use crate::ops::key::put;
@@ -24,6 +24,10 @@ impl Operation for PatchKeyRequest {
 
     fn access(&self) -> Access<'_> {
         self.put.access()
+    }
+
+    fn needed_by(&self) -> Mounts {
+        self.put.needed_by()
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -9,7 +9,7 @@ use ozone_tables::FileId;
 
 use super::page::{self, PAGE_EXTENTS};
 use super::snapshot;
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::Result;
 use crate::leader::grants::Leasable;
 use crate::ops::inode::commit::{self, store_copied_extents};
@@ -26,6 +26,10 @@ impl Operation for CopyRangeRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Write)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

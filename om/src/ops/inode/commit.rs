@@ -12,7 +12,7 @@ use ozone_proto::namespace::{CommitRequest, CommitResponse, Extent, InodeKind, W
 use ozone_proto::om::Status;
 use ozone_tables::{FileId, InlineKey};
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
 use crate::ops::inode::incremental_truncate::{self, Steps};
@@ -42,6 +42,10 @@ impl Operation for CommitRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Write)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -12,7 +12,7 @@ use ozone_tables::{ChildKey, InodeKey};
 use super::tmpfile;
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::leader::grants::Grantor;
@@ -37,6 +37,10 @@ impl Operation for CreateRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Create)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -3,7 +3,7 @@
 use ozone_model::grants::{ALL_BYTES, bytes_of};
 use ozone_proto::namespace::{GetAttrRequest, GetAttrResponse};
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
 use crate::leader::Leader;
 use crate::leader::grants::Leasable;
@@ -17,6 +17,10 @@ impl Operation for GetAttrRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Stat)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse};
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
 use crate::leader::Leader;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
@@ -19,6 +19,10 @@ impl Operation for GetExtentsRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Read)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -4,7 +4,7 @@ use ozone_proto::namespace::{InodeKind, InodeRow, LinkRequest, LinkResponse};
 use ozone_proto::om::Status;
 use ozone_tables::{ChildKey, FileId, InodeKey};
 
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
 use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
@@ -23,6 +23,10 @@ impl Operation for LinkRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Create)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

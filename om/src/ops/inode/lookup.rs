@@ -2,7 +2,7 @@
 
 use ozone_proto::namespace::{LocateRequest, LocateResponse, LookupRequest, LookupResponse};
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
 use crate::leader::grants::Leasable;
 use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
@@ -16,6 +16,10 @@ impl Operation for LookupRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Stat)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -61,6 +65,10 @@ impl Operation for LocateRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Stat)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {

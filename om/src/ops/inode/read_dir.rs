@@ -2,7 +2,7 @@
 
 use ozone_proto::namespace::{ReadDirRequest, ReadDirResponse};
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
 use crate::leader::grants::Leasable;
 use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
@@ -15,6 +15,10 @@ impl Operation for ReadDirRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::List)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -10,7 +10,7 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use ozone_tables::{ChildKey, EntryKey, FileId, InodeKey};
 
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::leader::grants::Leasable;
@@ -34,6 +34,10 @@ impl Operation for RenameRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Move)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -8,7 +8,7 @@ use ozone_proto::namespace::{InodeKind, InodeRow, SetAttrRequest, SetAttrRespons
 use ozone_proto::om::Status;
 use ozone_tables::FileId;
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
 use crate::ops::inode::incremental_truncate::{self, Steps};
@@ -36,6 +36,10 @@ impl Operation for SetAttrRequest {
         } else {
             Right::Write
         })
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

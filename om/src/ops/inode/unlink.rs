@@ -5,7 +5,7 @@ use ozone_proto::namespace::{DirRef, InodeRow, UnlinkRequest, UnlinkResponse};
 use ozone_proto::om::Status;
 use ozone_tables::ChildKey;
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
 use crate::ops::operation::{
@@ -23,6 +23,10 @@ impl Operation for UnlinkRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Delete)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -2,7 +2,7 @@
 
 use ozone_proto::om::{ListKeysRequest, ListKeysResponse, ListObjectsRequest, ListObjectsResponse};
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
 use crate::leader::grants::Leasable;
 use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
@@ -54,6 +54,14 @@ impl Operation for ListObjectsRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::List)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        if self.versions() {
+            Mounts::None
+        } else {
+            Mounts::All
+        }
     }
 
     fn targets(&self, visit: Visitor<'_>) {

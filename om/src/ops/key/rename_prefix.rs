@@ -6,7 +6,7 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use ozone_tables::ObjectKey;
 
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::inode;
@@ -29,6 +29,10 @@ impl Operation for RenamePrefixRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Move)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -82,6 +82,12 @@ macro_rules! registry {
                 }
             }
 
+            fn needed_by(&self) -> $crate::access::rights::Mounts {
+                match self {
+                    $(Body::$verb(op) => op.needed_by(),)*
+                }
+            }
+
             fn admits(&self, role: ozone_security::identity::Role) -> bool {
                 match self {
                     $(Body::$verb(op) => Operation::admits(op, role),)*

@@ -18,7 +18,7 @@ pub(crate) use self::declarations::{
 };
 use crate::access::Filter;
 use crate::access::privileged_attributes::Owner;
-use crate::access::rights::{Access, NeedVisitor};
+use crate::access::rights::{Access, Mounts, NeedVisitor};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::leader::grants::Grantor;
@@ -54,7 +54,12 @@ pub(crate) trait Operation {
         }
     }
 
-    /// Whether a mount, a gateway or Recon may make the request at all.
+    /// Returns the mounts that need the request for a system call or for their session.
+    fn needed_by(&self) -> Mounts {
+        Mounts::None
+    }
+
+    /// Whether a gateway or Recon may make the request at all.
     fn admits(&self, role: Role) -> bool {
         self.access().admits(role)
     }

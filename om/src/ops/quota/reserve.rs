@@ -6,7 +6,7 @@ use ozone_proto::namespace::{
 };
 
 use super::usage::bucket_of;
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{Result, refuse};
 use crate::ops::inode;
 use crate::ops::operation::{
@@ -42,6 +42,10 @@ impl Operation for ReserveQuotaRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Write)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -4,7 +4,7 @@ use ozone_model::Redundancy;
 use ozone_proto::namespace::{DiskSpace, StatFsRequest, StatFsResponse, Urgency};
 use ozone_tables::SparseBlockKey;
 
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::Result;
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::state::content::block_usage;
@@ -18,6 +18,10 @@ impl Operation for StatFsRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Authenticated
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, _visit: Visitor<'_>) {}

@@ -6,7 +6,7 @@ use ozone_proto::namespace::{
     GetUsageResponse, RepairQuotaRequest, RepairQuotaResponse,
 };
 
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, Space, Visitor, WriteOperation};
@@ -28,6 +28,10 @@ impl Operation for GetUsageRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Stat)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -7,7 +7,7 @@ use ozone_proto::namespace::{
 };
 
 use crate::access::admins::ACL_KEY;
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse};
 use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::replica::Replica;
@@ -28,6 +28,10 @@ impl Operation for CheckAccessRequest {
             CheckedRight::Put => Right::Put,
             CheckedRight::Delete => Right::Delete,
         })
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {

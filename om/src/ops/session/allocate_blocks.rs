@@ -5,7 +5,7 @@ use ozone_common::ids::BlockId;
 use ozone_model::Redundancy;
 use ozone_proto::namespace::{AllocateBlocksRequest, AllocateBlocksResponse};
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::inode;
@@ -23,6 +23,10 @@ impl Operation for AllocateBlocksRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Enter)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -10,7 +10,7 @@ use ozone_proto::namespace::{
 };
 use ozone_tables::ChildKey;
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse, unless_refused};
 use crate::leader::grants::{LEASE_DURATION, Leasable, RETRY_DELAY, Scope};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
@@ -41,6 +41,10 @@ impl Operation for DelegateDirectoryRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::List)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -8,7 +8,7 @@ use ozone_proto::namespace::{
 };
 use ozone_proto::om::om_request::Body;
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse, unless_refused};
 use crate::leader::Leader;
 use crate::ops::operation::{
@@ -28,6 +28,10 @@ impl Operation for DelegateRangeRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Write)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -94,6 +98,10 @@ impl Operation for ReturnDelegationRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Authenticated
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {

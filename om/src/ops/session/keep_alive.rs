@@ -6,7 +6,7 @@ use ozone_proto::namespace::{
     KeepAliveRequest, KeepAliveResponse, RenewLeasesRequest, RenewLeasesResponse,
 };
 
-use crate::access::rights::Access;
+use crate::access::rights::{Access, Mounts};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
@@ -22,6 +22,10 @@ impl Operation for KeepAliveRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Authenticated
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -66,6 +70,10 @@ impl Operation for RenewLeasesRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Authenticated
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {

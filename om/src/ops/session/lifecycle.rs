@@ -12,7 +12,7 @@ use ozone_proto::namespace::{
 };
 use ozone_tables::{OpenBlockKey, SessionOrphanKey, SessionScoped};
 
-use crate::access::rights::Access;
+use crate::access::rights::{Access, Mounts};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
@@ -38,6 +38,10 @@ impl Operation for OpenSessionRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Authenticated
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, _visit: Visitor<'_>) {}
@@ -104,6 +108,10 @@ impl Operation for CloseSessionRequest {
         }
     }
 
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
+    }
+
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::Session(self.session));
     }
@@ -146,6 +154,10 @@ impl Operation for ReserveIdsRequest {
         Access::Authenticated
     }
 
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
+    }
+
     fn targets(&self, _visit: Visitor<'_>) {}
 
     fn row_bound(&self) -> RowBound {
@@ -169,6 +181,10 @@ impl Operation for ReleaseBlocksRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Authenticated
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -13,7 +13,7 @@ use ozone_proto::namespace::{
 };
 use ozone_tables::{BucketLocksKey, FileId, FileLocksKey, SessionLockKey, SessionScoped};
 
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{Result, refuse};
 use crate::leader::{Leader, locks};
 use crate::ops::operation::{
@@ -36,6 +36,10 @@ impl Operation for SetLocksRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Lock)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -97,6 +101,10 @@ impl Operation for DelegateLocksRequest {
         Access::Right(Right::Own)
     }
 
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
+    }
+
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::Session(self.session));
         visit(Target::ObjectId(self.bucket_id));
@@ -144,6 +152,10 @@ impl Operation for QueryLockRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Lock)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {

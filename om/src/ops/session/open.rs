@@ -2,7 +2,7 @@
 
 use ozone_proto::namespace::{OpenRequest, OpenResponse, ReleaseRequest, ReleaseResponse};
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::leader::grants::Grantor;
@@ -25,6 +25,14 @@ impl Operation for OpenRequest {
         match self.write {
             true => Access::Right(Right::Write),
             false => Access::Right(Right::Read),
+        }
+    }
+
+    fn needed_by(&self) -> Mounts {
+        if self.write {
+            Mounts::Writable
+        } else {
+            Mounts::All
         }
     }
 
@@ -84,6 +92,10 @@ impl Operation for ReleaseRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Authenticated
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {

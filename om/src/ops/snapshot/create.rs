@@ -9,7 +9,7 @@ use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 use uuid::Uuid;
 
-use crate::access::rights::Access;
+use crate::access::rights::{Access, Mounts};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
@@ -31,6 +31,10 @@ impl Operation for CreateSnapshotRequest {
             bucket: self.bucket_name(),
             action: "create snapshots",
         }
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

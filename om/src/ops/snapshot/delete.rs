@@ -5,7 +5,7 @@ use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{DeleteSnapshotRequest, DeleteSnapshotResponse};
 use ozone_tables::{DeletedSnapshotKey, NewestFirst, SnapshotIndexKey, SnapshotKey};
 
-use crate::access::rights::Access;
+use crate::access::rights::{Access, Mounts};
 use crate::error::Result;
 use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
@@ -22,6 +22,10 @@ impl Operation for DeleteSnapshotRequest {
             bucket: self.bucket_name(),
             action: "delete snapshots",
         }
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

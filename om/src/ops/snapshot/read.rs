@@ -4,7 +4,7 @@ use ozone_proto::om::{
     ListSnapshotRequest, ListSnapshotResponse, SnapshotInfoRequest, SnapshotInfoResponse,
 };
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::state::reads::snapshots;
@@ -16,6 +16,10 @@ impl Operation for SnapshotInfoRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Enter)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -41,6 +45,10 @@ impl Operation for ListSnapshotRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::List)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -5,7 +5,6 @@ use ozone_proto::om::{
 };
 
 use crate::access::rights::{Access, Right};
-use crate::access::subtree;
 use crate::error::Result;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::ops::rights;
@@ -69,12 +68,8 @@ impl ReadOperation for ListVolumeRequest {
         &self,
         reply: &mut Self::Reply,
         replica: &Replica,
-        principal: Option<&Principal>,
+        _: Option<&Principal>,
     ) -> Result<()> {
-        // The request has no target at which the check of rights could refuse it.
-        if let Some(path) = principal.and_then(|it| it.subtree.as_deref()) {
-            return Err(subtree::refusal(path));
-        }
         complete_acls(&mut reply.volume_info, replica).await
     }
 }

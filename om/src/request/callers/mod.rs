@@ -2,6 +2,8 @@
 //! and groups. Only a trusted connection may act for other users, as a gateway and a multi-user mount must: one with
 //! their role or root's certificate, or any while security is off, which all come from this host.
 
+mod mounts;
+
 use ozone_common::caller::{Caller, NOBODY};
 use ozone_model::native_acl::UNMAPPED;
 use ozone_proto::namespace::RequestFacts;
@@ -27,19 +29,28 @@ pub(crate) async fn authenticate(
     users: &Users,
     request: &mut OmRequest,
 ) -> Result<()> {
-    check_role(peer, request)?;
+    match peer.service().filter(|it| it.role == Role::Mount) {
+        Some(host) => mounts::authenticate(peer, host, admins, users, request).await,
+        None => {
+            check_role(peer, request)?;
+            settle_caller(peer, admins, users, request).await
+        }
+    }
+}
+
+async fn settle_caller(
+    peer: &Peer,
+    admins: &Admins,
+    users: &Users,
+    request: &mut OmRequest,
+) -> Result<()> {
     let is_relayed = request
         .user_info
         .as_ref()
         .is_some_and(|it| it.remote_address.is_some());
     identify(peer, admins, users, request).await?;
     settle_facts(peer, is_relayed, request);
-    request.context.get_or_insert_default().subtree = peer.subtree().map(str::to_owned);
-    if peer.subtree().is_some() {
-        let decided = request.leader_context.get_or_insert_default();
-        decided.standing.get_or_insert(Standing::Exempt.into());
-        decided.confined = Some(true);
-    }
+    request.context.get_or_insert_default().subtree = None;
     Ok(())
 }
 
@@ -64,16 +75,10 @@ fn settle_facts(peer: &Peer, is_relayed: bool, request: &mut OmRequest) {
     }
 }
 
-/// Refuses a request that the role of a mount, a gateway or Recon excludes, in the name of any user.
+/// Refuses a request that the role of a gateway or Recon excludes, in the name of any user.
 fn check_role(peer: &Peer, request: &OmRequest) -> Result<()> {
     match (peer.service(), &request.body) {
-        (Some(service), Some(body)) if !body.admits(service.role) => {
-            let message = format!(
-                "the role {} may not make this request: use the certificate of a user or an administrator",
-                service.role
-            );
-            Err(OmError::refused(Status::PermissionDenied, message))
-        }
+        (Some(service), Some(body)) if !body.admits(service.role) => Err(excluded(service.role)),
         // A gateway can obtain such a token for any user.
         (None, Some(body))
             if matches!(
@@ -89,6 +94,13 @@ fn check_role(peer: &Peer, request: &OmRequest) -> Result<()> {
         }
         _ => Ok(()),
     }
+}
+
+fn excluded(role: Role) -> OmError {
+    let message = format!(
+        "the role {role} may not make this request: use the certificate of a user or an administrator"
+    );
+    OmError::refused(Status::PermissionDenied, message)
 }
 
 async fn identify(

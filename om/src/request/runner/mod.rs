@@ -33,6 +33,7 @@ use crate::ops::operation::{
 };
 use crate::ops::session::delegations;
 use crate::ops::session::orphans::Orphans;
+use crate::replica::members::check_layout;
 use crate::request::activity::Activity;
 use crate::request::runner::revoke::Applied;
 use crate::request::targets::RequestTargets;
@@ -43,6 +44,7 @@ use crate::state::message::{
 use crate::state::principal::Principal;
 use crate::state::snapshots;
 use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 
 /// Maximum number of attempts for a lookup that keeps racing with unlinks.
 const MAX_LOOKUP_ATTEMPTS: u32 = 4;
@@ -109,6 +111,9 @@ impl Runner {
             || (body.is_heartbeat() && targets.sessions.iter().any(has_leases))
         {
             check_mount_release(request)?;
+        }
+        if request.leader_context.is_some_and(|it| it.for_any_user()) {
+            check_layout(self.leader.common_layout(), Feature::RootSquash.layout())?;
         }
         authorize::authorize(request, access, &self.leader).await?;
         if checks::is_from_old_client(request) {

@@ -9,8 +9,8 @@ use clap::{Subcommand, ValueEnum};
 use ozone_common::config::Config;
 use ozone_common::units::parse_duration_with_unit;
 use ozone_scm::{CertificateFor, ScmOptions};
-use ozone_security::subtree::Subtree;
 
+use crate::mount_limits::LimitArgs;
 use crate::output;
 
 #[derive(Subcommand)]
@@ -29,9 +29,8 @@ pub(in crate::admin) enum Command {
     Mount {
         /// Output file, for ozone.security.client.certificate.file. It contains the private key.
         file: PathBuf,
-        /// The only volume, bucket or directory that the host may use.
-        #[arg(long, default_value = "/")]
-        subtree: Subtree,
+        #[command(flatten)]
+        limits: LimitArgs,
         /// Validity period, such as 30d. Default: hdds.x509.default.duration.
         #[arg(long, value_parser = parse_duration_with_unit)]
         valid: Option<Duration>,
@@ -89,9 +88,9 @@ pub(super) async fn run(cert: Command, config: Config) -> Result<()> {
         Command::Client { user, file, valid } => (CertificateFor::User(user), valid, file),
         Command::Mount {
             file,
-            subtree,
+            limits,
             valid,
-        } => (CertificateFor::Mount(subtree), valid, file),
+        } => (CertificateFor::Mount(limits.into()), valid, file),
         Command::Gateway(it) => (CertificateFor::Gateway(it.hosts), it.valid, it.file),
         Command::Recon(it) => (CertificateFor::Recon(it.hosts), it.valid, it.file),
         Command::Join { file, kinds, valid } => {

@@ -6,6 +6,7 @@ mod intruders;
 mod kerberos;
 mod local_users;
 mod matrix;
+mod mount_hosts;
 mod pauses;
 mod restores;
 mod s3_users;

@@ -18,7 +18,7 @@ use prost::Message;
 
 use super::{commit, create, link, rename, set_attr, unlink};
 use crate::access::privileged_attributes::Owner;
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::leader::grants::Grantor;
@@ -70,6 +70,10 @@ impl Operation for BatchRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Write)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -10,7 +10,7 @@ use ozone_common::net::TcpNet;
 use ozone_common::rng::OsRng;
 use ozone_scm::ScmOptions;
 use ozone_security::credentials::Credentials;
-use ozone_security::identity::Role;
+use ozone_security::identity::{Role, Subject};
 use ozone_security::join::{JoinRole, JoinTerms, JoinToken, Joined};
 use ozone_security::settings::{CLIENT_FILE, JOIN_FILE};
 use ozone_security::signer::{CertificateSpec, Signer};
@@ -23,7 +23,7 @@ use crate::secure;
 fn terms(role: JoinRole) -> JoinTerms {
     JoinTerms {
         roles: [role].into(),
-        subtree: None,
+        limits: Default::default(),
         address: None,
         valid: Duration::from_secs(3600),
         uses: 1,
@@ -176,7 +176,7 @@ async fn a_token_admits_its_hosts_in_its_roles_until_it_expires() {
     let mount = create(
         &cluster,
         JoinTerms {
-            subtree: Some("vol/b/".into()),
+            limits: "/+read-only/+squash-root/vol/b/".parse().unwrap(),
             ..terms(JoinRole::Mount)
         },
     )
@@ -189,12 +189,11 @@ async fn a_token_admits_its_hosts_in_its_roles_until_it_expires() {
         redeem(&cluster, 3, &mount, "b")
     );
     let winner = a.ok().xor(b.ok()).expect("one of two hosts");
-    assert_eq!(
-        (winner.subtree.as_deref(), winner.join),
-        (Some("/vol/b"), None)
-    );
+    assert_eq!(winner.join, None);
 
     let issued = Credentials::load_bundle(&winner.mount.unwrap()).unwrap();
+    let subject = Subject::of_certificate(issued.certificate()).unwrap();
+    assert_eq!(subject.id, "/+read-only/+squash-root/vol/b");
     let serial = ozone_security::chain::serial(issued.certificate()).unwrap();
     cluster.succeed(2, &["admin", "cert", "revoke", &serial]);
     for host in ["a", "b"] {

@@ -1,4 +1,4 @@
-//! A mount host that is limited to a subtree.
+//! A mount host that is limited to a subtree, or squashes root.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -7,10 +7,11 @@ use std::process::Command;
 use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::namespace::{
     BatchPart, BatchRequest, DelegateLocksRequest, DirRef, FileLock, GetAttrRequest,
-    GetExtentsRequest, InodeKind, LinkRequest, LocateRequest, QueryLockRequest,
-    ReserveQuotaRequest, SetLocksRequest, StatFsRequest,
+    GetExtentsRequest, InodeKind, LinkRequest, LocateRequest, QueryLockRequest, ReadDirRequest,
+    ReserveQuotaRequest, SetAttrRequest, SetLocksRequest, StatFsRequest,
 };
 use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{ListObjectsRequest, Status};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, Daemons};
 
@@ -85,6 +86,22 @@ async fn ids_lead_nowhere_else(cluster: &Daemons, file: &str) {
             name: "stolen".into(),
         }),
         Body::Create(create.clone()),
+        Body::Create(create_request(
+            DirRef::default(),
+            "new",
+            InodeKind::Directory,
+            0o755,
+        )),
+        Body::ReadDir(ReadDirRequest {
+            dir: Some(DirRef::default()),
+            ..Default::default()
+        }),
+        Body::ListObjects(ListObjectsRequest {
+            volume_name: "vol".into(),
+            bucket_name: "tree".into(),
+            prefix: Some("home/ann".into()),
+            ..Default::default()
+        }),
     ] {
         let mut request = host.request(Some(body));
         let claims = request.context.as_mut().unwrap();
@@ -186,19 +203,16 @@ async fn a_mount_host_works_within_its_subtree_and_reaches_nothing_else() {
         cluster.succeed(&words(&format!("sh key cat vol/tree/{key} {host}")));
     }
     for line in [
-        "key cat vol/tree/home/anna/f",
-        "key cat vol/tree/.snapshot/first/home/anna/f",
-        "key cat far/away/f",
-        "key list vol/tree",
-        "key list --prefix home/ann vol/tree",
-        "key rename vol/tree home/ann/f home/g",
-        "key rename vol/tree home/anna home/ann/anna",
-        "bucket list vol",
-        "bucket addacl -a user:eve:a vol/tree",
-        "volume list",
-        "volume create new",
+        "sh key cat vol/tree/home/anna/f",
+        "sh key cat vol/tree/.snapshot/first/home/anna/f",
+        "sh key cat far/away/f",
+        "fs -ls /vol/tree",
+        "fs -ls /vol/tree/home",
+        "fs -mv /vol/tree/home/ann/f /vol/tree/home/g",
+        "fs -mv /vol/tree/home/anna /vol/tree/home/ann/anna",
+        "fs -chmod 700 /vol/tree",
     ] {
-        assert_fails(&cluster, &format!("sh {line} {host}"), REASON);
+        assert_fails(&cluster, &format!("{host} {line}"), REASON);
     }
     ids_lead_nowhere_else(&cluster, &file).await;
     locks_and_usage_end_at_the_subtree(&cluster, &file).await;
@@ -210,4 +224,43 @@ async fn a_mount_host_works_within_its_subtree_and_reaches_nothing_else() {
     work_in_mount(&mut cluster, "/vol/tree", "/vol/tree");
     work_in_mount(&mut cluster, "/", "/vol/tree");
     cluster.assert_fsck_passes("/");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn no_claim_of_a_host_that_squashes_root_opens_the_files_of_root() {
+    let cluster = secure::start_with(1, true, "");
+    let root = User::new(&cluster, "root");
+    let host = User::with_file(
+        &cluster,
+        "root",
+        &issue(&cluster, "mount", &["--squash-root"]),
+    );
+    let tree = root.bucket("tree").await;
+    for (name, mode, status) in [
+        ("public", 0o644, Status::Ok),
+        ("private", 0o660, Status::PermissionDenied),
+    ] {
+        let file = root.create(tree, name, mode).await.r#ref;
+        let read = Body::GetExtents(GetExtentsRequest {
+            r#ref: file.clone(),
+            ..Default::default()
+        });
+        let truncate = Body::SetAttr(SetAttrRequest {
+            r#ref: file,
+            size: Some(0),
+            ..Default::default()
+        });
+        for (body, status) in [(read, status), (truncate, Status::PermissionDenied)] {
+            for user in ["root", "games"] {
+                let mut request = host.request(Some(body.clone()));
+                request.user_info.as_mut().unwrap().user_name = Some(user.into());
+                request.context.as_mut().unwrap().kernel_checked = Some(true);
+                assert_eq!(
+                    host.send(request).await.status(),
+                    status,
+                    "{user}: {body:?}"
+                );
+            }
+        }
+    }
 }

@@ -1,0 +1,139 @@
+//! The certificate of a mount host, and its limits.
+
+use ozone_tests::cluster::SecondMount;
+
+use super::{ADMIN, OTHER, OWNER, Secure, allowed, script_as};
+
+/// The name of the certificate's file. Commands with it run as root.
+const HOST: &str = "host";
+const WORK: &str = "mkdir d && seq 300000 >d/a && echo x >>d/a && cp d/a d/b && mv d/b d/c && chmod 600 d/c && sync d/c \
+    && flock d/c cmp d/a d/c && truncate -s 5 d/c && mv d e && ls -l e && df . && rm -r e";
+
+/// Creates the buckets `tree` and `flat` of `owner`, each with two files of root, and mounts them with the role `mount`.
+fn start(owner: &str, limits: &str) -> (Secure, SecondMount) {
+    let secure = Secure::start();
+    secure.execute(
+        ADMIN,
+        [
+            "volume create vol".to_owned(),
+            format!("bucket create vol/tree --user {owner}"),
+            format!("bucket create vol/flat --user {owner} --layout OBJECT_STORE"),
+        ],
+    );
+    let fill = "chmod 755 vol && for b in vol/*; do chmod 1777 $b; seq 99999 | tee $b/public >$b/private; chmod 640 $b/private; done";
+    assert!(secure.may_in_mount(ADMIN, fill));
+    secure.ok(
+        ADMIN,
+        format!("admin cert mount {HOST}.pem {limits}").trim_end(),
+    );
+    let mount = secure.mount(HOST);
+    (secure, mount)
+}
+
+#[track_caller]
+fn assert_in_both(mount: &SecondMount, user: &str, script: &str, is_allowed: bool) {
+    for bucket in ["vol/tree", "vol/flat"] {
+        let output = script_as(user, &mount.path().join(bucket), script)
+            .output()
+            .unwrap();
+        assert_eq!(
+            allowed(&output, script),
+            is_allowed,
+            "{user} in {bucket}: {script}: {output:?}"
+        );
+    }
+}
+
+#[test]
+fn a_mount_host_serves_files_and_snapshots_but_lifts_no_protection() {
+    let (secure, mount) = start(OWNER, "");
+    assert_in_both(&mount, OWNER, WORK, true);
+    assert_in_both(
+        &mount,
+        OWNER,
+        "mkdir .snapshot/first && ls .snapshot && cmp public .snapshot/first/public",
+        true,
+    );
+    assert_in_both(
+        &mount,
+        OTHER,
+        "mkdir .snapshot/second || rmdir .snapshot/first",
+        false,
+    );
+    assert_in_both(&mount, OWNER, "rmdir .snapshot/first", true);
+    assert!(!secure.audit_log().contains("the role mount"));
+
+    let locks = [
+        "bucket create vol/safe --object-lock",
+        "bucket set-object-lock vol/safe --mode governance --days 30",
+        "key put vol/safe/base input",
+    ];
+    secure.execute(ADMIN, locks.map(str::to_owned));
+    for line in [
+        "sh key lock vol/safe/base --legal-hold off",
+        "sh key delete vol/safe/base --bypass-governance",
+        "sh bucket set-object-lock vol/safe --mode governance --days 1",
+        "sh bucket addacl -a world::a vol/safe",
+        "s3 deletepolicy safe",
+    ] {
+        assert!(!secure.may(HOST, line), "{line}");
+    }
+    secure.ok(ADMIN, "sh key info vol/safe/base");
+}
+
+#[test]
+fn a_read_only_host_changes_nothing_even_after_a_remount() {
+    let (secure, mount) = start(OWNER, "--read-only");
+    assert_in_both(
+        &mount,
+        ADMIN,
+        "ls -l && df . && flock -s public cmp public private && test ! -w public",
+        true,
+    );
+    assert!(!secure.audit_log().contains("PERMISSION_DENIED"));
+    assert_in_both(
+        &mount,
+        ADMIN,
+        "mount -i -o remount,rw $(realpath ../..)",
+        true,
+    );
+    for script in [
+        "mkdir new",
+        "rm public",
+        "chmod 666 public",
+        "truncate -s 1 public",
+        "mv public new",
+        "mkdir .snapshot/new",
+    ] {
+        assert_in_both(&mount, ADMIN, script, false);
+    }
+}
+
+#[test]
+fn a_host_that_squashes_root_has_only_the_rights_of_ordinary_users() {
+    let (secure, mount) = start(ADMIN, "--squash-root");
+    assert_in_both(
+        &mount,
+        OTHER,
+        &format!("umask 077 && {WORK} && seq 99999 >own && cmp own public"),
+        true,
+    );
+    assert_in_both(
+        &mount,
+        ADMIN,
+        "cp public new && chmod 4755 new && test $(stat -c %U%a new) = nobody755",
+        true,
+    );
+    for script in [
+        "cat private",
+        "cat own",
+        "rm -f public",
+        "chmod 666 public",
+        "chown root new",
+        "mkdir .snapshot/new",
+    ] {
+        assert_in_both(&mount, ADMIN, script, false);
+    }
+    assert!(secure.may(HOST, "sh key info vol/tree/public"));
+    assert!(!secure.may(HOST, "sh key info vol/tree/private"));
+}
