@@ -17,7 +17,7 @@ impl PutKeyResponse {
             version_id: self.version_id,
             encryption: self.encryption,
             expiry: self.expiry,
-            etag: Some(etag),
+            etag: self.etag.or(Some(etag)),
         }
     }
 }

@@ -41,7 +41,7 @@ def holds(key, mode, content, **more):
 def objects():
     for mode, size in itertools.product(MODES, SIZES):
         put = shows(s3.put_object(**B, Key=f"{mode}-{size}", Body=text(size), **MODES[mode]), mode)
-        assert put["ETag"].strip('"') == hashlib.md5(text(size)).hexdigest()
+        assert (hashlib.md5(text(size)).hexdigest() in put["ETag"]) == (mode == "s3")
         for target in MODES:
             source = {"CopySource": f"sse/{mode}-{size}", **keys(mode, "CopySource")}
             shows(s3.copy_object(**B, Key=f"{mode}-{size}-{target}", **source, **MODES[target]), target)

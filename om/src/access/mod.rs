@@ -21,13 +21,13 @@ mod trash;
 pub mod users;
 mod views;
 
-use ozone_proto::namespace::BucketRow;
+use ozone_proto::namespace::{BucketRow, DirRef};
 use ozone_proto::om::Status;
 
 pub(crate) use self::actions::{READ_TAGS, WRITE_TAGS};
 use self::controls::Controls;
 use self::decision::Ground;
-use self::place::Place;
+use self::place::{BUCKET, Place};
 pub(crate) use self::views::{AsOf, Remembered, Visible};
 use crate::access::rights::{NeedVisitor, Right};
 use crate::error::{OmError, Result};
@@ -41,6 +41,8 @@ use crate::store::rows::Rows;
 pub(crate) struct Filter {
     listing: Option<Listing>,
     hides_tags: bool,
+    /// The caller may read the content, and so its checksum.
+    may_read: bool,
 }
 
 /// A recursive listing that must not descend into the directories that its caller may not list.
@@ -52,6 +54,18 @@ struct Listing {
     /// The object id of the bucket's `.Trash`.
     trash: Option<u64>,
     controls: Controls,
+}
+
+impl Listing {
+    fn root(&self) -> DirRef {
+        let id = |at: usize| self.start.get(at).copied().unwrap_or_default();
+        DirRef {
+            volume_id: id(0),
+            bucket_id: id(BUCKET),
+            parent_id: id(BUCKET),
+            snapshot: 0,
+        }
+    }
 }
 
 impl Principal {
@@ -111,7 +125,8 @@ impl Principal {
         let ground = self
             .decide(right, action, &place)
             .or_else(|refusal| self.ground_of_any_user(right, &place).ok_or(refusal))?;
-        let is_recursive = right == Right::List && matches!(target, Target::Key(..));
+        let is_recursive =
+            right == Right::List && matches!(target, Target::Key(..) | Target::BucketMetadata(..));
         let mut listing = None;
         if is_recursive && ground != Ground::Authority {
             let (follows_acls, trash) = (ground == Ground::Acl, self.find_trash(&rows, &place)?);
@@ -124,6 +139,7 @@ impl Principal {
         }
         Ok(Filter {
             listing,
+            may_read: right == Right::Read,
             hides_tags: self.is_denied_tags(right, &place),
         })
     }

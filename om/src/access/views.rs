@@ -4,15 +4,17 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 
 use ozone_kv::{KeyCodec, Row, RowSource, TableSpec};
+use ozone_proto::encryption::FileEncryption;
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::DirRef;
 use ozone_tables::ChildKey;
 use prost::Message;
 
-use super::Filter;
+use super::{Filter, Listing};
 use crate::error::{OmError, Result};
-use crate::state::namespace::{self, Slot, StoredInode};
+use crate::state::content::etag;
+use crate::state::namespace::{self, Slot, StoredInode, key_path};
 use crate::state::principal::Principal;
+use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -86,41 +88,63 @@ impl Rows for Remembered<'_> {
     }
 }
 
-/// Hides the entries of the directories into which a listing must not descend, and the tags that a policy denies.
+/// One field of an `InodeRow`, which decodes without the others.
+#[derive(Message)]
+struct EncryptionOfRow {
+    #[prost(message, optional, tag = "45")]
+    encryption: Option<FileEncryption>,
+}
+
+/// Hides the entries of the directories into which a listing must not descend, the tags that a policy denies, and
+/// secret digests.
 pub(crate) struct Visible<'a> {
     rows: &'a dyn Rows,
-    /// `None` hides nothing.
+    layout: LayoutVersion,
+    /// `None` if the caller's rights are not checked.
     filter: Option<(&'a Principal, Filter)>,
     /// By directory id.
     decided: RefCell<HashMap<ObjectId, bool>>,
 }
 
 impl<'a> Visible<'a> {
-    pub(crate) fn new(rows: &'a dyn Rows, filter: Option<(&'a Principal, Filter)>) -> Self {
+    pub(crate) fn new(
+        rows: &'a dyn Rows,
+        filter: Option<(&'a Principal, Filter)>,
+        layout: LayoutVersion,
+    ) -> Self {
         Self {
             rows,
+            layout,
             filter,
             decided: RefCell::default(),
         }
     }
 
     fn redact(&self, table: TableSpec, value: &mut Vec<u8>) -> Result<()> {
-        if self
-            .filter
-            .as_ref()
-            .is_some_and(|(_, filter)| filter.hides_tags)
-            && [
-                tables::FILE.spec(),
-                tables::DIRECTORY.spec(),
-                tables::KEY.spec(),
-                tables::INODE.spec(),
-            ]
-            .contains(&table)
-        {
+        let with_inodes = [
+            tables::FILE.spec(),
+            tables::DIRECTORY.spec(),
+            tables::KEY.spec(),
+            tables::INODE.spec(),
+        ];
+        if !with_inodes.contains(&table) {
+            return Ok(());
+        }
+        let filter = self.filter.as_ref().map(|(_, filter)| filter);
+        let hides_tags = filter.is_some_and(|it| it.hides_tags);
+        // The read itself reports a corrupt row.
+        let is_secret = EncryptionOfRow::decode(&value[..])
+            .is_ok_and(|it| etag::is_secret(it.encryption.as_ref(), self.layout));
+        if hides_tags || is_secret {
             let mut row = tables::INODE.decode_value(value)?;
-            if !std::mem::take(&mut row.tags).is_empty() {
-                *value = row.encode_to_vec();
+            if hides_tags {
+                row.tags.clear();
             }
+            if is_secret && filter.is_some_and(|it| !it.may_read) {
+                row.checksum = None;
+            }
+            etag::conceal(&mut row, self.layout);
+            *value = row.encode_to_vec();
         }
         Ok(())
     }
@@ -132,33 +156,82 @@ impl<'a> Visible<'a> {
         Ok(rows)
     }
 
+    fn listing(&self) -> Option<(&Principal, &Listing)> {
+        let (principal, filter) = self.filter.as_ref()?;
+        Some((*principal, filter.listing.as_ref()?))
+    }
+
     fn hides(&self, table: TableSpec, prefix: &[u8]) -> Result<bool> {
-        let Some((
-            principal,
-            Filter {
-                listing: Some(listing),
-                ..
-            },
-        )) = &self.filter
+        if self.listing().is_none()
+            || ![tables::FILE.spec(), tables::DIRECTORY.spec()].contains(&table)
+        {
+            return Ok(false);
+        }
+        ChildKey::decode(prefix).map_or(Ok(false), |entries| self.hides_entries(entries.parent()))
+    }
+
+    /// Whether the upload is another user's, and a listing of keys would not show its name.
+    fn hides_upload(&self, value: &[u8]) -> Result<bool> {
+        let Some((principal, listing)) = self.listing() else {
+            return Ok(false);
+        };
+        let (upload, mut dir) = (tables::MULTIPART_INFO.decode_value(value)?, listing.root());
+        if dir.is_object_store()
+            || upload
+                .inode
+                .is_some_and(|it| !principal.is_anonymous() && it.owner == principal.identity.user)
+        {
+            return Ok(false);
+        }
+        let mut names = key_path::split(&dir, &upload.key_name)?;
+        names.pop();
+        for name in names {
+            let Some(id) = namespace::subdirectory_id(&self.rows, &dir, name)? else {
+                break;
+            };
+            if self.hides_entries(ObjectId(id))? {
+                return Ok(true);
+            }
+            dir.parent_id = id;
+        }
+        Ok(false)
+    }
+
+    /// Scans past the rows that are hidden one by one, because a short page means the end.
+    fn scan_shown(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        let (mut shown, mut after) = (Vec::new(), after.map(<[u8]>::to_vec));
+        loop {
+            let page = self.rows.scan_raw(table, prefix, after.as_deref(), limit)?;
+            let is_last = page.len() < limit;
+            after = page.last().map(|(key, _)| key.clone());
+            for row in page {
+                if shown.len() < limit && !self.hides_upload(&row.1)? {
+                    shown.push(row);
+                }
+            }
+            if is_last || shown.len() == limit {
+                return Ok(shown);
+            }
+        }
+    }
+
+    fn hides_entries(&self, directory: ObjectId) -> Result<bool> {
+        let Some((principal, listing)) = self
+            .listing()
+            .filter(|(_, it)| !it.start.contains(&directory.0))
         else {
             return Ok(false);
         };
-        let entries = ChildKey::decode(prefix)
-            .ok()
-            .filter(|_| table == tables::FILE.spec() || table == tables::DIRECTORY.spec());
-        let Some(entries) = entries.filter(|entries| !listing.start.contains(&entries.parent().0))
-        else {
-            return Ok(false);
-        };
-        if let Some(hidden) = self.decided.borrow().get(&entries.parent()) {
+        if let Some(hidden) = self.decided.borrow().get(&directory) {
             return Ok(*hidden);
         }
-        let dir = DirRef {
-            volume_id: listing.start.first().copied().unwrap_or_default(),
-            bucket_id: entries.bucket().0,
-            parent_id: entries.parent().0,
-            snapshot: 0,
-        };
+        let dir = listing.root().with_parent(directory);
         let StoredInode { slot, mut row } = namespace::directory(&self.rows, &dir)?;
         listing.controls.hide_ignored(&mut row, false);
         let location = match &slot {
@@ -168,7 +241,7 @@ impl<'a> Visible<'a> {
         let in_trash = location.filter(|it| Some(it.parent().0) == listing.trash);
         let hidden = (listing.follows_acls && !principal.may_descend(&row))
             || in_trash.is_some_and(|it| !principal.owns_trash(it.name(), Some(&row)));
-        self.decided.borrow_mut().insert(entries.parent(), hidden);
+        self.decided.borrow_mut().insert(directory, hidden);
         Ok(hidden)
     }
 }
@@ -191,6 +264,9 @@ impl RowSource for Visible<'_> {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>> {
+        if self.listing().is_some() && table == tables::MULTIPART_INFO.spec() {
+            return self.scan_shown(table, prefix, after, limit);
+        }
         if self.hides(table, prefix)? {
             return Ok(Vec::new());
         }

@@ -37,6 +37,8 @@ impl fmt::Display for LayoutVersion {
 pub enum Feature {
     /// A mount host can be limited to the rights of ordinary users.
     RootSquash,
+    /// The ETag of a file under SSE-C or SSE-KMS is no digest of its content.
+    OpaqueEtags,
     /// Apply halts at a command that releases more of a block than its file has counted. Release 0.4.0 applies and
     /// acknowledges such a command, so its logs must replay without the check.
     ReferenceChecks,
@@ -61,6 +63,7 @@ impl Feature {
             | Self::Eviction
             | Self::GuardedClock
             | Self::JavaKeys
+            | Self::OpaqueEtags
             | Self::ReferenceChecks
             | Self::RootSquash => 17,
         })

@@ -279,6 +279,7 @@ impl Gateway {
             .complete_multipart(name, &input.upload_id, (&parts, key))
             .await;
         let completed = completed.map_err(to_s3_error)?;
+        let etag = completed.hash.unwrap_or(etag);
         let sum = match verified.is_known {
             true => verified.checksum,
             false => metadata::completed_checksum(&objects, name, &etag).await,

@@ -61,7 +61,7 @@ impl Gateway {
             upload.check().await.map_err(to_s3_error)?;
         }
         let mut reservation = self.memory.upload_reservation();
-        let received =
+        let mut received =
             upload::receive(input.body.take(), declared, &mut upload, &mut reservation).await?;
         let key = S3Key {
             etag: Some(received.etag.clone()),
@@ -76,6 +76,7 @@ impl Gateway {
             if_match,
         };
         let put = upload.put(key).await.map_err(to_s3_error)?;
+        received.etag = put.etag.unwrap_or(received.etag);
         Ok(sse.response(
             put.encryption.as_ref(),
             PutObjectOutput {

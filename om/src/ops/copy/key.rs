@@ -147,7 +147,7 @@ pub(super) fn reply(
     Ok(CopyKeyResponse {
         encryption: key.and_then(|row| row.encryption.as_deref().cloned()),
         modification_time: u64::try_from(apply.time_ms()).ok(),
-        etag: key.map(etag::of),
+        etag: key.map(|row| etag::shown(row, apply.command.layout)),
         version_id: key.and_then(versions::id_in_reply),
         expiry: key.map_or(Ok(None), |row| {
             lifecycle::expiry(apply, &root, &to.key_name, row)
@@ -179,7 +179,7 @@ pub(super) fn source(args: &KeyArgs, rows: &Apply<'_>) -> Result<(FileId, Stored
     let found = key_path::resolve(rows, &root, &args.key_name)?;
     let (_, _, found) = found.ok_or_else(|| key_path::not_found(&args.key_name))?;
     page::check_file(&found.row)?;
-    etag::check_conditions(args, Some(&found.row))?;
+    etag::check_conditions(args, Some(&found.row), rows.command.layout)?;
     Ok((FileId::of(&root, &found.row), found))
 }
 
@@ -207,7 +207,7 @@ fn update_metadata(
     found: StoredInode,
     apply: &mut Apply<'_>,
 ) -> Result<InodeRow> {
-    etag::check_conditions(&request.key_args, Some(&found.row))?;
+    etag::check_conditions(&request.key_args, Some(&found.row), apply.command.layout)?;
     let mut row = found.row;
     encryption::check_allowed(apply, &request.key_args, row.encryption.as_deref())?;
     let source = row.clone();

@@ -61,6 +61,7 @@ pub(super) async fn page_of_key(
 ) -> Result<SourcePage> {
     let (state, principal) = (ctx.leader.state.clone(), ctx.principal());
     let source = Box::new(request.source.clone());
+    let layout = ctx.leader.common_layout();
     let copies_tags = !request.replace_tags() && request.key_args.multipart_upload_id.is_none();
     ctx.leader.tenure.read_barrier().await?;
     let page = ctx.leader.read(move |store| {
@@ -77,7 +78,7 @@ pub(super) async fn page_of_key(
         let root = namespace::root_of(&checkpoint, &snapshot.volume, &snapshot.bucket)?;
         let (_, _, found) = key_path::resolve(&checkpoint, &root, key)?
             .ok_or_else(|| key_path::not_found(&source.key_name))?;
-        etag::check_conditions(&source, Some(&found.row))?;
+        etag::check_conditions(&source, Some(&found.row), layout)?;
         if copies_tags && !found.row.tags.is_empty() {
             check_read(principal.as_ref(), target, Some(READ_TAGS), &rows)?;
         }

@@ -178,7 +178,7 @@ pub(crate) fn publish(
     let dir = create_parents(apply, root, path, args)?;
     let name = path[path.len() - 1];
     let old = namespace::child(apply, &dir, name)?;
-    etag::check_conditions(args, old.as_ref().map(|old| &old.row))?;
+    etag::check_conditions(args, old.as_ref().map(|old| &old.row), apply.command.layout)?;
     let requested = std::mem::take(&mut row.acls);
     let principal = apply
         .command

@@ -121,7 +121,7 @@ pub(crate) fn apply_over(
     let mut bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     reserve_upload::redeem(args, &mut bucket, apply);
     let root = namespace::bucket_root(&bucket);
-    let mut object_id = None;
+    let (mut object_id, mut etag) = (None, None);
     let (version_id, expiry) = if bucket_layout::of(&root).is_directory_name(&args.key_name) {
         directory(args, &root, apply)?;
         (None, None)
@@ -130,12 +130,14 @@ pub(crate) fn apply_over(
         let new = fill(new, &root, apply)?;
         object_id = Some(new.object_id);
         let row = store_key(args, &root, new, apply)?;
+        etag = etag::opaque(&row, apply.command.layout);
         (
             versions::id_in_reply(&row),
             lifecycle::expiry(apply, &root, &args.key_name, &row)?,
         )
     };
     Ok(PutKeyResponse {
+        etag,
         version_id,
         expiry,
         object_id,
@@ -156,7 +158,11 @@ fn directory(args: &KeyArgs, root: &DirRef, apply: &mut Apply<'_>) -> Result<()>
     }
     let mut path = key_path::split(root, &args.key_name)?;
     let found = key_path::resolve(apply, root, &args.key_name)?.map(|(_, _, found)| found);
-    etag::check_conditions(args, found.as_ref().map(|found| &found.row))?;
+    etag::check_conditions(
+        args,
+        found.as_ref().map(|found| &found.row),
+        apply.command.layout,
+    )?;
     let is_new = found.is_none();
     if found.is_some_and(|found| !namespace::is_dir(&found.row)) {
         return Err(OmError::refused(

@@ -35,7 +35,7 @@ use crate::state::limits::MAX_PARTS;
 use crate::state::namespace::{self, ROW_VERSION, key_path, unlink, versions};
 use crate::state::reads::uploads::find;
 use crate::state::{limits, usage};
-use crate::store::rows::Rows;
+use crate::store::layout_version::LayoutVersion;
 use crate::tables;
 
 /// Minimum size in bytes of every part except the last.
@@ -299,16 +299,20 @@ pub fn complete(
     end(&upload, apply)?;
     Ok(MultipartUploadCompleteResponse {
         expiry: lifecycle::expiry(apply, &upload.root, &args.key_name, &row)?,
-        ..completed(args, &row)
+        ..completed(args, &row, apply.command.layout)
     })
 }
 
-fn completed(args: &KeyArgs, row: &InodeRow) -> MultipartUploadCompleteResponse {
+fn completed(
+    args: &KeyArgs,
+    row: &InodeRow,
+    layout: LayoutVersion,
+) -> MultipartUploadCompleteResponse {
     MultipartUploadCompleteResponse {
         volume: Some(args.volume_name.clone()),
         bucket: Some(args.bucket_name.clone()),
         key: Some(args.key_name.clone()),
-        hash: Some(etag::of(row)),
+        hash: Some(etag::shown(row, layout)),
         version_id: versions::id_in_reply(row),
         expiry: None,
     }
@@ -318,7 +322,7 @@ fn completed(args: &KeyArgs, row: &InodeRow) -> MultipartUploadCompleteResponse 
 /// the result of this upload.
 fn already_completed(
     args: &KeyArgs,
-    rows: &impl Rows,
+    rows: &Apply<'_>,
 ) -> Result<Option<MultipartUploadCompleteResponse>> {
     let bucket = namespace::bucket(rows, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
@@ -329,7 +333,7 @@ fn already_completed(
         let same = uploaded.is_some_and(|uploaded| uploaded.upload_id == id);
         same && !id.is_empty() && stored_digest(&row.metadata) == digest(args)
     });
-    Ok(created.map(|row| completed(args, &row)))
+    Ok(created.map(|row| completed(args, &row, rows.command.layout)))
 }
 
 /// Returns the part sizes, run-length encoded.

@@ -2,8 +2,10 @@
 //!
 //! An interface that writes a whole key stores the content's digest in the key's metadata. The row records the version
 //! and size of that content, so the digest is hidden once another interface modifies the file. A file without a valid
-//! digest gets an ETag derived from its object id and data version.
+//! digest gets an ETag derived from its object id and data version. So does a file under SSE-C or SSE-KMS, whose
+//! digest would confirm a guess of its content.
 
+use ozone_proto::encryption::{FileEncryption, KeyKind};
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::{InodeRow, ObjectChecksum, UploadedParts};
 use ozone_proto::om::{KeyArgs, Status};
@@ -27,16 +29,52 @@ fn is_bound(row: &InodeRow) -> bool {
     (row.etag_data_version, row.etag_size) == (row.data_version, row.size)
 }
 
-/// The ETag, without quotes.
+/// The ETag in the row, without quotes. Clients get [`shown`], or a row after [`conceal`].
 pub fn of(row: &InodeRow) -> String {
     let stored = row.metadata.iter().find(|pair| pair.key == KEY);
     match stored.and_then(|pair| pair.value.clone()) {
         Some(digest) if is_bound(row) => digest,
-        // The dash signals to clients that this is not an MD5 of the content.
-        // Clients have recorded this form for the files of release 0.4.0.
-        _ if row.arrival_ms == 0 => format!("{:016x}{:016x}-0", row.object_id, row.data_version),
-        // cloud-files verifies every ETag, except one of digits and a final dash.
-        _ => format!("{}{:020}-", row.object_id, row.data_version),
+        _ => derived(row, 0),
+    }
+}
+
+/// The dash signals to clients that this is not an MD5 of the content.
+fn derived(row: &InodeRow, parts: u64) -> String {
+    let (id, version) = (row.object_id, row.data_version);
+    // Clients have recorded the first form for the files of release 0.4.0.
+    if row.arrival_ms == 0 || parts > 0 {
+        return format!("{id:016x}{version:016x}-{parts}");
+    }
+    // cloud-files verifies every ETag, except one of digits and a final dash.
+    format!("{id}{version:020}-")
+}
+
+/// Whether the digests of a file with this encryption are secret.
+pub(crate) fn is_secret(encryption: Option<&FileEncryption>, layout: LayoutVersion) -> bool {
+    layout.has(Feature::OpaqueEtags) && encryption.is_some_and(|it| it.kind() != KeyKind::Default)
+}
+
+/// Returns the ETag that replaces a secret digest. Clients take the number of parts from its end.
+pub(crate) fn opaque(row: &InodeRow, layout: LayoutVersion) -> Option<String> {
+    is_secret(row.encryption.as_deref(), layout).then(|| {
+        let parts = of(row)
+            .rsplit_once('-')
+            .and_then(|(_, parts)| parts.parse().ok());
+        derived(row, parts.unwrap_or(0))
+    })
+}
+
+/// The ETag for clients.
+pub(crate) fn shown(row: &InodeRow, layout: LayoutVersion) -> String {
+    opaque(row, layout).unwrap_or_else(|| of(row))
+}
+
+/// Replaces a secret digest in the copy of a row.
+pub(crate) fn conceal(row: &mut InodeRow, layout: LayoutVersion) {
+    if let Some(etag) = opaque(row, layout) {
+        for pair in row.metadata.iter_mut().filter(|pair| pair.key == KEY) {
+            pair.value = Some(etag.clone());
+        }
     }
 }
 
@@ -72,7 +110,11 @@ pub fn expected_generation(args: &KeyArgs) -> Option<u64> {
 }
 
 /// Refuses a conditional request if `existing` does not meet its preconditions.
-pub fn check_conditions(args: &KeyArgs, existing: Option<&InodeRow>) -> Result<()> {
+pub fn check_conditions(
+    args: &KeyArgs,
+    existing: Option<&InodeRow>,
+    layout: LayoutVersion,
+) -> Result<()> {
     if args.expected_data_generation == Some(MUST_NOT_EXIST) && existing.is_some() {
         let message = format!("Key {} exists", args.key_name);
         return Err(OmError::refused(Status::KeyAlreadyExists, message));
@@ -83,7 +125,7 @@ pub fn check_conditions(args: &KeyArgs, existing: Option<&InodeRow>) -> Result<(
     let Some(row) = existing else {
         return Err(key_path::not_found(&args.key_name));
     };
-    if expected == "*" || of(row) == *expected {
+    if expected == "*" || shown(row, layout) == *expected {
         return Ok(());
     }
     let message = format!("Key {} has a different ETag", args.key_name);

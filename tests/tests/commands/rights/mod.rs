@@ -4,6 +4,7 @@ mod acls;
 mod checked_mount;
 mod intruders;
 mod kerberos;
+mod listings;
 mod local_users;
 mod matrix;
 mod mount_hosts;
@@ -215,6 +216,19 @@ fn request(text: &str) -> Request {
             .collect(),
         headers: headers.into_iter().map(|it| pair(it, ": ")).collect(),
         body: body.concat().into_bytes(),
+    }
+}
+
+trait Signed {
+    /// Signs and sends a [`request`].
+    fn signed(&self, text: &str) -> Response;
+}
+
+impl Signed for S3 {
+    fn signed(&self, text: &str) -> Response {
+        let mut request = request(text);
+        self.sign(&mut request);
+        self.send(&request)
     }
 }
 
