@@ -2,11 +2,11 @@
 
 use std::process::ExitCode;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use futures::future::LocalBoxFuture;
 use ozone_client::Objects;
-use ozone_client::wire::encryption::KeyStatus;
 use ozone_client::wire::encryption::manage_keys_request::Change;
+use ozone_client::wire::encryption::{KeyGrant, KeyStatus};
 use ozone_common::config::Config;
 use ozone_common::request;
 use serde_json::json;
@@ -27,10 +27,25 @@ pub enum AdminEncryptionCommand {
         #[command(flatten)]
         service: OmService,
     },
-    /// Lists the keys and their master keys
+    /// Lets a user choose a key for buckets and objects
+    Grant(KeyUser),
+    /// Ends that right. Buckets and objects keep the key
+    Revoke(KeyUser),
+    /// Lists the keys, their master keys and their users
     List(OmService),
     /// Wraps all keys with the newest master key. No data is rewritten
     Rotate(OmService),
+}
+
+/// The arguments of `grant` and `revoke`.
+#[derive(Debug, Clone, Args)]
+pub struct KeyUser {
+    /// Name of the key
+    name: String,
+    /// A user, @GROUP, or * for all
+    user: String,
+    #[command(flatten)]
+    service: OmService,
 }
 
 /// Runs the command. The exit codes are those of `ozone sh`.
@@ -42,8 +57,12 @@ pub fn run_admin_encryption(
 }
 
 async fn run(command: AdminEncryptionCommand, config: &Config) -> Result<()> {
-    use AdminEncryptionCommand::{Create, List, Rotate};
-    let (Create { service, .. } | List(service) | Rotate(service)) = &command;
+    use AdminEncryptionCommand::{Create, Grant, List, Revoke, Rotate};
+    let (Create { service, .. }
+    | Grant(KeyUser { service, .. })
+    | Revoke(KeyUser { service, .. })
+    | List(service)
+    | Rotate(service)) = &command;
     let client = service.connect(config).await?;
     let objects = client.objects();
     let keys = match &command {
@@ -51,6 +70,14 @@ async fn run(command: AdminEncryptionCommand, config: &Config) -> Result<()> {
             objects
                 .manage_keys(Some(Change::Create(name.clone())))
                 .await?
+        }
+        Grant(it) | Revoke(it) => {
+            let grant = KeyGrant {
+                name: it.name.clone(),
+                user: it.user.clone(),
+                revoke: matches!(command, Revoke(_)),
+            };
+            objects.manage_keys(Some(Change::Grant(grant))).await?
         }
         List(_) => objects.manage_keys(None).await?,
         Rotate(_) => rotate(objects).await?,
@@ -60,17 +87,18 @@ async fn run(command: AdminEncryptionCommand, config: &Config) -> Result<()> {
             key.name,
             key.master_key,
             Instant(key.wrapped_ms.unsigned_abs()).to_string(),
+            key.users.join(","),
             key.problem,
         ]
     };
     let mut rows: Vec<_> = keys.into_iter().map(row).collect();
     rows.sort();
-    let json = rows.iter().map(|[name, master, time, problem]| {
-        json!({"name": name, "masterKey": master, "wrapped": time, "problem": problem})
+    let json = rows.iter().map(|[name, master, time, users, problem]| {
+        json!({"name": name, "masterKey": master, "wrapped": time, "users": users, "problem": problem})
     });
     let table = format_table(
         "Encryption keys",
-        ["Name", "Master key", "Wrapped", "Problem"],
+        ["Name", "Master key", "Wrapped", "Users", "Problem"],
         &rows,
     );
     service.report(json.collect(), &table).await

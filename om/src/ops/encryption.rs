@@ -3,12 +3,14 @@
 use ozone_kv::Keys;
 use ozone_proto::encryption::manage_keys_request::Change;
 use ozone_proto::encryption::{
-    ManageKeysRequest, ManageKeysResponse, StoreNamedKeyRequest, StoreNamedKeyResponse, WrappingKey,
+    KeyGrant, ManageKeysRequest, ManageKeysResponse, StoreNamedKeyRequest, StoreNamedKeyResponse,
+    WrappingKey,
 };
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
 use ozone_tables::NamedKeyId;
 
+use crate::access::admins::ACL_KEY;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
@@ -18,9 +20,65 @@ use crate::ops::operation::{
 use crate::replica::keyring::MAX_KEYS;
 use crate::state::apply::Apply;
 use crate::state::encryption::key_id;
+use crate::state::limits;
+use crate::state::principal::Principal;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 const MAX_NAME: usize = 128;
+/// Maximum number of users and groups of one key.
+const MAX_USERS: usize = 100;
+
+/// Refuses a caller that may not choose the key. The refusal does not tell whether the key exists.
+pub(crate) async fn check_user(
+    name: &str,
+    principal: Option<&Principal>,
+    leader: &Leader,
+) -> Result<()> {
+    // Before the finalization, no administrator can grant the right.
+    let is_open = name == leader.keyring.name_or_default("")
+        || !leader.common_layout().has(Feature::KeyUsers);
+    let Some(Principal { identity, .. }) = principal.filter(|it| it.is_bound_by_acls() && !is_open)
+    else {
+        return Ok(());
+    };
+    let id = key_id(name);
+    let key = leader
+        .read_cached(move |rows| tables::NAMED_KEY.get(rows, &NamedKeyId::new(id)))
+        .await?;
+    let names_caller = |entry: &String| match entry.strip_prefix('@') {
+        Some(group) => identity.groups.iter().any(|it| it == group),
+        None => entry == "*" || *entry == identity.user,
+    };
+    if key.is_some_and(|key| key.users.iter().any(names_caller)) {
+        return Ok(());
+    }
+    check_name(name)?;
+    let user = &identity.user;
+    let message = format!(
+        "user {user} may not use the encryption key {name}: ask for `ozone admin encryption grant {name} {user}`"
+    );
+    Err(OmError::refused(Status::PermissionDenied, message))
+}
+
+fn apply_grant(grant: &KeyGrant, apply: &mut Apply<'_>) -> Result<()> {
+    let KeyGrant { name, user, revoke } = grant;
+    let id = NamedKeyId::new(key_id(name));
+    let mut key = tables::NAMED_KEY.get(apply, &id)?.ok_or_else(|| {
+        let message =
+            format!("the encryption key {name} does not exist: see `ozone admin encryption list`");
+        OmError::refused(Status::BucketEncryptionKeyNotFound, message)
+    })?;
+    key.users.retain(|it| it != user);
+    key.users.extend((!revoke).then(|| user.clone()));
+    if key.users.len() > MAX_USERS {
+        return Err(refuse::invalid(format!(
+            "an encryption key has at most {MAX_USERS} users: use groups"
+        )));
+    }
+    apply.put(tables::NAMED_KEY, &id, &key);
+    Ok(())
+}
 
 /// Returns a key. Creates the default key, and any key that the KMS has, at its first use.
 pub(crate) async fn provide(
@@ -83,7 +141,10 @@ async fn store(
 ) -> Result<()> {
     let key = Some(leader.wrap_key(name, key).await?);
     proposer
-        .propose_checked(Body::StoreNamedKey(StoreNamedKeyRequest { key }))
+        .propose_checked(Body::StoreNamedKey(StoreNamedKeyRequest {
+            key,
+            grant: None,
+        }))
         .await
         .map(drop)
 }
@@ -115,6 +176,23 @@ impl LeaderOperation for ManageKeysRequest {
                 Box::pin(store(name, key, leader, ctx.proposer)).await?;
             }
             Some(Change::RenewMasterKey(_)) => Box::pin(leader.renew_master_key()).await?,
+            Some(Change::Grant(grant)) => {
+                check_name(&grant.name)?;
+                limits::check_label(&grant.user)?;
+                if grant.name == leader.keyring.name_or_default("") || !leader.admins.enforces_acls
+                {
+                    return Err(refuse::invalid(format!(
+                        "all users may choose the default key, and without {ACL_KEY}=true any key"
+                    )));
+                }
+                let store = StoreNamedKeyRequest {
+                    key: None,
+                    grant: Some(grant.clone()),
+                };
+                ctx.proposer
+                    .propose_checked(Body::StoreNamedKey(store))
+                    .await?;
+            }
             None => {}
         }
         let rows = leader.named_keys().await?;
@@ -143,7 +221,17 @@ impl WriteOperation for StoreNamedKeyRequest {
         Space::Frees
     }
 
+    fn since_layout(&self) -> LayoutVersion {
+        match self.grant {
+            Some(_) => Feature::KeyUsers.layout(),
+            None => LayoutVersion::FIRST,
+        }
+    }
+
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        if let Some(grant) = &self.grant {
+            return apply_grant(grant, apply).map(|()| StoreNamedKeyResponse {});
+        }
         let mut key = self.key.clone().ok_or_else(refuse::not_applicable)?;
         let id = NamedKeyId::new(key_id(&key.name));
         let old = tables::NAMED_KEY.get(apply, &id)?;
@@ -153,7 +241,8 @@ impl WriteOperation for StoreNamedKeyRequest {
                 "a cluster has at most {MAX_KEYS} encryption keys: use an existing one"
             )));
         }
-        if old.is_none_or(|old| old.check == key.check) {
+        if old.as_ref().is_none_or(|old| old.check == key.check) {
+            key.users = old.map(|old| old.users).unwrap_or_default();
             key.wrapped_ms = apply.time_ms();
             apply.put(tables::NAMED_KEY, &id, &key);
         }

@@ -7,13 +7,14 @@ use ozone_proto::om::{KeyArgs, OmRequest, OmResponse};
 
 use crate::error::{Result, refuse, unless_refused};
 use crate::leader::Leader;
-use crate::ops::encryption::provide;
+use crate::ops::encryption::{check_user, provide};
 use crate::ops::operation::{Content, Proposer, ReadOperation, WriteOperation};
 use crate::replica::Replica;
 use crate::replica::keyring::extents::conceal;
 use crate::state::encryption::{customer_key_needed, default_in, default_of};
-use crate::state::namespace;
+use crate::state::namespace::{self, key_path};
 use crate::state::open_keys::OpenedKey;
+use crate::state::principal::Principal;
 use crate::state::reads::uploads;
 use crate::store::View;
 
@@ -26,11 +27,16 @@ pub(super) async fn conceal_request(
     proposer: &dyn Proposer,
 ) -> Result<()> {
     let keys = request.context.as_mut().and_then(|it| it.keys.take());
+    let principal = keys
+        .as_ref()
+        .and_then(|_| Principal::of(request))
+        .map(Box::new);
     let mut concealer = Concealer {
         leader,
         proposer,
         keys: keys.map(|it| *it).unwrap_or_default(),
         last_bucket: None,
+        principal,
     };
     let all = request.body.as_mut().map(|body| body.content());
     for content in all.unwrap_or_default() {
@@ -66,6 +72,8 @@ struct Concealer<'a> {
     leader: &'a Leader,
     proposer: &'a dyn Proposer,
     keys: CallerKeys,
+    /// Set if a checked caller has sent `keys`.
+    principal: Option<Box<Principal>>,
     /// The id and the default of a bucket, for the further parts of a batch.
     last_bucket: Option<(u64, Encryption)>,
 }
@@ -146,12 +154,40 @@ impl Concealer<'_> {
             .read_cached(move |rows| namespace::bucket(rows, &volume, &name));
         let bucket = unless_refused(bucket.await)?.unwrap_or_default();
         args.encryption = self.requested()?.or_else(|| default_of(&bucket));
+        Box::pin(self.check_choice(args, &bucket)).await?;
         self.extents(
             &mut args.extents,
             args.encryption.as_deref(),
             namespace::bucket_root(&bucket),
         )
         .await
+    }
+
+    /// A writer needs no right to the key of the bucket, nor to that of the object which it replaces.
+    async fn check_choice(&self, args: &KeyArgs, bucket: &BucketRow) -> Result<()> {
+        let Some(chosen) = args
+            .encryption
+            .as_ref()
+            .filter(|it| self.principal.is_some() && !it.is_customer())
+        else {
+            return Ok(());
+        };
+        let (root, key) = (namespace::bucket_root(bucket), args.key_name.clone());
+        let replaced = self.leader.read_cached(move |rows| {
+            Ok(key_path::resolve(rows, &root, &key)?.and_then(|(.., it)| it.row.encryption))
+        });
+        let present = [
+            default_of(bucket),
+            unless_refused(replaced.await)?.flatten(),
+        ];
+        if present
+            .iter()
+            .flatten()
+            .any(|it| it.key_name == chosen.key_name)
+        {
+            return Ok(());
+        }
+        check_user(&chosen.key_name, self.principal.as_deref(), self.leader).await
     }
 
     /// `find` returns the inode that the start of the upload has stored.

@@ -37,6 +37,8 @@ impl fmt::Display for LayoutVersion {
 pub enum Feature {
     /// A mount host can be limited to the rights of ordinary users.
     RootSquash,
+    /// A named key lists the users that may choose it.
+    KeyUsers,
     /// The ETag of a file under SSE-C or SSE-KMS is no digest of its content.
     OpaqueEtags,
     /// Apply halts at a command that releases more of a block than its file has counted. Release 0.4.0 applies and
@@ -65,6 +67,8 @@ impl Feature {
             | Self::JavaKeys
             | Self::OpaqueEtags
             | Self::ReferenceChecks
+            | Self::KeyUsers
+            | Self::OpaqueEtags
             | Self::RootSquash => 17,
         })
     }

@@ -59,6 +59,7 @@ fn describe(row: &NamedKey) -> KeyStatus {
         master_key,
         wrapped_ms: row.wrapped_ms,
         problem: String::new(),
+        users: row.users.clone(),
     }
 }
 
@@ -91,7 +92,13 @@ impl Keyring {
         let last = attempts
             .get(&row.check)
             .filter(|it| it.status.wrapped_ms == row.wrapped_ms);
-        last.map_or_else(|| describe(row), |it| it.status.clone())
+        last.map_or_else(
+            || describe(row),
+            |it| KeyStatus {
+                users: row.users.clone(),
+                ..it.status.clone()
+            },
+        )
     }
 
     pub(crate) fn unavailable(&self) -> Vec<KeyStatus> {

@@ -8,6 +8,7 @@ mod listings;
 mod local_users;
 mod matrix;
 mod mount_hosts;
+mod named_keys;
 mod pauses;
 mod restores;
 mod s3_users;

@@ -6,7 +6,7 @@ use ozone_proto::settings::Encryption;
 use super::Rules;
 use crate::error::Result;
 use crate::leader::Leader;
-use crate::ops::encryption::provide;
+use crate::ops::encryption::{check_user, provide};
 use crate::ops::operation::Prepare;
 use crate::state::namespace;
 
@@ -34,6 +34,8 @@ impl Rules for Encryption {
             .keyring
             .name_or_default(&self.key_name)
             .to_owned();
+        let principal = ctx.principal();
+        Box::pin(check_user(&self.key_name, principal.as_ref(), ctx.leader)).await?;
         Box::pin(provide(&self.key_name, ctx.leader, ctx.proposer))
             .await
             .map(drop)
