@@ -108,9 +108,10 @@ impl Base {
             };
             client.with_claims(client.caller(), claims)
         };
-        let (client, for_users) = (
+        let (client, for_users, guarded) = (
             checked_by_kernel(true),
             checked_by_kernel(!settings.asks_om),
+            checked_by_kernel(false),
         );
         if settings.asks_om {
             client.namespace().check_access(Default::default()).await?;
@@ -141,8 +142,11 @@ impl Base {
             clock: clock.clone(),
         };
         let sessions = Sessions::open(&client, settings.description.clone(), eviction).await?;
-        let namespace = for_users.namespace().for_session(sessions.number());
-        let callers = Arc::new(Callers::new(for_users, namespace));
+        let [for_users, guarded] = [for_users, guarded].map(|client| {
+            let namespace = client.namespace().for_session(sessions.number());
+            Callers::new(client, namespace)
+        });
+        let callers = Arc::new(for_users.with_guarded(guarded));
         let checked_callers = Arc::new(Callers::new(client, sessions.namespace().clone()));
         let (releases, due) = ReleaseQueue::new();
         let base = Self {

@@ -27,6 +27,8 @@ pub(crate) struct Leases {
     until: AtomicU64,
     /// Number of changes by this mount whose outcome is unknown.
     suspended: AtomicU64,
+    /// The epoch of the last change of the rules of any bucket.
+    rules_changed: AtomicU64,
 }
 
 impl Leases {
@@ -38,6 +40,7 @@ impl Leases {
             generation: AtomicU64::new(1),
             until: AtomicU64::new(0),
             suspended: AtomicU64::new(0),
+            rules_changed: AtomicU64::new(0),
         }
     }
 
@@ -80,6 +83,18 @@ impl Leases {
     /// Whether no cache reset has followed `generation`. The OM then still has the delegations from that time.
     pub(crate) fn is_current(&self, generation: u64) -> bool {
         generation == self.generation.load(Ordering::Acquire)
+    }
+
+    /// Whether the guards that were requested at `issued` are still valid.
+    pub(crate) fn are_guards_valid(&self, issued: RequestEpoch) -> bool {
+        self.is_valid(issued.generation)
+            && self.rules_changed.load(Ordering::Acquire) <= issued.epoch
+    }
+
+    /// Voids all guards requested so far.
+    pub(crate) fn invalidate_guards(&self) {
+        self.rules_changed
+            .fetch_max(self.next_epoch(), Ordering::AcqRel);
     }
 
     /// Treats all leases as invalid until [`resume`](Self::resume).

@@ -26,6 +26,7 @@ pub(super) fn caller_of(req: &Request) -> Caller {
         uid: req.uid().unwrap_or(NO_ID),
         gid: req.gid().unwrap_or(NO_ID),
         pid: NonZeroU32::new(req.pid()),
+        is_guarded: false,
     }
 }
 

@@ -15,6 +15,8 @@ pub(crate) struct Caller {
     pub(crate) gid: u32,
     /// Id of the calling thread; `None` for the kernel itself, and outside of the mount's PID namespace.
     pub(crate) pid: Option<NonZeroU32>,
+    /// The kernel's check does not suffice for this call, so the OM checks its requests.
+    pub(crate) is_guarded: bool,
 }
 
 impl Caller {

@@ -14,7 +14,8 @@ use crate::host::caller::Caller;
 /// Maximum number of entries in each cache. Containers with user namespaces bring ever new ids.
 const MAX_CACHED: usize = 10_000;
 
-fn remember<K: Eq + Hash, V>(cache: &DashMap<K, V>, key: K, value: V) {
+/// Inserts into a cache of bounded size.
+pub(crate) fn remember<K: Eq + Hash, V>(cache: &DashMap<K, V>, key: K, value: V) {
     if cache.len() >= MAX_CACHED {
         cache.clear();
     }
@@ -25,6 +26,8 @@ fn remember<K: Eq + Hash, V>(cache: &DashMap<K, V>, key: K, value: V) {
 pub(crate) struct Callers {
     client: Client,
     namespace: Namespace,
+    /// Serves the guarded calls of a mount whose kernel checks the others.
+    guarded: Option<Box<Self>>,
     cached: DashMap<(u32, u32), Namespace>,
     objects: DashMap<(u32, u32), Objects>,
     names: DashMap<u32, String>,
@@ -35,10 +38,25 @@ impl Callers {
         Self {
             client,
             namespace,
+            guarded: None,
             cached: DashMap::new(),
             objects: DashMap::new(),
             names: DashMap::new(),
         }
+    }
+
+    pub(crate) fn with_guarded(self, guarded: Self) -> Self {
+        Self {
+            guarded: Some(Box::new(guarded)),
+            ..self
+        }
+    }
+
+    fn of(&self, caller: &Caller) -> &Self {
+        self.guarded
+            .as_deref()
+            .filter(|_| caller.is_guarded)
+            .unwrap_or(self)
     }
 
     /// Returns the user name of `uid`.
@@ -56,25 +74,25 @@ impl Callers {
     /// Returns a namespace client for the caller's user and primary group.
     pub(crate) async fn namespace(&self, caller: &Caller) -> Namespace {
         let key = (caller.uid, caller.gid);
-        if let Some(cached) = self.cached.get(&key) {
+        if let Some(cached) = self.of(caller).cached.get(&key) {
             return cached.value().clone();
         }
         let namespace = self.namespace_of(caller, vec![caller.gid]).await;
-        remember(&self.cached, key, namespace.clone());
+        remember(&self.of(caller).cached, key, namespace.clone());
         namespace
     }
 
     /// Returns an object client for the caller's user and primary group.
     pub(crate) async fn objects(&self, caller: &Caller) -> Objects {
         let key = (caller.uid, caller.gid);
-        if let Some(cached) = self.objects.get(&key) {
+        if let Some(cached) = self.of(caller).objects.get(&key) {
             return cached.value().clone();
         }
         let objects = match self.identity(caller, vec![caller.gid]).await {
-            Some(identity) => self.client.as_caller(identity).objects().clone(),
-            None => self.client.objects().clone(),
+            Some(identity) => self.of(caller).client.as_caller(identity).objects().clone(),
+            None => self.of(caller).client.objects().clone(),
         };
-        remember(&self.objects, key, objects.clone());
+        remember(&self.of(caller).objects, key, objects.clone());
         objects
     }
 
@@ -111,8 +129,8 @@ impl Callers {
 
     async fn namespace_of(&self, caller: &Caller, gids: Vec<u32>) -> Namespace {
         match self.identity(caller, gids).await {
-            Some(identity) => self.namespace.for_caller(&identity),
-            None => self.namespace.clone(),
+            Some(identity) => self.of(caller).namespace.for_caller(&identity),
+            None => self.of(caller).namespace.clone(),
         }
     }
 

@@ -28,6 +28,7 @@ const CALLER: Caller = Caller {
     uid: 0,
     gid: 0,
     pid: None,
+    is_guarded: false,
 };
 const BUCKET: DirRef = DirRef {
     volume_id: 2,

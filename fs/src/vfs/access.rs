@@ -13,6 +13,7 @@ use crate::host::caller::Caller;
 use crate::vfs::Vfs;
 use crate::vfs::arguments::wanted_access;
 use crate::vfs::resource::ANY_NAME;
+use crate::wire::GuardedCall;
 
 impl Vfs {
     /// Whether the mount has `rights=om`.
@@ -44,6 +45,14 @@ impl Vfs {
     /// [`Vfs::authorize`] for the `flags` of open(2).
     pub(super) async fn authorize_open(&self, caller: &Caller, ino: u64, flags: i32) -> Result<()> {
         let mask = wanted_access(flags).cast_signed();
+        for (bit, call) in [
+            (libc::R_OK, GuardedCall::Read),
+            (libc::W_OK, GuardedCall::Write),
+        ] {
+            if mask & bit != 0 {
+                self.confirm(caller, call, ino, None).await?;
+            }
+        }
         self.authorize(caller, ino, mask, ANY_NAME).await
     }
 
@@ -60,6 +69,7 @@ impl Vfs {
     /// Opens a directory that the caller may list.
     pub(crate) async fn open_dir_for(&self, caller: &Caller, ino: u64) -> Result<u64> {
         self.authorize(caller, ino, libc::R_OK, ANY_NAME).await?;
+        self.confirm(caller, GuardedCall::List, ino, None).await?;
         self.open_dir(ino)
     }
 
@@ -71,6 +81,7 @@ impl Vfs {
         name: &[u8],
     ) -> Result<Bytes> {
         if name.starts_with(b"user.") {
+            self.confirm(caller, GuardedCall::Read, ino, None).await?;
             self.authorize(caller, ino, libc::R_OK, ANY_NAME).await?;
         }
         self.get_xattr(ino, name).await

@@ -10,11 +10,13 @@
 //! - Under a directory delegation, changes of names and attributes, and small closed files, may stay in memory for about a
 //!   second, or until another client accesses the directory ([`crate::write_back_queue`]).
 //!
-//! The kernel checks permission bits (`default_permissions`), unless the OM does ([`access`]).
+//! The kernel checks permission bits (`default_permissions`), unless the OM does ([`access`]). Where they do not
+//! suffice, the OM checks too ([`guards`]).
 
 mod access;
 pub(crate) mod arguments;
 pub(crate) mod epoch;
+mod guards;
 mod holes;
 pub(crate) mod listing;
 mod live;
@@ -69,6 +71,7 @@ use crate::vfs::router::{Trees, leads_to_objects};
 use crate::vfs::stale_retries::StaleRetries;
 use crate::vfs::sync::Syncer;
 use crate::write_back::approvals::Approvals;
+use crate::write_back_queue::WriteBackQueue;
 
 /// The entry of all system calls of one mount, during one [`epoch`].
 pub(crate) struct Vfs {
@@ -81,6 +84,8 @@ pub(crate) struct Vfs {
     ttl: Duration,
     /// Set with `rights=om`.
     approvals: Option<Arc<Approvals>>,
+    guards: guards::GuardCache,
+    queue: Arc<WriteBackQueue>,
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
     handles: Arc<HandleTable>,
@@ -145,6 +150,8 @@ impl Vfs {
             mask,
             stale_retries: Arc::default(),
             profiler: Arc::new(Profiler::new(&base.inodes, mask)),
+            guards: Default::default(),
+            queue: base.queue,
             leases: base.leases,
             inodes: base.inodes,
             handles: base.handles,

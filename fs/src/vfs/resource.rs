@@ -10,7 +10,8 @@ use crate::objects::ObjectPath;
 use crate::session::callers::Callers;
 use crate::wire::check_access_request::Target;
 use crate::wire::{
-    CheckAccessRequest, CheckedRight, DirRef, InodeRef, KeyRef, LookupRequest, ReadDirRequest,
+    CheckAccessRequest, CheckedRight, DirRef, GuardedCall, InodeRef, KeyRef, LookupRequest,
+    ReadDirRequest,
 };
 
 /// No entry has this name, so a right on it depends only on its directory.
@@ -60,6 +61,42 @@ impl Resource {
                 .await?;
         }
         Ok(())
+    }
+
+    /// Returns the directory itself, or one above in the same bucket.
+    pub(super) fn directory(&self) -> DirRef {
+        match self {
+            Self::File(file) => file.dir.unwrap_or_default(),
+            Self::Directory(dir) => *dir,
+            Self::Object(path) | Self::Prefix(path) => path.bucket.root,
+        }
+    }
+
+    pub(super) fn is_in_snapshots(&self) -> bool {
+        match self {
+            Self::File(_) | Self::Directory(_) => self.directory().snapshot != 0,
+            Self::Object(path) | Self::Prefix(path) => path.is_in_snapshots(),
+        }
+    }
+
+    /// Returns the check for a read, a listing or a write of this resource, or of its new entry `name`.
+    pub(super) fn question(&self, call: GuardedCall, name: Option<&[u8]>) -> CheckAccessRequest {
+        let bit = if call == GuardedCall::Write || name.is_some() {
+            libc::W_OK
+        } else {
+            libc::R_OK
+        };
+        let (right, target) = self.need(bit, name.unwrap_or(ANY_NAME));
+        let right = if call == GuardedCall::Read && name.is_some() {
+            CheckedRight::Read
+        } else {
+            right
+        };
+        CheckAccessRequest {
+            right: right.into(),
+            target: Some(target),
+            ..Default::default()
+        }
     }
 
     /// Returns the right that one bit of access(2) stands for. `name` is the entry of a directory that it concerns.

@@ -43,6 +43,7 @@ impl Vfs {
             uid: Uid::effective().as_raw(),
             gid: Gid::effective().as_raw(),
             pid: None,
+            is_guarded: false,
         };
         let mut names: VecDeque<String> = names_of(path).collect();
         let (mut dir, mut above, mut links) = (ROOT, Vec::new(), 0);

@@ -37,7 +37,7 @@ use crate::vfs::object::ObjectTree;
 use crate::vfs::resource::Resource;
 use crate::vfs::snapshot::SnapshotTree;
 use crate::vfs::tree::Tree;
-use crate::wire::{DirRef, XAttr};
+use crate::wire::{DirRef, GuardedCall, XAttr};
 
 /// Shortest copy that shares extents, in bytes. Sharing waits for the OM, while write-back buffers a small file.
 const MIN_SHARED_COPY: u64 = 1 << 20;
@@ -216,6 +216,9 @@ impl Vfs {
         name: &[u8],
     ) -> Result<AttrReply> {
         check_name(name)?;
+        let caller = &self
+            .guarded(caller, GuardedCall::Move, parent, Some(name))
+            .await?;
         let dir = match (TreeKind::of_inode(ino), self.directory(parent)) {
             (TreeKind::Live, Ok(dir @ Directory::Live(_))) => dir,
             (TreeKind::Objects, _) | (_, Ok(Directory::Objects(_))) => {
@@ -242,12 +245,21 @@ impl Vfs {
         whiteout: bool,
     ) -> Result<()> {
         check_name(to.name)?;
+        let caller = &self
+            .guarded(caller, GuardedCall::Move, from.parent, Some(from.name))
+            .await?;
+        let caller = &self
+            .guarded(caller, GuardedCall::Move, to.parent, Some(to.name))
+            .await?;
         match (self.directory(from.parent)?, self.directory(to.parent)?) {
             (Directory::Live(old), Directory::Live(new)) => {
                 let (tree, from, to) = (&self.trees.live, (old, from.name), (new, to.name));
                 tree.rename(caller, from, to, target, whiteout).await
             }
             (Directory::Objects(old), Directory::Objects(new)) => {
+                // The rename of an unpublished object sends no request.
+                self.confirm(caller, GuardedCall::Write, to.parent, Some(to.name))
+                    .await?;
                 let (tree, from, to) = (&self.trees.objects, (old, from.name), (new, to.name));
                 tree.rename(caller, from, to, target, whiteout).await
             }
@@ -264,6 +276,8 @@ impl Vfs {
         name: &[u8],
         node: NewNode,
     ) -> Result<AttrReply> {
+        self.confirm(caller, GuardedCall::Write, parent, Some(name))
+            .await?;
         let dir = self.directory(parent)?;
         route!(self, dir, |tree, dir| tree
             .create_node(caller, dir, name, node)
@@ -279,6 +293,13 @@ impl Vfs {
         node: NewNode,
         flags: i32,
     ) -> Result<(AttrReply, Opened)> {
+        self.confirm(caller, GuardedCall::Write, parent, Some(name))
+            .await?;
+        if flags & nix::libc::O_ACCMODE != nix::libc::O_WRONLY {
+            // Another host may create the file first.
+            self.confirm(caller, GuardedCall::Read, parent, Some(name))
+                .await?;
+        }
         let dir = self.directory(parent)?;
         if let Directory::Objects(_) = dir {
             // The OM sees an object only when it is closed.
@@ -298,6 +319,8 @@ impl Vfs {
         node: NewNode,
         flags: i32,
     ) -> Result<(AttrReply, Opened)> {
+        self.confirm(caller, GuardedCall::Write, parent, None)
+            .await?;
         let dir = self.directory(parent)?;
         route!(self, dir, |tree, dir| {
             tree.create_tmpfile(caller, dir, node, flags).await
@@ -307,6 +330,9 @@ impl Vfs {
     /// Removes a name that is not a directory.
     pub(crate) async fn unlink(&self, caller: &Caller, parent: u64, name: &[u8]) -> Result<()> {
         check_name(name)?;
+        let caller = &self
+            .guarded(caller, GuardedCall::Delete, parent, Some(name))
+            .await?;
         let dir = self.directory(parent)?;
         route!(self, dir, |tree, dir| tree.unlink(caller, dir, name).await)
     }
@@ -314,6 +340,9 @@ impl Vfs {
     /// Removes an empty directory, bucket or volume.
     pub(crate) async fn rmdir(&self, caller: &Caller, parent: u64, name: &[u8]) -> Result<()> {
         check_name(name)?;
+        let caller = &self
+            .guarded(caller, GuardedCall::Delete, parent, Some(name))
+            .await?;
         let dir = self.directory(parent)?;
         route!(self, dir, |tree, dir| tree.rmdir(caller, dir, name).await)
     }
@@ -343,6 +372,9 @@ impl Vfs {
         ino: u64,
         changes: Changes,
     ) -> Result<AttrReply> {
+        if changes.handle.is_none() {
+            self.confirm(caller, GuardedCall::Write, ino, None).await?;
+        }
         let kind = TreeKind::of_inode(ino);
         route!(self, kind, |tree| tree.set_attr(caller, ino, changes).await)
     }
@@ -380,6 +412,7 @@ impl Vfs {
         xattr: XAttr,
         flags: i32,
     ) -> Result<()> {
+        self.confirm(caller, GuardedCall::Write, ino, None).await?;
         let kind = TreeKind::of_inode(ino);
         route!(self, kind, |tree| {
             tree.set_xattr(caller, ino, xattr, flags).await
@@ -388,6 +421,7 @@ impl Vfs {
 
     /// Removes an extended attribute.
     pub(crate) async fn remove_xattr(&self, caller: &Caller, ino: u64, name: Bytes) -> Result<()> {
+        self.confirm(caller, GuardedCall::Write, ino, None).await?;
         let kind = TreeKind::of_inode(ino);
         route!(self, kind, |tree| tree
             .remove_xattr(caller, ino, name)

@@ -133,6 +133,7 @@ impl Approvals {
             right: right.into(),
             target: Some(Target::Entry(entry)),
             planned: planned.into(),
+            guards_of: None,
         };
         let reply = self
             .callers

@@ -15,6 +15,7 @@ const CALLER: Caller = Caller {
     uid: 1,
     gid: 1,
     pid: None,
+    is_guarded: false,
 };
 
 struct Fixture {

@@ -50,6 +50,11 @@ impl Controls {
         self.ownership == Some(Rule::BucketOwnerEnforced)
     }
 
+    /// Whether a user may lack a right that the modes show.
+    pub(super) fn overrides_modes(self) -> bool {
+        self.disables_acls() || self.block.ignore_public_acls
+    }
+
     /// Whether the bucket's owner has chosen an ownership under which writers control their keys.
     pub(super) fn writers_control_keys(self) -> bool {
         self.ownership.is_some() && !self.disables_acls()

@@ -9,6 +9,7 @@ pub mod admins;
 mod any_user;
 pub(crate) mod controls;
 mod decision;
+mod guards;
 pub(crate) mod new_objects;
 mod place;
 pub(crate) mod policy;

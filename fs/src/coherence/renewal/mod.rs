@@ -106,6 +106,9 @@ impl LeaseRenewer {
                             .namespace()
                             .record_encryption(notice.object_id);
                     }
+                    if renewal.invalidations.iter().any(|it| it.rules) {
+                        self.leases.invalidate_guards();
+                    }
                     self.lock_manager.recall(&renewal.invalidations);
                     self.recalls.handle(&renewal.recalls, &session);
                     let renew = || self.renew_while_busy(&session, seen);

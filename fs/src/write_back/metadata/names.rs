@@ -30,6 +30,9 @@ impl MetadataWriteBack {
         parent: &Arc<Inode>,
         request: &UnlinkRequest,
     ) -> bool {
+        if caller.is_guarded {
+            return false;
+        }
         let mut approved = None;
         if let Some(approvals) = &self.approvals {
             let Some(removed) = self.cached_child(parent, &request.name).flatten() else {
@@ -71,6 +74,7 @@ impl MetadataWriteBack {
     ) -> Option<Arc<Inode>> {
         let (bucket, to_dir) = (source.children().bucket_id, destination.children());
         if self.approvals.is_some()
+            || caller.is_guarded
             || request.exchange
             || request.whiteout
             || to_dir.bucket_id != bucket
@@ -141,7 +145,7 @@ impl MetadataWriteBack {
         parent: &Arc<Inode>,
         request: &LinkRequest,
     ) -> Option<AttrReply> {
-        if self.approvals.is_some() {
+        if self.approvals.is_some() || caller.is_guarded {
             return None;
         }
         let bucket = parent.children().bucket_id;

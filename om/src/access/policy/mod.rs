@@ -111,6 +111,40 @@ pub(super) fn denial_below<'p>(policy: &'p Policy, question: &Question<'_>) -> O
     found.map(|statement| &*statement.name)
 }
 
+/// Returns the statements that may deny the caller something on its connection, at any time.
+pub(super) fn possible_denials<'p>(
+    policy: &'p Policy,
+    question: &Question<'_>,
+) -> Vec<&'p Statement> {
+    let may_hold = |it: &Condition| it.name != "aws:securetransport" || holds(it, true, question);
+    let all = policy.statements.iter();
+    all.filter(|it| {
+        it.deny && names_caller(it, question.caller) && it.conditions.iter().all(may_hold)
+    })
+    .collect()
+}
+
+/// Returns the beginnings of all keys for which the statement may apply to `action`.
+pub(super) fn denied_prefixes<'s>(
+    statement: &'s Statement,
+    action: &str,
+    caller: &Identity,
+) -> Vec<&'s str> {
+    if !covers(statement, action, caller) {
+        return Vec::new();
+    }
+    if statement.except_resources {
+        return vec![""];
+    }
+    let prefix = |pattern: &'s String| match (action, pattern.strip_prefix('/')) {
+        ("listbucket", Some(_)) => None,
+        ("listbucket", None) => Some(""),
+        (_, Some(keys)) => keys.split(['*', '?', '$']).next(),
+        (_, None) => (!pattern.is_empty()).then_some(""),
+    };
+    statement.resources.iter().filter_map(prefix).collect()
+}
+
 fn names_caller(statement: &Statement, caller: &Identity) -> bool {
     statement
         .users

@@ -10,9 +10,11 @@ use crate::access::controls::Controls;
 use crate::access::rights::{Access, Right};
 use crate::access::{policy, rules};
 use crate::error::{OmError, Result};
+use crate::leader::Leader;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
 };
+use crate::ops::rights::check_access::revoke_guards;
 use crate::replica::Replica;
 use crate::state::apply::Apply;
 use crate::state::namespace;
@@ -79,6 +81,18 @@ impl WriteOperation for SetBucketPolicyRequest {
         (rules.policy, rules.policy_text) = (self.policy.clone(), self.document.clone());
         rules::store(apply, bucket, rules)?;
         Ok(SetBucketPolicyResponse {})
+    }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        _client: &[u8],
+        leader: &Leader,
+    ) -> Result<()> {
+        if reply.is_some() {
+            revoke_guards(leader).await;
+        }
+        Ok(())
     }
 }
 

@@ -13,9 +13,11 @@ use crate::access::controls::Controls;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::access::{new_objects, rules};
 use crate::error::{Result, refuse};
+use crate::leader::Leader;
 use crate::ops::operation::{
     LeaseEffects, Operation, ReadOperation, RowBound, Space, Visitor, WriteOperation,
 };
+use crate::ops::rights::check_access::revoke_guards;
 use crate::replica::Replica;
 use crate::state::apply::Apply;
 use crate::state::content::fencing;
@@ -266,6 +268,18 @@ macro_rules! acl_change {
                 let entries = new_objects::entries($entries(&self.acl));
                 let response = edit(apply, &self.obj, to_edit(&entries))?;
                 Ok($response { response })
+            }
+
+            async fn after_apply(
+                &self,
+                reply: Option<&Self::Reply>,
+                _client: &[u8],
+                leader: &Leader,
+            ) -> Result<()> {
+                if reply.is_some() && self.obj.res_type() == ObjectType::Prefix {
+                    revoke_guards(leader).await;
+                }
+                Ok(())
             }
         }
     };

@@ -1,19 +1,32 @@
 //! CheckAccess: has no effect but the check of one right, and its line in the audit log. A mount with `rights=om` asks
-//! before each call that it could serve from its cache, and before each change that it buffers.
+//! before each call that it could serve from its cache, and before each change that it buffers. Other mounts ask for
+//! their guards, and then about the guarded calls.
 
 use ozone_proto::namespace::check_access_request::Target as Named;
 use ozone_proto::namespace::{
-    CheckAccessRequest, CheckAccessResponse, CheckedRight, PlannedChange,
+    Change, CheckAccessRequest, CheckAccessResponse, CheckedRight, PlannedChange,
 };
 
 use crate::access::admins::ACL_KEY;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse};
+use crate::leader::Leader;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::replica::Replica;
 use crate::state::principal::Principal;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
+
+/// Waits until no mount uses the guards that it has cached.
+pub(crate) async fn revoke_guards(leader: &Leader) {
+    if leader.admins.enforces_acls {
+        let notice = Change {
+            rules: true,
+            ..Default::default()
+        };
+        Box::pin(leader.grants.broadcast(notice)).await;
+    }
+}
 
 impl Operation for CheckAccessRequest {
     type Reply = CheckAccessResponse;
@@ -75,6 +88,13 @@ impl ReadOperation for CheckAccessRequest {
         replica: &Replica,
         principal: Option<&Principal>,
     ) -> Result<()> {
+        if let Some(dir) = self.guards_of {
+            if let Some(principal) = principal.filter(|it| it.is_bound_by_acls()).cloned() {
+                let guards = replica.read_cached(move |rows| principal.guards(rows, &dir));
+                reply.guards = Some(Box::pin(guards).await?);
+            }
+            return Ok(());
+        }
         if self.planned() != PlannedChange::None {
             match principal {
                 Some(it) => (reply.uid, reply.gids) = (it.identity.uid, it.identity.gids.clone()),

@@ -2,6 +2,7 @@
 
 mod acls;
 mod checked_mount;
+mod guards;
 mod intruders;
 mod kerberos;
 mod listings;
@@ -14,6 +15,7 @@ mod restores;
 mod s3_users;
 mod tokens;
 mod trash;
+mod two_interfaces;
 mod user_mount;
 
 use std::fs::{self, Permissions};

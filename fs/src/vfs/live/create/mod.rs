@@ -428,6 +428,7 @@ mod tests {
         uid: 5,
         gid: 6,
         pid: None,
+        is_guarded: false,
     };
 
     #[test]
@@ -463,11 +464,13 @@ mod tests {
             uid: 7,
             gid: 7,
             pid: None,
+            is_guarded: false,
         };
         let group = Caller {
             uid: 7,
             gid: 6,
             pid: None,
+            is_guarded: false,
         };
         assert!(may_access(
             &row(0o600),
@@ -503,6 +506,7 @@ mod tests {
             uid: 0,
             gid: 0,
             pid: None,
+            is_guarded: false,
         };
         assert!(may_access(&row(0), &root, &[], 6));
         let read = wanted_access(libc::O_RDONLY);

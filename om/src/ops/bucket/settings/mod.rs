@@ -23,6 +23,7 @@ use crate::leader::Leader;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
 };
+use crate::ops::rights::check_access::revoke_guards;
 use crate::state::apply::Apply;
 use crate::state::target::Target;
 use crate::state::{bucket_settings, namespace};
@@ -176,6 +177,14 @@ impl WriteOperation for SetBucketSettingRequest {
         _client: &[u8],
         leader: &Leader,
     ) -> Result<()> {
+        if reply.is_some()
+            && matches!(
+                self.kind(),
+                SettingKind::PublicAccessBlock | SettingKind::Ownership
+            )
+        {
+            revoke_guards(leader).await;
+        }
         if reply.is_some() && self.kind() == SettingKind::Encryption {
             Box::pin(encryption::notify_mounts(
                 self.volume.clone(),

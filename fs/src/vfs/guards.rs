@@ -1,0 +1,175 @@
+//! Selects the calls about which the OM decides after the kernel has allowed them (docs/adr/0071).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dashmap::DashMap;
+
+use crate::cache::leases::RequestEpoch;
+use crate::cache::names::CachedName;
+use crate::errno::Result;
+use crate::host::caller::Caller;
+use crate::session::callers::remember;
+use crate::vfs::Vfs;
+use crate::vfs::resource::Resource;
+use crate::wire::{CheckAccessRequest, DirRef, GuardedCall, Guards};
+
+/// Pacing: no notice tells that a user has left a group of administrators.
+const MAX_AGE: Duration = Duration::from_secs(60);
+/// The mount asks about a deeper path. Stale locations can form a cycle.
+const MAX_DEPTH: usize = 256;
+
+/// By uid and bucket.
+pub(super) type GuardCache = DashMap<(u32, u64), CachedGuards>;
+
+pub(super) struct CachedGuards {
+    guards: Option<Arc<Guards>>,
+    issued: RequestEpoch,
+    until: Duration,
+}
+
+impl Vfs {
+    /// Returns the caller, marked if the OM must check this call on the inode, or on its entry `name`.
+    pub(super) async fn guarded(
+        &self,
+        caller: &Caller,
+        call: GuardedCall,
+        ino: u64,
+        name: Option<&[u8]>,
+    ) -> Result<Caller> {
+        // The OM checks all calls of these mounts anyway.
+        let is_checked = self.asks_om() || self.sessions.client().config().is_single_user;
+        let is_guarded = caller.is_guarded
+            || (caller.uid != 0
+                && !is_checked
+                && Box::pin(self.meets_guard(caller, call, ino, name)).await?);
+        Ok(Caller {
+            is_guarded,
+            ..*caller
+        })
+    }
+
+    /// Asks the OM about a guarded call that sends no request of its own, or a later one.
+    pub(super) async fn confirm(
+        &self,
+        caller: &Caller,
+        call: GuardedCall,
+        ino: u64,
+        name: Option<&[u8]>,
+    ) -> Result<()> {
+        let caller = self.guarded(caller, call, ino, name).await?;
+        if !caller.is_guarded {
+            return Ok(());
+        }
+        Box::pin(async {
+            self.queue.drain().await?;
+            let request = self.resource(ino)?.question(call, name);
+            self.callers
+                .namespace(&caller)
+                .await
+                .check_access(request)
+                .await?;
+            Ok(())
+        })
+        .await
+    }
+
+    async fn meets_guard(
+        &self,
+        caller: &Caller,
+        call: GuardedCall,
+        ino: u64,
+        name: Option<&[u8]>,
+    ) -> Result<bool> {
+        let resource = self.resource(ino)?;
+        if resource.is_in_snapshots() && !matches!(call, GuardedCall::Read | GuardedCall::List) {
+            return Ok(false);
+        }
+        let dir = resource.directory();
+        let Some(all) = self.guards_in(caller, dir).await? else {
+            return Ok(false);
+        };
+        let bucket = self.inodes.peek(dir.bucket_id);
+        let is_owner =
+            bucket.is_some_and(|it| it.is_leased() && it.with_row(|row| row.uid) == caller.uid);
+        let mut guards = all
+            .guards
+            .iter()
+            .filter(|it| it.call() == call && !(it.spares_owner && is_owner))
+            .peekable();
+        if guards.peek().is_none() {
+            return Ok(false);
+        }
+        let key = self
+            .leased_key(&resource, ino)
+            .map(|key| [&key, name.unwrap_or_default()].concat());
+        // The key of a directory may lack its slash.
+        Ok(key.is_none_or(|key| {
+            let key = format!("{}/", String::from_utf8_lossy(&key));
+            guards.any(|it| key.starts_with(&it.prefix))
+        }))
+    }
+
+    /// Returns `None` if no rule binds the caller.
+    async fn guards_in(&self, caller: &Caller, dir: DirRef) -> Result<Option<Arc<Guards>>> {
+        if dir.bucket_id == 0 {
+            return Ok(None);
+        }
+        let (id, now) = ((caller.uid, dir.bucket_id), self.leases.now());
+        if let Some(cached) = self.guards.get(&id)
+            && now < cached.until
+            && self.leases.are_guards_valid(cached.issued)
+        {
+            return Ok(cached.guards.clone());
+        }
+        let issued = self.leases.request_epoch();
+        let request = CheckAccessRequest {
+            guards_of: Some(dir),
+            ..Default::default()
+        };
+        let namespace = self
+            .callers
+            .namespace(&Caller {
+                is_guarded: true,
+                ..*caller
+            })
+            .await;
+        let guards = namespace.check_access(request).await?.guards.map(Arc::new);
+        remember(
+            &self.guards,
+            id,
+            CachedGuards {
+                guards: guards.clone(),
+                issued,
+                until: now + MAX_AGE,
+            },
+        );
+        Ok(guards)
+    }
+
+    /// Returns the key of a live inode if each name of it has a lease. That of a directory ends with a slash.
+    fn leased_key(&self, resource: &Resource, mut ino: u64) -> Option<Vec<u8>> {
+        match resource {
+            _ if resource.is_in_snapshots() => return None,
+            Resource::Object(at) => return Some(at.path.clone().into()),
+            Resource::Prefix(at) => return Some(at.prefix().into()),
+            Resource::File(_) | Resource::Directory(_) => {}
+        }
+        let mut key = Vec::new();
+        for _ in 0..MAX_DEPTH {
+            if ino == resource.directory().bucket_id {
+                return Some(key);
+            }
+            let inode = self.inodes.peek(ino)?;
+            let at = inode.reference();
+            let parent = self.inodes.peek(at.dir?.parent_id)?;
+            if !matches!(parent.names().lock().find(&at.name, &self.leases), CachedName::Inode(id) if id == ino)
+            {
+                return None;
+            }
+            let slash: &[u8] = if inode.is_directory() { b"/" } else { b"" };
+            (key, ino) = ([&at.name[..], slash, &key].concat(), parent.id);
+        }
+        None
+    }
+}

@@ -1,0 +1,78 @@
+//! The settings of a bucket on a mount with default options.
+
+use ozone_tests::s3::S3;
+use serde_json::json;
+
+use super::listings::shared_buckets;
+use super::{ADMIN, OTHER, OWNER, Signed};
+
+fn set_policy(admin: &S3, bucket: &str) {
+    let statement = |effect: &str, keys: &str| json!({"Effect": effect, "Principal": {"AWS": OTHER}, "Action": "s3:*", "Resource": format!("arn:aws:s3:::{bucket}/{keys}")});
+    let policy = json!({"Statement": [statement("Allow", "home/*"), statement("Deny", "hr/*")]});
+    assert!(
+        admin
+            .signed(&format!("PUT /{bucket}?policy|{policy}"))
+            .status
+            < 300
+    );
+}
+
+#[test]
+fn a_new_policy_binds_a_mount_that_has_cached_the_files() {
+    let secure = shared_buckets();
+    let admin = secure.s3(ADMIN);
+    for bucket in ["tree", "flat"] {
+        let may = |user, script| {
+            secure.may_in_mount(user, &format!("cd s3v/{bucket} && umask 0 && {script}"))
+        };
+        assert!(may(
+            OWNER,
+            "mkdir hr home team old && echo x | tee hr/pay old/pay team/diary && chmod 600 team/diary"
+        ));
+        assert!(may(ADMIN, "chmod -t . && mkdir .snapshot/first"));
+        assert!(may(OTHER, "cat hr/pay old/pay && echo x >own"));
+        set_policy(&admin, bucket);
+        assert!(may(ADMIN, "mv old hr/"));
+        for script in [
+            "cat hr/pay",
+            "cat hr/old/pay",
+            "cat .snapshot/first/hr/pay",
+            "cat hr/.snapshot/first/pay",
+            "rm hr/pay",
+            "echo >>hr/pay",
+            "echo >hr/new",
+            "mkdir hr/new",
+            "touch -c hr/pay",
+            "ln hr/pay link",
+            "mv hr/pay .",
+            "mv hr open",
+            "mv own hr/",
+            "mv team/diary home/",
+            "mv team home/",
+        ] {
+            assert!(!may(OTHER, script), "{bucket}: {script}");
+        }
+        assert!(may(OTHER, "mv own home/ && cat home/own && rm home/own"));
+        assert!(may(OWNER, "cat hr/pay"));
+        secure.ok(ADMIN, &format!("s3 deletepolicy {bucket}"));
+        assert!(may(OTHER, "cat hr/pay"));
+        let block = "<PublicAccessBlockConfiguration><IgnorePublicAcls>true</IgnorePublicAcls></PublicAccessBlockConfiguration>";
+        assert_eq!(
+            admin
+                .signed(&format!("PUT /{bucket}?publicAccessBlock|{block}"))
+                .status,
+            200
+        );
+        assert!(!may(OTHER, "cat hr/pay || ls hr"));
+    }
+}
+
+#[test]
+fn work_beside_a_denied_prefix_needs_no_checks_by_the_om() {
+    let secure = shared_buckets();
+    set_policy(&secure.s3(ADMIN), "tree");
+    let work = "cd s3v/tree && mkdir -p a/b && for n in $(seq 200); do echo x >a/b/$n; done && cat a/b/* && rm -r a";
+    assert!(secure.may_in_mount(OTHER, work));
+    let checks = secure.cluster.om_requests("CheckAccess");
+    assert!((1..100).contains(&checks), "{checks}");
+}
