@@ -33,7 +33,7 @@ impl Right {
     fn name(self, exists: bool) -> &'static str {
         match self {
             Self::Name | Self::Stat | Self::Enter | Self::Read | Self::Lock => "READ",
-            Self::List => "LIST",
+            Self::List | Self::ListFirst => "LIST",
             Self::Create => "CREATE",
             Self::Put if !exists => "CREATE",
             Self::Write | Self::Put => "WRITE",
@@ -50,7 +50,7 @@ impl Right {
             (Self::Name | Self::Stat | Self::Enter | Self::Lock | Self::Own, _) => return None,
             (Self::Action(action), _) => action,
             (Self::List, Depth::Root | Depth::Volume) => "listallmybuckets",
-            (Self::List, _) | (Self::Read, Depth::Bucket) => "listbucket",
+            (Self::List | Self::ListFirst, _) | (Self::Read, Depth::Bucket) => "listbucket",
             (Self::Create, Depth::Bucket) => "createbucket",
             (Self::Delete, Depth::Bucket) => "deletebucket",
             (Self::ReadAcl, Depth::Bucket) => "getbucketacl",
@@ -357,7 +357,18 @@ impl Principal {
                 "only the bucket's owner deletes versions, unless a policy allows s3:DeleteObjectVersion",
             ));
         }
-        match self.is_granted(right, place) {
+        if place.protects_keys
+            && matches!(right, Right::Put | Right::Delete | Right::DeleteTree)
+            && !self.is_granted(Right::Own, place)
+        {
+            return Err(Refusal::of(
+                right,
+                place,
+                "the directory is another user's, and has keys",
+            ));
+        }
+        let is_granted = |place: &Place| self.is_granted(right, place);
+        match is_granted(place) && place.without_old_markers().as_ref().is_none_or(is_granted) {
             true => Ok(Ground::Acl),
             false if matches!(right, Right::Own | Right::DeleteTree | Right::Action(_)) => {
                 Err(Refusal::of(right, place, "it is reserved to owners"))
@@ -397,7 +408,7 @@ impl Principal {
             Right::Read => has(READ),
             Right::Lock => has(READ | WRITE),
             Right::Write => has(WRITE),
-            Right::List => {
+            Right::List | Right::ListFirst => {
                 has(LIST)
                     || (target.follows_parent
                         && shared(upwards(), |dir| dir.rights_of(caller) & LIST != 0))

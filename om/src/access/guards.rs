@@ -11,6 +11,7 @@ use super::{policy, rules};
 use crate::error::{Result, refuse};
 use crate::state::namespace;
 use crate::state::principal::Principal;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 
 impl Principal {
@@ -21,6 +22,10 @@ impl Principal {
             .ok_or_else(|| refuse::no_directory(dir.bucket_id))?;
         let for_guests: &[GuardedCall] = match () {
             () if Controls::of(&bucket).overrides_modes() => &[Read, List, Write, Delete, Move],
+            // A mount invents the owner and the mode of a directory that has no rights of its own.
+            () if dir.is_object_store() && self.layout.has(Feature::MarkerModes) => {
+                &[List, Write, Delete, Move]
+            }
             () if bucket.has_rules => &[Move],
             () => &[],
         };

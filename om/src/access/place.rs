@@ -12,10 +12,13 @@ use super::controls::Controls;
 use super::{rules, subtree};
 use crate::access::rights::Right;
 use crate::error::{Result, refuse};
-use crate::state::namespace::{self, Level, Slot, key_path, links, locations, unlink, versions};
+use crate::state::namespace::{
+    self, Level, Slot, key_path, links, locations, markers, unlink, versions,
+};
 use crate::state::principal::Principal;
 use crate::state::target::Target;
 use crate::state::{limits, snapshots};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -32,7 +35,7 @@ pub(super) enum Depth {
     Key,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct Place {
     pub(super) depth: Depth,
     /// The volume, the bucket and the directories above the target, as far as they exist. All have their `owner` set.
@@ -54,6 +57,10 @@ pub(super) struct Place {
     pub(super) version: Option<VersionId>,
     /// The bucket has versioning, also if that is suspended.
     pub(super) has_versions: bool,
+    /// The root of the bucket, if that is an object store.
+    pub(super) flat_root: Option<DirRef>,
+    /// The target is the marker of a directory that has keys.
+    pub(super) protects_keys: bool,
 }
 
 fn text(name: &[u8]) -> String {
@@ -69,7 +76,7 @@ impl Place {
         principal: &Principal,
     ) -> Result<Option<Self>> {
         let session = principal.session;
-        let place = match target {
+        let mut place = match target {
             Target::Session(_) | Target::Secret(_) => return Ok(None),
             Target::Volume(name) => Self::volume_named(rows, name)?,
             Target::BucketList(list) => {
@@ -138,7 +145,47 @@ impl Place {
                 }
             }
         };
+        if let Some(root) = place.flat_root
+            && principal.layout.has(Feature::MarkerModes)
+        {
+            place.add_markers(rows, &root)?;
+        }
         Ok(Some(place.without_suspended_grants()))
+    }
+
+    /// Adds the directories of an object store that lie above the key, or in the prefix of a listing.
+    fn add_markers(&mut self, rows: &impl Rows, root: &DirRef) -> Result<()> {
+        let key = self.key.as_bytes();
+        if self.depth == Depth::Key {
+            self.above
+                .extend(markers::directories(rows, root, markers::above(key))?);
+            if let Some(target) = &self.target {
+                self.protects_keys = markers::protects_keys(rows, root, key, target)?;
+            }
+        } else {
+            for directory in markers::directories(rows, root, key)? {
+                self.descend(Depth::Key, Some(directory));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the place without the directories whose modes are from release 0.4.0, if it has any. They only restrict.
+    pub(super) fn without_old_markers(&self) -> Option<Self> {
+        let root = self.flat_root?;
+        let is_old = |row: &InodeRow| {
+            namespace::is_dir(row)
+                && !row.kept
+                && ![root.volume_id, root.bucket_id].contains(&row.object_id)
+        };
+        self.above.iter().chain(&self.target).any(is_old).then(|| {
+            let mut place = self.clone();
+            place.above.retain(|row| !is_old(row));
+            if place.target.as_ref().is_some_and(is_old) {
+                place.target = place.above.pop();
+            }
+            place
+        })
     }
 
     /// Returns the object ids of the target and the directories above it.
@@ -181,6 +228,7 @@ impl Place {
         place.rules = rules::of(rows, &bucket)?;
         place.controls = Controls::of(&bucket);
         place.is_in_snapshot = rows.snapshot() != 0;
+        place.flat_root = Some(namespace::bucket_root(&bucket)).filter(DirRef::is_object_store);
         place.has_versions = bucket.versioning.is_some();
         place.descend(
             Depth::Bucket,

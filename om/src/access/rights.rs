@@ -16,6 +16,8 @@ pub(crate) enum Right {
     Enter,
     Read,
     List,
+    /// To list the first key with a prefix, as the lookup of a mount does. The marker of a directory needs only `Stat`.
+    ListFirst,
     Lock,
     Write,
     Create,

@@ -3,18 +3,18 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-use ozone_kv::{KeyCodec, Row, RowSource, TableSpec};
+use ozone_kv::{EncodeKey, KeyCodec, Row, RowSource, TableSpec};
 use ozone_proto::encryption::FileEncryption;
 use ozone_proto::ids::ObjectId;
-use ozone_tables::ChildKey;
+use ozone_tables::{ChildKey, ObjectKey, VersionKey};
 use prost::Message;
 
 use super::{Filter, Listing};
 use crate::error::{OmError, Result};
 use crate::state::content::etag;
-use crate::state::namespace::{self, Slot, StoredInode, key_path};
+use crate::state::namespace::{self, Slot, StoredInode, key_path, markers};
 use crate::state::principal::Principal;
-use crate::store::layout_version::LayoutVersion;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -104,6 +104,8 @@ pub(crate) struct Visible<'a> {
     filter: Option<(&'a Principal, Filter)>,
     /// By directory id.
     decided: RefCell<HashMap<ObjectId, bool>>,
+    /// In an object store: the last key that was shown. The directories above it need no second check.
+    last_shown: RefCell<Vec<u8>>,
 }
 
 impl<'a> Visible<'a> {
@@ -117,6 +119,7 @@ impl<'a> Visible<'a> {
             layout,
             filter,
             decided: RefCell::default(),
+            last_shown: RefCell::default(),
         }
     }
 
@@ -176,12 +179,14 @@ impl<'a> Visible<'a> {
             return Ok(false);
         };
         let (upload, mut dir) = (tables::MULTIPART_INFO.decode_value(value)?, listing.root());
-        if dir.is_object_store()
-            || upload
-                .inode
-                .is_some_and(|it| !principal.is_anonymous() && it.owner == principal.identity.user)
+        if upload
+            .inode
+            .is_some_and(|it| !principal.is_anonymous() && it.owner == principal.identity.user)
         {
             return Ok(false);
+        }
+        if dir.is_object_store() {
+            return Ok(self.hidden_prefix(upload.key_name.as_bytes())?.is_some());
         }
         let mut names = key_path::split(&dir, &upload.key_name)?;
         names.pop();
@@ -197,6 +202,53 @@ impl<'a> Visible<'a> {
         Ok(false)
     }
 
+    /// Returns the length of the first directory above a key of an object store into which the listing must not descend.
+    fn hidden_prefix(&self, key: &[u8]) -> Result<Option<usize>> {
+        let Some((principal, listing)) = self
+            .listing()
+            .filter(|_| self.layout.has(Feature::MarkerModes))
+        else {
+            return Ok(None);
+        };
+        let mut last = self.last_shown.borrow_mut();
+        for prefix in markers::prefixes(markers::above(key))
+            .filter(|it| !markers::above(&last).starts_with(it))
+        {
+            if let Some(mut row) = markers::directory(&self.rows, &listing.root(), prefix)? {
+                listing.controls.hide_ignored(&mut row, false);
+                if !listing.start.contains(&row.object_id) && !principal.may_descend(&row) {
+                    return Ok(Some(prefix.len()));
+                }
+            }
+        }
+        key.clone_into(&mut last);
+        Ok(None)
+    }
+
+    /// For a hidden row, returns the key up to which all further rows are hidden too.
+    fn hidden_through(&self, table: TableSpec, (key, value): &Row) -> Result<Option<Vec<u8>>> {
+        if table == tables::MULTIPART_INFO.spec() {
+            return Ok(self.hides_upload(value)?.then(|| key.clone()));
+        }
+        // No key has the byte 0xff.
+        let end = |name: &[u8]| -> Result<_> {
+            Ok(self
+                .hidden_prefix(name)?
+                .map(|length| [&name[..length], &[0xff]].concat()))
+        };
+        // The read itself reports a corrupt key.
+        if table == tables::KEY.spec()
+            && let Ok(object) = ObjectKey::decode(key)
+        {
+            return Ok(end(object.name())?.map(|end| object.bucket().object(&end).encode()));
+        }
+        let (Ok(version), Some((_, listing))) = (VersionKey::decode(key), self.listing()) else {
+            return Ok(None);
+        };
+        Ok(end(&version.name.0)?
+            .map(|end| VersionKey::of(listing.root().bucket(), &end, 0).encode()))
+    }
+
     /// Scans past the rows that are hidden one by one, because a short page means the end.
     fn scan_shown(
         &self,
@@ -209,14 +261,18 @@ impl<'a> Visible<'a> {
         loop {
             let page = self.rows.scan_raw(table, prefix, after.as_deref(), limit)?;
             let is_last = page.len() < limit;
-            after = page.last().map(|(key, _)| key.clone());
             for row in page {
-                if shown.len() < limit && !self.hides_upload(&row.1)? {
+                if shown.len() == limit || after.as_ref().is_some_and(|end| row.0 <= *end) {
+                    continue;
+                }
+                after = self.hidden_through(table, &row)?;
+                if after.is_none() {
+                    after = Some(row.0.clone());
                     shown.push(row);
                 }
             }
             if is_last || shown.len() == limit {
-                return Ok(shown);
+                return self.redact_all(table, shown);
             }
         }
     }
@@ -264,7 +320,12 @@ impl RowSource for Visible<'_> {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>> {
-        if self.listing().is_some() && table == tables::MULTIPART_INFO.spec() {
+        let with_whole_keys = [
+            tables::MULTIPART_INFO.spec(),
+            tables::KEY.spec(),
+            tables::VERSION.spec(),
+        ];
+        if self.listing().is_some() && with_whole_keys.contains(&table) {
             return self.scan_shown(table, prefix, after, limit);
         }
         if self.hides(table, prefix)? {

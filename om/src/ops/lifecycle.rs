@@ -18,9 +18,10 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::lifecycle::{self, Action, Schedule, scan};
-use crate::state::namespace::{self, versions};
+use crate::state::namespace::{self, markers, versions};
 use crate::state::target::Target;
 use crate::state::{assignment, clock};
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for ApplyLifecycleRequest {
@@ -104,6 +105,10 @@ impl WriteOperation for ApplyLifecycleRequest {
                     )?;
                     reply.transitioned += 1;
                 }
+                Some(Action::Expire)
+                    if rank.is_current()
+                        && apply.command.layout.has(Feature::MarkerModes)
+                        && markers::protects_keys(apply, &root, key.as_bytes(), &found.row)? => {}
                 Some(Action::Expire) => {
                     if !rank.is_current() {
                         versions::remove(

@@ -93,8 +93,9 @@ impl Handler {
             return Ok(entry.finish(build_response(&request, Err(error))));
         }
         if let Some(decided) = &mut request.leader_context {
-            // Policies need the time of a read too.
+            // The check of a read needs these too.
             decided.time_ns = Some(self.replica.clock.wall_ns());
+            decided.layout_version = Some(self.replica.common_layout().0);
         }
         let runner = self.serving.runner_soon(&self.replica).await;
         if let Some(holder) = peer.token() {

@@ -37,6 +37,8 @@ impl fmt::Display for LayoutVersion {
 pub enum Feature {
     /// A mount host can be limited to the rights of ordinary users.
     RootSquash,
+    /// In an object store, the marker of a directory with a mode decides about the keys below it.
+    MarkerModes,
     /// A named key lists the users that may choose it.
     KeyUsers,
     /// The ETag of a file under SSE-C or SSE-KMS is no digest of its content.
@@ -67,6 +69,8 @@ impl Feature {
             | Self::JavaKeys
             | Self::OpaqueEtags
             | Self::ReferenceChecks
+            | Self::RootSquash
+            | Self::MarkerModes
             | Self::KeyUsers
             | Self::OpaqueEtags
             | Self::RootSquash => 17,

@@ -11,7 +11,7 @@ use ozone_proto::om::Status;
 use ozone_tables::{ChildKey, EntryKey, FileId, InodeKey};
 
 use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
-use crate::error::{OmError, Result, refuse};
+use crate::error::{OmError, Result, refuse, unless_refused};
 use crate::leader::Leader;
 use crate::leader::grants::Leasable;
 use crate::ops::copy;
@@ -22,7 +22,7 @@ use crate::state::apply::{Apply, without_location};
 use crate::state::arrival;
 use crate::state::content::packing_queue;
 use crate::state::namespace::{
-    self, ROW_VERSION, StoredInode, bucket_layout, implied, links, unlink, versions,
+    self, ROW_VERSION, StoredInode, bucket_layout, implied, links, markers, unlink, versions,
 };
 use crate::state::object_lock;
 use crate::state::target::Target;
@@ -117,6 +117,22 @@ impl WriteOperation for RenameRequest {
 }
 
 pub fn apply(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameResponse> {
+    if let Some(root) = request.from_dir.filter(DirRef::is_object_store) {
+        let (from, to) = (&request.from_name, &request.to_name);
+        for (old, new) in [(from, Some(to)), (to, request.exchange.then_some(from))] {
+            if let Some(found) = unless_refused(namespace::child(apply, &root, old))?.flatten() {
+                markers::check_removal(apply, &root, old, &found.row)?;
+                new.map_or(Ok(()), |new| {
+                    markers::check_claim(apply, &root, new, &found.row)
+                })?;
+            }
+        }
+    }
+    move_entry(request, apply)
+}
+
+/// Like [`apply`], for a caller that moves a marker together with the keys below it.
+pub(crate) fn move_entry(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameResponse> {
     let from = *namespace::dir_of(request.from_dir.as_ref())?;
     let to = *namespace::dir_of(request.to_dir.as_ref())?;
     bucket_layout::of(&to).check_new_name(&to, &request.to_name)?;

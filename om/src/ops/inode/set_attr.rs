@@ -20,7 +20,7 @@ use crate::state::arrival;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{fencing, write_lease};
 use crate::state::limits;
-use crate::state::namespace::{self, Slot, bucket_layout, implied, unlink};
+use crate::state::namespace::{self, Slot, bucket_layout, implied, markers, unlink};
 use crate::state::object_lock;
 use crate::state::target::Target;
 
@@ -118,6 +118,8 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
         caller.check_change(request, &row, &owner_of(apply, &found.slot, &row)?)?;
     }
     check_fencing(request, &mut row, apply.command)?;
+    let was_directory =
+        matches!(&found.slot, Slot::Key { name, .. } if markers::is_directory(name, &row));
     if let Some(mode) = request.mode {
         row.chmod(caller.mode(&row, mode));
         object_lock::on_chmod(apply, dir, &found.slot, &mut row)?;
@@ -132,6 +134,17 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     }
     row.change_group(request.gid.unwrap_or(row.gid));
     set_xattrs(request, &mut row)?;
+    if let Slot::Key { dir, name } = &found.slot {
+        // Any writer may send the present mode.
+        if request.mode.is_some()
+            && (!apply.command.caller.ordinary || row.owner == apply.command.caller.user)
+        {
+            markers::adopt(apply, name, &mut row);
+        }
+        if !was_directory {
+            markers::check_claim(apply, dir, name, &row)?;
+        }
+    }
     if let Some(size) = request.size {
         resize(apply, dir, &found.slot, &mut row, size)?;
         implied::keep_parent(apply, dir, &found.slot)?;

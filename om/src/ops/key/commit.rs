@@ -27,10 +27,11 @@ use crate::state::content::block_refs::Referrer;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{etag, extents, packing_queue, write_lease};
 use crate::state::limits;
-use crate::state::namespace::{self, key_path, versions};
+use crate::state::namespace::{self, key_path, markers, versions};
 use crate::state::object_lock;
 use crate::state::open_keys::OpenedKey;
 use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for CommitKeyRequest {
@@ -216,6 +217,13 @@ pub(crate) fn publish(
         None => inherit(&mut row)?,
     }
     new_objects::settle_owner(apply, &mut row, root, &requested)?;
+    settle_marker(
+        args,
+        (root, name),
+        old.as_ref().map(|it| &it.row),
+        &mut row,
+        apply,
+    )?;
     if is_exact {
         new_objects::set_exact(apply, &mut row, &requested)?;
     } else {
@@ -226,6 +234,26 @@ pub(crate) fn publish(
     versions::supersede(apply, (&dir, name), old, &mut row, args.holders.as_ref())?;
     insert_entry(apply, &dir, name, &mut row)?;
     Ok((dir, row))
+}
+
+/// A marker with a mode makes a directory, whose rights a later PUT keeps.
+fn settle_marker(
+    args: &KeyArgs,
+    (root, name): (&DirRef, &[u8]),
+    old: Option<&InodeRow>,
+    row: &mut InodeRow,
+    apply: &Apply<'_>,
+) -> Result<()> {
+    let has_modes = apply.command.layout.has(Feature::MarkerModes);
+    if let Some(old) = old.filter(|old| has_modes && markers::is_directory(name, old)) {
+        keep_rights(row, old, true);
+        (row.mode, row.kept) = (old.mode, old.kept);
+        return Ok(());
+    }
+    if args.mode.is_some() {
+        markers::adopt(apply, name, row);
+    }
+    markers::check_claim(apply, root, name, row)
 }
 
 /// Keeps the rights of an overwritten key, except set-uid and set-gid, which were granted to the old content.

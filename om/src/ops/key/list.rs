@@ -53,7 +53,13 @@ impl Operation for ListObjectsRequest {
     }
 
     fn access(&self) -> Access<'_> {
-        Access::Right(Right::List)
+        let is_lookup =
+            self.inodes() && self.limit() == 1 && self.after().is_empty() && !self.versions();
+        Access::Right(if is_lookup {
+            Right::ListFirst
+        } else {
+            Right::List
+        })
     }
 
     fn needed_by(&self) -> Mounts {

@@ -74,7 +74,7 @@ impl WriteOperation for RenamePrefixRequest {
             if let Some(principal) = &ctx.command.principal {
                 check_rights(principal, &rename, ctx)?;
             }
-            inode::rename::apply(&rename, ctx)?;
+            inode::rename::move_entry(&rename, ctx)?;
         }
         Ok(RenamePrefixResponse {
             keys: keys.len() as u64,

@@ -14,7 +14,7 @@ use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum key length in bytes, as in Amazon S3.
-const MAX_KEY: usize = 1024;
+pub(super) const MAX_KEY: usize = 1024;
 
 pub struct Flat;
 

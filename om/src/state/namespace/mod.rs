@@ -11,6 +11,7 @@ pub(crate) mod implied;
 pub mod key_path;
 pub mod links;
 pub mod locations;
+pub(crate) mod markers;
 pub mod tree;
 pub mod unlink;
 pub mod versions;

@@ -23,7 +23,7 @@ pub(super) fn shared_buckets() -> Secure {
 fn uploads_in_a_private_directory_are_listed_only_for_its_users() {
     let secure = shared_buckets();
     let (owner, other) = (secure.s3(OWNER), secure.s3(OTHER));
-    for bucket in ["tree"] {
+    for bucket in ["tree", "flat"] {
         assert!(secure.may_in_mount(
             OWNER,
             &format!("cd s3v/{bucket} && mkdir -m 711 own && mkdir -m 755 own/open")

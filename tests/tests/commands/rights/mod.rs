@@ -2,6 +2,7 @@
 
 mod acls;
 mod checked_mount;
+mod directories;
 mod guards;
 mod intruders;
 mod kerberos;

@@ -172,3 +172,8 @@ fn compare_interfaces(layout: &str) {
 fn a_mount_follows_the_decisions_of_the_om_in_a_filesystem_bucket() {
     compare_interfaces("FILE_SYSTEM_OPTIMIZED");
 }
+
+#[test]
+fn a_mount_follows_the_decisions_of_the_om_in_an_object_store() {
+    compare_interfaces("OBJECT_STORE");
+}

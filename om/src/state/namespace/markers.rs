@@ -1,0 +1,125 @@
+//! The directories of an object store that have rights of their own (docs/guide/rights.md).
+//!
+//! Such a directory is a key with a trailing slash and a mode from `mkdir` or `chmod`. A marker from S3 has the mode of
+//! any key, and decides nothing.
+
+use ozone_proto::namespace::{DirRef, InodeKind, InodeRow};
+use ozone_proto::om::Status;
+
+use super::flat;
+use crate::error::{OmError, Result};
+use crate::state::apply::Apply;
+use crate::store::layout_version::Feature;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// Whether the key `name` is such a directory. No name in a filesystem bucket is.
+pub(crate) fn is_directory(name: &[u8], row: &InodeRow) -> bool {
+    name.ends_with(b"/") && (row.kept || row.mode & 0o111 != 0)
+}
+
+/// Returns the prefixes of `key` that end with a slash, the shortest first.
+pub(crate) fn prefixes(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+    (1..=key.len())
+        .map(|end| &key[..end])
+        .filter(|it| it.ends_with(b"/"))
+}
+
+/// Returns `key` without its last byte, so that its [`prefixes`] exclude the key itself.
+pub(crate) fn above(key: &[u8]) -> &[u8] {
+    &key[..key.len().saturating_sub(1)]
+}
+
+/// Returns the directory `prefix` in the form of a filesystem bucket.
+pub(crate) fn directory(
+    rows: &impl Rows,
+    root: &DirRef,
+    prefix: &[u8],
+) -> Result<Option<InodeRow>> {
+    let found = super::child(rows, root, prefix)?.filter(|it| is_directory(prefix, &it.row));
+    Ok(found.map(|it| InodeRow {
+        kind: InodeKind::Directory.into(),
+        ..it.row
+    }))
+}
+
+/// Returns the directories among the [`prefixes`] of `key`.
+pub(crate) fn directories(rows: &impl Rows, root: &DirRef, key: &[u8]) -> Result<Vec<InodeRow>> {
+    // The prefix of a listing can be longer than any key.
+    let all = prefixes(&key[..key.len().min(flat::MAX_KEY)]);
+    all.filter_map(|prefix| directory(rows, root, prefix).transpose())
+        .collect()
+}
+
+/// Whether `row` is a directory with keys below it. They would lose their protection with it.
+pub(crate) fn protects_keys(
+    rows: &impl Rows,
+    root: &DirRef,
+    name: &[u8],
+    row: &InodeRow,
+) -> Result<bool> {
+    if !is_directory(name, row) {
+        return Ok(false);
+    }
+    let bucket = flat::bucket_key(rows, root)?;
+    tables::KEY.any(rows, &bucket.objects(name).after(&bucket.object(name)))
+}
+
+/// Refuses to make `row` a directory above existing keys, unless the caller controls them already.
+pub(crate) fn check_claim(
+    apply: &Apply<'_>,
+    root: &DirRef,
+    name: &[u8],
+    row: &InodeRow,
+) -> Result<()> {
+    if !is_checked(apply) || !protects_keys(apply, root, name, row)? {
+        return Ok(());
+    }
+    let nearest = directories(apply, root, name)?.pop().filter(|it| it.kept);
+    check_owner(apply, root, name, nearest.as_ref())
+}
+
+/// Refuses to take another user's directory away from its keys.
+pub(crate) fn check_removal(
+    apply: &Apply<'_>,
+    root: &DirRef,
+    name: &[u8],
+    row: &InodeRow,
+) -> Result<()> {
+    if !is_checked(apply) || !protects_keys(apply, root, name, row)? {
+        return Ok(());
+    }
+    check_owner(apply, root, name, Some(row))
+}
+
+/// Also holds for a mount, whose kernel takes the writer of any marker for the owner of its directory.
+fn is_checked(apply: &Apply<'_>) -> bool {
+    let command = apply.command;
+    command.private
+        && command.layout.has(Feature::MarkerModes)
+        && !command.is_internal
+        && !command.caller.is_root()
+}
+
+fn check_owner(
+    apply: &Apply<'_>,
+    root: &DirRef,
+    name: &[u8],
+    directory: Option<&InodeRow>,
+) -> Result<()> {
+    let user = &apply.command.caller.user;
+    let bucket = super::bucket_by_id(apply, root.volume(), root.bucket())?.unwrap_or_default();
+    if directory.is_some_and(|it| it.owner == *user) || bucket.owner == *user {
+        return Ok(());
+    }
+    let message = format!(
+        "user {user} does not control the keys below {}: ask the bucket's owner",
+        String::from_utf8_lossy(name)
+    );
+    Err(OmError::refused(Status::PermissionDenied, message))
+}
+
+/// Makes the mode that a user has given to the key `name` count for the keys below it.
+pub(crate) fn adopt(apply: &Apply<'_>, name: &[u8], row: &mut InodeRow) {
+    row.kept |= name.ends_with(b"/") && apply.command.layout.has(Feature::MarkerModes);
+}

@@ -1,0 +1,70 @@
+//! The directories of object stores, and those that an upload implies.
+
+use super::listings::shared_buckets;
+use super::{ADMIN, OTHER, OWNER, Signed};
+
+#[test]
+fn a_folder_gives_no_rights_on_the_keys_of_other_users() {
+    let secure = shared_buckets();
+    let (owner, other) = (secure.s3(OWNER), secure.s3(OTHER));
+    assert_eq!(owner.signed("PUT /flat/reports/q1|text").status, 200);
+    assert!(secure.may_in_mount(OTHER, "mkdir s3v/flat/mine"));
+    assert!(!secure.may(OTHER, "sh key rename s3v/flat mine/ reports/"));
+    assert_eq!(other.signed("PUT /flat/reports/").status, 200);
+    for script in [
+        "rm -f reports/q1",
+        "mv reports/q1 mine/",
+        "mv reports mine/",
+        "chmod 700 reports",
+    ] {
+        assert!(
+            !secure.may_in_mount(OTHER, &format!("cd s3v/flat && {script}")),
+            "{script}"
+        );
+    }
+    assert_eq!(other.signed("DELETE /flat/reports/").status, 204);
+    assert_eq!(owner.signed("GET /flat/reports/q1").status, 200);
+}
+
+#[test]
+fn a_private_directory_of_an_object_store_is_closed_for_s3() {
+    let secure = shared_buckets();
+    let (owner, other) = (secure.s3(OWNER), secure.s3(OTHER));
+    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    assert_eq!(
+        secure
+            .s3(ADMIN)
+            .signed(&format!("PUT /flat?versioning|{versioning}"))
+            .status,
+        200
+    );
+    let fill = "cd s3v/flat && umask 022 && mkdir -m 700 own && for n in 1 2; do echo x | tee own/diary own/diary$n shown; done";
+    assert!(secure.may_in_mount(OWNER, fill));
+    assert_eq!(
+        owner.signed("PUT /flat/own/|x-amz-acl: private").status,
+        200
+    );
+    assert!(secure.may_in_mount(
+        ADMIN,
+        "chmod 0777 s3v/flat && mkdir s3v/flat/.snapshot/first"
+    ));
+    for call in [
+        "GET /flat/own/diary",
+        "GET /flat/.snapshot/first/own/diary",
+        "GET /flat?prefix=own/",
+        "PUT /flat/own/new",
+        "PUT /flat/own/",
+        "DELETE /flat/own/diary",
+        "DELETE /flat/own/",
+    ] {
+        assert_eq!(other.signed(call).status, 403, "{call}");
+    }
+    assert!(!secure.may(OTHER, "sh key rename s3v/flat own/ away/"));
+    for query in ["max-keys=2", "versions", "prefix=.snapshot/first/"] {
+        let list = format!("GET /flat?{query}");
+        let seen = other.signed(&list).text;
+        assert!(seen.contains("shown") && !seen.contains("diary"), "{seen}");
+        assert!(owner.signed(&list).text.contains("diary"));
+    }
+    assert!(!secure.ok(OTHER, "sh key list s3v/flat").contains("diary"));
+}
