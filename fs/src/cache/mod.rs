@@ -7,6 +7,7 @@ pub(crate) mod attr;
 mod budget;
 pub(crate) mod dirty_files;
 pub(crate) mod handles;
+pub(crate) mod implied;
 pub(crate) mod inode;
 pub(crate) mod invalidations;
 pub(crate) mod leases;

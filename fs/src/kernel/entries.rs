@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use crate::cache::alias::Entry;
-use crate::cache::attr::AttrReply;
+use crate::cache::attr::{Attr, AttrReply};
+use crate::cache::implied;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::{Leases, RequestEpoch};
@@ -109,7 +110,7 @@ impl Entries {
         drop(names);
         let is_known =
             |inode: &Inode| !self.asks_om && inode.is_directory() && inode.is_in_kernel();
-        let attr = self.inodes.lookup_if(id, is_known)?.attr();
+        let attr = self.shown_attr(&*self.inodes.lookup_if(id, is_known)?);
         Some(AttrReply {
             attr,
             valid: Duration::ZERO,
@@ -171,13 +172,19 @@ impl Entries {
         let dirty = inode.has_unqueued_data();
         inode.mark_size_reported();
         let valid = self.valid(!dirty && inode.lease_to_kernel() && !inode.is_resizing());
-        let attr = inode.attr();
+        let attr = self.shown_attr(inode);
         inode.set_likely_kernel_size(attr.size);
         AttrReply {
             valid,
             entry_valid: self.ttl,
             attr,
         }
+    }
+
+    fn shown_attr(&self, inode: &Inode) -> Attr {
+        let attr = inode.attr();
+        let mode = implied::reflected(&self.inodes, inode).map_or(attr.mode, |row| row.mode);
+        Attr { mode, ..attr }
     }
 
     fn valid(&self, leased: bool) -> Duration {
@@ -195,7 +202,7 @@ impl Entries {
         }
         inode.kernel_view.lock().offered = true;
         // A concurrent revocation may have missed the flag.
-        let current = inode.is_leased() && inode.attr() == attrs.attr;
+        let current = inode.is_leased() && self.shown_attr(inode) == attrs.attr;
         AttrReply {
             valid: if current { attrs.valid } else { self.ttl },
             ..attrs

@@ -12,7 +12,7 @@ use crate::host::caller::Caller;
 use crate::session::callers::remember;
 use crate::vfs::Vfs;
 use crate::vfs::resource::Resource;
-use crate::wire::{CheckAccessRequest, DirRef, GuardedCall, Guards};
+use crate::wire::{CheckAccessRequest, DirRef, GuardedCall, Guards, InodeRow};
 
 /// Pacing: no notice tells that a user has left a group of administrators.
 const MAX_AGE: Duration = Duration::from_secs(60);
@@ -89,6 +89,14 @@ impl Vfs {
         let Some(all) = self.guards_in(caller, dir).await? else {
             return Ok(false);
         };
+        let is_reflected = |row: &InodeRow| row.follows_parent && row.uid != caller.uid;
+        if self
+            .inodes
+            .peek(ino)
+            .is_some_and(|it| it.with_row(is_reflected))
+        {
+            return Ok(true);
+        }
         let bucket = self.inodes.peek(dir.bucket_id);
         let is_owner =
             bucket.is_some_and(|it| it.is_leased() && it.with_row(|row| row.uid) == caller.uid);

@@ -68,3 +68,31 @@ fn a_private_directory_of_an_object_store_is_closed_for_s3() {
     }
     assert!(!secure.ok(OTHER, "sh key list s3v/flat").contains("diary"));
 }
+
+#[test]
+fn the_directories_of_an_upload_follow_their_parent_on_a_mount() {
+    let secure = shared_buckets();
+    let other = secure.s3(OTHER);
+    let may = |user, script: &str| secure.may_in_mount(user, &format!("cd s3v/tree && {script}"));
+    for (dir, grant) in [
+        ("group", "chgrp games"),
+        ("named", "setfacl -m u:games:rwx"),
+    ] {
+        assert!(may(ADMIN, &format!("mkdir -m 2771 {dir} && {grant} {dir}")));
+        for key in ["a", "b"] {
+            assert_eq!(
+                other
+                    .signed(&format!("PUT /tree/{dir}/job/out/{key}"))
+                    .status,
+                200
+            );
+        }
+        assert!(may(
+            OTHER,
+            &format!("cd {dir}/job/out && ls && mv a c && rm c && echo >new")
+        ));
+        assert!(!may(OWNER, &format!("cd {dir}/job/out && (ls || rm -f b)")));
+        assert!(may(ADMIN, &format!("chmod g-w {dir}")));
+        assert!(!may(OTHER, &format!("echo >{dir}/job/out/late")));
+    }
+}

@@ -7,6 +7,7 @@ use nix::errno::Errno;
 use nix::libc;
 use ozone_client::acl::{self, Acl};
 
+use crate::cache::implied;
 use crate::cache::inode::Inode;
 use crate::errno::Result;
 use crate::host::caller::Caller;
@@ -28,6 +29,12 @@ impl Attributes {
         // The row of an open file is recent enough for the kernel's check before each write.
         if !(name.starts_with(SECURITY) && inode.is_open()) {
             self.requests.revalidate(&inode).await?;
+        }
+        if name == acl::ACCESS
+            && let Some(row) = implied::reflected(&self.inodes, &inode)
+        {
+            let found = row.xattrs.into_iter().find(|it| it.name == name);
+            return Ok(found.ok_or(Errno::ENODATA)?.value);
         }
         value(&inode, name).ok_or_else(|| Errno::ENODATA.into())
     }
