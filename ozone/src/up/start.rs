@@ -1,6 +1,8 @@
 //! Starts the servers of an embedded cluster, each in its own directories.
 
-use std::path::Path;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +35,16 @@ pub(super) async fn network(config: &Config, allows_other_users: bool) -> Result
         return Ok(TcpNet::shared());
     }
     OwnUserNet::shared().await.context("the kernel does not name the users of connections: run `modprobe tcp_diag`, or use --allow-other-users")
+}
+
+/// Creates or closes the directory of a server, whose logs and tables hold names, keys and the content of small files.
+async fn make_private(dir: PathBuf) -> Result<()> {
+    let close = move || {
+        std::fs::create_dir_all(&dir)
+            .and_then(|()| std::fs::set_permissions(&dir, Permissions::from_mode(0o700)))
+            .with_context(|| format!("cannot close {} to other users", dir.display()))
+    };
+    blocking(close).await?
 }
 
 /// The running servers, in the order of their start.
@@ -201,6 +213,7 @@ pub(super) async fn start_recon(
     config: &Config,
     net: Arc<dyn Net>,
 ) -> Result<ReconServer> {
+    make_private(dir.join("recon")).await?;
     let keys = [
         ("ozone.recon.db.dir", "data"),
         ("ozone.metadata.dirs", "ozone-metadata"),
@@ -274,6 +287,7 @@ async fn start_scm(
     node: u16,
     net: &Arc<dyn Net>,
 ) -> Result<ScmServer> {
+    make_private(dir.join(member_dir("scm", node))).await?;
     let mut options = ScmOptions::new(scm_config(dir, config, node)?);
     options.net = net.clone();
     let config = options.config.clone();
@@ -355,6 +369,7 @@ async fn check_om_layout(dir: &Path, config: &Config, node: u16) -> Result<()> {
 }
 
 async fn start_om(dir: &Path, config: &Config, node: u16, net: &Arc<dyn Net>) -> Result<OmServer> {
+    make_private(dir.join(member_dir("om", node))).await?;
     let mut options = om_options(om_config(dir, config, node)?);
     options.net = net.clone();
     ozone_om::server::init(&options).await?;

@@ -41,6 +41,9 @@ fn only_s3_admits_another_account_unless_an_option_opens_all_ports() {
     fs::File::open(file).unwrap().sync_all().unwrap();
 
     let mut open = listeners(&cluster);
+    // The lowest port only reserves the range of the others, and accepts nothing.
+    open.sort();
+    open.remove(0);
     assert!(open.len() > 10, "{open:?}");
     open.retain(|address| {
         !printed(
