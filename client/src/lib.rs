@@ -30,7 +30,7 @@ pub use error::{ClientError, Result};
 pub use namespace::Namespace;
 pub use objects::Objects;
 pub use ofs::Ofs;
-pub use om::Claims;
+pub use om::{Claims, Directories};
 /// The request and response types of [`Namespace`].
 pub use ozone_proto::namespace as proto;
 
@@ -120,6 +120,13 @@ impl Client {
     /// with `STALE`. Other clients continue there, and lose only their sessions and readers.
     pub fn pinned(&self) -> Self {
         let namespace = Namespace::new(self.namespace.om().clone().pinned());
+        let data = self.data.with(namespace.clone());
+        Self::assemble(self.config.clone(), namespace, data, self.session.clone())
+    }
+
+    /// Returns a client whose [`Namespace`] shows object stores as trees of [`Directories`].
+    pub fn with_directories(&self) -> Self {
+        let namespace = Namespace::new(self.namespace.om().clone().with_directories());
         let data = self.data.with(namespace.clone());
         Self::assemble(self.config.clone(), namespace, data, self.session.clone())
     }

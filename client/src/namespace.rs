@@ -15,8 +15,8 @@ use ozone_proto::namespace::{
     CommitRequest, CopyRangeRequest, CopyRangeResponse, CreateRequest, CreateResponse,
     DelegateRangeRequest, DelegateRangeResponse, DirRef, GetAttrRequest, GetExtentsRequest,
     GetExtentsResponse, Inode, InodeKind, InodeRef, LinkRequest, LinkResponse, LocateBlockRequest,
-    LookupRequest, OpenRequest, ReadDirRequest, ReleaseBlocksRequest, ReleaseRequest,
-    RenamePrefixRequest, RenameRequest, RenameResponse, ReserveIdsRequest, SetAttrRequest,
+    LookupRequest, OpenRequest, PublishRequest, ReadDirRequest, ReleaseBlocksRequest,
+    ReleaseRequest, RenameRequest, RenameResponse, ReserveIdsRequest, SetAttrRequest,
     StatFsRequest, StatFsResponse, UnlinkRequest, UnlinkResponse,
 };
 use ozone_proto::namespace::{
@@ -103,14 +103,14 @@ impl Namespace {
         call!(self.om, SetLocks, request)
     }
 
-    /// Renames a directory of an object-store bucket. Returns the number of its keys, or `None` if the caller has to
-    /// copy them because the OMs are too old.
-    pub async fn rename_prefix(&self, request: RenamePrefixRequest) -> Result<Option<u64>> {
-        let renamed: Result<_> = async { call!(self.om, RenamePrefix, request) }.await;
-        match renamed {
-            Err(error) if error.cannot_share() => Ok(None),
-            renamed => Ok(Some(renamed?.keys)),
-        }
+    /// Returns the directories of object stores, if the client is [a mount's](crate::Client::with_directories).
+    pub fn directories(&self) -> Option<&crate::Directories> {
+        self.om.directories()
+    }
+
+    /// Makes a draft the object of its key, and returns its inode.
+    pub async fn publish(&self, request: PublishRequest) -> Result<Inode> {
+        complete_inode(call!(self.om, Publish, request)?.inode)
     }
 
     /// Tests or waits for a lock without taking it.
@@ -161,7 +161,7 @@ impl Namespace {
             dir: Some(dir),
             name: name.to_vec().into(),
             absent_ok: true,
-            follow: false,
+            ..Default::default()
         };
         let response = call!(self.om, Lookup, request)?;
         match response.inode {
@@ -223,6 +223,7 @@ impl Namespace {
             dir: Some(dir),
             after: after.to_vec().into(),
             limit,
+            prefix: None,
         };
         call!(self.om, ReadDir, request)
     }

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::handles::HandleTable;
 use crate::cache::inode::table::InodeTable;
-use crate::cache::inode::{Inode, ROOT, ROOT_DIR};
+use crate::cache::inode::{ROOT, ROOT_DIR};
 use crate::cache::leases::Leases;
 use crate::cache::listing::positions::Positions;
 use crate::cache::snapshot_inodes::SnapshotInodes;
@@ -24,6 +24,7 @@ use crate::data::background::BackgroundFlusher;
 use crate::data::commit::Committer;
 use crate::data::flush::Flusher;
 use crate::data::neighbours::Neighbours;
+use crate::data::publish::Publisher;
 use crate::data::ranges::RangeDelegations;
 use crate::data::read::DataReader;
 use crate::data::reservations::Reservations;
@@ -37,8 +38,7 @@ use crate::kernel::overlay::Overlays;
 use crate::kernel::own_changes::OwnChanges;
 use crate::kernel::pending_replies::PendingReplies;
 use crate::locks::LockManager;
-use crate::objects::Objects;
-use crate::objects::quota::UploadQuotas;
+
 use crate::session::callers::Callers;
 use crate::session::eviction::Eviction;
 use crate::session::lock_table::Locks;
@@ -89,7 +89,6 @@ pub(crate) struct Base {
     pub(crate) losses: Arc<Losses>,
     pub(crate) releases: Arc<ReleaseQueue>,
     pub(crate) quotas: Arc<Quotas>,
-    pub(crate) objects: Arc<Objects>,
 }
 
 impl Base {
@@ -101,6 +100,7 @@ impl Base {
         lease_clock: Arc<dyn Clock>,
     ) -> Result<(Self, DueReleases)> {
         debug_assert!(!settings.asks_om || settings.ttl.is_zero());
+        let client = client.with_directories();
         let checked_by_kernel = |kernel_checked| {
             let claims = Claims {
                 kernel_checked,
@@ -166,7 +166,7 @@ impl Base {
             losses,
             releases: Arc::new(releases),
             quotas: Arc::default(),
-            objects: Arc::default(),
+
             settings,
             clock,
             leases,
@@ -186,7 +186,7 @@ pub(crate) struct Metadata {
     pub(crate) requests: Arc<Requests>,
     pub(crate) own_changes: Arc<OwnChanges>,
     pub(crate) quota_modes: Arc<QuotaModes>,
-    pub(crate) upload_quotas: Arc<UploadQuotas>,
+
     pub(crate) delegations: Arc<WriteDelegations>,
     pub(crate) local_opens: Arc<LocalOpens>,
     pub(crate) content: Arc<ContentWriteBack>,
@@ -220,7 +220,7 @@ impl Metadata {
         );
         let quota_modes =
             QuotaModes::new(leases, inodes, &base.queue, &base.sessions, &base.quotas);
-        let upload_quotas = UploadQuotas::new(&base.quotas, &base.objects, &quota_modes);
+
         let delegations =
             WriteDelegations::new(leases, &base.dirty, &base.queue, &base.quotas, clock);
         let content = ContentWriteBack::new(
@@ -274,7 +274,7 @@ impl Metadata {
             requests,
             own_changes,
             quota_modes,
-            upload_quotas,
+
             delegations,
             local_opens: LocalOpens::new(&base.sessions, &base.releases),
             content,
@@ -288,6 +288,7 @@ impl Metadata {
 pub(crate) struct DataPath {
     pub(crate) committer: Arc<Committer>,
     pub(crate) flusher: Arc<Flusher>,
+    pub(crate) publisher: Arc<Publisher>,
     pub(crate) background: Arc<BackgroundFlusher>,
     pub(crate) reader: Arc<DataReader>,
     pub(crate) writer: Arc<DataWriter>,
@@ -353,9 +354,18 @@ impl DataPath {
             &base.clock,
             &base.tasks,
         );
+        let publisher = Publisher::new(
+            &base.dirty,
+            &base.queue,
+            &base.sessions,
+            &base.losses,
+            &metadata.content,
+            &flusher,
+        );
         Self {
             committer,
             flusher,
+            publisher,
             background,
             reader,
             writer,
@@ -388,12 +398,12 @@ pub(crate) fn spawn_tasks(
     data: &DataPath,
     lock_manager: &Arc<LockManager>,
     due: DueReleases,
-    leads_to_objects: fn(&Inode) -> bool,
 ) {
     let evictor = Evictor::new(
         &base.settings,
         &base.inodes,
         &base.snapshot_inodes,
+        &base.sessions,
         &metadata.invalidator,
         &base.clock,
     );
@@ -417,8 +427,6 @@ pub(crate) fn spawn_tasks(
     );
     let revoker = Revoker::new(
         &base.settings,
-        leads_to_objects,
-        &base.objects,
         &base.leases,
         &base.inodes,
         &metadata.invalidator,
@@ -434,7 +442,6 @@ pub(crate) fn spawn_tasks(
         &base.queue,
         &base.sessions,
         &base.quotas,
-        &metadata.upload_quotas,
         &metadata.delegations,
         &metadata.local_opens,
         &data.flusher,
@@ -442,8 +449,7 @@ pub(crate) fn spawn_tasks(
         &base.clock,
         &base.tasks,
     );
-    let orphan_releaser =
-        OrphanReleaser::new(&base.inodes, &base.objects, &base.sessions, &base.releases);
+    let orphan_releaser = OrphanReleaser::new(&base.inodes, &base.sessions, &base.releases);
     let (orphans, due_orphans) = OrphanQueue::new();
     let renewer = LeaseRenewer::new(
         &base.leases,

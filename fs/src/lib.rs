@@ -18,7 +18,7 @@ mod host;
 mod kernel;
 mod locks;
 mod mount;
-mod objects;
+
 pub mod profile;
 mod session;
 mod settings;

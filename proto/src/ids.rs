@@ -133,6 +133,14 @@ impl InodeRow {
         }
     }
 
+    /// Returns the id that version ids and derived ETags show. An object keeps it when a draft takes its inode.
+    pub const fn public_id(&self) -> u64 {
+        match self.origin_id {
+            0 => self.object_id,
+            origin => origin,
+        }
+    }
+
     /// The id of the inode.
     pub const fn id(&self) -> ObjectId {
         ObjectId(self.object_id)

@@ -98,7 +98,7 @@ impl InodeRow {
         match &self.object_version {
             Some(version) if !version.is_null => VersionId::Unique {
                 time_ms: version.time_ms,
-                object_id: self.object_id,
+                object_id: self.public_id(),
             },
             _ => VersionId::Null,
         }
@@ -126,8 +126,14 @@ impl InodeRow {
         Some(&self.object_version.as_ref()?.key[..]).filter(|key| !key.is_empty())
     }
 
-    /// Returns that key with the version id, in the form for people.
+    /// Returns that key with the version id, or the key of a draft, in the form for people.
     pub fn noncurrent_name(&self) -> Option<String> {
+        if !self.draft_key.is_empty() {
+            return Some(format!(
+                "{} (draft)",
+                String::from_utf8_lossy(&self.draft_key)
+            ));
+        }
         let key = String::from_utf8_lossy(self.noncurrent_key()?);
         Some(describe(&address(&key, self.version_id())))
     }

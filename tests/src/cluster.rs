@@ -302,9 +302,9 @@ impl Cluster {
 
     /// Creates a bucket, and its volume if needed. Returns its path in the mount.
     pub fn bucket(&self, volume: &str, bucket: &str) -> PathBuf {
-        let path = self.mountpoint().join(volume).join(bucket);
-        fs::create_dir_all(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-        path
+        crate::layout::create_bucket(&self.mountpoint(), (volume, bucket), |args| {
+            self.ozone(args)
+        })
     }
 
     /// The OM's HTTP port, for metrics and health.

@@ -16,6 +16,8 @@ pub(super) enum Group {
     S3Neighbour,
     /// The same under a directory quota.
     Quota,
+    /// The same in an object store.
+    ObjectStore,
     /// The same in directories that another mount has created.
     Existing,
     /// Eight mounts unpack into directories of their own.

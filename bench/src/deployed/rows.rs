@@ -14,7 +14,7 @@ use super::args::{DeployedArgs, Group};
 use super::files::{self, Tree, create_dir, in_parallel};
 use super::report::{Goal, Report, Sample};
 use super::site::{Mount, output};
-use super::systems::{Kind, LIMITED, Ozone, System, WORK};
+use super::systems::{Kind, LIMITED, OBJECTS, Ozone, System, WORK};
 use crate::error::{BenchError, Result, io_error};
 use crate::machine::disk_flushes;
 use crate::measure::timed;
@@ -137,6 +137,12 @@ impl Turn<'_, '_> {
                     .join(LIMITED)
                     .join(self.name()),
             ),
+            Group::ObjectStore => self.tree(
+                self.subject.mounts[0]
+                    .path()
+                    .join(OBJECTS)
+                    .join(self.name()),
+            ),
             Group::Existing => self.existing(),
             Group::EightMounts => self.eight_mounts(),
             Group::Shared => self.shared(),
@@ -208,10 +214,10 @@ impl Turn<'_, '_> {
 
     fn tree(&mut self, top: PathBuf) -> Result<()> {
         let (tree, (files, time)) = (Tree::sources(top), self.limits());
-        let goal = if self.group == Group::Alone {
-            Goal::Older(1.0)
-        } else {
-            Goal::Alone(0.8)
+        let goal = match self.group {
+            Group::Alone => Goal::Older(1.0),
+            Group::ObjectStore => Goal::Alone(0.5),
+            _ => Goal::Alone(0.8),
         };
         let mut goals = vec![goal, FEW_OM_CALLS];
         goals.extend((self.group == Group::Neighbour).then_some(Goal::Peer(10.0)));

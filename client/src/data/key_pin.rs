@@ -1,12 +1,13 @@
 //! Keeps a key open at the OM during a long download. If the key is replaced or deleted, it becomes an orphan, whose
-//! data stays and whose extent map can be fetched again.
+//! data stays and whose extent map can be fetched again. If a mount edits it in an object store, a copy does.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ozone_common::request::carry;
-use ozone_proto::namespace::Inode;
+use ozone_model::prefixes::download_id;
+use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse, Inode};
 use tokio::sync::oneshot;
 
 use crate::namespace::Namespace;
@@ -22,6 +23,8 @@ const DELAY: Duration = Duration::from_millis(250);
 pub(super) struct KeyPin {
     /// The session that has the key open, or 0.
     session: Arc<AtomicU64>,
+    /// The id of that copy.
+    copy: Option<u64>,
     _reading: oneshot::Sender<()>,
 }
 
@@ -35,7 +38,12 @@ impl KeyPin {
         let (own, namespace, location) = (own.clone(), namespace.clone(), location.clone());
         let (reading, mut ended) = oneshot::channel::<()>();
         let holder = Arc::new(AtomicU64::new(0));
+        let copy = location
+            .dir?
+            .is_object_store()
+            .then_some(download_id(inode.row.as_ref()?));
         let pin = Self {
+            copy,
             session: holder.clone(),
             _reading: reading,
         };
@@ -49,14 +57,33 @@ impl KeyPin {
             let object = location.object_id;
             session.add_reader(object).await;
             holder.store(session.id(), Ordering::Release);
-            if let Err(error) = namespace.open(location, session.id(), false).await {
+            if let Some(copy) = copy {
+                session.add_reader(copy).await;
+            }
+            let (opened, reported) = tokio::join!(
+                namespace.open(location, session.id(), false),
+                namespace.report_opens(session.id(), copy.as_slice())
+            );
+            if let Err(error) = opened.and(reported) {
                 tracing::debug!(object, %error, "cannot keep a key open for its download");
             }
             // The sender is only ever dropped.
             let _ = ended.await;
-            session.remove_reader(object).await;
+            for id in copy.into_iter().chain([object]) {
+                session.remove_reader(id).await;
+            }
         }));
         Some(pin)
+    }
+
+    /// Repeats `request` for the copy that a mount's edit has left, if there is one.
+    pub(super) async fn map_of_copy(
+        &self,
+        namespace: &Namespace,
+        mut request: GetExtentsRequest,
+    ) -> Option<GetExtentsResponse> {
+        request.r#ref.as_mut()?.object_id = self.copy?;
+        self.as_holder(namespace).extents(request).await.ok()
     }
 
     /// Returns `namespace` for the session that has the key open. With ACLs, no other may read an orphan.

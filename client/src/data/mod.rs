@@ -5,6 +5,7 @@ mod cache;
 mod extent_map;
 mod key_pin;
 mod pool;
+mod probe;
 mod read_ahead;
 mod reader;
 mod retries;

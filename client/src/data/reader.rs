@@ -409,6 +409,18 @@ impl Shared {
 
     async fn fetch_page(&self, query: &MapQuery) -> Result<GetExtentsResponse> {
         let page = self.namespace.extents(query.request()).await;
+        let found = page.as_ref().ok().and_then(|it| it.inode.as_ref());
+        let is_preserved = found.is_some_and(|it| self.state.lock().is_preserved_in(it));
+        if !is_preserved
+            && page
+                .as_ref()
+                .err()
+                .is_none_or(|error| error.om_status().is_some())
+            && let Purpose::Download(Some(pin)) = &self.purpose
+            && let Some(copy) = Box::pin(pin.map_of_copy(&self.namespace, query.request())).await
+        {
+            return Ok(copy);
+        }
         match &self.purpose {
             Purpose::Download(Some(pin))
                 if page

@@ -1,7 +1,7 @@
 //! Data that is durable on the datanodes, but that no file refers to yet. An upload may keep it so for hours.
 //!
-//! Example: a program writes to an object, and block B goes to datanodes 1, 2 and 3. All three are replaced, and SCM
-//! copies B to 4, 5 and 6. The program's next read fails at the old addresses, so the client asks the OM for new ones.
+//! Example: a client uploads an object, and block B goes to datanodes 1, 2 and 3. All three are replaced, and SCM
+//! copies B to 4, 5 and 6. The client's check of B fails at the old addresses, so it asks the OM for new ones.
 //! If an operator has abandoned B instead, the upload must fail before it replaces an intact object.
 
 use std::collections::BTreeMap;
@@ -23,19 +23,6 @@ use crate::{ClientError, Result};
 const CONFIRM_AFTER: Duration = Duration::from_secs(3);
 /// Concurrent reads of one confirmation.
 const MAX_CONCURRENT_PROBES: usize = 16;
-
-/// Reads `length` bytes of an extent that a flush of `writer` has returned. Waits for unreachable datanodes.
-pub(crate) async fn read_back(
-    writer: &mut FileWriter,
-    block: BlockSource,
-    length: u64,
-) -> Result<Bytes> {
-    let mut retries = Retries::new(writer.allocator().env.config.data_deadline);
-    match retries.attempt(read(writer, block, length)).await {
-        Ok(data) => Ok(data),
-        Err(_) => read_relocated(writer, block, length, &mut retries).await,
-    }
-}
 
 /// Fails if a block of `extents`, which flushes of `writer` have returned, was lost since. Reads the last byte of each
 /// block, and of a striped one a byte from each data unit, because one unit can outlive its stripe.

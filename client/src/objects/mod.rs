@@ -3,7 +3,7 @@
 mod buckets;
 mod changes;
 mod data_copy;
-mod draft;
+
 mod encryption;
 mod keys;
 mod mirror;
@@ -11,7 +11,7 @@ mod multipart;
 mod object_lock;
 mod paged_copy;
 mod quotas;
-mod reservation;
+
 mod restore;
 mod rights;
 mod s3;
@@ -35,7 +35,7 @@ use crate::{ClientError, OwnSession, Result};
 
 pub use buckets::NewBucket;
 pub use changes::ChangedRange;
-pub use draft::Draft;
+
 pub use keys::{KeyName, NewKey};
 pub use multipart::{CopyFrom, UploadsPage};
 pub use paged_copy::NewCopy;

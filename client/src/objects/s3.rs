@@ -86,20 +86,6 @@ pub(super) fn request(volume: &str, bucket: &str, list: &ListRequest) -> ListObj
 }
 
 impl S3Key {
-    /// Returns a key with the metadata and the tags of an object, but without the descriptions of its content.
-    pub fn with_metadata_of(row: &crate::proto::InodeRow) -> Self {
-        let pair = |pair: &KeyValue| (pair.key.clone(), pair.value().to_owned());
-        let kept = row
-            .metadata
-            .iter()
-            .filter(|it| it.key != ETAG && !it.describes_content());
-        Self {
-            metadata: kept.map(pair).collect(),
-            tags: row.tags.iter().map(pair).collect(),
-            ..Self::default()
-        }
-    }
-
     /// Adds the attributes and preconditions to `args`.
     pub(super) fn apply_to(&self, args: KeyArgs) -> KeyArgs {
         let mut metadata = pairs(&self.metadata);
@@ -133,7 +119,7 @@ impl Upload {
     /// Commits the key, replacing an existing one.
     pub async fn put(self, key: S3Key) -> Result<PutKeyResponse> {
         let (objects, written) = self.finish().await?;
-        let upload = written.args.upload;
+
         let request = PutKeyRequest {
             key_args: key.apply_to(written.args),
         };
@@ -141,11 +127,7 @@ impl Upload {
         if let Some(writer) = written.writer {
             writer.close().await;
         }
-        let put = put?;
-        if let Some(reservation) = written.reservation {
-            reservation.redeemed_by(upload);
-        }
-        Ok(put)
+        put
     }
 }
 
@@ -242,20 +224,6 @@ impl Objects {
         list: &ListRequest,
     ) -> Result<ListedPage> {
         let request = request(volume, bucket, list);
-        call!(self, ListObjects, ListObjects, request)
-    }
-
-    /// Like [`list_objects`](Self::list_objects), but includes the inodes. Only for object-store buckets.
-    pub async fn list_inodes(
-        &self,
-        volume: &str,
-        bucket: &str,
-        list: &ListRequest,
-    ) -> Result<ListedPage> {
-        let request = ListObjectsRequest {
-            inodes: Some(true),
-            ..request(volume, bucket, list)
-        };
         call!(self, ListObjects, ListObjects, request)
     }
 

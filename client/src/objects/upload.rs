@@ -1,8 +1,6 @@
 //! Streaming upload of a key, for callers that push data. The key is invisible until it is committed, and a dropped
 //! upload leaves nothing behind.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ozone_model::Redundancy;
@@ -10,10 +8,9 @@ use ozone_proto::namespace::{CommitRequest, Extent, InodeRef, WriteMode};
 use ozone_proto::om::KeyArgs;
 use ozone_proto::om::om_request::Body as Request;
 
-use super::reservation::Reservation;
 use super::{KeyName, Objects};
 use crate::data::{FileWriter, inline_extents, uncommitted};
-use crate::{ClientError, Result, Session, own_session};
+use crate::{Result, own_session};
 
 /// A key that is being written.
 #[derive(Debug)]
@@ -28,7 +25,6 @@ pub struct Upload {
     writer: Option<(FileWriter, u64)>,
     /// Extents that are durable already.
     extents: Vec<Extent>,
-    reservation: Option<Box<Reservation>>,
 }
 
 /// Durable data that is ready to be committed as a key.
@@ -38,7 +34,6 @@ pub(super) struct FlushedUpload {
     pub(super) args: KeyArgs,
     /// Must outlive the commit, because dropping it releases the blocks.
     pub(super) writer: Option<FileWriter>,
-    pub(super) reservation: Option<Box<Reservation>>,
 }
 
 impl Objects {
@@ -53,7 +48,6 @@ impl Objects {
             stream_offset: 0,
             writer: None,
             extents: Vec::new(),
-            reservation: None,
         }
     }
 }
@@ -62,13 +56,6 @@ impl Upload {
     /// Overrides the server's default permission bits.
     pub fn set_mode(&mut self, mode: u32) {
         self.args.mode = Some(mode);
-    }
-
-    /// Makes `session` the owner of the blocks and of the quota, unless they have one. The default is the client's own
-    /// session, which expires during a pause of the process. The OM refuses the key once `session` has ended.
-    pub fn set_session(&mut self, session: Arc<Session>) {
-        self.args.session = Some(session.id());
-        self.objects.session = Arc::new(Some(session).into());
     }
 
     /// Declares the approximate offset of a part in its key, before any data is written. It affects only caching.
@@ -94,92 +81,6 @@ impl Upload {
         match self.writer.is_none() && length > self.objects.inline_limit as u64 {
             true => self.open().await,
             false => Ok(()),
-        }
-    }
-
-    /// Reserves the quota for a key of `size` bytes in an object store, so that [`put`](Self::put) cannot exceed it. Returns
-    /// false if the bucket has no quota. Fails with `QUOTA_EXCEEDED`, after which the bytes written so far can still be put.
-    pub async fn reserve(&mut self, size: u64) -> Result<bool> {
-        match self.reserve_in_session(size).await {
-            Err(ClientError::SessionExpired) => self.reserve_in_session(size).await,
-            reserved => reserved,
-        }
-    }
-
-    /// Returns the reserved quota of a key that will not be put.
-    pub async fn release(&mut self) {
-        if let Some(reservation) = self.reservation.take() {
-            reservation.release().await;
-        }
-    }
-
-    async fn reserve_in_session(&mut self, size: u64) -> Result<bool> {
-        let reservation = match &mut self.reservation {
-            Some(reservation) if reservation.is_alive() => reservation,
-            lost => {
-                let session = own_session(&self.objects.session, &self.objects.namespace).await?;
-                lost.insert(Reservation::new(&self.objects, session, &self.args).into())
-            }
-        };
-        reservation.cover(size).await
-    }
-
-    /// Changes the key within its bucket.
-    pub fn rename(&mut self, key: &str) {
-        key.clone_into(&mut self.args.key_name);
-    }
-
-    pub(super) fn objects(&self) -> &Objects {
-        &self.objects
-    }
-
-    /// Returns an empty upload of the same key, which takes over the reserved quota.
-    pub(super) fn restart(&mut self) -> Self {
-        let name = KeyName {
-            volume: &self.args.volume_name,
-            bucket: &self.args.bucket_name,
-            key: &self.args.key_name,
-        };
-        if let Some(reservation) = &mut self.reservation {
-            reservation.reassess();
-        }
-        Self {
-            args: self.args.clone(),
-            reservation: self.reservation.take(),
-            ..self.objects.upload(name, self.replication)
-        }
-    }
-
-    /// Returns the block writer to a caller that keeps the extents itself.
-    pub(super) async fn block_writer(&mut self) -> Result<&mut FileWriter> {
-        if self.writer.is_none() {
-            Box::pin(self.open()).await?;
-        }
-        let writer = self.writer.as_mut().map(|(writer, _)| writer);
-        writer.ok_or(ClientError::SessionExpired)
-    }
-
-    /// Returns the key with this content, and with the session that holds its blocks and its quota.
-    pub(super) fn args_for(&self, size: u64, extents: Vec<Extent>) -> KeyArgs {
-        let mut args = KeyArgs {
-            data_size: Some(size),
-            extents,
-            session: self
-                .args
-                .session
-                .or(self.writer.as_ref().map(|(_, session)| *session)),
-            ..self.args.clone()
-        };
-        if let Some(reservation) = &self.reservation {
-            reservation.attach(&mut args);
-        }
-        args
-    }
-
-    /// Records that a PutKey with the number `upload` has succeeded.
-    pub(super) fn redeemed_by(&mut self, upload: Option<u64>) {
-        if let Some(reservation) = self.reservation.take() {
-            reservation.redeemed_by(upload);
         }
     }
 
@@ -275,24 +176,14 @@ impl Upload {
             }
             None => (inline(self.inline_parts), None, None),
         };
-        let mut args = KeyArgs {
+        let args = KeyArgs {
             data_size: Some(self.size),
             extents,
             session,
             ..self.args
         };
-        let reservation = self.reservation;
-        if let Some(reservation) = &reservation {
-            reservation.attach(&mut args);
-        }
-        Ok((
-            self.objects,
-            FlushedUpload {
-                args,
-                writer,
-                reservation,
-            },
-        ))
+
+        Ok((self.objects, FlushedUpload { args, writer }))
     }
 }
 

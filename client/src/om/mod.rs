@@ -1,6 +1,7 @@
 //! Calls to the OM, with leader failover. A retry keeps its call id, so the OM's retry cache makes it idempotent.
 
 mod attempt;
+mod directories;
 mod encryption;
 mod followers;
 mod history;
@@ -29,6 +30,7 @@ use parking_lot::Mutex;
 use tonic::metadata::AsciiMetadataValue;
 
 use self::attempt::AttemptError;
+pub use self::directories::Directories;
 use self::encryption::KnownEncryption;
 use self::followers::Followers;
 use self::history::{Generation, History};
@@ -78,6 +80,8 @@ pub(crate) struct OmClient {
     session: Arc<AtomicU64>,
     /// If set, calls fail with `STALE` after this generation. Otherwise they continue in the next.
     pin: Option<Generation>,
+    /// Set for a mount.
+    directories: Option<Arc<Directories>>,
 }
 
 #[derive(Debug)]
@@ -145,6 +149,7 @@ impl OmClient {
             shared: Arc::new(shared),
             session: Arc::default(),
             pin: None,
+            directories: None,
         })
     }
 
@@ -164,6 +169,7 @@ impl OmClient {
             claims: self.claims.clone(),
             session: self.session.clone(),
             pin: self.pin,
+            directories: self.directories.clone(),
         }
     }
 
@@ -171,6 +177,17 @@ impl OmClient {
     pub(crate) fn pinned(self) -> Self {
         let pin = Some(self.generation());
         Self { pin, ..self }
+    }
+
+    pub(crate) fn with_directories(self) -> Self {
+        Self {
+            directories: Some(Arc::default()),
+            ..self
+        }
+    }
+
+    pub(crate) fn directories(&self) -> Option<&Directories> {
+        self.directories.as_deref()
     }
 
     fn generation(&self) -> Generation {
@@ -230,6 +247,23 @@ impl OmClient {
 
     /// Makes one call. Every attempt carries the same call id.
     pub(crate) fn call(&self, body: Request) -> BoxFuture<'_, Result<Option<Response>>> {
+        self.translated(body, Self::call_once)
+    }
+
+    fn translated(
+        &self,
+        body: Request,
+        send: directories::Sender,
+    ) -> BoxFuture<'_, Result<Option<Response>>> {
+        match &self.directories {
+            Some(directories) if directories::concerns(&body) => {
+                Box::pin(directories.call(self, body, send))
+            }
+            _ => send(self, body),
+        }
+    }
+
+    fn call_once(&self, body: Request) -> BoxFuture<'_, Result<Option<Response>>> {
         Box::pin(async move {
             let call = self.shared.calls.begin();
             let request = self.request(&call, body);
@@ -247,6 +281,10 @@ impl OmClient {
         &self,
         body: Request,
     ) -> BoxFuture<'_, Result<Option<Response>>> {
+        self.translated(body, Self::resolve)
+    }
+
+    fn resolve(&self, body: Request) -> BoxFuture<'_, Result<Option<Response>>> {
         Box::pin(async move {
             let call = self.shared.calls.begin();
             let request = self.request(&call, body);

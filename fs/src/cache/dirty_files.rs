@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 
 use crate::cache::budget::Budget;
 use crate::cache::inode::Inode;
+use crate::cache::inode::draft::{Draft, Edit};
 
 /// The right to buffer one write. A recall waits until this is dropped.
 pub(crate) type Admission<'a> = RwLockReadGuard<'a, ()>;
@@ -15,6 +16,8 @@ pub(crate) type Admission<'a> = RwLockReadGuard<'a, ()>;
 /// The dirty files of one mount.
 pub(crate) struct DirtyFiles {
     files: DashMap<u64, Arc<Inode>>,
+    /// The files of object stores that have unpublished changes.
+    drafts: DashMap<u64, Arc<Inode>>,
     budget: Budget,
     pressure: Notify,
     admission: RwLock<()>,
@@ -25,6 +28,7 @@ impl DirtyFiles {
     pub(crate) fn new(limit: usize) -> Self {
         Self {
             files: DashMap::new(),
+            drafts: DashMap::new(),
             budget: Budget::new(limit),
             pressure: Notify::new(),
             admission: RwLock::default(),
@@ -62,6 +66,30 @@ impl DirtyFiles {
 
     pub(crate) fn track(&self, inode: &Arc<Inode>) {
         self.files.insert(inode.id, inode.clone());
+    }
+
+    /// Returns the files with unpublished changes.
+    pub(crate) fn drafts(&self) -> Vec<Arc<Inode>> {
+        self.drafts
+            .iter()
+            .map(|entry| entry.value().clone())
+            .collect()
+    }
+
+    /// Records a change of a file in an object store.
+    pub(crate) fn edit_draft(&self, inode: &Arc<Inode>, edit: Edit<'_>) {
+        let (failures, mut draft) = (inode.failure_count(), inode.data().draft.lock());
+        if draft.is_none() {
+            self.drafts.insert(inode.id, inode.clone());
+        }
+        *draft = Some(Draft::after(draft.take(), edit, failures));
+    }
+
+    /// Records that those changes are published or given up.
+    pub(crate) fn end_draft(&self, inode: &Inode) {
+        let mut draft = inode.data().draft.lock();
+        *draft = None;
+        self.drafts.remove(&inode.id);
     }
 
     pub(crate) fn untrack(&self, inode: &Inode) {

@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 // The first inode number and the first handle of each tree. The live tree has the numbers below these. Bit 63 of a node
 // id marks an alias.
 pub(crate) const SNAPSHOT_INODES: u64 = 1 << 48;
-pub(crate) const OBJECT_INODES: u64 = 1 << 62;
-pub(crate) const OBJECT_HANDLES: u64 = 1 << 62;
+
 pub(crate) const SNAPSHOT_HANDLES: u64 = 1 << 63;
 /// Name of the unlisted directory that shows the snapshots of its parent.
 pub(crate) const SNAPSHOTS: &str = ".snapshot";

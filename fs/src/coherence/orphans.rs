@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::cache::inode::table::InodeTable;
-use crate::objects::Objects;
+
 use crate::session::release_queue::ReleaseQueue;
 use crate::session::sessions::Sessions;
 
@@ -50,7 +50,7 @@ impl OrphanQueue {
 /// Works apart from the renewal of leases: it waits for creates, which may be waiting for this mount's acknowledgement.
 pub(crate) struct OrphanReleaser {
     inodes: Arc<InodeTable>,
-    objects: Arc<Objects>,
+
     sessions: Arc<Sessions>,
     releases: Arc<ReleaseQueue>,
 }
@@ -58,13 +58,13 @@ pub(crate) struct OrphanReleaser {
 impl OrphanReleaser {
     pub(crate) fn new(
         inodes: &Arc<InodeTable>,
-        objects: &Arc<Objects>,
+
         sessions: &Arc<Sessions>,
         releases: &Arc<ReleaseQueue>,
     ) -> Self {
         Self {
             inodes: inodes.clone(),
-            objects: objects.clone(),
+
             sessions: sessions.clone(),
             releases: releases.clone(),
         }
@@ -103,8 +103,7 @@ impl OrphanReleaser {
         for id in orphans {
             match self.inodes.mark_open_at_om(id) {
                 Some(inode) => self.releases.push(inode.id),
-                // Released when it is closed.
-                None if self.objects.is_open(id) => {}
+
                 None => unknown.push(id),
             }
         }

@@ -18,7 +18,7 @@ use crate::data::background::with_permit;
 use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
 use crate::data::reservations::Reservations;
 use crate::kernel::pending_replies::PendingReplies;
-use crate::objects::quota::UploadQuotas;
+
 use crate::session::sessions::Sessions;
 use crate::session::tasks::Tasks;
 use crate::wire::{Change, Recall, ReturnDelegationRequest, UnsentFile, UnsentFiles};
@@ -36,9 +36,6 @@ const BURST_PAUSE: Duration = Duration::from_millis(3);
 const BURST_LIMIT: Duration = Duration::from_millis(30);
 /// Most files in one return.
 const MAX_RETURNED: usize = 1000;
-/// How long a new quota waits for an upload that is busy with a datanode.
-/// This is a deadline: the OM checks an upload without a reservation against the quota when it is published.
-const UPLOAD_WAIT: Duration = Duration::from_secs(3);
 
 /// Carries out recalls.
 pub(crate) struct Recalls {
@@ -50,7 +47,7 @@ pub(crate) struct Recalls {
     queue: Arc<WriteBackQueue>,
     sessions: Arc<Sessions>,
     quotas: Arc<Quotas>,
-    upload_quotas: Arc<UploadQuotas>,
+
     delegations: Arc<WriteDelegations>,
     local_opens: Arc<LocalOpens>,
     flusher: Arc<Flusher>,
@@ -68,7 +65,7 @@ impl Recalls {
         queue: &Arc<WriteBackQueue>,
         sessions: &Arc<Sessions>,
         quotas: &Arc<Quotas>,
-        upload_quotas: &Arc<UploadQuotas>,
+
         delegations: &Arc<WriteDelegations>,
         local_opens: &Arc<LocalOpens>,
         flusher: &Arc<Flusher>,
@@ -84,7 +81,7 @@ impl Recalls {
             queue: queue.clone(),
             sessions: sessions.clone(),
             quotas: quotas.clone(),
-            upload_quotas: upload_quotas.clone(),
+
             delegations: delegations.clone(),
             local_opens: local_opens.clone(),
             flusher: flusher.clone(),
@@ -316,11 +313,6 @@ impl Recalls {
             self.quotas.forget(Some(notice.object_id));
             if let Err(error) = self.reservations.flush_bucket(notice.object_id).await {
                 tracing::warn!(%error, "cannot send buffered changes before a quota is set");
-            }
-
-            let reserved = Box::pin(self.upload_quotas.reserve_uploads(notice.object_id));
-            if tokio::time::timeout(UPLOAD_WAIT, reserved).await.is_err() {
-                tracing::warn!("a stalled upload gets no reservation before a quota is set");
             }
         }
     }

@@ -21,7 +21,7 @@ use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::{Invalidation, Invalidator};
 use crate::kernel::own_changes::OwnChanges;
 use crate::kernel::{BARRIER, KERNEL_LOCK_TIMEOUT, Stale};
-use crate::objects::Objects;
+
 use crate::settings::Settings;
 use crate::wire::Change;
 use crate::write_back::local_opens::LocalOpens;
@@ -48,9 +48,7 @@ struct Plan {
 /// Carries out revocations.
 pub(crate) struct Revoker {
     ttl: Duration,
-    /// The router's test for a directory whose names are keys.
-    leads_to_objects: fn(&Inode) -> bool,
-    objects: Arc<Objects>,
+
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
     invalidator: Arc<Invalidator>,
@@ -64,8 +62,7 @@ impl Revoker {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
         settings: &Settings,
-        leads_to_objects: fn(&Inode) -> bool,
-        objects: &Arc<Objects>,
+
         leases: &Arc<Leases>,
         inodes: &Arc<InodeTable>,
         invalidator: &Arc<Invalidator>,
@@ -76,8 +73,7 @@ impl Revoker {
     ) -> Arc<Self> {
         Arc::new(Self {
             ttl: settings.ttl,
-            leads_to_objects,
-            objects: objects.clone(),
+
             leases: leases.clone(),
             inodes: inodes.clone(),
             invalidator: invalidator.clone(),
@@ -95,7 +91,6 @@ impl Revoker {
             .iter()
             .filter(|change| !change.recall_locks && !change.unlinked)
         {
-            self.objects.paths.invalidate(change, &self.leases);
             if change.joined {
                 self.plan_own_changes(change.object_id, &mut plan);
             } else if change.name.is_empty() {
@@ -176,10 +171,7 @@ impl Revoker {
         let Some(dir) = self.inodes.peek(change.object_id) else {
             return;
         };
-        if self.ttl.is_zero() && (self.leads_to_objects)(&dir) {
-            // The kernel caches no key, and this mount's own change may hold the lock of the directory.
-            return;
-        }
+
         let now = self.clock.monotonic();
         if change.own {
             // Otherwise each new directory would cost an epoch.

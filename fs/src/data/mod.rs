@@ -4,6 +4,7 @@ pub(crate) mod background;
 pub(crate) mod commit;
 pub(crate) mod flush;
 pub(crate) mod neighbours;
+pub(crate) mod publish;
 pub(crate) mod ranges;
 pub(crate) mod read;
 pub(crate) mod reservations;

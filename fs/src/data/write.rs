@@ -5,7 +5,6 @@
 //! Backpressure: over its limit of uncommitted data, the mount still buffers a write at once, but delays the reply.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -99,7 +98,8 @@ impl DataWriter {
     /// Admits a write that needs no asynchronous preparation. Returns `None` if it needs `Vfs::write`.
     pub(crate) fn admit_write(&self, write: Write) -> Result<Option<AdmittedWrite<'_>>> {
         let file = self.writable(write)?;
-        if (write.kill_privileges && has_privileges(&file.inode))
+        if file.owners.get().is_some()
+            || (write.kill_privileges && has_privileges(&file.inode))
             || (file.direct && (write.durable || has_capabilities(&file.inode)))
         {
             return Ok(None);
@@ -190,10 +190,7 @@ impl DataWriter {
         let (inode, data) = (&file.inode, file.inode.data());
         // The kernel may keep a page locked until the reply to this write.
         let _changing = (!file.direct || write.from_mapping).then(|| ChangeGuard::new(inode));
-        let start = (
-            self.clock.monotonic(),
-            data.page_reads.load(Ordering::Relaxed),
-        );
+        let start = (self.clock.monotonic(), inode.page_fills().reads);
         let turn = data.unadmitted.lock().await;
         if data.buffer.lock().is_lost() {
             self.flusher.write_out(inode).await;
@@ -291,11 +288,12 @@ impl DataWriter {
             return Err(Errno::EBADF.into());
         }
         let lock = file.inode.with_row(|row| row.object_lock());
-        if lock.legal_hold()
+        let is_locked = lock.legal_hold()
             || lock
                 .until
-                .is_some_and(|it| it.wall_ms > self.clock.wall_ms())
-        {
+                .is_some_and(|it| it.wall_ms > self.clock.wall_ms());
+        // In an object store, the write makes a new version.
+        if is_locked && !file.inode.is_in_object_store() {
             // The file was locked while it was open. The OM would refuse only the commit.
             return Err(Errno::EPERM.into());
         }

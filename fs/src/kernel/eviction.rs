@@ -2,6 +2,7 @@
 //! mount asks it to forget those that were used least recently.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ozone_common::clock::Clock;
 use ozone_common::metric;
@@ -11,13 +12,19 @@ use tokio::sync::watch;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::snapshot_inodes::SnapshotInodes;
 use crate::kernel::invalidator::Invalidator;
+use crate::session::sessions::Sessions;
 use crate::settings::{Settings, TICK};
+
+/// Pacing: the time between two sweeps of the numbers of directories in object stores, while there are so many.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+const MIN_SWEPT: usize = 50_000;
 
 /// Keeps the inodes of the live tree and of snapshots within their common limit.
 pub(crate) struct Evictor {
     cached_inodes: usize,
     inodes: Arc<InodeTable>,
     snapshots: Arc<SnapshotInodes>,
+    sessions: Arc<Sessions>,
     invalidator: Arc<Invalidator>,
     clock: Arc<dyn Clock>,
 }
@@ -27,6 +34,7 @@ impl Evictor {
         settings: &Settings,
         inodes: &Arc<InodeTable>,
         snapshots: &Arc<SnapshotInodes>,
+        sessions: &Arc<Sessions>,
         invalidator: &Arc<Invalidator>,
         clock: &Arc<dyn Clock>,
     ) -> Arc<Self> {
@@ -34,6 +42,7 @@ impl Evictor {
             cached_inodes: settings.cached_inodes,
             inodes: inodes.clone(),
             snapshots: snapshots.clone(),
+            sessions: sessions.clone(),
             invalidator: invalidator.clone(),
             clock: clock.clone(),
         })
@@ -42,10 +51,16 @@ impl Evictor {
     /// While the inodes exceed their limit, evicts down to three quarters of that. Runs until `stop`.
     pub(crate) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
         let (limit, mut last_pass) = (self.cached_inodes, 0);
+        let mut swept = self.clock.monotonic();
         loop {
             tokio::select! {
                 () = self.clock.sleep(TICK) => {}
                 _ = stop.changed() => return,
+            }
+            if self.clock.monotonic() >= swept + SWEEP_INTERVAL {
+                swept = self.clock.monotonic();
+                let this = self.clone();
+                let _ = supervisor::spawn_blocking(move || this.sweep_directories()).await;
             }
             let cached = self.inodes.len() + self.snapshots.len();
             let inserts = self.inodes.inserts() + self.snapshots.inserts();
@@ -58,6 +73,20 @@ impl Evictor {
                 // The task fails only by a panic, which fails the mount.
                 let _ = supervisor::spawn_blocking(move || this.evict(limit / 4 * 3)).await;
             }
+        }
+    }
+
+    /// Blocks.
+    fn sweep_directories(&self) {
+        if let Some(known) = self
+            .sessions
+            .namespace()
+            .directories()
+            .filter(|it| it.count() >= MIN_SWEPT)
+        {
+            let mut cached = self.inodes.directories();
+            cached.extend(self.snapshots.object_ids());
+            known.sweep(&cached);
         }
     }
 

@@ -246,6 +246,7 @@ impl LockManager {
             bucket_id: file.bucket.unwrap_or_default(),
             object_id: file.id,
             locks: locks.to_vec(),
+            file: self.location_of(file),
         };
         match self
             .sessions

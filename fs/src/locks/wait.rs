@@ -14,6 +14,16 @@ use crate::wire::{FileLock, LockOutcome, LockQuery, LockResponse, QueryLockReque
 const LOCAL_WAIT: Duration = Duration::from_secs(1);
 
 impl LockManager {
+    /// Returns the location by which the OM checks the rights on an object.
+    pub(super) fn location_of(&self, file: &LockedFile<'_>) -> Option<crate::wire::InodeRef> {
+        Some(
+            self.inodes
+                .peek(file.id)
+                .filter(|it| it.is_in_object_store())?
+                .reference(),
+        )
+    }
+
     /// Returns a conflicting lock on any mount. Waits for releases in flight, and for the return of a delegation.
     pub(super) async fn find_conflict(
         &self,
@@ -116,6 +126,7 @@ impl LockManager {
                 object_id: file.id,
                 lock: Some(lock),
                 query: query.into(),
+                file: self.location_of(file),
             };
             match self.sessions.namespace().query_lock(request).await {
                 Err(ClientError::SessionExpired) if !*self.stop.borrow() => {}

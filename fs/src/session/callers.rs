@@ -59,6 +59,13 @@ impl Callers {
             .unwrap_or(self)
     }
 
+    /// Returns the known directories, if `dir` is in an object store.
+    pub(crate) fn prefixes(&self, dir: &crate::wire::DirRef) -> Option<&ozone_client::Directories> {
+        self.namespace
+            .directories()
+            .filter(|_| dir.is_object_store())
+    }
+
     /// Returns the user name of `uid`.
     pub(crate) async fn name(&self, uid: u32) -> String {
         if let Some(cached) = self.names.get(&uid) {

@@ -44,7 +44,20 @@ impl Eviction {
         }
         self.dirty.drain_admitted();
         for file in Vec::from_iter(self.dirty.files()) {
-            self.lose_buffer(&file);
+            if file.data().buffer.lock().lose() {
+                self.record_loss(&file);
+            }
+        }
+        for file in self.dirty.drafts() {
+            let began = file
+                .data()
+                .draft
+                .lock()
+                .as_ref()
+                .map(|draft| draft.failures);
+            if began == Some(file.failure_count()) {
+                self.record_loss(&file);
+            }
         }
         for id in self.locks.lose() {
             if let Some(file) = self.inodes.peek(id) {
@@ -53,12 +66,10 @@ impl Eviction {
         }
     }
 
-    fn lose_buffer(&self, file: &Inode) {
-        if file.data().buffer.lock().lose() {
-            tracing::error!(inode = file.id, name = ?file.reference().name, "written data has ended with the session and is lost");
-            self.losses.record();
-            file.record_failure(Errno::EIO.into());
-            file.record_eviction();
-        }
+    fn record_loss(&self, file: &Inode) {
+        tracing::error!(inode = file.id, name = ?file.reference().name, "written data has ended with the session and is lost");
+        self.losses.record();
+        file.record_failure(Errno::EIO.into());
+        file.record_eviction();
     }
 }

@@ -15,15 +15,13 @@ use crate::kernel::Stale;
 use crate::kernel::entries::LookupReply;
 use crate::kernel::invalidator::locked_pages::MAX_BLOCKED;
 use crate::locks::OpenFile;
-use crate::vfs::router::leads_to_objects;
+
 use crate::wire::Change;
 
 async fn revoke(it: &Fixture, object_id: u64, name: &'static str) {
     let Fixture { base, metadata, .. } = it;
     let revoker = Revoker::new(
         &base.settings,
-        leads_to_objects,
-        &base.objects,
         &base.leases,
         &base.inodes,
         &metadata.invalidator,

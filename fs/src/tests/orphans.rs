@@ -11,7 +11,7 @@ async fn orphans_that_overflow_during_a_create_are_released_by_an_announcement()
     let (queue, due) = OrphanQueue::new();
     let create = base.releases.begin_create();
     (1000..).take(2 * CAPACITY).for_each(|id| queue.push(id));
-    let releaser = OrphanReleaser::new(&base.inodes, &base.objects, &base.sessions, &base.releases);
+    let releaser = OrphanReleaser::new(&base.inodes, &base.sessions, &base.releases);
     let mut running = Box::pin(releaser.run(due, base.stop.subscribe()));
     let sent = || {
         (

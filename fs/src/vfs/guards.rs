@@ -157,11 +157,8 @@ impl Vfs {
 
     /// Returns the key of a live inode if each name of it has a lease. That of a directory ends with a slash.
     fn leased_key(&self, resource: &Resource, mut ino: u64) -> Option<Vec<u8>> {
-        match resource {
-            _ if resource.is_in_snapshots() => return None,
-            Resource::Object(at) => return Some(at.path.clone().into()),
-            Resource::Prefix(at) => return Some(at.prefix().into()),
-            Resource::File(_) | Resource::Directory(_) => {}
+        if resource.is_in_snapshots() {
+            return None;
         }
         let mut key = Vec::new();
         for _ in 0..MAX_DEPTH {

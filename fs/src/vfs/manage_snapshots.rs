@@ -1,13 +1,38 @@
-//! mkdir and rmdir in the `.snapshot` directory of a bucket, for both layouts.
+//! mkdir and rmdir in the `.snapshot` directory of a bucket.
 
 use nix::errno::Errno;
-use ozone_client::objects::NewSnapshot;
+use ozone_client::objects::{BucketName, NewSnapshot};
 
+use crate::cache::inode::Inode;
+use crate::cache::inode::table::InodeTable;
 use crate::errno::Result;
 use crate::host::caller::Caller;
-use crate::objects::Bucket;
 use crate::session::callers::Callers;
 use crate::wire::InodeKind;
+
+/// The names of a bucket.
+pub(super) struct Bucket {
+    volume: String,
+    name: String,
+}
+
+impl Bucket {
+    /// Returns the bucket whose root is this live inode.
+    pub(super) fn of(root: &Inode, inodes: &InodeTable) -> Result<Self> {
+        let name = |inode: &Inode| String::from_utf8_lossy(&inode.reference().name).into_owned();
+        Ok(Self {
+            volume: name(&*inodes.get(root.children().volume_id)?),
+            name: name(root),
+        })
+    }
+
+    fn full_name(&self) -> BucketName<'_> {
+        BucketName {
+            volume: &self.volume,
+            bucket: &self.name,
+        }
+    }
+}
 
 /// Takes a snapshot. The request has no session, so the OM recalls the delegations of this mount too.
 pub(super) async fn create(

@@ -23,7 +23,7 @@ mod live;
 mod locks;
 mod manage_snapshots;
 mod nodes;
-mod object;
+
 mod resource;
 mod root;
 pub(crate) mod router;
@@ -59,7 +59,7 @@ use crate::kernel::overlay::Overlays;
 use crate::kernel::pending_replies::PendingReplies;
 use crate::kernel::{KernelCache, NodeMask};
 use crate::locks::LockManager;
-use crate::objects::Objects;
+
 use crate::profile::Profiler;
 use crate::session::callers::Callers;
 use crate::session::sessions::Sessions;
@@ -67,7 +67,7 @@ use crate::session::timeouts::Timeouts;
 use crate::settings::Settings;
 use crate::vfs::live::assembly::live_tree;
 use crate::vfs::live::open::Opener;
-use crate::vfs::router::{Trees, leads_to_objects};
+use crate::vfs::router::Trees;
 use crate::vfs::stale_retries::StaleRetries;
 use crate::vfs::sync::Syncer;
 use crate::write_back::approvals::Approvals;
@@ -89,7 +89,7 @@ pub(crate) struct Vfs {
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
     handles: Arc<HandleTable>,
-    objects: Arc<Objects>,
+
     snapshot_inodes: Arc<SnapshotInodes>,
     sessions: Arc<Sessions>,
     callers: Arc<Callers>,
@@ -123,15 +123,14 @@ impl Vfs {
         let metadata = Metadata::new(&base);
         let data = DataPath::new(&base, &metadata);
         let lock_manager = lock_manager(&base, &metadata, &data);
-        spawn_tasks(
-            &base,
-            &metadata,
-            &data,
-            &lock_manager,
-            due,
-            leads_to_objects,
+        spawn_tasks(&base, &metadata, &data, &lock_manager, due);
+        let syncer = Syncer::new(
+            &base.queue,
+            &base.timeouts,
+            &base.losses,
+            &data.flusher,
+            &data.publisher,
         );
-        let syncer = Syncer::new(&base.queue, &base.timeouts, &base.losses, &data.flusher);
         let opener = Opener::new(
             &base.inodes,
             &base.handles,
@@ -143,9 +142,9 @@ impl Vfs {
             &metadata.local_opens,
             &data.flusher,
         );
-        let live = live_tree(&base, &metadata, &data, &lock_manager, &opener);
+        let live = live_tree(&base, &metadata, &data, &lock_manager, &opener, mask);
         Ok(Arc::new(Self {
-            trees: Trees::new(&base, &metadata, live, mask),
+            trees: Trees::new(&base, live),
             root: AtomicU64::new(ROOT),
             mask,
             stale_retries: Arc::default(),
@@ -155,7 +154,7 @@ impl Vfs {
             leases: base.leases,
             inodes: base.inodes,
             handles: base.handles,
-            objects: base.objects,
+
             snapshot_inodes: base.snapshot_inodes,
             sessions: base.sessions,
             callers: base.callers,
@@ -188,9 +187,7 @@ impl Vfs {
 
     /// Whether any file or directory is open.
     pub(crate) fn has_handles(&self) -> bool {
-        self.handles.has_handles()
-            || self.objects.has_handles()
-            || self.snapshot_inodes.has_handles()
+        self.handles.has_handles() || self.snapshot_inodes.has_handles()
     }
 
     /// Connects the kernel's cache after mounting.

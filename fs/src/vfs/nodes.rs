@@ -208,7 +208,7 @@ impl Vfs {
             }
             return Ok(opened);
         }
-        // Also for objects and snapshots. Through a cached handle, even a synchronous direct read takes background slots.
+        // Also for snapshots. Through a cached handle, even a synchronous direct read takes background slots.
         opened.direct |= self.handles.is_direct_requested(flags);
         if self.kernel_view(ino, KernelView::take_overtaken) == Some(true)
             && let Some(inode) = self.inodes.peek(ino)

@@ -6,12 +6,11 @@ use nix::libc;
 use crate::cache::inode::Inode;
 use crate::errno::Result;
 use crate::host::caller::Caller;
-use crate::objects::ObjectPath;
+
 use crate::session::callers::Callers;
 use crate::wire::check_access_request::Target;
 use crate::wire::{
-    CheckAccessRequest, CheckedRight, DirRef, GuardedCall, InodeRef, KeyRef, LookupRequest,
-    ReadDirRequest,
+    CheckAccessRequest, CheckedRight, DirRef, GuardedCall, InodeRef, LookupRequest, ReadDirRequest,
 };
 
 /// No entry has this name, so a right on it depends only on its directory.
@@ -21,9 +20,6 @@ pub(super) const ANY_NAME: &[u8] = b".";
 pub(super) enum Resource {
     File(InodeRef),
     Directory(DirRef),
-    Object(ObjectPath),
-    /// A directory in an object store.
-    Prefix(ObjectPath),
 }
 
 impl Resource {
@@ -68,15 +64,11 @@ impl Resource {
         match self {
             Self::File(file) => file.dir.unwrap_or_default(),
             Self::Directory(dir) => *dir,
-            Self::Object(path) | Self::Prefix(path) => path.bucket.root,
         }
     }
 
     pub(super) fn is_in_snapshots(&self) -> bool {
-        match self {
-            Self::File(_) | Self::Directory(_) => self.directory().snapshot != 0,
-            Self::Object(path) | Self::Prefix(path) => path.is_in_snapshots(),
-        }
+        self.directory().snapshot != 0
     }
 
     /// Returns the check for a read, a listing or a write of this resource, or of its new entry `name`.
@@ -101,7 +93,7 @@ impl Resource {
 
     /// Returns the right that one bit of access(2) stands for. `name` is the entry of a directory that it concerns.
     fn need(&self, bit: i32, name: &[u8]) -> (CheckedRight, Target) {
-        use CheckedRight::{Create, List, Put, Read, Stat, Write};
+        use CheckedRight::{Create, List, Read, Stat, Write};
         match (self, bit) {
             (Self::File(file), libc::W_OK) => (Write, Target::Inode(file.clone())),
             (Self::File(file), _) => (Read, Target::Inode(file.clone())),
@@ -114,15 +106,6 @@ impl Resource {
             }
             (Self::Directory(dir), libc::W_OK) => (Create, entry(*dir, name)),
             (Self::Directory(dir), _) => (Stat, entry(*dir, name)),
-            (Self::Object(path), libc::W_OK) => (Put, key(path, path.path.clone())),
-            (Self::Object(path), _) => (Read, key(path, path.path.clone())),
-            (Self::Prefix(path), libc::R_OK) => (List, key(path, path.prefix())),
-            (Self::Prefix(path), libc::W_OK) => (
-                Put,
-                key(path, path.child(&String::from_utf8_lossy(name)).path),
-            ),
-            // Nothing in an object store but its bucket can refuse a search.
-            (Self::Prefix(path), _) => (Stat, entry(path.bucket.root, name)),
         }
     }
 }
@@ -132,13 +115,5 @@ fn entry(dir: DirRef, name: &[u8]) -> Target {
         dir: Some(dir),
         name: Bytes::copy_from_slice(name),
         ..Default::default()
-    })
-}
-
-fn key(path: &ObjectPath, key: String) -> Target {
-    Target::Key(KeyRef {
-        volume: path.bucket.volume.clone(),
-        bucket: path.bucket.name.clone(),
-        key,
     })
 }

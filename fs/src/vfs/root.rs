@@ -52,9 +52,7 @@ impl Vfs {
                 dir = above.pop().unwrap_or(ROOT);
                 continue;
             }
-            if !names.iter().any(|name| name == "..") {
-                dir = self.above_root(dir)?;
-            }
+
             let LookupReply::Inode(found) =
                 Box::pin(self.lookup(&caller, dir, name.as_bytes())).await?
             else {

@@ -9,23 +9,20 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use nix::errno::Errno;
 
-use crate::assembly::{Base, Metadata};
+use crate::assembly::Base;
 use crate::cache::alias::KernelView;
 use crate::cache::attr::AttrReply;
 use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
-use crate::cache::numbers::{
-    OBJECT_HANDLES, OBJECT_INODES, SNAPSHOT_HANDLES, SNAPSHOT_INODES, SNAPSHOTS,
-};
+use crate::cache::numbers::{SNAPSHOT_HANDLES, SNAPSHOT_INODES, SNAPSHOTS};
 use crate::cache::snapshot_inodes::slot_bits;
 use crate::cache::write_buffer::request::Write;
 use crate::data::write::AdmittedWrite;
 use crate::disk_cache::STATUS_XATTR;
 use crate::errno::Result;
 use crate::host::caller::Caller;
-use crate::kernel::NodeMask;
+
 use crate::kernel::entries::LookupReply;
-use crate::objects::directory::ObjectDirectory;
 use crate::vfs::Vfs;
 use crate::vfs::arguments::{
     Changes, FileRange, Name, NewNode, Target, check_name, leads_to_snapshots,
@@ -33,7 +30,6 @@ use crate::vfs::arguments::{
 use crate::vfs::listing::Sink;
 use crate::vfs::live::LiveTree;
 use crate::vfs::live::attributes::xattr::visible_names;
-use crate::vfs::object::ObjectTree;
 use crate::vfs::resource::Resource;
 use crate::vfs::snapshot::SnapshotTree;
 use crate::vfs::tree::Tree;
@@ -47,13 +43,11 @@ const MIN_SHARED_COPY: u64 = 1 << 20;
 pub(crate) enum TreeKind {
     Live,
     Snapshots,
-    Objects,
 }
 
 impl TreeKind {
     pub(crate) fn of_inode(ino: u64) -> Self {
         match ino {
-            _ if ino & OBJECT_INODES != 0 => Self::Objects,
             SNAPSHOT_INODES.. => Self::Snapshots,
             _ => Self::Live,
         }
@@ -61,8 +55,8 @@ impl TreeKind {
 
     fn of_handle(handle: u64) -> Self {
         match handle {
-            ..OBJECT_HANDLES => Self::Live,
-            OBJECT_HANDLES..SNAPSHOT_HANDLES => Self::Objects,
+            ..SNAPSHOT_HANDLES => Self::Live,
+
             SNAPSHOT_HANDLES.. => Self::Snapshots,
         }
     }
@@ -72,18 +66,16 @@ impl TreeKind {
 enum Directory {
     Live(Arc<Inode>),
     Snapshots(u64),
-    Objects(ObjectDirectory),
 }
 
 /// One tree of each kind.
 pub(super) struct Trees {
     live: LiveTree,
     snapshots: SnapshotTree,
-    objects: ObjectTree,
 }
 
 impl Trees {
-    pub(super) fn new(base: &Base, metadata: &Metadata, live: LiveTree, mask: NodeMask) -> Self {
+    pub(super) fn new(base: &Base, live: LiveTree) -> Self {
         Self {
             live,
             snapshots: SnapshotTree::new(
@@ -94,21 +86,6 @@ impl Trees {
                 &base.sessions,
                 &base.callers,
                 &base.queue,
-            ),
-            objects: ObjectTree::new(
-                &base.settings,
-                mask,
-                &base.leases,
-                &base.inodes,
-                &base.positions,
-                &base.sessions,
-                &base.callers,
-                &base.losses,
-                &base.releases,
-                &base.objects,
-                &metadata.requests,
-                &metadata.upload_quotas,
-                &base.clock,
             ),
         }
     }
@@ -126,7 +103,6 @@ macro_rules! route {
         match $value {
             $enum::Live $(($dir))? => { let $tree = &$vfs.trees.live; $call }
             $enum::Snapshots $(($dir))? => { let $tree = &$vfs.trees.snapshots; $call }
-            $enum::Objects $(($dir))? => { let $tree = &$vfs.trees.objects; $call }
         }
     };
 }
@@ -136,42 +112,23 @@ pub(crate) fn is_persistent(ino: u64) -> bool {
     TreeKind::of_inode(ino) == TreeKind::Live
 }
 
-/// Whether a live inode is the root of an object-store bucket, whose entries are objects.
-pub(crate) fn leads_to_objects(inode: &Inode) -> bool {
-    inode.is_directory() && inode.children().is_object_store()
-}
-
 /// If the `root` of a mount is in a snapshot, returns the bits that turn the mount's numbers into the live ones.
 pub(super) fn snapshot_bits(root: u64) -> Option<u64> {
     slot_bits(root).filter(|_| TreeKind::of_inode(root) == TreeKind::Snapshots)
 }
 
 impl Vfs {
-    /// Returns the directory to use in place of `ino` if the mount's root lies below it.
-    pub(super) fn above_root(&self, ino: u64) -> Result<u64> {
-        match TreeKind::of_inode(ino) {
-            TreeKind::Objects => self.trees.objects.with_live_numbers(ino),
-            TreeKind::Live | TreeKind::Snapshots => Ok(ino),
-        }
-    }
-
     /// Whether the mount's root is in a snapshot.
     pub(crate) fn shows_one_snapshot(&self) -> bool {
         let root = self.nodes().root;
-        snapshot_bits(root).is_some() || self.trees.objects.is_in_mounted_snapshot(root)
+        snapshot_bits(root).is_some()
     }
 
     fn directory(&self, ino: u64) -> Result<Directory> {
         Ok(match TreeKind::of_inode(ino) {
             TreeKind::Snapshots => Directory::Snapshots(ino),
-            TreeKind::Objects => Directory::Objects(self.trees.objects.directory(ino)?),
-            TreeKind::Live => {
-                let inode = self.inodes.get(ino)?;
-                match leads_to_objects(&inode) {
-                    true => Directory::Objects(self.trees.objects.enter(&inode)?),
-                    false => Directory::Live(inode),
-                }
-            }
+
+            TreeKind::Live => Directory::Live(self.inodes.get(ino)?),
         })
     }
 
@@ -207,7 +164,7 @@ impl Vfs {
         Ok(LookupReply::Inode(attrs))
     }
 
-    /// Creates a hard link. Fails with EPERM if either side is in an object store, else with EROFS if in a snapshot.
+    /// Creates a hard link. Fails with EROFS if either side is in a snapshot.
     pub(crate) async fn link(
         &self,
         caller: &Caller,
@@ -221,9 +178,7 @@ impl Vfs {
             .await?;
         let dir = match (TreeKind::of_inode(ino), self.directory(parent)) {
             (TreeKind::Live, Ok(dir @ Directory::Live(_))) => dir,
-            (TreeKind::Objects, _) | (_, Ok(Directory::Objects(_))) => {
-                return Err(Errno::EPERM.into());
-            }
+
             (_, Err(error)) => return Err(error),
             (TreeKind::Live, Ok(Directory::Snapshots(_))) => {
                 return self.inodes.get(ino).and(Err(Errno::EROFS.into()));
@@ -235,7 +190,7 @@ impl Vfs {
             .await)
     }
 
-    /// Renames atomically. Fails with EXDEV into or out of an object store, else with EROFS if a snapshot is involved.
+    /// Renames atomically. Fails with EROFS if a snapshot is involved.
     pub(crate) async fn rename(
         &self,
         caller: &Caller,
@@ -256,14 +211,6 @@ impl Vfs {
                 let (tree, from, to) = (&self.trees.live, (old, from.name), (new, to.name));
                 tree.rename(caller, from, to, target, whiteout).await
             }
-            (Directory::Objects(old), Directory::Objects(new)) => {
-                // The rename of an unpublished object sends no request.
-                self.confirm(caller, GuardedCall::Write, to.parent, Some(to.name))
-                    .await?;
-                let (tree, from, to) = (&self.trees.objects, (old, from.name), (new, to.name));
-                tree.rename(caller, from, to, target, whiteout).await
-            }
-            (Directory::Objects(_), _) | (_, Directory::Objects(_)) => Err(Errno::EXDEV.into()),
             (Directory::Snapshots(_), _) | (_, Directory::Snapshots(_)) => Err(Errno::EROFS.into()),
         }
     }
@@ -301,11 +248,7 @@ impl Vfs {
                 .await?;
         }
         let dir = self.directory(parent)?;
-        if let Directory::Objects(_) = dir {
-            // The OM sees an object only when it is closed.
-            self.authorize(caller, parent, nix::libc::W_OK, name)
-                .await?;
-        }
+
         route!(self, dir, |tree, dir| {
             tree.create(caller, dir, name, node, flags).await
         })
@@ -434,18 +377,10 @@ impl Vfs {
         route!(self, kind, |tree| tree.statfs_dir(ino))
     }
 
-    /// Returns the resource on which the OM checks rights. The root of an object store has keys, not entries.
+    /// Returns the resource on which the OM checks rights.
     pub(super) fn resource(&self, ino: u64) -> Result<Resource> {
         let kind = TreeKind::of_inode(ino);
-        match (
-            route!(self, kind, |tree| tree.resource(ino))?,
-            self.directory(ino),
-        ) {
-            (Resource::Directory(_), Ok(Directory::Objects(root))) => {
-                Ok(Resource::Prefix(root.location()))
-            }
-            (resource, _) => Ok(resource),
-        }
+        route!(self, kind, |tree| tree.resource(ino))
     }
 
     /// Updates the [alias](crate::cache::alias) state of an inode. Returns `None` if it has none.
@@ -493,7 +428,7 @@ impl Vfs {
     pub(crate) fn admit_write(&self, write: Write) -> Result<Option<AdmittedWrite<'_>>> {
         match TreeKind::of_handle(write.handle) {
             TreeKind::Live => self.writer.admit_write(write),
-            TreeKind::Snapshots | TreeKind::Objects => Ok(None),
+            TreeKind::Snapshots => Ok(None),
         }
     }
 
@@ -515,7 +450,7 @@ impl Vfs {
     }
 
     /// Shares the extents of the file `handle` from `offset` on with the range `to`, and returns the number of bytes. After
-    /// EOPNOTSUPP the kernel copies the data, as an upload to an object store needs for its digest.
+    /// EOPNOTSUPP the kernel copies the data.
     pub(crate) async fn copy_range(
         &self,
         caller: &Caller,
@@ -587,34 +522,5 @@ impl Vfs {
     pub(crate) fn release_dir(&self, handle: u64) {
         let kind = TreeKind::of_handle(handle);
         route!(self, kind, |tree| tree.release_dir(handle))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::objects::tests::location;
-
-    fn is_object(ino: u64) -> bool {
-        TreeKind::of_inode(ino) == TreeKind::Objects
-    }
-
-    #[test]
-    fn a_directory_inode_number_derives_from_its_path() {
-        let dir = location("a/b");
-        assert_eq!(
-            dir.directory_ino(),
-            location("a").child("b").directory_ino()
-        );
-        assert_ne!(dir.directory_ino(), location("a/c").directory_ino());
-        assert_eq!(location("").directory_ino(), 3, "the bucket itself");
-        for ino in [
-            dir.directory_ino(),
-            dir.file_ino(9),
-            location(".snapshot/first/a").file_ino(9),
-        ] {
-            assert!(is_object(ino) && ino < 1 << 63, "{ino:x}");
-        }
-        assert!(!is_object(1 << 47 | 9), "a bucket root is a live inode");
     }
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use nix::errno::Errno;
 
 use crate::data::flush::Flusher;
+use crate::data::publish::Publisher;
 use crate::errno::Result;
 use crate::session::losses::Losses;
 use crate::session::timeouts::Timeouts;
@@ -21,6 +22,7 @@ pub(crate) struct Syncer {
     timeouts: Arc<Timeouts>,
     losses: Arc<Losses>,
     flusher: Arc<Flusher>,
+    publisher: Arc<Publisher>,
 }
 
 impl Syncer {
@@ -29,6 +31,7 @@ impl Syncer {
         timeouts: &Arc<Timeouts>,
         losses: &Arc<Losses>,
         flusher: &Arc<Flusher>,
+        publisher: &Arc<Publisher>,
     ) -> Arc<Self> {
         Arc::new(Self {
             losses_before: OnceLock::default(),
@@ -37,6 +40,7 @@ impl Syncer {
             timeouts: timeouts.clone(),
             losses: losses.clone(),
             flusher: flusher.clone(),
+            publisher: publisher.clone(),
         })
     }
 
@@ -70,6 +74,7 @@ impl Syncer {
 
     async fn commit_all(&self) -> Result<()> {
         self.flusher.flush_all().await;
-        self.queue.drain().await
+        let published = self.publisher.publish_all().await;
+        self.queue.drain().await.and(published)
     }
 }

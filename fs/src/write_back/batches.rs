@@ -276,6 +276,16 @@ impl BatchSender {
         if let Some(kept) = part.removed().filter(|removed| removed.needs_release()) {
             self.releases.push(kept.id);
         }
+        if let Some(dir) = part
+            .removed()
+            .filter(|it| outcome.is_ok() && it.is_in_object_store() && it.is_directory())
+        {
+            self.queue.end_delegation(dir.id);
+            self.sessions
+                .namespace()
+                .directories()
+                .inspect(|known| known.remove(dir.id));
+        }
         for EntryName { dir, name } in &part.entries {
             dir.names().lock().complete_queued(name);
         }
@@ -307,7 +317,8 @@ impl BatchSender {
                 inode.record_eviction();
             }
             // A closed file has no handle left to report the loss.
-            if part.is_commit()
+            if part.saves_data()
+                && part.entries.is_empty()
                 && !inode.is_open()
                 && let Some(dir) = self.inodes.peek(inode.parent().parent_id)
             {

@@ -41,13 +41,6 @@ impl QuotaModes {
         })
     }
 
-    /// Asks for the mode of an object store, unless it is known.
-    pub(crate) async fn learn_bucket(&self, root: DirRef) {
-        if self.quotas.mode(root.bucket_id).is_none() && self.leases.alive() {
-            Box::pin(self.ask(root, None)).await;
-        }
-    }
-
     /// Completes the account of an inode. Without an answer, calls go to the OM.
     pub(crate) async fn learn(&self, inode: &Inode) {
         let account = inode.quota_account();

@@ -133,6 +133,11 @@ impl WriteBackQueue {
         self.state.lock().delegations.rows.remove(&file).is_some()
     }
 
+    /// Drops the delegation of a directory whose removal from an object store has ended it.
+    pub(crate) fn end_delegation(&self, dir: u64) {
+        self.state.lock().delegations.directories.remove(&dir);
+    }
+
     /// Whether changes in the directory may be buffered.
     pub(crate) fn is_delegated(&self, dir: u64) -> bool {
         let state = self.state.lock();

@@ -99,7 +99,7 @@ impl Part {
     pub(crate) fn saves_data(&self) -> bool {
         matches!(
             self.change.change,
-            Some(Change::Commit(_) | Change::Link(_) | Change::Rename(_))
+            Some(Change::Commit(_) | Change::Link(_) | Change::Rename(_) | Change::Publish(_))
         )
     }
 
@@ -107,7 +107,7 @@ impl Part {
     pub(crate) fn is_unsafe_after_loss(&self) -> bool {
         let names = matches!(
             self.change.change,
-            Some(Change::Link(_) | Change::Rename(_))
+            Some(Change::Link(_) | Change::Rename(_) | Change::Publish(_))
         );
         self.removed().is_some() || (names && self.inode.failure_count() > 0)
     }
@@ -137,6 +137,7 @@ fn variable_bytes(change: &Change) -> usize {
         Change::Unlink(r) => r.name.len(),
         Change::Rename(r) => r.from_name.len() + r.to_name.len(),
         Change::Link(r) => r.name.len(),
+        Change::Publish(r) => r.md5.len(),
     }
 }
 

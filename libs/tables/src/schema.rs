@@ -6,7 +6,7 @@ use ozone_proto::encryption::NamedKey;
 use ozone_proto::epoch::{EpochRow, TenuresRow};
 use ozone_proto::namespace::{
     AssignmentRow, BackfillRow, BlockRefRow, BlockRow, BucketLocksRow, BucketRow, BucketRules,
-    ClockRow, ConversionRow, DelegationToken, DeletedRow, ExtentSegment, FileLocksRow,
+    ClockRow, ConversionRow, DelegationToken, DeletedRow, DraftRow, ExtentSegment, FileLocksRow,
     FragmentedRow, FreedBlockRow, GarbageTotals, InodeRef, InodeRow, LocationRow, MultipartRow,
     OpenBlockRow, OpenKeyRow, OrphanRow, OwnerUsage, PackQueueRow, PartRow, RetryCacheClientRow,
     RetryCacheRow, S3SecretRow, SessionRow, SnapshotRow, TrimRow, UnconvertedRow, VolumeRow,
@@ -77,7 +77,7 @@ pub const LOCATION: Table<LocationKey, InodeRef> = Table::new("locationTable");
 pub const FILE: Table<ChildKey, InodeRow> = Table::new("fileTable");
 /// The keys of object-store buckets.
 pub const KEY: Table<ObjectKey, InodeRow> = Table::new("keyTable");
-/// Inodes with several names. In object-store buckets: noncurrent versions and delete markers.
+/// Inodes with several names. In object-store buckets: noncurrent versions, delete markers and drafts.
 pub const INODE: Table<InodeKey, InodeRow> = Table::new("inodeTable");
 /// The names of the inodes in [`INODE`].
 pub const LINK: Table<LinkKey, ()> = Table::new("linkTable");
@@ -131,6 +131,8 @@ pub const UNCONVERTED: Table<UnconvertedKey, UnconvertedRow> = Table::queue(PACK
 pub const UNCONVERTED_DUE: Table<UnconvertedDueKey, ()> = Table::queue(PACKING_QUEUE.name());
 /// Buckets whose files are being assigned a new redundancy.
 pub const ASSIGNMENT: Table<AssignmentKey, AssignmentRow> = Table::queue(PACKING_QUEUE.name());
+/// The names of the drafts in [`INODE`], and of emptied directories. Most rows last for moments.
+pub const DRAFT: Table<DraftKey, DraftRow> = Table::queue(PACKING_QUEUE.name());
 /// The state of conversion in each bucket.
 pub const CONVERSION: Table<ConversionKey, ConversionRow> = Table::new(META.name);
 

@@ -33,7 +33,7 @@ impl Right {
     fn name(self, exists: bool) -> &'static str {
         match self {
             Self::Name | Self::Stat | Self::Enter | Self::Read | Self::Lock => "READ",
-            Self::List | Self::ListFirst => "LIST",
+            Self::List => "LIST",
             Self::Create => "CREATE",
             Self::Put if !exists => "CREATE",
             Self::Write | Self::Put => "WRITE",
@@ -50,7 +50,7 @@ impl Right {
             (Self::Name | Self::Stat | Self::Enter | Self::Lock | Self::Own, _) => return None,
             (Self::Action(action), _) => action,
             (Self::List, Depth::Root | Depth::Volume) => "listallmybuckets",
-            (Self::List | Self::ListFirst, _) | (Self::Read, Depth::Bucket) => "listbucket",
+            (Self::List, _) | (Self::Read, Depth::Bucket) => "listbucket",
             (Self::Create, Depth::Bucket) => "createbucket",
             (Self::Delete, Depth::Bucket) => "deletebucket",
             (Self::ReadAcl, Depth::Bucket) => "getbucketacl",
@@ -408,7 +408,7 @@ impl Principal {
             Right::Read => has(READ),
             Right::Lock => has(READ | WRITE),
             Right::Write => has(WRITE),
-            Right::List | Right::ListFirst => {
+            Right::List => {
                 has(LIST)
                     || (target.follows_parent
                         && shared(upwards(), |dir| dir.rights_of(caller) & LIST != 0))

@@ -31,8 +31,8 @@ use self::decision::Ground;
 use self::place::{BUCKET, Place};
 pub(crate) use self::views::{AsOf, Remembered, Visible};
 use crate::access::rights::{NeedVisitor, Right};
-use crate::error::{OmError, Result, unless_refused};
-use crate::state::namespace::markers;
+use crate::error::{OmError, Result};
+
 use crate::state::principal::Principal;
 use crate::state::target::Target;
 use crate::state::{namespace, snapshots};
@@ -113,21 +113,7 @@ impl Principal {
             ),
             target => target,
         };
-        let right = match right {
-            Right::ListFirst => {
-                let found =
-                    unless_refused(Place::find(&rows, Right::Stat, target, self))?.flatten();
-                let is_marker = found.is_some_and(|it| {
-                    it.flat_root.is_some()
-                        && it.version.is_none()
-                        && it
-                            .target
-                            .is_some_and(|row| markers::is_directory(it.key.as_bytes(), &row))
-                });
-                if is_marker { Right::Stat } else { Right::List }
-            }
-            other => other,
-        };
+
         if right == Right::Name && self.subtree.is_none() {
             return Ok(Filter::default());
         }
@@ -143,7 +129,7 @@ impl Principal {
             .decide(right, action, &place)
             .or_else(|refusal| self.ground_of_any_user(right, &place).ok_or(refusal))?;
         let is_recursive = right == Right::List
-            && (place.flat_root.is_some()
+            && (matches!(target, Target::Listing(page) if place.flat_root.is_some() && page.prefix.is_none())
                 || matches!(target, Target::Key(..) | Target::BucketMetadata(..)));
         let mut listing = None;
         if is_recursive && ground != Ground::Authority {

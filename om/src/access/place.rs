@@ -93,6 +93,12 @@ impl Place {
             Target::Key(volume, bucket, key) | Target::Upload(volume, bucket, key) => {
                 let mut place = Self::of_key(rows, (volume, bucket), key, right == Right::List)?;
                 let key = version::split(key).0;
+                if right == Right::Put && place.target.is_none() {
+                    // The new key would replace the draft.
+                    let root = namespace::root_of(rows, volume, bucket)?;
+                    place.target =
+                        namespace::drafts::at(rows, &root, key.as_bytes())?.map(|it| it.row);
+                }
                 // Most operations ignore the slash. Only the gateway is trusted to create nothing but a directory with it.
                 let is_directory = place
                     .target
@@ -111,7 +117,12 @@ impl Place {
                 Self::of_entry(rows, namespace::dir_of(dir)?, name)?
             }
             Target::Listing(page) => {
-                Self::of_directory(rows, namespace::dir_of(page.dir.as_ref())?)?
+                let dir = namespace::dir_of(page.dir.as_ref())?;
+                let mut place = Self::of_directory(rows, dir)?;
+                if dir.is_object_store() {
+                    place.key = text(page.prefix());
+                }
+                place
             }
             Target::Blocks(dir) => Self::of_directory(rows, &bucket_root(namespace::dir_of(dir)?))?,
             Target::Inode(inode) => {
@@ -382,7 +393,7 @@ impl Place {
                 Self::in_directory(rows, dir, b"", None)
             }
             Level::Bucket { .. } => {
-                let found = namespace::child(rows, dir, name)?;
+                let found = namespace::entry(rows, dir, name)?;
                 Self::in_directory(rows, dir, name, found.map(|found| found.row))
             }
         }
@@ -414,7 +425,8 @@ impl Place {
             Slot::Bucket { volume, bucket } => {
                 return Self::bucket_entry(rows, namespace::volume(rows, volume)?, bucket);
             }
-            Slot::Key { name, .. } => (dir.bucket().root(), name.clone()),
+            Slot::Draft(_) => (dir.bucket().root(), found.row.draft_key.to_vec()),
+            Slot::Key { name, .. } | Slot::Prefix(name) => (dir.bucket().root(), name.clone()),
             Slot::Version(_) => (
                 dir.bucket().root(),
                 found.row.noncurrent_key().ok_or_else(stale)?.to_vec(),

@@ -1,6 +1,5 @@
 //! The rights that a request can need.
 
-use ozone_proto::om::KeyArgs;
 use ozone_security::identity::Role;
 
 use crate::state::target::Target;
@@ -16,8 +15,7 @@ pub(crate) enum Right {
     Enter,
     Read,
     List,
-    /// To list the first key with a prefix, as the lookup of a mount does. The marker of a directory needs only `Stat`.
-    ListFirst,
+
     Lock,
     Write,
     Create,
@@ -47,16 +45,6 @@ pub(crate) enum Mounts {
     None,
     Writable,
     All,
-}
-
-impl Mounts {
-    /// For a change of a key. No system call sets a lock or a native ACL with it, or deletes a whole tree.
-    pub(crate) fn changing(key: &KeyArgs) -> Self {
-        match key.lock.is_some() || !key.acls.is_empty() || key.recursive() {
-            true => Self::None,
-            false => Self::Writable,
-        }
-    }
 }
 
 /// The callers that may make a request. [`crate::request::authorize::authorize`] enforces all but [`Access::Right`].

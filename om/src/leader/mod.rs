@@ -192,7 +192,7 @@ impl Leader {
     pub async fn child(&self, dir: Option<DirRef>, name: Vec<u8>) -> Result<Option<u64>> {
         let dir = *namespace::dir_of(dir.as_ref())?;
         let found = self.read_cached(move |rows| {
-            let found = namespace::child(rows, &dir, &name)?;
+            let found = namespace::entry(rows, &dir, &name)?;
             Ok(found.map(|found| InodeRef::of(dir, &name, &found.row)))
         });
         Ok(self.await_create(found.await?).await)
@@ -201,7 +201,7 @@ impl Leader {
     /// Returns the object id in `found`, once the open of the inode's creator is registered.
     pub(crate) async fn await_create(&self, found: Option<InodeRef>) -> Option<u64> {
         let found = found?;
-        let entry = (found.dir?.parent_id, found.name);
+        let entry = entry_name(&found.dir?, &found.name);
         self.pending_creates.wait_applied(&entry).await;
         Some(found.object_id)
     }
@@ -279,4 +279,10 @@ impl Leader {
         held.dedup();
         held
     }
+}
+
+/// Returns the entry `name` of `dir`, as a notice names it.
+pub(crate) fn entry_name(dir: &DirRef, name: &bytes::Bytes) -> EntryName {
+    let (dir, last) = ozone_model::prefixes::entry_of(dir, name);
+    (dir.parent_id, name.slice_ref(last))
 }

@@ -9,6 +9,7 @@ mod clock;
 mod compaction;
 mod copy;
 pub mod credentials;
+pub(crate) mod draft;
 pub(crate) mod encryption;
 pub(crate) mod epoch;
 pub mod inode;
@@ -98,6 +99,9 @@ registry! {
         Rename => Rename,
         RenameKeyRequest => RenameKeyResponse,
         RenamePrefix => RenamePrefix,
+        Publish => Publish,
+        DiscardDraft => DiscardDraft,
+        KeepForDownloads => KeepForDownloads,
         RenameSnapshotRequest => RenameSnapshotResponse,
         RenewDelegationToken => RenewDelegationToken,
         RepairQuota => RepairQuota,

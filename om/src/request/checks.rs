@@ -10,6 +10,7 @@ use crate::leader::Leader;
 use crate::ops::operation::{Operation, RowBound, WriteOperation};
 use crate::request::targets::{self, ByName, RequestTargets};
 use crate::state::message::client_predates;
+use crate::state::target::Target;
 
 /// Maximum number of items in one command. Each touches a few rows, and a thousand take milliseconds.
 const MAX_CHANGES: usize = 20_000;
@@ -59,6 +60,26 @@ pub(crate) fn check_release(request: &OmRequest) -> Result<()> {
         request.version()
     );
     Err(OmError::refused(Status::NotSupportedOperation, message))
+}
+
+/// Refuses a mount's change in an object store, before the layout has drafts.
+pub(super) fn check_outside_object_stores(body: &Body) -> Result<()> {
+    let mut is_inside = false;
+    body.targets(&mut |target| {
+        let dir = match target {
+            Target::Entry(dir, _) | Target::EntryInBucket(dir, _) => dir.copied(),
+            Target::Inode(inode) => inode.and_then(|it| it.dir),
+            _ => None,
+        };
+        is_inside |= dir.is_some_and(|dir| dir.is_object_store());
+    });
+    if is_inside {
+        return Err(OmError::refused(
+            Status::ReadOnly,
+            "mounts change object stores only after the upgrade is finalized: finalize it, or write by S3",
+        ));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use ozone_common::caller::NOBODY;
 use ozone_common::checksum::crc32c;
 use ozone_kv::{Raw, Verifier};
+use ozone_model::prefixes::is_directory_id;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{Change, SnapshotRow};
 use ozone_proto::om::om_request::Body;
@@ -227,6 +228,10 @@ fn command_context(request: &OmRequest, index: u64) -> CommandContext {
         is_internal: context.is_none(),
         session: session_of(request),
         skip_holes: false,
+        has_revoked: index == TRIAL_INDEX
+            || request
+                .leader_context
+                .is_some_and(|it| it.revoked_digest.is_some()),
     }
 }
 
@@ -312,9 +317,9 @@ impl StateMachine for OmState {
 
 /// The leases that `changes` contradict, sorted. Objects from the id `first_new` on are new, and have no leases.
 pub(crate) fn contradicted(changes: &[Change], first_new: u64) -> Vec<Change> {
-    let old = changes
-        .iter()
-        .filter(|change| ObjectId(change.object_id).sequence() < first_new);
+    let old = changes.iter().filter(|change| {
+        is_directory_id(change.object_id) || ObjectId(change.object_id).sequence() < first_new
+    });
     let keys: BTreeSet<_> = old.map(|c| (c.object_id, c.name.clone())).collect();
     let change = |(object_id, name)| Change {
         object_id,

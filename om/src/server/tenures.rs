@@ -25,6 +25,7 @@ use crate::store::storage_dirs::StorageDirs;
 use crate::workers::assignment::Assigner;
 use crate::workers::clock::ClockTicker;
 use crate::workers::compaction::worker::{Compactor, Settings};
+use crate::workers::drafts::DraftCleanup;
 use crate::workers::inline_packing::worker::InlinePacker;
 use crate::workers::lifecycle::LifecycleWorker;
 use crate::workers::recount::Recount;
@@ -169,6 +170,7 @@ impl Tenures {
             runner: runner.clone(),
             interval: duration("ozone.snapshot.deleting.service.interval")?,
         });
+        workers.spawn(DraftCleanup::new(runner.clone()));
         workers.spawn(OpenKeyCleanup {
             runner: runner.clone(),
             interval: duration("ozone.om.open.key.cleanup.service.interval")?,

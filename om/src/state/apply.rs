@@ -76,6 +76,8 @@ pub struct CommandContext {
     pub session: u64,
     /// Skips hole punching, so that the cost of a trial apply does not depend on the size of the holes.
     pub skip_holes: bool,
+    /// Whether the leader revokes leases for the command. If not, no session but the caller's caches what it changes.
+    pub has_revoked: bool,
 }
 
 impl CommandContext {
@@ -105,6 +107,7 @@ impl CommandContext {
     ) -> Result<(T, Vec<Change>)> {
         let mut apply = self.begin(rows);
         let response = operation(&mut apply)?;
+        namespace::prefixes::notices::settle(&mut apply)?;
         mirror::guard(&apply)?;
         object_lock::guard::settle(&mut apply)?;
         usage::settle(&mut apply)?;
@@ -334,6 +337,8 @@ impl Apply<'_> {
             | Slot::Volume(_)
             | Slot::Bucket { .. }
             | Slot::Version(_)
+            | Slot::Draft(_)
+            | Slot::Prefix(_)
             | Slot::Orphan(_) => {}
         }
         let row = InodeRow {
@@ -362,7 +367,12 @@ impl Apply<'_> {
             }
             Slot::Directory(key) => self.put(tables::DIRECTORY, key, &row),
             Slot::File(key) => self.put(tables::FILE, key, &row),
-            Slot::Inode(key) | Slot::Version(key) => self.put(tables::INODE, key, &row),
+            Slot::Prefix(_) => {
+                return Err(refuse::invalid("a directory of an object store has no row"));
+            }
+            Slot::Inode(key) | Slot::Version(key) | Slot::Draft(key) => {
+                self.put(tables::INODE, key, &row)
+            }
             Slot::Key { dir, name } => {
                 let key = bucket_layout::of(dir).row_key(self, dir, name)?;
                 key.put(&mut self.rows, &row);

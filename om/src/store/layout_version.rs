@@ -56,6 +56,8 @@ pub enum Feature {
     BlockedCustomerKeys,
     /// The Java client writes keys in buckets of either layout.
     JavaKeys,
+    /// Mounts change object stores as they change filesystem buckets: through drafts and the directories of prefixes.
+    Drafts,
 }
 
 impl Feature {
@@ -64,15 +66,14 @@ impl Feature {
         LayoutVersion(match self {
             Self::Arrivals
             | Self::BlockedCustomerKeys
+            | Self::Drafts
             | Self::Eviction
             | Self::GuardedClock
             | Self::JavaKeys
+            | Self::KeyUsers
+            | Self::MarkerModes
             | Self::OpaqueEtags
             | Self::ReferenceChecks
-            | Self::RootSquash
-            | Self::MarkerModes
-            | Self::KeyUsers
-            | Self::OpaqueEtags
             | Self::RootSquash => 17,
         })
     }

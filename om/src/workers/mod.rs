@@ -6,6 +6,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod clock;
 pub mod compaction;
 pub(crate) mod defrag;
+pub(crate) mod drafts;
 mod expired_rows;
 pub mod inline_packing;
 pub(crate) mod lifecycle;

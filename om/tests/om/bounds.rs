@@ -288,6 +288,7 @@ fn listings_of_large_entries_have_bounded_replies() {
     let (mut after, mut names) = (Bytes::new(), 0);
     loop {
         let request = ReadDirRequest {
+            prefix: None,
             dir: Some(root),
             after: after.clone(),
             limit: 0,

@@ -30,6 +30,7 @@ fn set(om: &mut Om, session: u64, object_id: u64, count: u64) -> LockOutcome {
     outcome(
         om,
         Body::SetLocks(SetLocksRequest {
+            file: None,
             session,
             bucket_id: 7,
             object_id,

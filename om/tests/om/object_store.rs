@@ -600,6 +600,7 @@ fn a_prefix_is_renamed_whole_or_not_at_all() {
         ("a/", "b/", true, Status::Ok),
     ] {
         let request = RenamePrefixRequest {
+            session: 0,
             root: Some(root),
             from: from.into(),
             to: to.into(),

@@ -39,8 +39,9 @@ use crate::workload::Workloads;
 
 /// The simulated time during which faults start.
 const FAULT_TIME: Duration = Duration::from_secs(8);
-/// The simulated time after which a phase counts as stuck.
-const PHASE_LIMIT: Duration = Duration::from_secs(120);
+/// The simulated time after which a phase counts as stuck. On the narrowest links, the largest object needs over two minutes
+/// to reach three datanodes.
+const PHASE_LIMIT: Duration = Duration::from_secs(300);
 
 /// A runtime without I/O waits only for timers and wakes, which the kernel simulates.
 fn runtime() -> Runtime {

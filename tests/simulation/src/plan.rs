@@ -48,6 +48,8 @@ choices!(Feature {
     EagerJobs: 80,
     /// Blocks and containers fill up.
     SmallContainers: 50,
+    /// The bucket of the mounts is an object store.
+    MountedObjects: 30,
 });
 
 choices!(Fault {

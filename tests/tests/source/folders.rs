@@ -111,7 +111,6 @@ const FS: &[&str] = &[
     "coherence",
     "locks",
     "data",
-    "objects",
     "write_back",
     "kernel",
     "session",

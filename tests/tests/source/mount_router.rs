@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 const ROUTER: &str = "vfs/router.rs";
 /// Identifiers that classify a number or a directory.
-const CLASSIFIERS: &[&str] = &["TreeKind", "is_object_store"];
+const CLASSIFIERS: &[&str] = &["TreeKind"];
 /// Suffixes of the router's constants for ranges of numbers. A tree may use them only to build its numbers.
 const RANGES: &[&str] = &["_INODES", "_HANDLES"];
 /// Operators that test a number against a range.

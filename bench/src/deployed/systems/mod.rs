@@ -19,6 +19,8 @@ use crate::error::{BenchError, Result};
 pub(super) const WORK: &str = "s3v/work";
 /// A directory with a quota. It has a bucket of its own, so that it cannot affect other rows.
 pub(super) const LIMITED: &str = "s3v/quota/limited";
+/// A bucket with the layout that S3 creates.
+pub(super) const OBJECTS: &str = "s3v/flat";
 
 /// A column of the table.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,6 +62,7 @@ impl Kind {
             Group::DiskCache | Group::FullLinks => self == Self::Ozone,
             Group::S3Neighbour
             | Group::Quota
+            | Group::ObjectStore
             | Group::Existing
             | Group::EightMounts
             | Group::Shared

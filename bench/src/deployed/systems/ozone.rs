@@ -8,7 +8,7 @@ use std::process::Command;
 use ozone_tests::s3::S3;
 use ozone_tests::{http, metrics, site};
 
-use super::{LIMITED, SECRET, System, USER, WORK, s3_at};
+use super::{LIMITED, OBJECTS, SECRET, System, USER, WORK, s3_at};
 use crate::deployed::site::{GATEWAY, Hosts, Mount, STORAGE, Server};
 use crate::error::{BenchError, Result};
 
@@ -52,6 +52,7 @@ impl<'a> Ozone<'a> {
             "sh volume create s3v",
             &format!("sh bucket create --layout fso {WORK}"),
             "sh bucket create --layout fso s3v/quota",
+            &format!("sh bucket create --layout obs {OBJECTS}"),
             &format!("fs -mkdir ofs://oms/{LIMITED}"),
             &format!("sh key setquota {LIMITED} --space-quota 100GB --namespace-quota 10000000"),
             &format!("s3 setsecret -s {SECRET}"),

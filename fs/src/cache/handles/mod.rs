@@ -1,6 +1,7 @@
 //! The table of open files and directories.
 
 pub(crate) mod open;
+pub(crate) mod owners;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -29,6 +30,8 @@ pub(crate) struct FileHandle {
     pub(crate) failures_closed: AtomicU64,
     /// The file's count of evictions at the open.
     pub(crate) evictions: u32,
+    /// Set if the handle has created or may change a file of an object store.
+    pub(crate) owners: std::sync::OnceLock<Arc<owners::Owners>>,
 }
 
 impl FileHandle {

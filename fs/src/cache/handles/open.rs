@@ -60,6 +60,8 @@ struct Sharing {
     uses_page_cache: bool,
     /// The reads of another handle must fail, but the kernel would serve them from cached pages.
     has_evicted_handle: bool,
+    /// The close of a process that has written publishes the file, and only direct writes identify that process.
+    is_object: bool,
 }
 
 /// Whether a new handle bypasses the page cache (docs/adr/0006). Only then are its reads independent of the kernel's
@@ -72,8 +74,12 @@ fn is_direct(flags: i32, sharing: Sharing, support: Support) -> bool {
     let streams = is_write_only(flags)
         && flags & (libc::O_SYNC | libc::O_DSYNC) == 0
         && !sharing.uses_page_cache;
-    let is_better =
-        sharing.has_other_writer || sharing.has_evicted_handle || appends || follows || streams;
+    let is_better = sharing.has_other_writer
+        || sharing.has_evicted_handle
+        || (sharing.is_object && is_writable(flags))
+        || appends
+        || follows
+        || streams;
     support.is_requested(flags) || (is_better && support.keeps_mappings(flags))
 }
 
@@ -122,6 +128,7 @@ impl HandleTable {
             is_size_uncertain: size_stale || empty || grows || inode.recently_resized(),
             uses_page_cache: inode.uses_page_cache(),
             has_evicted_handle: inode.has_evicted_handle(),
+            is_object: inode.is_in_object_store(),
         };
         let direct = is_direct(flags, sharing, self.support());
         inode.add_handle(direct);
@@ -142,6 +149,7 @@ impl HandleTable {
             failures_seen: AtomicU64::new(failures),
             failures_closed: AtomicU64::new(failures),
             evictions: inode.eviction_count(),
+            owners: Default::default(),
         };
         Opened {
             handle: self.add_file(handle),

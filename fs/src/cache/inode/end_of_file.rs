@@ -15,6 +15,14 @@ pub(crate) struct SeenSize {
     pub(super) resized: Option<Duration>,
 }
 
+/// Counts the calls that may fill pages of a file.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Fills {
+    /// Starts and ends of reads.
+    pub(crate) reads: u64,
+    pub(super) writes: u64,
+}
+
 /// The end of one file in the kernel's page cache. Times are monotonic.
 #[derive(Debug, Default)]
 pub(crate) struct EndOfFile {
@@ -22,6 +30,9 @@ pub(crate) struct EndOfFile {
     pub(crate) padding: Option<(u64, Duration)>,
     /// When a read for the page cache last began or ended, unless all pages were dropped since.
     pub(crate) last_read: Option<Duration>,
+    pub(super) fills: Fills,
+    /// Their count at the start of the last finished invalidation of all pages.
+    dropped_fills: Option<Fills>,
     /// Requests that arrive before this time may be older than an invalidation.
     pub(crate) suspect_until: Duration,
     /// No invalidation begins before this time.
@@ -82,6 +93,24 @@ impl EndOfFile {
     pub(crate) fn pages_dropped(&mut self, began: Duration) {
         self.padding.take_if(|(_, arrived)| *arrived <= began);
         self.last_read.take_if(|read| *read < began);
+    }
+
+    /// Like [`Self::pages_dropped`], for an invalidation that a notice has caused, at the count `fills`.
+    pub(crate) fn fills_dropped(&mut self, began: Duration, fills: Fills) {
+        self.pages_dropped(began);
+        // Until that is set, no notice may be skipped.
+        if self.was_invalidated {
+            self.dropped_fills = self.dropped_fills.max(Some(fills));
+        }
+    }
+
+    pub(super) fn has_no_pages(&self) -> bool {
+        self.dropped_fills == Some(self.fills)
+    }
+
+    pub(super) fn note_read(&mut self, now: Duration) {
+        self.fills.reads += 1;
+        self.last_read = Some(now);
     }
 
     /// Whether a read may have filled a page after the kernel made a request that arrived at `arrived`.

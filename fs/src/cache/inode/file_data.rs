@@ -2,13 +2,15 @@
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use ozone_client::{FileReader, FileWriter};
 use parking_lot::Mutex;
 
+use crate::cache::handles::owners::Owners;
 use crate::cache::inode::Version;
+use crate::cache::inode::draft::Draft;
 use crate::cache::inode::end_of_file::EndOfFile;
 use crate::cache::inode::write_delegation::Delegation;
 use crate::cache::write_buffer::WriteBuffer;
@@ -22,8 +24,7 @@ pub(crate) struct FileData {
     pub(crate) end: Mutex<EndOfFile>,
     /// Keeps a truncation on this mount apart from `Invalidator::raise_size`, which could undo it in the kernel.
     pub(crate) kernel_size: tokio::sync::Mutex<()>,
-    /// Counts the starts and ends of reads for the page cache.
-    pub(crate) page_reads: AtomicU64,
+
     /// Locked while a system call changes the size at the OM. Holds the last such call.
     pub(crate) resize: tokio::sync::Mutex<Option<AnsweredCall>>,
     /// The right to buffer writes.
@@ -42,6 +43,12 @@ pub(crate) struct FileData {
     pub(crate) may_commit_late: AtomicBool,
     /// Whether a program has called fsync on the file.
     pub(crate) was_synced: AtomicBool,
+    /// In an object store: the unpublished changes.
+    pub(crate) draft: Mutex<Option<Box<Draft>>>,
+    /// Each change shares this lock, and a publication holds it alone.
+    pub(crate) publishing: tokio::sync::RwLock<()>,
+    /// The owners of the handles that may change such a file.
+    pub(crate) editors: Mutex<Vec<Arc<Owners>>>,
     /// Reads committed data. Created by the first read.
     pub(crate) reader: Mutex<Option<Reader>>,
 }

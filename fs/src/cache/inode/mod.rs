@@ -1,6 +1,7 @@
 //! A cached inode of the live tree: its location, its row, and its buffered data.
 
 pub(crate) mod change_guard;
+pub(crate) mod draft;
 pub(crate) mod end_of_file;
 mod failures;
 pub(crate) mod file_data;
@@ -135,9 +136,7 @@ struct InodeState {
     /// The largest size that the kernel may still have after truncations by other clients.
     size_before_shrink: u64,
     likely_kernel_size: u64,
-    /// Counts the calls that may fill pages, and their number at the start of the last finished invalidation of all pages.
-    page_fills: u64,
-    dropped_fills: Option<u64>,
+
     /// The lease generation under which the row is cached; 0 for none.
     leased: u64,
     /// Epoch of the last invalidation. Replies to earlier requests grant no lease.
@@ -203,8 +202,7 @@ impl Inode {
             old_pages_until: Duration::ZERO,
             size_before_shrink: 0,
             likely_kernel_size: 0,
-            page_fills: 0,
-            dropped_fills: None,
+
             leased: 0,
             invalidated_at: 0,
             queued_changes: 0,
@@ -275,6 +273,11 @@ impl Inode {
     /// Whether new blocks must be encrypted. The row of a buffered file does not tell.
     pub(crate) fn encrypts(&self, namespace: &Namespace) -> bool {
         self.with_row(|row| row.encryption.is_some()) || namespace.encrypts(self.parent())
+    }
+
+    /// Whether the inode is a file or a directory below the root of an object store.
+    pub(crate) fn is_in_object_store(&self) -> bool {
+        self.parent().is_object_store()
     }
 
     pub(crate) fn is_directory(&self) -> bool {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use crate::cache::inode::Inode;
-use crate::cache::inode::end_of_file::SeenSize;
+use crate::cache::inode::end_of_file::{Fills, SeenSize};
 use crate::cache::leases::RequestEpoch;
 
 /// Assumption: invalidations can make the kernel discard a file's new size for this long.
@@ -35,26 +35,22 @@ impl Inode {
         self.set_cached(None);
     }
 
-    /// Records a read for the page cache. A direct handle makes them for its mappings.
-    pub(crate) fn note_page_read(&self) {
+    /// Records the start or the end of a read for the page cache. A direct handle makes them for its mappings.
+    pub(crate) fn note_page_read(&self, now: Duration) {
+        self.data().end.lock().note_read(now);
         let mut state = self.state.lock();
         state.uses_page_cache |= state.handles > 0;
-        state.page_fills += 1;
     }
 
     /// Records that a write or a notification puts data into the page cache.
     pub(crate) fn note_page_write(&self) {
-        self.state.lock().page_fills += 1;
+        self.data().end.lock().fills.writes += 1;
     }
 
-    pub(crate) fn page_fills(&self) -> u64 {
-        self.state.lock().page_fills
-    }
-
-    /// Records the end of an invalidation of all pages, which began at the count `fills`.
-    pub(crate) fn note_pages_dropped(&self, fills: u64) {
-        let mut state = self.state.lock();
-        state.dropped_fills = state.dropped_fills.max(Some(fills));
+    pub(crate) fn page_fills(&self) -> Fills {
+        self.data_if_any()
+            .map(|data| data.end.lock().fills)
+            .unwrap_or_default()
     }
 
     /// Whether the file is open, and the kernel certainly has none of its pages. An invalidation would then only do harm.
@@ -63,8 +59,10 @@ impl Inode {
     /// the size recalls that write, whose commit sends B a notice. After an invalidation, B's kernel would discard the reply
     /// and seek to the old end.
     pub(crate) fn has_no_pages(&self) -> bool {
-        let state = self.state.lock();
-        state.handles > 0 && state.dropped_fills == Some(state.page_fills)
+        self.is_open()
+            && self
+                .data_if_any()
+                .is_some_and(|data| data.end.lock().has_no_pages())
     }
 
     /// Records a write to a file that other clients write as well.

@@ -21,9 +21,7 @@ use prost::Message;
 use self::slots::{Slot, Slots};
 use crate::cache::attr::Attr;
 use crate::cache::listing::cursor::Cursor;
-use crate::cache::numbers::{
-    OBJECT_INODES, SNAPSHOT_HANDLES, SNAPSHOT_INODES, next_handle, snapshots_mode,
-};
+use crate::cache::numbers::{SNAPSHOT_HANDLES, SNAPSHOT_INODES, next_handle, snapshots_mode};
 use crate::errno::{FsError, Result};
 use crate::wire::{self, DirRef, InodeKind, InodeRef, InodeRow};
 
@@ -32,7 +30,7 @@ const SLOT_SHIFT: u32 = SNAPSHOT_INODES.ilog2();
 /// The slot of all `.snapshot` directories.
 const SNAPSHOT_DIR_SLOT: u64 = 1;
 /// The first bit above the slot. Higher bits belong to other trees.
-const SLOT_END: u32 = OBJECT_INODES.ilog2();
+const SLOT_END: u32 = 62;
 
 /// Separates the paths that lead to one directory of a snapshot, because the kernel allows a directory only one parent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -266,6 +264,11 @@ impl SnapshotInodes {
 
     pub(crate) fn len(&self) -> usize {
         self.nodes.len()
+    }
+
+    /// Returns the object ids of all cached inodes.
+    pub(crate) fn object_ids(&self) -> Vec<u64> {
+        self.nodes.iter().map(|it| it.children.parent_id).collect()
     }
 
     /// Returns the number of lookups that were ever counted.

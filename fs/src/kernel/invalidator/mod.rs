@@ -19,6 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 
 use crate::cache::inode::Inode;
+use crate::cache::inode::end_of_file::Fills;
 use crate::cache::inode::table::InodeTable;
 use crate::kernel::invalidator::locked_pages::{LockedPages, MAX_BLOCKED};
 use crate::kernel::{KernelCache, Stale};
@@ -236,13 +237,8 @@ impl Invalidator {
     }
 }
 
-fn pages_dropped(file: &Inode, began: Duration, fills: u64) {
+fn pages_dropped(file: &Inode, began: Duration, fills: Fills) {
     if let Some(data) = file.data_if_any() {
-        data.end.lock().pages_dropped(began);
-        // Until that is set, no notice may be skipped.
-        let was_invalidated = data.end.lock().was_invalidated;
-        if was_invalidated {
-            file.note_pages_dropped(fills);
-        }
+        data.end.lock().fills_dropped(began, fills);
     }
 }

@@ -8,7 +8,7 @@ use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+
 use std::task::Poll;
 use std::time::Duration;
 
@@ -62,9 +62,7 @@ impl Invalidator {
         self.before_invalidation(inode).await;
         let stale = vec![vec![Stale::Bytes(inode.id, bytes)]];
         // An invalidation in the background would make the kernel discard a new size that the next call requests.
-        if !inode.recently_resized()
-            && inode.data().page_reads.load(Ordering::Relaxed) == page_reads
-        {
+        if !inode.recently_resized() && inode.page_fills().reads == page_reads {
             self.distrust_pages(inode, self.spawn_invalidation(stale));
         } else if let Invalidation::Running(rest) = self
             .invalidate_within(stale, &[], LOCKED_PAGE_TIMEOUT)

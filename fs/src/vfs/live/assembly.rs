@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use super::editors::Editors;
 use crate::assembly::{Base, DataPath, Metadata};
+use crate::kernel::NodeMask;
 use crate::locks::LockManager;
 use crate::vfs::live::LiveTree;
 use crate::vfs::live::attributes::Attributes;
@@ -20,6 +22,7 @@ pub(crate) fn live_tree(
     data: &DataPath,
     lock_manager: &Arc<LockManager>,
     opener: &Arc<Opener>,
+    mask: NodeMask,
 ) -> LiveTree {
     let lookups = Lookups::new(
         &base.settings,
@@ -114,5 +117,7 @@ pub(crate) fn live_tree(
         &io,
         &creator,
         &remover,
+        &data.publisher,
+        Editors::new(mask, &base.handles, &data.publisher, opener, &attributes),
     )
 }

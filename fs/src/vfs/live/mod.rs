@@ -1,4 +1,4 @@
-//! The live tree: the root, volumes, buckets, and the current content of filesystem buckets.
+//! The live tree: the root, volumes, buckets, and the current content of buckets.
 //!
 //! Each group of system calls is a component in its own module.
 
@@ -6,12 +6,15 @@ pub(crate) mod assembly;
 pub(crate) mod attributes;
 pub(super) mod create;
 mod dir;
+mod editors;
 mod io;
 mod lookup;
 pub(crate) mod open;
 mod remove;
 
 use std::sync::Arc;
+
+use nix::libc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -21,8 +24,10 @@ use crate::cache::attr::AttrReply;
 use crate::cache::handles::HandleTable;
 use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
+use crate::cache::inode::draft::Edit;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::write_buffer::request::Write;
+use crate::data::publish::Publisher;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::LookupReply;
@@ -31,12 +36,14 @@ use crate::vfs::listing::Sink;
 use crate::vfs::live::attributes::Attributes;
 use crate::vfs::live::create::Creator;
 use crate::vfs::live::dir::Directories;
+use crate::vfs::live::editors::Editors;
 use crate::vfs::live::io::FileIo;
 use crate::vfs::live::lookup::Lookups;
 use crate::vfs::live::open::Opener;
 use crate::vfs::live::remove::Remover;
 use crate::vfs::resource::Resource;
 use crate::vfs::tree::Tree;
+use crate::wire::InodeKind;
 use crate::wire::{DirRef, InodeRef, XAttr};
 
 /// Passes each call to the component that serves it.
@@ -50,6 +57,8 @@ pub(crate) struct LiveTree {
     io: Arc<FileIo>,
     creator: Arc<Creator>,
     remover: Arc<Remover>,
+    publisher: Arc<Publisher>,
+    editors: Editors,
 }
 
 impl LiveTree {
@@ -64,6 +73,8 @@ impl LiveTree {
         io: &Arc<FileIo>,
         creator: &Arc<Creator>,
         remover: &Arc<Remover>,
+        publisher: &Arc<Publisher>,
+        editors: Editors,
     ) -> Self {
         Self {
             inodes: inodes.clone(),
@@ -75,6 +86,8 @@ impl LiveTree {
             io: io.clone(),
             creator: creator.clone(),
             remover: remover.clone(),
+            publisher: publisher.clone(),
+            editors,
         }
     }
 }
@@ -87,7 +100,11 @@ impl LiveTree {
         from: (InodeRef, u64),
         to: FileRange,
     ) -> Result<u64> {
-        self.io.copy_range(caller, from, to).await
+        self.editors
+            .edit((caller, None), to.handle, Edit::Other, || {
+                self.io.copy_range(caller, from, to)
+            })
+            .await
     }
 }
 
@@ -134,7 +151,9 @@ impl Tree for LiveTree {
 
     async fn open(&self, caller: &Caller, ino: u64, flags: i32) -> Result<Opened> {
         self.attributes.record_access(caller, ino, flags).await;
-        self.opener.open(caller, ino, flags).await
+        let opened = self.opener.open(caller, ino, flags).await?;
+        self.editors.opened(caller, opened.handle, false).await?;
+        Ok(opened)
     }
 
     async fn pin_file(&self, caller: &Caller, ino: u64) -> Result<Option<BoxFuture<'static, ()>>> {
@@ -157,7 +176,7 @@ impl Tree for LiveTree {
     }
 
     async fn release(&self, handle: u64) -> Result<()> {
-        self.opener.release(handle).await
+        self.editors.release(handle).await
     }
 
     fn open_dir(&self, dir: Arc<Inode>) -> Result<u64> {
@@ -207,6 +226,17 @@ impl Tree for LiveTree {
             .handle
             .map(|it| self.handles.usable_file(it))
             .transpose()?;
+        if let Some(object) = changes
+            .size
+            .and_then(|_| self.inodes.peek(ino))
+            .filter(|it| it.is_in_object_store())
+        {
+            return Box::pin(
+                self.editors
+                    .truncate(caller, &object, file.as_deref(), changes),
+            )
+            .await;
+        }
         self.attributes
             .set_attr(caller, ino, file.as_deref(), changes)
             .await
@@ -227,6 +257,16 @@ impl Tree for LiveTree {
         name: &[u8],
         node: NewNode,
     ) -> Result<AttrReply> {
+        if node.kind == InodeKind::File && dir.children().is_object_store() {
+            // The release of its handle publishes the file.
+            let (attrs, opened) =
+                Box::pin(self.create(caller, dir, name, node, libc::O_WRONLY | libc::O_EXCL))
+                    .await?;
+            let released = Box::pin(self.release(opened.handle)).await;
+            return released
+                .map(|()| attrs)
+                .inspect_err(|_| self.forget(attrs.attr.ino, 1));
+        }
         self.creator.create_node(caller, dir, name, node).await
     }
 
@@ -238,7 +278,9 @@ impl Tree for LiveTree {
         node: NewNode,
         flags: i32,
     ) -> Result<(AttrReply, Opened)> {
-        self.creator.create(caller, dir, name, node, flags).await
+        let (attrs, opened) = self.creator.create(caller, dir, name, node, flags).await?;
+        self.editors.opened(caller, opened.handle, true).await?;
+        Ok((attrs, opened))
     }
 
     async fn create_tmpfile(
@@ -277,13 +319,28 @@ impl Tree for LiveTree {
         target: Target,
         whiteout: bool,
     ) -> Result<()> {
+        // The caller expects all clients to find the content under its new name.
+        self.publisher.publish_at(&from.0, from.1).await?;
+        if target == Target::Exchange {
+            self.publisher.publish_at(&to.0, to.1).await?;
+        }
         self.remover
             .rename(caller, from, to, target, whiteout)
             .await
     }
 
     async fn write(&self, caller: &Caller, write: Write, data: Bytes) -> Result<()> {
-        self.io.write(caller, write, data).await
+        let (edit, change) = (Edit::Written(write.offset, &data), || {
+            self.io.write(caller, write, data.clone())
+        });
+        self.editors
+            .edit((caller, write.lock_owner), write.handle, edit, change)
+            .await?;
+        // For cached writes the kernel sends the fsync itself.
+        if write.durable && self.handles.file(write.handle)?.direct {
+            self.fsync(write.handle).await?;
+        }
+        Ok(())
     }
 
     async fn copy_source(&self, handle: u64) -> Result<InodeRef> {
@@ -291,15 +348,31 @@ impl Tree for LiveTree {
     }
 
     async fn fallocate(&self, caller: &Caller, range: FileRange, mode: i32) -> Result<()> {
-        self.io.fallocate(caller, range, mode).await
+        self.editors
+            .edit((caller, None), range.handle, Edit::Other, || {
+                self.io.fallocate(caller, range, mode)
+            })
+            .await
     }
 
-    async fn flush(&self, _: &Caller, handle: u64, _: u64) -> Result<()> {
-        self.io.flush(handle).await
+    async fn flush(&self, caller: &Caller, handle: u64, lock_owner: u64) -> Result<()> {
+        let file = self.handles.file(handle)?;
+        match self.editors.closes(caller, &file, lock_owner).await {
+            None => self.io.flush(handle).await,
+            Some(true) => {
+                self.io.flush(handle).await?;
+                self.publisher.publish(&file.inode).await
+            }
+            // Any child closes inherited descriptors at its exec, and must not wait for a stuck file.
+            Some(false) => Ok(()),
+        }
     }
 
     async fn fsync(&self, handle: u64) -> Result<()> {
-        self.io.fsync(handle).await
+        let file = self.handles.file(handle)?;
+        // First, so that a queued publication shares the batch of the commit.
+        let published = self.publisher.publish(&file.inode).await;
+        self.io.fsync(handle).await.and(published)
     }
 
     async fn fsync_dir(&self, handle: u64) -> Result<()> {

@@ -1,4 +1,4 @@
-//! The snapshot tree: `.snapshot` in a filesystem bucket and everything below it. The content of snapshots is read-only.
+//! The snapshot tree: `.snapshot` in a bucket and everything below it. The content of snapshots is read-only.
 
 mod inner;
 
@@ -21,7 +21,6 @@ use crate::cache::snapshot_inodes::{Node, SnapshotInodes, View};
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::kernel::entries::LookupReply;
-use crate::objects::Bucket;
 use crate::session::callers::Callers;
 use crate::session::sessions::Sessions;
 use crate::settings::Settings;
@@ -30,6 +29,7 @@ use crate::vfs::holes::{self, EXTENTS_PER_REQUEST};
 use crate::vfs::listing::{DirEntry, Sink, emit_dots};
 use crate::vfs::live::attributes::xattr;
 use crate::vfs::manage_snapshots;
+use crate::vfs::manage_snapshots::Bucket;
 use crate::vfs::resource::Resource;
 use crate::vfs::snapshot::inner::Search;
 use crate::vfs::tree::Tree;
@@ -39,7 +39,7 @@ use crate::write_back_queue::WriteBackQueue;
 /// How long the kernel may cache immutable names and attributes.
 const IMMUTABLE_TTL: Duration = Duration::from_secs(3600);
 
-/// The snapshots of all filesystem buckets.
+/// The snapshots of all buckets.
 pub(crate) struct SnapshotTree {
     snapshots: Arc<SnapshotInodes>,
     ttl: Duration,
@@ -285,7 +285,7 @@ impl Tree for SnapshotTree {
     async fn copy_source(&self, handle: u64) -> Result<wire::InodeRef> {
         match self.resource(self.snapshots.handle(handle)?.node.ino)? {
             Resource::File(location) => Ok(location),
-            _ => Err(Errno::EISDIR.into()),
+            Resource::Directory(_) => Err(Errno::EISDIR.into()),
         }
     }
 

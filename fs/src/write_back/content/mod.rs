@@ -156,6 +156,35 @@ impl ContentWriteBack {
         queued.is_some()
     }
 
+    /// Queues the publication of a file that `is_whole`. Returns false if that needs its own request.
+    pub(crate) fn queue_publication(
+        &self,
+        inode: &Arc<Inode>,
+        request: &wire::PublishRequest,
+        is_whole: impl Fn() -> bool,
+    ) -> bool {
+        let queued = self.queue.defer_inode(&self.inodes, inode, |queue| {
+            (!self.sync && is_whole()).then(|| {
+                let change = Change::Publish(wire::PublishRequest {
+                    r#ref: Some(inode.reference()),
+                    ..request.clone()
+                });
+                let mut part = Part::new(
+                    None,
+                    inode.clone(),
+                    change,
+                    self.clock.wall_ns(),
+                    &self.leases,
+                );
+                // It must not follow a commit that was refused.
+                part.change.precondition = Some(wire::Precondition::default());
+                inode.apply_queued_change(|_| ());
+                queue.push(part);
+            })
+        });
+        queued.is_some()
+    }
+
     /// Whether the OM may lack the file's key by the time of a batch. Queued data would then be lost, or hold up all
     /// other buckets, so such a file commits by itself and reports the error.
     fn may_lack_key(&self, inode: &Inode) -> bool {

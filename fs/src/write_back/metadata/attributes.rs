@@ -30,7 +30,9 @@ impl MetadataWriteBack {
         } else {
             !(may_need_privileges(request) && self.callers.is_squashed(caller))
         };
-        if !is_approved {
+        // The directories of an object store may show the rights of its root.
+        let is_shown_below = inode.children().is_object_store() && !inode.is_in_object_store();
+        if !is_approved || is_shown_below {
             return false;
         }
         // In a commit, an mtime of 0 means the current time. Buffered data must therefore precede this change.

@@ -104,7 +104,9 @@ impl MetadataWriteBack {
             request.kind(),
             InodeKind::CharDevice | InodeKind::BlockDevice
         );
-        if is_device && self.callers.is_squashed(caller) {
+        if (is_device && self.callers.is_squashed(caller))
+            || !self.may_name(parent, &request.name, request.kind())
+        {
             return None;
         }
         if let Some(approvals) = &self.approvals
@@ -118,13 +120,30 @@ impl MetadataWriteBack {
             {
                 return None;
             }
-            let object_id = queue.next_id()?;
+            let dir = parent.children();
+            let object_id = match self.callers.prefixes(&dir) {
+                Some(known) if request.kind() == InodeKind::Directory => {
+                    known.reserve(&dir, &request.name)?
+                }
+                _ => queue.next_id()?,
+            };
             let request = CreateRequest {
                 object_id,
                 exclusive: true,
                 ..request.clone()
             };
             Some(self.create_in_memory(queue, (caller, parent), request, opening))
+        })
+    }
+
+    /// Whether the OM will accept `name` for this kind of inode in `dir`. Only an object store has conditions.
+    fn may_name(&self, dir: &Inode, name: &[u8], kind: InodeKind) -> bool {
+        let dir = dir.children();
+        // An approval would be for the name without the slash of its marker.
+        let is_key =
+            kind == InodeKind::File || (kind == InodeKind::Directory && self.approvals.is_none());
+        self.callers.prefixes(&dir).is_none_or(|known| {
+            is_key && std::str::from_utf8(name).is_ok() && known.has_room(&dir, name)
         })
     }
 
@@ -260,7 +279,11 @@ fn new_row(request: &CreateRequest, time_ns: u64) -> InodeRow {
         uid: request.uid,
         gid: request.gid,
         rdev: request.rdev,
-        nlink: if directory { 2 } else { 1 },
+        nlink: if directory && !request.dir.is_some_and(|dir| dir.is_object_store()) {
+            2
+        } else {
+            1
+        },
         size: request.symlink_target.len() as u64,
         symlink_target: request.symlink_target.clone(),
         atime_ns: time_ns,

@@ -48,6 +48,7 @@ impl MetadataWriteBack {
             if inode.is_directory() != request.directory
                 || approved.is_some_and(|id| id != inode.id)
                 || !self.is_removable(&inode)
+                || !self.may_name(parent, &request.name, inode.with_row(|row| row.kind()))
                 || !queue.covers(&self.inodes, &inode)
             {
                 return None;
@@ -105,7 +106,15 @@ impl MetadataWriteBack {
                 || self
                     .quotas
                     .share_scope(source.quota_account(), destination.quota_account());
-            if !may_enter
+            // The OM renames each key of a directory, and may find too many.
+            let moves_keys = directory && to_dir.is_object_store();
+            if moves_keys
+                || !self.may_name(
+                    destination,
+                    &request.to_name,
+                    inode.with_row(|row| row.kind()),
+                )
+                || !may_enter
                 || !replaced.as_ref().is_none_or(may_replace)
                 || (changes_parent && !self.is_outside(destination, inode.id))
             {
@@ -145,7 +154,8 @@ impl MetadataWriteBack {
         parent: &Arc<Inode>,
         request: &LinkRequest,
     ) -> Option<AttrReply> {
-        if self.approvals.is_some() || caller.is_guarded {
+        // In an object store, the link is a copy.
+        if self.approvals.is_some() || caller.is_guarded || inode.is_in_object_store() {
             return None;
         }
         let bucket = parent.children().bucket_id;

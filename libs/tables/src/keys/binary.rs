@@ -59,6 +59,8 @@ binary_keys! {
     /// A bucket whose files are being assigned a new redundancy.
     struct AssignmentKey tag(&9u64.to_be_bytes()) { bucket: BucketId }
 
+    /// A name that only mounts see in an object store.
+    struct DraftKey tag(&10u64.to_be_bytes()) { bucket: BucketId, name: Vec<u8> }
     /// The target of a restore or a clone.
     struct RestoreKey tag(b"#RESTORE/") { bucket: BucketId }
 
@@ -238,6 +240,13 @@ impl VersionKey {
     /// Selects the entries of one key that are older than `time_ms`, the newest first.
     pub fn older_than(bucket: BucketId, name: &[u8], time_ms: u64) -> Keys<Self> {
         Self::with_prefix(bucket, &[name, &[0]].concat()).after(&Self::of(bucket, name, time_ms))
+    }
+}
+
+impl DraftKey {
+    /// The key or prefix `name` in the bucket of `dir`.
+    pub fn of(dir: &DirRef, name: &[u8]) -> Self {
+        Self::new(dir.bucket(), name.to_vec())
     }
 }
 

@@ -5,7 +5,6 @@
 
 use std::ops::Range;
 
-use ozone_proto::ids::BucketId;
 use parking_lot::Mutex;
 
 use super::Grants;
@@ -18,8 +17,7 @@ use super::users::Requester;
 pub struct AccessGuard<'a> {
     pub(super) grants: &'a Grants,
     buckets: Vec<u64>,
-    /// Those of `buckets` that have directories.
-    trees: Vec<u64>,
+
     session: u64,
     meets_mounts: bool,
     covered: Mutex<Covered>,
@@ -71,11 +69,6 @@ impl AccessGuard<'_> {
         &self.buckets
     }
 
-    /// Those of the buckets in which mounts can buffer changes.
-    pub(crate) fn trees(&self) -> &[u64] {
-        &self.trees
-    }
-
     /// Whether a mount uses one of the buckets. If not, [`cover_all`](Self::cover_all) disturbs no client, and is cheaper
     /// than finding the request's footprint.
     pub(crate) fn meets_mounts(&self) -> bool {
@@ -86,7 +79,7 @@ impl AccessGuard<'_> {
     pub(crate) fn meets_delegations(&self) -> bool {
         let table = self.grants.table.lock();
         let has_any = |bucket: &u64| table.foreign_in(*bucket, self.session).next().is_some();
-        self.trees.iter().any(has_any)
+        self.buckets.iter().any(has_any)
     }
 
     /// Makes this a request for a range of a file. Must precede the first recall.
@@ -108,13 +101,13 @@ impl AccessGuard<'_> {
     pub(crate) fn cover(&self, footprint: &Footprint) -> bool {
         let (covered, now) = (&mut *self.covered.lock(), self.grants.clock.monotonic());
         let has_all = |bucket: &u64| covered.footprint.contains(Scope::all(*bucket));
-        let since = if self.trees.iter().all(has_all) {
+        let since = if self.buckets.iter().all(has_all) {
             u64::MAX
         } else {
             covered.since
         };
         let (mut table, mut is_free) = (self.grants.table.lock(), true);
-        let is_inside = |scope: &Scope| self.trees.contains(&scope.bucket);
+        let is_inside = |scope: &Scope| self.buckets.contains(&scope.bucket);
         let mut lagging = Footprint::default();
         for (file, bytes) in footprint.shown.iter().filter(|(it, _)| is_inside(it)) {
             if !bytes.is_empty()
@@ -176,7 +169,7 @@ impl AccessGuard<'_> {
     /// [`recall`](Self::recall) must follow.
     pub(crate) fn cover_all(&self, bytes: &Range<u64>) {
         let mut all = Footprint::default();
-        for bucket in &self.trees {
+        for bucket in &self.buckets {
             all.access(Scope::all(*bucket), bytes);
         }
         self.cover(&all);
@@ -186,7 +179,7 @@ impl AccessGuard<'_> {
     /// ended yet: the request must wait for [`Grants::changed`], and call this again.
     pub(crate) fn recall(&self) -> Vec<(u64, Scope)> {
         let covered = &mut *self.covered.lock();
-        if self.trees.is_empty() || covered.passes {
+        if self.buckets.is_empty() || covered.passes {
             return Vec::new();
         }
         let mut table = self.grants.table.lock();
@@ -213,7 +206,7 @@ impl AccessGuard<'_> {
 
     fn in_the_way(&self, covered: &Covered, table: &Table) -> Vec<(u64, Scope)> {
         let mut found = Vec::new();
-        for bucket in &self.trees {
+        for bucket in &self.buckets {
             let holders = table.inherited_in(*bucket, self.session);
             found.extend(holders.map(|holder| (holder, Scope::all(*bucket))));
         }
@@ -295,14 +288,12 @@ impl Grants {
     /// Like [`enter`](Self::enter), for a read or for buffered changes, which contradict no such lease.
     pub async fn enter_during_grace(&self, buckets: Vec<u64>, session: u64) -> AccessGuard<'_> {
         let meets_mounts = self.users.enter(&buckets, session, |id| self.is_mount(id));
-        let mut trees = buckets.clone();
-        trees.retain(|bucket| !BucketId(*bucket).is_object_store());
+
         let guard = AccessGuard {
             grants: self,
             // After a change of leader, a holder may have sent no request for the bucket yet.
-            meets_mounts: !trees.is_empty() && (meets_mounts || self.is_delegated_in(&trees)),
+            meets_mounts: !buckets.is_empty() && (meets_mounts || self.is_delegated_in(&buckets)),
             buckets,
-            trees,
             session,
             covered: Mutex::default(),
         };

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ozone_model::grants::NO_BYTES;
+use ozone_model::prefixes;
 use ozone_proto::namespace::DirRef;
 
-/// A directory or a file of a filesystem bucket, or all of them.
+/// A directory or a file of a bucket, or all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Scope {
     pub(crate) bucket: u64,
@@ -20,6 +21,16 @@ impl Scope {
 
     pub(crate) fn of(dir: &DirRef) -> Self {
         Self::new(dir.bucket_id, dir.parent_id)
+    }
+
+    /// The directory in which mounts see the entry `name` of `dir`.
+    pub(crate) fn of_entry(dir: &DirRef, name: &[u8]) -> Self {
+        Self::of(&prefixes::entry_of(dir, name).0)
+    }
+
+    /// The directory whose delegation covers the row of `key` in an object store.
+    pub(crate) fn of_key(bucket: u64, key: &[u8]) -> Self {
+        Self::new(bucket, prefixes::directory_id(bucket, key))
     }
 
     pub(crate) fn root(bucket: u64) -> Self {

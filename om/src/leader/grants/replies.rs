@@ -1,6 +1,7 @@
 //! Grants leases on the inodes and names in a reply.
 
 use ozone_model::grants::Caps;
+use ozone_model::prefixes;
 use ozone_proto::namespace::{DirRef, Inode};
 
 use super::{Footprint, Grants, ReadStamp, Scope};
@@ -112,10 +113,20 @@ impl Grants {
         &self,
         session: u64,
         read_stamp: ReadStamp,
-        reply: Leasable<'_>,
+        (reply, buckets): (Leasable<'_>, &[u64]),
         is_readable: impl Fn(u64) -> bool,
     ) {
-        let objects: Vec<u64> = reply.inode_ids().chain(reply.directory).collect();
+        // A directory of an object store may show the rights of its bucket.
+        let has_prefixes = reply.inode_ids().any(prefixes::is_directory_id);
+        let rights = buckets
+            .iter()
+            .filter(|_| has_prefixes)
+            .map(|bucket| prefixes::rights_id(*bucket));
+        let objects: Vec<u64> = reply
+            .inode_ids()
+            .chain(rights)
+            .chain(reply.directory)
+            .collect();
         let found = self.lease_each(session, read_stamp, &objects);
         // A file that another session writes has no lease, and does not keep the names from having theirs.
         let is_leased = |foreign: &Option<Caps>| foreign.is_some_and(super::permits_lease);
@@ -123,7 +134,8 @@ impl Grants {
             && (reply.directory.is_none() || found.last().is_some_and(is_leased));
         for (inode, foreign) in reply.inodes.into_iter().zip(&found) {
             let id = id_of(inode);
-            inode.leased = is_leased(foreign) && (is_whole || reply.are_separate);
+            inode.leased = is_leased(foreign)
+                && (is_whole || (reply.are_separate && !prefixes::is_directory_id(id)));
             // The release of an orphan revokes no lease, so only the OM can tell whether it still exists.
             let has_name = inode.row.as_ref().is_some_and(|row| row.nlink > 0);
             inode.read_delegated =

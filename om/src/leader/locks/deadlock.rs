@@ -44,7 +44,7 @@ impl Waiters {
         }
         let arrival = self.arrivals.fetch_add(1, Ordering::Relaxed);
         let key = (lock.session, lock.owner, arrival);
-        self.requests.lock().insert(key, *request);
+        self.requests.lock().insert(key, request.clone());
         let _registration = Registration(self, key);
         for _ in 0..2 {
             leader.clock.sleep(DELAY).await;
@@ -62,7 +62,7 @@ impl Waiters {
         request: &QueryLockRequest,
         leader: &Leader,
     ) -> Result<bool> {
-        let (mut pending, mut seen) = (vec![*request], HashSet::new());
+        let (mut pending, mut seen) = (vec![request.clone()], HashSet::new());
         for _ in 0..MAX_VISITS {
             let Some(next) = pending.pop() else { break };
             let Blockers::Locks(held) = blockers(next, leader).await? else {
@@ -75,7 +75,7 @@ impl Waiters {
                 }
                 if pending.len() < MAX_VISITS && seen.insert((session, owner)) {
                     let earlier = requests.range((session, owner, 0)..(session, owner, key.2));
-                    pending.extend(earlier.take(MAX_VISITS).map(|(_, request)| *request));
+                    pending.extend(earlier.take(MAX_VISITS).map(|(_, request)| request.clone()));
                 }
             }
         }

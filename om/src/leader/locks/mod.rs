@@ -167,7 +167,7 @@ async fn wait_until_free(
     };
     loop {
         let changed = leader.locks.stripe(request.object_id).notified();
-        let (response, until) = match blockers(*request, leader).await? {
+        let (response, until) = match blockers(request.clone(), leader).await? {
             Blockers::Delegate(session) if counts(session) => {
                 if !std::mem::replace(&mut recalled, true) {
                     leader.grants.recall_locks(session, request.bucket_id);

@@ -134,7 +134,7 @@ pub(crate) fn cannot_share(reason: &str) -> OmError {
 }
 
 /// Refuses a source that is not a regular file.
-pub(super) fn check_file(source: &InodeRow) -> Result<()> {
+pub(crate) fn check_file(source: &InodeRow) -> Result<()> {
     if namespace::kind(source) != InodeKind::File {
         let message = "only a file can be copied";
         return Err(OmError::refused(Status::NotAFile, message));

@@ -1,18 +1,20 @@
 //! A rename in a bucket with versioning: a copy and a delete marker, in one command. Both keys keep their history.
 
-use ozone_proto::namespace::{DirRef, InodeRow, RenameRequest, RenameResponse};
+use ozone_proto::namespace::{DirRef, InodeRow, OpenHolders, RenameRequest, RenameResponse};
 use ozone_proto::om::{KeyArgs, Status};
 use ozone_tables::FileId;
 
 use super::page;
 use crate::error::{OmError, Result, refuse};
+use crate::ops::draft;
 use crate::ops::key::commit::{put, with_content};
 use crate::state::apply::{Apply, without_location};
 use crate::state::assignment;
 use crate::state::content::etag;
 use crate::state::namespace::{self, Slot, StoredInode, unlink};
+use crate::store::layout_version::Feature;
 
-/// The reply has the object id of the copy. Fails with `CROSS_DEVICE` if the caller has to copy the data.
+/// The reply has the object id of the target. Fails with `CROSS_DEVICE` if the caller has to copy the data.
 pub(crate) fn apply(
     request: &RenameRequest,
     root: &DirRef,
@@ -33,8 +35,13 @@ pub(crate) fn apply(
             ..Default::default()
         });
     }
-    let object_id = copy(request, root, &source.row, apply)?;
-    unlink::drop_name(apply, root, &request.from_name, source, None)?;
+    let object_id = if apply.command.layout.has(Feature::Drafts) {
+        move_inode(request, root, source.row, apply)?
+    } else {
+        let object_id = copy(request, root, &source.row, apply)?;
+        unlink::drop_name(apply, root, &request.from_name, source, None)?;
+        object_id
+    };
     let parent = without_location(apply.touch_directory(root, 0)?);
     Ok(RenameResponse {
         object_id,
@@ -45,7 +52,31 @@ pub(crate) fn apply(
     })
 }
 
-/// Returns the object id of the new version.
+/// Leaves the copy in the history of the source, so that open descriptors and locks follow the file. Returns its id.
+fn move_inode(
+    request: &RenameRequest,
+    root: &DirRef,
+    mut row: InodeRow,
+    apply: &mut Apply<'_>,
+) -> Result<u64> {
+    let copy = draft::leave_copy(apply, root, &request.from_name, &mut row)?;
+    let unseen = OpenHolders {
+        object_id: copy.row.object_id,
+        sessions: Vec::new(),
+    };
+    unlink::drop_name(apply, root, &request.from_name, copy, Some(&unseen))?;
+    (row.has_moved, row.ctime_ns) = (true, apply.time_ns);
+    draft::install(
+        apply,
+        root,
+        &request.to_name,
+        &mut row,
+        request.holders.as_ref(),
+    )?;
+    Ok(row.object_id)
+}
+
+/// The rule of release 0.4.0: the target gets the copy. Returns its object id.
 fn copy(
     request: &RenameRequest,
     root: &DirRef,

@@ -15,6 +15,7 @@ use ozone_tables::{FileId, InlineKey};
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
+use crate::ops::draft;
 use crate::ops::inode::incremental_truncate::{self, Steps};
 use crate::ops::operation::{
     Content, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
@@ -26,7 +27,7 @@ use crate::state::content::file_map::{self, Change};
 use crate::state::content::{
     block_refs, block_usage, extents, fencing, packing_queue, write_lease,
 };
-use crate::state::namespace::{self, bucket_layout, unlink};
+use crate::state::namespace::{self, unlink};
 use crate::state::object_lock;
 use crate::state::target::Target;
 use crate::state::{gdpr, limits};
@@ -83,7 +84,7 @@ impl WriteOperation for CommitRequest {
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         ctx.leader.open_files.refresh_location(self.r#ref.as_mut());
-        Ok(())
+        draft::downloads::keep(ctx, self.r#ref.as_ref()).await
     }
 
     async fn run_steps(&self, steps: &mut Steps<'_>) -> Result<()> {
@@ -125,9 +126,9 @@ pub(crate) fn write(
     store: impl FnOnce(&mut Apply<'_>, FileId, &[Extent]) -> Result<Vec<Extent>>,
 ) -> Result<CommitResponse> {
     let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
-    bucket_layout::of(dir).check_filesystem()?;
+    draft::check_editable(apply, dir)?;
     check_session(apply, request.session)?;
-    let found = namespace::find(apply, location)?;
+    let found = draft::writable(apply, location, false)?;
     let mut row = found.row;
     if namespace::kind(&row) != InodeKind::File {
         return Err(OmError::refused(

@@ -17,6 +17,7 @@ use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::leader::grants::Grantor;
 use crate::leader::grants::Leasable;
+use crate::ops::draft;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
@@ -109,6 +110,9 @@ pub fn apply(request: &CreateRequest, apply: &mut Apply<'_>) -> Result<CreateRes
     if request.unnamed {
         return tmpfile::create(request, apply, &dir);
     }
+    if draft::applies(apply, &dir) {
+        return draft::names::create(request, &dir, apply);
+    }
     bucket_layout::of(&dir).check_new_name(&dir, &request.name)?;
     let parent = namespace::directory(apply, &dir)?.row;
     if let Some(found) = namespace::child(apply, &dir, &request.name)? {
@@ -139,7 +143,7 @@ pub fn apply(request: &CreateRequest, apply: &mut Apply<'_>) -> Result<CreateRes
 
 /// Builds the reply if the name exists. If the inode has the object id that the caller chose, the request is a retry
 /// and succeeds again.
-fn existing(
+pub(crate) fn existing(
     request: &CreateRequest,
     dir: &DirRef,
     found: InodeRow,
@@ -249,6 +253,16 @@ pub(super) fn new_row(
     parent: &InodeRow,
 ) -> Result<InodeRow> {
     bucket_layout::of(dir).check_filesystem()?;
+    row_in_bucket(request, apply, dir, parent)
+}
+
+/// Like [`new_row`], in any layout.
+pub(crate) fn row_in_bucket(
+    request: &CreateRequest,
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    parent: &InodeRow,
+) -> Result<InodeRow> {
     if request.symlink_target.len() > MAX_TARGET {
         let message = format!("the target of the symbolic link exceeds {MAX_TARGET} bytes");
         return Err(OmError::refused(Status::NameTooLong, message));

@@ -7,6 +7,7 @@ use ozone_tables::{ChildKey, FileId, InodeKey};
 use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
+use crate::ops::draft;
 use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::{Apply, without_location};
 use crate::state::arrival;
@@ -78,6 +79,9 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
             Status::CrossDevice,
             "cannot create a hard link across buckets",
         ));
+    }
+    if draft::applies(apply, &dir) {
+        return draft::names::link(request, source, &dir, apply);
     }
     bucket_layout::of(&dir).check_filesystem()?;
     let parent = namespace::directory(apply, &dir)?.row;

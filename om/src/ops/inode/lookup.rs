@@ -1,5 +1,6 @@
 //! Lookup and Locate: find an inode by name or by object id.
 
+use ozone_model::prefixes::entry_of;
 use ozone_proto::namespace::{LocateRequest, LocateResponse, LookupRequest, LookupResponse};
 
 use crate::access::rights::{Access, Mounts, Right};
@@ -39,9 +40,14 @@ impl Operation for LookupRequest {
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        // A mount could not tell what the removal of such a directory leaves.
+        if reply.hides_key {
+            return None;
+        }
+        let dir = self.dir.map(|dir| entry_of(&dir, &self.name).0);
         Some(match &mut reply.inode {
-            Some(inode) => Leasable::entries(self.dir.as_ref(), [inode]),
-            None => Leasable::absence(self.dir.as_ref(), &mut reply.absence_leased),
+            Some(inode) => Leasable::entries(dir.as_ref(), [inode]),
+            None => Leasable::absence(dir.as_ref(), &mut reply.absence_leased),
         })
     }
 }

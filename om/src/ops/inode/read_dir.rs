@@ -1,5 +1,6 @@
 //! ReadDir: one page of a directory.
 
+use ozone_model::prefixes::listed_by;
 use ozone_proto::namespace::{ReadDirRequest, ReadDirResponse};
 
 use crate::access::rights::{Access, Mounts, Right};
@@ -34,7 +35,11 @@ impl Operation for ReadDirRequest {
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
-        let entries = Leasable::entries(self.dir.as_ref(), &mut reply.entries);
+        // A mount would take a directory for empty that is not.
+        if reply.hides_keys {
+            return None;
+        }
+        let entries = Leasable::entries(listed_by(self).as_ref(), &mut reply.entries);
         Some(entries.with_absence(&mut reply.leased))
     }
 }

@@ -15,6 +15,7 @@ use crate::error::{OmError, Result, refuse, unless_refused};
 use crate::leader::Leader;
 use crate::leader::grants::Leasable;
 use crate::ops::copy;
+use crate::ops::draft;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
@@ -27,6 +28,7 @@ use crate::state::namespace::{
 use crate::state::object_lock;
 use crate::state::target::Target;
 use crate::state::{limits, usage};
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for RenameRequest {
@@ -117,6 +119,18 @@ impl WriteOperation for RenameRequest {
 }
 
 pub fn apply(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameResponse> {
+    check_markers(request, apply)?;
+    match request
+        .from_dir
+        .filter(|dir| request.to_dir == Some(*dir) && draft::applies(apply, dir))
+    {
+        Some(root) => draft::names::rename(request, &root, apply),
+        None => move_entry(request, apply),
+    }
+}
+
+/// Refuses to move a marker away from the keys of others, or above them.
+pub(crate) fn check_markers(request: &RenameRequest, apply: &Apply<'_>) -> Result<()> {
     if let Some(root) = request.from_dir.filter(DirRef::is_object_store) {
         let (from, to) = (&request.from_name, &request.to_name);
         for (old, new) in [(from, Some(to)), (to, request.exchange.then_some(from))] {
@@ -128,10 +142,10 @@ pub fn apply(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameRes
             }
         }
     }
-    move_entry(request, apply)
+    Ok(())
 }
 
-/// Like [`apply`], for a caller that moves a marker together with the keys below it.
+/// Moves the row of a name, whatever a mount shows there.
 pub(crate) fn move_entry(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameResponse> {
     let from = *namespace::dir_of(request.from_dir.as_ref())?;
     let to = *namespace::dir_of(request.to_dir.as_ref())?;
@@ -337,7 +351,14 @@ fn detach(
 }
 
 /// Inserts a detached row under a new name.
-fn attach(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], id: u64, row: InodeRow) -> Result<()> {
+fn attach(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+    id: u64,
+    mut row: InodeRow,
+) -> Result<()> {
+    row.has_moved = dir.is_object_store() && apply.command.layout.has(Feature::Drafts);
     apply.name_changed(dir, name);
     let directory = namespace::is_dir(&row);
     row_key(apply, dir, name, directory)?.put(&mut apply.rows, &row);

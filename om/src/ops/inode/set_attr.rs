@@ -11,6 +11,7 @@ use ozone_tables::FileId;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
+use crate::ops::draft;
 use crate::ops::inode::incremental_truncate::{self, Steps};
 use crate::ops::operation::{
     ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
@@ -20,7 +21,7 @@ use crate::state::arrival;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{fencing, write_lease};
 use crate::state::limits;
-use crate::state::namespace::{self, Slot, bucket_layout, implied, markers, unlink};
+use crate::state::namespace::{self, Slot, implied, markers, unlink};
 use crate::state::object_lock;
 use crate::state::target::Target;
 
@@ -75,7 +76,7 @@ impl WriteOperation for SetAttrRequest {
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         ctx.leader.open_files.refresh_location(self.r#ref.as_mut());
-        Ok(())
+        draft::downloads::keep(ctx, self.size.and(self.r#ref.as_ref())).await
     }
 
     async fn run_steps(&self, steps: &mut Steps<'_>) -> Result<()> {
@@ -103,7 +104,16 @@ pub(super) fn item_count(request: &SetAttrRequest) -> usize {
 pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrResponse> {
     super::commit::check_session(apply, request.locking_session)?;
     let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
-    let found = namespace::find(apply, location)?;
+    let found = match request.size.filter(|_| !request.accessed) {
+        Some(size) => draft::writable(apply, location, size == 0)?,
+        None => namespace::find(apply, location)?,
+    };
+    if let Slot::Prefix(prefix) = &found.slot {
+        if !draft::applies(apply, dir) {
+            return Err(refuse::stale(location.object_id));
+        }
+        return draft::names::set_directory_attr(request, dir, prefix, apply);
+    }
     let mut row = found.row;
     if request.accessed {
         row.atime_ns = apply.time_ns;
@@ -228,7 +238,7 @@ fn resize(
     row: &mut InodeRow,
     size: u64,
 ) -> Result<()> {
-    bucket_layout::of(dir).check_filesystem()?;
+    draft::check_editable(apply, dir)?;
     match namespace::kind(row) {
         InodeKind::File => {}
         InodeKind::Directory => {

@@ -1,5 +1,6 @@
 //! Unlink: removes an entry. With `directory`, removes an empty directory, bucket or volume.
 
+use ozone_model::prefixes::directory_id;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeRow, UnlinkRequest, UnlinkResponse};
 use ozone_proto::om::Status;
@@ -7,7 +8,9 @@ use ozone_tables::ChildKey;
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
 use crate::leader::grants::Leasable;
+use crate::ops::draft;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
@@ -60,12 +63,40 @@ impl WriteOperation for UnlinkRequest {
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        _client: &[u8],
+        leader: &Leader,
+    ) -> Result<()> {
+        if reply.is_some() {
+            end_delegation(self, leader);
+        }
+        Ok(())
+    }
+}
+
+/// Follows the removal of a directory. In an object store, the next one of that path has the same id, and another mount may
+/// create it in memory.
+pub(super) fn end_delegation(request: &UnlinkRequest, leader: &Leader) {
+    if let Some(root) = request
+        .dir
+        .filter(|it| request.directory && it.is_object_store())
+    {
+        leader
+            .grants
+            .end_delegation(directory_id(root.bucket_id, &request.name));
+    }
 }
 
 pub fn apply(request: &UnlinkRequest, apply: &mut Apply<'_>) -> Result<UnlinkResponse> {
     // The content of a hard link may move to a full directory.
     apply.usage.is_exempt = true;
     let dir = *namespace::dir_of(request.dir.as_ref())?;
+    if draft::applies(apply, &dir) {
+        return draft::names::unlink(request, &dir, apply);
+    }
     namespace::directory(apply, &dir)?;
     let found = namespace::child(apply, &dir, &request.name)?
         .ok_or_else(|| refuse::not_found(&request.name))?;
@@ -101,7 +132,7 @@ pub fn apply(request: &UnlinkRequest, apply: &mut Apply<'_>) -> Result<UnlinkRes
     })
 }
 
-fn check_kind(directory: bool, found: &StoredInode) -> Result<()> {
+pub(crate) fn check_kind(directory: bool, found: &StoredInode) -> Result<()> {
     match (directory, namespace::is_dir(&found.row)) {
         (true, false) => Err(OmError::refused(
             Status::NotADirectory,

@@ -180,6 +180,16 @@ pub(crate) fn publish(
     let name = path[path.len() - 1];
     let old = namespace::child(apply, &dir, name)?;
     etag::check_conditions(args, old.as_ref().map(|old| &old.row), apply.command.layout)?;
+    let is_conditional = args.expected_e_tag.is_some() || args.expected_data_generation.is_some();
+    if is_conditional && namespace::drafts::at(apply, &dir, name)?.is_some() {
+        let message = format!(
+            "a mount is writing {}: try again after it has closed the file",
+            args.key_name
+        );
+        return Err(OmError::refused(Status::AtomicWriteConflict, message));
+    }
+    // A copy may have begun as the row of its source.
+    (row.origin_id, row.has_moved) = (0, false);
     let requested = std::mem::take(&mut row.acls);
     let principal = apply
         .command

@@ -8,7 +8,7 @@ use ozone_proto::namespace::{DirRef, InodeKind, OpenHolders};
 use ozone_proto::om::{DeleteKeyRequest, DeleteKeyResponse, Status};
 use ozone_proto::version;
 
-use crate::access::rights::{Access, Mounts, Right};
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
 use crate::ops::inode::unlink::detach_directory;
 use crate::ops::operation::{
@@ -30,10 +30,6 @@ impl Operation for DeleteKeyRequest {
         } else {
             Right::Delete
         })
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::changing(&self.key_args)
     }
 
     fn targets(&self, visit: Visitor<'_>) {

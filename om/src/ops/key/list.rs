@@ -2,9 +2,9 @@
 
 use ozone_proto::om::{ListKeysRequest, ListKeysResponse, ListObjectsRequest, ListObjectsResponse};
 
-use crate::access::rights::{Access, Mounts, Right};
+use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::leader::grants::Leasable;
+
 use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
 use crate::state::reads::{keys, objects};
 use crate::state::snapshots;
@@ -53,21 +53,7 @@ impl Operation for ListObjectsRequest {
     }
 
     fn access(&self) -> Access<'_> {
-        let is_lookup =
-            self.inodes() && self.limit() == 1 && self.after().is_empty() && !self.versions();
-        Access::Right(if is_lookup {
-            Right::ListFirst
-        } else {
-            Right::List
-        })
-    }
-
-    fn needed_by(&self) -> Mounts {
-        if self.versions() {
-            Mounts::None
-        } else {
-            Mounts::All
-        }
+        Access::Right(Right::List)
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -84,15 +70,6 @@ impl Operation for ListObjectsRequest {
 
     fn content_access(&self) -> Option<ContentAccess> {
         Some(ContentAccess::All)
-    }
-
-    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
-        let root = reply.root?;
-        let inodes = reply
-            .objects
-            .iter_mut()
-            .filter_map(|object| object.inode.as_mut());
-        Some(Leasable::entries(Some(&root), inodes).with_absence(reply.leased.insert(false)))
     }
 }
 

@@ -8,7 +8,7 @@ use super::commit::{create_parents, store_key};
 use super::create::{check_path, new_inode};
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
-use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::inode;
 use crate::ops::operation::{
@@ -29,10 +29,6 @@ impl Operation for PutKeyRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Put)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::changing(&self.key_args)
     }
 
     fn targets(&self, visit: Visitor<'_>) {

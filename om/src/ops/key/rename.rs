@@ -6,6 +6,7 @@ use ozone_proto::om::{RenameKeyRequest, RenameKeyResponse, Status};
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
+use crate::ops::draft;
 use crate::ops::inode;
 use crate::ops::operation::{
     LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation, visit_key,
@@ -118,6 +119,11 @@ pub fn apply(request: &RenameKeyRequest, apply: &mut Apply<'_>) -> Result<Rename
         no_replace: true,
         ..Default::default()
     };
-    inode::rename::apply(&rename, apply)?;
+    if root.is_object_store() {
+        inode::rename::check_markers(&rename, apply)?;
+        draft::names::move_key(&rename, &root, apply)?;
+    } else {
+        inode::rename::apply(&rename, apply)?;
+    }
     Ok(RenameKeyResponse {})
 }

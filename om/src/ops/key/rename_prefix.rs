@@ -1,5 +1,7 @@
 //! RenamePrefix: renames a directory of an object-store bucket, that is all keys below it, in one command.
 
+use std::collections::BTreeSet;
+
 use ozone_proto::namespace::{
     DirRef, InodeRow, RenamePrefixRequest, RenamePrefixResponse, RenameRequest,
 };
@@ -9,13 +11,15 @@ use ozone_tables::ObjectKey;
 use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
-use crate::ops::inode;
+use crate::ops::draft;
 use crate::ops::operation::{
     LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation, check_rights,
 };
 use crate::state::apply::Apply;
-use crate::state::namespace::{self, bucket_layout, flat};
+use crate::state::namespace::{self, bucket_layout, flat, prefixes};
+use crate::state::target::Target;
 use crate::store::Store;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -36,6 +40,7 @@ impl Operation for RenamePrefixRequest {
     }
 
     fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
         rename_of(self, b"").targets(visit);
     }
 
@@ -61,8 +66,8 @@ impl WriteOperation for RenamePrefixRequest {
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         let root = namespace::dir_of(self.root.as_ref())?;
         check_target(self, root, ctx)?;
-        let keys = keys_below(ctx, root, &self.from, MAX_KEYS + 1)?;
-        for (key, _) in &keys {
+        let keys = names_below(ctx, root, &self.from, MAX_KEYS + 1)?;
+        for key in &keys {
             if keys.len() > MAX_KEYS || ctx.command.items_read.get() > MAX_ITEMS_READ {
                 let message = format!(
                     "{} has over {MAX_KEYS} keys or {MAX_ITEMS_READ} extents: move its entries one by one",
@@ -70,11 +75,14 @@ impl WriteOperation for RenamePrefixRequest {
                 );
                 return Err(OmError::refused(Status::CrossDevice, message));
             }
-            let rename = rename_of(self, &key.name()[self.from.len()..]);
+            let rename = rename_of(self, &key[self.from.len()..]);
             if let Some(principal) = &ctx.command.principal {
                 check_rights(principal, &rename, ctx)?;
             }
-            inode::rename::move_entry(&rename, ctx)?;
+            draft::names::move_key(&rename, root, ctx)?;
+        }
+        if !keys.is_empty() && ctx.command.layout.has(Feature::Drafts) {
+            prefixes::keep_parent(ctx, root, self.from.as_bytes(), self.session)?;
         }
         Ok(RenamePrefixResponse {
             keys: keys.len() as u64,
@@ -123,6 +131,21 @@ fn keys_below(
     tables::KEY.scan(rows, &keys, limit)
 }
 
+/// Returns up to `limit` keys, and as many drafts and emptied directories.
+fn names_below(
+    rows: &impl Rows,
+    root: &DirRef,
+    prefix: &str,
+    limit: usize,
+) -> Result<BTreeSet<Vec<u8>>> {
+    let keys = keys_below(rows, root, prefix, limit)?
+        .into_iter()
+        .map(|(key, _)| key.name().to_vec());
+    let drafts =
+        tables::DRAFT.scan_keys(rows, &prefixes::drafts_in(root, prefix.as_bytes()), limit)?;
+    Ok(keys.chain(drafts.into_iter().map(|key| key.name)).collect())
+}
+
 /// Applies the rules of rename(2): the target is absent or an empty directory, and is not inside the source.
 fn check_target(request: &RenamePrefixRequest, root: &DirRef, rows: &impl Rows) -> Result<()> {
     let RenamePrefixRequest { from, to, .. } = request;
@@ -135,14 +158,14 @@ fn check_target(request: &RenamePrefixRequest, root: &DirRef, rows: &impl Rows) 
     for prefix in [from, to] {
         bucket_layout::of(root).check_new_name(root, prefix.as_bytes())?;
     }
-    let found = keys_below(rows, root, to, 2)?;
+    let found = names_below(rows, root, to, 2)?;
     let (status, reason) = if to.starts_with(from.as_str()) {
         (Status::InvalidLoop, "is inside the source")
     } else if request.no_replace && !found.is_empty() {
         return Err(refuse::exists(name.as_bytes()));
-    } else if found.iter().any(|(key, _)| key.name() != to.as_bytes()) {
+    } else if found.iter().any(|key| key != to.as_bytes()) {
         (Status::DirectoryNotEmpty, "is not empty")
-    } else if found.is_empty() && namespace::child(rows, root, name.as_bytes())?.is_some() {
+    } else if found.is_empty() && namespace::entry(rows, root, name.as_bytes())?.is_some() {
         (Status::NotADirectory, "is a file")
     } else {
         return Ok(());

@@ -153,7 +153,7 @@ impl<'a> Prepare<'a> {
     /// Delays unlinks of a new name until the session of `create`, if any, is known to have the file open.
     pub(crate) fn begin_create(&mut self, create: &CreateRequest) {
         let dir = create.dir.filter(|_| create.session != 0);
-        let entry = dir.map(|dir| (dir.parent_id, create.name.clone()));
+        let entry = dir.map(|dir| crate::leader::entry_name(&dir, &create.name));
         self.pending_create = entry.map(|entry| self.leader.pending_creates.begin(entry));
     }
 

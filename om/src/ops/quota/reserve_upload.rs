@@ -6,7 +6,7 @@ use ozone_model::{BucketQuota, ContentUsage};
 use ozone_proto::namespace::{Amount, BucketRow, QuotaMode, Reservation, Usage};
 use ozone_proto::om::{KeyArgs, ReserveUploadRequest, ReserveUploadResponse};
 
-use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
+use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::{Result, refuse};
 use crate::ops::inode;
 use crate::ops::key::create::replication_of;
@@ -30,10 +30,6 @@ impl Operation for ReserveUploadRequest {
 
     fn access(&self) -> Access<'_> {
         Access::Right(Right::Put)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -5,8 +5,11 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use ozone_model::prefixes::listed_by;
+use ozone_model::{PosixAcl, acl};
 use ozone_proto::namespace::{
-    DelegateDirectoryRequest, DelegateDirectoryResponse, DirRef, Inode, ReadDirResponse,
+    DelegateDirectoryRequest, DelegateDirectoryResponse, DirRef, Inode, ReadDirRequest,
+    ReadDirResponse,
 };
 use ozone_tables::ChildKey;
 
@@ -22,6 +25,7 @@ use crate::state::namespace;
 use crate::state::object_lock;
 use crate::state::reads::listing;
 use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -36,7 +40,7 @@ impl Operation for DelegateDirectoryRequest {
     type Reply = DelegateDirectoryResponse;
 
     fn wanted_delegation(&self) -> Option<(Scope, u32)> {
-        Some((Scope::of(&self.page.as_ref()?.dir?), self.changes))
+        Some((Scope::of(&listed_by(self.page.as_ref()?)?), self.changes))
     }
 
     fn access(&self) -> Access<'_> {
@@ -60,7 +64,7 @@ impl Operation for DelegateDirectoryRequest {
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
         let ReadDirResponse {
             entries, leased, ..
-        } = reply.page.as_mut()?;
+        } = reply.page.as_mut().filter(|page| !page.hides_keys)?;
         let files = entries.iter_mut().filter(|entry| entry.row.is_some());
         Some(Leasable::inodes(files.chain(&mut reply.directory)).with_absence(leased))
     }
@@ -70,12 +74,12 @@ impl LeaderOperation for DelegateDirectoryRequest {
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
         let request = self.page.clone().unwrap_or_default();
         let dir = *namespace::dir_of(request.dir.as_ref())?;
-        if dir.volume_id == 0 || dir.bucket_id == 0 || dir.snapshot != 0 || dir.is_object_store() {
+        if dir.volume_id == 0 || dir.bucket_id == 0 || dir.snapshot != 0 {
             return Err(refuse::invalid(
-                "only live directories of filesystem buckets can be delegated",
+                "only live directories of buckets can be delegated",
             ));
         }
-        if let Some(delay) = delegate(dir, self.changes, ctx).await? {
+        if let Some(delay) = delegate(&request, self.changes, ctx).await? {
             return Ok(DelegateDirectoryResponse {
                 retry_ms: u32::try_from(delay.as_millis()).unwrap_or(u32::MAX),
                 ..Default::default()
@@ -89,7 +93,7 @@ impl LeaderOperation for DelegateDirectoryRequest {
                 row.take_if(|row| namespace::is_dir(row));
             }
             Ok(DelegateDirectoryResponse {
-                directory: without_location(namespace::directory(&rows, &dir)?.row),
+                directory: without_location(listing::listed_directory(&request, &rows)?),
                 page: Some(page),
                 encrypts: encryption::default_in(&rows, &dir)?.is_some(),
                 ..Default::default()
@@ -102,14 +106,19 @@ impl LeaderOperation for DelegateDirectoryRequest {
 }
 
 /// Delegates the directory, or returns the time after which the mount may ask again.
-async fn delegate(dir: DirRef, changes: u32, ctx: &Serve<'_>) -> Result<Option<Duration>> {
-    let leader = ctx.leader;
+async fn delegate(
+    page: &ReadDirRequest,
+    changes: u32,
+    ctx: &Serve<'_>,
+) -> Result<Option<Duration>> {
+    let (leader, dir) = (ctx.leader, listed_by(page).unwrap_or_default());
     // On a nearly full disk, the buffered changes might not fit.
     if leader.group.is_out_of_space() {
         return Ok(Some(LEASE_DURATION));
     }
     // A caller that may only read must not make the next leader wait for it.
-    if ctx.principal.is_some() && !may_buffer(dir, ctx).await? {
+    // The offer of a prefix that is gone would keep its next creator from inheriting it.
+    if (ctx.principal.is_some() || dir.is_object_store()) && !may_buffer(page, ctx).await? {
         return Ok(Some(LEASE_DURATION));
     }
     delegations::record(leader, ctx.proposer, ctx.session, dir.bucket_id).await?;
@@ -119,15 +128,16 @@ async fn delegate(dir: DirRef, changes: u32, ctx: &Serve<'_>) -> Result<Option<D
         Err(delay) => return Ok(Some(delay)),
     };
     // Checked after the offer, which a later change of the answer cancels.
-    if !may_buffer(dir, ctx).await? {
+    if !may_buffer(page, ctx).await? {
         return Ok(Some(LEASE_DURATION));
     }
     let files = if !offer.has_rivals() {
         Some(Vec::new())
     } else {
         let limit = FILES_PER_CHANGE * changes.clamp(1, RESET_CHANGES) as usize;
+        let page = page.clone();
         leader
-            .read(move |store| covered_files(&store.view(), &dir, limit))
+            .read(move |store| covered_files(&store.view(), &page, limit))
             .await?
     };
     if files.is_none() && changes < RESET_CHANGES {
@@ -139,10 +149,18 @@ async fn delegate(dir: DirRef, changes: u32, ctx: &Serve<'_>) -> Result<Option<D
 }
 
 /// Whether the OM will accept the changes that the caller buffers in the directory.
-async fn may_buffer(dir: DirRef, ctx: &Serve<'_>) -> Result<bool> {
-    let principal = ctx.principal.clone();
+async fn may_buffer(page: &ReadDirRequest, ctx: &Serve<'_>) -> Result<bool> {
+    let (principal, page, dir) = (
+        ctx.principal.clone(),
+        page.clone(),
+        page.dir.unwrap_or_default(),
+    );
+    let has_drafts = ctx.leader.common_layout().has(Feature::Drafts);
     let allowed = ctx.leader.read_cached(move |rows| {
-        namespace::directory(rows, &dir)?;
+        listing::listed_directory(&page, rows)?;
+        if dir.is_object_store() && !(has_drafts && is_predictable(rows, &dir)?) {
+            return Ok(false);
+        }
         namespace::check_reachable(rows, &dir, &mut HashSet::new())?;
         if object_lock::of_bucket(rows, &dir)?.is_some()
             || unless_refused(mirror::check_writable(rows, &dir))?.is_none()
@@ -157,8 +175,35 @@ async fn may_buffer(dir: DirRef, ctx: &Serve<'_>) -> Result<bool> {
     allowed.await
 }
 
+/// Whether a mount can tell the outcome of its changes in an object store. Versions take quota, and keys inherit their ACLs
+/// from the bucket or a prefix instead of their directory.
+fn is_predictable(rows: &impl Rows, root: &DirRef) -> Result<bool> {
+    let bucket = namespace::bucket_by_id(rows, root.volume(), root.bucket())?.unwrap_or_default();
+    let has_prefixes = !crate::access::rules::of(rows, &bucket)?.prefixes.is_empty();
+    let top = bucket.inode.unwrap_or_default();
+    let has_defaults =
+        top.acl(acl::DEFAULT).is_some() || top.acls.iter().any(|entry| entry.is_default);
+    Ok(bucket.versioning.is_none() && !has_prefixes && !has_defaults)
+}
+
 /// Returns the files whose only name is in the directory, or `None` if it has more than `limit` files.
-fn covered_files(rows: &impl Rows, dir: &DirRef, limit: usize) -> Result<Option<Vec<u64>>> {
+fn covered_files(
+    rows: &impl Rows,
+    page: &ReadDirRequest,
+    limit: usize,
+) -> Result<Option<Vec<u64>>> {
+    let dir = namespace::dir_of(page.dir.as_ref())?;
+    if dir.is_object_store() {
+        let found = namespace::prefixes::listing::page(rows, dir, page.prefix(), b"", limit)?;
+        let files = found
+            .entries
+            .iter()
+            .filter(|(_, row)| !namespace::is_dir(row));
+        return Ok(found
+            .resume
+            .is_none()
+            .then(|| files.map(|(_, row)| row.object_id).collect()));
+    }
     let (mut rest, mut files, mut scanned) = (ChildKey::in_directory(dir), Vec::new(), 0);
     loop {
         let page = tables::FILE.scan(rows, &rest, SCAN)?;

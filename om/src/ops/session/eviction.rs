@@ -9,6 +9,7 @@ use ozone_tables::{BucketLocksKey, SessionLockKey, SessionScoped};
 
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
+use crate::ops::draft::discard;
 use crate::ops::operation::Proposer;
 use crate::ops::session::orphans::Orphans;
 use crate::state::reads::paths::Place;
@@ -77,6 +78,9 @@ pub(crate) async fn evict(
         .await?;
     if let Some(successor) = retained_sessions::successor(session).filter(|_| may_resume) {
         leader.open_files.copy_to_successor(session, successor);
+    }
+    if let Err(error) = Box::pin(discard::after_eviction(leader, proposer, session)).await {
+        tracing::warn!(session, %error, "the drafts of an evicted client stay until it has closed them");
     }
     leader.session_closed(session);
     leader.evictions.add(report.clone());

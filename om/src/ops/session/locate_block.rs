@@ -4,7 +4,7 @@ use ozone_common::ids::{BlockId, SessionId};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{BlockSource, Extent, LocateBlockRequest, LocateBlockResponse};
 
-use crate::access::rights::{Access, Mounts};
+use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
 use crate::replica::Replica;
@@ -20,10 +20,6 @@ impl Operation for LocateBlockRequest {
     /// The allocation has given the session's client a token for the whole block.
     fn access(&self) -> Access<'_> {
         Access::Authenticated
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {

@@ -8,8 +8,8 @@ use ozone_common::ids::SessionId;
 use ozone_model::LockRules;
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
-    DelegateLocksRequest, FileLock, FileLocksRow, LockOutcome, LockResponse, LockingSession,
-    QueryLockRequest, SessionRow, SetLocksRequest,
+    DelegateLocksRequest, FileLock, FileLocksRow, InodeRef, LockOutcome, LockResponse,
+    LockingSession, QueryLockRequest, SessionRow, SetLocksRequest,
 };
 use ozone_tables::{BucketLocksKey, FileId, FileLocksKey, SessionLockKey, SessionScoped};
 
@@ -23,6 +23,7 @@ use crate::state::apply::Apply;
 use crate::state::locks::{bucket_locks, conflict, file_locks, reply};
 use crate::state::namespace::ROW_VERSION;
 use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// Locks and delegations of one session. While a mount returns a delegation, the table holds old and new locks.
@@ -30,6 +31,13 @@ const MAX_PER_SESSION: u64 = 3 * FileLock::MAX_PER_MOUNT as u64;
 /// Files and locks that one command visits for an ended session.
 const PAGE_FILES: usize = 1000;
 const PAGE_LOCKS: usize = 20_000;
+
+/// Returns the file of a lock by its `location`, if the request has the right one.
+fn locked_file(location: Option<&InodeRef>, bucket: u64, object: u64) -> Target<'_> {
+    let location = location
+        .filter(|it| it.object_id == object && it.dir.is_some_and(|dir| dir.bucket_id == bucket));
+    location.map_or(Target::ObjectId(object), |it| Target::Inode(Some(it)))
+}
 
 impl Operation for SetLocksRequest {
     type Reply = LockResponse;
@@ -52,7 +60,10 @@ impl Operation for SetLocksRequest {
             visit(Right::Name, Target::ObjectId(self.bucket_id));
         } else {
             visit(Right::Enter, Target::ObjectId(self.bucket_id));
-            visit(Right::Lock, Target::ObjectId(self.object_id));
+            visit(
+                Right::Lock,
+                locked_file(self.file.as_ref(), self.bucket_id, self.object_id),
+            );
         }
     }
 
@@ -75,6 +86,9 @@ impl WriteOperation for SetLocksRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        // An OM of release 0.4.0 would check other rights.
+        self.file
+            .take_if(|_| !ctx.leader.common_layout().has(Feature::Drafts));
         locks::prepare_set(self, ctx.leader).await;
         Ok(())
     }
@@ -165,7 +179,10 @@ impl Operation for QueryLockRequest {
 
     fn needs(&self, visit: NeedVisitor<'_>) {
         visit(Right::Enter, Target::ObjectId(self.bucket_id));
-        visit(Right::Lock, Target::ObjectId(self.object_id));
+        visit(
+            Right::Lock,
+            locked_file(self.file.as_ref(), self.bucket_id, self.object_id),
+        );
     }
 
     fn row_bound(&self) -> RowBound {

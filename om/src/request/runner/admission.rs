@@ -4,6 +4,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use ozone_model::grants::ALL_BYTES;
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{Change, DelegateDirectoryResponse};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -75,10 +76,15 @@ impl Runner {
 
     /// Returns the bytes that the request needs of each of its files.
     pub(super) fn bytes_of(&self, body: &Body, guard: &AccessGuard<'_>) -> Range<u64> {
-        ContentAccess::bytes(
-            body.content_access(),
-            self.leader.grants.is_mount(guard.session()),
-        )
+        let is_mount = self.leader.grants.is_mount(guard.session());
+        // Other clients see only published content.
+        let reads_objects = !is_mount
+            && ops::kind(body) == Kind::Read
+            && guard
+                .buckets()
+                .iter()
+                .all(|id| BucketId(*id).is_object_store());
+        ContentAccess::bytes(body.content_access().filter(|_| !reads_objects), is_mount)
     }
 
     /// Executes a batch with its trailing create. Returns `None`, without an effect, if that would have to wait for the
@@ -130,7 +136,7 @@ impl Runner {
         };
         for (change, bucket) in predicted
             .iter()
-            .flat_map(|it| guard.trees().iter().map(move |id| (it, *id)))
+            .flat_map(|it| guard.buckets().iter().map(move |id| (it, *id)))
         {
             let scope = Scope::new(bucket, change.object_id);
             if !change.name.is_empty() {

@@ -16,6 +16,7 @@ mod tails;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use ozone_proto::ids::BucketId;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
@@ -155,6 +156,10 @@ impl Runner {
         let guard = self
             .enter(body, targets, session_of(request), principal.is_some())
             .await?;
+        if kind == Kind::Write && has_leases(&guard.session()) && self.lacks_drafts(guard.buckets())
+        {
+            checks::check_outside_object_stores(body)?;
+        }
         let opens = body.opens();
         let open = opens.map(|(session, id)| self.leader.open_files.begin_open(session, id));
         let mut rounds = 0;
@@ -302,6 +307,12 @@ impl Runner {
         Ok(())
     }
 
+    /// Whether one of the buckets is an object store whose changes still follow release 0.4.0, and so notify no directory.
+    fn lacks_drafts(&self, buckets: &[u64]) -> bool {
+        buckets.iter().any(|id| BucketId(*id).is_object_store())
+            && !self.leader.common_layout().has(Feature::Drafts)
+    }
+
     /// Refuses to act for a session that another client has opened.
     fn check_sessions(&self, request: &OmRequest, targets: &RequestTargets) -> Result<()> {
         let client = client_of(request);
@@ -325,7 +336,7 @@ impl Runner {
         reply: &mut Reply,
     ) {
         let (grants, session) = (&self.leader.grants, guard.session());
-        if session == 0 {
+        if session == 0 || self.lacks_drafts(guard.buckets()) {
             return;
         }
         let Some(leasable) = body.leasable(reply) else {
@@ -352,7 +363,12 @@ impl Runner {
         }
         let decides = self.may_decide_rights(principal, guard.buckets()).await;
         let is_readable = |id| decides && !self.leader.pending_unlinks.is_pending(&id);
-        grants.grant_reply(session, read_stamp, leasable, is_readable);
+        grants.grant_reply(
+            session,
+            read_stamp,
+            (leasable, guard.buckets()),
+            is_readable,
+        );
         guard.register_directories();
     }
 

@@ -4,11 +4,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ozone_model::grants::{ALL_BYTES, NO_BYTES};
+use ozone_model::prefixes;
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{DirRef, InodeRef};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::version;
 
 use super::recorder::{Recorder, directory_of_link};
+use crate::access::rights::{Access, Right};
 use crate::error::{Result, unless_refused};
 use crate::leader::Leader;
 use crate::leader::grants::{Footprint, Scope};
@@ -24,13 +27,28 @@ use crate::store::rows::Rows;
 /// its root, which every check of rights reads, and the usage of all its directories.
 pub(crate) fn declared(body: &Body, buckets: &[u64], is_checked: bool) -> Footprint {
     let is_outside = |dir: Option<&DirRef>| dir.is_some_and(|dir| dir.bucket_id == 0);
-    let (mut all, mut root) = (false, is_checked);
+    let (mut all, mut root, mut paths) = (false, is_checked, Vec::new());
     body.targets(&mut |target| match target {
         Target::Bucket(..) | Target::BucketList(_) if body.usage_may_lag() => root = true,
         Target::Bucket(..) | Target::BucketList(_) => all = true,
-        Target::Key(..) => root = true,
+        Target::Key(_, _, key) => {
+            root = true;
+            // A read of an object store passes no directory, and so would miss those that a mount has buffered.
+            for bucket in buckets.iter().filter(|id| BucketId(**id).is_object_store()) {
+                all |= body.access() == Access::Right(Right::List);
+                paths.extend(path_of(*bucket, key));
+            }
+        }
         Target::Entry(dir, _) => root |= is_outside(dir),
-        Target::Listing(page) => root |= is_outside(page.dir.as_ref()),
+        Target::Listing(page) => {
+            root |= is_outside(page.dir.as_ref());
+            paths.extend(
+                prefixes::listed_by(page)
+                    .filter(DirRef::is_object_store)
+                    .as_ref()
+                    .map(Scope::of),
+            );
+        }
         Target::Inode(inode) => root |= is_outside(inode.and_then(|it| it.dir.as_ref())),
         _ => {}
     });
@@ -40,7 +58,18 @@ pub(crate) fn declared(body: &Body, buckets: &[u64], is_checked: bool) -> Footpr
             root.then(|| Scope::root(*bucket)),
         ]
     };
-    buckets.iter().flat_map(of_bucket).flatten().collect()
+    buckets
+        .iter()
+        .flat_map(of_bucket)
+        .flatten()
+        .chain(paths)
+        .collect()
+}
+
+/// Returns the directories above a key of an object store.
+fn path_of(bucket: u64, key: &str) -> impl Iterator<Item = Scope> {
+    let key = &key.as_bytes()[..key.len().min(prefixes::MAX_KEY)];
+    prefixes::ancestors(bucket, key).map(move |(_, id)| Scope::new(bucket, id))
 }
 
 /// Returns the directories of the targets as they are now, those that decide about the rights of `principal`, and with
@@ -75,18 +104,20 @@ pub(crate) async fn of_batch(body: &Body, session: u64, leader: &Leader) -> Resu
 /// Returns the directories that may cover a target, as the request names them. An inode may be a directory itself.
 fn named(target: Target<'_>) -> impl Iterator<Item = Scope> + use<> {
     let found = match target {
-        Target::Entry(dir, _) | Target::EntryInBucket(dir, _) => [dir.map(Scope::of), None],
+        Target::Entry(dir, name) | Target::EntryInBucket(dir, name) => {
+            [dir.map(|dir| Scope::of_entry(dir, name)), None]
+        }
         Target::Inode(Some(InodeRef {
             dir: Some(dir),
             object_id,
-            ..
+            name,
         })) => {
             let bucket = if dir.bucket_id == 0 {
                 *object_id
             } else {
                 dir.bucket_id
             };
-            [Scope::new(bucket, *object_id), Scope::of(dir)].map(Some)
+            [Scope::new(bucket, *object_id), Scope::of_entry(dir, name)].map(Some)
         }
         _ => [None, None],
     };
@@ -155,8 +186,10 @@ fn add(target: Target<'_>, rows: &impl Rows, found: &mut Footprint) -> Result<Op
         Target::Entry(Some(dir), name) | Target::EntryInBucket(Some(dir), name)
             if dir.bucket_id != 0 =>
         {
-            found.change(Scope::of(dir));
-            let Some(child) = namespace::subdirectory_id(rows, dir, name)? else {
+            found.change(Scope::of_entry(dir, name));
+            let prefix = (dir.is_object_store() && name.ends_with(b"/"))
+                .then(|| prefixes::directory_id(dir.bucket_id, name));
+            let Some(child) = prefix.or(namespace::subdirectory_id(rows, dir, name)?) else {
                 return file_at(rows, dir, name);
             };
             found.read(Scope::new(dir.bucket_id, child));
@@ -165,7 +198,9 @@ fn add(target: Target<'_>, rows: &impl Rows, found: &mut Footprint) -> Result<Op
                 found.read(Scope::all(dir.bucket_id));
             }
         }
-        Target::Listing(page) => found.read(Scope::of(namespace::dir_of(page.dir.as_ref())?)),
+        Target::Listing(page) => found.read(Scope::of(namespace::dir_of(
+            prefixes::listed_by(page).as_ref(),
+        )?)),
         Target::Inode(Some(inode)) => {
             if let Some(dir) = covering(inode, rows)? {
                 found.change(dir);
@@ -190,7 +225,7 @@ fn add_key(
     if !key.trim_matches('/').is_empty() {
         for name in key_path::split(&dir, version::split(key).0)? {
             let Some(child) = namespace::subdirectory_id(rows, &dir, name)? else {
-                found.change(Scope::of(&dir));
+                found.change(Scope::of_entry(&dir, name));
                 return file_at(rows, &dir, name);
             };
             found.read(Scope::of(&dir));
@@ -202,19 +237,23 @@ fn add_key(
 }
 
 fn file_at(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<Scope>> {
-    let found = namespace::child(rows, dir, name)?;
+    let found = namespace::entry(rows, dir, name)?;
     Ok(found.map(|it| Scope::new(dir.bucket_id, it.row.object_id)))
 }
 
 /// Returns the directory whose delegation covers the inode's row. The location in the request may be out of date.
 fn covering(inode: &InodeRef, rows: &impl Rows) -> Result<Option<Scope>> {
-    Ok(match namespace::find(rows, inode)?.slot {
+    let (found, bucket) = (
+        namespace::find(rows, inode)?,
+        inode.dir.unwrap_or_default().bucket_id,
+    );
+    Ok(match found.slot {
+        Slot::Key { name, .. } | Slot::Prefix(name) => Some(Scope::of_key(bucket, &name)),
+        Slot::Draft(_) => Some(Scope::of_key(bucket, &found.row.draft_key)),
         Slot::Bucket { .. } => Some(Scope::root(inode.object_id)),
         Slot::Directory(key) => Some(Scope::new(key.bucket().0, inode.object_id)),
         Slot::File(key) => Some(Scope::new(key.bucket().0, key.parent().0)),
         Slot::Inode(key) => directory_of_link(rows, &key)?,
-        Slot::Root | Slot::Volume(_) | Slot::Key { .. } | Slot::Version(_) | Slot::Orphan(_) => {
-            None
-        }
+        Slot::Root | Slot::Volume(_) | Slot::Version(_) | Slot::Orphan(_) => None,
     })
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ozone_kv::{KeyCodec, Row, RowSource, TableSpec};
-use ozone_proto::ids::ObjectId;
+use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_tables::{ChildKey, FileId, InodeId, InodeKey, InodeWriter};
 
 use crate::error::{OmError, Result};
@@ -21,6 +21,8 @@ pub(crate) struct Recorder<'a> {
     shows_subdirectories: bool,
     /// Whether entries were scanned. Their directory then stands for the hard links among them.
     has_scanned: Cell<bool>,
+    /// The bucket whose name was last looked up. That precedes each read of `keyTable`, whose keys lack the id.
+    bucket: Cell<BucketId>,
     footprint: RefCell<Footprint>,
     /// The files, each with whether it may have a write lease.
     files: RefCell<BTreeSet<(FileId, bool)>>,
@@ -32,6 +34,7 @@ impl<'a> Recorder<'a> {
             rows,
             shows_subdirectories,
             has_scanned: Cell::new(false),
+            bucket: Cell::default(),
             footprint: RefCell::default(),
             files: RefCell::default(),
         }
@@ -62,6 +65,37 @@ impl<'a> Recorder<'a> {
             files.extend(
                 InodeKey::decode(key).map(|key| (FileId::new(key.bucket, key.object), true)),
             );
+        }
+        Ok(())
+    }
+
+    /// Records the directory and the file of a key or a draft in an object store.
+    fn record_object(&self, table: TableSpec, key: &[u8], row: Option<&[u8]>) -> Result<()> {
+        let mut footprint = self.footprint.borrow_mut();
+        if table == tables::BUCKET_ID.spec()
+            && let Ok(key) = tables::BUCKET_ID.decode_key(key)
+        {
+            self.bucket.set(key.bucket);
+        } else if table == tables::KEY.spec()
+            && let Ok(key) = tables::KEY.decode_key(key)
+        {
+            footprint.read(Scope::of_key(self.bucket.get().0, key.name()));
+            if let Some(InodeId { id }) = row
+                .map(|row| tables::KEY.decode_value_as(row))
+                .transpose()?
+            {
+                self.files
+                    .borrow_mut()
+                    .insert((FileId::new(self.bucket.get(), ObjectId(id)), false));
+            }
+        } else if table == tables::INODE.spec()
+            && let (Ok(key), Some(row)) = (InodeKey::decode(key), row)
+            && key.bucket.is_object_store()
+        {
+            footprint.read(Scope::of_key(
+                key.bucket.0,
+                &tables::INODE.decode_value(row)?.draft_key,
+            ));
         }
         Ok(())
     }
@@ -113,6 +147,7 @@ impl RowSource for Recorder<'_> {
 
     fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
         let found = self.rows.get_raw(table, key)?;
+        self.record_object(table, key, found.as_deref())?;
         if let Some(row) = &found {
             self.record_file(table, key, row)?;
         }

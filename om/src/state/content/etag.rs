@@ -25,6 +25,18 @@ pub fn bind(row: &mut InodeRow) {
     row.etag_size = row.size;
 }
 
+/// Gives the present content the digest `md5`, in hex.
+pub(crate) fn set(row: &mut InodeRow, md5: &str, layout: LayoutVersion) {
+    row.metadata = metadata(row, layout);
+    row.metadata.retain(|pair| pair.key != KEY);
+    row.metadata.push(KeyValue {
+        key: KEY.to_owned(),
+        value: Some(md5.to_owned()),
+    });
+    (row.checksum, row.uploaded) = (None, None);
+    bind(row);
+}
+
 fn is_bound(row: &InodeRow) -> bool {
     (row.etag_data_version, row.etag_size) == (row.data_version, row.size)
 }
@@ -40,7 +52,7 @@ pub fn of(row: &InodeRow) -> String {
 
 /// The dash signals to clients that this is not an MD5 of the content.
 fn derived(row: &InodeRow, parts: u64) -> String {
-    let (id, version) = (row.object_id, row.data_version);
+    let (id, version) = (row.public_id(), row.data_version);
     // Clients have recorded the first form for the files of release 0.4.0.
     if row.arrival_ms == 0 || parts > 0 {
         return format!("{id:016x}{version:016x}-{parts}");

@@ -1,6 +1,7 @@
 //! The object-store layout. A bucket has no directories, and each name is a whole key under S3's rules. A slash has no
 //! special meaning, so `a` and `a/b` are independent keys.
 
+use ozone_model::prefixes::MAX_KEY;
 use ozone_proto::namespace::{DirRef, InodeRow};
 use ozone_proto::om::Status;
 use ozone_tables::{BucketIdKey, BucketKey, EntryKey, ObjectKey};
@@ -12,9 +13,6 @@ use crate::state::reads::{keys, objects};
 use crate::state::snapshots;
 use crate::store::rows::Rows;
 use crate::tables;
-
-/// Maximum key length in bytes, as in Amazon S3.
-pub(super) const MAX_KEY: usize = 1024;
 
 pub struct Flat;
 

@@ -1,7 +1,7 @@
 //! The index from an object id to the location of its inode. It resolves file handles, which hold only the id, and
 //! references to renamed files.
 //!
-//! Keys of object stores are indexed only if they have blocks, and requests cannot find them by id. The location of a
+//! Keys of object stores are indexed only if they have blocks or were renamed. The location of a
 //! hard-linked inode can be stale: the bucket is enough to find it in `inodeTable`.
 
 use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
@@ -31,7 +31,7 @@ pub(crate) fn set_key(apply: &mut Apply<'_>, row: &InodeRow, dir: &DirRef, name:
                 .iter()
                 .any(|extent| extents::in_block(extent).is_some())
     };
-    if dir.is_object_store() && has_blocks() {
+    if dir.is_object_store() && (row.has_moved || has_blocks()) {
         put(apply, row.id(), dir, name);
     }
 }

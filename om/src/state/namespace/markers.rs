@@ -6,12 +6,10 @@
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow};
 use ozone_proto::om::Status;
 
-use super::flat;
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
-use crate::tables;
 
 /// Whether the key `name` is such a directory. No name in a filesystem bucket is.
 pub(crate) fn is_directory(name: &[u8], row: &InodeRow) -> bool {
@@ -46,7 +44,7 @@ pub(crate) fn directory(
 /// Returns the directories among the [`prefixes`] of `key`.
 pub(crate) fn directories(rows: &impl Rows, root: &DirRef, key: &[u8]) -> Result<Vec<InodeRow>> {
     // The prefix of a listing can be longer than any key.
-    let all = prefixes(&key[..key.len().min(flat::MAX_KEY)]);
+    let all = prefixes(&key[..key.len().min(ozone_model::prefixes::MAX_KEY)]);
     all.filter_map(|prefix| directory(rows, root, prefix).transpose())
         .collect()
 }
@@ -58,11 +56,7 @@ pub(crate) fn protects_keys(
     name: &[u8],
     row: &InodeRow,
 ) -> Result<bool> {
-    if !is_directory(name, row) {
-        return Ok(false);
-    }
-    let bucket = flat::bucket_key(rows, root)?;
-    tables::KEY.any(rows, &bucket.objects(name).after(&bucket.object(name)))
+    Ok(is_directory(name, row) && super::prefixes::has_names(rows, root, name, Some(b""))?)
 }
 
 /// Refuses to make `row` a directory above existing keys, unless the caller controls them already.

@@ -2,16 +2,18 @@
 //!
 //! A request names an inode by its location (directory id and name) and its object id. The location finds the row with
 //! one read, and the id proves that it is still the same inode. An inode that has moved is found by its id
-//! ([`locations`]), unless it is a key of an object store.
+//! ([`locations`]).
 
 pub mod bucket_layout;
 pub(crate) mod cursor;
+pub(crate) mod drafts;
 pub mod flat;
 pub(crate) mod implied;
 pub mod key_path;
 pub mod links;
 pub mod locations;
 pub(crate) mod markers;
+pub(crate) mod prefixes;
 pub mod tree;
 pub mod unlink;
 pub mod versions;
@@ -20,6 +22,7 @@ use std::collections::HashSet;
 
 use ozone_common::names;
 use ozone_kv::Keys;
+use ozone_model::prefixes::is_directory_id;
 use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
 use ozone_proto::namespace::{
     BucketRow, DirRef, Inode, InodeKind, InodeRef, InodeRow, LocationRow, VolumeRow,
@@ -64,6 +67,10 @@ pub enum Slot {
     Key { dir: DirRef, name: Vec<u8> },
     /// A noncurrent version or a delete marker of such a key.
     Version(InodeKey),
+    /// A file of an object store whose changes only mounts see yet.
+    Draft(InodeKey),
+    /// A directory of an object store, by its prefix. The row is derived, and cannot be stored.
+    Prefix(Vec<u8>),
     /// Unlinked, kept for the sessions that have it open.
     Orphan(InodeKey),
 }
@@ -385,6 +392,14 @@ pub fn child(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<Store
     }
 }
 
+/// Like [`child`], as mounts see it: in an object store, a draft hides the object of its key.
+pub(crate) fn entry(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<StoredInode>> {
+    match drafts::at(rows, dir, name)? {
+        None => child(rows, dir, name),
+        draft => Ok(draft),
+    }
+}
+
 /// Looks up the directory `name` in `dir`, which is in a bucket. Unlike [`child`], it reads only one table.
 pub fn subdirectory(rows: &impl Rows, dir: &DirRef, name: &[u8]) -> Result<Option<InodeRow>> {
     if dir.is_object_store() {
@@ -437,6 +452,9 @@ pub fn find(rows: &impl Rows, inode: &InodeRef) -> Result<StoredInode> {
         }),
         Level::Root => volume_by_id(rows, VolumeId(id))?.map(volume_inode),
         Level::Volume(volume) => bucket_by_id(rows, volume, BucketId(id))?.map(bucket_inode),
+        Level::Bucket { .. } if dir.is_object_store() && is_directory_id(id) => {
+            prefixes::directory(rows, dir, &inode.name)?.filter(|found| found.row.object_id == id)
+        }
         Level::Bucket { volume, bucket, .. } => match child(rows, dir, &inode.name)? {
             Some(found) if found.row.object_id == id => Some(found),
             _ => find_by_id(rows, volume, bucket, ObjectId(id))?,
@@ -453,7 +471,9 @@ fn find_by_id(
 ) -> Result<Option<StoredInode>> {
     let key = InodeKey::new(volume, bucket, id);
     if let Some(row) = tables::INODE.get(rows, &key)? {
-        let slot = if bucket.is_object_store() {
+        let slot = if !row.draft_key.is_empty() {
+            Slot::Draft(key)
+        } else if bucket.is_object_store() {
             Slot::Version(key)
         } else {
             Slot::Inode(key)
@@ -468,7 +488,9 @@ fn find_by_id(
         }));
     }
     match directory_by_id(rows, volume, bucket, id)? {
-        None if !bucket.is_object_store() => locations::find(rows, volume, bucket, id),
+        // Logs of release 0.4.0 rely on not finding the keys that it has renamed.
+        None => Ok(locations::find(rows, volume, bucket, id)?
+            .filter(|it| !bucket.is_object_store() || it.row.has_moved)),
         found => Ok(found),
     }
 }

@@ -90,7 +90,7 @@ pub(super) fn remove_name(
 }
 
 /// Queues an inode that has lost its last name for reclamation, or makes it an orphan; see [`remove_name`].
-pub(super) fn dispose(
+pub(crate) fn dispose(
     apply: &mut Apply<'_>,
     dir: &DirRef,
     name: &[u8],

@@ -7,6 +7,7 @@ use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{InodeLock, InodeRow, Moment};
 use ozone_proto::om::Status;
 use ozone_proto::settings::RetentionMode;
+use ozone_proto::version::VersionId;
 use ozone_tables::InodeKey;
 
 use super::{forbids_redundancy, inside, is_in_use, refusal};
@@ -25,7 +26,8 @@ struct File {
 }
 
 /// The state of each changed file before and after the operation, as far as it has a lock field.
-type Changes = BTreeMap<u64, [Option<File>; 2]>;
+/// The key is its public id, and the time in its version id.
+type Changes = BTreeMap<(u64, Option<u64>), [Option<File>; 2]>;
 
 /// Refuses the operation if it violates a lock. Records its new locks in the directories above and in the clock.
 pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
@@ -67,7 +69,8 @@ fn collect<K: KeyCodec>(
         let new = new.map(|row| table.decode_value(row)).transpose()?;
         for (side, row) in [old, new].into_iter().enumerate() {
             if let Some(row) = row.filter(|row| row.lock.is_some()) {
-                let (id, path) = (row.object_id, path_of(&key, &row));
+                let time_ms = (row.version_id() != VersionId::Null).then(|| row.version_time_ms());
+                let (id, path) = ((row.public_id(), time_ms), path_of(&key, &row));
                 changes.entry(id).or_default()[side] = Some(File { path, row });
             }
         }

@@ -3,8 +3,9 @@
 use ozone_common::checksum::crc32c;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
-    Extent, FileMap, GetAttrRequest, GetAttrResponse, GetExtentsRequest, GetExtentsResponse,
-    InodeRef, InodeRow, LookupRequest, LookupResponse, OpenRequest, OpenResponse, extent::Source,
+    DirRef, Extent, FileMap, GetAttrRequest, GetAttrResponse, GetExtentsRequest,
+    GetExtentsResponse, InodeRef, InodeRow, LookupRequest, LookupResponse, OpenRequest,
+    OpenResponse, extent::Source,
 };
 use ozone_tables::FileId;
 
@@ -14,7 +15,7 @@ use crate::state::content::file_map;
 use crate::state::content::write_lease;
 use crate::state::encryption;
 use crate::state::mirror;
-use crate::state::namespace::{self, Slot, links, unlink};
+use crate::state::namespace::{self, Slot, links, prefixes, unlink};
 use crate::state::object_lock;
 use crate::store::rows::Rows;
 
@@ -33,6 +34,9 @@ pub fn lookup(request: &LookupRequest, rows: &impl Rows) -> Result<LookupRespons
     if request.name.len() > 255 && !dir.is_object_store() {
         namespace::check_name(&request.name)?;
     }
+    if request.as_path && dir.is_object_store() {
+        return lookup_path(request, dir, rows);
+    }
     let found = namespace::child(rows, dir, &request.name)?;
     if let (true, Some(Slot::Bucket { volume, bucket })) =
         (request.follow, found.as_ref().map(|found| &found.slot))
@@ -49,6 +53,27 @@ pub fn lookup(request: &LookupRequest, rows: &impl Rows) -> Result<LookupRespons
     };
     Ok(LookupResponse {
         inode: Some(namespace::inode(dir, &request.name, without_map(found.row))),
+        ..Default::default()
+    })
+}
+
+/// Lookup of a path in an object store. A directory is named by its prefix.
+fn lookup_path(request: &LookupRequest, root: &DirRef, rows: &impl Rows) -> Result<LookupResponse> {
+    let path = &request.name[..];
+    let Some(found) = prefixes::at_path(rows, root, path)? else {
+        prefixes::parent(rows, root, path)?;
+        return request
+            .absent_ok
+            .then(LookupResponse::default)
+            .ok_or_else(|| refuse::not_found(path));
+    };
+    let (name, hides_key) = match &found.slot {
+        Slot::Prefix(prefix) => (&prefix[..], namespace::entry(rows, root, path)?.is_some()),
+        _ => (path, false),
+    };
+    Ok(LookupResponse {
+        inode: Some(namespace::inode(root, name, without_map(found.row))),
+        hides_key,
         absence_leased: false,
     })
 }
@@ -60,7 +85,7 @@ fn lookup_followed(volume: &str, bucket: &str, rows: &impl Rows) -> Result<Looku
     let inode = row.inode.unwrap_or_default();
     Ok(LookupResponse {
         inode: Some(namespace::inode(&dir, row.name.as_bytes(), inode)),
-        absence_leased: false,
+        ..Default::default()
     })
 }
 
@@ -73,7 +98,7 @@ pub fn lookup_snapshot(request: &LookupRequest, rows: &impl Rows) -> Result<Look
     }
     Ok(LookupResponse {
         inode,
-        absence_leased: false,
+        ..Default::default()
     })
 }
 
@@ -120,12 +145,11 @@ pub fn open(request: &OpenRequest, rows: &impl Rows) -> Result<OpenResponse> {
     if request.write {
         mirror::check_writable(rows, dir)?;
         write_lease::check_absent(&found.row)?;
-        if !dir.is_object_store()
-            && found
-                .row
-                .encryption
-                .as_ref()
-                .is_some_and(|it| it.is_customer())
+        if found
+            .row
+            .encryption
+            .as_ref()
+            .is_some_and(|it| it.is_customer())
         {
             return Err(encryption::customer_key_needed());
         }

@@ -2,7 +2,7 @@
 
 use ozone_kv::Keys;
 use ozone_proto::ids::VolumeId;
-use ozone_proto::namespace::{BucketRow, DirRef, Inode, ReadDirRequest, ReadDirResponse};
+use ozone_proto::namespace::{BucketRow, DirRef, Inode, InodeRow, ReadDirRequest, ReadDirResponse};
 use ozone_proto::om::{
     InfoBucketRequest, InfoBucketResponse, InfoVolumeRequest, InfoVolumeResponse,
     ListBucketsRequest, ListBucketsResponse, ListVolumeRequest, ListVolumeResponse,
@@ -14,7 +14,7 @@ use super::inode::without_map;
 use super::{PAGE_BYTES, reply_size, snapshots};
 use crate::error::{OmError, Result, refuse};
 use crate::state::content::conversion;
-use crate::state::namespace::{self, Level, StoredInode, bucket_layout};
+use crate::state::namespace::{self, Level, StoredInode, bucket_layout, prefixes};
 use crate::state::reads::key_info;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -35,18 +35,32 @@ fn page_size(requested: usize) -> usize {
 /// ReadDir: the entries after a name, in byte order.
 pub fn read_dir(request: &ReadDirRequest, rows: &impl Rows) -> Result<ReadDirResponse> {
     let dir = namespace::dir_of(request.dir.as_ref())?;
-    namespace::directory(rows, dir)?;
+    listed_directory(request, rows)?;
     let limit = page_size(request.limit as usize);
     let mut page = ReadDirResponse::default();
     let (mut after, mut bytes) = (request.after.to_vec(), 0);
     loop {
         let wanted = SCAN.min(limit + 1 - page.entries.len());
-        let found = match namespace::level(dir) {
-            Level::Root => volumes(rows, dir, &after, wanted)?,
-            Level::Volume(id) => buckets(rows, dir, id, &after, wanted)?,
-            Level::Bucket { .. } => children(rows, dir, &after, wanted)?,
+        let (found, resume) = match request.prefix.as_ref().filter(|_| dir.is_object_store()) {
+            Some(prefix) => {
+                let found = prefixes::listing::page(rows, dir, prefix, &after, wanted)?;
+                page.hides_keys |= found.hides_keys;
+                let inode =
+                    |(key, row): (Vec<u8>, _)| namespace::inode(dir, &key, without_map(row));
+                (found.entries.into_iter().map(inode).collect(), found.resume)
+            }
+            None => {
+                let found = match namespace::level(dir) {
+                    Level::Root => volumes(rows, dir, &after, wanted)?,
+                    Level::Volume(id) => buckets(rows, dir, id, &after, wanted)?,
+                    Level::Bucket { .. } => children(rows, dir, &after, wanted)?,
+                };
+                let last = found
+                    .get(wanted - 1)
+                    .and_then(|entry| Some(entry.r#ref.as_ref()?.name.to_vec()));
+                (found, last)
+            }
         };
-        let ended = found.len() < wanted;
         for entry in found {
             let reply_size = entry.row.as_ref().map_or(0, reply_size);
             let full = page.entries.len() == limit || bytes + reply_size > PAGE_BYTES;
@@ -57,12 +71,26 @@ pub fn read_dir(request: &ReadDirRequest, rows: &impl Rows) -> Result<ReadDirRes
             bytes += reply_size;
             page.entries.push(entry);
         }
-        let last = page.entries.last().and_then(|entry| entry.r#ref.as_ref());
-        match last.filter(|_| !ended) {
-            Some(last) => after = last.name.to_vec(),
-            None => return Ok(page),
+        let Some(last) = resume else { return Ok(page) };
+        if page.hides_keys {
+            // Hidden keys fill no page, and so would not bound its cost.
+            (page.more, page.resume) = (true, last.into());
+            return Ok(page);
         }
+        after = last;
     }
+}
+
+/// Returns the row of the directory that `request` lists. Fails with `DIRECTORY_NOT_FOUND`.
+pub(crate) fn listed_directory(request: &ReadDirRequest, rows: &impl Rows) -> Result<InodeRow> {
+    let dir = namespace::dir_of(request.dir.as_ref())?;
+    if !dir.is_object_store() {
+        return Ok(namespace::directory(rows, dir)?.row);
+    }
+    let found = prefixes::directory(rows, dir, request.prefix())?;
+    Ok(found
+        .ok_or_else(|| refuse::no_directory(dir.bucket_id))?
+        .row)
 }
 
 /// ReadDir of the directory of snapshots.
@@ -75,7 +103,7 @@ pub fn read_snapshots(request: &ReadDirRequest, rows: &impl Rows) -> Result<Read
     Ok(ReadDirResponse {
         entries,
         more,
-        leased: false,
+        ..Default::default()
     })
 }
 

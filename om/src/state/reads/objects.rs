@@ -13,8 +13,7 @@ use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, ObjectChecksum};
 use ozone_proto::om::{ListObjectsRequest, ListObjectsResponse, ListedObject};
 use ozone_proto::version::VersionId;
 
-use super::inode::without_map;
-use super::{PAGE_BYTES, reply_size};
+use super::PAGE_BYTES;
 use crate::error::{Result, refuse};
 use crate::state::arrival;
 use crate::state::content::etag;
@@ -44,7 +43,7 @@ pub fn list(request: &ListObjectsRequest, rows: &impl Rows) -> Result<ListObject
         delimiter: request.delimiter().as_bytes(),
         from: successor(request.after()).max(prefix.to_vec()),
         limit,
-        inodes: request.inodes(),
+
         page: ListObjectsResponse::default(),
         count: 0,
         bytes: 0,
@@ -63,7 +62,7 @@ pub fn list(request: &ListObjectsRequest, rows: &impl Rows) -> Result<ListObject
     } else {
         bucket_layout::of(&root).list_objects(&root, &mut walk)?;
     }
-    walk.page.root = (request.inodes() && root.is_object_store()).then_some(root);
+
     Ok(walk.page)
 }
 
@@ -95,8 +94,7 @@ pub struct PageBuilder<'a> {
     /// The smallest key that may still be listed.
     from: Vec<u8>,
     limit: usize,
-    /// Whether the reply includes inodes.
-    inodes: bool,
+
     page: ListObjectsResponse,
     count: usize,
     /// Approximate encoded size of the page.
@@ -135,7 +133,6 @@ impl PageBuilder<'_> {
                 if self.offer(name, &row)? == Flow::Stop {
                     return Ok(());
                 }
-                self.attach_inode(root, name, row);
                 self.from = self.from.clone().max(successor(name));
             }
             if page.len() < size {
@@ -189,14 +186,6 @@ impl PageBuilder<'_> {
             self.page.last_version = Some(VersionId::Unique { time_ms, object_id }.to_string());
         }
         Ok(())
-    }
-
-    /// Attaches the inode, if requested and if the key was just listed as an object.
-    fn attach_inode(&mut self, root: &DirRef, name: &[u8], row: InodeRow) {
-        let last = self.page.objects.last_mut().filter(|_| self.inodes);
-        if let Some(last) = last.filter(|last| last.key().as_bytes() == name) {
-            last.inode = Some(namespace::inode(root, name, without_map(row)));
-        }
     }
 
     /// Lists a filesystem bucket.
@@ -286,8 +275,8 @@ impl PageBuilder<'_> {
         if let Some(group) = self.common_prefix(key) {
             return self.offer_prefix(group);
         }
-        let inode = if self.inodes { reply_size(row) } else { 0 };
-        if !self.reserve(key, key.len() + inode) {
+
+        if !self.reserve(key, key.len()) {
             return Ok(Flow::Stop);
         }
         self.page.objects.push(ListedObject {

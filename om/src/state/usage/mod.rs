@@ -84,7 +84,7 @@ impl Apply<'_> {
                 links::first(self, FileId::of(dir, row))?.map(|(directory, _)| directory)
             }
             Slot::Directory(key) | Slot::File(key) => Some(key.parent()),
-            Slot::Key { .. } | Slot::Version(_) => Some(dir.bucket().root()),
+            Slot::Key { .. } | Slot::Version(_) | Slot::Draft(_) => Some(dir.bucket().root()),
             _ => None,
         };
         if let Some(parent) = parent {

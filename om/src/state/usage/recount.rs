@@ -92,10 +92,18 @@ fn of_entry(rows: &impl Rows, dir: &DirRef, name: &[u8], found: &StoredInode) ->
     Ok(sum)
 }
 
-/// Returns the usage of noncurrent versions and delete markers.
+/// Returns the usage of noncurrent versions, delete markers and drafts.
 fn sum_of_versions(rows: &impl Rows, root: &DirRef, report: Report<'_>) -> Result<Usage> {
     let mut sum = Usage::default();
     if root.is_object_store() {
+        tables::DRAFT.for_each(
+            rows,
+            namespace::prefixes::drafts_in(root, b""),
+            |_, draft| {
+                sum += -draft.credit.unwrap_or_default();
+                Ok(())
+            },
+        )?;
         tables::INODE.for_each(rows, BucketIdKey::of(root).inodes(), |_, row| {
             sum += usage::of_name(false) + row.content_usage();
             if sum.names % PAGE as i64 == 0 {

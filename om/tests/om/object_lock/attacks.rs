@@ -25,6 +25,8 @@ pub(super) const EXEMPT: &[&str] = &[
     "CorrectUsage LimitBucket RepairQuota ReserveQuota ReserveUpload SetDirectoryQuota SetVolumePropertyRequest",
     // Only the OM sends them, to move bytes that it has copied.
     "PackInline RewriteExtents",
+    // They act on drafts and copies, which have no lock. The tests of mounts edit locked versions.
+    "DiscardDraft KeepForDownloads Publish",
     // They read, change soft state, or propose other verbs.
     "CancelSnapshotDiffRequest ListSnapshotDiffJobRequest SnapshotDiffRequest SubmitSnapshotDiffRequest",
     "Checksum Fsck ListChanges ListOpenFiles MeasureSnapshot PreviewRestore ServiceListRequest StatFs",
@@ -186,6 +188,7 @@ impl Vault {
                 ..Default::default()
             }),
             Body::RenamePrefix(RenamePrefixRequest {
+                session: 0,
                 root: Some(self.root),
                 from: "top/".into(),
                 to: "moved/".into(),

@@ -22,7 +22,7 @@ use crate::admin::Admin;
 use crate::check::Lapse;
 use crate::hosts::MOUNTS;
 use crate::kernel::{self, below, pick};
-use crate::plan::{Fault, Plan};
+use crate::plan::{Fault, Feature, Plan};
 use crate::trace;
 
 const BUCKET: &str = "mounted";
@@ -45,9 +45,12 @@ pub(crate) struct Mounts<'a> {
 
 impl<'a> Mounts<'a> {
     pub(crate) async fn start(plan: &'a Plan, site: &Config, admin: &'a Admin) -> Self {
-        admin
-            .create_bucket(BUCKET, BucketLayoutProto::FileSystemOptimized)
-            .await;
+        let layout = if plan.has(Feature::MountedObjects) {
+            BucketLayoutProto::ObjectStore
+        } else {
+            BucketLayoutProto::FileSystemOptimized
+        };
+        admin.create_bucket(BUCKET, layout).await;
         let mounts = join_all(MOUNTS.map(|host| Mount::start(host, site))).await;
         Self {
             site: site.clone(),

@@ -210,7 +210,7 @@ fn three_copies_are_readable_beside_readers_of_a_hung_datanode() {
 fn stuck_objects_can_be_replaced_and_removed_and_their_directory_renamed() {
     let mut cluster = start(DaemonOptions::single_replica());
     Program::start(&cluster, "mkdir obs/{old,other,third}; cp data obs/old/cut").succeeds();
-    let cut = "exec $PY calls obs/old/cut '[os.ftruncate(file, 100), os.close(file)]'";
+    let cut = "exec $PY calls obs/old/cut '[os.ftruncate(file, 100), os.write(file, DATA), os.close(file)]'";
     let read = "exec $PY keeps_a_draft obs/old/read 'os.pread(file, len(DATA), 0) == DATA'";
     let mut stuck = Vec::from([read, cut].map(|it| Program::paused(&cluster, it)));
     cluster.kill9(Daemon::Datanode(1));

@@ -90,10 +90,10 @@ def reads_with_a_slot(path):
 
 
 def keeps_a_draft(path, expression):
-    """Evaluates an expression on an unpublished object, which the first read has sent to the datanodes."""
+    """Evaluates an expression on an unpublished object, which a seek has sent to the datanodes."""
     file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC)
     os.write(file, DATA)
-    assert os.pread(file, len(DATA), 0) == DATA
+    assert os.lseek(file, 0, os.SEEK_HOLE) == len(DATA)
     pause()
     assert eval(expression, globals(), {"file": file})
 

@@ -42,7 +42,7 @@ class Directories(unittest.TestCase):
         os.mknod("job/edited")
         with open("job/a", "w"), open("job/edited", "w"), open("job/sub/b", "w"), open("job/z", "w"):
             self.assertEqual(os.listdir("job"), ["a", "edited", "sub", "z"])
-            self.assertEqual(os.listdir(f"{elsewhere}/job"), ["edited", "sub"])
+            self.assertEqual(os.listdir(f"{elsewhere}/job"), ["a", "edited", "sub", "z"])
             shutil.rmtree("job")
         self.assertFalse(os.path.exists(f"{elsewhere}/job"))
 

@@ -1,6 +1,8 @@
-"""Edits a file at random and compares it with a byte array. Arguments: the file, its path on another mount, steps."""
+"""Edits a file at random and compares it with a byte array. Arguments: the file, its path on another mount, steps,
+and a command that prints its object."""
 import os
 import random
+import subprocess
 import sys
 
 path, elsewhere, steps = sys.argv[1], sys.argv[2], int(sys.argv[3])
@@ -11,7 +13,8 @@ writer, reader = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC), os.open(pat
 
 def check_published(expected):
     with open(elsewhere, "rb") as other:
-        assert other.read() == expected, f"step {step}: the published content differs"
+        assert other.read() == model, f"step {step}: the other mount differs"
+    assert subprocess.check_output(sys.argv[4:]) == expected, f"step {step}: the published content differs"
 
 
 published = None

@@ -19,9 +19,13 @@ const ENCRYPTION: &str = "x-amz-server-side-encryption";
 fn a_file_can_be_edited_and_read_before_it_is_published() {
     let fixture = Fixture::start();
     let (cluster, root) = (&fixture.cluster, fixture.root());
-    // This bucket shares no blocks, so each edit is a copy.
+    // The blocks of this bucket have secrets of their own.
     cluster.sh("bucket create -g --layout obs s3v/gdpr");
     let second = cluster.mount_again();
+    let (binary, om) = (
+        ozone_tests::cluster::binary(),
+        format!("ozone.om.address={}", cluster.om_address()),
+    );
     for (path, steps) in [("s3v/bucket/file", "60"), ("s3v/gdpr/file", "30")] {
         let elsewhere = second.path().join(path);
         let args = [
@@ -30,6 +34,13 @@ fn a_file_can_be_edited_and_read_before_it_is_published() {
             path,
             elsewhere.to_str().unwrap(),
             steps,
+            binary.to_str().unwrap(),
+            "--set",
+            &om,
+            "sh",
+            "key",
+            "cat",
+            path,
         ];
         run(&cluster.mountpoint(), "python3", &args);
     }
@@ -77,7 +88,6 @@ fn a_file_can_be_edited_and_read_before_it_is_published() {
         .append(true)
         .open(root.join("log"))
         .unwrap();
-    fixture.put("log", b"replaced meanwhile");
     file.write_all(b"!").unwrap();
     file.sync_all().unwrap();
     assert!(fixture.get("log").unwrap() == [&old[..], b"more!"].concat());

@@ -227,7 +227,7 @@ fn unsupported_operations_return_specific_errors() {
     fs::create_dir(root.join("dir")).unwrap();
     fs::write(root.join("dir/inside"), "").unwrap();
     let to = |name: &str| root.join(name);
-    assert_eq!(errno(fs::hard_link(to("file"), to("other"))), Errno::EPERM);
+
     assert_eq!(errno(symlink("file", to("other"))), Errno::EPERM);
     assert_eq!(errno(fs::remove_dir(to("dir"))), Errno::ENOTEMPTY);
     assert_eq!(errno(fs::create_dir(to("dir"))), Errno::EEXIST);

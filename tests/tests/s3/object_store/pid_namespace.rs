@@ -49,7 +49,11 @@ fn the_close_of_the_writer_publishes_and_that_of_its_child_does_not() {
     assert_eq!(fixture.get("empty").unwrap(), b"");
 
     fixture.put("inner", b"old");
-    let show = format!("os.system('cat {}/inner')", fixture.root().display());
+    let show = format!(
+        "os.system('{} --set ozone.om.address={} sh key cat s3v/bucket/inner')",
+        binary().display(),
+        fixture.cluster.om_address()
+    );
     let program = format!(
         "import os; f = open('inner', 'wb', 0); {show}; f.write(b'new'); {show}; f.close(); {show}"
     );

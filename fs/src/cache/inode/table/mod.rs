@@ -277,6 +277,21 @@ impl InodeTable {
             .find(|inode| inode.check_no_loss().is_err() && inode.is_at(dir, name))
     }
 
+    /// Returns the directories that are cached, or that hold a cached inode.
+    pub(crate) fn directories(&self) -> std::collections::HashSet<u64> {
+        let of = |it: &Inode| {
+            [
+                Some(it.parent().parent_id),
+                it.is_directory().then_some(it.id),
+            ]
+        };
+        self.inodes
+            .iter()
+            .flat_map(|it| of(&it))
+            .flatten()
+            .collect()
+    }
+
     /// Returns the inodes that are open, on this mount or at the OM.
     pub(crate) fn open(&self) -> Vec<Arc<Inode>> {
         self.inodes

@@ -142,10 +142,10 @@ impl Attributes {
             self.flusher.write_out(&inode).await;
         }
         if changes.size.is_some() {
-            request.locking_session = self.lock_manager.locking_session(inode.id).await?;
-            if let Some(file) = file {
-                request.locking_session = self.requests.session_for(file).await?;
-            }
+            request.locking_session = match file {
+                Some(file) => self.requests.session_for(file).await?,
+                None => self.lock_manager.locking_session(inode.id).await?,
+            };
             let _resize = self.invalidator.begin_resize(caller, &inode).await;
             self.apply(caller, &inode, request).await?;
             inode.dismiss_failures(obsolete);

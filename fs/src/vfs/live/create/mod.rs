@@ -239,8 +239,8 @@ impl Creator {
             let request = request.clone();
             async move { ns.create(request).await }
         };
-        // With `rights=om`, the OM takes all of a batch as approved already.
-        let trailing = if self.asks_om {
+        // With `rights=om`, the OM takes all of a batch as approved already. In an object store, it needs a path that no rename can overtake.
+        let trailing = if self.asks_om || parent.children().is_object_store() {
             self.queue.drain().await.map(|()| None)
         } else {
             self.queue.drain_and_create(caller, parent, request).await
@@ -316,7 +316,7 @@ impl Creator {
         let inode = self.inodes.get(ino)?;
         check_not_reserved(&parent, name)?;
         inode.report_loss_if_closed()?;
-        self.commit_tmpfile(&inode).await?;
+        self.commit_before_link(&inode).await?;
         self.quota_modes.learn(&inode).await;
         let request = LinkRequest {
             source: Some(inode.reference()),

@@ -58,9 +58,9 @@ impl Creator {
         Ok((attrs, opened))
     }
 
-    /// Commits a file that is about to get its first name, so that the name never shows partial content.
-    pub(super) async fn commit_tmpfile(&self, inode: &Inode) -> Result<()> {
-        if !inode.is_unlinked() {
+    /// Commits a file that is about to get its first name, or whose link is a copy, so that the name never shows partial content.
+    pub(super) async fn commit_before_link(&self, inode: &Inode) -> Result<()> {
+        if !inode.is_unlinked() && !inode.is_in_object_store() {
             return Ok(());
         }
         let reported = AtomicU64::new(inode.failures_reported());

@@ -82,10 +82,11 @@ impl FileIo {
     pub(super) async fn read_pages(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes> {
         let arrived = self.clock.monotonic();
         loop {
-            self.count_page_read(handle);
-            let file = self.handles.usable_file(handle)?;
+            let file = self.handles.file(handle)?;
+            file.inode.note_page_read(self.clock.monotonic());
+            file.check_not_evicted()?;
             let data = self.reader.read(&file, offset, len, true).await?;
-            self.count_page_read(handle);
+            file.inode.note_page_read(self.clock.monotonic());
             if data.len() == len {
                 return Ok(data);
             }
@@ -104,16 +105,7 @@ impl FileIo {
         }
     }
 
-    fn count_page_read(&self, handle: u64) {
-        if let Ok(file) = self.handles.file(handle) {
-            let data = file.inode.data();
-            file.inode.note_page_read();
-            data.page_reads.fetch_add(1, Ordering::Relaxed);
-            data.end.lock().last_read = Some(self.clock.monotonic());
-        }
-    }
-
-    /// Clears the file's privileges, writes, and honours O_DSYNC.
+    /// Clears the file's privileges, and writes.
     pub(super) async fn write(&self, caller: &Caller, write: Write, data: Bytes) -> Result<()> {
         let file = self.writer.writable(write)?;
         let inode = &file.inode;
@@ -125,11 +117,7 @@ impl FileIo {
         }
         self.quota_modes.learn(inode).await;
         let written = self.writer.write(caller, &file, write, &data).await;
-        written.inspect_err(|_| inode.note_refused_write())?;
-        if write.durable && file.direct {
-            self.fsync(write.handle).await?;
-        }
-        Ok(())
+        written.inspect_err(|_| inode.note_refused_write())
     }
 
     /// Makes all earlier writes to the file durable and commits them.

@@ -57,6 +57,9 @@ impl Remover {
             Err(_) => parent.names().lock().invalidate(name, epoch),
         }
         let reply = update_parent(&parent, reply, issued, |reply| reply.parent.take())?;
+        if directory && parent.children().is_object_store() {
+            self.queue.end_delegation(reply.object_id);
+        }
         change.record_files(&[reply.object_id]);
         self.inodes.record_unlink(reply.object_id, reply.nlink);
         Ok(())

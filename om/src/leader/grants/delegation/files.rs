@@ -87,7 +87,9 @@ impl<'a> Grantor<'a> {
     pub(crate) fn created(&self, request: &CreateRequest, inode: Option<&mut Inode>) {
         if let Some(inode) = inode.filter(|_| request.session != 0) {
             // The read delegation shows that the mount has the lease, and may decide about rights.
+            // In an object store, S3 would not find the draft whose publication it must recall.
             let has_row = inode.read_delegated
+                && !request.dir.is_some_and(|dir| dir.is_object_store())
                 && !request.unnamed
                 && inode.row.as_ref().is_none_or(|row| row.lock.is_none());
             self.delegate_unshared(inode, has_row);
@@ -183,9 +185,9 @@ impl<'a> Grantor<'a> {
     fn claim(&self, inode: &Inode) -> Option<Claim> {
         let (dir, row) = (inode.r#ref.as_ref()?.dir?, inode.row.as_ref()?);
         let accepts_writes = row.kind() == InodeKind::File
-            && self.guard.trees().contains(&dir.bucket_id)
+            && self.guard.buckets().contains(&dir.bucket_id)
             && row.hsync_client == 0
-            && !row.object_lock().is_active(self.now);
+            && (dir.is_object_store() || !row.object_lock().is_active(self.now));
         accepts_writes.then(|| {
             self.guard
                 .claim(Scope::new(dir.bucket_id, row.object_id), self.call)

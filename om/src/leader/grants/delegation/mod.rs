@@ -176,6 +176,12 @@ impl Grants {
         }
     }
 
+    /// Ends the delegation of a directory that its holder has removed.
+    pub(crate) fn end_delegation(&self, dir: u64) {
+        self.table.lock().end_delegation(dir);
+        self.changed.notify_waiters();
+    }
+
     /// Returns those of the `candidates` that are delegated to the session.
     pub(crate) fn delegated_among(&self, candidates: &Footprint, session: u64) -> Footprint {
         let table = self.table.lock();

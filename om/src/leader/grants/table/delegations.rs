@@ -6,6 +6,7 @@ use std::time::Duration;
 use ozone_common::metric;
 use ozone_model::RangeSet;
 use ozone_model::grants::{ALL_BYTES, Caps, Intent};
+use ozone_model::prefixes::is_directory_id;
 
 use super::{Delegation, Phase, SendRecall, Table};
 use crate::leader::grants::footprint::{Footprint, Scope};
@@ -92,10 +93,11 @@ impl Table {
     /// Delegates a directory that the session is about to create in `parent`, if it holds that.
     pub(crate) fn inherit(&mut self, parent: Scope, object: u64, session: u64, now: Duration) {
         let dir = Scope::new(parent.bucket, object);
-        // The client chooses the id, and could name an existing inode.
-        let is_new = self
-            .of(object)
-            .all(|it| it.session == session && it.delegation.is_none());
+        // The client chooses the id, and could name an existing inode. Others may still be registered for an earlier
+        // directory with the same prefix, of which they cache nothing.
+        let is_new = self.of(object).all(|it| {
+            (it.session == session || is_directory_id(object)) && it.delegation.is_none()
+        });
         if is_new && !dir.is_all() && self.holds(parent, session) {
             self.delegate(session, dir, Caps::BUFFER_NAMES, now);
             metrics::counter!(metric::OM_DIRECTORY_DELEGATIONS).increment(1);

@@ -306,6 +306,12 @@ impl Table {
         }
     }
 
+    pub(super) fn end_delegation(&mut self, object: u64) {
+        for session in Vec::from_iter(self.of(object).map(|grant| grant.session)) {
+            self.end(session, object);
+        }
+    }
+
     fn of(&self, object: u64) -> impl Iterator<Item = &Grant> {
         self.grants.get(&object).into_iter().flatten()
     }

@@ -9,6 +9,7 @@ mod trailing_create;
 
 use std::collections::{HashMap, HashSet};
 
+use ozone_model::prefixes::{directory_id, is_directory_id};
 use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::{
     BatchOutcome, BatchPart, BatchRequest, BatchResponse, Change, CreateRequest, Inode, InodeKind,
@@ -32,6 +33,7 @@ use crate::state::apply::{Apply, CommandContext};
 use crate::state::namespace;
 use crate::state::reads::inode::without_map;
 use crate::store::BatchOverlay;
+use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// Bytes of outcomes after which a batch ends. Each outcome has a whole inode, however small its part is.
 const MAX_REPLY: usize = 1 << 20;
@@ -52,7 +54,10 @@ impl Operation for BatchRequest {
         for change in self.parts.iter().filter_map(|part| part.change.as_ref()) {
             match change {
                 Part::Create(request) => {
-                    created.insert(request.object_id, Scope::of(request.dir.as_ref()?));
+                    created.insert(
+                        request.object_id,
+                        Scope::of_entry(request.dir.as_ref()?, &request.name),
+                    );
                 }
                 Part::Commit(request)
                     if request.extents.iter().any(|it| it.length > MAX_CLAIM_BYTES) =>
@@ -62,7 +67,7 @@ impl Operation for BatchRequest {
                     }
                 }
                 Part::Unlink(_) | Part::Rename(_) => return None,
-                Part::SetAttr(_) | Part::Commit(_) | Part::Link(_) => {}
+                Part::SetAttr(_) | Part::Commit(_) | Part::Link(_) | Part::Publish(_) => {}
             }
         }
         Some(filled)
@@ -88,6 +93,7 @@ impl Operation for BatchRequest {
                 Some(Part::Unlink(r)) => r.targets(visit),
                 Some(Part::Rename(r)) => r.targets(visit),
                 Some(Part::Link(r)) => r.targets(visit),
+                Some(Part::Publish(r)) => r.targets(visit),
                 None => {}
             }
         }
@@ -132,6 +138,18 @@ impl WriteOperation for BatchRequest {
         Space::Frees
     }
 
+    fn since_layout(&self) -> LayoutVersion {
+        let publishes = self
+            .parts
+            .iter()
+            .any(|part| matches!(part.change, Some(Part::Publish(_))));
+        if publishes {
+            Feature::Drafts.layout()
+        } else {
+            LayoutVersion::FIRST
+        }
+    }
+
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
         if let Some(create) = &mut self.create {
             create.restrict(owner)?;
@@ -165,6 +183,7 @@ impl WriteOperation for BatchRequest {
                 Some(Part::Rename(r)) => r.holders = ctx.begin_unlink(removed),
                 Some(Part::SetAttr(r)) => r.prepare(ctx).await?,
                 Some(Part::Commit(r)) => r.prepare(ctx).await?,
+                Some(Part::Publish(r)) => r.prepare(ctx).await?,
                 _ => {}
             }
         }
@@ -194,7 +213,11 @@ impl WriteOperation for BatchRequest {
         let effects = |part: &BatchPart| match part.change.as_ref()? {
             Part::SetAttr(r) => Some((r.r#ref.as_ref()?.object_id, r.lease_effects())),
             Part::Commit(r) => Some((r.r#ref.as_ref()?.object_id, r.lease_effects())),
-            Part::Create(_) | Part::Unlink(_) | Part::Rename(_) | Part::Link(_) => None,
+            Part::Create(_)
+            | Part::Unlink(_)
+            | Part::Rename(_)
+            | Part::Link(_)
+            | Part::Publish(_) => None,
         };
         self.parts.iter().filter_map(effects).collect()
     }
@@ -202,7 +225,14 @@ impl WriteOperation for BatchRequest {
     fn new_directories(&self) -> Vec<(Scope, u64)> {
         let created = |part: &BatchPart| match &part.change {
             Some(Part::Create(r)) if r.kind() == InodeKind::Directory => {
-                Some((Scope::of(r.dir.as_ref()?), r.object_id))
+                let dir = r.dir.as_ref()?;
+                let id = if dir.is_object_store() {
+                    directory_id(dir.bucket_id, &r.name)
+                } else {
+                    r.object_id
+                };
+                (is_directory_id(id) == dir.is_object_store())
+                    .then(|| (Scope::of_entry(dir, &r.name), id))
             }
             _ => None,
         };
@@ -278,6 +308,9 @@ impl WriteOperation for BatchRequest {
     ) -> Result<()> {
         let outcomes = reply.into_iter().flat_map(|reply| &reply.outcomes);
         for (part, outcome) in self.parts.iter().zip(outcomes) {
+            if let Some(Part::Unlink(r)) = part.change.as_ref().filter(|_| is_accepted(outcome)) {
+                unlink::end_delegation(r, leader);
+            }
             if let (Some(Part::Rename(r)), Some(expected)) = (&part.change, part.precondition)
                 && let Some(dir) = r.to_dir.filter(|_| is_accepted(outcome))
             {
@@ -297,6 +330,7 @@ fn validate_part(part: &BatchPart) -> Result<()> {
         Some(Part::Unlink(r)) => r.validate(),
         Some(Part::Rename(r)) => r.validate(),
         Some(Part::Link(r)) => r.validate(),
+        Some(Part::Publish(r)) => r.validate(),
         None => Ok(()),
     }
 }
@@ -368,6 +402,7 @@ fn apply_part(part: &BatchPart, apply: &mut Apply<'_>) -> Result<Option<Inode>> 
             Part::SetAttr(r) => check_rights(principal, r, apply),
             Part::Commit(r) => check_rights(principal, r, apply),
             Part::Link(r) => check_rights(principal, r, apply),
+            Part::Publish(r) => check_rights(principal, r, apply),
             Part::Unlink(r) => check_rights(principal, r, apply),
             Part::Rename(r) => check_rights(principal, r, apply),
         }?;
@@ -387,6 +422,7 @@ fn apply_part(part: &BatchPart, apply: &mut Apply<'_>) -> Result<Option<Inode>> 
         Part::SetAttr(r) => set_attr::apply(r, apply).map(|set| set.inode),
         Part::Commit(r) => commit::apply(r, apply).map(|committed| committed.inode),
         Part::Link(r) => link::apply(r, apply).map(|linked| linked.inode),
+        Part::Publish(r) => r.apply(apply).map(|published| published.inode),
         Part::Unlink(r) if r.dir.is_some_and(|dir| dir.bucket_id == 0) => Err(refuse::invalid(
             "a batch cannot remove a volume or a bucket",
         )),
@@ -394,7 +430,7 @@ fn apply_part(part: &BatchPart, apply: &mut Apply<'_>) -> Result<Option<Inode>> 
         Part::Rename(r) => {
             rename::apply(r, apply)?;
             let dir = namespace::dir_of(r.to_dir.as_ref())?;
-            let moved = namespace::child(apply, dir, &r.to_name)?;
+            let moved = namespace::entry(apply, dir, &r.to_name)?;
             Ok(moved.map(|found| namespace::inode(dir, &r.to_name, without_map(found.row))))
         }
     }

@@ -4,6 +4,7 @@ use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::{DirRef, InodeRow, Precondition};
 
 use crate::error::{Result, refuse};
+use crate::ops::draft;
 use crate::state::apply::Apply;
 use crate::state::content::fencing;
 use crate::state::namespace;
@@ -43,6 +44,11 @@ fn removed(
 }
 
 fn entry(dir: Option<&DirRef>, name: &[u8], apply: &Apply<'_>) -> Result<Option<InodeRow>> {
-    let found = namespace::child(apply, namespace::dir_of(dir)?, name)?;
+    let dir = namespace::dir_of(dir)?;
+    let found = if draft::applies(apply, dir) && name.ends_with(b"/") {
+        namespace::prefixes::directory(apply, dir, name)?
+    } else {
+        namespace::entry(apply, dir, name)?
+    };
     Ok(found.map(|found| found.row))
 }

@@ -19,6 +19,7 @@ pub(super) fn apply(
 ) -> Result<Option<CreateResponse>> {
     let is_plain = request.exclusive
         && !request.unnamed
+        && !request.dir.is_some_and(|dir| dir.is_object_store())
         && request.object_id == 0
         && !request.lease_effects().beyond_buckets;
     if !is_plain {

@@ -52,7 +52,9 @@ pub fn find(
         return Ok(current);
     }
     let object = match id {
-        VersionId::Unique { object_id, .. } => Some(Counter(object_id)),
+        VersionId::Unique { time_ms, .. } => {
+            tables::VERSION.get(rows, &VersionKey::of(dir.bucket(), name, time_ms))?
+        }
         VersionId::Null => {
             tables::NULL_VERSION.get(rows, &NullVersionKey::of(dir.bucket(), name))?
         }
@@ -215,6 +217,20 @@ pub fn remove(
         apply.touch_directory(root, 0)?;
     }
     Ok(Some(removed))
+}
+
+/// Gives the place of the noncurrent version `found` to its `copy`, and makes `found` an orphan.
+pub(crate) fn detach(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    mut found: StoredInode,
+    mut copy: InodeRow,
+) -> Result<()> {
+    let name = found.row.noncurrent_key().unwrap_or_default().to_vec();
+    take(apply, root, &name, &mut found.row);
+    insert(apply, root, &name, &mut copy);
+    (found.row.nlink, found.row.lock) = (0, None);
+    unlink::dispose(apply, root, &name, found, None).map(drop)
 }
 
 /// Makes the current version noncurrent. It keeps its object id, and thus its blocks and its readers.

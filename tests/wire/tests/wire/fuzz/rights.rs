@@ -147,6 +147,8 @@ impl Rights {
             | Body::BeginEpoch(_)
             | Body::Fence(_)
             | Body::UpdateSession(_)
+            | Body::DiscardDraft(_)
+            | Body::KeepForDownloads(_)
             | Body::UpdateWriteLease(_)
             | Body::PackInline(_)
             | Body::RewriteExtents(_)

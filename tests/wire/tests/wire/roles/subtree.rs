@@ -148,6 +148,7 @@ async fn locks_and_usage_end_at_the_subtree(cluster: &Daemons, file: &str) {
     };
     let set_locks = |dir: DirRef, object_id, count| {
         Body::SetLocks(SetLocksRequest {
+            file: None,
             session,
             bucket_id: dir.bucket_id,
             object_id,
@@ -200,12 +201,12 @@ async fn a_mount_host_works_within_its_subtree_and_reaches_nothing_else() {
     let file = issue(&cluster, "mount", &["--subtree", "/vol/tree/home/ann"]);
     let host = using(&file);
     for key in ["home/ann/f", ".snapshot/first/home/ann/f"] {
-        cluster.succeed(&words(&format!("sh key cat vol/tree/{key} {host}")));
+        cluster.succeed(&words(&format!("sh key info vol/tree/{key} {host}")));
     }
     for line in [
-        "sh key cat vol/tree/home/anna/f",
-        "sh key cat vol/tree/.snapshot/first/home/anna/f",
-        "sh key cat far/away/f",
+        "sh key info vol/tree/home/anna/f",
+        "sh key info vol/tree/.snapshot/first/home/anna/f",
+        "sh key info far/away/f",
         "fs -ls /vol/tree",
         "fs -ls /vol/tree/home",
         "fs -mv /vol/tree/home/ann/f /vol/tree/home/g",
@@ -217,8 +218,8 @@ async fn a_mount_host_works_within_its_subtree_and_reaches_nothing_else() {
     ids_lead_nowhere_else(&cluster, &file).await;
     locks_and_usage_end_at_the_subtree(&cluster, &file).await;
     issue(&cluster, "mount", &["--subtree", "/vol"]);
-    cluster.succeed(&words(&format!("sh key cat vol/tree/home/anna/f {host}")));
-    assert_fails(&cluster, &format!("sh key cat vol/link/f {host}"), REASON);
+    cluster.succeed(&words(&format!("sh key info vol/tree/home/anna/f {host}")));
+    assert_fails(&cluster, &format!("sh key info vol/link/f {host}"), REASON);
 
     work_in_mount(&mut cluster, "/vol/tree/home/ann", "/vol/tree/home/ann");
     work_in_mount(&mut cluster, "/vol/tree", "/vol/tree");

@@ -114,6 +114,7 @@ impl Entry {
             dir: Some(self.inside()),
             after,
             limit,
+            prefix: None,
         };
         let page = reply_of!(call.read(Body::ReadDir(request)).await?, ReadDir)?;
         Ok((

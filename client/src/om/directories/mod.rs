@@ -1,0 +1,260 @@
+//! Shows a mount the keys of object stores as a tree (docs/adr/0069).
+//!
+//! The mount names an entry by its directory and its last name, in both layouts. The OM names it by its whole key, and a
+//! directory by the id of its prefix. This layer translates all messages between the two.
+
+mod replies;
+mod requests;
+mod table;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures::future::BoxFuture;
+use ozone_model::prefixes::{self, MAX_KEY};
+use ozone_proto::ids::BucketId;
+use ozone_proto::namespace::{
+    DirRef, InodeRef, LocateResponse, LookupRequest, RenamePrefixRequest, RenameRequest,
+    RenameResponse,
+};
+use ozone_proto::om::Status;
+use ozone_proto::om::om_request::Body as Request;
+use ozone_proto::om::om_response::Body as Response;
+use parking_lot::Mutex;
+use tokio::sync::RwLock;
+
+use self::table::{Table, Tree, is_number};
+use super::OmClient;
+use crate::{ClientError, Result};
+
+/// Buckets share this many locks.
+const STRIPES: usize = 31;
+
+/// Sends a translated request.
+pub(super) type Sender = fn(&OmClient, Request) -> BoxFuture<'_, Result<Option<Response>>>;
+
+/// The directories of object stores that one mount knows.
+#[derive(Debug, Default)]
+pub struct Directories {
+    table: Mutex<Table>,
+    /// The rename of a directory excludes the requests with paths in its bucket. No recall waits for one of those.
+    renames: [RwLock<()>; STRIPES],
+    /// Counts the notices of a bucket's new rights, which can overtake the first reply about a directory.
+    rights_notices: AtomicU64,
+}
+
+/// Whether the request or its reply may need a translation.
+pub(super) fn concerns(request: &Request) -> bool {
+    match request {
+        Request::Batch(_)
+        | Request::RenewLeases(_)
+        | Request::ReturnDelegation(_)
+        | Request::CheckAccess(_)
+        | Request::CopyRange(_) => true,
+        Request::Locate(it) => is_number(it.object_id),
+        _ => {
+            sets_root(request)
+                || requests::subject(request).is_some_and(|(dir, _)| dir.is_object_store())
+        }
+    }
+}
+
+/// Whether the request changes the root of an object store, whose rights its directories may show.
+fn sets_root(request: &Request) -> bool {
+    let is_root = |it: &InodeRef| {
+        it.dir.is_some_and(|dir| dir.bucket_id == 0) && BucketId(it.object_id).is_object_store()
+    };
+    matches!(request, Request::SetAttr(it) if !it.accessed && it.r#ref.as_ref().is_some_and(is_root))
+}
+
+impl Directories {
+    /// Whether `name` in `dir` makes a key that is not too long, also as the prefix of a directory.
+    pub fn has_room(&self, dir: &DirRef, name: &[u8]) -> bool {
+        self.table
+            .lock()
+            .prefix(dir)
+            .is_some_and(|prefix| prefix.len() + name.len() < MAX_KEY)
+    }
+
+    /// Returns the number for a directory that the mount creates in memory. Returns `None` while an earlier directory of that
+    /// path has one, because a recall could mean either.
+    pub fn reserve(&self, dir: &DirRef, name: &[u8]) -> Option<u64> {
+        let mut table = self.table.lock();
+        let prefix = [&table.prefix(dir)?[..], name, b"/"].concat();
+        table
+            .find(dir.bucket_id, &prefix)
+            .is_none()
+            .then(|| table.insert(dir, &prefix))
+    }
+
+    /// Records that a batch has removed the directory.
+    pub fn remove(&self, number: u64) {
+        self.table.lock().remove(number);
+    }
+
+    /// Returns the number of known directories.
+    pub fn count(&self) -> usize {
+        self.table.lock().len()
+    }
+
+    /// Forgets the directories that are not `cached`, and that no message has named since the last call.
+    pub fn sweep(&self, cached: &HashSet<u64>) {
+        self.table.lock().sweep(cached);
+    }
+
+    fn renames_in(&self, dir: &DirRef) -> &RwLock<()> {
+        &self.renames[(dir.bucket_id % STRIPES as u64) as usize]
+    }
+
+    pub(super) async fn call(
+        &self,
+        om: &OmClient,
+        mut request: Request,
+        send: Sender,
+    ) -> Result<Option<Response>> {
+        match &request {
+            Request::Locate(it) => return self.locate(it.object_id).map(Some),
+            Request::Rename(it) if self.moves_directory(om, it).await? => {
+                return self.rename(om, it.clone()).await.map(Some);
+            }
+            // Without the session, the OM notifies this mount like any other.
+            _ if sets_root(&request) => {
+                return send(&om.for_session(Arc::default()), request).await;
+            }
+            _ => {}
+        }
+        let _no_rename = match requests::subject(&request) {
+            Some((dir, true)) => Some(self.renames_in(&dir).read().await),
+            _ => None,
+        };
+        let (dirs, notices) = (
+            self.table.lock().translate(&mut request)?,
+            self.rights_notices.load(Ordering::Relaxed),
+        );
+        let mut reply = match request {
+            Request::ReadDir(mut page) => loop {
+                match send(om, Request::ReadDir(page.clone())).await? {
+                    Some(Response::ReadDir(it)) if it.more && it.entries.is_empty() => {
+                        page.after = it.resume
+                    }
+                    reply => break reply,
+                }
+            },
+            request => send(om, request).await?,
+        };
+        let mut table = self.table.lock();
+        match &mut reply {
+            Some(Response::RenewLeases(it)) => {
+                self.rights_notices
+                    .fetch_add(table.restore_notices(it).into(), Ordering::Relaxed);
+            }
+            Some(reply) => table.restore(
+                reply,
+                &dirs,
+                self.rights_notices.load(Ordering::Relaxed) != notices,
+            ),
+            None => {}
+        }
+        Ok(reply)
+    }
+
+    fn locate(&self, object_id: u64) -> Result<Response> {
+        let mut table = self.table.lock();
+        let (root, prefix) = table
+            .place(Tree::Live, object_id)
+            .ok_or_else(|| ClientError::om(Status::Stale, "the directory is unknown"))?;
+        let (above, name) = prefixes::split(&prefix);
+        let dir = Some(DirRef {
+            parent_id: table.insert(&root, above),
+            ..root
+        });
+        Ok(Response::Locate(LocateResponse {
+            r#ref: Some(InodeRef {
+                dir,
+                name: prefix.slice_ref(name),
+                object_id,
+            }),
+        }))
+    }
+
+    /// The kernel has looked up the source, so only a path with a number can be a directory.
+    async fn moves_directory(&self, om: &OmClient, request: &RenameRequest) -> Result<bool> {
+        let (dir, name) = (request.from_dir.unwrap_or_default(), &request.from_name);
+        let prefix = [
+            &self.table.lock().prefix(&dir).unwrap_or_default()[..],
+            name,
+            b"/",
+        ]
+        .concat();
+        if self.table.lock().find(dir.bucket_id, &prefix).is_none() {
+            return Ok(false);
+        }
+        let lookup = LookupRequest {
+            dir: Some(dir),
+            name: name.clone(),
+            ..Default::default()
+        };
+        let found = om.call(Request::Lookup(lookup)).await?;
+        Ok(
+            matches!(found, Some(Response::Lookup(it)) if it.inode.iter().flat_map(|it| &it.row).any(|row| is_number(row.object_id))),
+        )
+    }
+
+    /// Renames a directory. All ids below it change at the OM, so the request goes without the session: the OM then recalls the
+    /// delegations and revokes the leases of this mount too.
+    async fn rename(&self, om: &OmClient, mut request: RenameRequest) -> Result<Response> {
+        let _exclusive = self
+            .renames_in(&request.from_dir.unwrap_or_default())
+            .write()
+            .await;
+        self.table.lock().both_names(&mut request)?;
+        if request.from_dir != request.to_dir {
+            return Err(ClientError::om(
+                Status::CrossDevice,
+                "cannot rename across buckets",
+            ));
+        }
+        let [from, to] = [&request.from_name, &request.to_name].map(|path| {
+            std::str::from_utf8(path)
+                .ok()
+                .map(|path| format!("{path}/"))
+        });
+        let Some((from, to)) = from
+            .zip(to)
+            .filter(|_| !request.exchange && !request.whiteout)
+        else {
+            return Err(ClientError::om(
+                Status::InvalidRequest,
+                "a directory of an object store takes only a plain rename to a name in UTF-8",
+            ));
+        };
+        let bucket = request.from_dir.unwrap_or_default().bucket_id;
+        let rename = RenamePrefixRequest {
+            root: request.from_dir,
+            from: from.clone(),
+            to: to.clone(),
+            no_replace: request.no_replace,
+            session: om.session.load(Ordering::Acquire),
+        };
+        let moved = om
+            .for_session(Arc::default())
+            .resolve(Request::RenamePrefix(rename))
+            .await?;
+        if !matches!(moved, Some(Response::RenamePrefix(it)) if it.keys > 0) {
+            return Err(ClientError::om(
+                Status::DirectoryNotFound,
+                format!("{from} has no keys"),
+            ));
+        }
+        let mut table = self.table.lock();
+        let [object_id, replaced_id] =
+            [&from, &to].map(|prefix| table.find(bucket, prefix.as_bytes()).unwrap_or(0));
+        table.rename(bucket, from.as_bytes(), to.as_bytes());
+        Ok(Response::Rename(RenameResponse {
+            object_id,
+            replaced_id,
+            ..Default::default()
+        }))
+    }
+}

@@ -1,0 +1,206 @@
+//! Turns the directories and names in a mount's requests into whole keys.
+
+use bytes::Bytes;
+use ozone_proto::namespace::batch_part::Change;
+use ozone_proto::namespace::check_access_request::Target;
+use ozone_proto::namespace::{
+    BatchPart, CreateRequest, DirRef, InodeKind, InodeRef, LookupRequest, ReadDirRequest,
+    RenameRequest,
+};
+use ozone_proto::om::Status;
+use ozone_proto::om::om_request::Body as Request;
+
+use super::table::{Table, Tree, is_number};
+use crate::{ClientError, Result};
+
+/// The bucket of a request, and whether the request has a path that the rename of a directory would void.
+pub(super) fn subject(request: &Request) -> Option<(DirRef, bool)> {
+    let inode = |it: &Option<InodeRef>| {
+        it.as_ref()
+            .and_then(|it| Some((it.dir?, is_number(it.object_id))))
+    };
+    let path = |dir: Option<DirRef>| dir.map(|dir| (dir, true));
+    match request {
+        Request::Lookup(it) => path(it.dir),
+        Request::ReadDir(it) => path(it.dir),
+        Request::Create(it) => path(it.dir),
+        Request::Link(it) => path(it.dir),
+        Request::Unlink(it) => path(it.dir),
+        Request::Rename(it) => path(it.from_dir),
+        Request::DelegateDirectory(it) => path(it.page.as_ref()?.dir),
+        Request::GetAttr(it) => inode(&it.r#ref),
+        Request::SetAttr(it) => inode(&it.r#ref),
+        Request::Open(it) => inode(&it.r#ref),
+        Request::Commit(it) => inode(&it.r#ref),
+        Request::Publish(it) => inode(&it.r#ref),
+        Request::Fence(it) => inode(&it.r#ref),
+        Request::GetExtents(it) => inode(&it.r#ref),
+        Request::DelegateRange(it) => inode(&it.r#ref),
+        Request::SetLocks(it) => inode(&it.file),
+        Request::QueryLock(it) => inode(&it.file),
+        Request::GetUsage(it) => inode(&it.scope_of),
+        Request::StatFs(it) => Some((it.dir?, false)),
+        Request::AllocateBlocks(it) => Some((it.bucket?, false)),
+        _ => None,
+    }
+}
+
+/// Whether the names in `dir` are parts of keys. Those in the list of snapshots are not.
+pub(super) fn has_keys(dir: &DirRef) -> bool {
+    dir.is_object_store() && dir.snapshot != u64::MAX
+}
+
+fn to_root(dir: &mut Option<DirRef>) {
+    if let Some(dir) = dir.as_mut().filter(|dir| dir.is_object_store()) {
+        dir.parent_id = dir.bucket_id;
+    }
+}
+
+fn gone() -> ClientError {
+    ClientError::om(Status::DirectoryNotFound, "the directory was removed")
+}
+
+impl Table {
+    /// Translates `request`. Returns the mount's directory for the inode in the reply, or in each outcome of a batch.
+    pub(super) fn translate(&mut self, request: &mut Request) -> Result<Vec<Option<DirRef>>> {
+        let dir = match request {
+            Request::Lookup(it) => self.lookup(it)?,
+            Request::ReadDir(it) => self.listing(it)?,
+            Request::DelegateDirectory(it) => self.listing(it.page.get_or_insert_default())?,
+            Request::Create(it) => self.create(it)?,
+            Request::Link(it) => {
+                self.inode(it.source.as_mut());
+                self.entry(&mut it.dir, &mut it.name, false)?
+            }
+            Request::Unlink(it) => self.entry(&mut it.dir, &mut it.name, it.directory)?,
+            Request::Rename(it) => self.both_names(it)?,
+            Request::GetAttr(it) => self.inode(it.r#ref.as_mut()),
+            Request::SetAttr(it) => self.inode(it.r#ref.as_mut()),
+            Request::Open(it) => self.inode(it.r#ref.as_mut()),
+            Request::Commit(it) => self.inode(it.r#ref.as_mut()),
+            Request::Publish(it) => self.inode(it.r#ref.as_mut()),
+            Request::Fence(it) => self.inode(it.r#ref.as_mut()),
+            Request::DelegateRange(it) => self.inode(it.r#ref.as_mut()),
+            Request::SetLocks(it) => self.inode(it.file.as_mut()),
+            Request::QueryLock(it) => self.inode(it.file.as_mut()),
+            Request::GetUsage(it) => self.inode(it.scope_of.as_mut()),
+            Request::GetExtents(it) => {
+                for file in &mut it.neighbours {
+                    self.inode(Some(file));
+                }
+                self.inode(it.r#ref.as_mut())
+            }
+            Request::CopyRange(it) => {
+                self.inode(it.source.as_mut());
+                self.inode(it.target.as_mut())
+            }
+            Request::CheckAccess(it) => match &mut it.target {
+                Some(Target::Inode(inode)) => self.inode(Some(inode)),
+                Some(Target::Entry(entry)) => self.lookup(entry)?,
+                Some(Target::Listing(page)) => self.listing(page)?,
+                Some(Target::Key(_)) | None => {
+                    to_root(&mut it.guards_of);
+                    None
+                }
+            },
+            Request::StatFs(it) => {
+                to_root(&mut it.dir);
+                None
+            }
+            Request::AllocateBlocks(it) => {
+                to_root(&mut it.bucket);
+                None
+            }
+            Request::ReturnDelegation(it) => {
+                it.object_ids
+                    .iter_mut()
+                    .for_each(|id| *id = self.id(Tree::Live, *id));
+                None
+            }
+            // The OM refuses a part whose directory is unknown.
+            Request::Batch(it) => {
+                return Ok(it
+                    .parts
+                    .iter_mut()
+                    .map(|part| self.part(part).unwrap_or_default())
+                    .collect());
+            }
+            _ => None,
+        };
+        Ok(vec![dir])
+    }
+
+    fn part(&mut self, part: &mut BatchPart) -> Result<Option<DirRef>> {
+        if let Some(expected) = &mut part.precondition {
+            expected.removed_id = self.id(Tree::Live, expected.removed_id);
+        }
+        match &mut part.change {
+            Some(Change::Create(it)) => self.create(it),
+            Some(Change::Unlink(it)) => self.entry(&mut it.dir, &mut it.name, it.directory),
+            Some(Change::Rename(it)) => self.both_names(it),
+            Some(Change::SetAttr(it)) => Ok(self.inode(it.r#ref.as_mut())),
+            Some(Change::Commit(it)) => Ok(self.inode(it.r#ref.as_mut())),
+            Some(Change::Publish(it)) => Ok(self.inode(it.r#ref.as_mut())),
+            Some(Change::Link(_)) | None => Ok(None),
+        }
+    }
+
+    fn entry(
+        &mut self,
+        dir: &mut Option<DirRef>,
+        name: &mut Bytes,
+        is_directory: bool,
+    ) -> Result<Option<DirRef>> {
+        let own = dir.filter(has_keys);
+        if let Some(own) = &own {
+            let slash: &[u8] = if is_directory { b"/" } else { b"" };
+            *name = [&self.prefix(own).ok_or_else(gone)?[..], name, slash]
+                .concat()
+                .into();
+        }
+        to_root(dir);
+        Ok(own)
+    }
+
+    fn lookup(&mut self, request: &mut LookupRequest) -> Result<Option<DirRef>> {
+        request.as_path = true;
+        self.entry(&mut request.dir, &mut request.name, false)
+    }
+
+    fn listing(&mut self, page: &mut ReadDirRequest) -> Result<Option<DirRef>> {
+        let own = page.dir.filter(DirRef::is_object_store);
+        page.prefix = own
+            .map(|dir| self.prefix(&dir).ok_or_else(gone))
+            .transpose()?;
+        to_root(&mut page.dir);
+        Ok(own.filter(has_keys))
+    }
+
+    fn create(&mut self, request: &mut CreateRequest) -> Result<Option<DirRef>> {
+        request.object_id = self.id(Tree::Live, request.object_id);
+        let is_directory = request.kind() == InodeKind::Directory;
+        self.entry(&mut request.dir, &mut request.name, is_directory)
+    }
+
+    pub(super) fn both_names(&mut self, request: &mut RenameRequest) -> Result<Option<DirRef>> {
+        self.entry(&mut request.from_dir, &mut request.from_name, false)?;
+        self.entry(&mut request.to_dir, &mut request.to_name, false)
+    }
+
+    /// An inode whose path is unknown gets no name. The OM then finds it by its id, or reports it as stale.
+    fn inode(&mut self, inode: Option<&mut InodeRef>) -> Option<DirRef> {
+        let inode = inode?;
+        let own = inode.dir.filter(has_keys)?;
+        let path = if is_number(inode.object_id) {
+            self.place(Tree::of(&own), inode.object_id)
+                .map(|(_, prefix)| prefix)
+        } else {
+            self.prefix(&own)
+                .map(|prefix| [&prefix[..], &inode.name].concat().into())
+        };
+        inode.name = path.filter(|_| !inode.name.is_empty()).unwrap_or_default();
+        inode.object_id = self.id(Tree::of(&own), inode.object_id);
+        to_root(&mut inode.dir);
+        Some(own)
+    }
+}

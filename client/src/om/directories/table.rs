@@ -1,0 +1,211 @@
+//! The numbers that one mount has given to the directories of object stores.
+
+use std::collections::{HashMap, HashSet};
+
+use bytes::Bytes;
+use ozone_model::prefixes;
+use ozone_proto::namespace::DirRef;
+
+/// The upper bits of a number. It has 48 bits like an object id, and lies above the ids of all object stores.
+const TAG: u64 = 1 << 47 | 1 << 45;
+const LOWER_BITS: u64 = (1 << 45) - 1;
+
+/// Whether the mount has made this number.
+pub(super) fn is_number(id: u64) -> bool {
+    id & !LOWER_BITS == TAG
+}
+
+/// The live tree or the snapshots, in which no directory is renamed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Tree {
+    Live,
+    Past,
+}
+
+impl Tree {
+    /// The list of snapshots belongs to a live directory.
+    pub(super) fn of(dir: &DirRef) -> Self {
+        if matches!(dir.snapshot, 0 | u64::MAX) {
+            Self::Live
+        } else {
+            Self::Past
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Entry {
+    /// The OM's id of the prefix.
+    id: u64,
+    /// The root of the bucket, and the prefix. `None` if the mount has removed the directory, or has only heard of its id.
+    place: Option<(DirRef, Bytes)>,
+    /// Whether a message has named it since the last sweep.
+    is_used: bool,
+}
+
+/// A number derives from the prefix, so that mounts agree on it. It stays with its directory when this mount renames or removes
+/// that, because the kernel still has it. The next directory with the old prefix then gets another.
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    entries: HashMap<(Tree, u64), Entry>,
+    /// By the OM's id.
+    numbers: HashMap<(Tree, u64), u64>,
+    collisions: u64,
+}
+
+impl Table {
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Returns the number of the OM's `id`. An unknown one gets its number now, because its notice can overtake its first reply.
+    pub(super) fn number(&mut self, tree: Tree, id: u64) -> u64 {
+        if !prefixes::is_directory_id(id) {
+            return id;
+        }
+        let number = *self.numbers.entry((tree, id)).or_insert_with(|| {
+            let mut number = TAG | id & LOWER_BITS;
+            while self.entries.contains_key(&(tree, number)) {
+                self.collisions += 1;
+                number = TAG | (id + self.collisions) & LOWER_BITS;
+            }
+            number
+        });
+        self.entries
+            .entry((tree, number))
+            .or_insert(Entry {
+                id,
+                place: None,
+                is_used: true,
+            })
+            .is_used = true;
+        number
+    }
+
+    /// Records that the directory `prefix` exists in the bucket of `dir`, and returns its number.
+    pub(super) fn insert(&mut self, dir: &DirRef, prefix: &[u8]) -> u64 {
+        let number = self.number(Tree::of(dir), prefixes::directory_id(dir.bucket_id, prefix));
+        if let Some(entry) = self.entries.get_mut(&(Tree::of(dir), number)) {
+            entry.place.get_or_insert_with(|| {
+                (
+                    dir.with_parent(dir.bucket().root()),
+                    Bytes::copy_from_slice(prefix),
+                )
+            });
+        }
+        number
+    }
+
+    /// Returns the number of a live prefix, if it has one.
+    pub(super) fn find(&self, bucket: u64, prefix: &[u8]) -> Option<u64> {
+        self.numbers
+            .get(&(Tree::Live, prefixes::directory_id(bucket, prefix)))
+            .copied()
+    }
+
+    /// Reverses [`number`](Self::number).
+    pub(super) fn id(&self, tree: Tree, number: u64) -> u64 {
+        self.entries
+            .get(&(tree, number))
+            .map_or(number, |entry| entry.id)
+    }
+
+    /// Returns the root of the directory's bucket, and its prefix.
+    pub(super) fn place(&mut self, tree: Tree, number: u64) -> Option<(DirRef, Bytes)> {
+        let entry = self.entries.get_mut(&(tree, number))?;
+        entry.is_used = true;
+        entry.place.clone()
+    }
+
+    pub(super) fn prefix(&mut self, dir: &DirRef) -> Option<Bytes> {
+        if dir.parent_id == dir.bucket_id {
+            return Some(Bytes::new());
+        }
+        Some(self.place(Tree::of(dir), dir.parent_id)?.1)
+    }
+
+    /// Returns the numbers of the live directories whose bucket `matches`.
+    pub(super) fn live(&self, matches: impl Fn(u64, &[u8]) -> bool) -> Vec<u64> {
+        let found = self.entries.iter().filter(|((tree, _), entry)| {
+            *tree == Tree::Live
+                && entry
+                    .place
+                    .as_ref()
+                    .is_some_and(|(root, prefix)| matches(root.bucket_id, prefix))
+        });
+        found.map(|((_, number), _)| *number).collect()
+    }
+
+    /// Takes its prefix from a live directory, and returns it.
+    pub(super) fn remove(&mut self, number: u64) -> Option<(DirRef, Bytes)> {
+        let entry = self.entries.get_mut(&(Tree::Live, number))?;
+        if self.numbers.get(&(Tree::Live, entry.id)) == Some(&number) {
+            self.numbers.remove(&(Tree::Live, entry.id));
+        }
+        entry.place.take()
+    }
+
+    /// Records that this mount has renamed the directory `from`.
+    pub(super) fn rename(&mut self, bucket: u64, from: &[u8], to: &[u8]) {
+        for number in self.live(|of, prefix| of == bucket && prefix.starts_with(from)) {
+            let Some((root, old)) = self.remove(number) else {
+                continue;
+            };
+            let prefix = Bytes::from([to, &old[from.len()..]].concat());
+            let id = prefixes::directory_id(bucket, &prefix);
+            if let Some(replaced) = self.numbers.insert((Tree::Live, id), number) {
+                self.remove(replaced);
+            }
+            self.entries.insert(
+                (Tree::Live, number),
+                Entry {
+                    id,
+                    place: Some((root, prefix)),
+                    is_used: true,
+                },
+            );
+        }
+    }
+
+    /// Drops the directories that are not `cached`, and that no message has named since the last call.
+    pub(super) fn sweep(&mut self, cached: &HashSet<u64>) {
+        self.entries.retain(|(_, number), entry| {
+            std::mem::take(&mut entry.is_used) || cached.contains(number)
+        });
+        self.numbers
+            .retain(|(tree, _), number| self.entries.contains_key(&(*tree, *number)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ROOT: DirRef = DirRef {
+        volume_id: 2,
+        bucket_id: 3,
+        parent_id: 3,
+        snapshot: 0,
+    };
+
+    #[test]
+    fn a_renamed_directory_keeps_its_number_and_its_old_path_gets_another() {
+        let mut table = Table::default();
+        let [inner, replaced] = [&b"a/x/"[..], b"b/x/"].map(|prefix| table.insert(&ROOT, prefix));
+        table.rename(3, b"a/", b"b/");
+        assert_eq!(table.insert(&ROOT, b"b/x/"), inner);
+        assert_ne!(table.insert(&ROOT, b"a/x/"), inner);
+        assert_eq!(table.place(Tree::Live, replaced), None);
+    }
+
+    #[test]
+    fn two_sweeps_leave_only_the_cached_directories() {
+        let mut table = Table::default();
+        let [cached, _] = [b"a/", b"b/"].map(|prefix| table.insert(&ROOT, prefix));
+        for left in [2, 1] {
+            table.sweep(&[cached].into());
+            assert_eq!((table.len(), table.numbers.len()), (left, left));
+        }
+        assert_eq!(table.find(3, b"a/"), Some(cached));
+    }
+}

@@ -1,0 +1,68 @@
+//! The processes whose close(2) publishes a file of an object store.
+//!
+//! The kernel sends FLUSH for each closed descriptor, also when a child closes an inherited one at exec or exit. That
+//! close must not publish the part that the parent has written so far.
+//!
+//! WRITE and FLUSH carry a lock owner, which identifies the caller's descriptor table in every PID namespace. Opens and
+//! truncations identify their process only by a thread id.
+
+use std::collections::HashSet;
+use std::num::NonZeroU32;
+
+use parking_lot::Mutex;
+
+use crate::host::processes::Process;
+
+/// Most threads that are recorded for one handle. Its release publishes the changes of further ones.
+const MAX_THREADS: usize = 64;
+
+/// The processes that have opened, written or truncated a file through one handle.
+#[derive(Default)]
+pub(crate) struct Owners {
+    /// The threads of the calls without a lock owner.
+    threads: Mutex<HashSet<Option<NonZeroU32>>>,
+    /// The lock owners that have written since their last close.
+    writers: Mutex<HashSet<u64>>,
+}
+
+/// The process that closes a descriptor.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Closer {
+    Owner,
+    Other,
+    /// It has not written, but may have opened or truncated the file.
+    Unknown,
+}
+
+impl Owners {
+    pub(crate) fn add(&self, thread: Option<NonZeroU32>, lock_owner: Option<u64>) {
+        self.writers.lock().extend(lock_owner);
+        let mut threads = self.threads.lock();
+        if lock_owner.is_none() && threads.len() < MAX_THREADS {
+            threads.insert(thread);
+        }
+    }
+
+    /// Records a close. Forgets the lock owner, because a later process can get the same one.
+    pub(crate) async fn close(&self, thread: Option<NonZeroU32>, lock_owner: u64) -> Closer {
+        let (has_written, threads) = (
+            self.writers.lock().remove(&lock_owner),
+            self.threads.lock().clone(),
+        );
+        if has_written || (thread.is_some() && threads.contains(&thread)) {
+            return Closer::Owner;
+        }
+        let Some(closing) = Process::of(thread).await else {
+            return Closer::Unknown;
+        };
+        let mut closer = Closer::Other;
+        for thread in threads {
+            match Process::of(thread).await {
+                Some(owner) if owner.id == closing.id => return Closer::Owner,
+                Some(_) => {}
+                None => closer = Closer::Unknown,
+            }
+        }
+        closer
+    }
+}

@@ -1,0 +1,69 @@
+//! This mount's unpublished changes of a file in an object store (docs/adr/0069).
+
+use std::ops::Range;
+
+use md5::{Digest, Md5};
+use tokio::time::Instant;
+
+/// The changes since the last publication.
+pub(crate) struct Draft {
+    /// The file's count of write-back errors when the changes began. After a further one, they are never published.
+    pub(crate) failures: u64,
+    /// Whether this mount has created the file with them.
+    pub(crate) is_new: bool,
+    /// When the changes began, and the bytes between their first and their last write.
+    pub(crate) began: Instant,
+    pub(crate) written: Option<Range<u64>>,
+    /// The digest and the length of the content, while it is written from start to end.
+    digest: Option<(Md5, u64)>,
+}
+
+/// A change of the content.
+#[derive(Clone, Copy)]
+pub(crate) enum Edit<'a> {
+    Created,
+    Emptied,
+    /// These bytes at this offset.
+    Written(u64, &'a [u8]),
+    Other,
+}
+
+impl Draft {
+    /// Returns `draft` after the edit of a file that has had so many `failures`.
+    pub(crate) fn after(draft: Option<Box<Self>>, edit: Edit<'_>, failures: u64) -> Box<Self> {
+        let is_new = matches!(edit, Edit::Created);
+        let mut draft = draft.unwrap_or_else(|| {
+            Box::new(Self {
+                failures,
+                is_new,
+                digest: None,
+                began: Instant::now(),
+                written: None,
+            })
+        });
+        if let Edit::Written(offset, data) = edit {
+            let written = draft.written.get_or_insert(offset..offset);
+            *written = written.start.min(offset)..written.end.max(offset + data.len() as u64);
+        }
+        match (edit, &mut draft.digest) {
+            (Edit::Created | Edit::Emptied, _) => {
+                (draft.failures, draft.digest) = (failures, Some(Default::default()))
+            }
+            (Edit::Written(offset, data), Some((digest, length))) if offset == *length => {
+                digest.update(data);
+                *length += data.len() as u64;
+            }
+            _ => draft.digest = None,
+        }
+        draft
+    }
+
+    /// Returns the MD5 in hex, and the number of bytes that it covers.
+    pub(crate) fn md5(&self) -> Option<(String, u64)> {
+        let (digest, length) = self.digest.clone()?;
+        Some((
+            format!("{:032x}", u128::from_be_bytes(digest.finalize().into())),
+            length,
+        ))
+    }
+}

@@ -1,0 +1,215 @@
+//! Publication: the one step that a file of an object store has beyond those of any file (docs/adr/0069). Its commits go to a
+//! draft at the OM, which mounts share. Other clients see the old object until a mount publishes that draft.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use nix::errno::Errno;
+use tokio::sync::RwLockReadGuard;
+
+use crate::cache::dirty_files::DirtyFiles;
+use crate::cache::inode::Inode;
+use crate::cache::inode::draft::{Draft, Edit};
+use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
+use crate::errno::Result;
+use crate::session::losses::Losses;
+use crate::session::sessions::Sessions;
+use crate::wire::PublishRequest;
+use crate::write_back::content::ContentWriteBack;
+use crate::write_back_queue::WriteBackQueue;
+
+/// Pacing: younger changes rely on the acknowledgements of the datanodes.
+const CONFIRM_AFTER: Duration = Duration::from_secs(3);
+
+/// Keeps a file from being published while it changes.
+pub(crate) type Editing<'a> = Option<RwLockReadGuard<'a, ()>>;
+
+/// Publishes the changes of this mount. No method has an effect on a file of a filesystem bucket.
+pub(crate) struct Publisher {
+    dirty: Arc<DirtyFiles>,
+    queue: Arc<WriteBackQueue>,
+    sessions: Arc<Sessions>,
+    losses: Arc<Losses>,
+    content: Arc<ContentWriteBack>,
+    flusher: Arc<Flusher>,
+}
+
+impl Publisher {
+    pub(crate) fn new(
+        dirty: &Arc<DirtyFiles>,
+        queue: &Arc<WriteBackQueue>,
+        sessions: &Arc<Sessions>,
+        losses: &Arc<Losses>,
+        content: &Arc<ContentWriteBack>,
+        flusher: &Arc<Flusher>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            dirty: dirty.clone(),
+            queue: queue.clone(),
+            sessions: sessions.clone(),
+            losses: losses.clone(),
+            content: content.clone(),
+            flusher: flusher.clone(),
+        })
+    }
+
+    /// Precedes a change of the content.
+    pub(crate) async fn begin_edit<'a>(&self, inode: &'a Inode) -> Editing<'a> {
+        if inode.is_in_object_store() {
+            Some(inode.data().publishing.read().await)
+        } else {
+            None
+        }
+    }
+
+    /// Follows that change. One that has failed may have had any effect.
+    pub(crate) fn end_edit<T>(
+        &self,
+        editing: Editing<'_>,
+        inode: &Arc<Inode>,
+        edit: Edit<'_>,
+        outcome: Result<T>,
+    ) -> Result<T> {
+        if editing.is_some() && (outcome.is_ok() || has_draft(inode)) {
+            self.dirty
+                .edit_draft(inode, if outcome.is_ok() { edit } else { Edit::Other });
+        }
+        outcome
+    }
+
+    /// Publishes the file's changes, or queues that under a delegation. Fails, and leaves the object, if one of them was lost.
+    pub(crate) async fn publish(&self, inode: &Arc<Inode>) -> Result<()> {
+        if !has_draft(inode) {
+            return Ok(());
+        }
+        let _alone = inode.data().publishing.write().await;
+        Box::pin(self.publish_alone(inode)).await
+    }
+
+    /// Like [`Self::publish`], unless the file has a writer left. Gives up the changes after a failure: the OM discards their
+    /// draft once the file is closed.
+    pub(crate) async fn finish(&self, inode: &Arc<Inode>) -> Result<()> {
+        let is_last = || inode.data().editors.lock().is_empty();
+        if !is_last() {
+            return Ok(());
+        }
+        let _alone = inode.data().publishing.write().await;
+        if !is_last() {
+            return Ok(());
+        }
+        let was_lost = is_lost(inode);
+        Box::pin(self.publish_alone(inode)).await.inspect_err(|error| {
+            tracing::warn!(inode = inode.id, name = ?inode.reference().name, %error, "cannot publish the object: written data is lost");
+            if !was_lost { self.losses.record(); }
+            self.dirty.end_draft(inode);
+        })
+    }
+
+    async fn publish_alone(&self, inode: &Arc<Inode>) -> Result<()> {
+        let Some(digest) = inode.data().draft.lock().as_ref().map(|draft| draft.md5()) else {
+            return Ok(());
+        };
+        if !inode.is_unlinked() {
+            // Before the checks for a loss, so that the OM refuses the request after a later eviction.
+            let session = self.sessions.ensure_open().await?.id();
+            self.flusher.queue_or_write_out(inode).await;
+            self.confirm(inode).await?;
+            let (md5, md5_length) = digest.unwrap_or_default();
+            let request = PublishRequest {
+                r#ref: Some(inode.reference()),
+                session,
+                md5,
+                md5_length,
+                holders: None,
+            };
+            if !self
+                .content
+                .queue_publication(inode, &request, || !is_lost(inode))
+            {
+                self.send(inode, request).await?;
+            }
+        }
+        self.dirty.end_draft(inode);
+        Ok(())
+    }
+
+    /// Fails if a block was lost while the file was open, which can be for hours. It must not replace an intact object.
+    async fn confirm(&self, inode: &Inode) -> Result<()> {
+        let old = |draft: &Draft| {
+            draft
+                .written
+                .clone()
+                .filter(|_| draft.began.elapsed() >= CONFIRM_AFTER)
+        };
+        let Some(written) = inode.data().draft.lock().as_deref().and_then(old) else {
+            return Ok(());
+        };
+        self.queue.drain_inode(inode).await?;
+        let data = self
+            .sessions
+            .client()
+            .data()
+            .with(self.sessions.namespace().clone());
+        Ok(Box::pin(data.probe(inode.to_wire().0, written)).await?)
+    }
+
+    async fn send(&self, inode: &Inode, request: PublishRequest) -> Result<()> {
+        self.flusher.write_out(inode).await;
+        self.queue.drain().await?;
+        if is_lost(inode) {
+            return Err(inode
+                .unreported_failure(&0.into())
+                .unwrap_or(Errno::EIO.into()));
+        }
+        let issued = inode.request_epoch();
+        inode.update_from_change(self.sessions.namespace().publish(request).await?, issued);
+        Ok(())
+    }
+
+    /// Publishes the changes of the file `name` in `dir`.
+    pub(crate) async fn publish_at(&self, dir: &Inode, name: &[u8]) -> Result<()> {
+        let dir = dir.children();
+        let drafts = if dir.is_object_store() {
+            self.dirty.drafts()
+        } else {
+            Vec::new()
+        };
+        for file in drafts.iter().filter(|file| file.is_at(&dir, name)) {
+            self.publish(file).await?;
+        }
+        Ok(())
+    }
+
+    /// Publishes all open files. A loss of changes has been counted already, and is no error here.
+    pub(crate) async fn publish_all(&self) -> Result<()> {
+        let files = stream::iter(self.dirty.drafts());
+        let publish = |file| async move {
+            self.publish(&file)
+                .await
+                .or_else(|error| is_lost(&file).then_some(()).ok_or(error))
+        };
+        let outcomes: Vec<_> = files
+            .map(publish)
+            .buffer_unordered(FLUSH_CONCURRENCY)
+            .collect()
+            .await;
+        outcomes.into_iter().collect()
+    }
+}
+
+fn has_draft(inode: &Inode) -> bool {
+    inode
+        .data_if_any()
+        .is_some_and(|data| data.draft.lock().is_some())
+}
+
+fn is_lost(inode: &Inode) -> bool {
+    let began = inode
+        .data()
+        .draft
+        .lock()
+        .as_ref()
+        .map(|draft| draft.failures);
+    began.is_some_and(|began| inode.failure_count() > began)
+}

@@ -1,0 +1,171 @@
+//! Decides when a file of an object store is [published](crate::data::publish).
+//!
+//! Any close by one of a handle's [owners](crate::cache::handles::owners) publishes, because the kernel does not report which
+//! close is the last. So does the release of the last handle that may write.
+
+use std::sync::Arc;
+
+use nix::libc;
+
+use super::attributes::Attributes;
+use super::open::Opener;
+use crate::cache::attr::AttrReply;
+use crate::cache::handles::owners::Closer;
+use crate::cache::handles::{FileHandle, HandleTable};
+use crate::cache::inode::Inode;
+use crate::cache::inode::draft::Edit;
+use crate::data::publish::Publisher;
+use crate::errno::Result;
+use crate::host::caller::Caller;
+use crate::host::processes;
+use crate::kernel::NodeMask;
+use crate::vfs::arguments::Changes;
+
+/// Follows the handles that may change objects.
+pub(crate) struct Editors {
+    mask: NodeMask,
+    handles: Arc<HandleTable>,
+    publisher: Arc<Publisher>,
+    opener: Arc<Opener>,
+    attributes: Arc<Attributes>,
+}
+
+impl Editors {
+    pub(crate) fn new(
+        mask: NodeMask,
+        handles: &Arc<HandleTable>,
+        publisher: &Arc<Publisher>,
+        opener: &Arc<Opener>,
+        attributes: &Arc<Attributes>,
+    ) -> Self {
+        Self {
+            mask,
+            handles: handles.clone(),
+            publisher: publisher.clone(),
+            opener: opener.clone(),
+            attributes: attributes.clone(),
+        }
+    }
+
+    /// Follows each open. Even a read-only handle has to publish the file that it `has_created`.
+    pub(super) async fn opened(
+        &self,
+        caller: &Caller,
+        handle: u64,
+        has_created: bool,
+    ) -> Result<()> {
+        let file = self.handles.file(handle)?;
+        let inode = &file.inode;
+        if inode.is_in_object_store() && (file.writable || has_created) {
+            let owners = file.owners.get_or_init(Arc::default);
+            owners.add(caller.pid, None);
+            inode.data().editors.lock().push(owners.clone());
+            // A create that has found another client's file may have left it as it was.
+            if has_created && inode.attr().size == 0 {
+                return self.publisher.end_edit(
+                    self.publisher.begin_edit(inode).await,
+                    inode,
+                    Edit::Created,
+                    Ok(()),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a change of the content through `handle`.
+    pub(super) async fn edit<T, F: Future<Output = Result<T>>>(
+        &self,
+        (caller, lock_owner): (&Caller, Option<u64>),
+        handle: u64,
+        edit: Edit<'_>,
+        change: impl FnOnce() -> F,
+    ) -> Result<T> {
+        let file = self.handles.file(handle)?;
+        file.owners
+            .get()
+            .inspect(|owners| owners.add(caller.pid, lock_owner));
+        let editing = self.publisher.begin_edit(&file.inode).await;
+        self.publisher
+            .end_edit(editing, &file.inode, edit, change().await)
+    }
+
+    /// Changes the size of an object. Publishes that at once unless a handle will.
+    pub(super) async fn truncate(
+        &self,
+        caller: &Caller,
+        inode: &Arc<Inode>,
+        file: Option<&FileHandle>,
+        changes: Changes,
+    ) -> Result<AttrReply> {
+        let editing = self.publisher.begin_edit(inode).await;
+        let editors = inode.data().editors.lock().clone();
+        // The kernel truncates for O_TRUNC without naming the handle.
+        editors
+            .iter()
+            .for_each(|owners| owners.add(caller.pid, None));
+        // The OM discards a draft that no session has open.
+        let own = if editors.is_empty() {
+            Some(self.opener.open(caller, inode.id, libc::O_WRONLY).await?)
+        } else {
+            None
+        };
+        let edit = if changes.size == Some(0) {
+            Edit::Emptied
+        } else {
+            Edit::Other
+        };
+        let outcome = self
+            .attributes
+            .set_attr(caller, inode.id, file, changes)
+            .await;
+        let outcome = self.publisher.end_edit(editing, inode, edit, outcome);
+        let Some(own) = own else { return outcome };
+        let published = self.publisher.finish(inode).await;
+        self.opener
+            .release(own.handle)
+            .await
+            .and(published)
+            .and(outcome)
+    }
+
+    /// Follows close(2) of one descriptor. Returns whether that publishes the file, or `None` if it is no object.
+    pub(super) async fn closes(
+        &self,
+        caller: &Caller,
+        file: &FileHandle,
+        lock_owner: u64,
+    ) -> Option<bool> {
+        let (closer, inode) = (
+            file.owners.get()?.close(caller.pid, lock_owner).await,
+            &file.inode,
+        );
+        let Some(is_new) = inode.data().draft.lock().as_ref().map(|draft| draft.is_new) else {
+            return Some(true);
+        };
+        let is_empty = inode.attr().size == 0;
+        Some(match closer {
+            // A shell's `>` duplicates the descriptor and closes the first, before the command writes.
+            Closer::Owner => {
+                !is_empty || !processes::can_write(caller.pid, self.mask.toggle(inode.id)).await
+            }
+            // `touch` never writes, and close(2) does not wait for the release.
+            Closer::Unknown => is_empty && is_new,
+            Closer::Other => false,
+        })
+    }
+
+    /// Releases a handle of any file. The result is that of the publication.
+    pub(super) async fn release(&self, handle: u64) -> Result<()> {
+        let (file, mut published) = (self.handles.file(handle)?, Ok(()));
+        if let Some(owners) = file.owners.get() {
+            file.inode
+                .data()
+                .editors
+                .lock()
+                .retain(|other| !Arc::ptr_eq(other, owners));
+            published = self.publisher.finish(&file.inode).await;
+        }
+        self.opener.release(handle).await.and(published)
+    }
+}

@@ -1,0 +1,164 @@
+//! DiscardDraft: removes what a mount has left unpublished, after its crash or a loss of written data.
+//!
+//! A mount publishes a draft before it releases the file, or has queued that under the delegation of the directory, which this
+//! request recalls. So a draft that no session has open then is abandoned.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use ozone_common::ids::SessionId;
+use ozone_kv::Keys;
+use ozone_model::prefixes::{directory_id, is_directory_id};
+use ozone_proto::namespace::{
+    DirRef, DiscardDraftRequest, DiscardDraftResponse, DraftRow, InodeRef,
+};
+use ozone_proto::om::om_request::Body;
+use ozone_tables::DraftKey;
+
+use crate::access::rights::{Access, Right};
+use crate::error::{Result, refuse, unless_refused};
+use crate::leader::Leader;
+use crate::ops::operation::{
+    LeaseEffects, Operation, Prepare, Proposer, RowBound, Space, Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::namespace::{self, drafts};
+use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::tables;
+
+/// Commands of one eviction that are in flight at a time.
+const CONCURRENCY: usize = 64;
+
+/// Whether a live session other than `except` may have the file open.
+pub(crate) fn is_open(leader: &Leader, file: u64, except: u64) -> bool {
+    let is_alive =
+        |session| session != except && leader.open_files.silence(session, leader.now()).is_some();
+    leader.open_files.holders(file).into_iter().any(is_alive)
+}
+
+/// Returns the request that discards one row of [`tables::DRAFT`].
+pub(crate) fn request(
+    DraftKey { bucket, name }: DraftKey,
+    record: &DraftRow,
+) -> DiscardDraftRequest {
+    let location = InodeRef {
+        dir: Some(DirRef {
+            volume_id: record.volume_id,
+            bucket_id: bucket.0,
+            parent_id: bucket.0,
+            snapshot: 0,
+        }),
+        object_id: match record.object_id {
+            0 => directory_id(bucket.0, &name),
+            file => file,
+        },
+        name: name.into(),
+    };
+    DiscardDraftRequest {
+        r#ref: Some(location),
+        holders: None,
+    }
+}
+
+/// Discards the drafts of a session that was just evicted, before its mount can claim their failed descriptors as open.
+pub(crate) async fn after_eviction(
+    leader: &Leader,
+    proposer: &dyn Proposer,
+    session: u64,
+) -> Result<()> {
+    let own = leader.read(move |rows| {
+        let mut own = Vec::new();
+        tables::DRAFT.for_each(rows, Keys::all(), |key, record| {
+            own.extend(
+                (record.session == session && record.object_id != 0).then_some((key, record)),
+            );
+            Ok(())
+        })?;
+        Ok(own)
+    });
+    let discard = |(key, record): (DraftKey, DraftRow)| async move {
+        let (_no_opens, holders) = leader.begin_unlink(Some(record.object_id), session).unzip();
+        if !is_open(leader, record.object_id, session) {
+            let request = DiscardDraftRequest {
+                holders,
+                ..request(key, &record)
+            };
+            unless_refused(proposer.propose_checked(Body::DiscardDraft(request)).await)?;
+        }
+        Ok(())
+    };
+    stream::iter(own.await?)
+        .map(discard)
+        .buffer_unordered(CONCURRENCY)
+        .try_collect()
+        .await
+}
+
+impl Operation for DiscardDraftRequest {
+    type Reply = DiscardDraftResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Own)
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Inode(self.r#ref.as_ref()));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+}
+
+impl WriteOperation for DiscardDraftRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::Drafts.layout()
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        if !ctx.is_internal() {
+            return Err(refuse::invalid("only the OM discards drafts"));
+        }
+        let file = ctx
+            .leader
+            .await_create(self.r#ref.clone())
+            .await
+            .filter(|id| !is_directory_id(*id));
+        // Delays opens, so that none follows the check.
+        self.holders = ctx.begin_unlink(file);
+        match file {
+            Some(id) if is_open(ctx.leader, id, 0) => Err(refuse::stale(id)),
+            _ => Ok(()),
+        }
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let (location, root) = namespace::ref_of(self.r#ref.as_ref())?;
+        let name = &location.name;
+        // The old object counts again.
+        apply.usage.is_exempt = true;
+        match drafts::record(apply, root, name)? {
+            Some(record) if record.object_id == location.object_id => {
+                drafts::discard(apply, root, name, self.holders.as_ref())?
+            }
+            Some(record)
+                if record.object_id == 0
+                    && !tables::SESSION.contains(apply, &SessionId(record.session))? =>
+            {
+                apply.delete(tables::DRAFT, &DraftKey::of(root, name));
+                if namespace::bucket_by_id(apply, root.volume(), root.bucket())?.is_some() {
+                    apply.name_changed(root, name);
+                }
+            }
+            _ => {}
+        }
+        Ok(DiscardDraftResponse {})
+    }
+}

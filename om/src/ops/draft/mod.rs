@@ -1,0 +1,217 @@
+//! The changes of mounts in object stores (docs/adr/0069).
+//!
+//! Suppose that mount A appends to the object `log`. Its first commit turns that inode into a draft, and leaves a copy under
+//! the key. S3 goes on reading the copy. All mounts see the draft under the old id, so their caches, locks and delegations work
+//! as in a filesystem bucket. When A closes the file, the draft replaces the copy.
+
+pub(crate) mod discard;
+pub(crate) mod downloads;
+pub(crate) mod names;
+pub(crate) mod publish;
+
+use ozone_model::ContentUsage;
+use ozone_proto::namespace::{DirRef, DraftRow, InodeRef, InodeRow, OpenHolders};
+use ozone_proto::om::Status;
+use ozone_tables::{DraftKey, FileId};
+
+use crate::error::{OmError, Result, refuse};
+use crate::ops::copy::page;
+use crate::ops::inode::create::insert_entry;
+use crate::state::apply::Apply;
+use crate::state::content::block_refs::Referrer;
+use crate::state::content::file_map::{self, Change};
+use crate::state::content::{etag, packing_queue};
+use crate::state::namespace::{
+    self, Slot, StoredInode, bucket_layout, drafts, locations, versions,
+};
+use crate::state::{object_lock, usage};
+use crate::store::layout_version::Feature;
+use crate::tables;
+
+/// So many copied inline bytes weigh as much as one extent, towards the limit of a batch.
+const BYTES_PER_ITEM: u64 = 256;
+
+/// Whether the command treats the bucket of `dir` as a tree with drafts. Other clients than mounts write whole keys.
+pub(crate) fn applies(apply: &Apply<'_>, dir: &DirRef) -> bool {
+    dir.is_object_store()
+        && dir.parent_id == dir.bucket_id
+        && apply.command.session != 0
+        && apply.command.layout.has(Feature::Drafts)
+}
+
+/// Returns the inode whose content the command may change in place. `empties` is whether it will remove all content.
+pub(crate) fn writable(
+    apply: &mut Apply<'_>,
+    location: &InodeRef,
+    empties: bool,
+) -> Result<StoredInode> {
+    let (root, found) = (
+        namespace::dir_of(location.dir.as_ref())?,
+        namespace::find(apply, location)?,
+    );
+    if !applies(apply, root) {
+        return Ok(found);
+    }
+    let session = apply.command.session;
+    match found.slot.clone() {
+        Slot::Key { name, .. } => {
+            if name.ends_with(b"/") || drafts::record(apply, root, &name)?.is_some() {
+                return Err(refuse::stale(location.object_id));
+            }
+            let mut row = found.row;
+            let base = leave_copy(apply, root, &name, &mut row)?.row;
+            let stays = versions::keeps(versions::setting(apply, root)?, &base);
+            let record = DraftRow {
+                session,
+                has_one_writer: empties,
+                base_id: base.object_id,
+                began: apply.index,
+                credit: (!stays).then(|| usage::of_name(false) + base.content_usage()),
+                ..Default::default()
+            };
+            // The data version would not show a change by the command that has set the digest.
+            row.metadata.retain(|pair| pair.key != etag::KEY);
+            drafts::insert(apply, root, &name, row, record)
+        }
+        Slot::Draft(_) => {
+            let name = &found.row.draft_key;
+            if let Some(old) =
+                drafts::record(apply, root, name)?.filter(|it| empties || it.session != session)
+            {
+                apply.put(
+                    tables::DRAFT,
+                    &DraftKey::of(root, name),
+                    &DraftRow {
+                        session,
+                        has_one_writer: empties,
+                        ..old
+                    },
+                );
+            }
+            Ok(found)
+        }
+        // The file is open, and was deleted or replaced.
+        Slot::Version(_) => {
+            let copy = stand_in(apply, root, b"", &found.row)?;
+            versions::detach(apply, root, found, copy)?;
+            namespace::find(apply, location)
+        }
+        _ => Ok(found),
+    }
+}
+
+/// Fails unless the command may change a part of a file in the bucket of `dir`.
+pub(crate) fn check_editable(apply: &Apply<'_>, dir: &DirRef) -> Result<()> {
+    if applies(apply, dir) {
+        Ok(())
+    } else {
+        bucket_layout::of(dir).check_filesystem()
+    }
+}
+
+/// Gives the key `name` to a copy of its object `row`, and returns that. `row` is no version then, and the caller must store it.
+pub(crate) fn leave_copy(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    name: &[u8],
+    row: &mut InodeRow,
+) -> Result<StoredInode> {
+    let (copy, slot) = (
+        stand_in(apply, root, name, row)?,
+        Slot::Key {
+            dir: *root,
+            name: name.to_vec(),
+        },
+    );
+    locations::set_key(apply, &copy, root, name);
+    apply.log_entry_change(ozone_tables::InodeKey::of(root, root.parent()), name);
+    apply.store_unchanged(&slot, copy.clone())?;
+    (row.origin_id, row.object_version, row.lock) = (0, None, None);
+    Ok(StoredInode { slot, row: copy })
+}
+
+/// Returns a copy that no client of S3 can tell from the object `source`.
+fn stand_in(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    name: &[u8],
+    source: &InodeRow,
+) -> Result<InodeRow> {
+    let object_id = apply.next_id()?;
+    Ok(InodeRow {
+        origin_id: source.public_id(),
+        first_object_id: source.first_id(),
+        ..copy(apply, root, (name, object_id), source)?
+    })
+}
+
+/// Returns `source` with another id. The copy shares its blocks, and is not stored yet.
+fn copy(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    (name, object_id): (&[u8], u64),
+    source: &InodeRow,
+) -> Result<InodeRow> {
+    let mut row = InodeRow {
+        object_id,
+        extents: Vec::new(),
+        extents_in_table: false,
+        allocated: 0,
+        ..source.clone()
+    };
+    let file = FileId::of(root, &row);
+    let shared = page::share_all(
+        apply,
+        (FileId::of(root, source), source),
+        (0, source.size),
+        (file, 0),
+    );
+    let extents = shared.map_err(|error| match error.status() {
+        Status::InvalidRequest => OmError::refused(
+            Status::CrossDevice,
+            format!(
+                "{}: replace the object by a copy of its data",
+                error.message()
+            ),
+        ),
+        _ => error,
+    })?;
+    let inline: u64 = extents.iter().map(page::inline_length).sum();
+    apply
+        .command
+        .count_items_read(extents.len() + (inline / BYTES_PER_ITEM) as usize);
+    packing_queue::add(apply, root, name, &row, &extents)?;
+    let referrer = Referrer {
+        file,
+        until: apply.index,
+    };
+    file_map::change(
+        apply,
+        referrer,
+        &mut row,
+        Change {
+            holes: Vec::new(),
+            extents,
+        },
+    )?;
+    Ok(InodeRow {
+        data_version: source.data_version,
+        ..row
+    })
+}
+
+/// Makes `row` the current version of the key `name`. `holders` are those of the object that it replaces.
+pub(crate) fn install(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    name: &[u8],
+    row: &mut InodeRow,
+    holders: Option<&OpenHolders>,
+) -> Result<()> {
+    let (old, mtime_ns) = (namespace::child(apply, root, name)?, row.mtime_ns);
+    object_lock::on_upload(apply, root, name, row)?;
+    versions::supersede(apply, (root, name), old, row, holders)?;
+    (row.update_id, row.mtime_ns) = (apply.index, mtime_ns);
+    apply.inode_changed(row.object_id);
+    insert_entry(apply, root, name, row).map(drop)
+}

@@ -1,0 +1,364 @@
+//! Create, Link, Unlink, Rename and SetAttr of a mount in an object store. A name is a whole key, or the prefix of a directory.
+
+use ozone_model::prefixes::split;
+use ozone_model::{PosixAcl, acl};
+use ozone_proto::namespace::{
+    CreateRequest, CreateResponse, DirRef, DraftRow, Inode, InodeKind, InodeRef, InodeRow,
+    LinkRequest, LinkResponse, RenameRequest, RenameResponse, SetAttrRequest, SetAttrResponse,
+    UnlinkRequest, UnlinkResponse,
+};
+use ozone_proto::om::Status;
+use ozone_tables::DraftKey;
+
+use crate::access::new_objects;
+use crate::access::rights::Right;
+use crate::error::{OmError, Result, refuse};
+use crate::ops::copy::page;
+use crate::ops::inode;
+use crate::state::apply::{Apply, without_location};
+use crate::state::content::etag;
+use crate::state::namespace::markers;
+use crate::state::namespace::{self, StoredInode, bucket_layout, drafts, prefixes, unlink};
+use crate::state::target::Target;
+use crate::tables;
+
+/// The digest of no bytes.
+const EMPTY_MD5: &str = "d41d8cd98f00b204e9800998ecf8427e";
+
+/// Returns the file or directory that has the path of `name`. Refuses a name that is no path, or whose directory is gone.
+fn occupant(
+    apply: &Apply<'_>,
+    root: &DirRef,
+    name: &[u8],
+    is_directory: bool,
+) -> Result<Option<StoredInode>> {
+    bucket_layout::of(root).check_new_name(root, name)?;
+    namespace::check_name(split(name).1)?;
+    if name.ends_with(b"/") != is_directory {
+        return Err(refuse::invalid(
+            "the name of a directory, and no other, ends with a slash",
+        ));
+    }
+    prefixes::parent(apply, root, name)?;
+    prefixes::at_path(apply, root, name.strip_suffix(b"/").unwrap_or(name))
+}
+
+fn parent(apply: &Apply<'_>, root: &DirRef, name: &[u8]) -> Result<Option<Inode>> {
+    prefixes::parent(apply, root, name).map(without_location)
+}
+
+fn directory(apply: &Apply<'_>, root: &DirRef, prefix: &[u8]) -> Result<InodeRow> {
+    Ok(prefixes::directory(apply, root, prefix)?
+        .ok_or_else(|| refuse::not_found(prefix))?
+        .row)
+}
+
+/// Creates an empty draft, or the marker of a directory.
+pub(crate) fn create(
+    request: &CreateRequest,
+    root: &DirRef,
+    apply: &mut Apply<'_>,
+) -> Result<CreateResponse> {
+    let (name, is_directory) = (&request.name, request.kind() == InodeKind::Directory);
+    if !is_directory && request.kind() != InodeKind::File {
+        return Err(OmError::refused(
+            Status::PermissionDenied,
+            "an object store has only files and directories",
+        ));
+    }
+    if let Some(found) = occupant(apply, root, name, is_directory)? {
+        return inode::create::existing(
+            request,
+            root,
+            found.row,
+            prefixes::parent(apply, root, name)?,
+        );
+    }
+    let mut row = new_row(request, root, apply)?;
+    new_objects::inherit(
+        apply,
+        &mut row,
+        (root, &String::from_utf8_lossy(name)),
+        request.mode & !request.umask,
+    )?;
+    let row = if is_directory {
+        new_objects::settle_owner(apply, &mut row, root, &[])?;
+        row.kept = true;
+        put_marker(apply, root, name, row)?;
+        directory(apply, root, name)?
+    } else {
+        apply.name_changed(root, name);
+        apply.touch_directory(root, 0)?;
+        let record = DraftRow {
+            session: apply.command.session,
+            has_one_writer: true,
+            ..Default::default()
+        };
+        drafts::insert(apply, root, name, row, record)?.row
+    };
+    Ok(CreateResponse {
+        inode: Some(namespace::inode(root, name, row)),
+        existed: false,
+        parent: parent(apply, root, name)?,
+    })
+}
+
+/// Returns an empty object that has inherited nothing.
+fn new_row(request: &CreateRequest, root: &DirRef, apply: &mut Apply<'_>) -> Result<InodeRow> {
+    let object_id = if request.kind() == InodeKind::File {
+        request.object_id
+    } else {
+        0
+    };
+    let file = CreateRequest {
+        kind: InodeKind::File.into(),
+        object_id,
+        ..request.clone()
+    };
+    Ok(InodeRow {
+        lock: None,
+        ..inode::create::row_in_bucket(&file, apply, root, &InodeRow::default())?
+    })
+}
+
+fn put_marker(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    prefix: &[u8],
+    mut row: InodeRow,
+) -> Result<InodeRow> {
+    etag::set(&mut row, EMPTY_MD5, apply.command.layout);
+    forget_emptied(apply, root, prefix)?;
+    super::install(apply, root, prefix, &mut row, None)?;
+    Ok(row)
+}
+
+/// Removes and returns the record that keeps the emptied directory `prefix`.
+fn forget_emptied(apply: &mut Apply<'_>, root: &DirRef, prefix: &[u8]) -> Result<Option<DraftRow>> {
+    let record = drafts::record(apply, root, prefix)?.filter(|it| it.object_id == 0);
+    if record.is_some() {
+        apply.delete(tables::DRAFT, &DraftKey::of(root, prefix));
+        apply.name_changed(root, prefix);
+    }
+    Ok(record)
+}
+
+/// Changes the marker of a directory. One that has none gets a marker with the attributes that it has shown.
+pub(crate) fn set_directory_attr(
+    request: &SetAttrRequest,
+    root: &DirRef,
+    prefix: &[u8],
+    apply: &mut Apply<'_>,
+) -> Result<SetAttrResponse> {
+    if request.set_xattrs.iter().any(|it| acl::is_acl(&it.name)) {
+        return Err(OmError::refused(
+            Status::NotSupportedOperation,
+            "a directory of an object store has no ACL: set one on the prefix",
+        ));
+    }
+    let shown = directory(apply, root, prefix)?;
+    let marker = match namespace::child(apply, root, prefix)? {
+        Some(marker) if request.accessed || !shown.follows_parent => marker.row,
+        None if request.accessed => {
+            return Ok(SetAttrResponse {
+                inode: Some(namespace::inode(root, prefix, shown)),
+            });
+        }
+        old => {
+            if let Some(principal) = &apply.command.principal {
+                principal.check_need(
+                    Right::Create,
+                    Target::Entry(Some(root), &prefix.to_vec().into()),
+                    None,
+                    apply,
+                )?;
+            }
+            let row = match &old {
+                Some(it) => it.row.clone(),
+                None => new_row(&CreateRequest::default(), root, apply)?,
+            };
+            let mut row = prefixes::with_rights_of(row, &shown);
+            // A new time gives the directory no rights of its own.
+            row.kept = request.mode.or(request.uid).or(request.gid).is_some();
+            if !row.kept {
+                row.chmod(row.mode & 0o666);
+            }
+            markers::check_claim(apply, root, prefix, &row)?;
+            match old {
+                Some(it) => apply.store_unchanged(&it.slot, row.clone()).map(|()| row)?,
+                None => put_marker(apply, root, prefix, row)?,
+            }
+        }
+    };
+    let mut change = SetAttrRequest {
+        r#ref: Some(InodeRef::of(*root, prefix, &marker)),
+        ..request.clone()
+    };
+    if marker.object_lock().is_active(apply.command.now()) {
+        // `tar` and `cp -a` set the time of each directory that they have made, which a default retention has locked.
+        (change.mtime_ns, change.mtime_now) = (None, false);
+    }
+    inode::set_attr::apply(&change, apply)?;
+    Ok(SetAttrResponse {
+        inode: Some(namespace::inode(
+            root,
+            prefix,
+            directory(apply, root, prefix)?,
+        )),
+    })
+}
+
+/// Publishes a copy that shares the blocks of the source, unless the name exists. Programs commit by such a link.
+pub(crate) fn link(
+    request: &LinkRequest,
+    source: &InodeRef,
+    root: &DirRef,
+    apply: &mut Apply<'_>,
+) -> Result<LinkResponse> {
+    let (name, source) = (&request.name, namespace::find(apply, source)?.row);
+    page::check_shareable(root.bucket())?;
+    page::check_file(&source)?;
+    if source.nlink == 0 || source.noncurrent_key().is_some() {
+        return Err(refuse::not_found(name));
+    }
+    if occupant(apply, root, name, false)?.is_some() {
+        return Err(refuse::exists(name));
+    }
+    let object_id = apply.next_id()?;
+    let mut row = InodeRow {
+        origin_id: 0,
+        first_object_id: 0,
+        draft_key: Default::default(),
+        object_version: None,
+        lock: None,
+        ctime_ns: apply.time_ns,
+        ..super::copy(apply, root, (name, object_id), &source)?
+    };
+    super::install(apply, root, name, &mut row, None)?;
+    Ok(LinkResponse {
+        inode: Some(namespace::inode(root, name, row)),
+        parent: parent(apply, root, name)?,
+    })
+}
+
+/// Removes a file with its draft and its object, or an empty directory.
+pub(crate) fn unlink(
+    request: &UnlinkRequest,
+    root: &DirRef,
+    apply: &mut Apply<'_>,
+) -> Result<UnlinkResponse> {
+    let (name, holders) = (&request.name, request.holders.as_ref());
+    let found =
+        occupant(apply, root, name, request.directory)?.ok_or_else(|| refuse::not_found(name))?;
+    if ![0, found.row.object_id].contains(&request.object_id) {
+        return Err(refuse::stale(request.object_id));
+    }
+    inode::unlink::check_kind(request.directory, &found)?;
+    if request.directory && prefixes::has_names(apply, root, name, Some(b""))? {
+        return Err(OmError::refused(
+            Status::DirectoryNotEmpty,
+            format!("{} is not empty", String::from_utf8_lossy(name)),
+        ));
+    }
+    forget_emptied(apply, root, name)?;
+    drafts::discard(apply, root, name, holders)?;
+    if let Some(object) = namespace::child(apply, root, name)? {
+        // A marker is never open.
+        let unopened = request
+            .directory
+            .then(|| ozone_proto::namespace::OpenHolders {
+                object_id: object.row.object_id,
+                sessions: Vec::new(),
+            });
+        unlink::drop_name(apply, root, name, object, unopened.as_ref().or(holders))?;
+    }
+    apply.touch_directory(root, 0)?;
+    prefixes::keep_parent(apply, root, name, apply.command.session)?;
+    Ok(UnlinkResponse {
+        object_id: found.row.object_id,
+        nlink: 0,
+        parent: parent(apply, root, name)?,
+    })
+}
+
+/// Renames a file. A directory takes a RenamePrefix.
+pub(crate) fn rename(
+    request: &RenameRequest,
+    root: &DirRef,
+    apply: &mut Apply<'_>,
+) -> Result<RenameResponse> {
+    let (from, to) = (&request.from_name, &request.to_name);
+    let source = occupant(apply, root, from, false)?
+        .ok_or_else(|| refuse::not_found(from))?
+        .row;
+    if namespace::is_dir(&source) {
+        return Err(refuse::stale(source.object_id));
+    }
+    let target = occupant(apply, root, to, false)?;
+    let is_draft = |row: &InodeRow| !row.draft_key.is_empty();
+    match &target {
+        _ if request.whiteout => return Err(refuse::invalid("an object store has no whiteouts")),
+        Some(_) if request.no_replace => return Err(refuse::exists(to)),
+        None if request.exchange => return Err(refuse::not_found(to)),
+        Some(it)
+            if request.exchange
+                && (is_draft(&source) || is_draft(&it.row) || namespace::is_dir(&it.row)) =>
+        {
+            return Err(refuse::invalid(
+                "an object store exchanges only files that no mount is writing",
+            ));
+        }
+        Some(it) => inode::unlink::check_kind(false, it)?,
+        None => {}
+    }
+    if from != to {
+        move_key(request, root, apply)?;
+        prefixes::keep_parent(apply, root, from, apply.command.session)?;
+    }
+    Ok(RenameResponse {
+        object_id: source.object_id,
+        replaced_id: target.map_or(0, |it| it.row.object_id),
+        replaced_nlink: request.exchange.into(),
+        from_parent: parent(apply, root, from)?,
+        to_parent: parent(apply, root, to)?,
+    })
+}
+
+/// Moves all that has one name: the object, the draft, or the record of an emptied directory.
+pub(crate) fn move_key(
+    request: &RenameRequest,
+    root: &DirRef,
+    apply: &mut Apply<'_>,
+) -> Result<()> {
+    let (from, to, holders) = (
+        &request.from_name,
+        &request.to_name,
+        request.holders.as_ref(),
+    );
+    bucket_layout::of(root).check_new_name(root, to)?;
+    if request.no_replace && drafts::at(apply, root, to)?.is_some() {
+        return Err(refuse::exists(to));
+    }
+    drafts::discard(apply, root, to, holders)?;
+    let draft = drafts::at(apply, root, from)?;
+    if namespace::child(apply, root, from)?.is_some() {
+        inode::rename::move_entry(request, apply)?;
+    } else if let Some(replaced) = namespace::child(apply, root, to)?.filter(|_| draft.is_some()) {
+        unlink::drop_name(apply, root, to, replaced, holders)?;
+    }
+    if let Some(StoredInode { mut row, .. }) = draft {
+        if to.ends_with(b"/") {
+            return Err(refuse::invalid(
+                "a file that a mount is writing cannot become a marker",
+            ));
+        }
+        let record = drafts::take(apply, root, &mut row)?;
+        (row.has_moved, row.ctime_ns) = (true, apply.time_ns);
+        drafts::insert(apply, root, to, row, record)?;
+        apply.name_changed(root, to);
+    } else if let Some(record) = forget_emptied(apply, root, from)?.filter(|_| to.ends_with(b"/")) {
+        apply.put(tables::DRAFT, &DraftKey::of(root, to), &record);
+        apply.name_changed(root, to);
+    }
+    Ok(())
+}

@@ -1,0 +1,114 @@
+//! Publish: makes a draft the object of its key, atomically.
+
+use ozone_proto::namespace::{OpenHolders, PublishRequest, PublishResponse};
+
+use crate::access::new_objects;
+use crate::access::rights::{Access, Mounts, Right};
+use crate::error::{Result, refuse, unless_refused};
+use crate::leader::grants::Leasable;
+use crate::ops::inode::commit::check_session;
+use crate::ops::operation::{
+    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+};
+use crate::state::apply::Apply;
+use crate::state::content::etag;
+use crate::state::namespace::{self, drafts};
+use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
+
+impl Operation for PublishRequest {
+    type Reply = PublishResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Right(Right::Write)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Session(self.session));
+        visit(Target::Inode(self.r#ref.as_ref()));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Few
+    }
+
+    fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
+        Some(Leasable::inodes(&mut reply.inode))
+    }
+}
+
+impl WriteOperation for PublishRequest {
+    fn space(&self) -> Space {
+        Space::Frees
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::Drafts.layout()
+    }
+
+    fn lease_effects(&self) -> LeaseEffects {
+        LeaseEffects::METADATA
+    }
+
+    fn validate(&self) -> Result<()> {
+        let is_digest =
+            [0, 32].contains(&self.md5.len()) && self.md5.bytes().all(|it| it.is_ascii_hexdigit());
+        is_digest
+            .then_some(())
+            .ok_or_else(|| refuse::invalid("an MD5 has 32 hexadecimal digits"))
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let location = self.r#ref.clone().unwrap_or_default();
+        let record = ctx.leader.read_cached(move |rows| {
+            drafts::record(
+                rows,
+                namespace::dir_of(location.dir.as_ref())?,
+                &location.name,
+            )
+        });
+        let base = unless_refused(record.await)?.flatten().map(|it| it.base_id);
+        self.holders = ctx.begin_unlink(base.filter(|id| *id != 0));
+        Ok(())
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        check_session(apply, self.session)?;
+        let (location, root) = namespace::ref_of(self.r#ref.as_ref())?;
+        let mut row = namespace::find(apply, location)?.row;
+        if super::applies(apply, root) && !row.draft_key.is_empty() {
+            let name = row.draft_key.clone();
+            let record = drafts::take(apply, root, &mut row)?;
+            let is_own = record.has_one_writer && record.session == apply.command.session;
+            if is_own && !self.md5.is_empty() && self.md5_length == row.size {
+                etag::set(&mut row, &self.md5, apply.command.layout);
+            }
+            if record.base_id != 0 {
+                let key = String::from_utf8_lossy(&name);
+                new_objects::unpublish(&mut row, |new| {
+                    new_objects::inherit(apply, new, (root, &key), 0o777)
+                })?;
+            }
+            new_objects::settle_owner(apply, &mut row, root, &[])?;
+            // No client has seen a copy that this command has made.
+            let unseen = (record.began == apply.index).then(|| OpenHolders {
+                object_id: record.base_id,
+                sessions: Vec::new(),
+            });
+            super::install(
+                apply,
+                root,
+                &name,
+                &mut row,
+                unseen.as_ref().or(self.holders.as_ref()),
+            )?;
+        }
+        Ok(PublishResponse {
+            inode: Some(namespace::inode(root, &location.name, row)),
+        })
+    }
+}

@@ -1,0 +1,243 @@
+//! Mounts share the files of an object store as they share any file, while S3 sees only whole objects.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{Read, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::sys::signal::Signal;
+use ozone_tests::cluster::binary;
+use ozone_tests::content::bytes;
+use ozone_tests::shell::{errno, run};
+use ozone_tests::wait::wait_for;
+
+use super::fixture::{Fixture, walk};
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+fn append(path: &Path, text: &str) -> File {
+    let mut file = OpenOptions::new()
+        .append(true)
+        .create(true)
+        .open(path)
+        .unwrap();
+    file.write_all(text.as_bytes()).unwrap();
+    file
+}
+
+fn enable_versions(fixture: &Fixture) {
+    let body = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    assert_eq!(
+        fixture
+            .s3
+            .call_with_query("PUT", ("/bucket", &[("versioning", "")]), body)
+            .status,
+        200
+    );
+}
+
+#[test]
+fn two_mounts_share_appends_saves_locks_and_exclusive_names() {
+    let fixture = Fixture::start();
+    let second = fixture.cluster.mount_again();
+    let roots = [fixture.root(), second.path().join("s3v/bucket")];
+    let saved = bytes(1, 100_000);
+    thread::scope(|scope| {
+        for root in &roots {
+            scope.spawn(|| {
+                for _ in 0..30 {
+                    nix::unistd::close(append(&root.join("log"), "line\n")).unwrap();
+                    fs::write(root.join("checkpoint"), &saved).unwrap();
+                }
+            });
+        }
+    });
+    assert_eq!(fixture.get("log").unwrap(), "line\n".repeat(60).as_bytes());
+    assert!(fixture.get("checkpoint") == Some(saved));
+
+    let mut held = File::create_new(roots[0].join("lock")).unwrap();
+    held.lock().unwrap();
+    assert_eq!(
+        errno(File::create_new(roots[1].join("lock"))),
+        Errno::EEXIST
+    );
+    let claim =
+        fixture
+            .s3
+            .call_with_headers(("PUT", "/bucket/lock", &[]), &[("if-none-match", "*")], b"");
+    assert_eq!(claim.status, 409, "{}", claim.text);
+    for _ in 0..3 {
+        assert!(
+            File::open(roots[1].join("lock"))
+                .unwrap()
+                .try_lock()
+                .is_err()
+        );
+        held.write_all(b"pid").unwrap();
+        held.sync_all().unwrap();
+    }
+}
+
+#[test]
+fn a_sync_of_the_mount_publishes_open_files_and_a_crash_leaves_the_objects() {
+    let fixture = Fixture::start();
+    fixture.put("emptied/key", b"");
+    let second = fixture.cluster.mount_again();
+    let (here, there) = (fixture.root(), second.path().join("s3v/bucket"));
+    let mut log = append(&there.join("log"), "synced");
+    File::open(second.path()).unwrap().sync_all().unwrap();
+    assert_eq!(fixture.get("log").unwrap(), b"synced");
+
+    log.write_all(b", lost").unwrap();
+    let _new = append(&there.join("new"), "lost");
+    fs::remove_file(there.join("emptied/key")).unwrap();
+    assert_eq!(fs::read(here.join("log")).unwrap(), b"synced, lost");
+    assert_eq!(walk(&here).len(), 3);
+    assert_eq!(fixture.list(&[]), ["log"]);
+    second.signal(Signal::SIGKILL);
+    wait_for(TIMEOUT, || {
+        let left = (
+            fs::read_dir(&here).unwrap().count(),
+            fs::metadata(here.join("log")).map(|it| it.len()).ok(),
+        );
+        (left == (1, Some(6)))
+            .then_some(())
+            .ok_or(format!("{left:?}"))
+    });
+    assert_eq!(fixture.get("log").unwrap(), b"synced");
+    let info: serde_json::Value =
+        serde_json::from_str(&fixture.cluster.sh("bucket info s3v/bucket")).unwrap();
+    assert_eq!(info["usedNamespace"], 1);
+}
+
+#[test]
+fn an_object_keeps_its_version_id_and_its_etag_while_a_mount_edits_it() {
+    let fixture = Fixture::start();
+    enable_versions(&fixture);
+    let path = fixture.root().join("log");
+    fixture.put("log", b"1");
+    drop(append(&path, "2"));
+    let identity = || {
+        let head = fixture.call("HEAD", "log", b"");
+        ["x-amz-version-id", "etag", "last-modified"]
+            .map(|name| head.header(name).unwrap().to_owned())
+    };
+    let version = |id: &str| {
+        fixture
+            .s3
+            .call_with_query("GET", ("/bucket/log", &[("versionId", id)]), b"")
+            .body
+    };
+    let (old, mut file) = (identity(), append(&path, "3"));
+    file.set_len(4).unwrap();
+    assert_eq!(identity(), old);
+    file.sync_all().unwrap();
+    let edited = identity();
+    assert!(edited[0] != old[0] && edited[1] != old[1]);
+
+    // As after a rename over it, the descriptor is that of a file without a name.
+    fixture.put("log", b"replaced");
+    file.write_all(b"5").unwrap();
+    file.sync_all().unwrap();
+    assert_eq!(version(&old[0]), b"12");
+    assert_eq!(version(&edited[0]), b"123\0");
+    assert_eq!(fs::read(&path).unwrap(), b"replaced");
+}
+
+#[test]
+fn a_download_outlasts_the_save_of_its_object_in_a_mount() {
+    let fixture = Fixture::start();
+    // The hole puts the end beyond the first page of the extent map.
+    run(
+        &fixture.root(),
+        "sh",
+        &["-c", "truncate -s 1100M big; printf end >> big"],
+    );
+    let releases = || fixture.cluster.om_requests("Release");
+    let opens = fixture.cluster.om_requests("Open");
+    let mut download = Command::new(binary())
+        .args([
+            "--set",
+            &format!("ozone.om.address={}", fixture.cluster.om_address()),
+            "sh",
+            "key",
+            "cat",
+            "s3v/bucket/big",
+        ])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let before = releases();
+    wait_for(TIMEOUT, || {
+        (fixture.cluster.om_requests("Open") > opens && releases() > before)
+            .then_some(())
+            .ok_or("the key is not open".to_owned())
+    });
+    fs::write(fixture.root().join("big"), "new").unwrap();
+    assert_eq!(fixture.get("big").unwrap(), b"new");
+    let mut content = download.stdout.take().unwrap();
+    std::io::copy(&mut content.by_ref().take(1100 << 20), &mut std::io::sink()).unwrap();
+    assert_eq!(std::io::read_to_string(content).unwrap(), "end");
+    assert!(download.wait().unwrap().success());
+}
+
+#[test]
+fn a_link_is_a_copy_that_never_replaces_a_name() {
+    let fixture = Fixture::start();
+    let at = |name: &str| fixture.root().join(name);
+    let _open = append(&at("first"), "first");
+    fs::write(at("second"), "second").unwrap();
+    fs::hard_link(at("first"), at("manifest")).unwrap();
+    assert_eq!(
+        errno(fs::hard_link(at("second"), at("manifest"))),
+        Errno::EEXIST
+    );
+    fs::remove_file(at("first")).unwrap();
+    assert_eq!(fixture.get("manifest").unwrap(), b"first");
+    assert_eq!(fs::read(at("manifest")).unwrap(), b"first");
+}
+
+#[test]
+fn a_second_read_needs_no_request_and_implied_directories_follow_their_bucket() {
+    let fixture = Fixture::start();
+    for n in 0..20 {
+        fixture.put(&format!("set/images/{n}"), &bytes(n, 20_000));
+    }
+    let second = fixture.cluster.mount_again();
+    let roots = [fixture.root(), second.path().join("s3v/bucket")];
+    let requests = || {
+        [
+            "Lookup",
+            "GetAttr",
+            "ReadDir",
+            "ListObjects",
+            "Open",
+            "GetExtents",
+        ]
+        .map(|it| fixture.cluster.om_requests(it))
+    };
+    for root in &roots {
+        wait_for(TIMEOUT, || {
+            let before = requests();
+            run(
+                root,
+                "sh",
+                &["-c", "ls -l set/images; cat set/images/* > /dev/null"],
+            );
+            (requests() == before)
+                .then_some(())
+                .ok_or(format!("{before:?}, then {:?}", requests()))
+        });
+    }
+    fs::set_permissions(&roots[0], fs::Permissions::from_mode(0o710)).unwrap();
+    for root in &roots {
+        assert_eq!(
+            fs::metadata(root.join("set/images")).unwrap().mode() & 0o777,
+            0o710
+        );
+    }
+}
