@@ -6,7 +6,7 @@ pub use crate::generated::ozone::encryption::*;
 use crate::namespace::extent::Source;
 use crate::namespace::{Extent, InlineSource, Secret};
 use crate::om::KeyInfo;
-pub use crate::secret::WrappingKey;
+pub use crate::secret::{Suite, WrappingKey};
 use crate::settings::Encryption;
 
 impl FileEncryption {
@@ -17,7 +17,12 @@ impl FileEncryption {
 
     /// Returns the wrapping key, if `key` is the customer's key of this file.
     pub fn unlock(&self, key: &[u8]) -> Option<WrappingKey> {
-        WrappingKey::of_customer(key, &self.salt).filter(|key| key.check() == self.check)
+        let suite = if self.uses_hkdf {
+            Suite::Authenticated
+        } else {
+            Suite::Legacy
+        };
+        WrappingKey::of_customer(key, &self.salt, suite).filter(|key| key.check() == self.check)
     }
 }
 

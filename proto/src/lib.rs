@@ -105,6 +105,8 @@ pub use generated::ozone::scm;
 pub const CLIENT_VERSION: u32 = GRANTS_CLIENT_VERSION;
 /// The first version whose mounts return their delegations (docs/adr/0068). Older mounts and OMs refuse to work with it.
 pub const GRANTS_CLIENT_VERSION: u32 = 8;
+/// The first version whose clients know the authenticated formats of encryption (docs/adr/0072).
+pub const AUTHENTICATION_CLIENT_VERSION: u32 = 8;
 /// The first version whose clients encrypt the blocks of buckets with a default encryption. It is that of release 0.4.0,
 /// and the oldest that the OM serves over gRPC.
 pub const ENCRYPTION_CLIENT_VERSION: u32 = 6;

@@ -5,9 +5,24 @@
 
 use std::fmt;
 
-use ozone_cipher::{apply_keystream, decrypt_key, encrypt_key};
+use ozone_cipher::{apply_keystream, decrypt_key, derive_key, encrypt_key, unwrap_key, wrap_key};
 
-use crate::namespace::Secret;
+use crate::namespace::{Secret, Wrapping};
+
+/// The purposes of derived keys. They are part of the stored format.
+const FOR_WRAPPING: &[u8] = b"ozone key wrap";
+const FOR_CUSTOMER_FILE: &[u8] = b"ozone customer file";
+const FOR_HADOOP_BLOCK: &[u8] = b"ozone hadoop block";
+
+/// The constructions with which new data is written. Readers accept both.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Suite {
+    /// Those of release 0.4.0, until an upgrade is finalized.
+    Legacy,
+    /// Those of docs/adr/0072.
+    #[default]
+    Authenticated,
+}
 
 impl Secret {
     /// Draws a new key from `random`, which must be cryptographically secure.
@@ -38,31 +53,36 @@ impl Secret {
         Some(self.wrapped_by).filter(|id| ![0, WrappingKey::CUSTOMER].contains(id))
     }
 
-    fn key(&self) -> [u8; 32] {
-        let words = [self.key0, self.key1, self.key2, self.key3].map(u64::to_be_bytes);
+    /// Returns the first `N` bytes of its five words.
+    fn key<const N: usize>(&self) -> [u8; N] {
+        let words = [self.key0, self.key1, self.key2, self.key3, self.key4].map(u64::to_be_bytes);
         std::array::from_fn(|index| words[index / 8][index % 8])
     }
 
-    fn with_key(self, key: [u8; 32], wrapped_by: u64) -> Self {
-        let [key0, key1, key2, key3] =
-            std::array::from_fn(|index| u64::from_be_bytes(key.as_chunks::<8>().0[index]));
+    fn with_key(self, key: &[u8], wrapped_by: u64, wrapping: Wrapping) -> Self {
+        let words = key.as_chunks::<8>().0;
+        let [key0, key1, key2, key3, key4] =
+            std::array::from_fn(|index| words.get(index).copied().map_or(0, u64::from_be_bytes));
         Self {
             key0,
             key1,
             key2,
             key3,
+            key4,
             wrapped_by,
+            wrapping: wrapping.into(),
             ..self
         }
     }
 }
 
-/// Encrypts secrets, as two blocks of AES-256. Secrets are random, so they need no nonce, and the extents of one writer
-/// stay mergeable.
+/// Encrypts secrets. They are random, so they need no nonce, and the extents of one writer stay mergeable.
 #[derive(Clone, Copy)]
 pub struct WrappingKey {
     id: u64,
     bytes: [u8; 32],
+    /// The key of AES-KW. It is derived, because `bytes` also decrypts unauthenticated blocks.
+    subkey: [u8; 32],
 }
 
 impl WrappingKey {
@@ -71,12 +91,17 @@ impl WrappingKey {
 
     /// `id` must not be 0.
     pub fn new(id: u64, bytes: [u8; 32]) -> Self {
-        Self { id, bytes }
+        let subkey = derive_key(&bytes, &[], FOR_WRAPPING);
+        Self { id, bytes, subkey }
     }
 
-    /// Derives the key of one file from a customer's. Both arguments must have 32 bytes.
-    pub fn of_customer(key: &[u8], salt: &[u8]) -> Option<Self> {
-        let bytes = encrypt_key(key.try_into().ok()?, salt.try_into().ok()?);
+    /// Derives the key of one file from a customer's. `key` and `salt` must have 32 bytes.
+    pub fn of_customer(key: &[u8], salt: &[u8], suite: Suite) -> Option<Self> {
+        let (key, salt): (&[u8; 32], [u8; 32]) = (key.try_into().ok()?, salt.try_into().ok()?);
+        let bytes = match suite {
+            Suite::Legacy => encrypt_key(key, salt),
+            Suite::Authenticated => derive_key(key, &salt, FOR_CUSTOMER_FILE),
+        };
         Some(Self::new(Self::CUSTOMER, bytes))
     }
 
@@ -92,17 +117,31 @@ impl WrappingKey {
 
     /// Returns a public value that tells this key from others.
     pub fn check(&self) -> u64 {
-        self.wrap(Secret::default()).key0
+        self.wrap(Secret::default(), Suite::Legacy).key0
     }
 
     /// Returns the stored form of a secret.
-    pub fn wrap(&self, secret: Secret) -> Secret {
-        secret.with_key(encrypt_key(&self.bytes, secret.key()), self.id)
+    pub fn wrap(&self, secret: Secret, suite: Suite) -> Secret {
+        let key = secret.key();
+        match suite {
+            Suite::Legacy => {
+                secret.with_key(&encrypt_key(&self.bytes, key), self.id, Wrapping::Ecb)
+            }
+            Suite::Authenticated => {
+                secret.with_key(&wrap_key(&self.subkey, &key), self.id, Wrapping::AesKw)
+            }
+        }
     }
 
-    /// Reverses [`wrap`](Self::wrap).
-    pub fn reveal(&self, secret: Secret) -> Secret {
-        secret.with_key(decrypt_key(&self.bytes, secret.key()), 0)
+    /// Returns the clear form of a stored secret, or `None` if it fails authentication.
+    pub fn reveal(&self, secret: Secret) -> Option<Secret> {
+        let key = match Wrapping::try_from(secret.wrapping).ok()? {
+            Wrapping::AesKw => unwrap_key(&self.subkey, &secret.key())?,
+            _ if secret.key4 != 0 => return None,
+            Wrapping::Ecb => decrypt_key(&self.bytes, secret.key()),
+            Wrapping::Hkdf => derive_key(&self.bytes, &secret.key::<32>(), FOR_HADOOP_BLOCK),
+        };
+        Some(secret.with_key(&key, 0, Wrapping::default()))
     }
 }
 
@@ -139,9 +178,40 @@ mod tests {
         let (key, secret) = (WrappingKey::new(5, [0; 32]), Secret::generate(|| 7));
         // The hash key of test case 13 of the GCM specification.
         assert_eq!(key.check(), 0xdc95_c078_a240_8989);
-        let wrapped = key.wrap(secret).moved(9, 2);
-        assert!(wrapped.key0 != 7 && wrapped.key3 != 7);
-        assert_eq!(key.reveal(wrapped), secret.moved(9, 2));
+        for suite in [Suite::Legacy, Suite::Authenticated] {
+            let wrapped = key.wrap(secret, suite).moved(9, 2);
+            assert!(wrapped.key0 != 7 && wrapped.key3 != 7);
+            assert_eq!(key.reveal(wrapped), Some(secret.moved(9, 2)));
+        }
+    }
+
+    #[test]
+    fn a_changed_wrapped_secret_is_refused() {
+        let key = WrappingKey::new(5, [0; 32]);
+        let wrapped = key.wrap(Secret::generate(|| 7), Suite::Authenticated);
+        let changes: [fn(&mut Secret); _] = [
+            |it| it.key0 ^= 1,
+            |it| it.key3 ^= 1,
+            |it| it.key4 ^= 1,
+            |it| it.set_wrapping(Wrapping::Ecb),
+            |it| it.set_wrapping(Wrapping::Hkdf),
+        ];
+        for change in changes {
+            let mut changed = wrapped;
+            change(&mut changed);
+            assert_eq!(key.reveal(changed), None);
+        }
+        assert_eq!(WrappingKey::new(5, [1; 32]).reveal(wrapped), None);
+    }
+
+    /// The values are from Python's `hmac`.
+    #[test]
+    fn derived_keys_never_change() {
+        let key = WrappingKey::of_customer(&[1; 32], &[2; 32], Suite::Authenticated).unwrap();
+        assert_eq!(key.subkey[..4], [33, 63, 173, 141]);
+        let mut salt = Secret::generate(|| 7);
+        salt.set_wrapping(Wrapping::Hkdf);
+        assert_eq!(key.reveal(salt).unwrap().key(), [118, 65, 229, 20]);
     }
 
     #[test]

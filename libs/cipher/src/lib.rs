@@ -1,15 +1,46 @@
-//! AES-256, without generics.
+//! The modes of AES-256, and HKDF, without generics.
 //!
 //! The libraries are generic, so they are compiled with the settings of the calling crate. They run at a sixth of their
 //! speed unless they are fully inlined. This crate is small enough for those settings in every profile.
 
 use aes::Aes256;
 use aes::cipher::{BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
+use aes_kw::KwAes256;
 use ctr::Ctr128BE;
 use ctr::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
+use hkdf::Hkdf;
+use sha2::Sha256;
 
 /// A key of AES-256.
 pub type Key = [u8; 32];
+
+/// A key with its integrity check, encrypted.
+pub type WrappedKey = [u8; 40];
+
+/// Derives a key for one `purpose` with HKDF-SHA-256 (RFC 5869).
+pub fn derive_key(key: &[u8], salt: &[u8], purpose: &[u8]) -> Key {
+    let mut derived = Key::default();
+    let outcome = Hkdf::<Sha256>::new(Some(salt), key).expand(purpose, &mut derived);
+    assert!(outcome.is_ok(), "HKDF yields up to 255 digests");
+    derived
+}
+
+/// Encrypts `key` with AES-KW (RFC 3394).
+pub fn wrap_key(wrapping_key: &Key, key: &Key) -> WrappedKey {
+    let mut wrapped = [0; _];
+    let outcome = KwAes256::new(wrapping_key.into()).wrap_key(key, &mut wrapped);
+    assert!(outcome.is_ok(), "AES-KW adds eight bytes");
+    wrapped
+}
+
+/// Reverses [`wrap_key`]. Returns `None` if the integrity check fails.
+pub fn unwrap_key(wrapping_key: &Key, wrapped: &WrappedKey) -> Option<Key> {
+    let mut key = Key::default();
+    KwAes256::new(wrapping_key.into())
+        .unwrap_key(wrapped, &mut key)
+        .ok()?;
+    Some(key)
+}
 
 /// Encrypts or decrypts `data` in counter mode (NIST SP 800-38A), from the byte `position` of a keystream whose counter
 /// starts at zero.
@@ -20,7 +51,7 @@ pub fn apply_keystream(key: &Key, position: u64, data: &mut [u8]) {
     cipher.apply_keystream(data);
 }
 
-/// Encrypts `key` as two independent blocks.
+/// Encrypts `key` as two independent blocks, as release 0.4.0 does.
 pub fn encrypt_key(wrapping_key: &Key, mut key: Key) -> Key {
     let cipher = Aes256::new(wrapping_key.into());
     for block in key.as_chunks_mut::<16>().0 {
@@ -36,4 +67,30 @@ pub fn decrypt_key(wrapping_key: &Key, mut key: Key) -> Key {
         cipher.decrypt_block(block.into());
     }
     key
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hex<const N: usize>(text: &str) -> [u8; N] {
+        std::array::from_fn(|at| u8::from_str_radix(&text[2 * at..][..2], 16).unwrap())
+    }
+
+    #[test]
+    fn keys_are_wrapped_as_in_section_4_6_of_rfc_3394() {
+        let wrapping_key = std::array::from_fn(|at| at as u8);
+        let key = hex("00112233445566778899aabbccddeeff000102030405060708090a0b0c0d0e0f");
+        let wrapped =
+            hex("28c9f404c4b810f4cbccb35cfb87f8263f5786e2d80ed326cbc7f0e71a99f43bfb988b9b7a02dd21");
+        assert_eq!(wrap_key(&wrapping_key, &key), wrapped);
+        assert_eq!(unwrap_key(&wrapping_key, &wrapped), Some(key));
+    }
+
+    #[test]
+    fn keys_are_derived_as_in_test_case_1_of_rfc_5869() {
+        let (salt, purpose) = (Vec::from_iter(0..=0x0c), Vec::from_iter(0xf0..=0xf9));
+        let expected = hex("3cb25f25faacd57a90434f64d0362f2a2d2d0a90cf1a5a4c5db02d56ecc4c5bf");
+        assert_eq!(derive_key(&[0x0b; 22], &salt, &purpose), expected);
+    }
 }

@@ -1,7 +1,8 @@
 //! Encrypts the content of a request before it enters the log, and decrypts that of a reply (docs/adr/0052).
 
 use bytes::Bytes;
-use ozone_proto::encryption::{CallerKeys, FileEncryption, KeyKind, WrappingKey};
+use ozone_proto::AUTHENTICATION_CLIENT_VERSION;
+use ozone_proto::encryption::{CallerKeys, FileEncryption, KeyKind, Suite, WrappingKey};
 use ozone_proto::namespace::{BucketRow, CommitRequest, DirRef, Extent, InodeRef, InodeRow};
 use ozone_proto::om::{KeyArgs, OmRequest, OmResponse};
 
@@ -11,7 +12,8 @@ use crate::ops::encryption::{check_user, provide};
 use crate::ops::operation::{Content, Proposer, ReadOperation, WriteOperation};
 use crate::replica::Replica;
 use crate::replica::keyring::extents::conceal;
-use crate::state::encryption::{customer_key_needed, default_in, default_of};
+use crate::state::encryption::{client_too_old, customer_key_needed, default_in, default_of};
+use crate::state::message::client_predates;
 use crate::state::namespace::{self, key_path};
 use crate::state::open_keys::OpenedKey;
 use crate::state::principal::Principal;
@@ -35,6 +37,7 @@ pub(super) async fn conceal_request(
         leader,
         proposer,
         keys: keys.map(|it| *it).unwrap_or_default(),
+        is_old_client: client_predates(request, AUTHENTICATION_CLIENT_VERSION),
         last_bucket: None,
         principal,
     };
@@ -74,6 +77,8 @@ struct Concealer<'a> {
     keys: CallerKeys,
     /// Set if a checked caller has sent `keys`.
     principal: Option<Box<Principal>>,
+    /// The client knows only [`Suite::Legacy`].
+    is_old_client: bool,
     /// The id and the default of a bucket, for the further parts of a batch.
     last_bucket: Option<(u64, Encryption)>,
 }
@@ -227,9 +232,14 @@ impl Concealer<'_> {
             ..Default::default()
         };
         if KeyKind::try_from(kind).map_err(|_| refuse::not_supported())? == KeyKind::Customer {
+            let suite = self.leader.common_layout().suite();
+            encryption.uses_hkdf = suite == Suite::Authenticated;
+            if encryption.uses_hkdf && self.is_old_client {
+                return Err(client_too_old());
+            }
             let mut salt = [0; 32];
             self.leader.rng.fill(&mut salt);
-            let key = WrappingKey::of_customer(&self.keys.write_key, &salt)
+            let key = WrappingKey::of_customer(&self.keys.write_key, &salt, suite)
                 .ok_or_else(customer_key_needed)?;
             (encryption.salt, encryption.check) = (Bytes::copy_from_slice(&salt), key.check());
         } else {
@@ -269,6 +279,6 @@ impl Concealer<'_> {
             }
             None => return Ok(()),
         };
-        conceal(extents, &key, &*leader.rng)
+        conceal(extents, &key, leader.common_layout().suite(), &*leader.rng)
     }
 }

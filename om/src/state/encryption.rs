@@ -2,7 +2,7 @@
 
 use ozone_common::ids::BlockId;
 use ozone_proto::encryption::{FileEncryption, WrappingKey};
-use ozone_proto::namespace::{BucketRow, DirRef, Extent, InodeRow, Secret};
+use ozone_proto::namespace::{BucketRow, DirRef, Extent, InodeRow, OpenKeyRow, Secret};
 use ozone_proto::om::{KeyArgs, Status};
 use sha2::{Digest, Sha256};
 
@@ -70,16 +70,18 @@ pub(crate) fn admit(file: &InodeRow, extents: &[Extent]) -> Result<()> {
     Err(OmError::refused(Status::MetadataError, message))
 }
 
-/// Returns the wrapped secret of a block that a datanode encrypts for a Hadoop client. Any unique value unwraps to an
-/// unpredictable key, so apply can derive it.
-pub(crate) fn hadoop_secret(file: &InodeRow, block: BlockId) -> Option<Secret> {
+/// Returns the wrapped secret of a block that a datanode encrypts for a Hadoop client. It is a unique value from which
+/// the key is derived, so apply needs no key.
+pub(crate) fn hadoop_secret(open: &OpenKeyRow, block: BlockId) -> Option<Secret> {
+    let file = open.inode.as_ref()?;
     Some(Secret {
         key0: block.local.0,
         key1: block.container.0,
         key2: block.local.0,
         key3: file.btime_ns,
-        shift: 0,
         wrapped_by: wrapping_id(file.encryption.as_deref()?),
+        wrapping: open.writer.as_ref().map_or(0, |it| it.wrapping),
+        ..Secret::default()
     })
 }
 
@@ -88,4 +90,17 @@ pub(crate) fn customer_key_needed() -> OmError {
     let message =
         "the object is encrypted with a customer's key (SSE-C): send that key, through S3";
     OmError::refused(Status::CustomerKeyNeeded, message)
+}
+
+/// Encrypted bytes in the OM's database have been changed.
+pub(crate) fn not_authentic() -> OmError {
+    let message = "the file's encrypted data in the OM fails authentication: restore the file from a snapshot or a backup";
+    OmError::refused(Status::MetadataError, message)
+}
+
+/// The client lacks the formats of a finalized cluster.
+pub(crate) fn client_too_old() -> OmError {
+    let message =
+        "authenticated encryption needs release 0.5 or later: upgrade the client or the gateway";
+    OmError::refused(Status::NotSupportedOperation, message)
 }

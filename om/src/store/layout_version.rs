@@ -3,6 +3,7 @@
 use std::fmt;
 
 use ozone_common::version_file::NodeType;
+use ozone_proto::encryption::Suite;
 use ozone_proto::om::LeaderContext;
 
 /// A version of the OM's formats. Each command carries the version whose rules apply it.
@@ -24,6 +25,15 @@ impl LayoutVersion {
     pub const fn has(self, feature: Feature) -> bool {
         self.0 >= feature.layout().0
     }
+
+    /// Returns the constructions that encrypt new data.
+    pub(crate) fn suite(self) -> Suite {
+        if self.has(Feature::AuthenticatedEncryption) {
+            Suite::Authenticated
+        } else {
+            Suite::Legacy
+        }
+    }
 }
 
 impl fmt::Display for LayoutVersion {
@@ -43,6 +53,8 @@ pub enum Feature {
     KeyUsers,
     /// The ETag of a file under SSE-C or SSE-KMS is no digest of its content.
     OpaqueEtags,
+    /// Secrets have the formats of docs/adr/0072.
+    AuthenticatedEncryption,
     /// Apply halts at a command that releases more of a block than its file has counted. Release 0.4.0 applies and
     /// acknowledges such a command, so its logs must replay without the check.
     ReferenceChecks,
@@ -65,6 +77,7 @@ impl Feature {
     pub const fn layout(self) -> LayoutVersion {
         LayoutVersion(match self {
             Self::Arrivals
+            | Self::AuthenticatedEncryption
             | Self::BlockedCustomerKeys
             | Self::Drafts
             | Self::Eviction

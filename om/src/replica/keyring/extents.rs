@@ -3,23 +3,28 @@
 use ozone_blockio::apply_secret;
 use ozone_common::checksum::crc32c;
 use ozone_common::rng::Rng;
-use ozone_proto::encryption::WrappingKey;
+use ozone_proto::encryption::{Suite, WrappingKey};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{Extent, InlineSource, Secret};
 
 use crate::error::{Result, refuse};
 use crate::replica::Replica;
-use crate::state::encryption::customer_key_needed;
+use crate::state::encryption::{customer_key_needed, not_authentic};
 
 /// Wraps the secrets of blocks, and encrypts inline data.
-pub(crate) fn conceal(extents: &mut [Extent], key: &WrappingKey, rng: &dyn Rng) -> Result<()> {
+pub(crate) fn conceal(
+    extents: &mut [Extent],
+    key: &WrappingKey,
+    suite: Suite,
+    rng: &dyn Rng,
+) -> Result<()> {
     for extent in extents {
         match &mut extent.source {
-            Some(Source::Block(block)) => block.secret = block.secret.map(|it| key.wrap(it)),
+            Some(Source::Block(block)) => block.secret = block.secret.map(|it| key.wrap(it, suite)),
             Some(Source::Inline(inline)) => {
                 let secret = Secret::generate(|| rng.u64());
                 apply_cipher(inline, &secret)?;
-                inline.secret = Some(Box::new(key.wrap(secret)));
+                inline.secret = Some(Box::new(key.wrap(secret, suite)));
             }
             None => {}
         }
@@ -59,11 +64,14 @@ impl Replica {
                 None if id == WrappingKey::CUSTOMER => return Err(customer_key_needed()),
                 None => *last.insert(Box::pin(self.wrapping_key(id)).await?),
             };
+            let reveal = |secret| key.reveal(secret).ok_or_else(not_authentic);
             match &mut extent.source {
-                Some(Source::Block(block)) => block.secret = block.secret.map(|it| key.reveal(it)),
+                Some(Source::Block(block)) => {
+                    block.secret = block.secret.map(reveal).transpose()?
+                }
                 Some(Source::Inline(inline)) => {
                     if let Some(secret) = inline.secret.take() {
-                        apply_cipher(inline, &key.reveal(*secret))?;
+                        apply_cipher(inline, &reveal(*secret)?)?;
                     }
                 }
                 None => {}

@@ -7,7 +7,7 @@ use ozone_blockio::{MAX_COPY_RANGES, MAX_COPY_SOURCES};
 use ozone_common::ids::BlockId;
 use ozone_common::rng::Rng;
 use ozone_model::{Redundancy, Scheme};
-use ozone_proto::encryption::WrappingKey;
+use ozone_proto::encryption::{Suite, WrappingKey};
 use ozone_proto::hdds::datanode::Reencryption;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
@@ -168,6 +168,7 @@ impl NewBlock {
     pub(crate) fn reencrypt(
         &mut self,
         keys: &BTreeMap<u64, WrappingKey>,
+        suite: Suite,
         rng: &dyn Rng,
     ) -> Vec<Reencryption> {
         let (mut secrets, mut changes) = (BTreeMap::new(), Vec::new());
@@ -175,16 +176,19 @@ impl NewBlock {
             let Some(key) = keys.get(&run.secret.wrapped_by) else {
                 continue;
             };
+            let Some(old) = key.reveal(run.secret) else {
+                continue;
+            };
             let new = *secrets
                 .entry((run.file, key.id()))
                 .or_insert_with(|| Secret::generate(|| rng.u64()));
             for range in &mut self.moves[run.moves.clone()] {
-                range.secret = Some(key.wrap(new));
+                range.secret = Some(key.wrap(new, suite));
             }
             changes.push(Reencryption {
                 offset: run.offset,
                 length: run.length,
-                old: key.reveal(run.secret),
+                old,
                 new,
             });
         }

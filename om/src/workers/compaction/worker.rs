@@ -537,7 +537,8 @@ impl Compactor {
     ) -> Result<()> {
         let (runner, length) = (&*self.runner, block.length);
         let keys = runner.leader.available_keys(&block.key_ids()).await;
-        let reencryptions = block.reencrypt(&keys, &*runner.leader.rng);
+        let suite = runner.leader.common_layout().suite();
+        let reencryptions = block.reencrypt(&keys, suite, &*runner.leader.rng);
         let target =
             own_block::allocate(runner, &self.datanodes, session, redundancy, true, length).await?;
         let copy = runner

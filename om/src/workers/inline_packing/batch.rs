@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::BytesMut;
 use ozone_common::rng::Rng;
 use ozone_model::Redundancy;
-use ozone_proto::encryption::WrappingKey;
+use ozone_proto::encryption::{Suite, WrappingKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
     Extent, InodeRow, PackQueueRow, PackedFile, PackedRange, Secret, extent::Source,
@@ -128,16 +128,22 @@ impl Batch {
 impl BlockContent {
     /// Gives each encrypted file, and each file in a GDPR bucket, one new secret, so that its pieces can merge. Pieces
     /// whose key is not in `keys` keep their ciphertext and their secret.
-    pub(super) fn encrypt(&mut self, keys: &BTreeMap<u64, WrappingKey>, rng: &dyn Rng) {
+    pub(super) fn encrypt(
+        &mut self,
+        keys: &BTreeMap<u64, WrappingKey>,
+        suite: Suite,
+        rng: &dyn Rng,
+    ) {
         let span =
             |it: &PackedRange| it.block_offset as usize..(it.block_offset + it.length) as usize;
         let old_of = |it: &PackedRange| self.secrets.get(&it.block_offset);
+        let reveal = |old: &Secret| keys.get(&old.wrapped_by)?.reveal(*old);
         for file in &mut self.files {
             if file
                 .ranges
                 .iter()
                 .filter_map(old_of)
-                .any(|old| !keys.contains_key(&old.wrapped_by))
+                .any(|old| reveal(old).is_none())
             {
                 // Plain pieces wait for the next round, in which they can get a secret.
                 for plain in file.ranges.extract_if(.., |it| old_of(it).is_none()) {
@@ -156,14 +162,12 @@ impl BlockContent {
             let secret = Secret::generate(|| rng.u64());
             for range in &file.ranges {
                 let data = &mut self.data[span(range)];
-                if let Some(old) = old_of(range) {
-                    keys[&old.wrapped_by]
-                        .reveal(*old)
-                        .apply(range.offset.into(), data);
+                if let Some(old) = old_of(range).and_then(reveal) {
+                    old.apply(range.offset.into(), data);
                 }
                 secret.apply(range.block_offset, data);
             }
-            file.secret = Some(key.map_or(secret, |key| key.wrap(secret)));
+            file.secret = Some(key.map_or(secret, |key| key.wrap(secret, suite)));
         }
     }
 

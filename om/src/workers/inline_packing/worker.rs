@@ -187,7 +187,8 @@ impl InlinePacker {
         mut group: BlockContent,
     ) -> Result<()> {
         let keys = self.runner.leader.available_keys(&group.key_ids()).await;
-        group.encrypt(&keys, &*self.runner.leader.rng);
+        let suite = self.runner.leader.common_layout().suite();
+        group.encrypt(&keys, suite, &*self.runner.leader.rng);
         let data: Bytes = group.data.freeze();
         let (bytes, files) = (data.len(), group.files.len());
         let location = own_block::allocate(

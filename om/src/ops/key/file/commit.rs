@@ -61,9 +61,9 @@ pub(crate) fn content(
 ) -> Result<Vec<Extent>> {
     let mut content = from_locations(&args.key_locations);
     for extent in &mut content {
-        if let (Some(Source::Block(block)), Some(file)) = (&mut extent.source, &opened.row.inode) {
+        if let Some(Source::Block(block)) = &mut extent.source {
             block.secret =
-                encryption::hadoop_secret(file, BlockId::new(block.container, block.local));
+                encryption::hadoop_secret(&opened.row, BlockId::new(block.container, block.local));
         }
         limits::check_block_range(0, extent.length)?;
     }

@@ -14,7 +14,7 @@ use super::errors::unsupported;
 use super::reads::hide_scheme;
 use crate::error::Result;
 use crate::ops::key::file::allocated;
-use crate::state::encryption::hadoop_secret;
+use crate::state::encryption::{hadoop_secret, not_authentic};
 use crate::state::open_keys::OpenedKey;
 
 pub(super) async fn create_file(
@@ -99,8 +99,8 @@ async fn add_cipher(
 ) -> Result<()> {
     let (replica, block) = (call.replica(), allocated(location.as_deref())?);
     let secret = replica.read_cached(move |rows| {
-        let file = OpenedKey::find(rows, &name, client)?.row.inode;
-        Ok(file.and_then(|file| hadoop_secret(&file, block)))
+        let opened = OpenedKey::find(rows, &name, client)?;
+        Ok(hadoop_secret(&opened.row, block))
     });
     if let Some(secret) = Box::pin(secret).await?
         && let Some(token) = location.and_then(|it| it.token.as_mut())
@@ -108,7 +108,8 @@ async fn add_cipher(
         let cipher = replica
             .wrapping_key(secret.wrapped_by)
             .await?
-            .reveal(secret);
+            .reveal(secret)
+            .ok_or_else(not_authentic)?;
         *token = replica
             .blocks
             .tokens
