@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ozone_common::supervisor;
 use ozone_proto::GRANTS_CLIENT_VERSION;
+use ozone_proto::encryption::Suite;
 use ozone_proto::namespace::{
     BlockLocation, BlockSource, CloseSessionRequest, KeepAliveRequest, KeepAliveResponse,
     OpenSessionRequest, RenewLeasesRequest, RenewLeasesResponse, ReturnDelegationRequest,
@@ -30,6 +31,8 @@ pub struct Session {
     id: u64,
     lease: Duration,
     expired: AtomicBool,
+    /// The OM has announced authenticated encryption.
+    authenticates: AtomicBool,
     /// Send time of the last acknowledged keepalive.
     renewed: Mutex<Instant>,
     /// Object ids of open files. Shared with the session that resumes this one.
@@ -94,6 +97,7 @@ impl Session {
             id: response.session,
             lease: Duration::from_millis(response.lease_ms.max(1)),
             expired: AtomicBool::new(false),
+            authenticates: AtomicBool::new(response.authenticates),
             renewed: Mutex::new(sent),
             opens: expired.map(|old| old.opens.clone()).unwrap_or_default(),
             readers: tokio::sync::Mutex::default(),
@@ -111,6 +115,14 @@ impl Session {
     /// Returns the session id. It is never 0, which means "no session".
     pub fn id(&self) -> u64 {
         self.id
+    }
+
+    /// Returns the encryption for new writers.
+    pub(crate) fn suite(&self) -> Suite {
+        match self.authenticates.load(Ordering::Relaxed) {
+            true => Suite::Authenticated,
+            false => Suite::Legacy,
+        }
     }
 
     /// Records an open file, to be announced to a new OM leader.
@@ -312,6 +324,8 @@ impl Session {
         match response {
             Ok(Some(Response::KeepAlive(response))) => {
                 *self.renewed.lock() = sent;
+                self.authenticates
+                    .fetch_or(response.authenticates, Ordering::Relaxed);
                 Ok(response)
             }
             Ok(_) => Err(ClientError::protocol(

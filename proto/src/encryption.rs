@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+pub use crate::framing::{Framing, WINDOW, WINDOW_CONTENT};
 pub use crate::generated::ozone::encryption::*;
 use crate::namespace::extent::Source;
 use crate::namespace::{Extent, InlineSource, Secret};
@@ -80,12 +81,16 @@ impl Extent {
 }
 
 impl InlineSource {
-    /// Makes the bytes at `offset` the start of a new value. Returns the former offset.
+    /// Makes the window at `offset` the start of a new value. Returns its start in the former value.
     pub fn rebase(&mut self) -> u32 {
+        let start = self
+            .offset
+            .saturating_sub(self.framing().lead(self.offset.into()) as u32);
         if let Some(secret) = self.secret.as_deref_mut() {
-            *secret = secret.moved(self.offset.into(), 0);
+            *secret = secret.moved(start.into(), 0);
         }
-        std::mem::take(&mut self.offset)
+        self.offset -= start;
+        start
     }
 }
 

@@ -70,6 +70,7 @@ mod codec;
 mod commit;
 pub mod encryption;
 pub mod facts;
+mod framing;
 pub mod fsck;
 pub mod ids;
 mod key_info;

@@ -1,12 +1,17 @@
-//! The cipher of file content: AES-256 in counter mode (docs/operations/security.md).
+//! The ciphers of file content and of its secrets (docs/adr/0072).
 //!
-//! The counter starts at zero, because each writer has its own random key and uses each position of its keystream once.
+//! Nonces and counters start at zero, because each writer has its own random key and uses each position of its stream once.
 //! The ciphertext does not depend on the block, so a writer resends a chunk to another block unchanged.
 
 use std::fmt;
 
-use ozone_cipher::{apply_keystream, decrypt_key, derive_key, encrypt_key, unwrap_key, wrap_key};
+use ozone_cipher::{
+    TAG_BYTES, apply_keystream, decrypt_key, decrypt_windows, derive_key, encrypt_key,
+    encrypt_windows, unwrap_key, wrap_key,
+};
+use prost::bytes::{Bytes, BytesMut};
 
+use crate::framing::{Framing, WINDOW, WINDOW_CONTENT};
 use crate::namespace::{Secret, Wrapping};
 
 /// The purposes of derived keys. They are part of the stored format.
@@ -43,7 +48,77 @@ impl Secret {
         Self { shift, ..self }
     }
 
-    /// Encrypts or decrypts `data`, which starts at `offset` of its block.
+    /// Returns the secret for a run of `length` bytes of content, at `position` of the key's stream and at `offset` of
+    /// a block. With tags, `position` must be the start of a window.
+    #[must_use]
+    pub fn for_run(self, suite: Suite, position: u64, offset: u64, length: u64) -> Self {
+        let windows_end = match suite {
+            Suite::Legacy => 0,
+            Suite::Authenticated => position.saturating_add(suite.stored_length(length)),
+        };
+        Self {
+            shift: position.wrapping_sub(offset),
+            windows_end,
+            ..self
+        }
+    }
+
+    /// Returns a value that is equal for runs that continue one another in a block.
+    #[must_use]
+    pub fn stream(self) -> Self {
+        Self {
+            windows_end: self.windows_end.min(1),
+            ..self
+        }
+    }
+
+    /// Appends the whole content of [a run](Self::for_run) to `block`, encrypted.
+    pub fn encrypt<'a>(&self, content: impl IntoIterator<Item = &'a [u8]>, block: &mut Vec<u8>) {
+        let start = block.len();
+        if self.windows_end == 0 {
+            content
+                .into_iter()
+                .for_each(|part| block.extend_from_slice(part));
+            return self.apply(start as u64, &mut block[start..]);
+        }
+        let filled = |block: &[u8]| (block.len() - start) as u64 % WINDOW;
+        for mut part in content {
+            while !part.is_empty() {
+                let length = part.len().min((WINDOW_CONTENT - filled(block)) as usize);
+                block.extend_from_slice(&part[..length]);
+                part = &part[length..];
+                if filled(block) == WINDOW_CONTENT {
+                    block.extend_from_slice(&[0; TAG_BYTES]);
+                }
+            }
+        }
+        if filled(block) > 0 {
+            block.extend_from_slice(&[0; TAG_BYTES]);
+        }
+        let [from, to] = [start, block.len()].map(|at| self.shift.wrapping_add(at as u64));
+        assert!(
+            from.is_multiple_of(WINDOW) && to == self.windows_end,
+            "the content is not that of the secret's run"
+        );
+        encrypt_windows(&self.key(), from / WINDOW, &mut block[start..]);
+    }
+
+    /// Returns `length` bytes of content at `offset`, from their [stored bytes](Framing::stored). Returns `None` if
+    /// those fail authentication.
+    pub fn decrypt(&self, offset: u64, length: u64, mut stored: BytesMut) -> Option<Bytes> {
+        let framing = Framing::of(Some(self));
+        if !framing.has_tags() {
+            self.apply(offset, &mut stored);
+            return Some(stored.freeze());
+        }
+        let first = offset.wrapping_add(self.shift) / WINDOW;
+        let available = decrypt_windows(&self.key(), first, &mut stored)?;
+        let from = framing.lead(offset) as usize;
+        let to = from.saturating_add(length as usize);
+        (to <= available).then(|| stored.freeze().slice(from..to))
+    }
+
+    /// Encrypts or decrypts `data`, which starts at `offset` of its block, with AES-CTR.
     pub fn apply(&self, offset: u64, data: &mut [u8]) {
         apply_keystream(&self.key(), offset.wrapping_add(self.shift), data);
     }

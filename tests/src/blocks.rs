@@ -3,8 +3,10 @@
 use std::fs::File;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::corrupt::find;
+use crate::wait::wait_for;
 
 /// A byte range of a block that holds part of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +51,18 @@ impl BlockLocation {
     pub fn file(&self, data: &Path) -> Option<PathBuf> {
         let end = self.path();
         find(data, &|path| path.ends_with(&end)).pop()
+    }
+
+    /// Waits until `count` datanodes under `dir` have a file of the block with at least `length` bytes, and returns those.
+    pub fn await_files(&self, dir: &Path, count: usize, length: u64) -> Vec<PathBuf> {
+        let end = self.path();
+        let is_copy = |path: &Path| {
+            path.ends_with(&end) && path.metadata().is_ok_and(|it| it.len() >= length)
+        };
+        wait_for(Duration::from_secs(120), || match find(dir, &is_copy) {
+            files if files.len() == count => Ok(files),
+            files => Err(format!("the copies are {files:?}")),
+        })
     }
 
     /// Reads this range from a datanode's data directory. Returns `None` if the replica is missing or too short.

@@ -54,6 +54,19 @@ pub fn flip(path: &Path, offset: u64) {
     file.write_all_at(&[!byte[0]], offset).expect("flipping");
 }
 
+/// Changes five bytes at `offset` so that their window keeps its CRC-32C, as if an attacker had corrected that. A second call
+/// restores them.
+pub fn forge(path: &Path, offset: u64) {
+    /// The generator polynomial, in the bit order of the data.
+    const POLYNOMIAL: u64 = 0x1_05ec_76f1;
+    let (file, mut bytes) = (open(path), [0; 8]);
+    file.read_exact_at(&mut bytes, offset)
+        .expect("bytes to forge");
+    let forged = u64::from_le_bytes(bytes) ^ POLYNOMIAL;
+    file.write_all_at(&forged.to_le_bytes(), offset)
+        .expect("forging");
+}
+
 /// Damages the first block in the newest SST file of a table of the RocksDB in `db`, and returns that file.
 pub fn flip_table(db: &Path, table: &str) -> PathBuf {
     // The properties of a file name its table.

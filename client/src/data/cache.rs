@@ -2,6 +2,7 @@
 //!
 //! A page is the part of an extent between two multiples of [`PAGE_BYTES`] in its file. Its key is its address in the block.
 //! The bytes at an address never change, so pages need no invalidation. They hold the stored bytes, which may be encrypted.
+//! A page has whole windows of authenticated content, so two pages may overlap.
 
 use std::fmt::Debug;
 use std::ops::Range;
@@ -14,7 +15,7 @@ use ozone_blockio::{BlockError, BlockRange, BlockReader, Datanodes, join};
 
 use super::extent_map::Piece;
 
-/// Maximum length of a page.
+/// Maximum content of a page.
 pub const PAGE_BYTES: u64 = 128 << 10;
 
 type BlockResult = Result<Vec<Bytes>, BlockError>;
@@ -64,7 +65,7 @@ pub(super) fn place(mut start: u64, pieces: Vec<Piece>) -> Vec<(Range<u64>, Piec
 /// Consecutive pages of one extent.
 pub(super) struct Pages {
     range: BlockRange,
-    /// Each key with its range in the block.
+    /// Each key with its part of the content.
     pages: Vec<(PageKey, Range<u64>)>,
 }
 
@@ -75,9 +76,9 @@ impl Pages {
         let (block, mut pages, mut done) = (range.location.source(), Vec::new(), 0);
         while done < range.length {
             let length = (PAGE_BYTES - (file_offset + done) % PAGE_BYTES).min(range.length - done);
-            let start = range.offset + done;
+            let start = range.part(done, length).offset;
             let key = PageKey([block.container, block.local, start, length, birth_ns]);
-            pages.push((key, start..start + length));
+            pages.push((key, done..done + length));
             done += length;
         }
         Self { range, pages }
@@ -93,43 +94,59 @@ impl Pages {
             let indexes = next..next + run.len();
             next = indexes.end;
             reads.push(async move {
-                if let Some(cached) = cached {
-                    return BlockResult::Ok(cached);
+                if let Some(content) = cached.and_then(|it| self.decrypt(indexes.start, it)) {
+                    return BlockResult::Ok(content);
                 }
-                let stored = blocks.read(&self.stored(indexes.clone())).await?;
-                Ok(self.fill(store, indexes, stored).await)
+                let stored = blocks.read(&self.part(indexes.clone()).stored()).await?;
+                self.fill(store, blocks, indexes, stored).await
             });
         }
-        Ok(self.range.decrypt(try_join_all(reads).await?.concat()))
+        Ok(try_join_all(reads).await?.concat())
     }
 
-    /// Returns the range of some pages, for a read that does not decrypt.
-    fn stored(&self, indexes: Range<usize>) -> BlockRange {
+    /// Returns the range of some pages.
+    fn part(&self, indexes: Range<usize>) -> BlockRange {
         let pages = &self.pages[indexes];
-        BlockRange {
-            offset: pages.first().map_or(0, |(_, range)| range.start),
-            length: pages.iter().map(|(_, range)| range.end - range.start).sum(),
-            secret: None,
-            ..self.range.clone()
-        }
+        self.range.part(
+            pages.first().map_or(0, |(_, range)| range.start),
+            pages.iter().map(|(_, range)| range.end - range.start).sum(),
+        )
     }
 
-    /// Offers the fetched bytes of some pages to the store, and returns them.
+    /// Returns the content of the pages from the index `first` on, unless one fails authentication.
+    fn decrypt(&self, first: usize, pages: Vec<Bytes>) -> Option<Vec<Bytes>> {
+        let mut content = Vec::with_capacity(pages.len());
+        for (page, index) in pages.into_iter().zip(first..) {
+            content.extend(self.part(index..index + 1).decrypt(vec![page])?);
+        }
+        Some(content)
+    }
+
+    /// Offers the fetched bytes of some pages to the store if they are authentic, and returns their content.
     async fn fill(
         &self,
         store: &dyn PageStore,
+        blocks: &BlockReader,
         indexes: Range<usize>,
         stored: Vec<Bytes>,
-    ) -> Vec<Bytes> {
-        let length = stored.iter().map(Bytes::len).sum();
-        let whole = join(stored, length);
-        let mut rest = whole.clone();
-        for (key, range) in &self.pages[indexes] {
+    ) -> BlockResult {
+        let range = self.part(indexes.clone());
+        let fetched = range.stored();
+        let whole = join(stored, fetched.length as usize);
+        let Some(content) = range.decrypt(vec![whole.clone()]) else {
+            return blocks.find_authentic(&range).await;
+        };
+        for index in indexes {
+            let page = self.part(index..index + 1).stored();
+            let from = (page.offset - fetched.offset) as usize;
             store
-                .put(*key, rest.split_to((range.end - range.start) as usize))
+                .put(
+                    self.pages[index].0,
+                    whole.slice(from..from + page.length as usize),
+                )
                 .await;
         }
-        vec![whole]
+        Ok(content)
     }
 }
 
@@ -145,7 +162,7 @@ pub(super) fn read_many(
         .map(|extent| (is_missing(&extent), extent))
         .collect();
     let missing = extents.iter().filter(|(is_missing, _)| *is_missing);
-    let ranges = missing.map(|(_, extent)| extent.stored(0..extent.pages.len()));
+    let ranges = missing.map(|(_, extent)| extent.range.stored());
     let mut fetches = BlockReader::new(datanodes.clone())
         .read_many(ranges.collect())
         .into_iter();
@@ -153,13 +170,11 @@ pub(super) fn read_many(
         let fetch = if is_missing { fetches.next() } else { None };
         let (store, datanodes) = (store.clone(), datanodes.clone());
         let read = async move {
-            let Some(fetch) = fetch else {
-                return extent.read(&*store, &BlockReader::new(datanodes)).await;
-            };
-            let stored = extent
-                .fill(&*store, 0..extent.pages.len(), fetch.await?)
-                .await;
-            Ok(extent.range.decrypt(stored))
+            let (blocks, all) = (BlockReader::new(datanodes), 0..extent.pages.len());
+            match fetch {
+                Some(fetch) => extent.fill(&*store, &blocks, all, fetch.await?).await,
+                None => extent.read(&*store, &blocks).await,
+            }
         };
         read.boxed()
     };

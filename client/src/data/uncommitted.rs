@@ -76,15 +76,19 @@ async fn read_relocated(
     }
 }
 
-/// Returns the address of the last byte that the extents have in each block.
+/// Returns the address of the last stored byte that the extents have in each block.
 fn last_bytes(extents: &[Extent]) -> Vec<BlockSource> {
     let mut found = BTreeMap::new();
     for extent in extents.iter().filter(|it| it.length > 0) {
         if let Some(Source::Block(block)) = extent.source {
-            let offset = block.offset + extent.length - 1;
+            let offset = block.stored(extent.length).end - 1;
             let last = found.entry((block.container, block.local)).or_insert(block);
             if offset >= last.offset {
-                *last = BlockSource { offset, ..block };
+                *last = BlockSource {
+                    offset,
+                    secret: None,
+                    ..block
+                };
             }
         }
     }

@@ -184,11 +184,7 @@ impl<'a> Map<'a> {
         };
         let [from, to] = [range.start, range.end].map(|at| at - extent.file_offset);
         let content = match &extent.source {
-            Some(Source::Block(block)) => Some(Content::Block(BlockSource {
-                offset: block.offset + from,
-                bcsid: 0,
-                ..*block
-            })),
+            Some(Source::Block(block)) => Some(Content::Block(block.advanced(from).origin())),
             Some(Source::Inline(inline)) => inline
                 .data
                 .get(from as usize..to as usize)

@@ -210,6 +210,7 @@ impl FakeOm {
                 })
             }
             Request::OpenSession(_) => ResponseBody::OpenSession(OpenSessionResponse {
+                authenticates: true,
                 session: 77,
                 lease_ms: self.lease_ms.load(SeqCst),
             }),
@@ -291,6 +292,7 @@ impl FakeOm {
             self.announced.send_replace(request.open_files.clone());
         }
         Ok(KeepAliveResponse {
+            authenticates: true,
             reannounce: *self.reannounce.lock(),
         })
     }

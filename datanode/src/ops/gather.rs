@@ -7,10 +7,10 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use ozone_blockio::Datanodes;
-use ozone_blockio::{BlockError, LocatedBlock};
+use ozone_blockio::{BlockError, BlockRange, BlockReader, LocatedBlock, join};
 use ozone_proto::hdds::Pipeline;
 use ozone_proto::hdds::datanode::{CopyRange, CopySource, DatanodeBlockId, Result as Code};
-use ozone_proto::namespace::BlockLocation;
+use ozone_proto::namespace::{BlockLocation, Secret};
 
 use crate::container::on_container;
 use crate::error::{OpError, OpResult};
@@ -97,6 +97,26 @@ impl Gatherer {
                 buffer[target..][..piece.len()].copy_from_slice(&piece);
             }
         }
+    }
+
+    /// Returns content whose gathered bytes have failed authentication, from another copy.
+    pub(crate) async fn find_authentic(
+        &self,
+        source: &CopySource,
+        secret: Secret,
+        offset: u64,
+        length: u64,
+    ) -> OpResult<Bytes> {
+        let range = BlockRange {
+            location: located(source)?,
+            offset,
+            length,
+            bcsid: source.block_id.block_commit_sequence_id(),
+            secret: Some(secret),
+        };
+        let reader = BlockReader::new(self.datanodes.clone());
+        let pieces = reader.find_authentic(&range).await.map_err(failed)?;
+        Ok(join(pieces, length as usize))
     }
 
     async fn read(&self, source: &CopySource, batch: Batch) -> OpResult<(Batch, Bytes)> {

@@ -11,8 +11,8 @@ use crate::disk_cache::directory::{Directory, OpenError};
 
 /// Maximum pages in one write.
 pub(super) const BATCH_PAGES: usize = 64;
-/// Holds a whole batch with its headers: foyer silently drops the entries that do not fit.
-const BUFFER_BYTES: usize = BATCH_PAGES * (PAGE_BYTES as usize + (8 << 10));
+/// Holds a whole batch with its headers, and the whole windows of encrypted pages: foyer silently drops the entries that do not fit.
+const BUFFER_BYTES: usize = BATCH_PAGES * (PAGE_BYTES as usize + (16 << 10));
 
 /// An open cache. It must outlive the runtime that has opened it, whose threads use its descriptors by number.
 pub(super) struct Engine {

@@ -44,6 +44,7 @@ impl FakeOm {
             }
             Request::GetUsage(_) => Response::GetUsage(Default::default()),
             Request::OpenSession(_) => Response::OpenSession(OpenSessionResponse {
+                authenticates: true,
                 session: self.sessions.fetch_add(1, Ordering::Relaxed) + 1,
                 lease_ms: 3_600_000,
             }),

@@ -18,7 +18,7 @@ pub fn join(parts: impl IntoIterator<Item = Bytes>, length: usize) -> Bytes {
     whole.freeze()
 }
 
-/// Encrypts or decrypts `data` at `offset` of its block. A shared buffer is copied first.
+/// Encrypts or decrypts `data` at `offset` of its block, with AES-CTR. A shared buffer is copied first.
 pub fn apply_secret(secret: &Secret, offset: u64, data: Bytes) -> Bytes {
     let mut data = BytesMut::from(data);
     secret.apply(offset, &mut data);

@@ -19,9 +19,8 @@ impl Overlay {
         let (start, end) = (extent.file_offset, end_of(&extent));
         self.remove(start, end);
         let before = self.extents.range_mut(..start).next_back().map(|(_, e)| e);
-        match before {
-            Some(before) if continues(before, &extent) => extend(before, &extent),
-            _ => drop(self.extents.insert(start, extent)),
+        if !before.is_some_and(|before| before.try_merge(&extent)) {
+            self.extents.insert(start, extent);
         }
     }
 
@@ -104,7 +103,7 @@ pub fn part(extent: &Extent, from: u64, to: u64) -> Option<Extent> {
     let (skip, length) = (start - extent.file_offset, end - start);
     let mut source = extent.source.clone();
     match &mut source {
-        Some(Source::Block(block)) => block.offset += skip,
+        Some(Source::Block(block)) => *block = block.advanced(skip),
         Some(Source::Inline(inline)) => {
             let (from, to) = (skip as usize, (skip + length) as usize);
             let held = inline.data.len();
@@ -120,23 +119,6 @@ pub fn part(extent: &Extent, from: u64, to: u64) -> Option<Extent> {
         length,
         source,
     })
-}
-
-/// Whether `next` directly follows `extent` in both the file and the block.
-fn continues(extent: &Extent, next: &Extent) -> bool {
-    let (Some(Source::Block(a)), Some(Source::Block(b))) = (&extent.source, &next.source) else {
-        return false;
-    };
-    end_of(extent) == next.file_offset
-        && (a.container, a.local, a.secret) == (b.container, b.local, b.secret)
-        && a.offset + extent.length == b.offset
-}
-
-fn extend(extent: &mut Extent, next: &Extent) {
-    extent.length += next.length;
-    if let (Some(Source::Block(a)), Some(Source::Block(b))) = (&mut extent.source, &next.source) {
-        a.bcsid = a.bcsid.max(b.bcsid);
-    }
 }
 
 #[cfg(test)]

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ozone_model::{Redundancy, Scheme, UnitIndex};
 use ozone_proto::address::CLIENT_PORT;
+use ozone_proto::encryption::Framing;
 use ozone_proto::hdds::datanode::DatanodeBlockId;
 use ozone_proto::hdds::{DatanodeDetailsProto, ReplicationType};
 use ozone_proto::local::{LocalRequest, local_request::Body};
 use ozone_proto::namespace::{BlockLocation, BlockSource, Secret};
 
-use crate::buffers::apply_secret;
+use crate::buffers::{apply_secret, join};
 use crate::error::{BlockError, Result};
 
 /// A datanode of a pipeline.
@@ -25,7 +26,7 @@ pub(crate) struct Member {
 }
 
 /// A block and its pipeline. Members are in the order in which writes try them, leader first.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct LocatedBlock {
     pub(crate) container: u64,
     pub(crate) local: u64,
@@ -171,7 +172,7 @@ pub struct BlockRange {
     pub location: Arc<LocatedBlock>,
     /// Offset in the block, in bytes.
     pub offset: u64,
-    /// Length in bytes.
+    /// Length of the content in bytes, without tags.
     pub length: u64,
     /// Minimum block commit sequence id that a replica needs to serve the read.
     pub bcsid: u64,
@@ -180,15 +181,48 @@ pub struct BlockRange {
 }
 
 impl BlockRange {
-    /// Converts the stored bytes of the whole range to the content of the file.
-    pub fn decrypt(&self, mut pieces: Vec<Bytes>) -> Vec<Bytes> {
-        if let Some(secret) = &self.secret {
-            let mut offset = self.offset;
-            for piece in &mut pieces {
-                *piece = apply_secret(secret, offset, std::mem::take(piece));
-                offset += piece.len() as u64;
-            }
+    /// Returns `length` bytes of the content, after the first `skip`.
+    #[must_use]
+    pub fn part(&self, skip: u64, length: u64) -> Self {
+        let offset = self.framing().advance(self.offset, skip);
+        Self {
+            offset,
+            length,
+            ..self.clone()
         }
-        pieces
+    }
+
+    /// Returns the range for a read that does not decrypt. It has whole windows.
+    #[must_use]
+    pub fn stored(&self) -> Self {
+        let stored = self.framing().stored(self.offset, self.length);
+        Self {
+            offset: stored.start,
+            length: stored.end - stored.start,
+            secret: None,
+            ..self.clone()
+        }
+    }
+
+    /// Converts the [stored](Self::stored) bytes to the content of the file. Returns `None` if they fail authentication.
+    pub fn decrypt(&self, mut pieces: Vec<Bytes>) -> Option<Vec<Bytes>> {
+        let Some(secret) = &self.secret else {
+            return Some(pieces);
+        };
+        if self.framing().has_tags() {
+            let length = pieces.iter().map(Bytes::len).sum();
+            let stored = join(pieces, length).into();
+            return Some(vec![secret.decrypt(self.offset, self.length, stored)?]);
+        }
+        let mut offset = self.offset;
+        for piece in &mut pieces {
+            *piece = apply_secret(secret, offset, std::mem::take(piece));
+            offset += piece.len() as u64;
+        }
+        Some(pieces)
+    }
+
+    fn framing(&self) -> Framing {
+        Framing::of(self.secret.as_ref())
     }
 }

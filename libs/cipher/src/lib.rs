@@ -9,6 +9,7 @@ use aes_kw::KwAes256;
 use ctr::Ctr128BE;
 use ctr::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
 use hkdf::Hkdf;
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use sha2::Sha256;
 
 /// A key of AES-256.
@@ -16,6 +17,54 @@ pub type Key = [u8; 32];
 
 /// A key with its integrity check, encrypted.
 pub type WrappedKey = [u8; 40];
+
+/// The stored length of a full window: its ciphertext, and then its tag.
+pub const WINDOW_BYTES: usize = 4096;
+/// The length of a tag of AES-GCM.
+pub const TAG_BYTES: usize = 16;
+
+/// Encrypts consecutive windows with AES-GCM (NIST SP 800-38D). Each must end with room for its tag, and only the last
+/// may be short. A window's number, from `first` on, is its nonce: the caller must use it only once with `key`.
+pub fn encrypt_windows(key: &Key, first: u64, data: &mut [u8]) {
+    let outcome = gcm(key).and_then(|key| {
+        for (window, number) in data.chunks_mut(WINDOW_BYTES).zip(first..) {
+            let (content, room) = window.split_last_chunk_mut::<TAG_BYTES>()?;
+            let tag = key.seal_in_place_separate_tag(nonce(number), Aad::empty(), content);
+            room.copy_from_slice(tag.ok()?.as_ref());
+        }
+        Some(())
+    });
+    assert!(outcome.is_some(), "a window has no room for its tag");
+}
+
+/// Reverses [`encrypt_windows`], moves the content to the start of `data`, and returns its length. Returns `None` if a
+/// tag does not match.
+pub fn decrypt_windows(key: &Key, first: u64, data: &mut [u8]) -> Option<usize> {
+    let (key, mut length) = (gcm(key)?, 0);
+    for (start, number) in (0..data.len()).step_by(WINDOW_BYTES).zip(first..) {
+        let end = data.len().min(start + WINDOW_BYTES);
+        let content = key.open_within(
+            nonce(number),
+            Aad::empty(),
+            &mut data[length..end],
+            start - length..,
+        );
+        length += content.ok()?.len();
+    }
+    Some(length)
+}
+
+fn gcm(key: &Key) -> Option<LessSafeKey> {
+    UnboundKey::new(&AES_256_GCM, key)
+        .ok()
+        .map(LessSafeKey::new)
+}
+
+fn nonce(number: u64) -> Nonce {
+    let mut nonce = [0; 12];
+    nonce[4..].copy_from_slice(&number.to_be_bytes());
+    Nonce::assume_unique_for_key(nonce)
+}
 
 /// Derives a key for one `purpose` with HKDF-SHA-256 (RFC 5869).
 pub fn derive_key(key: &[u8], salt: &[u8], purpose: &[u8]) -> Key {
@@ -75,6 +124,16 @@ mod tests {
 
     fn hex<const N: usize>(text: &str) -> [u8; N] {
         std::array::from_fn(|at| u8::from_str_radix(&text[2 * at..][..2], 16).unwrap())
+    }
+
+    #[test]
+    fn the_first_window_is_test_case_14_of_the_gcm_specification() {
+        let mut window = [0; 32];
+        encrypt_windows(&[0; 32], 0, &mut window);
+        assert_eq!(
+            window,
+            hex("cea7403d4d606b6e074ec5d3baf39d18d0d1c8a799996bf0265b98b5d48ab919")
+        );
     }
 
     #[test]

@@ -11,6 +11,7 @@ use ozone_common::clock::Clock;
 use ozone_common::request::current_context;
 use ozone_common::rng::Rng;
 use ozone_model::{Redundancy, Scheme};
+use ozone_proto::encryption::Suite;
 use ozone_proto::epoch::{WitnessOmRequest, WitnessOmResponse};
 use ozone_proto::hdds::block::scm_block_location_protocol_service_client::ScmBlockLocationProtocolServiceClient;
 use ozone_proto::hdds::block::scm_block_location_request::Body;
@@ -387,7 +388,7 @@ impl Blocks {
         for extent in extents {
             if let Some(Source::Block(block)) = &extent.source {
                 let readable = blocks.entry((block.container, block.local)).or_default();
-                readable.extend(is_confined.then(|| block.offset..block.offset + extent.length));
+                readable.extend(is_confined.then(|| block.stored(extent.length)));
             }
         }
         let containers: BTreeSet<u64> = blocks.keys().map(|b| b.0).collect();
@@ -653,7 +654,10 @@ impl Blocks {
         reencryptions: Vec<Reencryption>,
     ) -> Result<BlockSource> {
         let sources = self.locate(extents, true, None).await?;
-        let length = extents.iter().map(|extent| extent.length).sum();
+        let tags = reencryptions
+            .iter()
+            .map(|it| Suite::Authenticated.stored_length(it.length) - it.length);
+        let length = extents.iter().map(|extent| extent.length).chain(tags).sum();
         let token = self.tokens.copy(target.container, target.local, length)?;
         let target = BlockLocation {
             token,

@@ -1,10 +1,11 @@
 //! Encrypts the content of a request before it enters the log, and decrypts that of a reply (docs/adr/0052).
 
 use bytes::Bytes;
-use ozone_proto::AUTHENTICATION_CLIENT_VERSION;
+use futures::FutureExt;
 use ozone_proto::encryption::{CallerKeys, FileEncryption, KeyKind, Suite, WrappingKey};
 use ozone_proto::namespace::{BucketRow, CommitRequest, DirRef, Extent, InodeRef, InodeRow};
 use ozone_proto::om::{KeyArgs, OmRequest, OmResponse};
+use ozone_proto::{AUTHENTICATION_CLIENT_VERSION, ENCRYPTION_CLIENT_VERSION};
 
 use crate::error::{Result, refuse, unless_refused};
 use crate::leader::Leader;
@@ -12,6 +13,8 @@ use crate::ops::encryption::{check_user, provide};
 use crate::ops::operation::{Content, Proposer, ReadOperation, WriteOperation};
 use crate::replica::Replica;
 use crate::replica::keyring::extents::conceal;
+use crate::replica::keyring::shared_windows::shares_window;
+use crate::state::content::extents::in_block;
 use crate::state::encryption::{client_too_old, customer_key_needed, default_in, default_of};
 use crate::state::message::client_predates;
 use crate::state::namespace::{self, key_path};
@@ -61,11 +64,38 @@ pub(super) async fn reveal_response(
     let keys = request.context.as_ref().and_then(|it| it.keys.as_ref());
     let row = map.inode.as_ref().and_then(|it| it.row.as_ref());
     let customer = row.and_then(|row| row.encryption.as_ref()?.unlock(&keys?.read_key));
+    // Only Hadoop clients get here with such a version. Datanodes decrypt for them, so they receive no token of a stored block.
+    let reads_blocks = !client_predates(request, ENCRYPTION_CLIENT_VERSION);
+    let is_confined = request
+        .leader_context
+        .as_ref()
+        .is_some_and(|it| it.confined());
+    let hides_windows = reads_blocks
+        && is_confined
+        && (map.extents.iter().any(shares_window)
+            || map
+                .neighbours
+                .iter()
+                .any(|it| it.extents.iter().any(shares_window)));
+    // An older client would take the windows for AES-CTR, and return noise.
+    let is_too_new = |extents: &[Extent]| {
+        reads_blocks
+            && client_predates(request, AUTHENTICATION_CLIENT_VERSION)
+            && extents
+                .iter()
+                .any(|it| in_block(it).is_some() && it.framing().has_tags())
+    };
+    if is_too_new(&map.extents) {
+        return Err(client_too_old());
+    }
     replica.reveal(&mut map.extents, customer).await?;
     for mut file in std::mem::take(&mut map.neighbours) {
-        if replica.reveal(&mut file.extents, None).await.is_ok() {
+        if !is_too_new(&file.extents) && replica.reveal(&mut file.extents, None).await.is_ok() {
             map.neighbours.push(file);
         }
+    }
+    if hides_windows {
+        replica.hide_shared_windows(map).boxed().await?;
     }
     Ok(())
 }
@@ -264,6 +294,17 @@ impl Concealer<'_> {
             return Err(refuse::invalid(
                 "only the OM wraps secrets and encrypts inline data",
             ));
+        }
+        if extents.iter().any(|it| it.secret().is_some()) {
+            match leader.common_layout().suite() {
+                Suite::Authenticated if self.is_old_client => return Err(client_too_old()),
+                Suite::Legacy if extents.iter().any(|it| it.framing().has_tags()) => {
+                    return Err(refuse::invalid(
+                        "authenticated encryption needs `ozone admin upgrade finalize`",
+                    ));
+                }
+                _ => {}
+            }
         }
         let key = match encryption {
             Some(it) if it.is_customer() => it

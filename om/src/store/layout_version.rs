@@ -54,6 +54,7 @@ pub enum Feature {
     /// The ETag of a file under SSE-C or SSE-KMS is no digest of its content.
     OpaqueEtags,
     /// Secrets have the formats of docs/adr/0072.
+    /// Secrets and encrypted content have the formats of docs/adr/0072.
     AuthenticatedEncryption,
     /// Apply halts at a command that releases more of a block than its file has counted. Release 0.4.0 applies and
     /// acknowledges such a command, so its logs must replay without the check.

@@ -28,5 +28,6 @@ mod snapshot_refusals;
 mod snapshot_restore;
 mod snapshot_schedules;
 mod snapshots;
+mod tampering;
 mod terminal;
 mod tour;

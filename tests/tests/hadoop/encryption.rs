@@ -5,7 +5,9 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
+use ozone_tests::blocks::BlockLocation;
 use ozone_tests::content::{files_containing, write_durably};
+use ozone_tests::corrupt::forge;
 use ozone_tests::java::{Jvm, java};
 use ozone_tests::kdc::Kdc;
 use ozone_tests::ports::free_ports;
@@ -45,6 +47,16 @@ fn datanodes_encrypt_and_decrypt_for_the_java_client() {
         assert!(ofs.read(&format!("/vol/safe/{size}")).unwrap() == content[..size]);
     }
     assert_eq!(files_containing(cluster.dir(), MARKER), [""; 0]);
+
+    // A datanode verifies the tags of content from other interfaces.
+    let block = &BlockLocation::parse_all(&cluster.sh("key info vol/safe/300000"))[0];
+    let files = block.await_files(cluster.dir(), 3, block.offset + block.length);
+    files
+        .iter()
+        .for_each(|file| forge(file, block.offset + 5000));
+    assert!(ofs.read("/vol/safe/300000").is_err());
+    forge(&files[0], block.offset + 5000);
+    assert!(ofs.read("/vol/safe/300000").unwrap() == content[..300_000]);
 }
 
 struct Kms(Child);

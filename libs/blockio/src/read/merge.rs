@@ -7,7 +7,7 @@ use crate::location::BlockRange;
 /// Longer reads would delay the first of their ranges, and gain little.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// Returns the reads that cover `ranges`, without secrets, and for each range the index of its read.
+/// Returns the reads that cover the stored `ranges`, and for each range the index of its read.
 pub(super) fn merge(ranges: &[BlockRange]) -> (Vec<BlockRange>, Vec<usize>) {
     let block = |range: &BlockRange| (range.location.container, range.location.local);
     let mut sorted: Vec<_> = ranges.iter().enumerate().collect();
@@ -24,10 +24,7 @@ pub(super) fn merge(ranges: &[BlockRange]) -> (Vec<BlockRange>, Vec<usize>) {
             read.length += range.length;
             read.bcsid = read.bcsid.max(range.bcsid);
         } else {
-            reads.push(BlockRange {
-                secret: None,
-                ..range.clone()
-            });
+            reads.push(range.clone());
         }
         indexes[index] = reads.len() - 1;
     }

@@ -17,7 +17,7 @@ use ozone_proto::hdds::datanode::ChunkInfo;
 
 use crate::buffers::join;
 use crate::datanodes::Datanodes;
-use crate::error::Result;
+use crate::error::{BlockError, Result};
 use crate::location::{BlockRange, LocatedBlock};
 use short_circuit::LocalFileCache;
 use striped::StripedBlock;
@@ -42,7 +42,59 @@ impl BlockReader {
 
     /// Returns all of `range` from any replica or enough units, verified and decrypted.
     pub async fn read(&self, range: &BlockRange) -> Result<Vec<Bytes>> {
-        let stored = match range.location.scheme {
+        self.decrypt(range, self.fetch(&range.stored()).await?)
+            .await
+    }
+
+    async fn decrypt(&self, range: &BlockRange, stored: Vec<Bytes>) -> Result<Vec<Bytes>> {
+        match range.decrypt(stored) {
+            Some(content) => Ok(content),
+            None => self.find_authentic(range).await,
+        }
+    }
+
+    /// Repeats a read that has failed authentication despite its checksums. Tries each replica alone, or a striped block
+    /// without each of its units.
+    pub fn find_authentic<'a>(
+        &'a self,
+        range: &'a BlockRange,
+    ) -> BoxFuture<'a, Result<Vec<Bytes>>> {
+        Box::pin(async move {
+            let (block, reason) = (
+                range.location.name(),
+                "its content fails authentication".to_owned(),
+            );
+            tracing::error!(
+                block,
+                offset = range.offset,
+                "a copy of an encrypted block fails authentication: trying the others"
+            );
+            let mut failure = match range.location.has_absent_holders {
+                true => BlockError::unavailable(format!("block {block}"), reason),
+                false => BlockError::Lost { block, reason },
+            };
+            for member in &range.location.members {
+                let mut location = LocatedBlock::clone(&range.location);
+                location.members.retain(|it| match member.unit {
+                    Some(_) => it.uuid != member.uuid,
+                    None => it.uuid == member.uuid,
+                });
+                let copy = BlockRange {
+                    location: location.into(),
+                    ..range.stored()
+                };
+                match self.fetch(&copy).await.map(|stored| range.decrypt(stored)) {
+                    Ok(Some(content)) => return Ok(content),
+                    Ok(None) | Err(BlockError::Lost { .. }) => {}
+                    Err(error) => failure = error,
+                }
+            }
+            Err(failure)
+        })
+    }
+
+    async fn fetch(&self, range: &BlockRange) -> Result<Vec<Bytes>> {
+        match range.location.scheme {
             Some(scheme) => {
                 let block = StripedBlock::new(
                     &self.datanodes,
@@ -51,32 +103,35 @@ impl BlockReader {
                     Some(&self.local_files),
                 );
                 let wanted = range.offset..range.offset + range.length;
-                block.read(&[wanted]).boxed().await?
+                block.read(&[wanted]).boxed().await
             }
-            None => replicas::fetch(&self.datanodes, &self.local_files, range).await?,
-        };
-        Ok(range.decrypt(stored))
+            None => replicas::fetch(&self.datanodes, &self.local_files, range).await,
+        }
     }
 
     /// Like [`read`](Self::read) for each range, but adjacent ranges share a request. The results share no memory.
     pub fn read_many(self, ranges: Vec<BlockRange>) -> Vec<BoxFuture<'static, Result<Vec<Bytes>>>> {
-        let (reads, indexes) = merge::merge(&ranges);
+        let (reads, indexes) = merge::merge(&Vec::from_iter(ranges.iter().map(BlockRange::stored)));
         let reader = Arc::new(self);
         let start = |range: BlockRange| {
             let reader = reader.clone();
             let read = async move {
-                let pieces = reader.read(&range).await;
+                let pieces = reader.fetch(&range).await;
                 pieces.map(|pieces| (range.offset, join(pieces, range.length as usize)))
             };
             read.boxed().shared()
         };
         let reads: Vec<_> = reads.into_iter().map(start).collect();
         let part = |(range, index): (BlockRange, usize)| {
-            let cut = move |(start, data): (u64, Bytes)| {
-                let stored = &data[(range.offset - start) as usize..][..range.length as usize];
-                range.decrypt(vec![Bytes::copy_from_slice(stored)])
+            let (reader, read) = (reader.clone(), reads[index].clone());
+            let cut = async move {
+                let ((start, data), stored) = (read.await?, range.stored());
+                let stored = &data[(stored.offset - start) as usize..][..stored.length as usize];
+                reader
+                    .decrypt(&range, vec![Bytes::copy_from_slice(stored)])
+                    .await
             };
-            reads[index].clone().map(move |read| read.map(cut)).boxed()
+            cut.boxed()
         };
         ranges.into_iter().zip(indexes).map(part).collect()
     }

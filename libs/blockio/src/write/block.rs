@@ -156,18 +156,16 @@ pub(super) fn chunk_info(
 pub(super) fn extents(
     location: &LocatedBlock,
     chunk: &Chunk,
-    mut offset: u64,
+    offset: u64,
     bcsid: u64,
 ) -> Vec<DurableExtent> {
-    let secret = chunk.secret.map(|secret| secret.moved(0, offset));
     let runs = chunk.runs.iter().map(|run| {
         let source = BlockSource {
-            offset,
+            offset: offset + run.offset,
             bcsid,
-            secret,
+            secret: run.secret.map(|secret| secret.moved(0, offset)),
             ..location.source()
         };
-        offset += run.length;
         DurableExtent {
             seq: chunk.seq,
             extent: Extent {

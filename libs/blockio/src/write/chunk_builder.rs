@@ -1,14 +1,18 @@
 //! Combines small writes into chunks.
 //!
 //! A chunk is contiguous in its block, not in the file. It can hold writes at any file offsets, which its runs record.
+//! With authenticated encryption, each run begins a window, so that unrelated writes never share one.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use ozone_common::checksum::Checksums;
 use ozone_common::checksum::crc32c;
+use ozone_proto::encryption::{Suite, WINDOW};
 use ozone_proto::hdds::datanode::{ChecksumData, ChecksumType};
 use ozone_proto::namespace::{Extent, InlineSource, Secret, extent::Source};
 
-use crate::buffers::{apply_secret, join};
+use crate::buffers::join;
 use crate::extents::Overlay;
 
 /// A contiguous byte range of the file.
@@ -16,6 +20,10 @@ use crate::extents::Overlay;
 pub(super) struct Run {
     pub(super) file_offset: u64,
     pub(super) length: u64,
+    /// Its start in the chunk.
+    pub(super) offset: u64,
+    /// Applies to the offsets of the chunk.
+    pub(super) secret: Option<Secret>,
 }
 
 /// Data that is ready to be sent, with its checksums.
@@ -27,8 +35,30 @@ pub(super) struct Chunk {
     pub(super) runs: Vec<Run>,
     pub(super) data: Bytes,
     pub(super) checksums: ChecksumData,
-    /// Decrypts `data` at offset 0, if it is encrypted.
-    pub(super) secret: Option<Secret>,
+}
+
+/// The key of one writer.
+#[derive(Debug)]
+struct Stream {
+    secret: Secret,
+    suite: Suite,
+    /// The first unused position. It only grows, so no nonce repeats.
+    position: u64,
+}
+
+impl Stream {
+    /// Appends a run of `length` bytes to `chunk`, and returns its secret.
+    fn encrypt(&mut self, parts: &[Bytes], length: u64, chunk: &mut Vec<u8>) -> Secret {
+        let secret = self
+            .secret
+            .for_run(self.suite, self.position, chunk.len() as u64, length);
+        secret.encrypt(parts.iter().map(|part| &part[..]), chunk);
+        self.position = match self.suite {
+            Suite::Legacy => self.position + length,
+            Suite::Authenticated => secret.windows_end.next_multiple_of(WINDOW),
+        };
+        secret
+    }
 }
 
 /// Buffers writes for the next chunk.
@@ -36,23 +66,38 @@ pub(super) struct Chunk {
 pub(super) struct ChunkBuilder {
     parts: Vec<(u64, Bytes)>,
     length: usize,
-    /// Encrypts the next chunk at offset 0.
-    secret: Option<Secret>,
+    /// The length of the chunk, with its tags.
+    stored: usize,
+    /// The file range of the last run.
+    last_run: Range<u64>,
+    stream: Option<Stream>,
 }
 
 impl ChunkBuilder {
-    /// With a `secret`, the chunks are encrypted with consecutive parts of its keystream.
-    pub(super) fn new(secret: Option<Secret>) -> Self {
-        Self {
-            secret,
-            ..Self::default()
+    /// Encrypts all further chunks. A key never changes its suite.
+    pub(super) fn ensure_encrypted(&mut self, suite: Suite, draw: impl FnOnce() -> Secret) {
+        if self.stream.is_none() {
+            self.stream = Some(Stream {
+                secret: draw(),
+                suite,
+                position: 0,
+            });
+            for (file_offset, data) in self.take_parts() {
+                self.push(file_offset, data);
+            }
         }
     }
 
-    pub(super) fn ensure_encrypted(&mut self, draw: impl FnOnce() -> Secret) {
-        self.secret.get_or_insert_with(draw);
+    pub(super) fn has_tags(&self) -> bool {
+        self.suite() == Suite::Authenticated
     }
 
+    /// Plain data has the lengths of [`Suite::Legacy`].
+    fn suite(&self) -> Suite {
+        self.stream.as_ref().map_or(Suite::Legacy, |it| it.suite)
+    }
+
+    /// Returns the length of the content.
     pub(super) fn len(&self) -> usize {
         self.length
     }
@@ -61,41 +106,85 @@ impl ChunkBuilder {
         self.length == 0
     }
 
+    /// Returns the length of the run that a write at `file_offset` continues, and the stored bytes before that run.
+    fn run_at(&self, file_offset: u64) -> (u64, u64) {
+        let Range { start, end } = self.last_run;
+        let run = if end == file_offset { end - start } else { 0 };
+        (run, self.stored as u64 - self.suite().stored_length(run))
+    }
+
+    /// Returns the length of the chunk after a write of `length` bytes at `file_offset`.
+    pub(super) fn stored_with(&self, file_offset: u64, length: usize) -> usize {
+        let (run, before) = self.run_at(file_offset);
+        (before + self.suite().stored_length(run + length as u64)) as usize
+    }
+
+    /// Returns how much content at `file_offset` still fits into a chunk of `limit` bytes.
+    pub(super) fn room(&self, file_offset: u64, limit: usize) -> usize {
+        let limit = match self.has_tags() {
+            // A short window would end the extent.
+            true => (limit as u64 / WINDOW).max(1) * WINDOW,
+            false => limit as u64,
+        };
+        let (run, before) = self.run_at(file_offset);
+        self.suite()
+            .capacity(limit.saturating_sub(before))
+            .saturating_sub(run) as usize
+    }
+
     pub(super) fn push(&mut self, file_offset: u64, data: Bytes) {
+        if data.is_empty() {
+            return;
+        }
+        let (run, _) = self.run_at(file_offset);
+        self.stored = self.stored_with(file_offset, data.len());
+        self.last_run = file_offset - run..file_offset + data.len() as u64;
         self.length += data.len();
         self.parts.push((file_offset, data));
     }
 
     /// Drains the buffer into one chunk.
     pub(super) fn build(&mut self, seq: u64, bytes_per_checksum: u32) -> Chunk {
-        let length = std::mem::take(&mut self.length);
-        let parts = std::mem::take(&mut self.parts);
-        let runs = runs(&parts);
-        let mut data = join(parts.into_iter().map(|(_, data)| data), length);
-        let secret = self.secret;
-        if let Some(secret) = secret {
-            data = apply_secret(&secret, 0, data);
-            self.secret = Some(secret.moved(length as u64, 0));
+        let (stored, suite) = (self.stored, self.suite());
+        let writes = adjacent(self.take_parts());
+        let mut encrypted = Vec::with_capacity(self.stream.as_ref().map_or(0, |_| stored));
+        let (mut runs, mut offset) = (Vec::new(), 0);
+        for (file_offset, parts) in &writes {
+            let length = parts.iter().map(|part| part.len() as u64).sum();
+            let secret = self
+                .stream
+                .as_mut()
+                .map(|it| it.encrypt(parts, length, &mut encrypted));
+            runs.push(Run {
+                file_offset: *file_offset,
+                length,
+                offset,
+                secret,
+            });
+            offset += suite.stored_length(length);
         }
-        debug_assert_eq!(
-            runs.iter().map(|run| run.length).sum::<u64>(),
-            data.len() as u64,
-            "the runs do not cover the chunk"
-        );
+        let data = match self.stream {
+            Some(_) => encrypted.into(),
+            None => join(writes.into_iter().flat_map(|(_, parts)| parts), stored),
+        };
+        debug_assert_eq!(data.len(), stored, "the runs do not cover the chunk");
         let checksums = checksum_data(&data, bytes_per_checksum);
         Chunk {
             seq,
             runs,
             data,
             checksums,
-            secret,
         }
     }
 
     /// Drains the buffer into inline extents.
     pub(super) fn take_inline(&mut self) -> Vec<Extent> {
-        self.length = 0;
-        inline_extents(std::mem::take(&mut self.parts))
+        inline_extents(self.take_parts())
+    }
+
+    fn take_parts(&mut self) -> Vec<(u64, Bytes)> {
+        (self.length, self.stored, self.last_run) = (0, 0, 0..0);
+        std::mem::take(&mut self.parts)
     }
 }
 
@@ -137,21 +226,6 @@ fn adjacent(parts: Vec<(u64, Bytes)>) -> Vec<(u64, Vec<Bytes>)> {
     out
 }
 
-fn runs(parts: &[(u64, Bytes)]) -> Vec<Run> {
-    let mut runs: Vec<Run> = Vec::new();
-    for (file_offset, data) in parts {
-        let length = data.len() as u64;
-        match runs.last_mut() {
-            Some(last) if last.file_offset + last.length == *file_offset => last.length += length,
-            _ => runs.push(Run {
-                file_offset: *file_offset,
-                length,
-            }),
-        }
-    }
-    runs
-}
-
 pub(super) fn checksum_data(data: &[u8], bytes_per_checksum: u32) -> ChecksumData {
     let checksums = Checksums::compute(data, bytes_per_checksum);
     let all: Bytes = checksums.to_be_bytes().concat().into();
@@ -166,6 +240,8 @@ pub(super) fn checksum_data(data: &[u8], bytes_per_checksum: u32) -> ChecksumDat
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashSet;
+
     use super::*;
 
     fn bytes(n: usize, fill: u8) -> Bytes {
@@ -173,14 +249,17 @@ mod tests {
     }
 
     #[test]
-    fn no_two_chunks_share_a_part_of_the_keystream() {
-        let secret = Secret::generate(|| 7);
-        let mut builder = ChunkBuilder::new(Some(secret));
-        let chunks = [1, 2].map(|seq| {
-            builder.push(0, bytes(21, 0));
-            builder.build(seq, 4).data
-        });
-        assert_eq!(chunks.concat(), apply_secret(&secret, 0, bytes(42, 0)));
+    fn appends_and_overwrites_never_repeat_a_part_of_the_keystream() {
+        for suite in [Suite::Legacy, Suite::Authenticated] {
+            let (mut builder, mut seen) = (ChunkBuilder::default(), HashSet::new());
+            for (file_offset, length) in [(0, 32), (32, 32), (0, 32), (0, 4080), (4080, 9600)] {
+                builder.push(file_offset, bytes(length, 0));
+                builder.ensure_encrypted(suite, || Secret::generate(|| 7));
+                builder.push(1 << 20, bytes(length, 0));
+                let chunk = builder.build(1, 4096).data;
+                assert!(chunk.chunks(16).all(|it| seen.insert(it.to_vec())));
+            }
+        }
     }
 
     #[test]
@@ -191,11 +270,13 @@ mod tests {
         builder.push(100, bytes(1, 3));
         let chunk = builder.build(1, 4);
         assert_eq!(chunk.data.len(), 16);
-        let run = |file_offset, length| Run {
+        let run = |file_offset, length, offset| Run {
+            offset,
+            secret: None,
             file_offset,
             length,
         };
-        assert_eq!(chunk.runs, [run(0, 15), run(100, 1)]);
+        assert_eq!(chunk.runs, [run(0, 15, 0), run(100, 1, 15)]);
         assert_eq!(chunk.checksums.checksums.len(), 4);
         assert!(builder.is_empty());
     }

@@ -34,11 +34,12 @@ pub(super) fn route(
             return Route::Stage;
         };
         let is_next = end.is_none_or(|end| end == run.file_offset);
-        if !is_next || run.length > scheme.cell() || bytes != cells as u64 * scheme.cell() {
+        let stored = chunk.data.len() as u64;
+        if !is_next || stored > scheme.cell() || bytes != cells as u64 * scheme.cell() {
             return Route::Stage;
         }
         cells += 1;
-        bytes += run.length;
+        bytes += stored;
         end = Some(run.file_offset + run.length);
     }
     if bytes == scheme.stripe_bytes() {

@@ -64,8 +64,9 @@ pub(super) fn extents_for(
     check_shareable(bucket)?;
     let mut found = extents::slice(&page.extents, from, to);
     for extent in &mut found {
+        let length = extent.stored_length() as usize;
         if let Some(Source::Inline(inline)) = &mut extent.source {
-            inline.data.truncate(extent.length as usize);
+            inline.data.truncate(length);
         }
     }
     shift(&mut found, from, at);
@@ -145,7 +146,7 @@ pub(crate) fn check_file(source: &InodeRow) -> Result<()> {
 /// Returns the bytes of the extent that the OM stores itself.
 pub(crate) fn inline_length(extent: &Extent) -> u64 {
     match extent.source {
-        Some(Source::Inline(_)) => extent.length,
+        Some(Source::Inline(_)) => extent.stored_length(),
         _ => 0,
     }
 }

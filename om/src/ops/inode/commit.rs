@@ -237,9 +237,20 @@ fn store_with_limit(
     let mut stored = Vec::with_capacity(extents.len());
     for extent in extents {
         limits::check_file_range(extent.file_offset, extent.length)?;
+        if !extent
+            .framing()
+            .holds(extent.source_offset(), extent.length)
+        {
+            return Err(refuse::invalid(
+                "an extent lies outside the windows of its secret",
+            ));
+        }
         match &extent.source {
             Some(Source::Block(block)) => {
-                limits::check_block_range(block.offset, extent.length)?;
+                limits::check_block_range(
+                    block.stored(extent.length).start,
+                    extent.stored_length(),
+                )?;
                 let allowed = match writer.filter(|_| {
                     apply
                         .command
@@ -306,8 +317,8 @@ impl InlineWriter {
                 "inline data was damaged in transit: checksum mismatch",
             ));
         }
-        self.bytes += data.len();
-        if data.len() as u64 != extent.length || self.bytes > self.limit {
+        self.bytes = self.bytes.saturating_add(extent.length as usize);
+        if data.len() as u64 != extent.stored_length() || self.bytes > self.limit {
             return Err(refuse::invalid(format!(
                 "inline data must match its extent's length and total at most {} bytes",
                 self.limit
@@ -318,10 +329,11 @@ impl InlineWriter {
                 let message = format!("more than {MAX_VALUES} inline values in one command");
                 return Err(refuse::invalid(message));
             }
+            let length = piece.stored_length() as usize;
             if let Some(Source::Inline(inline)) = &mut piece.source {
                 let from = inline.rebase() as usize;
                 inline.id = apply.index << 16 | apply.inline_values;
-                let value = data[from..from + piece.length as usize].to_vec();
+                let value = data[from..from + length].to_vec();
                 tables::INLINE.put_owned(
                     &mut apply.rows,
                     &InlineKey::new(file, inline.id),

@@ -55,7 +55,7 @@ pub fn apply(request: &PackInlineRequest, apply: &mut Apply<'_>) -> Result<PackI
         return Err(refuse::block(block));
     }
     let pieces = request.files.iter().flat_map(|file| &file.ranges);
-    let mut length = 0u64;
+    let mut length = block.offset;
     for piece in pieces {
         limits::check_block_range(piece.block_offset, piece.length)?;
         length = length.max(piece.block_offset + piece.length);

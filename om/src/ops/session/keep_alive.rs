@@ -12,6 +12,7 @@ use crate::leader::Leader;
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::ops::session::orphans::Orphans;
 use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 
 impl Operation for KeepAliveRequest {
     type Reply = KeepAliveResponse;
@@ -57,6 +58,7 @@ impl LeaderOperation for KeepAliveRequest {
         }
         Ok(KeepAliveResponse {
             reannounce: must_announce && !self.announcing,
+            authenticates: leader.common_layout().has(Feature::AuthenticatedEncryption),
         })
     }
 }

@@ -257,6 +257,7 @@ pub fn open(
     Ok(OpenSessionResponse {
         session: id,
         lease_ms: LEASE_MS,
+        authenticates: apply.command.layout.has(Feature::AuthenticatedEncryption),
     })
 }
 

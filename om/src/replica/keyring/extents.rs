@@ -1,6 +1,6 @@
 //! Converts extents between the form that clients see and the stored one, which has no plain text and no clear secret.
 
-use ozone_blockio::apply_secret;
+use bytes::Bytes;
 use ozone_common::checksum::crc32c;
 use ozone_common::rng::Rng;
 use ozone_proto::encryption::{Suite, WrappingKey};
@@ -22,8 +22,16 @@ pub(crate) fn conceal(
         match &mut extent.source {
             Some(Source::Block(block)) => block.secret = block.secret.map(|it| key.wrap(it, suite)),
             Some(Source::Inline(inline)) => {
-                let secret = Secret::generate(|| rng.u64());
-                apply_cipher(inline, &secret)?;
+                let (content, mut stored) = (take_data(inline)?, Vec::new());
+                if content.len() as u64 != extent.length {
+                    return Err(refuse::invalid(
+                        "inline data must match its extent's length",
+                    ));
+                }
+                let secret = Secret::generate(|| rng.u64()).for_run(suite, 0, 0, extent.length);
+                secret.encrypt([&content[..]], &mut stored);
+                put_data(inline, stored.into());
+                inline.offset = 0;
                 inline.secret = Some(Box::new(key.wrap(secret, suite)));
             }
             None => {}
@@ -32,19 +40,18 @@ pub(crate) fn conceal(
     Ok(())
 }
 
-fn apply_cipher(inline: &mut InlineSource, secret: &Secret) -> Result<()> {
+fn take_data(inline: &mut InlineSource) -> Result<Bytes> {
     if inline.crc32c.is_some_and(|crc| crc != crc32c(&inline.data)) {
         return Err(refuse::invalid(
             "inline data was damaged in transit: checksum mismatch",
         ));
     }
-    inline.data = apply_secret(
-        secret,
-        inline.offset.into(),
-        std::mem::take(&mut inline.data),
-    );
-    inline.crc32c = Some(crc32c(&inline.data));
-    Ok(())
+    Ok(std::mem::take(&mut inline.data))
+}
+
+fn put_data(inline: &mut InlineSource, data: Bytes) {
+    inline.crc32c = Some(crc32c(&data));
+    inline.data = data;
 }
 
 impl Replica {
@@ -71,7 +78,10 @@ impl Replica {
                 }
                 Some(Source::Inline(inline)) => {
                     if let Some(secret) = inline.secret.take() {
-                        apply_cipher(inline, &reveal(*secret)?)?;
+                        let stored = take_data(inline)?.into();
+                        let content =
+                            reveal(*secret)?.decrypt(inline.offset.into(), extent.length, stored);
+                        put_data(inline, content.ok_or_else(not_authentic)?);
                     }
                 }
                 None => {}

@@ -2,6 +2,7 @@
 
 pub(crate) mod extents;
 mod master;
+pub(crate) mod shared_windows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

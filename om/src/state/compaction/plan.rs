@@ -1,13 +1,15 @@
 //! Lays out extents in new blocks, in file order. Bytes that several extents share are copied once.
+//!
+//! Content under an available key is encrypted again, so that its extents merge. Other ciphertext moves in whole windows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use ozone_blockio::{MAX_COPY_RANGES, MAX_COPY_SOURCES};
+use ozone_blockio::{MAX_COPY_BYTES, MAX_COPY_RANGES, MAX_COPY_SOURCES};
 use ozone_common::ids::BlockId;
 use ozone_common::rng::Rng;
 use ozone_model::{Redundancy, Scheme};
-use ozone_proto::encryption::{Suite, WrappingKey};
+use ozone_proto::encryption::{Framing, Suite, WINDOW, WINDOW_CONTENT, WrappingKey};
 use ozone_proto::hdds::datanode::Reencryption;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
@@ -15,6 +17,7 @@ use ozone_proto::namespace::{
 };
 use ozone_tables::FileId;
 
+use crate::state::content::extents;
 use crate::state::redundancy;
 
 /// Maximum length of a new block, unless one stripe is longer. It fits into the reserve of a full datanode.
@@ -62,94 +65,228 @@ impl Piece {
         self.secret?.named_key()
     }
 
-    fn end(&self) -> u64 {
-        self.offset + self.length
+    fn framing(&self) -> Framing {
+        Framing::of(self.secret.as_ref())
     }
 
-    /// Returns the part in `[from, to)` of the block.
+    fn stored(&self) -> Range<u64> {
+        self.framing().stored(self.offset, self.length)
+    }
+
+    fn span(&self) -> Range<u64> {
+        self.framing().span(self.offset, self.length)
+    }
+
+    /// Returns the content before `other`, which starts within the same run.
+    fn before(&self, other: &Self) -> u64 {
+        self.framing().distance(self.offset, other.offset)
+    }
+
+    /// Returns the part `[from, to)` of its content.
     fn clip(&self, from: u64, to: u64) -> Option<Self> {
-        let (offset, end) = (self.offset.max(from), self.end().min(to));
-        (offset < end).then(|| Self {
-            file_offset: self.file_offset + (offset - self.offset),
-            offset,
-            length: end - offset,
+        let to = to.min(self.length);
+        (from < to).then(|| Self {
+            file_offset: self.file_offset + from,
+            offset: self.framing().advance(self.offset, from),
+            length: to - from,
             ..*self
         })
     }
 }
 
-/// A range of a block that is copied as a whole.
-struct Run {
-    /// Its place in a file is that of its first piece.
-    whole: Piece,
-    pieces: Vec<Piece>,
+/// The means to encrypt content again.
+#[derive(Default)]
+pub struct Keys {
+    /// Named keys by their id.
+    pub available: BTreeMap<u64, WrappingKey>,
+    /// The format of the new ciphertext.
+    pub suite: Suite,
 }
 
-impl Run {
-    /// Returns the part in `[from, to)` of the block.
+/// A range of a block that is copied as a whole.
+struct Run<'k> {
+    /// Its place in a file is that of its first piece. With `key`, its secret is revealed.
+    whole: Piece,
+    /// In the order of the block.
+    pieces: Vec<Piece>,
+    /// Set if the content is encrypted again.
+    key: Option<&'k WrappingKey>,
+}
+
+impl<'k> Run<'k> {
+    fn new(piece: Piece, keys: &'k Keys) -> Self {
+        let key = piece.named_key().and_then(|id| keys.available.get(&id));
+        let revealed = key.and_then(|key| key.reveal(piece.secret?));
+        Self {
+            whole: Piece {
+                secret: revealed.or(piece.secret),
+                ..piece
+            },
+            pieces: vec![piece],
+            key: revealed.and(key),
+        }
+    }
+
+    /// Returns a run that fills up to `length` bytes with stored bytes of `source`, to which no extent refers.
+    fn padding(source: &Piece, length: u64) -> Self {
+        let Range { start, end } = source.stored();
+        Self {
+            whole: Piece {
+                offset: start,
+                length: length.min(end - start),
+                secret: None,
+                ..*source
+            },
+            pieces: Vec::new(),
+            key: None,
+        }
+    }
+
+    /// Adds a later piece if a separate copy would store some bytes twice. Returns whether it did.
+    fn try_join(&mut self, piece: Piece) -> bool {
+        let stream = |it: &Piece| (it.block, it.secret.map(Secret::stream));
+        let whole = &mut self.whole;
+        let copied = if self.key.is_some() {
+            whole.span()
+        } else {
+            whole.stored()
+        };
+        if stream(&piece) != stream(&self.pieces[0]) || piece.offset >= copied.end {
+            return false;
+        }
+        let length = whole.before(&piece) + piece.length;
+        if length > whole.length {
+            whole.length = length;
+            if let Some((secret, later)) = whole.secret.as_mut().zip(piece.secret) {
+                secret.windows_end = later.windows_end;
+            }
+        }
+        whole.bcsid = whole.bcsid.max(piece.bcsid);
+        self.pieces.push(piece);
+        true
+    }
+
+    /// Returns the part `[from, to)` of its content.
     fn clip(&self, from: u64, to: u64) -> Option<Self> {
+        let clip = |piece: &Piece| {
+            let before = self.whole.before(piece);
+            piece.clip(from.saturating_sub(before), to.saturating_sub(before))
+        };
         Some(Self {
             whole: self.whole.clip(from, to)?,
-            pieces: self
-                .pieces
-                .iter()
-                .filter_map(|piece| piece.clip(from, to))
-                .collect(),
+            pieces: self.pieces.iter().filter_map(clip).collect(),
+            key: self.key,
         })
     }
 }
 
-/// A run with a secret, at its place in a new block.
-#[derive(Debug)]
-struct EncryptedRun {
-    file: FileId,
+/// Runs that follow one another in a file and in a new block, and get one new secret.
+struct Stream {
+    key: WrappingKey,
+    /// Its start in the block.
     offset: u64,
+    /// The length of its content.
     length: u64,
-    secret: Secret,
+    /// The place of the run that would continue it.
+    next: Option<(FileId, u64)>,
+    changes: Vec<Reencryption>,
     /// The indexes of its pieces among the moves of the block.
     moves: Range<usize>,
 }
 
 /// The content of one new block.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct NewBlock {
     /// The ranges to concatenate.
     pub sources: Vec<Extent>,
-    /// Their total length.
+    /// The length of the block. It differs from that of the sources if encryption changes their windows.
     pub length: u64,
+    suite: Suite,
     moves: Vec<MovedRange>,
-    encrypted: Vec<EncryptedRun>,
+    streams: Vec<Stream>,
     is_shared: bool,
 }
 
 impl NewBlock {
-    fn push(&mut self, Run { whole, pieces }: Run) {
+    fn new(suite: Suite) -> Self {
+        Self {
+            suite,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the length of the sources.
+    fn gathered(&self) -> u64 {
+        self.sources.last().map_or(0, extents::end)
+    }
+
+    /// Returns the content of the stream that `piece` continues, or 0.
+    fn continued(&self, piece: &Piece, key: &WrappingKey) -> u64 {
+        let continues = |it: &&Stream| {
+            it.key.id() == key.id() && it.next == Some((piece.file, piece.file_offset))
+        };
+        self.streams
+            .last()
+            .filter(continues)
+            .map_or(0, |it| it.length)
+    }
+
+    /// Returns the longest part of `run`, after its first `from` bytes, with which the block has at most `limit` bytes.
+    fn fit<'k>(&self, run: &Run<'k>, from: u64, limit: u64) -> Option<Run<'k>> {
+        let (rest, room) = (run.whole.clip(from, u64::MAX)?, limit - self.length);
+        let stored = rest.stored();
+        let length = match run.key {
+            Some(key) => {
+                let before = self.continued(&rest, key);
+                self.suite.capacity(self.suite.stored_length(before) + room) - before
+            }
+            None if rest.framing().has_tags() && stored.end - stored.start > room => {
+                (room / WINDOW * WINDOW_CONTENT).saturating_sub(rest.offset - stored.start)
+            }
+            None => room,
+        };
+        run.clip(from, from + length)
+    }
+
+    /// Keeps later content out of a short last window, so that a stripe has the length that it would have alone.
+    fn end_window(&mut self) {
+        if let Some(stream) = self.streams.last_mut()
+            && self.suite == Suite::Authenticated
+            && !stream.length.is_multiple_of(WINDOW_CONTENT)
+        {
+            stream.next = None;
+        }
+    }
+
+    fn push(&mut self, run: &Run<'_>) {
+        let (whole, stored) = (&run.whole, run.whole.stored());
         let (container, local) = (whole.block.container.0, whole.block.local.0);
+        let (offset, framing) = match run.key {
+            Some(key) => self.extend_stream(run, key),
+            None => {
+                if let Some(stream) = self.streams.last_mut() {
+                    stream.next = None;
+                }
+                let offset = self.length + (whole.offset - stored.start);
+                self.length += stored.end - stored.start;
+                let secret = whole.secret.map(|it| it.moved(whole.offset, offset));
+                (offset, Framing::of(secret.as_ref()))
+            }
+        };
         let source = BlockSource {
             container,
             local,
-            offset: whole.offset,
+            offset: stored.start,
             bcsid: whole.bcsid,
             secret: None,
         };
         self.sources.push(Extent {
-            file_offset: self.length,
-            length: whole.length,
+            file_offset: self.gathered(),
+            length: stored.end - stored.start,
             source: Some(Source::Block(source)),
         });
-        if let Some(secret) = whole.secret
-            && pieces.iter().all(|it| it.secret == whole.secret)
-        {
-            self.encrypted.push(EncryptedRun {
-                file: whole.file,
-                offset: self.length,
-                length: whole.length,
-                secret: secret.moved(whole.offset, self.length),
-                moves: self.moves.len()..self.moves.len() + pieces.len(),
-            });
-        }
-        self.is_shared |= pieces.len() > 1;
-        self.moves.extend(pieces.iter().map(|piece| MovedRange {
+        self.is_shared |= !run.pieces.is_sorted_by(|a, b| a.span().end <= b.offset);
+        self.moves.extend(run.pieces.iter().map(|piece| MovedRange {
             bucket_id: piece.file.bucket.0,
             object_id: piece.file.object.0,
             file_offset: piece.file_offset,
@@ -157,50 +294,61 @@ impl NewBlock {
             container,
             local,
             old_offset: piece.offset,
-            new_offset: self.length + (piece.offset - whole.offset),
+            old_end: piece.span().end,
+            new_offset: framing.advance(offset, whole.before(piece)),
             secret: None,
         }));
-        self.length += whole.length;
     }
 
-    /// Gives each file one new secret, so that its extents merge, and returns the work of the datanode. Runs whose key
-    /// is not in `keys` keep their ciphertext.
-    pub(crate) fn reencrypt(
-        &mut self,
-        keys: &BTreeMap<u64, WrappingKey>,
-        suite: Suite,
-        rng: &dyn Rng,
-    ) -> Vec<Reencryption> {
-        let (mut secrets, mut changes) = (BTreeMap::new(), Vec::new());
-        for run in &self.encrypted {
-            let Some(key) = keys.get(&run.secret.wrapped_by) else {
-                continue;
-            };
-            let Some(old) = key.reveal(run.secret) else {
-                continue;
-            };
-            let new = *secrets
-                .entry((run.file, key.id()))
-                .or_insert_with(|| Secret::generate(|| rng.u64()));
-            for range in &mut self.moves[run.moves.clone()] {
-                range.secret = Some(key.wrap(new, suite));
+    /// Adds the next source to a stream. Returns the offset and the layout of its content in the block.
+    fn extend_stream(&mut self, run: &Run<'_>, key: &WrappingKey) -> (u64, Framing) {
+        let whole = &run.whole;
+        let before = self.continued(whole, key);
+        let mut stream = self.streams.pop_if(|_| before > 0).unwrap_or(Stream {
+            key: *key,
+            offset: self.length,
+            length: 0,
+            next: None,
+            changes: Vec::new(),
+            moves: self.moves.len()..self.moves.len(),
+        });
+        stream.length += whole.length;
+        stream.next = Some((whole.file, whole.file_offset + whole.length));
+        stream.moves.end += run.pieces.len();
+        let offset = self.gathered() + whole.framing().lead(whole.offset);
+        stream.changes.push(Reencryption {
+            offset,
+            length: whole.length,
+            old: whole.secret.unwrap_or_default().moved(whole.offset, offset),
+            new: Secret::default(),
+        });
+        let (start, length) = (stream.offset, stream.length);
+        self.streams.push(stream);
+        self.length = start + self.suite.stored_length(length);
+        let framing = Framing::of(Some(
+            &Secret::default().for_run(self.suite, 0, start, length),
+        ));
+        (framing.advance(start, before), framing)
+    }
+
+    /// Gives each stream its new secret, and returns the work of the datanode.
+    pub(crate) fn draw_secrets(&mut self, rng: &dyn Rng) -> Vec<Reencryption> {
+        let mut changes = Vec::new();
+        for stream in self.streams.drain(..) {
+            let new =
+                Secret::generate(|| rng.u64()).for_run(self.suite, 0, stream.offset, stream.length);
+            let wrapped = stream.key.wrap(new, self.suite);
+            for range in &mut self.moves[stream.moves] {
+                range.secret = Some(wrapped);
             }
-            changes.push(Reencryption {
-                offset: run.offset,
-                length: run.length,
-                old,
-                new,
-            });
+            changes.extend(
+                stream
+                    .changes
+                    .into_iter()
+                    .map(|it| Reencryption { new, ..it }),
+            );
         }
         changes
-    }
-
-    /// Returns the ids of the named keys of its data.
-    pub(crate) fn key_ids(&self) -> BTreeSet<u64> {
-        self.encrypted
-            .iter()
-            .filter_map(|run| run.secret.named_key())
-            .collect()
     }
 
     /// Returns the commands that redirect the files to the filled `block`. The pieces were read at the log index `read_at`.
@@ -210,6 +358,7 @@ impl NewBlock {
         block: BlockSource,
         read_at: u64,
     ) -> Vec<RewriteExtentsRequest> {
+        assert!(self.streams.is_empty(), "the new secrets are missing");
         self.moves
             .sort_by_key(|range| (range.bucket_id, range.object_id, range.file_offset));
         let command = |ranges: &[MovedRange]| RewriteExtentsRequest {
@@ -227,85 +376,86 @@ impl NewBlock {
 /// Distributes the pieces to new blocks. Each bucket gets its own, so that its snapshots do not pin other data.
 ///
 /// With a `scheme`, a block has either whole stripes or one partial stripe.
-pub fn lay_out(pieces: Vec<Piece>, scheme: Option<Scheme>) -> Vec<NewBlock> {
-    let mut runs = runs(pieces);
+pub fn lay_out(pieces: Vec<Piece>, scheme: Option<Scheme>, keys: &Keys) -> Vec<NewBlock> {
+    let mut runs = runs(pieces, keys);
     runs.sort_by_key(|run| (run.whole.file, run.whole.file_offset));
     let groups = match scheme {
-        Some(scheme) => stripes(&runs, scheme.stripe_bytes()),
+        Some(scheme) => stripes(&runs, scheme.stripe_bytes(), keys.suite),
         None => runs.into_iter().map(|run| vec![run]).collect(),
     };
     let is_whole = |length: u64| scheme.is_none_or(|it| length.is_multiple_of(it.stripe_bytes()));
     let (mut blocks, mut last_bucket) = (Vec::<NewBlock>::new(), None);
     for group in groups {
-        let length: u64 = group.iter().map(|run| run.whole.length).sum();
+        let mut alone = NewBlock::new(keys.suite);
+        group.iter().for_each(|run| alone.push(run));
         let bucket = group[0].whole.file.bucket;
         let is_same_bucket = last_bucket.replace(bucket) == Some(bucket);
-        let fits = |block: &mut NewBlock| {
+        let fits = |block: &&mut NewBlock| {
             is_same_bucket
                 && is_whole(block.length)
-                && is_whole(length)
-                && block.length + length <= BLOCK_BYTES
+                && is_whole(alone.length)
+                && block.length + alone.length <= BLOCK_BYTES
                 && block.sources.len() + group.len() <= MAX_SOURCES
         };
-        let mut block = blocks.pop_if(fits).unwrap_or_default();
-        group.into_iter().for_each(|run| block.push(run));
-        blocks.push(block);
+        let Some(block) = blocks.last_mut().filter(fits) else {
+            blocks.push(alone);
+            continue;
+        };
+        if scheme.is_some() {
+            block.end_window();
+        }
+        group.iter().for_each(|run| block.push(run));
     }
     blocks
 }
 
-/// Cuts the runs into stripes of `stripe_bytes`. One ends early with its bucket, or at the limits of a copy.
-fn stripes(runs: &[Run], stripe_bytes: u64) -> Vec<Vec<Run>> {
-    let (mut stripes, mut sources, mut room) = (Vec::<Vec<Run>>::new(), BTreeSet::new(), 0);
+/// Cuts the runs into stripes of `stripe_bytes`. One ends early with its bucket, or at the limits of a copy. The next
+/// stripe may be in another block, so padding takes the place of a window that does not fit.
+fn stripes<'k>(runs: &[Run<'k>], stripe_bytes: u64, suite: Suite) -> Vec<Vec<Run<'k>>> {
+    let (mut stripes, mut sources) = (Vec::<Vec<Run<'_>>>::new(), BTreeSet::new());
+    let mut filled = NewBlock::new(suite);
     for run in runs {
-        let mut from = run.whole.offset;
-        while from < run.whole.end() {
-            let is_open = |stripe: &mut Vec<Run>| {
+        let mut from = 0;
+        while from < run.whole.length {
+            let room = stripe_bytes - filled.length;
+            let is_open = |stripe: &mut Vec<Run<'_>>| {
                 room > 0
                     && stripe[0].whole.file.bucket == run.whole.file.bucket
                     && stripe.len() < MAX_COPY_RANGES
                     && sources.len() < MAX_COPY_SOURCES
+                    && filled.gathered() + room + 3 * WINDOW <= MAX_COPY_BYTES
             };
             let mut stripe = stripes.pop_if(is_open).unwrap_or_default();
             if stripe.is_empty() {
-                room = stripe_bytes;
+                filled = NewBlock::new(suite);
                 sources.clear();
             }
-            let to = run.whole.end().min(from + room);
-            stripe.extend(run.clip(from, to));
+            let part = filled.fit(run, from, stripe_bytes);
+            from += part.as_ref().map_or(0, |it| it.whole.length);
+            let part = part.unwrap_or_else(|| Run::padding(&run.whole, room));
+            filled.push(&part);
+            stripe.push(part);
             stripes.push(stripe);
             sources.insert(run.whole.block);
-            room -= to - from;
-            from = to;
         }
     }
     stripes
 }
 
 /// Joins the pieces that overlap, and splits the results so that each fits into a block.
-fn runs(mut pieces: Vec<Piece>) -> Vec<Run> {
+fn runs(mut pieces: Vec<Piece>, keys: &Keys) -> Vec<Run<'_>> {
     pieces.sort_by_key(|piece| (piece.block, piece.offset, piece.file));
-    let mut joined: Vec<Run> = Vec::new();
+    let mut joined: Vec<Run<'_>> = Vec::new();
     for piece in pieces {
-        match joined.last_mut() {
-            Some(Run { whole, pieces })
-                if whole.block == piece.block && piece.offset < whole.end() =>
-            {
-                whole.length = whole.end().max(piece.end()) - whole.offset;
-                whole.bcsid = whole.bcsid.max(piece.bcsid);
-                pieces.push(piece);
-            }
-            _ => joined.push(Run {
-                whole: piece,
-                pieces: vec![piece],
-            }),
+        if !joined.last_mut().is_some_and(|run| run.try_join(piece)) {
+            joined.push(Run::new(piece, keys));
         }
     }
-    let mut runs = Vec::new();
+    let (mut runs, empty) = (Vec::new(), NewBlock::new(keys.suite));
     for run in joined {
-        let mut from = run.whole.offset;
-        while let Some(part) = run.clip(from, from + BLOCK_BYTES) {
-            from = part.whole.end();
+        let mut from = 0;
+        while let Some(part) = empty.fit(&run, from, BLOCK_BYTES) {
+            from += part.whole.length;
             runs.push(part);
         }
     }

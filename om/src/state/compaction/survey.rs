@@ -61,6 +61,8 @@ struct Finding {
     length: u64,
     trimmed: RangeSet,
     needed: RangeSet,
+    /// The spans of the live extents. Two extents can need one window without sharing a byte.
+    mapped: RangeSet,
     /// The bytes of `needed` before the snapshots were read.
     live: u64,
     pieces: Vec<Piece>,
@@ -217,8 +219,9 @@ fn read_live(rows: &impl Rows, referrers: Referrers, findings: &mut Findings) ->
                     let Some(finding) = findings.get_mut(&block) else {
                         return;
                     };
-                    *bytes.entry(block).or_default() += extent.length;
-                    finding.is_shared |= finding.needed.overlaps(&range);
+                    *bytes.entry(block).or_default() += extents::counted_bytes(extent);
+                    finding.is_shared |= finding.mapped.overlaps(&extent.span());
+                    finding.mapped.insert(extent.span());
                     finding.length = finding.length.max(range.end);
                     finding.needed.insert(range);
                     if finding.pieces.len() <= MAX_PIECES {
@@ -367,7 +370,8 @@ impl Finding {
             seen: Some(self.row),
             length: self.length,
             unmeasured: self.is_unmeasured,
-            needed,
+            // The dead bytes of a live window are garbage, although no trim frees them.
+            needed: needed.saturating_sub(self.live - self.mapped.bytes()),
             pinned: if has_snapshots {
                 needed.saturating_sub(self.live)
             } else {

@@ -52,6 +52,8 @@ struct Gain {
     span: Range<u64>,
     /// Their ranges in the block.
     ranges: Vec<Range<u64>>,
+    /// The sum of their counted bytes.
+    bytes: u64,
 }
 
 impl RefChange {
@@ -64,9 +66,11 @@ impl RefChange {
         let gain = self.gains.entry(block).or_insert(Gain {
             span: from..to,
             ranges: Vec::new(),
+            bytes: 0,
         });
         gain.span = gain.span.start.min(from)..gain.span.end.max(to);
         gain.ranges.push(range);
+        gain.bytes += extents::counted_bytes(extent);
     }
 
     /// Subtracts the references of these extents.
@@ -87,7 +91,7 @@ impl RefChange {
                         .blocks
                         .entry(BlockId::new(block.container, block.local))
                         .or_default();
-                    let bytes = i64::try_from(extent.length).unwrap_or(i64::MAX);
+                    let bytes = i64::try_from(extents::counted_bytes(extent)).unwrap_or(i64::MAX);
                     *change = change.saturating_add(sign * bytes);
                 }
                 Some(Source::Inline(inline)) => {
@@ -198,7 +202,6 @@ impl NewReferences {
 
     /// Refuses blocks and ranges that have been freed.
     pub(crate) fn write(self, apply: &mut Apply<'_>) -> Result<()> {
-        let length = |ranges: &[Range<u64>]| ranges.iter().map(|it| it.end - it.start).sum::<u64>();
         for (block, files) in self.0 {
             if !may_refer(apply, block)? {
                 let (container, local) = (block.container.0, block.local.0);
@@ -214,14 +217,15 @@ impl NewReferences {
                 .cloned()
                 .collect();
             block_usage::share(apply, block)?;
-            block_usage::count(apply, block, length(&ranges).cast_signed(), &ranges)?;
+            let bytes: u64 = files.iter().map(|(.., gain)| gain.bytes).sum();
+            block_usage::count(apply, block, bytes.cast_signed(), &ranges)?;
             for alike in files.chunk_by(|a, b| a.1 == b.1) {
                 let (first, replication, _) = alike[0];
                 let wanted = conversion::wanted(apply, first.bucket, block, replication)?;
                 for (file, _, gain) in alike {
                     let row = BlockRefRow {
                         version: ROW_VERSION,
-                        bytes: length(&gain.ranges),
+                        bytes: gain.bytes,
                         birth: apply.index,
                         grown: apply.index,
                         from: gain.span.start,

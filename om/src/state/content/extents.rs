@@ -13,15 +13,21 @@ pub fn end(extent: &Extent) -> u64 {
     extent.file_offset.saturating_add(extent.length)
 }
 
-/// Returns the block of an extent and its range there, or `None` for inline data.
+/// Returns the block of an extent and the range that its readers need there, or `None` for inline data.
 pub fn in_block(extent: &Extent) -> Option<(BlockId, Range<u64>)> {
     let Some(Source::Block(block)) = &extent.source else {
         return None;
     };
     Some((
         BlockId::new(block.container, block.local),
-        block.offset..block.offset.saturating_add(extent.length),
+        block.stored(extent.length),
     ))
+}
+
+/// Returns the bytes with which an extent counts in the references of its block: its content and its tags.
+pub(crate) fn counted_bytes(extent: &Extent) -> u64 {
+    let span = extent.span();
+    span.end - span.start
 }
 
 /// Counts the pairs of neighbours that a copy into one block would merge: plain ones, and those under one named key.
@@ -54,11 +60,11 @@ pub fn clip(extent: &Extent, from: u64, to: u64) -> Option<Extent> {
     piece.file_offset = start;
     piece.length = stop - start;
     match &mut piece.source {
-        Some(Source::Block(block)) => block.offset = block.offset.saturating_add(skipped),
+        Some(Source::Block(block)) => *block = block.advanced(skipped),
         // An inline value lies within one segment, so the offset fits into a `u32`.
         Some(Source::Inline(inline)) => {
-            let skipped = u32::try_from(skipped).unwrap_or(u32::MAX);
-            inline.offset = inline.offset.saturating_add(skipped);
+            let offset = inline.framing().advance(inline.offset.into(), skipped);
+            inline.offset = u32::try_from(offset).unwrap_or(u32::MAX);
         }
         None => {}
     }
@@ -98,26 +104,10 @@ pub fn overlay(map: &mut Vec<Extent>, new: Extent) {
 /// Merges the extent at `at` with its right neighbour, if possible.
 fn join(map: &mut Vec<Extent>, at: usize) {
     if let Some([left, right]) = map.get_mut(at..at + 2)
-        && try_merge(left, right)
+        && left.try_merge(right)
     {
         map.remove(at + 1);
     }
-}
-
-/// Extends `left` by `right` if they are contiguous both in the file and in one block, under one secret. Returns
-/// whether it did.
-pub(crate) fn try_merge(left: &mut Extent, right: &Extent) -> bool {
-    let reach = (end(left), left.length);
-    let (Some(Source::Block(a)), Some(Source::Block(b))) = (&mut left.source, &right.source) else {
-        return false;
-    };
-    let one_block = (a.container, a.local, a.secret) == (b.container, b.local, b.secret);
-    if !one_block || (reach.0, a.offset.saturating_add(reach.1)) != (right.file_offset, b.offset) {
-        return false;
-    }
-    a.bcsid = a.bcsid.max(b.bcsid);
-    left.length += right.length;
-    true
 }
 
 /// Replaces the source of each extent for which `moved` returns one, and merges contiguous neighbours. Returns the
@@ -130,7 +120,7 @@ pub fn replace_sources(map: &mut Vec<Extent>, moved: impl Fn(&Extent) -> Option<
             extent.source = Some(source);
             changed += 1;
         }
-        if !map.last_mut().is_some_and(|last| try_merge(last, &extent)) {
+        if !map.last_mut().is_some_and(|last| last.try_merge(&extent)) {
             map.push(extent);
         }
     }

@@ -243,14 +243,14 @@ fn whole_map(location: &InodeRef, rows: &impl Rows) -> Result<Option<FileMap>> {
 fn fill_inline(extents: &mut [Extent], file: FileId, rows: &impl Rows) -> Result<Option<usize>> {
     let mut bytes = 0;
     for (n, extent) in extents.iter_mut().enumerate() {
-        let length = extent.length as usize;
+        let (content, length) = (extent.length as usize, extent.stored_length() as usize);
         let Some(Source::Inline(inline)) = &mut extent.source else {
             continue;
         };
         if n > 0 && bytes + length > MAX_INLINE_BYTES {
             return Ok(Some(n));
         }
-        inline.data = file_map::inline_bytes(rows, file, inline, length)?;
+        inline.data = file_map::inline_bytes(rows, file, inline, content)?;
         inline.crc32c = Some(crc32c(&inline.data));
         bytes += length;
     }

@@ -478,15 +478,21 @@ impl Compactor {
         completes_stripes: bool,
     ) -> Result<()> {
         for (redundancy, pieces) in self.by_redundancy(pieces).await? {
-            let blocks = self.runner.leader.read(move |store| {
-                let pieces = match redundancy.scheme() {
-                    Some(scheme) if completes_stripes => {
-                        unconverted::with_partial_stripes(&store.view(), pieces, scheme)?
-                    }
-                    _ => pieces,
-                };
-                Ok(plan::lay_out(pieces, redundancy.scheme()))
+            let leader = &self.runner.leader;
+            let pieces = leader.read(move |store| match redundancy.scheme() {
+                Some(scheme) if completes_stripes => {
+                    unconverted::with_partial_stripes(&store.view(), pieces, scheme)
+                }
+                _ => Ok(pieces),
             });
+            let pieces = pieces.await?;
+            let needed = pieces.iter().filter_map(Piece::named_key).collect();
+            let keys = plan::Keys {
+                available: leader.available_keys(&needed).await,
+                suite: leader.common_layout().suite(),
+            };
+            let blocks =
+                leader.read(move |_| Ok(plan::lay_out(pieces, redundancy.scheme(), &keys)));
             for block in blocks.await? {
                 let length = block.length;
                 let session = own_block::open_session(&self.runner, "compaction").await?;
@@ -536,9 +542,7 @@ impl Compactor {
         read_at: u64,
     ) -> Result<()> {
         let (runner, length) = (&*self.runner, block.length);
-        let keys = runner.leader.available_keys(&block.key_ids()).await;
-        let suite = runner.leader.common_layout().suite();
-        let reencryptions = block.reencrypt(&keys, suite, &*runner.leader.rng);
+        let reencryptions = block.draw_secrets(&*runner.leader.rng);
         let target =
             own_block::allocate(runner, &self.datanodes, session, redundancy, true, length).await?;
         let copy = runner

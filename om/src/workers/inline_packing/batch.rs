@@ -6,10 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::BytesMut;
+use bytes::Bytes;
 use ozone_common::rng::Rng;
 use ozone_model::Redundancy;
-use ozone_proto::encryption::{Suite, WrappingKey};
+use ozone_proto::encryption::{Framing, Suite, WrappingKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
     Extent, InodeRow, PackQueueRow, PackedFile, PackedRange, Secret, extent::Source,
@@ -45,11 +45,11 @@ pub struct QueueScan<'a> {
 /// The content of one block.
 #[derive(Default)]
 pub struct BlockContent {
-    pub data: BytesMut,
+    pub data: Vec<u8>,
     /// The source files of `data`.
     pub files: Vec<PackedFile>,
     pieces: usize,
-    /// The wrapped secrets of the encrypted pieces, by their offset in `data`.
+    /// The wrapped secrets of the encrypted pieces, by their offset in `data`. They apply to such offsets.
     secrets: BTreeMap<u64, Secret>,
 }
 
@@ -127,45 +127,57 @@ impl Batch {
 
 impl BlockContent {
     /// Gives each encrypted file, and each file in a GDPR bucket, one new secret, so that its pieces can merge. Pieces
-    /// whose key is not in `keys` keep their ciphertext and their secret.
+    /// that `keys` cannot decrypt keep their ciphertext and their secret.
     pub(super) fn encrypt(
         &mut self,
         keys: &BTreeMap<u64, WrappingKey>,
         suite: Suite,
         rng: &dyn Rng,
     ) {
-        let span =
-            |it: &PackedRange| it.block_offset as usize..(it.block_offset + it.length) as usize;
+        let collected = Bytes::from(std::mem::take(&mut self.data));
         let old_of = |it: &PackedRange| self.secrets.get(&it.block_offset);
-        let reveal = |old: &Secret| keys.get(&old.wrapped_by)?.reveal(*old);
+        let stored_of = |it: &PackedRange| {
+            let stored = Framing::of(old_of(it)).stored(it.block_offset, it.length);
+            collected.slice(stored.start as usize..stored.end as usize)
+        };
+        let content_of = |it: &PackedRange| match old_of(it) {
+            Some(old) => keys.get(&old.wrapped_by)?.reveal(*old)?.decrypt(
+                it.block_offset,
+                it.length,
+                stored_of(it).into(),
+            ),
+            None => Some(stored_of(it)),
+        };
         for file in &mut self.files {
-            if file
-                .ranges
-                .iter()
-                .filter_map(old_of)
-                .any(|old| reveal(old).is_none())
-            {
+            let content: Option<Vec<_>> = file.ranges.iter().map(content_of).collect();
+            if content.is_none() {
                 // Plain pieces wait for the next round, in which they can get a secret.
-                for plain in file.ranges.extract_if(.., |it| old_of(it).is_none()) {
-                    self.data[span(&plain)].fill(0);
-                }
-                continue;
+                file.ranges.retain(|it| old_of(it).is_some());
             }
             let key = file
                 .ranges
                 .iter()
-                .find_map(old_of)
-                .map(|old| keys[&old.wrapped_by]);
-            if key.is_none() && !BucketId(file.bucket_id).is_gdpr() {
-                continue;
-            }
-            let secret = Secret::generate(|| rng.u64());
-            for range in &file.ranges {
-                let data = &mut self.data[span(range)];
-                if let Some(old) = old_of(range).and_then(reveal) {
-                    old.apply(range.offset.into(), data);
+                .find_map(|it| keys.get(&old_of(it)?.wrapped_by));
+            let Some(content) =
+                content.filter(|_| key.is_some() || BucketId(file.bucket_id).is_gdpr())
+            else {
+                for range in &mut file.ranges {
+                    let offset = self.data.len() as u64
+                        + Framing::of(old_of(range)).lead(range.block_offset);
+                    self.data.extend_from_slice(&stored_of(range));
+                    range.block_offset = offset;
                 }
-                secret.apply(range.block_offset, data);
+                continue;
+            };
+            let (mut offset, length) = (
+                self.data.len() as u64,
+                file.ranges.iter().map(|it| it.length).sum(),
+            );
+            let secret = Secret::generate(|| rng.u64()).for_run(suite, 0, offset, length);
+            secret.encrypt(content.iter().map(|it| &it[..]), &mut self.data);
+            for range in &mut file.ranges {
+                range.block_offset = offset;
+                offset = Framing::of(Some(&secret)).advance(offset, range.length);
             }
             file.secret = Some(key.map_or(secret, |key| key.wrap(secret, suite)));
         }
@@ -220,12 +232,14 @@ impl BlockContent {
         let Some(Source::Inline(inline)) = &extent.source else {
             return Ok(None);
         };
+        let from = u64::from(inline.offset);
+        let block_offset = self.data.len() as u64 + inline.framing().lead(from);
         let append_extent = PackedRange {
             id: inline.id,
             offset: inline.offset,
             length: extent.length,
             file_offset: extent.file_offset,
-            block_offset: self.data.len() as u64,
+            block_offset,
         };
         self.data.extend_from_slice(&file_map::inline_bytes(
             rows,
@@ -233,8 +247,11 @@ impl BlockContent {
             inline,
             extent.length as usize,
         )?);
-        self.secrets
-            .extend(extent.secret().map(|it| (append_extent.block_offset, *it)));
+        self.secrets.extend(
+            extent
+                .secret()
+                .map(|it| (block_offset, it.moved(from, block_offset))),
+        );
         self.pieces += 1;
         Ok(Some(append_extent))
     }

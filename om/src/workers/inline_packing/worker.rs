@@ -189,7 +189,7 @@ impl InlinePacker {
         let keys = self.runner.leader.available_keys(&group.key_ids()).await;
         let suite = self.runner.leader.common_layout().suite();
         group.encrypt(&keys, suite, &*self.runner.leader.rng);
-        let data: Bytes = group.data.freeze();
+        let data: Bytes = group.data.into();
         let (bytes, files) = (data.len(), group.files.len());
         let location = own_block::allocate(
             &self.runner,
@@ -200,7 +200,8 @@ impl InlinePacker {
             bytes as u64,
         )
         .await?;
-        let block = write_block(&self.datanodes, &location, data).await?;
+        let mut block = write_block(&self.datanodes, &location, data).await?;
+        block.offset = bytes as u64;
         let extents = self
             .send(PackInlineRequest {
                 session,

@@ -323,7 +323,7 @@ impl Rig {
         read_at: u64,
     ) -> Vec<Body> {
         let (session, mut commands) = (self.session, Vec::new());
-        for new in plan::lay_out(pieces, redundancy.scheme()) {
+        for new in plan::lay_out(pieces, redundancy.scheme(), &plan::Keys::default()) {
             let local = self.block_as(0, redundancy);
             self.blocks.insert(local, self.read(&new.sources));
             let block = BlockSource {

@@ -11,7 +11,7 @@ use ozone_proto::om::{KeyArgs, ListBucketsRequest, PutKeyRequest, ReadKeyRequest
 use ozone_proto::{ENCRYPTION_CLIENT_VERSION, GRANTS_CLIENT_VERSION};
 use tokio::runtime::Runtime;
 
-use crate::secure::{User, start};
+use crate::secure::{User, path, start};
 
 #[test]
 fn a_client_below_the_oldest_supported_protocol_is_refused() {
@@ -133,4 +133,22 @@ fn the_oldest_client_gets_no_ciphertext_and_cannot_wrap_a_secret() {
         refused.message().contains("only the OM wraps"),
         "{refused:?}"
     );
+
+    // It neither writes unauthenticated blocks, nor takes windows for AES-CTR.
+    let file = path(&cluster, "content");
+    std::fs::write(&file, vec![7; 70_000]).unwrap();
+    cluster.succeed(&["sh", "key", "put", "vol/safe/key", &file]);
+    let block = BlockSource {
+        secret: Some(Secret::default()),
+        ..Default::default()
+    };
+    let read = Body::ReadKey(ReadKeyRequest {
+        key_args: key(None),
+    });
+    for refused in [put(Source::Block(block)), send(read)] {
+        assert!(
+            refused.message().contains("upgrade the client"),
+            "{refused:?}"
+        );
+    }
 }

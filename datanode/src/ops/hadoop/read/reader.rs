@@ -117,7 +117,8 @@ impl<'a> Reader<'a> {
         {
             return Ok(data);
         }
-        let mut data = vec![0; length as usize];
+        // Ciphertext is gathered behind the content, because its windows may be longer.
+        let (mut data, mut encrypted) = (vec![0; length as usize], Vec::new());
         let (mut indexes, mut sources, mut ranges) =
             (BTreeMap::new(), Vec::<BlockSource>::new(), Vec::new());
         for extent in &extents {
@@ -131,14 +132,19 @@ impl<'a> Reader<'a> {
                             sources.len() - 1
                         });
                     sources[index].bcsid = sources[index].bcsid.max(block.bcsid);
-                    ranges.push((
-                        CopyRange {
-                            source: index as u32,
-                            offset: block.offset,
-                            length: extent.length,
-                        },
-                        target,
-                    ));
+                    let stored = CopyRange {
+                        source: index as u32,
+                        offset: block.stored(extent.length).start,
+                        length: extent.stored_length(),
+                    };
+                    if let Some(secret) = block.secret {
+                        let place = data.len()..data.len() + stored.length as usize;
+                        data.resize(place.end, 0);
+                        ranges.push((stored, place.start));
+                        encrypted.push((extent, secret, index, place));
+                    } else {
+                        ranges.push((stored, target));
+                    }
                 }
                 Some(Source::Inline(inline)) => {
                     data[target..][..inline.data.len()].copy_from_slice(&inline.data)
@@ -155,14 +161,22 @@ impl<'a> Reader<'a> {
             .map(|source| self.locate(page, source))
             .collect();
         Box::pin(self.shared.gatherer.gather(&sources, ranges, &mut data)).await?;
-        for extent in &extents {
-            if let Some(Source::Block(block)) = &extent.source
-                && let Some(secret) = block.secret
-            {
-                let target = (extent.file_offset - range.start) as usize;
-                secret.apply(block.offset, &mut data[target..][..extent.length as usize]);
-            }
+        for (extent, secret, index, place) in encrypted {
+            let (offset, length) = (extent.source_offset(), extent.length);
+            let content = match secret.decrypt(offset, length, data[place].into()) {
+                Some(content) => content,
+                None => {
+                    let gatherer = &self.shared.gatherer;
+                    gatherer
+                        .find_authentic(&sources[index], secret, offset, length)
+                        .await?
+                }
+            };
+            let target = (extent.file_offset - range.start) as usize;
+            data[target..][..content.len()].copy_from_slice(&content);
         }
+        data.truncate(length as usize);
+        data.shrink_to_fit();
         Ok(data.into())
     }
 

@@ -77,8 +77,12 @@ impl<A: BlockAllocator> BlockWriter<A> {
         secret: Option<Secret>,
         inline_limit: usize,
     ) -> Self {
+        let mut builder = ChunkBuilder::default();
+        if let Some(secret) = secret {
+            builder.ensure_encrypted(allocator.suite(), || secret);
+        }
         Self {
-            builder: ChunkBuilder::new(secret),
+            builder,
             datanodes,
             allocator,
             inline_limit,
@@ -117,12 +121,12 @@ impl<A: BlockAllocator> BlockWriter<A> {
             while !data.is_empty() {
                 self.allocator.check()?;
                 self.wait_for_window().await?;
-                self.update_scheme(data.len()).await?;
-                let piece = data.split_to(self.piece(data.len()));
+                self.update_scheme(at, data.len()).await?;
+                let piece = data.split_to(self.piece(at, data.len()));
                 let length = piece.len();
                 self.builder.push(at, piece);
                 at += length as u64;
-                if self.builder.len() >= self.chunk_min() {
+                if self.builder.room(at, self.chunk_min()) == 0 {
                     self.seal_chunk();
                     self.advance(false).await?;
                 }
@@ -162,7 +166,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
 
     /// Encrypts all further chunks. Calls `draw` if the writer has no secret yet.
     pub fn ensure_encrypted(&mut self, draw: impl FnOnce() -> Secret) {
-        self.builder.ensure_encrypted(draw);
+        self.builder.ensure_encrypted(self.allocator.suite(), draw);
     }
 
     /// Stores the `(file offset, data)` pairs of several files next to each other, and returns the durable extents of
@@ -171,11 +175,14 @@ impl<A: BlockAllocator> BlockWriter<A> {
         &mut self,
         files: &[Vec<(u64, Bytes)>],
     ) -> Result<Vec<Vec<Extent>>, A::Error> {
-        let mut at = 0;
-        for (_, data) in files.concat() {
-            let length = data.len() as u64;
-            self.write(at, data).await?;
-            at += length;
+        // A gap begins a new run, so that no two files share a window.
+        let (mut at, gap) = (0, u64::from(self.builder.has_tags()));
+        for pieces in files {
+            for (_, data) in pieces {
+                self.write(at, data.clone()).await?;
+                at += data.len() as u64;
+            }
+            at += gap;
         }
         self.avoid_inline();
         let stored = self.flush().await?;
@@ -190,6 +197,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
                 }
                 from = to;
             }
+            from += gap;
             maps.push(map.into_extents());
         }
         Ok(maps)
@@ -299,6 +307,10 @@ impl<A: BlockAllocator> BlockWriter<A> {
     /// Returns the block offset of the next written byte, assuming that it fits in the current block. A stream that
     /// keeps this offset page-aligned bypasses the page cache.
     pub fn block_offset(&self) -> u64 {
+        if self.builder.has_tags() {
+            // The writer aligns its chunks itself.
+            return 0;
+        }
         let queued: usize = self.queue.iter().map(|chunk| chunk.data.len()).sum();
         let block = match self.blocks.back() {
             Some(Target::Replicated(block)) if self.scheme.is_none() => {
@@ -341,23 +353,28 @@ impl<A: BlockAllocator> BlockWriter<A> {
     }
 
     /// Returns how many of `length` bytes go into the current chunk. A large write becomes a chunk without a copy.
-    fn piece(&self, length: usize) -> usize {
-        let free = match self.builder.is_empty() {
-            true if self.scheme.is_none() && length >= self.chunk_min() => self.chunk_max(),
-            _ => self.chunk_min() - self.builder.len(),
+    fn piece(&self, file_offset: u64, length: usize) -> usize {
+        let is_whole = self.builder.is_empty()
+            && !self.builder.has_tags()
+            && self.scheme.is_none()
+            && length >= self.chunk_min();
+        let limit = if is_whole {
+            self.chunk_max()
+        } else {
+            self.chunk_min()
         };
-        length.min(free)
+        length.min(self.builder.room(file_offset, limit))
     }
 
     fn seal_chunk(&mut self) {
         if self.builder.is_empty() {
             return;
         }
-        self.uncommitted += self.builder.len();
         self.last_seq += 1;
         let chunk = self
             .builder
             .build(self.last_seq, self.datanodes.config.bytes_per_checksum);
+        self.uncommitted += chunk.data.len();
         self.queue.push_back(chunk);
         self.assert_invariants();
     }
@@ -449,7 +466,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
                 Ok(())
             }
             Progress::Durable(durable) => {
-                let bytes: u64 = durable.iter().map(|durable| durable.extent.length).sum();
+                let bytes: u64 = durable.iter().map(|it| it.extent.stored_length()).sum();
                 self.uncommitted -= bytes as usize;
                 if let Some(last) = durable.iter().max_by_key(|durable| durable.seq)
                     && let Some(Source::Block(block)) = &last.extent.source

@@ -19,11 +19,16 @@ const STRIPE_ATTEMPTS: u32 = 4;
 const STAGING_PERIOD: Duration = Duration::from_secs(5);
 
 impl<A: BlockAllocator> BlockWriter<A> {
-    /// Updates the scheme if `length` more bytes can complete a cell. Smaller files may need no allocation.
-    pub(super) async fn update_scheme(&mut self, length: usize) -> Result<(), A::Error> {
-        let (buffered, block_size) = (self.builder.len(), self.datanodes.config.max_block_size);
+    /// Updates the scheme if `length` more bytes at `file_offset` can complete a cell. Smaller files may need no allocation.
+    pub(super) async fn update_scheme(
+        &mut self,
+        file_offset: u64,
+        length: usize,
+    ) -> Result<(), A::Error> {
+        let block_size = self.datanodes.config.max_block_size;
         let limit = MIN_CELL.min(self.chunk_max());
-        if buffered < limit && buffered + length >= limit {
+        let [before, after] = [0, length].map(|it| self.builder.stored_with(file_offset, it));
+        if before < limit && after >= limit {
             let scheme = loop {
                 match self.allocator.scheme().await {
                     Ok(scheme) => break scheme,

@@ -122,7 +122,10 @@ impl<'a> Page<'a> {
                 )));
             };
             let span = block_refs::span_of(&row);
-            let bytes: u64 = pieces.iter().map(|(it, _)| it.length).sum();
+            let bytes: u64 = pieces
+                .iter()
+                .map(|(it, _)| extents::counted_bytes(it))
+                .sum();
             let is_enclosed = pieces
                 .iter()
                 .all(|(it, _)| span.start <= it.file_offset && extents::end(it) <= span.end);
@@ -147,10 +150,11 @@ impl<'a> Page<'a> {
             Some(Source::Block(source)) => {
                 let (container, local) = (source.container, source.local);
                 let block = Block { container, local };
+                let stored = source.stored(extent.length);
                 listed.extents.push(BlockExtent {
                     block: Some(block),
-                    start: source.offset,
-                    end: source.offset.saturating_add(extent.length),
+                    start: stored.start,
+                    end: stored.end,
                     bcsid: source.bcsid,
                 });
             }

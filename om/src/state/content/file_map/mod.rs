@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
 use ozone_kv::{Encoded, Raw};
+use ozone_proto::encryption::Framing;
 use ozone_proto::namespace::{
     BlockSource, Extent, ExtentSegment, InlineSource, InodeRow, MovedRange, PackedRange, Urgency,
     extent::Source,
@@ -93,7 +94,7 @@ fn begins_by(page: &[(ExtentKey, Encoded<ExtentSegment>)], at: u64) -> Result<bo
     Ok(first.is_some_and(|extent| extent.file_offset <= at))
 }
 
-/// The bytes of an inline extent of `length` bytes.
+/// The stored bytes, in whole windows, of an inline extent of `length` bytes.
 pub fn inline_bytes(
     rows: &impl Rows,
     file: FileId,
@@ -110,11 +111,11 @@ pub fn inline_bytes(
         .get(rows, &InlineKey::new(file, inline.id))?
         .ok_or_else(|| fault("lacks"))?;
     let value = Bytes::from(value);
-    let from = inline.offset as usize;
-    if value.len() < from + length {
+    let stored = inline.framing().stored(inline.offset.into(), length as u64);
+    if (value.len() as u64) < stored.end {
         return Err(fault("has too few bytes in"));
     }
-    Ok(value.slice(from..from + length))
+    Ok(value.slice(stored.start as usize..stored.end as usize))
 }
 
 /// One change of a file's map.
@@ -212,12 +213,18 @@ fn moved(extent: &Extent, range: &MovedRange, block: &BlockSource) -> Option<Ext
         return None;
     };
     let skipped = extent.file_offset - range.file_offset;
-    if (old.container, old.local, old.offset)
-        != (range.container, range.local, range.old_offset + skipped)
+    let framing = old.framing();
+    let expected = framing.advance(range.old_offset, skipped);
+    // Beyond the copied range, the tags of other content could lead to the same offset.
+    if (old.container, old.local, old.offset) != (range.container, range.local, expected)
+        || (framing.has_tags() && old.offset >= range.old_end)
     {
         return None;
     }
-    let offset = range.new_offset + skipped;
+    let offset = match &range.secret {
+        Some(new) => Framing::of(Some(new)).advance(range.new_offset, skipped),
+        None => range.new_offset + (old.offset - range.old_offset),
+    };
     let secret = old
         .secret
         .map(|secret| range.secret.unwrap_or(secret.moved(old.offset, offset)));
@@ -381,13 +388,18 @@ pub fn pack_inline(
             return None;
         };
         // Inline extents only shrink, so a piece that was read earlier contains the whole remainder.
-        let from = u64::from(inline.offset);
+        let (from, framing) = (u64::from(inline.offset), inline.framing());
         let piece = by_id.get(&inline.id)?.iter().find(|p| {
             let start = u64::from(p.offset);
-            start <= from && from + extent.length <= start.saturating_add(p.length)
+            start <= from && framing.distance(start, from) + extent.length <= p.length
         })?;
-        let skipped = from - u64::from(piece.offset);
-        let offset = piece.block_offset.saturating_add(skipped);
+        let start = u64::from(piece.offset);
+        let offset = match block.secret {
+            Some(_) => block
+                .framing()
+                .advance(piece.block_offset, framing.distance(start, from)),
+            None => piece.block_offset.saturating_add(from - start),
+        };
         let secret = block
             .secret
             .or(extent.secret().map(|own| own.moved(from, offset)));

@@ -165,7 +165,7 @@ impl SegmentEditor {
         if is_first
             && let Some((_, map)) = self.edited.range_mut(..segment).next_back()
             && let Some(left) = map.last_mut()
-            && extents::try_merge(left, &new)
+            && left.try_merge(&new)
         {
             return;
         }
