@@ -2,11 +2,12 @@
 //! draft at the OM, which mounts share. Other clients see the old object until a mount publishes that draft.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use nix::errno::Errno;
-use tokio::sync::RwLockReadGuard;
+use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
 
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::inode::Inode;
@@ -55,9 +56,15 @@ impl Publisher {
     }
 
     /// Precedes a change of the content.
-    pub(crate) async fn begin_edit<'a>(&self, inode: &'a Inode) -> Editing<'a> {
+    pub(crate) async fn begin_edit<'a>(&self, inode: &'a Inode, edit: Edit<'_>) -> Editing<'a> {
         if inode.is_in_object_store() {
-            Some(inode.data().publishing.read().await)
+            let data = inode.data();
+            let lock = if matches!(edit, Edit::Mapped(..)) {
+                &data.publishing_pages
+            } else {
+                &data.publishing
+            };
+            Some(lock.read().await)
         } else {
             None
         }
@@ -83,7 +90,7 @@ impl Publisher {
         if !has_draft(inode) {
             return Ok(());
         }
-        let _alone = inode.data().publishing.write().await;
+        let _alone = exclude_edits(inode).await;
         Box::pin(self.publish_alone(inode)).await
     }
 
@@ -94,16 +101,14 @@ impl Publisher {
         if !is_last() {
             return Ok(());
         }
-        let _alone = inode.data().publishing.write().await;
+        let _alone = exclude_edits(inode).await;
         if !is_last() {
             return Ok(());
         }
         let was_lost = is_lost(inode);
         Box::pin(self.publish_alone(inode)).await.inspect_err(|error| {
             tracing::warn!(inode = inode.id, name = ?inode.reference().name, %error, "cannot publish the object: written data is lost");
-            if !was_lost { self.losses.record(); }
-            self.dirty.end_draft(inode);
-        })
+            if !was_lost { self.losses.record(); inode.record_failure(error.clone()); } inode.data().was_given_up.store(true, Ordering::Release); self.dirty.end_draft(inode); })
     }
 
     async fn publish_alone(&self, inode: &Arc<Inode>) -> Result<()> {
@@ -130,6 +135,7 @@ impl Publisher {
                 self.send(inode, request).await?;
             }
         }
+        inode.data().was_given_up.store(false, Ordering::Release);
         self.dirty.end_draft(inode);
         Ok(())
     }
@@ -151,7 +157,11 @@ impl Publisher {
             .client()
             .data()
             .with(self.sessions.namespace().clone());
-        Ok(Box::pin(data.probe(inode.to_wire().0, written)).await?)
+        match Box::pin(data.probe(inode.to_wire().0, written)).await {
+            // The writer may lack the right to read.
+            Err(error) if error.is_missing_right() => Ok(()),
+            outcome => Ok(outcome?),
+        }
     }
 
     async fn send(&self, inode: &Inode, request: PublishRequest) -> Result<()> {
@@ -196,6 +206,15 @@ impl Publisher {
             .await;
         outcomes.into_iter().collect()
     }
+}
+
+/// A direct write can wait for the kernel to write a mapped page. So such pages pass until all other edits have ended.
+async fn exclude_edits(inode: &Inode) -> [RwLockWriteGuard<'_, ()>; 2] {
+    let data = inode.data();
+    [
+        data.publishing.write().await,
+        data.publishing_pages.write().await,
+    ]
 }
 
 fn has_draft(inode: &Inode) -> bool {

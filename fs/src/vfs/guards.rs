@@ -12,7 +12,8 @@ use crate::host::caller::Caller;
 use crate::session::callers::remember;
 use crate::vfs::Vfs;
 use crate::vfs::resource::Resource;
-use crate::wire::{CheckAccessRequest, DirRef, GuardedCall, Guards, InodeRow};
+use crate::wire::check_access_request::Target;
+use crate::wire::{CheckAccessRequest, CheckedRight, DirRef, GuardedCall, Guards, InodeRow};
 
 /// Pacing: no notice tells that a user has left a group of administrators.
 const MAX_AGE: Duration = Duration::from_secs(60);
@@ -37,8 +38,9 @@ impl Vfs {
         ino: u64,
         name: Option<&[u8]>,
     ) -> Result<Caller> {
-        // The OM checks all calls of these mounts anyway.
-        let is_checked = self.asks_om() || self.sessions.client().config().is_single_user;
+        // The OM checks all calls of these mounts anyway, but they may buffer a new mode.
+        let is_checked = call != GuardedCall::SetMode
+            && (self.asks_om() || self.sessions.client().config().is_single_user);
         let is_guarded = caller.is_guarded
             || (caller.uid != 0
                 && !is_checked
@@ -63,7 +65,18 @@ impl Vfs {
         }
         Box::pin(async {
             self.queue.drain().await?;
-            let request = self.resource(ino)?.question(call, name);
+            let request = match self
+                .inodes
+                .peek(ino)
+                .filter(|_| call == GuardedCall::SetMode)
+            {
+                Some(inode) => CheckAccessRequest {
+                    right: CheckedRight::SetMode.into(),
+                    target: Some(Target::Inode(inode.reference())),
+                    ..Default::default()
+                },
+                None => self.resource(ino)?.question(call, name),
+            };
             self.callers
                 .namespace(&caller)
                 .await
@@ -72,6 +85,20 @@ impl Vfs {
             Ok(())
         })
         .await
+    }
+
+    /// Like [`Self::confirm`], for a change of attributes that may include the mode or an ACL.
+    pub(super) async fn confirm_change(
+        &self,
+        caller: &Caller,
+        ino: u64,
+        sets_mode: bool,
+    ) -> Result<()> {
+        if sets_mode {
+            self.confirm(caller, GuardedCall::SetMode, ino, None)
+                .await?;
+        }
+        self.confirm(caller, GuardedCall::Write, ino, None).await
     }
 
     async fn meets_guard(
@@ -89,17 +116,23 @@ impl Vfs {
         let Some(all) = self.guards_in(caller, dir).await? else {
             return Ok(false);
         };
-        let is_reflected = |row: &InodeRow| row.follows_parent && row.uid != caller.uid;
-        if self
-            .inodes
-            .peek(ino)
-            .is_some_and(|it| it.with_row(is_reflected))
-        {
-            return Ok(true);
-        }
+
         let bucket = self.inodes.peek(dir.bucket_id);
         let is_owner =
             bucket.is_some_and(|it| it.is_leased() && it.with_row(|row| row.uid) == caller.uid);
+        // The kernel has checked a mode that no user has set, or one from release 0.4.0 in an object store.
+        let is_prefix = matches!(resource, Resource::Directory(it) if it.is_object_store() && it.parent_id != it.bucket_id);
+        let is_reflected = |row: &InodeRow| match is_prefix {
+            true => !(row.kept || is_owner),
+            false => row.follows_parent && row.uid != caller.uid,
+        };
+        if self
+            .inodes
+            .peek(ino)
+            .map_or(is_prefix, |it| it.with_row(is_reflected))
+        {
+            return Ok(true);
+        }
         let mut guards = all
             .guards
             .iter()

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use nix::errno::Errno;
+use ozone_client::acl;
 
 use crate::assembly::Base;
 use crate::cache::alias::KernelView;
@@ -21,6 +22,7 @@ use crate::data::write::AdmittedWrite;
 use crate::disk_cache::STATUS_XATTR;
 use crate::errno::Result;
 use crate::host::caller::Caller;
+use crate::write_back::approvals::checked_name;
 
 use crate::kernel::entries::LookupReply;
 use crate::vfs::Vfs;
@@ -33,7 +35,7 @@ use crate::vfs::live::attributes::xattr::visible_names;
 use crate::vfs::resource::Resource;
 use crate::vfs::snapshot::SnapshotTree;
 use crate::vfs::tree::Tree;
-use crate::wire::{DirRef, GuardedCall, XAttr};
+use crate::wire::{DirRef, GuardedCall, InodeKind, XAttr};
 
 /// Shortest copy that shares extents, in bytes. Sharing waits for the OM, while write-back buffers a small file.
 const MIN_SHARED_COPY: u64 = 1 << 20;
@@ -223,7 +225,12 @@ impl Vfs {
         name: &[u8],
         node: NewNode,
     ) -> Result<AttrReply> {
-        self.confirm(caller, GuardedCall::Write, parent, Some(name))
+        let checked = checked_name(
+            &self.resource(parent)?.directory(),
+            name,
+            node.kind == InodeKind::Directory,
+        );
+        self.confirm(caller, GuardedCall::Write, parent, Some(&checked))
             .await?;
         let dir = self.directory(parent)?;
         route!(self, dir, |tree, dir| tree
@@ -316,7 +323,8 @@ impl Vfs {
         changes: Changes,
     ) -> Result<AttrReply> {
         if changes.handle.is_none() {
-            self.confirm(caller, GuardedCall::Write, ino, None).await?;
+            self.confirm_change(caller, ino, changes.mode.is_some())
+                .await?;
         }
         let kind = TreeKind::of_inode(ino);
         route!(self, kind, |tree| tree.set_attr(caller, ino, changes).await)
@@ -355,7 +363,8 @@ impl Vfs {
         xattr: XAttr,
         flags: i32,
     ) -> Result<()> {
-        self.confirm(caller, GuardedCall::Write, ino, None).await?;
+        self.confirm_change(caller, ino, acl::is_acl(&xattr.name))
+            .await?;
         let kind = TreeKind::of_inode(ino);
         route!(self, kind, |tree| {
             tree.set_xattr(caller, ino, xattr, flags).await
@@ -364,7 +373,7 @@ impl Vfs {
 
     /// Removes an extended attribute.
     pub(crate) async fn remove_xattr(&self, caller: &Caller, ino: u64, name: Bytes) -> Result<()> {
-        self.confirm(caller, GuardedCall::Write, ino, None).await?;
+        self.confirm_change(caller, ino, acl::is_acl(&name)).await?;
         let kind = TreeKind::of_inode(ino);
         route!(self, kind, |tree| tree
             .remove_xattr(caller, ino, name)

@@ -23,6 +23,16 @@ use crate::write_back_queue::WriteBackQueue;
 /// Set-uid and set-gid, which the OM may drop.
 const PRIVILEGED: u32 = 0o6000;
 
+/// Returns the name under which the OM checks an entry. The key of a directory in an object store ends with a slash.
+pub(crate) fn checked_name(dir: &DirRef, name: &[u8], is_directory: bool) -> Bytes {
+    let slash: &[u8] = if is_directory && dir.is_object_store() {
+        b"/"
+    } else {
+        b""
+    };
+    [name, slash].concat().into()
+}
+
 /// Asks whether the OM would apply a change exactly as the mount is about to.
 pub(crate) struct Approvals {
     queue: Arc<WriteBackQueue>,
@@ -59,11 +69,16 @@ impl Approvals {
         if !is_plain || self.prepare_check(parent).await.is_err() {
             return false;
         }
+        let name = checked_name(
+            &parent.children(),
+            &request.name,
+            request.kind() == InodeKind::Directory,
+        );
         let asked = self.ask(
             caller,
             (PlannedChange::Create, CheckedRight::Create),
             parent.children(),
-            &request.name,
+            &name,
         );
         asked.await.is_some_and(|ids| {
             ids.any_owner || (ids.uid == Some(request.uid) && ids.gids.contains(&request.gid))
@@ -78,6 +93,7 @@ impl Approvals {
         name: &Bytes,
         removed: &Inode,
     ) -> bool {
+        let name = &checked_name(&parent.children(), name, removed.is_directory());
         let planned = (PlannedChange::Unlink, CheckedRight::Delete);
         self.prepare_check(removed).await.is_ok()
             && self

@@ -37,9 +37,9 @@ impl Right {
             Self::Create => "CREATE",
             Self::Put if !exists => "CREATE",
             Self::Write | Self::Put => "WRITE",
-            Self::Delete | Self::DeleteTree | Self::Move => "DELETE",
+            Self::Delete | Self::DeleteTree | Self::Replace | Self::Move => "DELETE",
             Self::ReadAcl => "READ_ACL",
-            Self::WriteAcl | Self::Grant => "WRITE_ACL",
+            Self::WriteAcl | Self::SetMode | Self::Grant => "WRITE_ACL",
             Self::Own | Self::Action(_) => "ALL",
         }
     }
@@ -54,13 +54,13 @@ impl Right {
             (Self::Create, Depth::Bucket) => "createbucket",
             (Self::Delete, Depth::Bucket) => "deletebucket",
             (Self::ReadAcl, Depth::Bucket) => "getbucketacl",
-            (Self::WriteAcl, Depth::Bucket) => "putbucketacl",
+            (Self::WriteAcl | Self::SetMode, Depth::Bucket) => "putbucketacl",
             (_, Depth::Root | Depth::Volume | Depth::Bucket) => return None,
             (Self::Read, _) => "getobject",
             (Self::Create | Self::Put | Self::Write, _) => "putobject",
-            (Self::Delete | Self::DeleteTree | Self::Move, _) => "deleteobject",
+            (Self::Delete | Self::DeleteTree | Self::Replace | Self::Move, _) => "deleteobject",
             (Self::ReadAcl, _) => "getobjectacl",
-            (Self::WriteAcl | Self::Grant, _) => "putobjectacl",
+            (Self::WriteAcl | Self::SetMode | Self::Grant, _) => "putobjectacl",
         })
     }
 
@@ -98,7 +98,9 @@ impl Principal {
             _ => self.s3_action.as_deref().or(action),
         };
         let ground = match self.by_policies(right, action, place) {
-            Ok(false) if action.is_some_and(actions::needs_no_grant) => Ok(Ground::Authority),
+            Ok(false) if right == Right::SetMode || action.is_some_and(actions::needs_no_grant) => {
+                Ok(Ground::Authority)
+            }
             Ok(true)
                 if right == Right::List
                     && matches!(self.by_acls(right, place), Ok(Ground::Authority)) =>
@@ -403,7 +405,7 @@ impl Principal {
         let may_delete = || has(DELETE) || shared(upwards(), |dir| dir.may_remove_entries(caller));
         match right {
             _ if place.is_detached => target.is_owned_by(caller),
-            Right::Name | Right::Stat => true,
+            Right::Name | Right::Stat | Right::SetMode => true,
             Right::Enter => target.may_search(caller) || place.rules.policy.is_some(),
             Right::Read => has(READ),
             Right::Lock => has(READ | WRITE),
@@ -416,7 +418,7 @@ impl Principal {
             Right::Create => may_create(),
             Right::Put => has(WRITE) || (may_create() && (may_delete() || target.follows_parent)),
             // The user that has made an implied directory may not be its owner.
-            Right::Delete => {
+            Right::Replace | Right::Delete => {
                 may_delete() || (target.implied && target.follows_parent && may_create())
             }
             // Others delete key by key.

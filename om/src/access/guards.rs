@@ -11,21 +11,18 @@ use super::{policy, rules};
 use crate::error::{Result, refuse};
 use crate::state::namespace;
 use crate::state::principal::Principal;
-use crate::store::layout_version::Feature;
+
 use crate::store::rows::Rows;
 
 impl Principal {
     /// Returns the caller's guards in the bucket of `dir`.
     pub(crate) fn guards(&self, rows: &impl Rows, dir: &DirRef) -> Result<Guards> {
-        use GuardedCall::{Delete, List, Move, Read, Write};
+        use GuardedCall::{Delete, List, Move, Read, SetMode, Write};
         let bucket = namespace::bucket_by_id(rows, dir.volume(), dir.bucket())?
             .ok_or_else(|| refuse::no_directory(dir.bucket_id))?;
         let for_guests: &[GuardedCall] = match () {
             () if Controls::of(&bucket).overrides_modes() => &[Read, List, Write, Delete, Move],
-            // A mount invents the owner and the mode of a directory that has no rights of its own.
-            () if dir.is_object_store() && self.layout.has(Feature::MarkerModes) => {
-                &[List, Write, Delete, Move]
-            }
+
             () if bucket.has_rules => &[Move],
             () => &[],
         };
@@ -36,6 +33,8 @@ impl Principal {
             (List, "listbucket"),
             (Write, "putobject"),
             (Delete, "deleteobject"),
+            (SetMode, "putobjectacl"),
+            (SetMode, "putbucketacl"),
         ];
         for statement in policy::possible_denials(&stored, &self.question("", "")) {
             found.insert((Move, "", false));

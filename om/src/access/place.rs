@@ -171,6 +171,14 @@ impl Place {
             self.above
                 .extend(markers::directories(rows, root, markers::above(key))?);
             if let Some(target) = &self.target {
+                if target.noncurrent_key().is_some() {
+                    self.above.extend(markers::former_directories(
+                        rows,
+                        root,
+                        key,
+                        target.version_time_ms(),
+                    )?);
+                }
                 self.protects_keys = markers::protects_keys(rows, root, key, target)?;
             }
         } else {

@@ -18,6 +18,10 @@ pub(crate) enum Right {
 
     Lock,
     Write,
+    /// To change a mode or a POSIX ACL. Only a policy refuses it: the operation checks the ownership.
+    SetMode,
+    /// `Delete`, if the target exists.
+    Replace,
     Create,
     /// To create a key, or to replace it.
     Put,

@@ -242,11 +242,25 @@ impl<'a> Visible<'a> {
         {
             return Ok(end(object.name())?.map(|end| object.bucket().object(&end).encode()));
         }
-        let (Ok(version), Some((_, listing))) = (VersionKey::decode(key), self.listing()) else {
+        let (Ok(version), Some((principal, listing))) = (VersionKey::decode(key), self.listing())
+        else {
             return Ok(None);
         };
-        Ok(end(&version.name.0)?
-            .map(|end| VersionKey::of(listing.root().bucket(), &end, 0).encode()))
+        if let Some(end) = end(&version.name.0)? {
+            return Ok(Some(
+                VersionKey::of(listing.root().bucket(), &end, 0).encode(),
+            ));
+        }
+        let former = markers::former_directories(
+            &self.rows,
+            &listing.root(),
+            &version.name.0,
+            version.time_ms.0,
+        )?;
+        Ok(former
+            .iter()
+            .any(|it| !principal.may_descend(it))
+            .then(|| key.clone()))
     }
 
     /// Scans past the rows that are hidden one by one, because a short page means the end.

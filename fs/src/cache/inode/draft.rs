@@ -25,23 +25,30 @@ pub(crate) enum Edit<'a> {
     Emptied,
     /// These bytes at this offset.
     Written(u64, &'a [u8]),
+    /// The same, from the pages of a mapping.
+    Mapped(u64, &'a [u8]),
     Other,
 }
 
 impl Draft {
-    /// Returns `draft` after the edit of a file that has had so many `failures`.
-    pub(crate) fn after(draft: Option<Box<Self>>, edit: Edit<'_>, failures: u64) -> Box<Self> {
+    /// Returns `draft` after the edit of a file that has had so many `failures`. One that `is_damaged` must be emptied first.
+    pub(crate) fn after(
+        draft: Option<Box<Self>>,
+        edit: Edit<'_>,
+        failures: u64,
+        is_damaged: bool,
+    ) -> Box<Self> {
         let is_new = matches!(edit, Edit::Created);
         let mut draft = draft.unwrap_or_else(|| {
             Box::new(Self {
-                failures,
+                failures: failures.saturating_sub(is_damaged.into()),
                 is_new,
                 digest: None,
                 began: Instant::now(),
                 written: None,
             })
         });
-        if let Edit::Written(offset, data) = edit {
+        if let Edit::Written(offset, data) | Edit::Mapped(offset, data) = edit {
             let written = draft.written.get_or_insert(offset..offset);
             *written = written.start.min(offset)..written.end.max(offset + data.len() as u64);
         }

@@ -47,6 +47,10 @@ pub(crate) struct FileData {
     pub(crate) draft: Mutex<Option<Box<Draft>>>,
     /// Each change shares this lock, and a publication holds it alone.
     pub(crate) publishing: tokio::sync::RwLock<()>,
+    /// The same for the pages of mappings.
+    pub(crate) publishing_pages: tokio::sync::RwLock<()>,
+    /// Whether the last changes were lost. Their draft stays at the OM while the file is open.
+    pub(crate) was_given_up: std::sync::atomic::AtomicBool,
     /// The owners of the handles that may change such a file.
     pub(crate) editors: Mutex<Vec<Arc<Owners>>>,
     /// Reads committed data. Created by the first read.

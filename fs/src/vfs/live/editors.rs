@@ -63,7 +63,7 @@ impl Editors {
             // A create that has found another client's file may have left it as it was.
             if has_created && inode.attr().size == 0 {
                 return self.publisher.end_edit(
-                    self.publisher.begin_edit(inode).await,
+                    self.publisher.begin_edit(inode, Edit::Created).await,
                     inode,
                     Edit::Created,
                     Ok(()),
@@ -85,7 +85,7 @@ impl Editors {
         file.owners
             .get()
             .inspect(|owners| owners.add(caller.pid, lock_owner));
-        let editing = self.publisher.begin_edit(&file.inode).await;
+        let editing = self.publisher.begin_edit(&file.inode, edit).await;
         self.publisher
             .end_edit(editing, &file.inode, edit, change().await)
     }
@@ -98,7 +98,7 @@ impl Editors {
         file: Option<&FileHandle>,
         changes: Changes,
     ) -> Result<AttrReply> {
-        let editing = self.publisher.begin_edit(inode).await;
+        let editing = self.publisher.begin_edit(inode, Edit::Other).await;
         let editors = inode.data().editors.lock().clone();
         // The kernel truncates for O_TRUNC without naming the handle.
         editors

@@ -330,7 +330,12 @@ impl Tree for LiveTree {
     }
 
     async fn write(&self, caller: &Caller, write: Write, data: Bytes) -> Result<()> {
-        let (edit, change) = (Edit::Written(write.offset, &data), || {
+        let kind = if write.from_mapping {
+            Edit::Mapped
+        } else {
+            Edit::Written
+        };
+        let (edit, change) = (kind(write.offset, &data), || {
             self.io.write(caller, write, data.clone())
         });
         self.editors

@@ -272,6 +272,7 @@ impl MetadataWriteBack {
 /// Returns the row that the OM will create for `request`.
 fn new_row(request: &CreateRequest, time_ns: u64) -> InodeRow {
     let directory = request.kind() == InodeKind::Directory;
+    let is_marker = directory && request.dir.is_some_and(|dir| dir.is_object_store());
     InodeRow {
         object_id: request.object_id,
         kind: request.kind,
@@ -279,11 +280,8 @@ fn new_row(request: &CreateRequest, time_ns: u64) -> InodeRow {
         uid: request.uid,
         gid: request.gid,
         rdev: request.rdev,
-        nlink: if directory && !request.dir.is_some_and(|dir| dir.is_object_store()) {
-            2
-        } else {
-            1
-        },
+        kept: is_marker,
+        nlink: if directory && !is_marker { 2 } else { 1 },
         size: request.symlink_target.len() as u64,
         symlink_target: request.symlink_target.clone(),
         atime_ns: time_ns,

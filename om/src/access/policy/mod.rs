@@ -137,8 +137,8 @@ pub(super) fn denied_prefixes<'s>(
         return vec![""];
     }
     let prefix = |pattern: &'s String| match (action, pattern.strip_prefix('/')) {
-        ("listbucket", Some(_)) => None,
-        ("listbucket", None) => Some(""),
+        ("listbucket" | "putbucketacl", Some(_)) => None,
+        ("listbucket" | "putbucketacl", None) => Some(""),
         (_, Some(keys)) => keys.split(['*', '?', '$']).next(),
         (_, None) => (!pattern.is_empty()).then_some(""),
     };

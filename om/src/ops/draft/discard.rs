@@ -28,10 +28,13 @@ use crate::tables;
 /// Commands of one eviction that are in flight at a time.
 const CONCURRENCY: usize = 64;
 
-/// Whether a live session other than `except` may have the file open.
+/// Whether a live mount other than `except` may have the file open.
 pub(crate) fn is_open(leader: &Leader, file: u64, except: u64) -> bool {
-    let is_alive =
-        |session| session != except && leader.open_files.silence(session, leader.now()).is_some();
+    let is_alive = |session| {
+        session != except
+            && leader.open_files.has_leases(session)
+            && leader.open_files.silence(session, leader.now()).is_some()
+    };
     leader.open_files.holders(file).into_iter().any(is_alive)
 }
 

@@ -14,6 +14,7 @@ use ozone_proto::namespace::{DirRef, DraftRow, InodeRef, InodeRow, OpenHolders};
 use ozone_proto::om::Status;
 use ozone_tables::{DraftKey, FileId};
 
+use crate::access::{new_objects, privileged_attributes};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::copy::page;
 use crate::ops::inode::create::insert_entry;
@@ -198,6 +199,27 @@ fn copy(
         data_version: source.data_version,
         ..row
     })
+}
+
+/// Gives `row` the owner of an upload. As in a PUT, one that `is_derived` from an object loses its grants from S3.
+fn settle_rights(
+    apply: &Apply<'_>,
+    root: &DirRef,
+    name: &[u8],
+    row: &mut InodeRow,
+    is_derived: bool,
+) -> Result<()> {
+    let (key, ids) = (String::from_utf8_lossy(name), (row.uid, row.gid));
+    if is_derived {
+        new_objects::unpublish(row, |new| {
+            new_objects::inherit(apply, new, (root, &key), 0o777)
+        })?;
+    }
+    new_objects::settle_owner(apply, row, root, &[])?;
+    if ids != (row.uid, row.gid) {
+        privileged_attributes::drop_privileges(row);
+    }
+    Ok(())
 }
 
 /// Makes `row` the current version of the key `name`. `holders` are those of the object that it replaces.

@@ -4,8 +4,8 @@ use ozone_model::prefixes::split;
 use ozone_model::{PosixAcl, acl};
 use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, DraftRow, Inode, InodeKind, InodeRef, InodeRow,
-    LinkRequest, LinkResponse, RenameRequest, RenameResponse, SetAttrRequest, SetAttrResponse,
-    UnlinkRequest, UnlinkResponse,
+    LinkRequest, LinkResponse, PublishRequest, RenameRequest, RenameResponse, SetAttrRequest,
+    SetAttrResponse, UnlinkRequest, UnlinkResponse,
 };
 use ozone_proto::om::Status;
 use ozone_tables::DraftKey;
@@ -15,6 +15,7 @@ use crate::access::rights::Right;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::copy::page;
 use crate::ops::inode;
+use crate::ops::operation::WriteOperation;
 use crate::state::apply::{Apply, without_location};
 use crate::state::content::etag;
 use crate::state::namespace::markers;
@@ -234,6 +235,7 @@ pub(crate) fn link(
         ctime_ns: apply.time_ns,
         ..super::copy(apply, root, (name, object_id), &source)?
     };
+    super::settle_rights(apply, root, name, &mut row, true)?;
     super::install(apply, root, name, &mut row, None)?;
     Ok(LinkResponse {
         inode: Some(namespace::inode(root, name, row)),
@@ -312,6 +314,16 @@ pub(crate) fn rename(
         None => {}
     }
     if from != to {
+        if is_draft(&source) && target.is_some() {
+            // Another mount is writing the source. Its crash must not leave the target without an object.
+            PublishRequest {
+                r#ref: Some(InodeRef::of(*root, from, &source)),
+                session: apply.command.session,
+                ..Default::default()
+            }
+            .apply(apply)?;
+        }
+
         move_key(request, root, apply)?;
         prefixes::keep_parent(apply, root, from, apply.command.session)?;
     }

@@ -2,7 +2,6 @@
 
 use ozone_proto::namespace::{OpenHolders, PublishRequest, PublishResponse};
 
-use crate::access::new_objects;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse, unless_refused};
 use crate::leader::grants::Leasable;
@@ -87,13 +86,7 @@ impl WriteOperation for PublishRequest {
             if is_own && !self.md5.is_empty() && self.md5_length == row.size {
                 etag::set(&mut row, &self.md5, apply.command.layout);
             }
-            if record.base_id != 0 {
-                let key = String::from_utf8_lossy(&name);
-                new_objects::unpublish(&mut row, |new| {
-                    new_objects::inherit(apply, new, (root, &key), 0o777)
-                })?;
-            }
-            new_objects::settle_owner(apply, &mut row, root, &[])?;
+            super::settle_rights(apply, root, &name, &mut row, record.base_id != 0)?;
             // No client has seen a copy that this command has made.
             let unseen = (record.began == apply.index).then(|| OpenHolders {
                 object_id: record.base_id,

@@ -60,7 +60,7 @@ impl Operation for RenameRequest {
                 if self.exchange {
                     Right::Move
                 } else {
-                    Right::Delete
+                    Right::Replace
                 },
                 to,
             );

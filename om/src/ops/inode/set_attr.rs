@@ -8,7 +8,7 @@ use ozone_proto::namespace::{InodeKind, InodeRow, SetAttrRequest, SetAttrRespons
 use ozone_proto::om::Status;
 use ozone_tables::FileId;
 
-use crate::access::rights::{Access, Mounts, Right};
+use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
 use crate::ops::draft;
@@ -46,6 +46,20 @@ impl Operation for SetAttrRequest {
     fn targets(&self, visit: Visitor<'_>) {
         visit(Target::Session(self.locking_session));
         visit(Target::Inode(self.r#ref.as_ref()));
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        let mut names = self
+            .set_xattrs
+            .iter()
+            .map(|it| &it.name)
+            .chain(&self.remove_xattrs);
+        if self.mode.is_some() || names.any(|name| acl::is_acl(name)) {
+            visit(Right::SetMode, Target::Inode(self.r#ref.as_ref()));
+        }
+        if let Access::Right(right) = self.access() {
+            self.targets(&mut |target| visit(right, target));
+        }
     }
 
     fn row_bound(&self) -> RowBound {
@@ -175,7 +189,7 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     };
     row.ctime_ns = now;
     row.update_id = apply.index;
-    apply.store(&found.slot, &row)?;
+    namespace::drafts::store_attributes(apply, &found.slot, &row)?;
     Ok(SetAttrResponse {
         inode: Some(namespace::inode(dir, &location.name, row)),
     })

@@ -12,9 +12,7 @@ use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::draft;
-use crate::ops::operation::{
-    LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation, check_rights,
-};
+use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, bucket_layout, flat, prefixes};
 use crate::state::target::Target;
@@ -67,6 +65,18 @@ impl WriteOperation for RenamePrefixRequest {
         let root = namespace::dir_of(self.root.as_ref())?;
         check_target(self, root, ctx)?;
         let keys = names_below(ctx, root, &self.from, MAX_KEYS + 1)?;
+        let checks_first = ctx.command.layout.has(Feature::MarkerModes);
+        if let Some(principal) = ctx.command.principal.as_ref().filter(|_| checks_first) {
+            // While the markers are still above their keys.
+            for key in &keys {
+                principal.check_need(
+                    Right::Move,
+                    Target::EntryInBucket(Some(root), &key.clone().into()),
+                    None,
+                    ctx,
+                )?;
+            }
+        }
         for key in &keys {
             if keys.len() > MAX_KEYS || ctx.command.items_read.get() > MAX_ITEMS_READ {
                 let message = format!(
@@ -77,7 +87,14 @@ impl WriteOperation for RenamePrefixRequest {
             }
             let rename = rename_of(self, &key[self.from.len()..]);
             if let Some(principal) = &ctx.command.principal {
-                check_rights(principal, &rename, ctx)?;
+                let needs = |visit: NeedVisitor<'_>| {
+                    rename.needs(&mut |right, target| {
+                        if !(checks_first && right == Right::Move) {
+                            visit(right, target);
+                        }
+                    })
+                };
+                principal.check(needs, None, ctx)?;
             }
             draft::names::move_key(&rename, root, ctx)?;
         }

@@ -9,6 +9,7 @@ use crate::error::Result;
 use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation, visit_key};
 use crate::state::apply::Apply;
 use crate::state::limits;
+use crate::state::namespace::drafts;
 use crate::state::namespace::{self, bucket_layout, key_path, versions};
 
 impl Operation for PutObjectTaggingRequest {
@@ -66,7 +67,7 @@ pub fn apply(args: &KeyArgs, apply: &mut Apply<'_>) -> Result<PutObjectTaggingRe
         .ok_or_else(|| key_path::not_found(&args.key_name))?;
     found.row.tags = args.tags.clone();
     found.row.ctime_ns = apply.time_ns;
-    apply.store(&found.slot, &found.row)?;
+    drafts::store_attributes(apply, &found.slot, &found.row)?;
     Ok(PutObjectTaggingResponse {
         version_id: versions::id_in_reply(&found.row),
     })

@@ -205,7 +205,7 @@ fn store(apply: &mut Apply<'_>, slot: &Slot, mut row: InodeRow) -> Result<()> {
     fencing::check_and_stamp(&mut row.attribute_stamp, None, apply.command)?;
     namespace::implied::make_explicit(&mut row);
     row.ctime_ns = apply.time_ns;
-    apply.store(slot, &row)
+    namespace::drafts::store_attributes(apply, slot, &row)
 }
 
 fn edit_prefix(apply: &mut Apply<'_>, object: &OzoneObj, edit: AclEdit<'_>) -> Result<bool> {

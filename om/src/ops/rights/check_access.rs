@@ -38,6 +38,7 @@ impl Operation for CheckAccessRequest {
             CheckedRight::List => Right::List,
             CheckedRight::Write => Right::Write,
             CheckedRight::Create => Right::Create,
+            CheckedRight::SetMode => Right::SetMode,
             CheckedRight::Put => Right::Put,
             CheckedRight::Delete => Right::Delete,
         })

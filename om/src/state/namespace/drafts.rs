@@ -103,3 +103,36 @@ pub(super) fn settle(apply: &mut Apply<'_>, root: &DirRef, name: &[u8]) -> Resul
     apply.put(tables::DRAFT, &DraftKey::of(root, name), &record);
     Ok(())
 }
+
+/// Stores `row` after a change of its rights or tags. An object and its draft are one file, so the other gets them too.
+pub(crate) fn store_attributes(apply: &mut Apply<'_>, slot: &Slot, row: &InodeRow) -> Result<()> {
+    apply.store(slot, row)?;
+    let other = match slot {
+        Slot::Key { dir, name } => at(apply, dir, name)?,
+        Slot::Draft(key) => {
+            let root = DirRef {
+                volume_id: key.volume.0,
+                bucket_id: key.bucket.0,
+                parent_id: key.bucket.0,
+                snapshot: 0,
+            };
+            super::child(apply, &root, &row.draft_key)?
+        }
+        _ => None,
+    };
+    let Some(other) = other else { return Ok(()) };
+    let mut new = InodeRow {
+        tags: row.tags.clone(),
+        ..super::prefixes::with_rights_of(other.row.clone(), row)
+    };
+    // Set-uid and set-gid are granted to one content.
+    new.mode &= other.row.mode | 0o1777;
+    if new.has_rights_of(&other.row)
+        && (&new.owner, &new.acls, &new.tags)
+            == (&other.row.owner, &other.row.acls, &other.row.tags)
+    {
+        return Ok(());
+    }
+    (new.update_id, new.ctime_ns) = (apply.index, apply.time_ns);
+    apply.store(&other.slot, &new)
+}

@@ -6,6 +6,7 @@
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow};
 use ozone_proto::om::Status;
 
+use super::versions;
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::store::layout_version::Feature;
@@ -47,6 +48,35 @@ pub(crate) fn directories(rows: &impl Rows, root: &DirRef, key: &[u8]) -> Result
     let all = prefixes(&key[..key.len().min(ozone_model::prefixes::MAX_KEY)]);
     all.filter_map(|prefix| directory(rows, root, prefix).transpose())
         .collect()
+}
+
+/// Returns the deleted directories that have been above the version of `key` from `time_ms`. They go on restricting it, so
+/// that `rm -r` or `mv` of a private directory does not open its versions.
+pub(crate) fn former_directories(
+    rows: &impl Rows,
+    root: &DirRef,
+    key: &[u8],
+    time_ms: u64,
+) -> Result<Vec<InodeRow>> {
+    let mut found = Vec::new();
+    for prefix in prefixes(above(key)) {
+        if super::child(rows, root, prefix)?.is_some_and(|it| it.row.version_time_ms() <= time_ms) {
+            continue;
+        }
+        // The directory was there first, or got its mode later.
+        let before = versions::newest_before(rows, root, prefix, time_ms.saturating_add(1))?;
+        let marker = match before.filter(|it| is_directory(prefix, it)) {
+            None => versions::oldest_after(rows, root, prefix, time_ms)?
+                .filter(|it| is_directory(prefix, it)),
+            marker => marker,
+        };
+        found.extend(marker.map(|it| InodeRow {
+            kind: InodeKind::Directory.into(),
+            kept: false,
+            ..it
+        }));
+    }
+    Ok(found)
 }
 
 /// Whether `row` is a directory with keys below it. They would lose their protection with it.

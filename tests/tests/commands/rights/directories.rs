@@ -96,3 +96,74 @@ fn the_directories_of_an_upload_follow_their_parent_on_a_mount() {
         assert!(!may(OTHER, &format!("echo >{dir}/job/out/late")));
     }
 }
+
+#[test]
+fn the_versions_of_a_private_directory_stay_private_after_its_move() {
+    let secure = shared_buckets();
+    let (owner, other) = (secure.s3(OWNER), secure.s3(OTHER));
+    let enable = "PUT /flat?versioning|<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    assert!(secure.may_in_mount(
+        OWNER,
+        "cd s3v/flat && umask 022 && mkdir -m 700 own && echo x >own/diary && sync own/diary"
+    ));
+    assert_eq!(secure.s3(ADMIN).signed(enable).status, 200);
+    assert!(secure.may_in_mount(OWNER, "cd s3v/flat && mv own moved"));
+    let get = "GET /flat/own/diary?versionId=null";
+    assert_eq!(owner.signed(get).status, 200);
+    for script in ["true", "mkdir s3v/flat/own"] {
+        assert!(secure.may_in_mount(OTHER, script));
+        assert_eq!(other.signed(get).status, 403);
+        assert!(
+            !other
+                .signed("GET /flat?versions")
+                .text
+                .contains("<Version><Key>own/diary")
+        );
+    }
+    assert!(
+        owner
+            .signed("GET /flat?versions")
+            .text
+            .contains("<Version><Key>own/diary")
+    );
+}
+
+#[test]
+fn an_implied_directory_of_an_object_store_has_the_rights_of_the_one_above() {
+    let secure = shared_buckets();
+    let may = |user, script: &str| secure.may_in_mount(user, &format!("cd s3v/flat && {script}"));
+    assert!(may(OWNER, "mkdir -m 755 own && mkdir -m 777 open"));
+    assert_eq!(secure.s3(OWNER).signed("PUT /flat/own/job/out").status, 200);
+    assert!(!may(OTHER, "touch own/job/new"));
+    assert!(may(OWNER, "touch own/job/new own/job && chmod 700 own/job"));
+    assert_eq!(
+        secure.s3(OTHER).signed("GET /flat?prefix=own/job/").status,
+        403
+    );
+}
+
+#[test]
+fn new_rights_hold_for_an_object_and_for_its_unpublished_changes() {
+    let secure = shared_buckets();
+    let (path, other) = (
+        secure.cluster.mountpoint().join("s3v/flat/log"),
+        secure.s3(OTHER),
+    );
+    assert!(secure.may_in_mount(OWNER, "umask 022 && echo old >s3v/flat/log"));
+    secure.ok(
+        OWNER,
+        &format!("sh key addacl -a user:{OTHER}:r s3v/flat/log"),
+    );
+    let file = std::fs::File::options().append(true).open(&path).unwrap();
+    file.set_len(2).unwrap();
+    assert!(secure.may_in_mount(OWNER, "chmod 640 s3v/flat/log"));
+    assert_eq!(other.signed("GET /flat/log").text, "old\n");
+    secure.ok(
+        OWNER,
+        &format!("sh key removeacl -a user:{OTHER}:r s3v/flat/log"),
+    );
+    assert_eq!(other.signed("GET /flat/log").status, 403);
+    drop(file);
+    assert_eq!(secure.s3(OWNER).signed("GET /flat/log").text, "ol");
+    assert_eq!(other.signed("GET /flat/log").status, 403);
+}

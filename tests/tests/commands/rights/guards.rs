@@ -70,9 +70,43 @@ fn a_new_policy_binds_a_mount_that_has_cached_the_files() {
 #[test]
 fn work_beside_a_denied_prefix_needs_no_checks_by_the_om() {
     let secure = shared_buckets();
-    set_policy(&secure.s3(ADMIN), "tree");
-    let work = "cd s3v/tree && mkdir -p a/b && for n in $(seq 200); do echo x >a/b/$n; done && cat a/b/* && rm -r a";
-    assert!(secure.may_in_mount(OTHER, work));
+    for bucket in ["tree", "flat"] {
+        set_policy(&secure.s3(ADMIN), bucket);
+        let work =
+            "mkdir -p a/b && for n in $(seq 200); do echo x >a/b/$n; done && cat a/b/* && rm -r a";
+        assert!(secure.may_in_mount(OTHER, &format!("cd s3v/{bucket} && {work}")));
+    }
     let checks = secure.cluster.om_requests("CheckAccess");
     assert!((1..100).contains(&checks), "{checks}");
+}
+
+#[test]
+fn a_denial_of_one_action_refuses_only_its_calls() {
+    let secure = shared_buckets();
+    let admin = secure.s3(ADMIN);
+    for bucket in ["tree", "flat"] {
+        let deny = |action: &str, dir: &str| json!({"Effect": "Deny", "Principal": {"AWS": OTHER}, "Action": action, "Resource": format!("arn:aws:s3:::{bucket}/{dir}/*")});
+        let policy = json!({"Statement": [deny("s3:PutObjectAcl", "kept"), deny("s3:DeleteObject", "kept"), deny("s3:PutObject", "closed")]});
+        assert!(
+            admin
+                .signed(&format!("PUT /{bucket}?policy|{policy}"))
+                .status
+                < 300
+        );
+        let may = |script| secure.may_in_mount(OTHER, &format!("cd s3v/{bucket} && {script}"));
+        let rename =
+            "echo x >new && chmod 600 new && perl -e 'rename(q(new), q(kept/file)) or die'";
+        assert!(
+            may("mkdir kept") && may(rename) && may("echo y >>kept/file"),
+            "{bucket}"
+        );
+        for script in [
+            rename,
+            "chmod 644 kept/file",
+            "setfacl -m u:man:r kept/file",
+        ] {
+            assert!(!may(script), "{bucket}: {script}");
+        }
+    }
+    assert!(!secure.may_in_mount(OTHER, "mkdir s3v/flat/closed"));
 }

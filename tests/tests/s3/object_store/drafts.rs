@@ -241,3 +241,13 @@ fn a_second_read_needs_no_request_and_implied_directories_follow_their_bucket() 
         );
     }
 }
+
+#[test]
+fn the_rename_of_a_file_that_another_mount_writes_never_leaves_its_target_without_an_object() {
+    let fixture = Fixture::start();
+    let second = fixture.cluster.mount_again();
+    fixture.put("good", b"old");
+    let _open = append(&second.path().join("s3v/bucket/next"), "new");
+    fs::rename(fixture.root().join("next"), fixture.root().join("good")).unwrap();
+    assert_eq!(fixture.get("good").unwrap(), b"new");
+}

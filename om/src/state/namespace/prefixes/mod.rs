@@ -86,7 +86,7 @@ pub(crate) fn at_path(rows: &impl Rows, root: &DirRef, path: &[u8]) -> Result<Op
     super::entry(rows, root, path)
 }
 
-/// Returns an existing directory with the attributes of its marker, or else of its bucket.
+/// Returns an existing directory with the attributes of its marker, or else with the rights of the directory above.
 fn describe(rows: &impl Rows, root: &DirRef, prefix: &[u8]) -> Result<StoredInode> {
     if prefix.is_empty() {
         return super::directory(rows, root);
@@ -100,14 +100,16 @@ fn describe(rows: &impl Rows, root: &DirRef, prefix: &[u8]) -> Result<StoredInod
     let update_id = top.update_id;
     let own = match super::child(rows, root, prefix)?.map(|it| it.row) {
         Some(marker) if super::markers::is_directory(prefix, &marker) => marker,
-        Some(marker) => InodeRow {
-            follows_parent: true,
-            ..with_rights_of(marker, &top)
-        },
-        None => InodeRow {
-            follows_parent: true,
-            ..top
-        },
+        marker => {
+            let above =
+                super::markers::directories(rows, root, super::markers::above(prefix))?.pop();
+            let row = with_rights_of(marker.unwrap_or_else(|| top.clone()), &above.unwrap_or(top));
+            InodeRow {
+                follows_parent: true,
+                kept: false,
+                ..row
+            }
+        }
     };
     let row = InodeRow {
         object_id: directory_id(root.bucket_id, prefix),
