@@ -15,7 +15,7 @@ TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --
 # Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
 BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
 
-.PHONY: help setup tools long-tools build test-binaries up demo dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test conformance s3-clients one simulate soak bench bench-scm
+.PHONY: help setup tools long-tools build test-binaries up demo dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance s3-clients one simulate soak bench bench-scm
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
@@ -27,6 +27,7 @@ help:
 	@echo 'make s3-clients   run only the S3 clients   (CLIENTS="mc rclone s5cmd s3fs dvc opentofu pgbackrest mount")'
 	@echo 'make upgrade-test   upgrade a cluster from the previous release, and go back; needs root   (OLD_BINARY=)'
 	@echo 'make erasure-test   run the POSIX, S3, crash and ageing tests and the drill on RS 3-2 with seven datanodes; needs root'
+	@echo 'make object-store-test   run the tests of the mount in object stores; needs root'
 	@echo 'make one     run selected cluster tests   (TEST="--test mount posix::")'
 	@echo '             OPTIMIZE=no   builds the servers without optimisation: the fastest way from a change to a test'
 	@echo 'make simulate   print the simulated run of one seed   (SEED=1)'
@@ -139,7 +140,10 @@ upgrade-test: root tools build
 erasure-test: root tools test-binaries
 	ERASURE_CODED=1 cargo nextest run --workspace --profile erasure-coded
 
-soak: root tools test-binaries long-test upgrade-test erasure-test
+object-store-test: root tools test-binaries
+	OBJECT_STORES=1 cargo nextest run --workspace --profile object-stores
+
+soak: root tools test-binaries long-test upgrade-test erasure-test object-store-test
 	@scripts/setup.sh soak
 	@echo "soak: ROUNDS=$${ROUNDS:-50} per kill and power-cut test, for at least" \
 	  "MINUTES=$${MINUTES:-0} each; SEED=$${SEED:-(random, printed by each test)};" \

@@ -18,6 +18,8 @@ pub(super) enum Group {
     Quota,
     /// The same in an object store.
     ObjectStore,
+    /// The same as an ordinary user, under a bucket policy that denies another prefix.
+    Policy,
     /// The same in directories that another mount has created.
     Existing,
     /// Eight mounts unpack into directories of their own.

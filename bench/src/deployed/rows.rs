@@ -7,6 +7,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::unistd::{Uid, setfsuid};
 use ozone_tests::content;
 use ozone_tests::wait::wait_for;
 
@@ -14,7 +15,7 @@ use super::args::{DeployedArgs, Group};
 use super::files::{self, Tree, create_dir, in_parallel};
 use super::report::{Goal, Report, Sample};
 use super::site::{Mount, output};
-use super::systems::{Kind, LIMITED, OBJECTS, Ozone, System, WORK};
+use super::systems::{Kind, LIMITED, OBJECTS, Ozone, RULED, System, WORK};
 use crate::error::{BenchError, Result, io_error};
 use crate::machine::disk_flushes;
 use crate::measure::timed;
@@ -25,6 +26,7 @@ const NEIGHBOUR_INTERVAL: Duration = Duration::from_millis(500);
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(60);
 const MIN_CACHE_MIB: usize = 64;
 const FEW_OM_CALLS: Goal = Goal::OmCalls(0.1);
+const NOBODY: u32 = 65_534;
 /// The curve of `full-links`.
 const CLIENTS: [usize; 4] = [1, 4, 16, 64];
 const WRITERS: &[&str] = &[
@@ -131,18 +133,9 @@ impl Turn<'_, '_> {
             Group::Alone => self.tree(self.path(0)),
             Group::Neighbour => self.neighbour(),
             Group::S3Neighbour => self.s3_neighbour(),
-            Group::Quota => self.tree(
-                self.subject.mounts[0]
-                    .path()
-                    .join(LIMITED)
-                    .join(self.name()),
-            ),
-            Group::ObjectStore => self.tree(
-                self.subject.mounts[0]
-                    .path()
-                    .join(OBJECTS)
-                    .join(self.name()),
-            ),
+            Group::Quota => self.tree_in(LIMITED),
+            Group::ObjectStore => self.tree_in(OBJECTS),
+            Group::Policy => self.tree_in(RULED),
             Group::Existing => self.existing(),
             Group::EightMounts => self.eight_mounts(),
             Group::Shared => self.shared(),
@@ -212,19 +205,41 @@ impl Turn<'_, '_> {
         Ok(amount)
     }
 
+    fn tree_in(&mut self, dir: &str) -> Result<()> {
+        self.tree(self.subject.mounts[0].path().join(dir).join(self.name()))
+    }
+
     fn tree(&mut self, top: PathBuf) -> Result<()> {
         let (tree, (files, time)) = (Tree::sources(top), self.limits());
         let goal = match self.group {
             Group::Alone => Goal::Older(1.0),
             Group::ObjectStore => Goal::Alone(0.5),
+            Group::Policy => Goal::Alone(0.7),
             _ => Goal::Alone(0.8),
         };
         let mut goals = vec![goal, FEW_OM_CALLS];
         goals.extend((self.group == Group::Neighbour).then_some(Goal::Peer(10.0)));
-        let count = self.measure("unpack", &goals, || tree.unpack(0..files, time))?;
-        tree.read(count)?;
-        self.measure("read again", &[goal], || tree.read(count))?;
-        self.measure("remove", &[goal], || tree.remove().map(|()| count))?;
+        // No policy binds root.
+        let user = Uid::from_raw(if self.group == Group::Policy {
+            NOBODY
+        } else {
+            0
+        });
+        let as_user = |work: &dyn Fn() -> Result<usize>| {
+            let before = setfsuid(user);
+            let outcome = work();
+            setfsuid(before);
+            outcome
+        };
+        let count = self.measure("unpack", &goals, || {
+            as_user(&|| tree.unpack(0..files, time))
+        })?;
+        let read = || as_user(&|| tree.read(count));
+        read()?;
+        self.measure("read again", &[goal], read)?;
+        self.measure("remove", &[goal], || {
+            as_user(&|| tree.remove().map(|()| count))
+        })?;
         Ok(())
     }
 

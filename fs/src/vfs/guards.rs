@@ -1,9 +1,11 @@
 //! Selects the calls about which the OM decides after the kernel has allowed them (docs/adr/0071).
 
+use std::iter::successors;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashMap;
+use ozone_client::acl;
 
 use crate::cache::leases::RequestEpoch;
 use crate::cache::names::CachedName;
@@ -133,6 +135,10 @@ impl Vfs {
         {
             return Ok(true);
         }
+
+        if self.may_skip_acl(&resource, ino, call) {
+            return Ok(true);
+        }
         let mut guards = all
             .guards
             .iter()
@@ -149,6 +155,25 @@ impl Vfs {
             let key = format!("{}/", String::from_utf8_lossy(&key));
             guards.any(|it| key.starts_with(&it.prefix))
         }))
+    }
+
+    /// Whether the kernel may have ignored an ACL on the way to the inode. Linux does so if the mask is empty, and then gives
+    /// the named users the rights of all others.
+    fn may_skip_acl(&self, resource: &Resource, ino: u64, call: GuardedCall) -> bool {
+        let is_skipped = |row: &InodeRow| {
+            row.mode & 0o070 == 0
+                && row.mode & 0o007 != 0
+                && row.xattrs.iter().any(|it| it.name == acl::ACCESS)
+        };
+        if resource.is_in_snapshots() {
+            return call == GuardedCall::Read;
+        }
+        let upwards = successors(self.inodes.peek(ino), |it| {
+            self.inodes
+                .peek(it.parent().parent_id)
+                .filter(|parent| parent.id != it.id)
+        });
+        upwards.take(MAX_DEPTH).any(|it| it.with_row(is_skipped))
     }
 
     /// Returns `None` if no rule binds the caller.

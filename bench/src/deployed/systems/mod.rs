@@ -21,6 +21,8 @@ pub(super) const WORK: &str = "s3v/work";
 pub(super) const LIMITED: &str = "s3v/quota/limited";
 /// A bucket with the layout that S3 creates.
 pub(super) const OBJECTS: &str = "s3v/flat";
+/// A bucket with a policy.
+pub(super) const RULED: &str = "s3v/ruled";
 
 /// A column of the table.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,6 +65,7 @@ impl Kind {
             Group::S3Neighbour
             | Group::Quota
             | Group::ObjectStore
+            | Group::Policy
             | Group::Existing
             | Group::EightMounts
             | Group::Shared

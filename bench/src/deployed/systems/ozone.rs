@@ -8,7 +8,7 @@ use std::process::Command;
 use ozone_tests::s3::S3;
 use ozone_tests::{http, metrics, site};
 
-use super::{LIMITED, OBJECTS, SECRET, System, USER, WORK, s3_at};
+use super::{LIMITED, OBJECTS, RULED, SECRET, System, USER, WORK, s3_at};
 use crate::deployed::site::{GATEWAY, Hosts, Mount, STORAGE, Server};
 use crate::error::{BenchError, Result};
 
@@ -47,12 +47,18 @@ impl<'a> Ozone<'a> {
         };
         (1..=GATEWAY).try_for_each(|host| cluster.configure(host))?;
         cluster.start_servers()?;
+        let denial = r#"{"Statement": [{"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::ruled/closed/*"}]}"#;
+        let policy = cluster.hosts.write("policy.json", denial)?;
         for line in [
             "admin safemode wait -t 180",
             "sh volume create s3v",
             &format!("sh bucket create --layout fso {WORK}"),
             "sh bucket create --layout fso s3v/quota",
             &format!("sh bucket create --layout obs {OBJECTS}"),
+            &format!("sh bucket create --layout fso {RULED}"),
+            "sh volume addacl -a world::r s3v",
+            &format!("sh bucket addacl -a world::a {RULED}"),
+            &format!("s3 setpolicy ruled {policy}"),
             &format!("fs -mkdir ofs://oms/{LIMITED}"),
             &format!("sh key setquota {LIMITED} --space-quota 100GB --namespace-quota 10000000"),
             &format!("s3 setsecret -s {SECRET}"),

@@ -110,3 +110,24 @@ fn a_denial_of_one_action_refuses_only_its_calls() {
     }
     assert!(!secure.may_in_mount(OTHER, "mkdir s3v/flat/closed"));
 }
+
+#[test]
+fn an_acl_with_an_empty_mask_excludes_its_users_on_a_mount() {
+    let secure = shared_buckets();
+    let may = |user, script: &str| secure.may_in_mount(user, &format!("cd s3v/tree && {script}"));
+    assert!(may(
+        ADMIN,
+        &format!(
+            "mkdir -m 707 d && echo x >d/f && setfacl -m u:{OTHER}:- d && mkdir .snapshot/old"
+        )
+    ));
+    for script in [
+        "cat d/f",
+        "ls d",
+        "touch d/new",
+        "cat .snapshot/old/d/f",
+        "cat d/.snapshot/old/f",
+    ] {
+        assert!(!may(OTHER, script) && may(OWNER, script), "{script}");
+    }
+}

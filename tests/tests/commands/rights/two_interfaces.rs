@@ -122,7 +122,15 @@ impl Twins {
         };
         let (is_allowed, by_modes) = (by_om("first"), in_mount(&format!("test {modes}")));
         println!("{}: {script}: OM {is_allowed}, modes {by_modes}", s3.id);
-        assert_eq!(in_mount(&script), is_allowed && by_modes);
+        let acls = || {
+            script_as(
+                ADMIN,
+                &twin,
+                &format!("getfacl ../*/{dir} ../*/{parent} ../*/{key}"),
+            )
+            .output()
+        };
+        assert_eq!(in_mount(&script), is_allowed && by_modes, "{:?}", acls());
         if !by_modes {
             assert_eq!(by_om("twin"), is_allowed);
         }
