@@ -94,6 +94,26 @@ impl Publisher {
         Box::pin(self.publish_alone(inode)).await
     }
 
+    /// Like [`Self::publish`], also if only other mounts have changed the file. Their crash would take back what this one has read.
+    pub(crate) async fn publish_shared(&self, inode: &Arc<Inode>) -> Result<()> {
+        if has_draft(inode)
+            || inode.with_row(|row| row.draft_key.is_empty())
+            || inode.data().was_given_up.load(Ordering::Acquire)
+        {
+            return self.publish(inode).await;
+        }
+        let session = self.sessions.ensure_open().await?.id();
+        Box::pin(self.send(
+            inode,
+            PublishRequest {
+                r#ref: Some(inode.reference()),
+                session,
+                ..Default::default()
+            },
+        ))
+        .await
+    }
+
     /// Like [`Self::publish`], unless the file has a writer left. Gives up the changes after a failure: the OM discards their
     /// draft once the file is closed.
     pub(crate) async fn finish(&self, inode: &Arc<Inode>) -> Result<()> {
@@ -108,7 +128,30 @@ impl Publisher {
         let was_lost = is_lost(inode);
         Box::pin(self.publish_alone(inode)).await.inspect_err(|error| {
             tracing::warn!(inode = inode.id, name = ?inode.reference().name, %error, "cannot publish the object: written data is lost");
-            if !was_lost { self.losses.record(); inode.record_failure(error.clone()); } inode.data().was_given_up.store(true, Ordering::Release); self.dirty.end_draft(inode); })
+            if !was_lost { self.losses.record(); inode.record_failure(error.clone()); } self.give_up(inode); })
+    }
+
+    /// Lets a new handle begin afresh after an eviction.
+    pub(crate) async fn forget_evicted(&self, inode: &Inode) {
+        let is_evicted = || {
+            inode
+                .data()
+                .draft
+                .lock()
+                .as_ref()
+                .is_some_and(|it| it.is_evicted)
+        };
+        if is_evicted() {
+            let _alone = exclude_edits(inode).await;
+            if is_evicted() {
+                self.give_up(inode);
+            }
+        }
+    }
+
+    fn give_up(&self, inode: &Inode) {
+        inode.data().was_given_up.store(true, Ordering::Release);
+        self.dirty.end_draft(inode);
     }
 
     async fn publish_alone(&self, inode: &Arc<Inode>) -> Result<()> {

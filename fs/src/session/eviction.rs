@@ -49,14 +49,14 @@ impl Eviction {
             }
         }
         for file in self.dirty.drafts() {
-            let began = file
-                .data()
-                .draft
-                .lock()
-                .as_ref()
-                .map(|draft| draft.failures);
+            let began = file.data().draft.lock().as_mut().map(|draft| {
+                draft.is_evicted = true;
+                draft.failures
+            });
             if began == Some(file.failure_count()) {
                 self.record_loss(&file);
+            } else if began.is_some() {
+                file.record_eviction();
             }
         }
         for id in self.locks.lose() {

@@ -76,7 +76,7 @@ pub struct CommandContext {
     pub session: u64,
     /// Skips hole punching, so that the cost of a trial apply does not depend on the size of the holes.
     pub skip_holes: bool,
-    /// Whether the leader revokes leases for the command. If not, no session but the caller's caches what it changes.
+    /// Whether the leader revokes leases for the command. If not, no session but the caller's caches its rows.
     pub has_revoked: bool,
 }
 

@@ -246,7 +246,9 @@ fn changing_a_key_invalidates_its_name() {
     let mut om = Om::open(dir.path());
     let root = object_store(&mut om);
     let invalidates = |changes: &[Change], key: &str| {
-        let name = |change: &Change| change.object_id == root.bucket_id && change.name == key;
+        let (prefix, last) = ozone_model::prefixes::split(key.as_bytes());
+        let directory = ozone_model::prefixes::directory_id(root.bucket_id, prefix);
+        let name = |change: &Change| change.object_id == directory && change.name == last;
         changes.iter().any(name)
     };
     let key_args = args("a/b");

@@ -166,6 +166,16 @@ impl Plan {
         }
         plan.force("WITHOUT", false);
         plan.force("WITH", true);
+        // The crash of a mount takes back unpublished changes that others have read. The checker has no such step.
+        let crashes = [
+            Fault::MountKill,
+            Fault::UnreportedMountKill,
+            Fault::MountEviction,
+        ];
+        if crashes.iter().any(|fault| plan.injects(*fault)) {
+            plan.features.remove(&Feature::MountedObjects);
+        }
+
         plan
     }
 

@@ -117,9 +117,14 @@ fn a_clone_of_objects_keeps_tags_etags_and_encryption_but_no_locks_and_no_old_ve
         ));
         s3.call("PUT", &format!("/{name}/a"), b"replaced");
         let keys = [("a", "small"), ("a/b", &large)].map(|(key, text)| {
+            // Under a named key, the ETag is no digest, and belongs to one object.
+            let kind = if key == "a" { "AES256" } else { "aws:kms" };
             let put = s3.call_with_headers(
                 ("PUT", &format!("/{name}/{key}"), &[]),
-                &[("x-amz-tagging", "k=v")],
+                &[
+                    ("x-amz-tagging", "k=v"),
+                    ("x-amz-server-side-encryption", kind),
+                ],
                 text.as_bytes(),
             );
             (key, text, put)
@@ -136,10 +141,8 @@ fn a_clone_of_objects_keeps_tags_etags_and_encryption_but_no_locks_and_no_old_ve
                 "{name}/{key}: {}",
                 got.status
             );
-            assert_eq!(
-                (got.header("etag"), got.header("x-amz-tagging-count")),
-                (put.header("etag"), Some("1"))
-            );
+            assert_eq!(got.header("etag") == put.header("etag"), key == "a");
+            assert_eq!(got.header("x-amz-tagging-count"), Some("1"));
         }
         let versions = s3.call_with_query("GET", ("/clone", &[("versions", "")]), b"");
         assert_eq!(versions.text.matches("<Version>").count(), 2);

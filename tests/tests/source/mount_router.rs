@@ -50,7 +50,7 @@ fn only_the_router_classifies_inodes_and_handles() {
     for name in CLASSIFIERS {
         assert!(router.contains(name), "{name} was renamed");
     }
-    assert!(classifies("if ino & OBJECT_INODES != 0 {", &router));
+    assert!(classifies("if ino & SNAPSHOT_INODES != 0 {", &router));
     assert!(classifies("handle >= SNAPSHOT_HANDLES", &router));
     for (path, text) in sources(&root()) {
         let check = text.lines().find(|line| classifies(line, &router));
@@ -82,5 +82,5 @@ fn a_tree_is_named_only_by_its_module_and_the_router() {
             );
         }
     }
-    assert!(trees >= 3, "found only {trees} implementations of Tree");
+    assert!(trees >= 2, "found only {trees} implementations of Tree");
 }

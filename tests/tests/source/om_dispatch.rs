@@ -66,7 +66,11 @@ fn only_the_registry_switches_on_the_request_type() {
     let files = ["om/src", "client/src"].map(|dir| source_files(&root.join(dir)));
     for file in files.concat() {
         let name = file.to_string_lossy();
-        if name.ends_with("_test.rs") || name.ends_with("tests.rs") {
+        // The translation of a mount's messages has no access to the registry (docs/adr/0069).
+        if name.contains("client/src/om/directories/")
+            || name.ends_with("_test.rs")
+            || name.ends_with("tests.rs")
+        {
             continue;
         }
         let source = fs::read_to_string(&file).unwrap();

@@ -11,6 +11,8 @@ pub(crate) struct Draft {
     pub(crate) failures: u64,
     /// Whether this mount has created the file with them.
     pub(crate) is_new: bool,
+    /// Whether they have ended with a session, as have the handles that made them.
+    pub(crate) is_evicted: bool,
     /// When the changes began, and the bytes between their first and their last write.
     pub(crate) began: Instant,
     pub(crate) written: Option<Range<u64>>,
@@ -43,6 +45,7 @@ impl Draft {
             Box::new(Self {
                 failures: failures.saturating_sub(is_damaged.into()),
                 is_new,
+                is_evicted: false,
                 digest: None,
                 began: Instant::now(),
                 written: None,
@@ -54,6 +57,7 @@ impl Draft {
         }
         match (edit, &mut draft.digest) {
             (Edit::Created | Edit::Emptied, _) => {
+                draft.is_evicted = false;
                 (draft.failures, draft.digest) = (failures, Some(Default::default()))
             }
             (Edit::Written(offset, data), Some((digest, length))) if offset == *length => {

@@ -57,6 +57,7 @@ impl Editors {
         let file = self.handles.file(handle)?;
         let inode = &file.inode;
         if inode.is_in_object_store() && (file.writable || has_created) {
+            self.publisher.forget_evicted(inode).await;
             let owners = file.owners.get_or_init(Arc::default);
             owners.add(caller.pid, None);
             inode.data().editors.lock().push(owners.clone());

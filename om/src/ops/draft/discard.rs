@@ -1,4 +1,4 @@
-//! DiscardDraft: removes what a mount has left unpublished, after its crash or a loss of written data.
+//! DiscardDraft: removes the changes that a mount has left unpublished, after its crash or a loss of written data.
 //!
 //! A mount publishes a draft before it releases the file, or has queued that under the delegation of the directory, which this
 //! request recalls. So a draft that no session has open then is abandoned.

@@ -19,7 +19,7 @@ use crate::ops::operation::WriteOperation;
 use crate::state::apply::{Apply, without_location};
 use crate::state::content::etag;
 use crate::state::namespace::markers;
-use crate::state::namespace::{self, StoredInode, bucket_layout, drafts, prefixes, unlink};
+use crate::state::namespace::{self, Slot, StoredInode, bucket_layout, drafts, prefixes, unlink};
 use crate::state::target::Target;
 use crate::tables;
 
@@ -216,7 +216,8 @@ pub(crate) fn link(
     root: &DirRef,
     apply: &mut Apply<'_>,
 ) -> Result<LinkResponse> {
-    let (name, source) = (&request.name, namespace::find(apply, source)?.row);
+    let (name, StoredInode { slot, row: source }) =
+        (&request.name, namespace::find(apply, source)?);
     page::check_shareable(root.bucket())?;
     page::check_file(&source)?;
     if source.nlink == 0 || source.noncurrent_key().is_some() {
@@ -224,6 +225,17 @@ pub(crate) fn link(
     }
     if occupant(apply, root, name, false)?.is_some() {
         return Err(refuse::exists(name));
+    }
+    let source_key = match &slot {
+        Slot::Key { name, .. } => &name[..],
+        _ => &source.draft_key,
+    };
+    if split(source_key).0 != split(name).0 {
+        // `git clone` copies after this refusal, but aborts if a link is another inode.
+        return Err(OmError::refused(
+            Status::CrossDevice,
+            "an object store links only within a directory: copy the file",
+        ));
     }
     let object_id = apply.next_id()?;
     let mut row = InodeRow {
@@ -314,7 +326,7 @@ pub(crate) fn rename(
         None => {}
     }
     if from != to {
-        if is_draft(&source) && target.is_some() {
+        if is_draft(&source) {
             // Another mount is writing the source. Its crash must not leave the target without an object.
             PublishRequest {
                 r#ref: Some(InodeRef::of(*root, from, &source)),

@@ -7,7 +7,7 @@ use crate::error::{Result, refuse, unless_refused};
 use crate::leader::grants::Leasable;
 use crate::ops::inode::commit::check_session;
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::content::etag;
@@ -33,6 +33,10 @@ impl Operation for PublishRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::Few
+    }
+
+    fn content_access(&self) -> Option<ContentAccess> {
+        Some(ContentAccess::All)
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {

@@ -8,7 +8,9 @@ use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
 use crate::ops::draft;
-use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    ContentAccess, LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation,
+};
 use crate::state::apply::{Apply, without_location};
 use crate::state::arrival;
 use crate::state::namespace::{self, ROW_VERSION, Slot, bucket_layout, implied, links};
@@ -47,6 +49,13 @@ impl Operation for LinkRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::Few
+    }
+
+    /// In an object store, the link is a copy.
+    fn content_access(&self) -> Option<ContentAccess> {
+        self.dir
+            .filter(|dir| dir.is_object_store())
+            .map(|_| ContentAccess::All)
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {

@@ -40,7 +40,7 @@ impl Operation for LookupRequest {
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
-        // A mount could not tell what the removal of such a directory leaves.
+        // A mount could not tell which keys the removal of such a directory leaves.
         if reply.hides_key {
             return None;
         }

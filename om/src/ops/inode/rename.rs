@@ -17,7 +17,7 @@ use crate::leader::grants::Leasable;
 use crate::ops::copy;
 use crate::ops::draft;
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::{Apply, without_location};
 use crate::state::arrival;
@@ -72,6 +72,13 @@ impl Operation for RenameRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::Few
+    }
+
+    /// In an object store, a rename publishes.
+    fn content_access(&self) -> Option<ContentAccess> {
+        self.from_dir
+            .filter(DirRef::is_object_store)
+            .map(|_| ContentAccess::All)
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {

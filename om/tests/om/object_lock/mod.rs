@@ -199,7 +199,7 @@ impl Vault {
         Some(format!(
             "{:?}",
             (
-                it.object_id,
+                it.public_id(),
                 it.size,
                 it.extents,
                 it.mtime_ns,

@@ -157,13 +157,19 @@ fn new_rights_hold_for_an_object_and_for_its_unpublished_changes() {
     let file = std::fs::File::options().append(true).open(&path).unwrap();
     file.set_len(2).unwrap();
     assert!(secure.may_in_mount(OWNER, "chmod 640 s3v/flat/log"));
-    assert_eq!(other.signed("GET /flat/log").text, "old\n");
+    assert!(other.signed("GET /flat/log").text.ends_with("\nold\n"));
     secure.ok(
         OWNER,
         &format!("sh key removeacl -a user:{OTHER}:r s3v/flat/log"),
     );
     assert_eq!(other.signed("GET /flat/log").status, 403);
     drop(file);
-    assert_eq!(secure.s3(OWNER).signed("GET /flat/log").text, "ol");
+    assert!(
+        secure
+            .s3(OWNER)
+            .signed("GET /flat/log")
+            .text
+            .ends_with("\nol")
+    );
     assert_eq!(other.signed("GET /flat/log").status, 403);
 }

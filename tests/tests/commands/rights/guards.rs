@@ -70,8 +70,9 @@ fn a_new_policy_binds_a_mount_that_has_cached_the_files() {
 #[test]
 fn work_beside_a_denied_prefix_needs_no_checks_by_the_om() {
     let secure = shared_buckets();
+    let admin = secure.s3(ADMIN);
     for bucket in ["tree", "flat"] {
-        set_policy(&secure.s3(ADMIN), bucket);
+        set_policy(&admin, bucket);
         let work =
             "mkdir -p a/b && for n in $(seq 200); do echo x >a/b/$n; done && cat a/b/* && rm -r a";
         assert!(secure.may_in_mount(OTHER, &format!("cd s3v/{bucket} && {work}")));
@@ -95,7 +96,7 @@ fn a_denial_of_one_action_refuses_only_its_calls() {
         );
         let may = |script| secure.may_in_mount(OTHER, &format!("cd s3v/{bucket} && {script}"));
         let rename =
-            "echo x >new && chmod 600 new && perl -e 'rename(q(new), q(kept/file)) or die'";
+            "echo x >new && chmod 600 new && perl -e 'rename(q(new), q(kept/file)) or die $!'";
         assert!(
             may("mkdir kept") && may(rename) && may("echo y >>kept/file"),
             "{bucket}"

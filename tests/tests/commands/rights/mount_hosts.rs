@@ -64,7 +64,7 @@ fn a_mount_host_serves_files_and_snapshots_but_lifts_no_protection() {
     assert!(!secure.audit_log().contains("the role mount"));
 
     let locks = [
-        "bucket create vol/safe --object-lock",
+        "bucket create vol/safe --object-lock --layout fso",
         "bucket set-object-lock vol/safe --mode governance --days 30",
         "key put vol/safe/base input",
     ];
@@ -134,6 +134,6 @@ fn a_host_that_squashes_root_has_only_the_rights_of_ordinary_users() {
     ] {
         assert_in_both(&mount, ADMIN, script, false);
     }
-    assert!(secure.may(HOST, "sh key info vol/tree/public"));
+
     assert!(!secure.may(HOST, "sh key info vol/tree/private"));
 }

@@ -251,3 +251,22 @@ fn the_rename_of_a_file_that_another_mount_writes_never_leaves_its_target_withou
     fs::rename(fixture.root().join("next"), fixture.root().join("good")).unwrap();
     assert_eq!(fixture.get("good").unwrap(), b"new");
 }
+
+#[test]
+fn fsync_publishes_the_writes_of_another_mount() {
+    let fixture = Fixture::start();
+    let second = fixture.cluster.mount_again();
+    let _open = append(&second.path().join("s3v/bucket/log"), "line");
+    File::open(fixture.root().join("log"))
+        .unwrap()
+        .sync_all()
+        .unwrap();
+    assert_eq!(fixture.get("log").unwrap(), b"line");
+}
+
+#[test]
+fn git_clones_a_repository_within_the_bucket() {
+    let fixture = Fixture::start();
+    let script = "git init -q a; git -C a -c user.name=n -c user.email=n@example.org commit -q --allow-empty -m first; git clone -q a b; git -C b log --format=%s";
+    assert_eq!(run(&fixture.root(), "sh", &["-ec", script]).trim(), "first");
+}
