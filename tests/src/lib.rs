@@ -22,7 +22,7 @@ pub mod hadoop;
 pub mod http;
 pub mod java;
 pub mod kdc;
-mod layout;
+pub mod layout;
 pub mod memory;
 pub mod metrics;
 pub mod minio;

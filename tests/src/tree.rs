@@ -68,7 +68,7 @@ impl Entry {
         Ok(Self {
             mode: meta.mode(),
             owner: Some((meta.uid(), meta.gid())),
-            nlink: meta.nlink(),
+            nlink: crate::layout::link_count(meta.nlink()),
             link_to: None,
             size: if meta.is_dir() { 0 } else { meta.size() },
             device: meta.rdev(),
@@ -177,7 +177,10 @@ impl Change {
         };
         let length = rng.random_range(0..PIECE * factor);
         Self {
-            kind: rng.random_range(0..15),
+            kind: match rng.random_range(0..15) {
+                7 | 8 if crate::layout::has_object_stores() => 9,
+                kind => kind,
+            },
             path: path(rng),
             other: path(rng),
             at: rng.random_range(0..PIECE as u64),

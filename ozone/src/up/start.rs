@@ -29,7 +29,7 @@ use crate::daemon::{blocking, datanode_options, om_options};
 /// Validity period of the join certificate.
 const JOIN_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// Returns the network for all listeners but that of S3. Without TLS they believe any name, so they refuse other users.
+/// Returns the network for all listeners but that of S3. Without TLS they do not authenticate callers, so they refuse other users.
 pub(super) async fn network(config: &Config, allows_other_users: bool) -> Result<Arc<dyn Net>> {
     if allows_other_users || tls_enabled(config)? {
         return Ok(TcpNet::shared());

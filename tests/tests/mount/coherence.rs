@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use ozone_tests::cluster::SecondMount;
 use ozone_tests::content::{number, write_durably};
+use ozone_tests::layout::link_count;
 use ozone_tests::wait::SetOnDrop;
 use ozone_tests::{Cluster, ClusterOptions};
 
@@ -79,7 +80,7 @@ fn changes_are_immediately_visible_on_a_mount_with_warm_caches() {
             fs::metadata(mounts.there.join(name("moved")))
                 .unwrap()
                 .nlink(),
-            2
+            link_count(2)
         );
         // Now in the opposite direction.
         fs::remove_file(mounts.there.join(name("link"))).unwrap();

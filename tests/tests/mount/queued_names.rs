@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::errno::Errno;
+use ozone_tests::layout::{has_object_stores, link_count};
 use ozone_tests::shell::{self, errno};
 use ozone_tests::tree::compare;
 use ozone_tests::wait::wait_for;
@@ -132,8 +133,11 @@ fn a_directory_with_a_queued_entry_is_not_empty() {
     assert_eq!(errno(fs::remove_dir(at("full"))), Errno::ENOTEMPTY);
     assert_eq!(errno(fs::rename(at("other"), at("full"))), Errno::ENOTEMPTY);
     fs::rename(at("other"), at("full/sub")).unwrap();
-    assert_eq!(fs::metadata(at("full")).unwrap().nlink(), 3);
-    assert_eq!(fs::metadata(&bucket).unwrap().nlink(), 3);
+    assert_eq!(fs::metadata(at("full")).unwrap().nlink(), link_count(3));
+    assert_eq!(
+        fs::metadata(&bucket).unwrap().nlink(),
+        if has_object_stores() { 2 } else { 3 }
+    );
 }
 
 #[test]

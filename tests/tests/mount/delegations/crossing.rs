@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use ozone_tests::content::{number, rng};
+use ozone_tests::layout::link_count;
 use ozone_tests::tree::{Change, compare};
 use rand::Rng;
 
@@ -130,7 +131,7 @@ fn attributes(path: &Path) -> Result<(u32, u64, Option<u64>), Option<i32>> {
     let found = outcome(fs::symlink_metadata(path))?;
     Ok((
         found.mode(),
-        found.nlink(),
+        link_count(found.nlink()),
         found.is_file().then_some(found.len()),
     ))
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use ozone_tests::java::Jvm;
+use ozone_tests::layout::link_count;
 use ozone_tests::ozone_fs;
 use ozone_tests::s3::S3;
 use ozone_tests::shell::errno;
@@ -195,7 +196,10 @@ fn calls_on_another_mount_see_buffered_changes() {
     with_buffered(&team, "read", |top| assert_has_file(&at(top, "mid")));
     with_buffered(&team, "attributes in a listing of the parent", |top| {
         assert_eq!(names(&at(top, "mid")), ["held"]);
-        assert_eq!(fs::metadata(at(top, "mid/held")).unwrap().nlink(), 3);
+        assert_eq!(
+            fs::metadata(at(top, "mid/held")).unwrap().nlink(),
+            link_count(3)
+        );
     });
     with_buffered(&team, "rmdir by the holder of the parent", |top| {
         fs::create_dir(at(top, "mid/other")).unwrap();
