@@ -53,6 +53,17 @@ pub(super) fn concerns(request: &Request) -> bool {
         | Request::CheckAccess(_)
         | Request::CopyRange(_) => true,
         Request::Locate(it) => is_number(it.object_id),
+        // Also across buckets, so that the OM can refuse them for that reason.
+        Request::Rename(it) if it.to_dir.is_some_and(|dir| dir.is_object_store()) => true,
+        Request::Link(it)
+            if it
+                .source
+                .iter()
+                .flat_map(|it| it.dir)
+                .any(|dir| dir.is_object_store()) =>
+        {
+            true
+        }
         _ => {
             sets_root(request)
                 || requests::subject(request).is_some_and(|(dir, _)| dir.is_object_store())

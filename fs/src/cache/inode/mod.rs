@@ -79,8 +79,11 @@ pub(crate) struct Inode {
     /// Number of changes in progress during which the kernel locks this directory, or a page of this file.
     pub(crate) changing: AtomicU32,
     /// Held while an open or a release is sent to the OM.
-    pub(crate) opening: tokio::sync::Mutex<()>,
+    pub(crate) opening: std::sync::LazyLock<Box<tokio::sync::Mutex<()>>>,
 }
+
+// With the counts of its `Arc`, a larger inode takes the allocator's next size, which is a quarter more.
+const _: () = assert!(size_of::<Inode>() <= 1008);
 
 /// Identifies a state of a file's content and location.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -228,7 +231,7 @@ impl Inode {
             evictions: AtomicU32::new(0),
             leases,
             changing: AtomicU32::new(0),
-            opening: tokio::sync::Mutex::default(),
+            opening: Default::default(),
         }
     }
 

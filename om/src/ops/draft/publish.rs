@@ -96,6 +96,7 @@ impl WriteOperation for PublishRequest {
                 object_id: record.base_id,
                 sessions: Vec::new(),
             });
+            let before = namespace::directory(apply, root)?.row;
             super::install(
                 apply,
                 root,
@@ -103,6 +104,10 @@ impl WriteOperation for PublishRequest {
                 &mut row,
                 unseen.as_ref().or(self.holders.as_ref()),
             )?;
+            // Mounts have had the name already, so a close changes no time of its directory.
+            let mut top = namespace::directory(apply, root)?;
+            (top.row.mtime_ns, top.row.ctime_ns) = (before.mtime_ns, before.ctime_ns);
+            apply.store_unchanged(&top.slot, top.row)?;
         }
         Ok(PublishResponse {
             inode: Some(namespace::inode(root, &location.name, row)),

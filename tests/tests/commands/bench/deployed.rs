@@ -53,7 +53,7 @@ fn all_rows_are_measured_over_a_delayed_link() {
         words.filter_map(|word| word.parse().ok()).collect()
     };
     assert!(figures(header, "network")[0] >= 0.4, "{text}");
-    assert_eq!(rates.lines().skip(1).count(), 36, "{text}");
+    assert_eq!(rates.lines().skip(1).count(), 42, "{text}");
     assert!(
         figures(costs, "stream: write, MiB")[..4]
             .iter()

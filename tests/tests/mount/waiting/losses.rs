@@ -173,5 +173,9 @@ fn an_unpublished_object_with_a_lost_block_fails_and_replaces_nothing() {
         &format!("admin datanode decommission --force {first}"),
     );
     programs.into_iter().for_each(Program::succeeds);
-    Program::start(&cluster, "grep -qx old obs/synced; [ ! -e obs/read ]").succeeds();
+    Program::start(
+        &cluster,
+        "while [ -e obs/read ] || [ $(stat -c%s obs/synced) != 4 ]; do sleep .1; done; grep -qx old obs/synced",
+    )
+    .succeeds();
 }

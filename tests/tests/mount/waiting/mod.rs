@@ -217,14 +217,14 @@ fn stuck_objects_can_be_replaced_and_removed_and_their_directory_renamed() {
     stuck.iter_mut().for_each(Program::resume);
     // Each waits in its close. The rename of the last file waits too, and holds its own directory.
     for name in ["old/moved", "old/replaced", "third/file"] {
-        let write = format!("exec dd if=data of=obs/{name} bs=100K count=1");
+        let write = format!("exec dd if=data of=obs/{name} bs=3M count=1");
         stuck.push(Program::start(&cluster, &write));
-        let written = format!("until [ \"$(stat -c%s obs/{name})\" = 102400 ]; do sleep .1; done");
+        let written = format!("until [ \"$(stat -c%s obs/{name})\" = 3145728 ]; do sleep .1; done");
         Program::start(&cluster, &written).succeeds();
     }
     keep_waiting(&mut stuck, 2);
-    let others = ["exec <obs/old/moved", "exec mv obs/third/{file,renamed}"];
-    stuck.extend(others.map(|it| Program::start(&cluster, it)));
+    Program::start(&cluster, "exec <obs/old/moved").succeeds();
+    stuck.push(Program::start(&cluster, "exec mv obs/third/{file,renamed}"));
     keep_waiting(&mut stuck, 2);
     let change = "cd obs; echo hi >old/small; mv old/{small,replaced}; rm old/{read,cut}
         mv other elsewhere; mv old new";
@@ -234,7 +234,7 @@ fn stuck_objects_can_be_replaced_and_removed_and_their_directory_renamed() {
     stuck.into_iter().for_each(Program::succeeds);
     remount(&mut cluster, "hard");
     let check = "[ \"$(echo obs/*/*)\" = 'obs/new/moved obs/new/replaced obs/third/renamed' ]
-        grep -qx hi obs/new/replaced; head -c 100K data | cmp - obs/new/moved";
+        grep -qx hi obs/new/replaced; cmp data obs/new/moved";
     Program::start(&cluster, check).succeeds();
 }
 
