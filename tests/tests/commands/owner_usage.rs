@@ -54,7 +54,8 @@ fn the_usage_of_users_and_groups_follows_writes_owners_and_deletions() {
     chown(dir.join("small"), None, Some(gid)).unwrap();
     run(&cluster, "sh bucket create vol/flat --layout OBJECT_STORE");
     run(&cluster, "sh bucket link vol/tree vol/link");
-    fs::write(cluster.mountpoint().join("vol/flat/object"), [1; 1024]).unwrap();
+    ozone_tests::content::write_durably(&cluster.mountpoint().join("vol/flat/object"), &[1; 1024])
+        .unwrap();
 
     assert_eq!(
         owners(&cluster, "users /vol/tree"),

@@ -128,7 +128,7 @@ fn keys_survive_kill_9() {
     fixture.put("a//b", b"b");
     fixture.put("large", &large);
     fs::create_dir(fixture.root().join("dir")).unwrap();
-    fs::write(fixture.root().join("dir/file"), "by the mount").unwrap();
+    ozone_tests::content::write_durably(&fixture.root().join("dir/file"), b"by the mount").unwrap();
     let mut writer = Command::new("python3")
         .args(["-c", UNFINISHED])
         .arg(fixture.root().join("unfinished"))
