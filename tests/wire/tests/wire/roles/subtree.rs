@@ -10,8 +10,8 @@ use ozone_proto::namespace::{
     GetExtentsRequest, InodeKind, LinkRequest, LocateRequest, QueryLockRequest, ReadDirRequest,
     ReserveQuotaRequest, SetAttrRequest, SetLocksRequest, StatFsRequest,
 };
+use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
-use ozone_proto::om::{ListObjectsRequest, Status};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, Daemons};
 
@@ -68,6 +68,15 @@ async fn ids_lead_nowhere_else(cluster: &Daemons, file: &str) {
     let own = dir_ref(&host.lookup(home, "ann").await.unwrap());
     let other = root.create(home, "other", 0o666).await.r#ref;
     let create = create_request(home, "new", InodeKind::File, 0o644);
+    let rename = |(from, name): (DirRef, &'static str), to| {
+        Body::Rename(ozone_proto::namespace::RenameRequest {
+            from_dir: Some(from),
+            from_name: name.into(),
+            to_dir: Some(to),
+            to_name: "moved".into(),
+            ..Default::default()
+        })
+    };
     for body in [
         Body::GetAttr(GetAttrRequest {
             r#ref: other.clone(),
@@ -96,10 +105,19 @@ async fn ids_lead_nowhere_else(cluster: &Daemons, file: &str) {
             dir: Some(DirRef::default()),
             ..Default::default()
         }),
-        Body::ListObjects(ListObjectsRequest {
-            volume_name: "vol".into(),
-            bucket_name: "tree".into(),
-            prefix: Some("home/ann".into()),
+        Body::ReadDir(ReadDirRequest {
+            dir: Some(tree),
+            ..Default::default()
+        }),
+        Body::ReadDir(ReadDirRequest {
+            dir: Some(home),
+            ..Default::default()
+        }),
+        rename((own, "f"), home),
+        rename((home, "anna"), own),
+        Body::SetAttr(SetAttrRequest {
+            r#ref: root.lookup(tree, "home").await.unwrap().r#ref,
+            mode: Some(0o700),
             ..Default::default()
         }),
     ] {
@@ -199,27 +217,34 @@ async fn a_mount_host_works_within_its_subtree_and_reaches_nothing_else() {
         cluster.succeed(&words(line));
     }
     let file = issue(&cluster, "mount", &["--subtree", "/vol/tree/home/ann"]);
-    let host = using(&file);
-    for key in ["home/ann/f", ".snapshot/first/home/ann/f"] {
-        cluster.succeed(&words(&format!("sh key info vol/tree/{key} {host}")));
-    }
-    for line in [
-        "sh key info vol/tree/home/anna/f",
-        "sh key info vol/tree/.snapshot/first/home/anna/f",
-        "sh key info far/away/f",
-        "fs -ls /vol/tree",
-        "fs -ls /vol/tree/home",
-        "fs -mv /vol/tree/home/ann/f /vol/tree/home/g",
-        "fs -mv /vol/tree/home/anna /vol/tree/home/ann/anna",
-        "fs -chmod 700 /vol/tree",
-    ] {
-        assert_fails(&cluster, &format!("{host} {line}"), REASON);
-    }
+    assert_fails(
+        &cluster,
+        &format!("sh key info vol/tree/home/ann/f {}", using(&file)),
+        "the role mount",
+    );
     ids_lead_nowhere_else(&cluster, &file).await;
     locks_and_usage_end_at_the_subtree(&cluster, &file).await;
-    issue(&cluster, "mount", &["--subtree", "/vol"]);
-    cluster.succeed(&words(&format!("sh key info vol/tree/home/anna/f {host}")));
-    assert_fails(&cluster, &format!("sh key info vol/link/f {host}"), REASON);
+    for (subtree, path, is_shown) in [
+        (
+            "/vol/tree/home/ann",
+            "tree/.snapshot/first/home/ann/f",
+            true,
+        ),
+        (
+            "/vol/tree/home/ann",
+            "tree/.snapshot/first/home/anna/f",
+            false,
+        ),
+        ("/vol/tree/home/ann", "tree/home/anna/f", false),
+        ("/vol", "tree/home/anna/f", true),
+        ("/vol", "link/f", false),
+    ] {
+        let file = issue(&cluster, "mount", &["--subtree", subtree]);
+        cluster.spawn_with(Daemon::Mount, &[&using(&file), "-o", "subdir=/vol"]);
+        wait_for(TIMEOUT, || cluster.ready(Daemon::Mount));
+        assert_eq!(cluster.mountpoint().join(path).exists(), is_shown, "{path}");
+        cluster.stop(Daemon::Mount);
+    }
 
     work_in_mount(&mut cluster, "/vol/tree/home/ann", "/vol/tree/home/ann");
     work_in_mount(&mut cluster, "/vol/tree", "/vol/tree");
