@@ -226,10 +226,14 @@ fn stuck_objects_can_be_replaced_and_removed_and_their_directory_renamed() {
     Program::start(&cluster, "exec <obs/old/moved").succeeds();
     stuck.push(Program::start(&cluster, "exec mv obs/third/{file,renamed}"));
     keep_waiting(&mut stuck, 2);
-    let change = "cd obs; echo hi >old/small; mv old/{small,replaced}; rm old/{read,cut}
-        mv other elsewhere; mv old new";
+    let change = "cd obs; echo hi >old/small; mv old/{small,replaced}; rm old/{read,cut}";
     Program::start(&cluster, change).succeeds();
     stuck.iter_mut().for_each(Program::assert_runs);
+    // These wait for the stuck files if they recall a delegation of the mount.
+    stuck.push(Program::start(
+        &cluster,
+        "cd obs; mv other elsewhere; mv old new",
+    ));
     cluster.start_one(Daemon::Datanode(1));
     stuck.into_iter().for_each(Program::succeeds);
     remount(&mut cluster, "hard");
