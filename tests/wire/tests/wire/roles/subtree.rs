@@ -227,7 +227,7 @@ async fn a_mount_host_works_within_its_subtree_and_reaches_nothing_else() {
     for (subtree, path, is_shown) in [
         (
             "/vol/tree/home/ann",
-            "tree/.snapshot/first/home/ann/f",
+            "tree/home/ann/.snapshot/first/f",
             true,
         ),
         (
