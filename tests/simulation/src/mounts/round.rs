@@ -20,7 +20,7 @@ use crate::admin::VOLUME;
 use crate::check::model::{Key, Op, Outcome, Value};
 use crate::check::{Event, History, Lapse, Verdict, Via};
 use crate::fuse::File;
-use crate::plan::{Fault, Plan};
+use crate::plan::{Fault, Feature, Plan};
 use crate::{kernel, trace};
 
 /// How long the OM may keep a file that has neither a name nor a descriptor.
@@ -40,6 +40,7 @@ pub(super) struct Crash {
 
 pub(super) struct Round {
     dir: String,
+    pub(super) links_across_directories: bool,
     client: Client,
     turns: Option<Mutex<()>>,
     /// Each with the numbers of the histories that it belongs to.
@@ -64,6 +65,7 @@ impl Round {
     pub(super) fn new(number: usize, client: &Client, plan: &Plan) -> Self {
         Self {
             dir: format!("round{number}"),
+            links_across_directories: !plan.has(Feature::MountedObjects),
             client: client.clone(),
             turns: (!plan.injects(Fault::UnlinkDuringCreate)).then(Mutex::default),
             events: RefCell::default(),

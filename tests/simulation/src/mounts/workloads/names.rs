@@ -125,12 +125,12 @@ async fn publish(program: &Program<'_>, dir: &str, key: Key) -> Option<()> {
     let rename = |flags| thread.rename(&private, path(key), flags);
     let claim = Op::PutIfAbsent(key, value);
     match below(4) {
-        0 => {
+        0 if program.round.links_across_directories => {
             program
                 .perform(claim, thread.link(&private, path(key)))
                 .await
         }
-        1 => program.perform(claim, rename(RENAME_NOREPLACE)).await,
+        0 | 1 => program.perform(claim, rename(RENAME_NOREPLACE)).await,
         _ => program.perform(Op::Put(key, value), rename(0)).await,
     }
 }
