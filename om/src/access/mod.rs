@@ -10,6 +10,7 @@ mod any_user;
 pub(crate) mod controls;
 mod decision;
 mod guards;
+mod moves;
 pub(crate) mod new_objects;
 mod place;
 pub(crate) mod policy;
@@ -87,7 +88,7 @@ impl Principal {
                 outcome = self
                     .check_need(right, target, action, rows)
                     .and_then(|filter| {
-                        self.check_checkpoint_move(right, target, &mut source, rows)?;
+                        self.check_move(right, target, &mut source, rows)?;
                         Ok(filter)
                     });
             }

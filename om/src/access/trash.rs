@@ -14,7 +14,6 @@ use crate::access::rights::Right;
 use crate::error::{OmError, Result};
 use crate::state::namespace;
 use crate::state::principal::Principal;
-use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 /// The position of a user's trash in a [`Place`]: after the volume, the bucket and `.Trash`.
@@ -91,24 +90,12 @@ impl Principal {
         policy::denial_below(place.rules.policy.as_ref()?, &question)
     }
 
-    /// Checks one need of a rename. Under a `Deny`, a checkpoint may only get another name in the same trash: anywhere else,
-    /// its keys would lose their former names. `source` carries the place of a `Move` to the `Create` that follows it.
-    pub(super) fn check_checkpoint_move(
-        &self,
-        right: Right,
-        target: Target<'_>,
-        source: &mut Option<Place>,
-        rows: &dyn Rows,
-    ) -> Result<()> {
-        if right == Right::Move && self.is_bound_by_acls() {
-            *source = Place::find(&rows, right, target, self)?;
-        } else if right == Right::Create
-            && let Some(from) = source.take()
-            && let Some(name) = self.denial_in_checkpoint(&from)
-        {
-            let to = Place::find(&rows, right, target, self)?;
-            let level = to.as_ref().and_then(|to| self.trash_level(to));
-            if !matches!((self.trash_level(&from), level), (Some((old, Some(_))), Some((new, Some(_)))) if old == new)
+    /// Under a `Deny`, a checkpoint may only get another name in the same trash: anywhere else,
+    /// its keys would lose their former names.
+    pub(super) fn check_checkpoint_move(&self, from: &Place, to: &Place) -> Result<()> {
+        if let Some(name) = self.denial_in_checkpoint(from) {
+            let level = self.trash_level(to);
+            if !matches!((self.trash_level(from), level), (Some((old, Some(_))), Some((new, Some(_)))) if old == new)
             {
                 return Err(OmError::refused(
                     Status::PermissionDenied,

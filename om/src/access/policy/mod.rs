@@ -95,11 +95,7 @@ pub(super) fn evaluate<'p>(policy: &'p Policy, question: &Question<'_>) -> Effec
 /// Returns the name of a statement that may deny the caller something below the directory in `question`.
 pub(super) fn denial_below<'p>(policy: &'p Policy, question: &Question<'_>) -> Option<&'p str> {
     let directory = format!("{}/", question.resource.trim_end_matches('/'));
-    let may_match = |pattern: &String| {
-        let fixed = pattern.split(['*', '?', '$']).next().unwrap_or_default();
-        fixed.starts_with(&directory)
-            || (fixed.len() < pattern.len() && directory.starts_with(fixed))
-    };
+    let may_match = |pattern: &String| may_match_below(pattern, &directory);
     // Release 0.3 assumes that its conditions hold.
     let may_hold = |it: &Condition| it.key() != ConditionKey::Named || holds(it, true, question);
     let mut denials = policy
@@ -109,6 +105,30 @@ pub(super) fn denial_below<'p>(policy: &'p Policy, question: &Question<'_>) -> O
         .filter(|it| general_conditions(it).all(may_hold));
     let found = denials.find(|it| it.except_resources || it.resources.iter().any(may_match));
     found.map(|statement| &*statement.name)
+}
+
+/// `directory` is a resource that ends with a slash.
+fn may_match_below(pattern: &str, directory: &str) -> bool {
+    let fixed = pattern.split(['*', '?', '$']).next().unwrap_or_default();
+    fixed.starts_with(directory) || (fixed.len() < pattern.len() && directory.starts_with(fixed))
+}
+
+/// Returns whether a statement may allow something below the second prefix that it does not allow below the first.
+pub(super) fn may_allow_more(policy: &Policy, prefixes: [&str; 2], caller: &Identity) -> bool {
+    let [from, to] = prefixes.map(|prefix| format!("/{prefix}"));
+    policy.statements.iter().filter(|it| !it.deny).any(|it| {
+        let has_all = |dir: &str| {
+            it.resources
+                .iter()
+                .any(|pattern| pattern.ends_with('*') && matches(pattern, dir, caller))
+        };
+        it.except_resources
+            || (it
+                .resources
+                .iter()
+                .any(|pattern| may_match_below(pattern, &to))
+                && !(has_all(&from) && has_all(&to)))
+    })
 }
 
 /// Returns the statements that may deny the caller something on its connection, at any time.
