@@ -137,8 +137,8 @@ pub(crate) struct Create {
     /// Keep replaced and deleted keys as versions; needs --layout obs
     #[arg(long)]
     versioning: bool,
-    /// Allow retention and legal holds; needs --layout. S3's backup tools need obs, which gets versioning too
-    #[arg(long, requires = "layout")]
+    /// Allow retention and legal holds. The default layout is then obs, which gets versioning too
+    #[arg(long)]
     object_lock: bool,
     /// Owner of the bucket (default: the current user)
     #[arg(short, long)]
@@ -228,7 +228,11 @@ impl Create {
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),
             storage_type: StorageTypeProto::Disk.into(),
-            bucket_layout: self.layout.map(|l| BucketLayoutProto::from(l).into()),
+            // The backup tools of S3 remove their lock files, which takes delete markers.
+            bucket_layout: self
+                .layout
+                .or(self.object_lock.then_some(Layout::ObjectStore))
+                .map(|l| BucketLayoutProto::from(l).into()),
             owner: Some(self.user.unwrap_or_else(|| user.clone())),
             quota_in_bytes: Some(space.unwrap_or(-1)),
             quota_in_namespace: Some(namespace.unwrap_or(-1)),

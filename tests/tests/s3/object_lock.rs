@@ -23,12 +23,8 @@ fn a_compliance_lock_binds_root_after_a_kill_and_a_jump_of_a_year() {
     let tree = cluster.bucket("vol", "tree");
     fs::create_dir_all(tree.join("a/b")).unwrap();
     cluster.await_delegation(&tree.join("a/b"));
-    let unsure = cluster.ozone(&["sh", "bucket", "create", "/vol/flat", "--object-lock"]);
-    assert!(
-        String::from_utf8_lossy(&unsure.stderr).contains("--layout"),
-        "{unsure:?}"
-    );
-    cluster.sh("bucket create /vol/flat --layout obs --object-lock");
+    cluster.sh("bucket create /vol/flat --object-lock");
+    assert!(cluster.sh("bucket info /vol/flat").contains("OBJECT_STORE"));
     for bucket in ["tree", "flat"] {
         cluster.sh(&format!(
             "bucket set-object-lock /vol/{bucket} --mode compliance --days 30"

@@ -6,7 +6,7 @@ use ozone_proto::om::{
     ReadKeyRequest, ReadKeyResponse,
 };
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
 use crate::ops::operation::{
     ContentAccess, Operation, ReadOperation, RowBound, Visitor, visit_key,
@@ -26,6 +26,11 @@ impl Operation for GetKeyInfoRequest {
         } else {
             Right::Read
         })
+    }
+
+    /// It shows no more than an open does, and lets an operator try the certificate.
+    fn needed_by(&self) -> Mounts {
+        Mounts::All
     }
 
     fn s3_action(&self) -> Option<&'static str> {

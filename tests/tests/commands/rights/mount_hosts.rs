@@ -78,7 +78,7 @@ fn a_mount_host_serves_files_and_snapshots_but_lifts_no_protection() {
     ] {
         assert!(!secure.may(HOST, line), "{line}");
     }
-    secure.ok(ADMIN, "sh key info vol/safe/base");
+    secure.ok(HOST, "sh key info vol/safe/base");
 }
 
 #[test]
