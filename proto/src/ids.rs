@@ -78,6 +78,16 @@ impl ObjectId {
 }
 
 impl DirRef {
+    /// Returns the live root of a bucket.
+    pub const fn root(volume: VolumeId, bucket: BucketId) -> Self {
+        Self {
+            volume_id: volume.0,
+            bucket_id: bucket.0,
+            parent_id: bucket.0,
+            snapshot: 0,
+        }
+    }
+
     /// The volume that contains the directory.
     pub const fn volume(&self) -> VolumeId {
         VolumeId(self.volume_id)

@@ -85,6 +85,11 @@ pub fn listed_by(page: &ReadDirRequest) -> Option<DirRef> {
     Some(dir)
 }
 
+/// Returns the identity of the directory with this row or marker. An implied directory is only its path, and has none.
+pub fn identity(row: &InodeRow) -> Option<u64> {
+    row.is_from_mkdir.then_some(row.btime_ns)
+}
+
 /// Returns the id of the lease on the owner, mode and ACLs that directories take from their bucket.
 pub fn rights_id(bucket: u64) -> u64 {
     DIRECTORY | hash(bucket, b"/")

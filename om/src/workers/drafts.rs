@@ -46,7 +46,7 @@ impl DraftCleanup {
                 .open_files
                 .silence(record.session, leader.now())
                 .is_none(),
-            file => !discard::is_open(leader, file, 0),
+            file => !discard::awaits_writer(leader, record) && !discard::is_open(leader, file, 0),
         }
     }
 

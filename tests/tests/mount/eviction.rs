@@ -271,6 +271,31 @@ fn restart_om(cluster: &mut Daemons) {
     cluster.start_one(Daemon::Om);
 }
 
+#[test]
+fn a_restarted_om_keeps_the_unpublished_object_of_a_silent_mount() {
+    let mut cluster = configure(EVICTION_TIMEOUT, &[]);
+    cluster.start_servers();
+    cluster.start_one(Daemon::Mount);
+    cluster.bucket("vol", "bucket");
+    cluster.succeed(&["sh", "bucket", "create", "vol/objects", "--layout", "obs"]);
+    let sleeper = SecondMount::start(
+        cluster.property("ozone.om.address"),
+        tempfile::tempdir().unwrap(),
+        "rw",
+    );
+    let writer = Program::start(
+        &sleeper.path().join("vol/objects/log"),
+        "start() or write('kept')",
+    );
+    outlast(IDLE, || ());
+    let paused = Paused::new(sleeper.pid());
+    restart_om(&mut cluster);
+    outlast(BEYOND_EVICTION, || ());
+    drop(paused);
+    writer.run("os.fsync(fd)");
+    assert_eq!(read(&cluster.mountpoint().join("vol/objects/log")), "kept");
+}
+
 /// Pauses a busy and an idle mount, each with a bucket of its own, and then replaces the leader, which `om` finds.
 fn a_new_leader_waits_only_for_a_busy_mount(
     mut cluster: Daemons,

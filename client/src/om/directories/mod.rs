@@ -3,13 +3,14 @@
 //! The mount names an entry by its directory and its last name, in both layouts. The OM names it by its whole key, and a
 //! directory by the id of its prefix. This layer translates all messages between the two.
 
+mod path_locks;
 mod replies;
 mod requests;
 mod table;
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use futures::future::BoxFuture;
 use ozone_model::prefixes::{self, MAX_KEY};
@@ -22,14 +23,11 @@ use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use parking_lot::Mutex;
-use tokio::sync::RwLock;
 
+use self::path_locks::{PathLocks, Paths};
 use self::table::{Table, Tree, is_number};
 use super::OmClient;
 use crate::{ClientError, Result};
-
-/// Buckets share this many locks.
-const STRIPES: usize = 31;
 
 /// Sends a translated request.
 pub(super) type Sender = fn(&OmClient, Request) -> BoxFuture<'_, Result<Option<Response>>>;
@@ -38,10 +36,7 @@ pub(super) type Sender = fn(&OmClient, Request) -> BoxFuture<'_, Result<Option<R
 #[derive(Debug, Default)]
 pub struct Directories {
     table: Mutex<Table>,
-    /// The rename of a directory excludes the requests with paths in its bucket. No recall waits for one of those.
-    renames: [RwLock<()>; STRIPES],
-    /// Counts the notices of a bucket's new rights, which can overtake the first reply about a directory.
-    rights_notices: AtomicU64,
+    locks: PathLocks,
 }
 
 /// Whether the request or its reply may need a translation.
@@ -96,7 +91,7 @@ impl Directories {
         table
             .find(dir.bucket_id, &prefix)
             .is_none()
-            .then(|| table.insert(dir, &prefix))
+            .then(|| table.reserve(dir, &prefix))
     }
 
     /// Records that a batch has removed the directory.
@@ -114,8 +109,15 @@ impl Directories {
         self.table.lock().sweep(cached);
     }
 
-    fn renames_in(&self, dir: &DirRef) -> &RwLock<()> {
-        &self.renames[(dir.bucket_id % STRIPES as u64) as usize]
+    /// Returns the present prefixes of directories in the bucket of `dir`.
+    fn paths(&self, dir: DirRef, numbers: [u64; 2], has_entries: bool) -> Paths {
+        let prefix = |parent_id| self.table.lock().prefix(&DirRef { parent_id, ..dir });
+        Paths {
+            bucket: dir.bucket_id,
+            directories: numbers.into_iter().filter_map(prefix).collect(),
+            has_entries,
+            renamed: Vec::new(),
+        }
     }
 
     pub(super) async fn call(
@@ -135,14 +137,27 @@ impl Directories {
             }
             _ => {}
         }
+
+        let (used, is_read) = (
+            requests::directories(&request),
+            matches!(
+                request,
+                Request::GetAttr(_)
+                    | Request::Lookup(_)
+                    | Request::ReadDir(_)
+                    | Request::DelegateDirectory(_)
+            ),
+        );
+        let has_entries = !matches!(request, Request::GetAttr(_) | Request::SetAttr(_));
         let _no_rename = match requests::subject(&request) {
-            Some((dir, true)) => Some(self.renames_in(&dir).read().await),
+            Some((dir, true)) => Some(self.locks.lock(|| self.paths(dir, used, has_entries)).await),
             _ => None,
         };
-        let (dirs, notices) = (
-            self.table.lock().translate(&mut request)?,
-            self.rights_notices.load(Ordering::Relaxed),
-        );
+        let (dirs, epoch) = {
+            let mut table = self.table.lock();
+            table.check_current(used)?;
+            (table.translate(&mut request)?, table.epoch)
+        };
         let mut reply = match request {
             Request::ReadDir(mut page) => loop {
                 match send(om, Request::ReadDir(page.clone())).await? {
@@ -156,16 +171,12 @@ impl Directories {
         };
         let mut table = self.table.lock();
         match &mut reply {
-            Some(Response::RenewLeases(it)) => {
-                self.rights_notices
-                    .fetch_add(table.restore_notices(it).into(), Ordering::Relaxed);
-            }
-            Some(reply) => table.restore(
-                reply,
-                &dirs,
-                self.rights_notices.load(Ordering::Relaxed) != notices,
-            ),
+            Some(Response::RenewLeases(it)) => table.restore_notices(it),
+            Some(reply) => table.restore(reply, &dirs, epoch),
             None => {}
+        }
+        if is_read {
+            table.check_current(used)?;
         }
         Ok(reply)
     }
@@ -215,10 +226,22 @@ impl Directories {
     /// Renames a directory. All ids below it change at the OM, so the request goes without the session: the OM then recalls the
     /// delegations and revokes the leases of this mount too.
     async fn rename(&self, om: &OmClient, mut request: RenameRequest) -> Result<Response> {
-        let _exclusive = self
-            .renames_in(&request.from_dir.unwrap_or_default())
-            .write()
-            .await;
+        let parents = [request.from_dir, request.to_dir].map(requests::live_number);
+        let paths = || {
+            let paths = self.paths(request.from_dir.unwrap_or_default(), parents, true);
+            let entries = paths
+                .directories
+                .iter()
+                .zip([&request.from_name, &request.to_name]);
+            Paths {
+                renamed: entries
+                    .map(|(dir, name)| [&dir[..], name, b"/"].concat().into())
+                    .collect(),
+                ..paths
+            }
+        };
+        let _exclusive = self.locks.lock(paths).await;
+        self.table.lock().check_current(parents)?;
         self.table.lock().both_names(&mut request)?;
         if request.from_dir != request.to_dir {
             return Err(ClientError::om(

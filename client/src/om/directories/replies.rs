@@ -4,16 +4,11 @@ use ozone_model::prefixes::{self, NEW_RIGHTS, VANISHED};
 use ozone_proto::namespace::{Change, DirRef, Inode, RenewLeasesResponse};
 use ozone_proto::om::om_response::Body as Response;
 
-use super::table::{Table, Tree};
+use super::table::{Table, Tree, is_number};
 
 impl Table {
-    /// `dirs` is the result of [`translate`](Self::translate). With `has_new_rights`, directories lose the leases in the reply.
-    pub(super) fn restore(
-        &mut self,
-        reply: &mut Response,
-        dirs: &[Option<DirRef>],
-        has_new_rights: bool,
-    ) {
+    /// `dirs` is the result of [`translate`](Self::translate). `epoch` is the table's at that time.
+    pub(super) fn restore(&mut self, reply: &mut Response, dirs: &[Option<DirRef>], epoch: u64) {
         let inodes: Vec<&mut Inode> = match reply {
             Response::Lookup(it) => it.inode.iter_mut().collect(),
             Response::GetAttr(it) => it.inode.iter_mut().collect(),
@@ -41,7 +36,7 @@ impl Table {
                     .zip(dirs)
                     .filter_map(|(it, dir)| it.inode.as_mut().zip(*dir))
                 {
-                    self.restore_inode(inode, dir, has_new_rights);
+                    self.restore_inode(inode, dir, epoch, true);
                 }
                 return;
             }
@@ -51,11 +46,23 @@ impl Table {
         if let [Some(dir)] = *dirs {
             inodes
                 .into_iter()
-                .for_each(|inode| self.restore_inode(inode, dir, has_new_rights));
+                .for_each(|inode| self.restore_inode(inode, dir, epoch, false));
+        }
+        if let Response::DelegateDirectory(it) = reply {
+            // Another mount may have buffered changes of a subdirectory.
+            for entry in it.page.iter_mut().flat_map(|page| &mut page.entries) {
+                entry.row.take_if(|row| is_number(row.object_id));
+            }
         }
     }
 
-    fn restore_inode(&mut self, inode: &mut Inode, dir: DirRef, has_new_rights: bool) {
+    fn restore_inode(&mut self, inode: &mut Inode, dir: DirRef, epoch: u64, is_own: bool) {
+        if let Some(row) = &inode.row
+            && dir.snapshot == 0
+            && prefixes::is_directory_id(row.object_id)
+        {
+            self.identify(row, is_own);
+        }
         if let Some(location) = &mut inode.r#ref {
             if prefixes::is_directory_id(location.object_id) {
                 location.object_id = self.insert(&dir, &location.name);
@@ -71,12 +78,11 @@ impl Table {
             .filter(|row| prefixes::is_directory_id(row.object_id))
         {
             row.object_id = self.number(Tree::of(&dir), row.object_id);
-            inode.leased &= !has_new_rights;
+            inode.leased &= epoch == self.epoch;
         }
     }
 
-    /// Returns whether a bucket has new rights.
-    pub(super) fn restore_notices(&mut self, reply: &mut RenewLeasesResponse) -> bool {
+    pub(super) fn restore_notices(&mut self, reply: &mut RenewLeasesResponse) {
         for id in reply
             .recalls
             .iter_mut()
@@ -107,6 +113,6 @@ impl Table {
                 .invalidations
                 .extend(directories.into_iter().map(notice));
         }
-        !rights.is_empty()
+        self.epoch += rights.len() as u64;
     }
 }

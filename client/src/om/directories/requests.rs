@@ -45,6 +45,31 @@ pub(super) fn subject(request: &Request) -> Option<(DirRef, bool)> {
     }
 }
 
+/// Returns the live directories whose entries or attributes the request uses, or 0.
+pub(super) fn directories(request: &Request) -> [u64; 2] {
+    let itself = |it: &Option<InodeRef>| {
+        it.as_ref()
+            .filter(|it| live_number(it.dir) != 0)
+            .map_or(0, |it| it.object_id)
+    };
+    match request {
+        Request::GetAttr(it) => [itself(&it.r#ref), 0],
+        Request::SetAttr(it) => [itself(&it.r#ref), 0],
+        Request::GetUsage(it) => [itself(&it.scope_of), 0],
+        Request::Rename(it) => [it.from_dir, it.to_dir].map(live_number),
+        _ => [
+            live_number(subject(request).and_then(|(dir, has_path)| has_path.then_some(dir))),
+            0,
+        ],
+    }
+}
+
+/// Returns the number of a live directory, or 0.
+pub(super) fn live_number(dir: Option<DirRef>) -> u64 {
+    dir.filter(|it| Tree::of(it) == Tree::Live)
+        .map_or(0, |it| it.parent_id)
+}
+
 /// Whether the names in `dir` are parts of keys. Those in the list of snapshots are not.
 pub(super) fn has_keys(dir: &DirRef) -> bool {
     dir.is_object_store() && dir.snapshot != u64::MAX
@@ -61,6 +86,17 @@ fn gone() -> ClientError {
 }
 
 impl Table {
+    /// Fails with `STALE` if one of the [`directories`] has lost its path to another.
+    pub(super) fn check_current(&self, numbers: [u64; 2]) -> Result<()> {
+        match numbers.iter().any(|number| self.is_replaced(*number)) {
+            true => Err(ClientError::om(
+                Status::Stale,
+                "another client has replaced the directory",
+            )),
+            false => Ok(()),
+        }
+    }
+
     /// Translates `request`. Returns the mount's directory for the inode in the reply, or in each outcome of a batch.
     pub(super) fn translate(&mut self, request: &mut Request) -> Result<Vec<Option<DirRef>>> {
         let dir = match request {

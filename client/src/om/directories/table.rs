@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use ozone_model::prefixes;
-use ozone_proto::namespace::DirRef;
+use ozone_proto::namespace::{DirRef, InodeRow};
 
 /// The upper bits of a number. It has 48 bits like an object id, and lies above the ids of all object stores.
 const TAG: u64 = 1 << 47 | 1 << 45;
@@ -33,8 +33,21 @@ impl Tree {
     }
 }
 
+/// Which of the successive directories of one path an entry stands for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Incarnation {
+    Unknown,
+    /// The one that a queued change creates.
+    Queued,
+    /// The one with this [identity](prefixes::identity), as of this `update_id`.
+    Seen(Option<u64>, u64),
+    /// One that another client has moved or removed, and whose path has a new directory.
+    Replaced,
+}
+
 #[derive(Debug)]
 struct Entry {
+    incarnation: Incarnation,
     /// The OM's id of the prefix.
     id: u64,
     /// The root of the bucket, and the prefix. `None` if the mount has removed the directory, or has only heard of its id.
@@ -51,6 +64,9 @@ pub(super) struct Table {
     /// By the OM's id.
     numbers: HashMap<(Tree, u64), u64>,
     collisions: u64,
+    /// Counts the events after which a notice may have missed a directory: new rights of a bucket, and new numbers. The
+    /// directories in the replies that such an event overtakes get no lease.
+    pub(super) epoch: u64,
 }
 
 impl Table {
@@ -74,6 +90,7 @@ impl Table {
         self.entries
             .entry((tree, number))
             .or_insert(Entry {
+                incarnation: Incarnation::Unknown,
                 id,
                 place: None,
                 is_used: true,
@@ -94,6 +111,51 @@ impl Table {
             });
         }
         number
+    }
+
+    /// Like [`insert`](Self::insert), for a directory that the OM does not have yet.
+    pub(super) fn reserve(&mut self, dir: &DirRef, prefix: &[u8]) -> u64 {
+        let number = self.insert(dir, prefix);
+        self.entries
+            .entry((Tree::Live, number))
+            .and_modify(|it| it.incarnation = Incarnation::Queued);
+        number
+    }
+
+    /// Takes its path from a live directory if `row` shows another one there. `is_own` marks the outcome of a queued change.
+    ///
+    /// Suppose that a shell on this mount works in `w`, and mount B runs `mv w old; mkdir w`. That ends the lease on `w`, so
+    /// the kernel asks for its attributes before it uses a name in it. The reply has a new identity, and the shell gets ESTALE.
+    pub(super) fn identify(&mut self, row: &InodeRow, is_own: bool) {
+        let number = self.number(Tree::Live, row.object_id);
+        let Some(entry) = self.entries.get_mut(&(Tree::Live, number)) else {
+            return;
+        };
+        let identity = prefixes::identity(row);
+        match entry.incarnation {
+            Incarnation::Queued if is_own => {
+                entry.incarnation = Incarnation::Seen(identity, row.update_id)
+            }
+            // A batch can overlap with this mount's rename of a directory.
+            _ if is_own => {}
+            Incarnation::Unknown => entry.incarnation = Incarnation::Seen(identity, row.update_id),
+            Incarnation::Seen(known, at)
+                if at < row.update_id && identity.is_some() && identity != known =>
+            {
+                entry.incarnation = Incarnation::Replaced;
+                self.numbers.remove(&(Tree::Live, row.object_id));
+                self.epoch += 1;
+                self.identify(row, false);
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether [`identify`](Self::identify) has given the path of this live directory to another.
+    pub(super) fn is_replaced(&self, number: u64) -> bool {
+        self.entries
+            .get(&(Tree::Live, number))
+            .is_some_and(|it| it.incarnation == Incarnation::Replaced)
     }
 
     /// Returns the number of a live prefix, if it has one.
@@ -128,6 +190,7 @@ impl Table {
     pub(super) fn live(&self, matches: impl Fn(u64, &[u8]) -> bool) -> Vec<u64> {
         let found = self.entries.iter().filter(|((tree, _), entry)| {
             *tree == Tree::Live
+                && entry.incarnation != Incarnation::Replaced
                 && entry
                     .place
                     .as_ref()
@@ -153,17 +216,17 @@ impl Table {
             };
             let prefix = Bytes::from([to, &old[from.len()..]].concat());
             let id = prefixes::directory_id(bucket, &prefix);
-            if let Some(replaced) = self.numbers.insert((Tree::Live, id), number) {
-                self.remove(replaced);
+            let replaced = self
+                .numbers
+                .insert((Tree::Live, id), number)
+                .and_then(|it| self.remove(it));
+            if let Some(entry) = self.entries.get_mut(&(Tree::Live, number)) {
+                (entry.id, entry.place, entry.is_used) = (id, Some((root, prefix)), true);
+                if replaced.is_some() {
+                    // An implied directory takes over the marker of its empty target.
+                    entry.incarnation = Incarnation::Unknown;
+                }
             }
-            self.entries.insert(
-                (Tree::Live, number),
-                Entry {
-                    id,
-                    place: Some((root, prefix)),
-                    is_used: true,
-                },
-            );
         }
     }
 
@@ -196,6 +259,27 @@ mod tests {
         assert_eq!(table.insert(&ROOT, b"b/x/"), inner);
         assert_ne!(table.insert(&ROOT, b"a/x/"), inner);
         assert_eq!(table.place(Tree::Live, replaced), None);
+    }
+
+    #[test]
+    fn only_a_newer_directory_from_mkdir_replaces_the_known_one() {
+        let mut table = Table::default();
+        let first = table.insert(&ROOT, b"a/");
+        let mut see = |btime_ns, update_id| {
+            let row = InodeRow {
+                object_id: prefixes::directory_id(3, b"a/"),
+                is_from_mkdir: btime_ns > 0,
+                btime_ns,
+                update_id,
+                ..Default::default()
+            };
+            table.identify(&row, false);
+            table.insert(&ROOT, b"a/")
+        };
+        assert_eq!([see(5, 10), see(4, 9), see(0, 11), see(5, 12)], [first; 4]);
+        let second = see(4, 13);
+        assert_eq!(see(5, 12), second);
+        assert!(table.is_replaced(first) && !table.is_replaced(second));
     }
 
     #[test]

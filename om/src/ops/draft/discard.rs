@@ -7,6 +7,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use ozone_common::ids::SessionId;
 use ozone_kv::Keys;
 use ozone_model::prefixes::{directory_id, is_directory_id};
+use ozone_proto::ids::VolumeId;
 use ozone_proto::namespace::{
     DirRef, DiscardDraftRequest, DiscardDraftResponse, DraftRow, InodeRef,
 };
@@ -38,18 +39,18 @@ pub(crate) fn is_open(leader: &Leader, file: u64, except: u64) -> bool {
     leader.open_files.holders(file).into_iter().any(is_alive)
 }
 
+/// Whether the last writer of a draft lives, and has not told this leader which files it has open.
+pub(crate) fn awaits_writer(leader: &Leader, record: &DraftRow) -> bool {
+    leader.open_files.has_leases(record.session) && !leader.open_files.has_announced(record.session)
+}
+
 /// Returns the request that discards one row of [`tables::DRAFT`].
 pub(crate) fn request(
     DraftKey { bucket, name }: DraftKey,
     record: &DraftRow,
 ) -> DiscardDraftRequest {
     let location = InodeRef {
-        dir: Some(DirRef {
-            volume_id: record.volume_id,
-            bucket_id: bucket.0,
-            parent_id: bucket.0,
-            snapshot: 0,
-        }),
+        dir: Some(DirRef::root(VolumeId(record.volume_id), bucket)),
         object_id: match record.object_id {
             0 => directory_id(bucket.0, &name),
             file => file,
@@ -62,12 +63,15 @@ pub(crate) fn request(
     }
 }
 
-/// Discards the drafts of a session that was just evicted, before its mount can claim their failed descriptors as open.
-pub(crate) async fn after_eviction(
-    leader: &Leader,
-    proposer: &dyn Proposer,
-    session: u64,
-) -> Result<()> {
+/// Discards the drafts of a session that has just died or was evicted: before the next program reads content that then
+/// disappears, and before an evicted mount can claim its failed descriptors as open.
+pub(crate) async fn after_session(leader: &Leader, proposer: &dyn Proposer, session: u64) {
+    if let Err(error) = Box::pin(discard_all(leader, proposer, session)).await {
+        tracing::warn!(session, %error, "the drafts of an ended session stay until no client has them open");
+    }
+}
+
+async fn discard_all(leader: &Leader, proposer: &dyn Proposer, session: u64) -> Result<()> {
     let own = leader.read(move |rows| {
         let mut own = Vec::new();
         tables::DRAFT.for_each(rows, Keys::all(), |key, record| {

@@ -17,7 +17,7 @@ use ozone_tables::{DraftKey, FileId};
 use crate::access::{new_objects, privileged_attributes};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::copy::page;
-use crate::ops::inode::create::insert_entry;
+use crate::ops::inode::create::store_entry;
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
 use crate::state::content::file_map::{self, Change};
@@ -235,5 +235,5 @@ pub(crate) fn install(
     versions::supersede(apply, (root, name), old, row, holders)?;
     (row.update_id, row.mtime_ns) = (apply.index, mtime_ns);
     apply.inode_changed(row.object_id);
-    insert_entry(apply, root, name, row).map(drop)
+    store_entry(apply, root, name, row)
 }

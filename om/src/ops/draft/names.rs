@@ -4,8 +4,8 @@ use ozone_model::prefixes::split;
 use ozone_model::{PosixAcl, acl};
 use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, DraftRow, Inode, InodeKind, InodeRef, InodeRow,
-    LinkRequest, LinkResponse, PublishRequest, RenameRequest, RenameResponse, SetAttrRequest,
-    SetAttrResponse, UnlinkRequest, UnlinkResponse,
+    LinkRequest, LinkResponse, RenameRequest, RenameResponse, SetAttrRequest, SetAttrResponse,
+    UnlinkRequest, UnlinkResponse,
 };
 use ozone_proto::om::Status;
 use ozone_tables::DraftKey;
@@ -15,7 +15,6 @@ use crate::access::rights::Right;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::copy::page;
 use crate::ops::inode;
-use crate::ops::operation::WriteOperation;
 use crate::state::apply::{Apply, without_location};
 use crate::state::content::etag;
 use crate::state::namespace::markers;
@@ -84,7 +83,7 @@ pub(crate) fn create(
     )?;
     let row = if is_directory {
         new_objects::settle_owner(apply, &mut row, root, &[])?;
-        row.kept = true;
+        (row.kept, row.is_from_mkdir) = (true, true);
         put_marker(apply, root, name, row)?;
         directory(apply, root, name)?
     } else {
@@ -131,6 +130,7 @@ fn put_marker(
     etag::set(&mut row, EMPTY_MD5, apply.command.layout);
     forget_emptied(apply, root, prefix)?;
     super::install(apply, root, prefix, &mut row, None)?;
+    apply.touch_directory(root, 0)?;
     Ok(row)
 }
 
@@ -158,6 +158,9 @@ pub(crate) fn set_directory_attr(
         ));
     }
     let shown = directory(apply, root, prefix)?;
+    if !request.accessed && request.mode.or(request.uid).or(request.gid).is_some() {
+        markers::check_new_rights(apply, root, prefix, &shown)?;
+    }
     let marker = match namespace::child(apply, root, prefix)? {
         Some(marker) if request.accessed || !shown.follows_parent => marker.row,
         None if request.accessed => {
@@ -249,6 +252,7 @@ pub(crate) fn link(
     };
     super::settle_rights(apply, root, name, &mut row, true)?;
     super::install(apply, root, name, &mut row, None)?;
+    apply.touch_directory(root, 0)?;
     Ok(LinkResponse {
         inode: Some(namespace::inode(root, name, row)),
         parent: parent(apply, root, name)?,
@@ -328,12 +332,7 @@ pub(crate) fn rename(
     if from != to {
         if is_draft(&source) {
             // Another mount is writing the source. Its crash must not leave the target without an object.
-            PublishRequest {
-                r#ref: Some(InodeRef::of(*root, from, &source)),
-                session: apply.command.session,
-                ..Default::default()
-            }
-            .apply(apply)?;
+            super::publish::publish(apply, root, &mut source.clone(), None, None)?;
         }
 
         move_key(request, root, apply)?;

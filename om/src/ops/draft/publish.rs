@@ -1,6 +1,6 @@
 //! Publish: makes a draft the object of its key, atomically.
 
-use ozone_proto::namespace::{OpenHolders, PublishRequest, PublishResponse};
+use ozone_proto::namespace::{DirRef, InodeRow, OpenHolders, PublishRequest, PublishResponse};
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse, unless_refused};
@@ -84,33 +84,36 @@ impl WriteOperation for PublishRequest {
         let (location, root) = namespace::ref_of(self.r#ref.as_ref())?;
         let mut row = namespace::find(apply, location)?.row;
         if super::applies(apply, root) && !row.draft_key.is_empty() {
-            let name = row.draft_key.clone();
-            let record = drafts::take(apply, root, &mut row)?;
-            let is_own = record.has_one_writer && record.session == apply.command.session;
-            if is_own && !self.md5.is_empty() && self.md5_length == row.size {
-                etag::set(&mut row, &self.md5, apply.command.layout);
-            }
-            super::settle_rights(apply, root, &name, &mut row, record.base_id != 0)?;
-            // No client has seen a copy that this command has made.
-            let unseen = (record.began == apply.index).then(|| OpenHolders {
-                object_id: record.base_id,
-                sessions: Vec::new(),
-            });
-            let before = namespace::directory(apply, root)?.row;
-            super::install(
-                apply,
-                root,
-                &name,
-                &mut row,
-                unseen.as_ref().or(self.holders.as_ref()),
-            )?;
-            // Mounts have had the name already, so a close changes no time of its directory.
-            let mut top = namespace::directory(apply, root)?;
-            (top.row.mtime_ns, top.row.ctime_ns) = (before.mtime_ns, before.ctime_ns);
-            apply.store_unchanged(&top.slot, top.row)?;
+            let md5 = Some(&*self.md5).filter(|it| !it.is_empty() && self.md5_length == row.size);
+            publish(apply, root, &mut row, md5, self.holders.as_ref())?;
         }
         Ok(PublishResponse {
             inode: Some(namespace::inode(root, &location.name, row)),
         })
     }
+}
+
+/// Publishes the draft `row`. Mounts have had its name already, so no time of its directory changes. `md5` is the digest of the
+/// caller's writes, and `holders` are those of the old object.
+pub(super) fn publish(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    row: &mut InodeRow,
+    md5: Option<&str>,
+    holders: Option<&OpenHolders>,
+) -> Result<()> {
+    let name = row.draft_key.clone();
+    let record = drafts::take(apply, root, row)?;
+    if let Some(md5) =
+        md5.filter(|_| record.has_one_writer && record.session == apply.command.session)
+    {
+        etag::set(row, md5, apply.command.layout);
+    }
+    super::settle_rights(apply, root, &name, row, record.base_id != 0)?;
+    // No client has seen a copy that this command has made.
+    let unseen = (record.began == apply.index).then(|| OpenHolders {
+        object_id: record.base_id,
+        sessions: Vec::new(),
+    });
+    super::install(apply, root, &name, row, unseen.as_ref().or(holders))
 }

@@ -371,6 +371,17 @@ pub fn insert_entry(
     name: &[u8],
     row: &mut InodeRow,
 ) -> Result<InodeRow> {
+    store_entry(apply, dir, name, row)?;
+    apply.touch_directory(dir, i32::from(namespace::is_dir(row)))
+}
+
+/// Like [`insert_entry`], but leaves the row of the directory.
+pub(crate) fn store_entry(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+    row: &mut InodeRow,
+) -> Result<()> {
     arrival::record(apply, row);
     let row = &*row;
     let directory = namespace::is_dir(row);
@@ -396,5 +407,5 @@ pub fn insert_entry(
     namespace::locations::set_key(apply, row, dir, name);
     apply.name_changed(dir, name);
     apply.account(dir, usage::of_name(directory) + row.content_usage());
-    apply.touch_directory(dir, i32::from(directory))
+    Ok(())
 }

@@ -12,6 +12,7 @@ use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::draft;
+use crate::ops::inode::commit::check_session;
 use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, bucket_layout, flat, prefixes};
@@ -63,7 +64,11 @@ impl WriteOperation for RenamePrefixRequest {
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         let root = namespace::dir_of(self.root.as_ref())?;
+        check_session(ctx, self.session)?;
         check_target(self, root, ctx)?;
+        if self.session != 0 && ctx.command.layout.has(Feature::Drafts) {
+            prefixes::parent(ctx, root, self.to.as_bytes())?;
+        }
         let keys = names_below(ctx, root, &self.from, MAX_KEYS + 1)?;
         let checks_first = ctx.command.layout.has(Feature::MarkerModes);
         if let Some(principal) = ctx.command.principal.as_ref().filter(|_| checks_first) {

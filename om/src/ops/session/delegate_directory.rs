@@ -65,7 +65,12 @@ impl Operation for DelegateDirectoryRequest {
         let ReadDirResponse {
             entries, leased, ..
         } = reply.page.as_mut().filter(|page| !page.hides_keys)?;
-        let files = entries.iter_mut().filter(|entry| entry.row.is_some());
+        let files = entries.iter_mut().filter(|entry| {
+            entry
+                .row
+                .as_ref()
+                .is_some_and(|row| !namespace::is_dir(row))
+        });
         Some(Leasable::inodes(files.chain(&mut reply.directory)).with_absence(leased))
     }
 }
@@ -89,8 +94,8 @@ impl LeaderOperation for DelegateDirectoryRequest {
             let rows = store.view();
             let mut page = listing::read_dir(&request, &rows)?;
             for Inode { row, .. } in &mut page.entries {
-                // A subdirectory may be delegated to another session.
-                row.take_if(|row| namespace::is_dir(row));
+                // A subdirectory may be delegated to another session. In an object store, only its row has its identity.
+                row.take_if(|row| namespace::is_dir(row) && !dir.is_object_store());
             }
             Ok(DelegateDirectoryResponse {
                 directory: without_location(listing::listed_directory(&request, &rows)?),

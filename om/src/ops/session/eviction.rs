@@ -79,9 +79,7 @@ pub(crate) async fn evict(
     if let Some(successor) = retained_sessions::successor(session).filter(|_| may_resume) {
         leader.open_files.copy_to_successor(session, successor);
     }
-    if let Err(error) = Box::pin(discard::after_eviction(leader, proposer, session)).await {
-        tracing::warn!(session, %error, "the drafts of an evicted client stay until it has closed them");
-    }
+    discard::after_session(leader, proposer, session).await;
     leader.session_closed(session);
     leader.evictions.add(report.clone());
     Ok(report)

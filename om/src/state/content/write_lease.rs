@@ -140,12 +140,7 @@ impl WriteLease {
     }
 
     fn root(&self) -> DirRef {
-        DirRef {
-            volume_id: self.row.volume_id,
-            bucket_id: self.file.bucket.0,
-            parent_id: self.file.bucket.0,
-            snapshot: 0,
-        }
+        DirRef::root(VolumeId(self.row.volume_id), self.file.bucket)
     }
 }
 

@@ -110,12 +110,7 @@ pub(crate) fn store_attributes(apply: &mut Apply<'_>, slot: &Slot, row: &InodeRo
     let other = match slot {
         Slot::Key { dir, name } => at(apply, dir, name)?,
         Slot::Draft(key) => {
-            let root = DirRef {
-                volume_id: key.volume.0,
-                bucket_id: key.bucket.0,
-                parent_id: key.bucket.0,
-                snapshot: 0,
-            };
+            let root = DirRef::root(key.volume, key.bucket);
             super::child(apply, &root, &row.draft_key)?
         }
         _ => None,

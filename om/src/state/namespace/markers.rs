@@ -116,7 +116,21 @@ pub(crate) fn check_removal(
     check_owner(apply, root, name, Some(row))
 }
 
-/// Also holds for a mount, whose kernel takes the writer of any marker for the owner of its directory.
+/// Refuses a new mode or owner for another user's directory. A mount's kernel may have checked an earlier one of that path.
+pub(crate) fn check_new_rights(
+    apply: &Apply<'_>,
+    root: &DirRef,
+    name: &[u8],
+    row: &InodeRow,
+) -> Result<()> {
+    let caller = &apply.command.caller;
+    if !is_checked(apply) || caller.ordinary || caller.uid == row.uid {
+        return Ok(());
+    }
+    check_owner(apply, root, name, Some(row))
+}
+
+/// Also holds for a mount: its kernel checks only the directory above, and knows nothing of the keys below a marker.
 fn is_checked(apply: &Apply<'_>) -> bool {
     let command = apply.command;
     command.private

@@ -6,13 +6,15 @@
 
 use std::collections::BTreeSet;
 
-use ozone_model::prefixes::{NEW_RIGHTS, VANISHED, ancestors, directory_id, rights_id, split};
+use ozone_model::prefixes::{
+    NEW_RIGHTS, VANISHED, ancestors, directory_id, identity, rights_id, split,
+};
 use ozone_proto::namespace::{Change, DirRef};
 
 use super::exists_around;
 use crate::error::Result;
 use crate::state::apply::Apply;
-use crate::state::namespace::drafts;
+use crate::state::namespace::{child, drafts};
 use crate::store::layout_version::Feature;
 use crate::tables;
 
@@ -30,12 +32,7 @@ pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
         .collect();
     let mut roots = Vec::new();
     for (volume, bucket, key) in keys {
-        let root = DirRef {
-            volume_id: volume.0,
-            bucket_id: bucket.0,
-            parent_id: bucket.0,
-            snapshot: 0,
-        };
+        let root = DirRef::root(volume, bucket);
         if key.ends_with(b"/") {
             apply.inode_changed(directory_id(bucket.0, &key));
         } else {
@@ -92,7 +89,9 @@ fn add_key(
             break;
         }
         let existed = exists_around(&apply.command.begin(apply.rows.base()), root, prefix, key)?;
-        if existed == exists_around(apply, root, prefix, key)? {
+        if existed == exists_around(apply, root, prefix, key)?
+            && !(key == prefix && is_replaced(apply, root, prefix)?)
+        {
             break;
         }
         if existed {
@@ -101,6 +100,13 @@ fn add_key(
         entry = prefix;
     }
     Ok(())
+}
+
+/// Whether another directory has taken the path, as by a rename onto an empty one.
+fn is_replaced(apply: &Apply<'_>, root: &DirRef, prefix: &[u8]) -> Result<bool> {
+    let old = child(&apply.command.begin(apply.rows.base()), root, prefix)?;
+    let [old, new] = [old, child(apply, root, prefix)?].map(|marker| identity(&marker?.row));
+    Ok(new.is_some() && new != old)
 }
 
 /// Adds the object stores whose root has got another owner, mode or ACL.
