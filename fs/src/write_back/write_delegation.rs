@@ -68,7 +68,7 @@ impl WriteDelegations {
     /// Whether the OM knows that the file may have buffered writes, so that it recalls them by itself.
     pub(crate) fn is_known_to_om(&self, inode: &Inode) -> bool {
         self.leases
-            .is_current(inode.data().delegation.lock().generation())
+            .is_current(inode.data().delegation.lock().last_granted())
     }
 
     /// Admits a write to the buffer, and pays for it from the quota. With `finishing`, the rest of a split append needs no lease.

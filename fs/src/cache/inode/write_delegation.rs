@@ -17,6 +17,8 @@ const RECALL_DELAY: Duration = Duration::from_secs(10);
 pub(crate) struct Delegation {
     /// Generation of the leases under which the delegation is valid; 0 for no delegation.
     generation: u64,
+    /// The generation of the last grant. The OM keeps a recalled delegation until its writes are committed.
+    granted: u64,
     bytes: RangeSet,
     /// Time of the last buffered write.
     pub(crate) used: Duration,
@@ -38,6 +40,10 @@ impl Delegation {
         self.generation
     }
 
+    pub(crate) fn last_granted(&self) -> u64 {
+        self.granted
+    }
+
     pub(crate) fn covers(&self, bytes: &Range<u64>) -> bool {
         self.bytes.covers(bytes)
     }
@@ -50,6 +56,7 @@ impl Delegation {
         if std::mem::replace(&mut self.generation, issued.generation) != issued.generation {
             self.bytes = RangeSet::default();
         }
+        self.granted = issued.generation;
         self.bytes.insert(bytes);
     }
 

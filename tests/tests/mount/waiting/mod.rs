@@ -81,7 +81,7 @@ fn start(options: DaemonOptions) -> Daemons {
     let (dir, data) = (cluster.dir(), cluster.dir().join("data"));
     fs::write(dir.join("programs.py"), include_str!("programs.py")).unwrap();
     fs::write(&data, content::bytes(1, 3 << 20)).unwrap();
-    cluster.bucket("s3v", "fso");
+    fs::create_dir_all(cluster.mountpoint().join("s3v/fso")).unwrap();
     ozone(&cluster, "sh bucket create --layout OBJECT_STORE s3v/obs");
     for layout in LAYOUTS {
         std::os::unix::fs::symlink(format!("mnt/s3v/{layout}"), dir.join(layout)).unwrap();
@@ -226,14 +226,13 @@ fn stuck_objects_can_be_replaced_and_removed_and_their_directory_renamed() {
     Program::start(&cluster, "exec <obs/old/moved").succeeds();
     stuck.push(Program::start(&cluster, "exec mv obs/third/{file,renamed}"));
     keep_waiting(&mut stuck, 2);
-    let change = "cd obs; echo hi >old/small; mv old/{small,replaced}; rm old/{read,cut}";
+    // The loop gets the delegations that the renames then recall.
+    let change = "cd obs; echo hi >old/small; mv old/{small,replaced}; rm old/{read,cut}
+        for n in {1..60}; do touch busy old/busy; rm busy old/busy; done
+        mv other elsewhere; mv old new";
     Program::start(&cluster, change).succeeds();
     stuck.iter_mut().for_each(Program::assert_runs);
-    // These wait for the stuck files if they recall a delegation of the mount.
-    stuck.push(Program::start(
-        &cluster,
-        "cd obs; mv other elsewhere; mv old new",
-    ));
+
     cluster.start_one(Daemon::Datanode(1));
     stuck.into_iter().for_each(Program::succeeds);
     remount(&mut cluster, "hard");
