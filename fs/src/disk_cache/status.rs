@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use ozone_client::data::PAGE_BYTES;
+use ozone_client::wire::encryption::{Suite, WINDOW};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
@@ -39,11 +40,42 @@ impl DiskCacheStatus {
         }
     }
 
-    /// Returns the room that an unfragmented file needs. A page has a header, and is padded to 4 KiB.
+    /// Returns the room that an unfragmented file needs if it is encrypted. A large plain one needs 3% less.
+    ///
+    /// A page has a header, and is padded to 4 KiB. Two adjacent pages both store the window between them.
     pub fn room_for(file_bytes: u64) -> u64 {
-        const HEADER_BYTES: u64 = 128;
-        let padded = |bytes: u64| (bytes + HEADER_BYTES).next_multiple_of(4096);
-        let rest = file_bytes % PAGE_BYTES;
-        file_bytes / PAGE_BYTES * padded(PAGE_BYTES) + if rest == 0 { 0 } else { padded(rest) }
+        let Some(last) = file_bytes.checked_sub(1) else {
+            return 0;
+        };
+        padded(Suite::Authenticated.stored_length(file_bytes)) + last / PAGE_BYTES * padded(WINDOW)
+    }
+}
+
+fn padded(bytes: u64) -> u64 {
+    const HEADER_BYTES: u64 = 128;
+    (bytes + HEADER_BYTES).next_multiple_of(4096)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_room_for_a_file_holds_the_whole_windows_of_its_pages() {
+        let content = Suite::Authenticated.capacity(WINDOW);
+        for size in [0, 1, 3960, PAGE_BYTES, PAGE_BYTES + 4000, 20 * PAGE_BYTES] {
+            let pages = (0..size.div_ceil(PAGE_BYTES)).map(|page| {
+                let start = page * PAGE_BYTES / content * content;
+                let end = ((page + 1) * PAGE_BYTES)
+                    .next_multiple_of(content)
+                    .min(size);
+                padded(Suite::Authenticated.stored_length(end - start))
+            });
+            assert_eq!(
+                DiskCacheStatus::room_for(size),
+                pages.sum::<u64>(),
+                "{size}"
+            );
+        }
     }
 }

@@ -37,7 +37,8 @@ pub enum BlockError {
     },
     /// Too few copies are intact, even with those that are unreachable.
     #[error(
-        "block {block} is lost ({reason}): `ozone admin fsck --deep` lists the files to restore"
+        "block {block} is lost ({reason}): upload the file again; \
+         `ozone admin fsck --deep` lists other lost files, but checks no authentication tags"
     )]
     Lost {
         /// `container:local`.

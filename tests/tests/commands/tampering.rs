@@ -76,6 +76,7 @@ fn forged_replicas_with_valid_checksums_are_never_read() {
         }
         let refusal = cluster.sh_refused(&format!("key cat s3v/{key}"));
         assert!(refusal.contains("fails authentication"), "{refusal}");
+        assert!(refusal.contains("upload the file again"), "{refusal}");
         let get = |range| {
             s3.call_with_headers(("GET", &format!("/{key}"), &[]), &[("range", range)], b"")
         };
