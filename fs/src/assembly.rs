@@ -358,6 +358,7 @@ impl DataPath {
             &base.dirty,
             &base.queue,
             &base.sessions,
+            &metadata.requests,
             &base.losses,
             &metadata.content,
             &flusher,

@@ -25,7 +25,6 @@ use crate::kernel::NodeMask;
 /// Further files count only in the calls.
 const MAX_FILES: usize = 100_000;
 const LISTED_FILES: usize = 100;
-const MAX_DEPTH: usize = 256;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REPLY_BYTES: u64 = 16 << 20;
 
@@ -163,10 +162,7 @@ fn largest<K>(lines: HashMap<K, ProfileLine>, name: impl Fn(K) -> String) -> Vec
 /// Returns the path in the mount. It begins with an inode number where the mount has forgotten a name.
 fn path_of(inodes: &InodeTable, mut ino: u64) -> String {
     let mut path = String::new();
-    for _ in 0..MAX_DEPTH {
-        let Some(place) = inodes.peek(ino).map(|inode| inode.reference()) else {
-            break;
-        };
+    for place in inodes.ancestors(ino).map(|inode| inode.reference()) {
         if place.name.is_empty() {
             return if path.is_empty() {
                 "/".to_owned()

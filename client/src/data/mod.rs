@@ -39,6 +39,7 @@ pub use ozone_blockio::erasure::Codec;
 pub use ozone_blockio::{
     BlockError, BlockReplica, ContainerReplica, ProgressWatch, inline_extents,
 };
+pub use probe::CONFIRM_AFTER;
 pub use reader::FileReader;
 pub use writer::{FileWriter, SessionAllocator};
 

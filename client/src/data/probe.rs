@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use ozone_model::Redundancy;
@@ -13,8 +14,10 @@ use super::{Data, DataEnv};
 use crate::Result;
 use crate::namespace::location_of;
 
+/// Pacing: data that is younger, or was confirmed more recently, relies on the acknowledgements of the datanodes.
+pub const CONFIRM_AFTER: Duration = Duration::from_secs(3);
 /// Reads in flight.
-const CONCURRENCY: usize = 16;
+pub(super) const CONCURRENCY: usize = 16;
 
 impl Data {
     /// Reads a byte of each block that holds some of the `bytes` of `file`, and fails like that read. Of a striped block it reads

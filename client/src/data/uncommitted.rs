@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -16,13 +15,9 @@ use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{BlockSource, Extent};
 use tokio::time::Instant;
 
+use super::probe::{CONCURRENCY, CONFIRM_AFTER};
 use super::{FileWriter, Retries};
 use crate::{ClientError, Result};
-
-/// Pacing: a writer that is younger, or was confirmed more recently, relies on the acknowledgements of the datanodes.
-const CONFIRM_AFTER: Duration = Duration::from_secs(3);
-/// Concurrent reads of one confirmation.
-const MAX_CONCURRENT_PROBES: usize = 16;
 
 /// Fails if a block of `extents`, which flushes of `writer` have returned, was lost since. Reads the last byte of each
 /// block, and of a striped one a byte from each data unit, because one unit can outlive its stripe.
@@ -39,7 +34,7 @@ pub(crate) async fn confirm(writer: &mut FileWriter, extents: &[Extent]) -> Resu
         }
     }
     let reads = Vec::from_iter(probes.iter().map(|probe| read(writer, *probe, 1)));
-    let reads = stream::iter(reads).buffer_unordered(MAX_CONCURRENT_PROBES);
+    let reads = stream::iter(reads).buffer_unordered(CONCURRENCY);
     let mut retries = Retries::new(writer.allocator().env.config.data_deadline);
     // Without a present location, a failure proves nothing, and a wait may never end.
     if retries

@@ -78,11 +78,7 @@ impl DirtyFiles {
 
     /// Records a change of a file in an object store.
     pub(crate) fn edit_draft(&self, inode: &Arc<Inode>, edit: Edit<'_>) {
-        let is_damaged = inode
-            .data()
-            .was_given_up
-            .load(std::sync::atomic::Ordering::Acquire)
-            && inode.with_row(|row| !row.draft_key.is_empty());
+        let is_damaged = inode.has_damaged_draft();
         let (failures, mut draft) = (inode.failure_count(), inode.data().draft.lock());
         if draft.is_none() {
             self.drafts.insert(inode.id, inode.clone());

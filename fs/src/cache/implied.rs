@@ -10,25 +10,20 @@ use crate::cache::inode::table::InodeTable;
 use crate::wire::{AclEntry, AclType, InodeRow};
 
 const STICKY: u32 = 0o1000;
-/// Stale locations can form a cycle.
-const MAX_DEPTH: usize = 256;
 
 /// Returns the row of such a directory with the rights of its parents added, or `None` for another inode.
 pub(crate) fn reflected(inodes: &InodeTable, inode: &Inode) -> Option<InodeRow> {
     let mut shown = inode.with_row(|row| row.follows_parent.then(|| row.clone()))?;
-    let mut id = inode.parent().parent_id;
-    for _ in 0..MAX_DEPTH {
-        let parent = inodes.peek(id)?;
+    for parent in inodes.ancestors(inode.parent().parent_id) {
         let follows = parent.with_row(|row| {
             add_rights(&mut shown, row);
             row.follows_parent
         });
         if !follows {
-            break;
+            return Some(shown);
         }
-        id = parent.parent().parent_id;
     }
-    Some(shown)
+    None
 }
 
 fn add_rights(shown: &mut InodeRow, parent: &InodeRow) {

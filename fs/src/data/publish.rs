@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use nix::errno::Errno;
+use ozone_client::data::CONFIRM_AFTER;
 use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
 
 use crate::cache::dirty_files::DirtyFiles;
@@ -15,13 +15,11 @@ use crate::cache::inode::draft::{Draft, Edit};
 use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
 use crate::errno::Result;
 use crate::session::losses::Losses;
+use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
 use crate::wire::PublishRequest;
 use crate::write_back::content::ContentWriteBack;
 use crate::write_back_queue::WriteBackQueue;
-
-/// Pacing: younger changes rely on the acknowledgements of the datanodes.
-const CONFIRM_AFTER: Duration = Duration::from_secs(3);
 
 /// Keeps a file from being published while it changes.
 pub(crate) type Editing<'a> = Option<RwLockReadGuard<'a, ()>>;
@@ -31,6 +29,7 @@ pub(crate) struct Publisher {
     dirty: Arc<DirtyFiles>,
     queue: Arc<WriteBackQueue>,
     sessions: Arc<Sessions>,
+    requests: Arc<Requests>,
     losses: Arc<Losses>,
     content: Arc<ContentWriteBack>,
     flusher: Arc<Flusher>,
@@ -41,6 +40,7 @@ impl Publisher {
         dirty: &Arc<DirtyFiles>,
         queue: &Arc<WriteBackQueue>,
         sessions: &Arc<Sessions>,
+        requests: &Arc<Requests>,
         losses: &Arc<Losses>,
         content: &Arc<ContentWriteBack>,
         flusher: &Arc<Flusher>,
@@ -49,6 +49,7 @@ impl Publisher {
             dirty: dirty.clone(),
             queue: queue.clone(),
             sessions: sessions.clone(),
+            requests: requests.clone(),
             losses: losses.clone(),
             content: content.clone(),
             flusher: flusher.clone(),
@@ -96,22 +97,24 @@ impl Publisher {
 
     /// Like [`Self::publish`], also if only other mounts have changed the file. Their crash would take back what this one has read.
     pub(crate) async fn publish_shared(&self, inode: &Arc<Inode>) -> Result<()> {
-        if has_draft(inode)
-            || inode.with_row(|row| row.draft_key.is_empty())
-            || inode.data().was_given_up.load(Ordering::Acquire)
-        {
+        if has_draft(inode) || !inode.is_in_object_store() {
             return self.publish(inode).await;
         }
+        Box::pin(self.requests.revalidate(inode)).await?;
+        if inode.with_row(|row| row.draft_key.is_empty()) || inode.has_damaged_draft() {
+            return Ok(());
+        }
         let session = self.sessions.ensure_open().await?.id();
-        Box::pin(self.send(
-            inode,
-            PublishRequest {
-                r#ref: Some(inode.reference()),
-                session,
-                ..Default::default()
-            },
-        ))
-        .await
+        let request = PublishRequest {
+            r#ref: Some(inode.reference()),
+            session,
+            ..Default::default()
+        };
+        match Box::pin(self.send(inode, request)).await {
+            // A mount that may only read has nothing to make durable.
+            Err(error) if error.is(Errno::EACCES) || error.is(Errno::EPERM) => Ok(()),
+            outcome => outcome,
+        }
     }
 
     /// Like [`Self::publish`], unless the file has a writer left. Gives up the changes after a failure: the OM discards their
@@ -133,24 +136,20 @@ impl Publisher {
 
     /// Lets a new handle begin afresh after an eviction.
     pub(crate) async fn forget_evicted(&self, inode: &Inode) {
-        let is_evicted = || {
-            inode
-                .data()
-                .draft
-                .lock()
-                .as_ref()
-                .is_some_and(|it| it.is_evicted)
-        };
-        if is_evicted() {
+        if is_evicted(inode) {
             let _alone = exclude_edits(inode).await;
-            if is_evicted() {
+            if is_evicted(inode) {
                 self.give_up(inode);
             }
         }
     }
 
     fn give_up(&self, inode: &Inode) {
-        inode.data().was_given_up.store(true, Ordering::Release);
+        // At an eviction the OM has discarded the draft, or has left it to other mounts, as after a crash.
+        inode
+            .data()
+            .was_given_up
+            .store(!is_evicted(inode), Ordering::Release);
         self.dirty.end_draft(inode);
     }
 
@@ -264,6 +263,15 @@ fn has_draft(inode: &Inode) -> bool {
     inode
         .data_if_any()
         .is_some_and(|data| data.draft.lock().is_some())
+}
+
+fn is_evicted(inode: &Inode) -> bool {
+    inode
+        .data()
+        .draft
+        .lock()
+        .as_ref()
+        .is_some_and(|it| it.is_evicted)
 }
 
 fn is_lost(inode: &Inode) -> bool {

@@ -35,6 +35,10 @@ impl Vfs {
         };
         if let Some(inode) = self.inodes.peek(ino) {
             Box::pin(approvals.prepare_check(&inode)).await?;
+            if inode.is_directory() && inode.is_in_object_store() {
+                // Only its attributes show that another directory has taken its path, and this kernel does not ask for them.
+                Box::pin(self.get_attr(ino)).await?;
+            }
         }
         let resource = self.resource(ino)?;
         let ask = resource.authorize(&self.callers, caller, mask, name);

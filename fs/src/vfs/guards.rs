@@ -1,14 +1,13 @@
 //! Selects the calls about which the OM decides after the kernel has allowed them (docs/adr/0071).
 
-use std::iter::successors;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashMap;
 use ozone_client::acl;
 
+use crate::cache::inode::Inode;
 use crate::cache::leases::RequestEpoch;
-use crate::cache::names::CachedName;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::session::callers::remember;
@@ -19,8 +18,6 @@ use crate::wire::{CheckAccessRequest, CheckedRight, DirRef, GuardedCall, Guards,
 
 /// Pacing: no notice tells that a user has left a group of administrators.
 const MAX_AGE: Duration = Duration::from_secs(60);
-/// The mount asks about a deeper path. Stale locations can form a cycle.
-const MAX_DEPTH: usize = 256;
 
 /// By uid and bucket.
 pub(super) type GuardCache = DashMap<(u32, u64), CachedGuards>;
@@ -119,24 +116,24 @@ impl Vfs {
             return Ok(false);
         };
 
+        let path = Vec::from_iter(self.inodes.ancestors(ino));
         let bucket = self.inodes.peek(dir.bucket_id);
         let is_owner =
-            bucket.is_some_and(|it| it.is_leased() && it.with_row(|row| row.uid) == caller.uid);
+            bucket.is_some_and(|it| it.with_row(|row| row.uid) == caller.uid && it.is_leased());
         // The kernel has checked a mode that no user has set, or one from release 0.4.0 in an object store.
         let is_prefix = matches!(resource, Resource::Directory(it) if it.is_object_store() && it.parent_id != it.bucket_id);
         let is_reflected = |row: &InodeRow| match is_prefix {
             true => !(row.kept || is_owner),
             false => row.follows_parent && row.uid != caller.uid,
         };
-        if self
-            .inodes
-            .peek(ino)
+        if path
+            .first()
             .map_or(is_prefix, |it| it.with_row(is_reflected))
         {
             return Ok(true);
         }
 
-        if self.may_skip_acl(&resource, ino, call) {
+        if Self::may_skip_acl(&resource, &path, call) {
             return Ok(true);
         }
         let mut guards = all
@@ -147,19 +144,15 @@ impl Vfs {
         if guards.peek().is_none() {
             return Ok(false);
         }
-        let key = self
-            .leased_key(&resource, ino)
-            .map(|key| [&key, name.unwrap_or_default()].concat());
-        // The key of a directory may lack its slash.
-        Ok(key.is_none_or(|key| {
-            let key = format!("{}/", String::from_utf8_lossy(&key));
+        Ok(self.leased_key(&resource, path, name).is_none_or(|key| {
+            let key = String::from_utf8_lossy(&key);
             guards.any(|it| key.starts_with(&it.prefix))
         }))
     }
 
     /// Whether the kernel may have ignored an ACL on the way to the inode. Linux does so if the mask is empty, and then gives
     /// the named users the rights of all others.
-    fn may_skip_acl(&self, resource: &Resource, ino: u64, call: GuardedCall) -> bool {
+    fn may_skip_acl(resource: &Resource, path: &[Arc<Inode>], call: GuardedCall) -> bool {
         let is_skipped = |row: &InodeRow| {
             row.mode & 0o070 == 0
                 && row.mode & 0o007 != 0
@@ -168,12 +161,7 @@ impl Vfs {
         if resource.is_in_snapshots() {
             return call == GuardedCall::Read;
         }
-        let upwards = successors(self.inodes.peek(ino), |it| {
-            self.inodes
-                .peek(it.parent().parent_id)
-                .filter(|parent| parent.id != it.id)
-        });
-        upwards.take(MAX_DEPTH).any(|it| it.with_row(is_skipped))
+        path.iter().any(|it| it.with_row(is_skipped))
     }
 
     /// Returns `None` if no rule binds the caller.
@@ -181,13 +169,17 @@ impl Vfs {
         if dir.bucket_id == 0 {
             return Ok(None);
         }
-        let (id, now) = ((caller.uid, dir.bucket_id), self.leases.now());
-        if let Some(cached) = self.guards.get(&id)
-            && now < cached.until
+        if let Some(cached) = self.guards.get(&(caller.uid, dir.bucket_id))
+            && self.leases.now() < cached.until
             && self.leases.are_guards_valid(cached.issued)
         {
             return Ok(cached.guards.clone());
         }
+        Box::pin(self.fetch_guards(caller, dir)).await
+    }
+
+    async fn fetch_guards(&self, caller: &Caller, dir: DirRef) -> Result<Option<Arc<Guards>>> {
+        let (id, now) = ((caller.uid, dir.bucket_id), self.leases.now());
         let issued = self.leases.request_epoch();
         let request = CheckAccessRequest {
             guards_of: Some(dir),
@@ -213,26 +205,25 @@ impl Vfs {
         Ok(guards)
     }
 
-    /// Returns the key of a live inode if each name of it has a lease. That of a directory ends with a slash.
-    fn leased_key(&self, resource: &Resource, mut ino: u64) -> Option<Vec<u8>> {
+    /// Returns the key of a live inode or of its entry, if each name has a lease. It ends with a slash, as that of a directory.
+    fn leased_key(
+        &self,
+        resource: &Resource,
+        path: Vec<Arc<Inode>>,
+        name: Option<&[u8]>,
+    ) -> Option<Vec<u8>> {
         if resource.is_in_snapshots() {
             return None;
         }
         let mut key = Vec::new();
-        for _ in 0..MAX_DEPTH {
-            if ino == resource.directory().bucket_id {
-                return Some(key);
-            }
-            let inode = self.inodes.peek(ino)?;
-            let at = inode.reference();
-            let parent = self.inodes.peek(at.dir?.parent_id)?;
-            if !matches!(parent.names().lock().find(&at.name, &self.leases), CachedName::Inode(id) if id == ino)
-            {
-                return None;
-            }
-            let slash: &[u8] = if inode.is_directory() { b"/" } else { b"" };
-            (key, ino) = ([&at.name[..], slash, &key].concat(), parent.id);
+        for place in self.inodes.leased_path(path)?.iter().rev() {
+            key.extend_from_slice(&place.name);
+            key.push(b'/');
         }
-        None
+        if let Some(name) = name {
+            key.extend_from_slice(name);
+            key.push(b'/');
+        }
+        Some(key)
     }
 }

@@ -178,6 +178,7 @@ impl Vfs {
         let caller = &self
             .guarded(caller, GuardedCall::Move, parent, Some(name))
             .await?;
+        let caller = &self.guarded(caller, GuardedCall::Move, ino, None).await?;
         let dir = match (TreeKind::of_inode(ino), self.directory(parent)) {
             (TreeKind::Live, Ok(dir @ Directory::Live(_))) => dir,
 

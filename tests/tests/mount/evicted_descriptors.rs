@@ -201,3 +201,23 @@ fn small_drafts_in_an_object_store_end_with_their_session() {
     }
     assert_eq!(read(&here.join("synced")), "old");
 }
+
+#[test]
+fn an_evicted_mount_writes_again_to_an_object_that_another_mount_is_writing() {
+    let two = TwoMounts::start();
+    two.cluster
+        .succeed(&["sh", "bucket", "create", "vol/store", "--layout", "obs"]);
+    let [here, there] = [&two.here, &two.there].map(|it| it.with_file_name("store").join("log"));
+    let (other, evicted) = (
+        open_old(&here),
+        Program::start(&there, "start() or write('bad')"),
+    );
+    two.evict();
+    assert_eq!(evicted.eval("os.fsync(fd)"), "EIO");
+    other.run("write('more')");
+    Program::start(&there, "start() or write('new') or os.fsync(fd)");
+    assert_eq!(
+        two.cluster.succeed(&["sh", "key", "cat", "vol/store/log"]),
+        "newe"
+    );
+}

@@ -206,3 +206,35 @@ fn special_files_work_and_survive_a_restart() {
     assert!(device.file_type().is_char_device());
     assert_eq!((device.rdev(), device.mode() & 0o7777), (null, 0o640));
 }
+
+#[test]
+fn a_former_owner_changes_no_mode_through_an_old_descriptor() {
+    let (cluster, _) = start();
+    cluster.sh("bucket create vol/objects --layout obs");
+    let second = cluster.mount_again();
+    let script = format!(
+        r#"
+import os, sys
+for name, change in ("owners/given", "true"), ("objects/given", "true"), ("objects/replaced", "rmdir $d; mkdir -m 700 $d"):
+    here, there = (f"{{root}}/vol/{{name}}" for root in sys.argv[1:])
+    os.mkdir(here, 0o700)
+    os.chown(here, {USER}, -1)
+    old = os.open(here, os.O_RDONLY)
+    assert os.system(f"d={{there}}; {{change}}; chown {OTHER} $d") == 0
+    os.seteuid({USER})
+    try:
+        os.fchmod(old, 0o777)
+    except OSError:
+        pass
+    os.seteuid(0)
+    print(oct(os.stat(there).st_mode & 0o777))
+"#
+    );
+    let output = Command::new("python3")
+        .args(["-c", &script])
+        .arg(cluster.mountpoint())
+        .arg(second.path())
+        .output()
+        .unwrap();
+    assert_eq!(output.stdout, "0o700\n".repeat(3).as_bytes(), "{output:?}");
+}

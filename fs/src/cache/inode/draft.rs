@@ -1,9 +1,12 @@
 //! This mount's unpublished changes of a file in an object store (docs/adr/0069).
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use md5::{Digest, Md5};
 use tokio::time::Instant;
+
+use super::Inode;
 
 /// The changes since the last publication.
 pub(crate) struct Draft {
@@ -30,6 +33,15 @@ pub(crate) enum Edit<'a> {
     /// The same, from the pages of a mapping.
     Mapped(u64, &'a [u8]),
     Other,
+}
+
+impl Inode {
+    /// Whether the OM still has the draft of changes that this mount has given up after a loss.
+    pub(crate) fn has_damaged_draft(&self) -> bool {
+        self.data_if_any()
+            .is_some_and(|data| data.was_given_up.load(Ordering::Acquire))
+            && self.with_row(|row| !row.draft_key.is_empty())
+    }
 }
 
 impl Draft {

@@ -166,6 +166,8 @@ struct InodeState {
     create_unanswered: bool,
     /// Whether a reply was ignored because changes were queued.
     ignored_reply: bool,
+    /// Whether another client has taken the inode from a user since it was cached.
+    has_new_owner: bool,
     /// The directory quota under which the file grows, or the directory gets entries.
     quota_scope: Option<wire::QuotaScope>,
 }
@@ -219,6 +221,7 @@ impl Inode {
             create_unsent: false,
             create_unanswered: false,
             ignored_reply: false,
+            has_new_owner: false,
             quota_scope: None,
         };
         Self {
@@ -436,11 +439,15 @@ impl Inode {
         }
     }
 
-    /// Fails with an unreported write-back error of a file that has no handle left to report it.
+    /// Fails with an unreported write-back error of a file that has no handle left to report it. Fails with EIO for a damaged
+    /// draft, which a new name would publish.
     pub(crate) fn report_loss_if_closed(&self) -> Result<()> {
-        match self.is_directory() || (self.is_open() && !self.only_closing()) {
-            true => Ok(()),
-            false => self.report_loss(),
+        if !self.is_directory() && (!self.is_open() || self.only_closing()) {
+            self.report_loss()?;
+        }
+        match self.has_damaged_draft() {
+            true => Err(nix::errno::Errno::EIO.into()),
+            false => Ok(()),
         }
     }
 

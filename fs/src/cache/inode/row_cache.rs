@@ -15,6 +15,11 @@ impl InodeState {
         if row.size < self.row.size {
             self.size_before_shrink = self.size_before_shrink.max(self.row.size);
         }
+        self.replace_row(row);
+    }
+
+    fn replace_row(&mut self, row: wire::InodeRow) {
+        self.has_new_owner |= ![0, row.uid].contains(&self.row.uid);
         self.row = row;
     }
 
@@ -71,6 +76,17 @@ impl Inode {
     pub(crate) fn is_leased(&self) -> bool {
         let leased = self.state.lock().leased;
         self.leases.is_valid(leased)
+    }
+
+    /// Whether the kernel may take `uid` for the owner, although another client has changed that.
+    pub(crate) fn may_be_former_owner(&self, uid: u32) -> bool {
+        let state = self.state.lock();
+        state.has_new_owner && ![0, state.row.uid].contains(&uid)
+    }
+
+    /// Follows a chown by this mount, whose reply the kernel takes before it checks another change.
+    pub(crate) fn owner_was_set(&self) {
+        self.state.lock().has_new_owner = false;
     }
 
     /// Whether the file has kept its lease and its only name since `epoch`.
@@ -243,7 +259,7 @@ impl Inode {
             && row.update_id >= state.row.update_id
         {
             state.adopt_first_version(row.data_version);
-            state.row = row;
+            state.replace_row(row);
             state.accept_lease(found.leased, found.read_delegated, issued);
         }
     }

@@ -18,9 +18,8 @@ use crate::write_back::quotas::NAME;
 use crate::write_back_queue::QueueGuard;
 use crate::write_back_queue::part::{EntryName, Part};
 
-/// The OM decides about links beyond this count, and about moves to directories below this depth.
+/// The OM decides about links beyond this count.
 const MAX_LINKS: u32 = 1000;
-const MAX_DEPTH: usize = 256;
 
 impl MetadataWriteBack {
     /// Removes a name in memory and queues the change. Returns false if it must be synchronous.
@@ -222,23 +221,9 @@ impl MetadataWriteBack {
     /// Whether the cached names prove that `dir` is not below the directory `moved`. The kernel checks that too, but
     /// keeps the old ancestors of a working directory that another client has moved.
     fn is_outside(&self, dir: &Arc<Inode>, moved: u64) -> bool {
-        let mut dir = dir.clone();
-        for _ in 0..MAX_DEPTH {
-            let location = dir.reference();
-            let above = location.dir.unwrap_or_default();
-            if dir.id == moved || above.bucket_id == 0 {
-                return dir.id != moved;
-            }
-            let Some(parent) = self.inodes.peek(above.parent_id) else {
-                return false;
-            };
-            if parent.names().lock().find(&location.name, &self.leases) != CachedName::Inode(dir.id)
-            {
-                return false;
-            }
-            dir = parent;
-        }
-        false
+        self.inodes
+            .leased_path(self.inodes.ancestors(dir.id))
+            .is_some_and(|path| path.iter().all(|it| it.object_id != moved))
     }
 
     /// Points `name` to the inode `id` in memory, or removes it for 0, and adds `subdirectories` to the link count.

@@ -119,16 +119,38 @@ fn an_acl_with_an_empty_mask_excludes_its_users_on_a_mount() {
     assert!(may(
         ADMIN,
         &format!(
-            "mkdir -m 707 d && echo x >d/f && setfacl -m u:{OTHER}:- d && mkdir .snapshot/old"
+            "mkdir -m 707 d && echo x >d/f && chmod 666 d/f && setfacl -m u:{OTHER}:- d && mkdir .snapshot/old"
         )
     ));
     for script in [
         "cat d/f",
         "ls d",
         "touch d/new",
+        "ln d/f link",
         "cat .snapshot/old/d/f",
         "cat d/.snapshot/old/f",
     ] {
         assert!(!may(OTHER, script) && may(OWNER, script), "{script}");
+    }
+}
+
+#[test]
+fn the_owner_of_a_directory_cannot_move_the_private_file_of_another_user_under_a_grant() {
+    let secure = shared_buckets();
+    let admin = secure.s3(ADMIN);
+    for bucket in ["tree", "flat"] {
+        set_policy(&admin, bucket);
+        let may = |user, script| {
+            secure.may_in_mount(user, &format!("cd s3v/{bucket} && umask 0 && {script}"))
+        };
+        assert!(may(OTHER, "mkdir -p home team/inner && echo x >team/own"));
+        assert!(may(OWNER, "umask 77 && echo x >team/inner/diary"));
+        let rename = "perl -e 'rename(q(team), q(home/team)) or die $!'";
+        assert!(!may(OTHER, rename), "{bucket}");
+        assert!(bucket == "flat" || !secure.may(OTHER, "sh key rename s3v/tree team home/team"));
+        assert!(
+            may(OWNER, "chmod 666 team/inner/diary") && may(OTHER, rename),
+            "{bucket}"
+        );
     }
 }

@@ -256,12 +256,13 @@ fn the_rename_of_a_file_that_another_mount_writes_never_leaves_its_target_withou
 fn fsync_publishes_the_writes_of_another_mount() {
     let fixture = Fixture::start();
     let second = fixture.cluster.mount_again();
-    let _open = append(&second.path().join("s3v/bucket/log"), "line");
-    File::open(fixture.root().join("log"))
-        .unwrap()
-        .sync_all()
-        .unwrap();
+    let mut writer = append(&second.path().join("s3v/bucket/log"), "line");
+    let reader = File::open(fixture.root().join("log")).unwrap();
+    reader.sync_all().unwrap();
     assert_eq!(fixture.get("log").unwrap(), b"line");
+    writer.write_all(b"s").unwrap();
+    reader.sync_all().unwrap();
+    assert_eq!(fixture.get("log").unwrap(), b"lines");
 }
 
 #[test]
@@ -269,4 +270,67 @@ fn git_clones_a_repository_within_the_bucket() {
     let fixture = Fixture::start();
     let script = "git init -q a; git -C a -c user.name=n -c user.email=n@example.org commit -q --allow-empty -m first; git clone -q a b; git -C b log --format=%s";
     assert_eq!(run(&fixture.root(), "sh", &["-ec", script]).trim(), "first");
+}
+
+#[test]
+fn a_working_directory_is_stale_once_another_mount_gives_its_path_to_a_new_one() {
+    let fixture = Fixture::start();
+    let second = fixture.cluster.mount_again();
+    fixture.put("implied/file", b"");
+    fixture.put("uploaded/file", b"");
+    let script = r#"here=$PWD; mkdir made queued empty older; mkdir -p deep/er; touch older/new
+        replaced() {
+            cd $here/$1; ls
+            (cd $0; eval "$2"; touch $1/new)
+            rm new 2>&1 | grep Stale; touch more 2>&1 | grep Stale
+            [ "$(ls $here/$1)" = new ]
+            ls 2>&1 | grep Stale
+        }
+        replaced made 'mv made a; mkdir made'
+        replaced implied 'mv implied b; mkdir implied'
+        replaced deep/er 'mv deep c; mkdir -p deep/er'
+        replaced queued 'rmdir queued; mkdir queued'
+        replaced empty 'mv -T older empty'
+        cd $here/uploaded; chmod 700 $0/uploaded; rm file"#;
+    let there = second.path().join("s3v/bucket");
+    run(
+        &fixture.root(),
+        "env",
+        &["LC_ALL=C", "bash", "-exc", script, there.to_str().unwrap()],
+    );
+}
+
+#[test]
+fn the_rename_of_a_directory_does_not_bring_back_a_target_that_another_mount_has_moved() {
+    let fixture = Fixture::start();
+    let second = fixture.cluster.mount_again();
+    for round in 0..30 {
+        let [here, there] =
+            [fixture.root(), second.path().join("s3v/bucket")].map(|it| it.join(round.to_string()));
+        fs::create_dir_all(here.join("target")).unwrap();
+        fs::create_dir(here.join("source")).unwrap();
+        assert!(there.join("target").exists());
+        thread::scope(|scope| {
+            scope.spawn(|| fs::rename(there.join("target"), there.join("moved")).unwrap());
+            scope.spawn(|| fs::rename(here.join("source"), here.join("target/source")).is_ok());
+        });
+        assert!(!here.join("target").exists(), "{:?}", walk(&here));
+    }
+}
+
+#[test]
+fn the_first_read_after_a_crash_finds_the_published_object() {
+    let mut fixture = Fixture::start();
+    let log = fixture.root().join("log");
+    for _ in 0..3 {
+        ozone_tests::content::write_durably(&log, b"old").unwrap();
+        let file = append(&log, "");
+        file.set_len(1).unwrap();
+        // Sends the queued changes, and publishes nothing.
+        File::open(fixture.root()).unwrap().sync_all().unwrap();
+        fixture.cluster.kill9();
+        drop(file);
+        fixture.cluster.restart();
+        assert_eq!(fs::read(&log).unwrap(), b"old");
+    }
 }

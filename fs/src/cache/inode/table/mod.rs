@@ -19,6 +19,9 @@ use crate::cache::names::CachedName;
 use crate::errno::{FsError, Result};
 use crate::wire;
 
+/// Ends a walk towards the root, because stale locations can form a cycle.
+const MAX_DEPTH: usize = 4096;
+
 pub(crate) struct InodeTable {
     inodes: DashMap<u64, Arc<Inode>>,
     leases: Arc<Leases>,
@@ -53,6 +56,37 @@ impl InodeTable {
 
     pub(crate) fn peek(&self, ino: u64) -> Option<Arc<Inode>> {
         self.inodes.get(&ino).map(|found| found.value().clone())
+    }
+
+    /// Returns the inode and the directories above it, by their cached locations and as far as they are cached.
+    pub(crate) fn ancestors(&self, ino: u64) -> impl Iterator<Item = Arc<Inode>> {
+        let parent = |it: &Arc<Inode>| {
+            self.peek(it.parent().parent_id)
+                .filter(|dir| dir.id != it.id)
+        };
+        std::iter::successors(self.peek(ino), parent).take(MAX_DEPTH)
+    }
+
+    /// Returns the locations of the [`ancestors`](Self::ancestors) below the root of their bucket, if a lease proves each name.
+    pub(crate) fn leased_path(
+        &self,
+        ancestors: impl IntoIterator<Item = Arc<Inode>>,
+    ) -> Option<Vec<wire::InodeRef>> {
+        let mut path: Vec<wire::InodeRef> = Vec::new();
+        for inode in ancestors {
+            if let Some(child) = path.last()
+                && inode.names().lock().find(&child.name, &self.leases)
+                    != CachedName::Inode(child.object_id)
+            {
+                return None;
+            }
+            let location = inode.reference();
+            if location.dir?.bucket_id == 0 {
+                return Some(path);
+            }
+            path.push(location);
+        }
+        None
     }
 
     /// Returns the epoch for a request that is about to be sent.
@@ -274,7 +308,10 @@ impl InodeTable {
         self.inodes
             .iter()
             .map(|entry| entry.value().clone())
-            .find(|inode| inode.check_no_loss().is_err() && inode.is_at(dir, name))
+            .find(|inode| {
+                (inode.check_no_loss().is_err() || inode.has_damaged_draft())
+                    && inode.is_at(dir, name)
+            })
     }
 
     /// Returns the directories that are cached, or that hold a cached inode.

@@ -97,6 +97,11 @@ impl Attributes {
             self.requests.revalidate(&inode).await?;
         }
         let mut request = request(&changes)?;
+        if changes.mode.or(changes.uid).or(changes.gid).is_some()
+            || request.atime_ns.or(request.mtime_ns).is_some()
+        {
+            self.confirm_owner(caller, &inode).await?;
+        }
         if let Some(data) = inode.data_if_any().filter(|_| changes.size.is_some()) {
             // The kernel admits no truncation between the parts of an append, and the end moves out of its range.
             data.delegation.lock().end_append();
@@ -153,8 +158,25 @@ impl Attributes {
             inode.await_pages().await;
         } else {
             self.apply(caller, &inode, request).await?;
+            if changes.uid.is_some() {
+                inode.owner_was_set();
+            }
         }
         Ok(self.entries.attr_reply(&inode))
+    }
+
+    /// Precedes a change that only the owner may make. The kernel checks that against its cached owner, however old.
+    ///
+    /// Suppose that Bob has a file open, and root on another host gives it to Ann. Bob's `fchmod` still passes the kernel. In an
+    /// object store, it could even reach the next directory of the same path.
+    async fn confirm_owner(&self, caller: &Caller, inode: &Inode) -> Result<()> {
+        if caller.uid != 0 || (inode.is_directory() && inode.is_in_object_store()) {
+            self.requests.revalidate(inode).await?;
+        }
+        match inode.may_be_former_owner(caller.uid) {
+            true => Err(Errno::EPERM.into()),
+            false => Ok(()),
+        }
     }
 
     /// Sends a setattr request for the inode's current location, and caches the reply.

@@ -55,6 +55,9 @@ impl Attributes {
     ) -> Result<()> {
         let inode = self.inodes.get(ino)?;
         check(&xattr.name)?;
+        if acl::is_acl(&xattr.name) {
+            self.confirm_owner(caller, &inode).await?;
+        }
         if xattr.name == acl::ACCESS {
             return self.set_access_acl(caller, &inode, xattr).await;
         }
@@ -132,6 +135,9 @@ impl Attributes {
         check(&name)?;
         if acl::is_acl(&name) && inode.is_leased() && value(&inode, &name).is_none() {
             return Ok(());
+        }
+        if acl::is_acl(&name) {
+            self.confirm_owner(caller, &inode).await?;
         }
         let request = SetAttrRequest {
             remove_xattrs: vec![name],

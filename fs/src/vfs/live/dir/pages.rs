@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nix::errno::Errno;
 use ozone_client::Namespace;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -90,7 +91,13 @@ impl Directories {
             let after = after.clone();
             async move { ns.read_page(location, &after, PAGE).await }
         };
-        self.callers.call_as(caller, call).await
+        match self.callers.call_as(caller, call).await {
+            // The listing of a replaced directory ends like that of a removed one.
+            Err(error) if location.is_object_store() && error.is(Errno::ESTALE) => {
+                Err(Errno::ENOENT.into())
+            }
+            outcome => outcome,
+        }
     }
 
     /// Requests the page after `page`. The listing repeats a request that fails.
