@@ -236,7 +236,14 @@ impl Turn<'_, '_> {
         })?;
         let read = || as_user(&|| tree.read(count));
         read()?;
-        self.measure("read again", &[goal], read)?;
+        self.measure("read again", &[goal], || {
+            // One pass over a cached tree is too short to measure.
+            let (began, mut total) = (Instant::now(), read()?);
+            while began.elapsed() < time / 4 {
+                total += read()?;
+            }
+            Ok(total)
+        })?;
         self.measure("remove", &[goal], || {
             as_user(&|| tree.remove().map(|()| count))
         })?;
