@@ -51,6 +51,7 @@ def configure(cluster, path):
         }
     for option, key in [("kms_keyid", "testkey-1"), ("kms_keyid2", "testkey-2")]:
         cluster.ozone("admin", "encryption", "create", key)
+        cluster.ozone("admin", "encryption", "grant", key, "*")
         config["s3 main"][option] = key
     with path.open("w") as file:
         config.write(file)

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use ozone_tests::content::number;
+use ozone_tests::layout::has_object_stores;
 use ozone_tests::memory::{anonymous_kib, peak_kib};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
@@ -24,6 +25,8 @@ const PAGE: usize = 1000;
 const MAX_RETAINED_KIB: u64 = 4 << 10;
 /// Additional transient memory per entry: the allocator returns freed memory to the system after a second.
 const ENTRY_BYTES: u64 = 400;
+/// An object also has an ETag and its whole key.
+const OBJECT_BYTES: u64 = 300;
 /// Freed memory must be returned within this time, even during a listing.
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -135,7 +138,8 @@ fn many_files_survive_a_kill_and_their_listing_is_streamed() {
         "listed in {:.1} s, the mount grew by {grown} KiB",
         start.elapsed().as_secs_f64()
     );
-    let limit = MAX_RETAINED_KIB + files as u64 * ENTRY_BYTES / 1024;
+    let entry_bytes = ENTRY_BYTES + if has_object_stores() { OBJECT_BYTES } else { 0 };
+    let limit = MAX_RETAINED_KIB + files as u64 * entry_bytes / 1024;
     assert!(grown < limit, "the mount grew by {grown} of {limit} KiB");
     assert_memory_released(mount.pid(), held);
     drop(mount);

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,6 +18,21 @@ use ozone_tests::{Daemon, DaemonOptions, Daemons, Refused};
 use serde_json::Value;
 
 const FINALIZE: [&str; 3] = ["admin", "upgrade", "finalize"];
+const CUSTOMER_KEY: &[(&str, &str)] = &[
+    ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
+    (
+        "x-amz-server-side-encryption-customer-key",
+        "a2tra2tra2tra2tra2tra2tra2tra2tra2tra2tra2s=",
+    ),
+    (
+        "x-amz-server-side-encryption-customer-key-md5",
+        "mT2HRsMGJ5IX5C+0rreZ8Q==",
+    ),
+];
+const NAMED_KEY: &[(&str, &str)] = &[
+    ("x-amz-server-side-encryption", "aws:kms"),
+    ("x-amz-server-side-encryption-aws-kms-key-id", "team"),
+];
 
 fn wait_for_state(cluster: &Daemons, state: &str) -> Value {
     wait_for(TIMEOUT, || {
@@ -173,19 +189,60 @@ fn start_secure(binary: &Path) -> Scms {
     cluster
 }
 
-fn start_gateway(cluster: &Scms) -> Gateway {
-    let file = cluster
-        .daemons
-        .dir()
-        .join("gateway.pem")
-        .display()
-        .to_string();
+fn start_gateway(cluster: &Scms, file_name: &str) -> Gateway {
+    let file = cluster.daemons.dir().join(file_name).display().to_string();
     cluster.succeed(
         1,
         &["admin", "cert", "gateway", &file, "--host", "127.0.0.1"],
     );
     let certificate = format!("--set=ozone.security.client.certificate.file={file}");
     Gateway::start_with(&cluster.daemons, "root", &[&certificate])
+}
+
+/// Fills an object store with encrypted objects, and with a private and an open directory.
+fn write_protected_objects(cluster: &Daemons, s3: &S3) {
+    cluster.succeed(&["admin", "encryption", "create", "team"]);
+    cluster.succeed(&["sh", "bucket", "create", "--layout", "obs", "s3v/flat"]);
+    for (name, key) in [("customer", CUSTOMER_KEY), ("named", NAMED_KEY)] {
+        for n in 0..2 {
+            let path = format!("/flat/{name}{n}");
+            let put = s3.call_with_headers(("PUT", &path, &[]), key, &content(n));
+            assert_eq!(put.status, 200, "{}", put.text);
+        }
+    }
+    for (name, mode) in [("private", 0o700), ("open", 0o755)] {
+        let dir = cluster.mountpoint().join("s3v/flat").join(name);
+        fs::DirBuilder::new().mode(mode).create(&dir).unwrap();
+        write_durably(&dir.join("file"), b"text").unwrap();
+    }
+}
+
+/// Asserts that the objects of [`write_protected_objects`] have kept their content and their protection.
+fn assert_protected_objects(cluster: &Daemons, s3: &S3) {
+    let volume = cluster.mountpoint().join("s3v");
+    let bucket = volume.join("flat");
+    for n in 0..2 {
+        let path = format!("/flat/customer{n}");
+        let get = s3.call_with_headers(("GET", &path, &[]), CUSTOMER_KEY, b"");
+        assert!(get.body == content(n), "{} of {path}", get.status);
+        assert_eq!(s3.call("GET", &path, b"").status, 400);
+        assert!(s3.call("GET", &format!("/flat/named{n}"), b"").body == content(n));
+        assert!(fs::read(bucket.join(format!("named{n}"))).unwrap() == content(n));
+    }
+    let private = fs::metadata(bucket.join("private")).unwrap();
+    assert_eq!(private.permissions().mode() & 0o777, 0o700);
+    assert_eq!(fs::read(bucket.join("private/file")).unwrap(), b"text");
+
+    for dir in [volume, bucket] {
+        fs::set_permissions(dir, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    cluster.succeed(&["s3", "setsecret", "-u", "nobody", "-s", &s3.secret]);
+    let other = S3 {
+        id: "nobody".to_owned(),
+        ..s3.clone()
+    };
+    assert_eq!(other.call("GET", "/flat/open/file", b"").status, 200);
+    assert_eq!(other.call("GET", "/flat/private/file", b"").status, 403);
 }
 
 /// Asserts that a mount of `binary` ends with a message that has `words`.
@@ -222,7 +279,8 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
     let bucket = cluster.daemons.bucket("s3v", "bucket");
     write_durably(&bucket.join("log"), b"first ").unwrap();
     let open_log = || fs::File::options().append(true).open(bucket.join("log"));
-    let gateway = start_gateway(&cluster);
+    let gateway = start_gateway(&cluster, "old-gateway.pem");
+    write_protected_objects(&cluster.daemons, &gateway.s3);
     let load = Load::start(&cluster.daemons, gateway.s3.clone());
     for (binary, snapshot) in [(None, "new"), (Some(&old), "old"), (None, "again")] {
         cluster.daemons.stop(Daemon::Mount);
@@ -290,6 +348,8 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
         );
     }
     assert!(fs::read(bucket.join(".snapshot/new/1")).unwrap() == content(1));
+    let upgraded = start_gateway(&cluster, "new-gateway.pem");
+    assert_protected_objects(&cluster.daemons, &upgraded.s3);
     cluster.daemons.succeed(&["admin", "backup", "create"]);
     cluster.daemons.assert_fsck_passes("/");
 }
