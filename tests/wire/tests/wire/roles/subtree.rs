@@ -217,11 +217,20 @@ async fn a_mount_host_works_within_its_subtree_and_reaches_nothing_else() {
         cluster.succeed(&words(line));
     }
     let file = issue(&cluster, "mount", &["--subtree", "/vol/tree/home/ann"]);
-    assert_fails(
-        &cluster,
-        &format!("sh key info vol/tree/home/ann/f {}", using(&file)),
-        "the role mount",
-    );
+    let as_host = |line: &str| format!("sh key {line} {}", using(&file));
+    cluster.succeed(&words(&as_host("info vol/tree/home/ann/f")));
+    for key in [
+        "tree/home/anna/f",
+        "tree/.snapshot/first/home/anna/f",
+        "link/f",
+    ] {
+        assert_fails(
+            &cluster,
+            &as_host(&format!("info vol/{key}")),
+            "PERMISSION_DENIED",
+        );
+    }
+    assert_fails(&cluster, &as_host("list vol/tree"), "the role mount");
     ids_lead_nowhere_else(&cluster, &file).await;
     locks_and_usage_end_at_the_subtree(&cluster, &file).await;
     for (subtree, path, is_shown) in [
