@@ -165,10 +165,8 @@ impl Attributes {
         Ok(self.entries.attr_reply(&inode))
     }
 
-    /// Precedes a change that only the owner may make. The kernel checks that against its cached owner, however old.
-    ///
-    /// Suppose that Bob has a file open, and root on another host gives it to Ann. Bob's `fchmod` still passes the kernel. In an
-    /// object store, it could even reach the next directory of the same path.
+    /// Precedes a change that only the owner may make. Another host may have given the inode away since this mount cached it,
+    /// or in an object store may have replaced the directory.
     async fn confirm_owner(&self, caller: &Caller, inode: &Inode) -> Result<()> {
         if caller.uid != 0 || (inode.is_directory() && inode.is_in_object_store()) {
             self.requests.revalidate(inode).await?;
