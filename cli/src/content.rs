@@ -30,6 +30,7 @@ impl Content {
         let Some(reader) = reader else {
             return Err(CliError::NotAFile { key: display_path });
         };
+        reader.will_read_to(info.data_size);
         Ok(Self {
             key: display_path,
             info,

@@ -53,7 +53,7 @@ pub struct ClientConfig {
     pub block_size: u64,
     /// Sizes and timeouts of block reads and writes.
     pub blocks: BlockConfig,
-    /// Bytes that one reader prefetches; up to four times as many if bandwidth and delay require it.
+    /// Bytes that one reader prefetches; up to eight times as many while that raises its rate.
     pub read_ahead: usize,
     /// Total time for an OM call, including retries and failover.
     pub om_deadline: Duration,

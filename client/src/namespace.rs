@@ -224,6 +224,7 @@ impl Namespace {
             after: after.to_vec().into(),
             limit,
             prefix: None,
+            known_dir: None,
         };
         call!(self.om, ReadDir, request)
     }

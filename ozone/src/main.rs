@@ -1,6 +1,7 @@
 //! `ozone`: one binary for every server, the embedded cluster, the mount and the command line.
 
 mod admin;
+mod allocator;
 mod conf;
 mod daemon;
 mod deaths;
@@ -43,10 +44,6 @@ use crate::error::{FAILED, fail};
 use crate::host::credentials::Holder;
 use crate::host::discovery::Process;
 use crate::notices::Notices;
-
-/// Large copies allocate and free many MiB-sized buffers, which glibc's allocator does not return to the system.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Exit code for a missing or unknown top-level command, as in Apache Ozone.
 const NO_COMMAND: u8 = 1;
@@ -191,14 +188,14 @@ fn main() -> ExitCode {
     if mount_helper::is_invoked(&line) {
         return mount_helper::run(line);
     }
-    let mut sets = leading_sets(&line);
     let name = line
         .get(command_position(&line))
         .cloned()
         .unwrap_or_default();
     // The exit codes 1 and 2 of these commands describe the cluster.
     let is_check = name == "doctor" || (name == "admin" && line.iter().any(|word| word == "fsck"));
-    let mut args = match Args::try_parse_from(ozone_cli::expand_options(escape_fs_args(line))) {
+    let line = ozone_cli::expand_options(escape_fs_args(line));
+    let mut args = match Args::try_parse_from(&line) {
         Ok(args) => args,
         Err(error)
             if error.kind() == ErrorKind::InvalidSubcommand
@@ -210,10 +207,16 @@ fn main() -> ExitCode {
         Err(error) if is_check && error.use_stderr() => return doctor::usage_error(&error),
         Err(error) => error.exit(),
     };
-    sets.append(&mut args.sets);
-    args.sets = sets;
+    if !args.sets.is_empty()
+        && let Some(sets) = all_sets(&line)
+    {
+        args.sets = sets;
+    }
     if let Err(error) = ozone_common::descriptors::raise_limit() {
         eprintln!("cannot raise the limit on open files: {error}: set it with `ulimit -n`");
+    }
+    if let Err(error) = allocator::pool_large_buffers() {
+        eprintln!("cannot pool large buffers: {error}: remove oversize_threshold from MALLOC_CONF");
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -229,17 +232,24 @@ fn main() -> ExitCode {
     exit_now(outcome.unwrap_or_else(fail))
 }
 
-/// Returns the values of `--set` before the subcommand. clap drops them if there are others after it.
-fn leading_sets(words: &[OsString]) -> Vec<String> {
-    let own = Args::command();
-    let is_command = |word: &OsString| own.find_subcommand(word).is_some();
-    let leading = Args::try_parse_from(
-        words
-            .iter()
-            .take(1)
-            .chain(words.iter().skip(1).take_while(|word| !is_command(word))),
-    );
-    leading.map(|args| args.sets).unwrap_or_default()
+/// Returns all values of `--set` in their order, or `None` for an invalid line. Of a global option, clap keeps only the values
+/// of one subcommand, so this function gives each subcommand an option of its own.
+fn all_sets(words: &[OsString]) -> Option<Vec<String>> {
+    const ID: &str = "sets";
+    fn add_below(command: clap::Command, option: &clap::Arg) -> clap::Command {
+        command.mut_subcommands(|it| add_below(it.arg(option), option))
+    }
+    let top = Args::command().mut_arg(ID, |it| it.global(false));
+    let option = top.get_arguments().find(|it| it.get_id() == ID)?.clone();
+    let matches = add_below(top, &option).try_get_matches_from(words).ok()?;
+    let levels = std::iter::successors(Some(&matches), |it| Some(it.subcommand()?.1));
+    Some(
+        levels
+            .filter_map(|it| it.try_get_many::<String>(ID).ok()?)
+            .flatten()
+            .cloned()
+            .collect(),
+    )
 }
 
 /// Returns the index of the first word after the global options.
@@ -500,6 +510,13 @@ mod tests {
             let error_kind = Args::try_parse_from(words).err().map(|error| error.kind());
             assert_eq!(error_kind, Some(ErrorKind::DisplayVersion), "{line}");
         }
+    }
+
+    #[test]
+    fn settings_count_at_each_level_of_subcommands() {
+        let line = "ozone --set a=1 sh -D b=2 volume --set=c=3 list -Da=4";
+        let words = Vec::from_iter(line.split(' ').map(OsString::from));
+        assert_eq!(all_sets(&words).unwrap(), ["a=1", "b=2", "c=3", "a=4"]);
     }
 
     /// Runs itself again as the process that exits.

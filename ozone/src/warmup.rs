@@ -58,6 +58,7 @@ fn warm_up(args: &WarmupArgs) -> Result<()> {
         rounded_size(room),
         rounded_size(before.capacity_bytes)
     );
+    DiskCacheStatus::announce_warmup(&root).with_context(|| root.display().to_string())?;
     let (files, failures) = (AtomicU64::new(0), AtomicU64::new(0));
     let fail = |path: &Path, error: io::Error| {
         failures.fetch_add(1, Relaxed);

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ozone_client::{Client, ClientConfig, ClientError};
+use ozone_common::clock::tick;
 use ozone_common::metric;
 use ozone_common::supervisor;
 use ozone_proto::monitor::{FollowRequest, FollowResponse};
 use parking_lot::Mutex;
-use tokio::sync::OnceCell;
+use tokio::sync::{Notify, OnceCell};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Freshness, Meter, Observation, Probe, Rates, Service};
@@ -20,6 +21,12 @@ use crate::mirror::{self, Mirror};
 
 /// With the time of a round, this keeps Recon within a second of the servers.
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// Pacing. Recon is idle after this time without a request of its API and without a change of the namespace.
+const IDLE_AFTER: Duration = Duration::from_secs(5);
+/// Pacing of the polls of an idle Recon.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+/// Deadline: how long a request waits for new reports and changes.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// A survey calls every datanode, so it is rare unless the findings are requested.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(10);
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,6 +68,12 @@ pub(crate) struct Recon {
     mirror_status: Mutex<MirrorStatus>,
     /// Held from a request for changes until they are stored.
     following: tokio::sync::Mutex<()>,
+    /// The time of the last request of the API, or change of the namespace.
+    active_at: Mutex<Instant>,
+    /// Ends the pauses of an idle Recon.
+    activated: Notify,
+    /// Held while a request ends the idle state.
+    waking: tokio::sync::Mutex<()>,
     pub(crate) rates: Mutex<Rates>,
     pub(crate) history: Mutex<History>,
     pub(crate) events: EventLog,
@@ -87,6 +100,9 @@ impl Recon {
                 ..MirrorStatus::default()
             }),
             following: tokio::sync::Mutex::default(),
+            active_at: Mutex::new(Instant::now()),
+            activated: Notify::new(),
+            waking: tokio::sync::Mutex::default(),
             rates: Mutex::default(),
             history: Mutex::default(),
             events,
@@ -126,19 +142,19 @@ impl Recon {
         let oms = async {
             loop {
                 self.observe_oms().await;
-                sleep(POLL_INTERVAL).await;
+                self.pause(POLL_INTERVAL).await;
             }
         };
         let scms = async {
             loop {
                 self.observe_scms().await;
-                sleep(POLL_INTERVAL).await;
+                self.pause(POLL_INTERVAL).await;
             }
         };
         let mirror = async {
             loop {
                 self.catch_up().await;
-                sleep(POLL_INTERVAL).await;
+                self.pause(POLL_INTERVAL).await;
             }
         };
         let surveys = async {
@@ -160,18 +176,63 @@ impl Recon {
                     .events
                     .record(self.now_ms(), &self.seen(), saved_id)
                     .await;
-                sleep(SAMPLE_INTERVAL).await;
+                self.pause(SAMPLE_INTERVAL).await;
             }
         };
-        tokio::join!(oms, scms, mirror, surveys, events, self.sample());
+        let gauges = async {
+            loop {
+                self.export(&self.seen());
+                self.pause(SAMPLE_INTERVAL).await;
+            }
+        };
+        tokio::join!(oms, scms, mirror, surveys, events, gauges, self.sample());
     }
 
-    pub(crate) async fn observe_oms(&self) {
+    fn is_idle(&self) -> bool {
+        self.active_at.lock().elapsed() >= IDLE_AFTER
+    }
+
+    fn mark_active(&self) {
+        *self.active_at.lock() = Instant::now();
+        self.activated.notify_waiters();
+    }
+
+    /// Waits for the next round of a loop that has this `interval` unless Recon is idle.
+    async fn pause(&self, interval: Duration) {
+        let activated = self.activated.notified();
+        if self.is_idle() {
+            tokio::select! {
+                () = tick(IDLE_INTERVAL) => {}
+                () = activated => {}
+            }
+        } else {
+            sleep(interval).await;
+        }
+    }
+
+    /// Precedes each request of the API, so that the rare polls of an idle Recon make no reply older.
+    pub(crate) async fn wake(self: &Arc<Self>) {
+        let _waking = self.waking.lock().await;
+        if self.is_idle() {
+            self.refresh().await;
+        }
+        self.mark_active();
+    }
+
+    /// Polls all sources once, within [`REFRESH_TIMEOUT`].
+    pub(crate) async fn refresh(self: &Arc<Self>) {
+        let polls =
+            async { tokio::join!(self.observe_oms(), self.observe_scms(), self.catch_up()) };
+        // The loops follow anyway.
+        let _ = timeout(REFRESH_TIMEOUT, polls).await;
+    }
+
+    async fn observe_oms(&self) {
         let oms = self.probe.oms().await;
         self.seen.lock().oms = Arc::new(oms);
     }
 
-    pub(crate) async fn observe_scms(&self) {
+    async fn observe_scms(&self) {
         let scms = self.probe.scms().await;
         self.seen.lock().scms = Arc::new(scms);
     }
@@ -242,6 +303,7 @@ impl Recon {
         let fetched = response.differences.as_ref().map(|found| found.rows.len());
         let has_pages = position.cursor.is_some() || fetched.is_some();
         let next = if restart || has_pages || position.position != Some(response.position) {
+            self.mark_active();
             self.with_mirror(move |mirror| mirror.apply(position, response))
                 .await?
         } else {
@@ -289,7 +351,6 @@ impl Recon {
             let rates = meter.update(&seen);
             self.history.lock().add(self.now_ms(), &seen, &rates);
             *self.rates.lock() = rates;
-            self.export(&seen);
             sleep(SAMPLE_INTERVAL.saturating_sub(started.elapsed())).await;
         }
     }

@@ -33,6 +33,12 @@ pub fn sum(port: u16, name: &str, labels: &[String]) -> u64 {
     values.iter().filter_map(|n| n.parse::<u64>().ok()).sum()
 }
 
+/// Returns the bytes that the datanodes of a process have served, with short-circuit reads.
+pub fn served_bytes(port: u16) -> u64 {
+    sum(port, "datanode_read_bytes_total", &[])
+        + sum(port, "datanode_short_circuit_read_bytes_total", &[])
+}
+
 /// Returns the number of directory delegations that the OM has recalled for other clients.
 pub fn directory_recalls(om_port: u16) -> u64 {
     sum(om_port, "om_directory_recalls_total", &[])

@@ -44,6 +44,12 @@ impl SlowDisks {
         ]
     }
 
+    /// Makes the fsyncs of block files hang, or lets them continue.
+    pub fn hold_blocks(&self, is_held: bool) {
+        let file = File::options().write(true).open(&self.setting).unwrap();
+        file.write_all_at(&[u8::from(is_held)], 2).unwrap();
+    }
+
     pub fn set_fsync(&self, time: Duration) {
         let ms = u16::try_from(time.as_millis()).unwrap();
         let file = File::options().write(true).open(&self.setting).unwrap();

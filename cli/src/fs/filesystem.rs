@@ -259,6 +259,7 @@ fn stream(
     offset: u64,
     length: u64,
 ) -> impl Stream<Item = std::io::Result<Bytes>> + Send {
+    reader.will_read_to(length);
     let pieces = futures::stream::try_unfold((reader, offset), move |(reader, at)| async move {
         if at >= length {
             return Ok(None);

@@ -3,6 +3,7 @@
 mod batch;
 mod cache;
 mod extent_map;
+pub(crate) mod group_commit;
 mod key_pin;
 mod pool;
 mod probe;
@@ -22,9 +23,9 @@ use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::namespace::{BlockLocation, DirRef, GetExtentsResponse, Inode, Secret};
 use ozone_rpc::channel::Channels;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use self::group_commit::Groups;
 use self::key_pin::KeyPin;
 use self::reader::Purpose;
 use self::retries::Retries;
@@ -53,8 +54,9 @@ const READ_AHEAD_KIB: usize = 256 << 10;
 pub(crate) struct DataEnv {
     config: ClientConfig,
     datanodes: Arc<Datanodes>,
-    read_ahead_budget: Arc<Semaphore>,
+    read_ahead_budget: Arc<read_ahead::Budget>,
     throttle: Arc<Throttle>,
+    groups: Arc<Groups>,
     pages: Option<Arc<dyn PageStore>>,
 }
 
@@ -69,8 +71,9 @@ impl Data {
     pub(crate) fn new(namespace: Namespace, config: ClientConfig, channels: Arc<Channels>) -> Self {
         let env = DataEnv {
             datanodes: Datanodes::new(config.blocks.clone(), channels),
-            read_ahead_budget: Arc::new(Semaphore::new(READ_AHEAD_KIB)),
+            read_ahead_budget: Arc::new(read_ahead::Budget::new(READ_AHEAD_KIB)),
             throttle: Throttle::new(),
+            groups: Arc::default(),
             pages: None,
             config,
         };
@@ -163,6 +166,11 @@ impl Data {
     /// Draws the secret of one writer.
     pub fn new_secret(&self) -> Secret {
         Secret::generate(|| self.env.config.rng.u64())
+    }
+
+    /// Returns the bytes in flight that the streams of this client need to keep up their rates.
+    pub fn write_demand(&self) -> usize {
+        self.env.datanodes.write_demand()
     }
 
     /// Whether a writer of this client has just found the disks full.

@@ -21,6 +21,10 @@ use crate::{ClientError, Result};
 
 /// Blocks in the first and in the largest allocation.
 const BATCH_SIZE: (u32, u32) = (4, 16);
+/// The blocks among which a wide stream chooses.
+const SPARES: u32 = 48;
+/// Pacing: the time between allocations of spares, unless a stream has taken one.
+const RESTOCK_INTERVAL: Duration = Duration::from_secs(10);
 /// Older unused blocks are released, because their pipeline may have closed.
 const MAX_AGE: Duration = Duration::from_secs(600);
 /// Time for which degraded pipelines are accepted after the OM has offered no healthy one.
@@ -63,6 +67,8 @@ pub(crate) struct BlockPool {
     env: Arc<DataEnv>,
     ready: Mutex<VecDeque<(Instant, Arc<LocatedBlock>)>>,
     done: Mutex<Vec<BlockSource>>,
+    /// The latest allocation of spares, if none has been taken since.
+    restocked: Mutex<Option<Instant>>,
     /// Until this time, every pipeline is assumed to have an excluded member.
     degraded_until: Mutex<Option<Instant>>,
     /// A block of the latest allocation, which tells the redundancy.
@@ -96,6 +102,7 @@ impl BlockPool {
             env,
             ready: Mutex::default(),
             done: Mutex::default(),
+            restocked: Mutex::default(),
             latest: Mutex::default(),
             degraded_until: Mutex::default(),
             batch: Arc::new(BATCH_SIZE.0.into()),
@@ -146,6 +153,44 @@ impl BlockPool {
         }
         self.put_back(location);
         None
+    }
+
+    pub(super) fn spares(&self) -> Vec<Arc<LocatedBlock>> {
+        let (ready, excluded) = (self.ready.lock(), self.exclude_list());
+        let healthy = ready.iter().filter(|(since, it)| {
+            since.elapsed() < MAX_AGE && !excluded.has(it) && !excluded.is_outdated(it)
+        });
+        healthy.map(|(_, it)| it.clone()).collect()
+    }
+
+    pub(super) fn take_spare(&self, block: &Arc<LocatedBlock>) -> bool {
+        *self.restocked.lock() = None;
+        let mut ready = self.ready.lock();
+        let index = ready.iter().position(|(_, it)| Arc::ptr_eq(it, block));
+        index.and_then(|index| ready.remove(index)).is_some()
+    }
+
+    /// Replaces the preallocated blocks in the background, by blocks in as many containers as SCM offers.
+    pub(super) fn restock(self: &Arc<Self>) {
+        let mut restocked = self.restocked.lock();
+        if restocked.is_some_and(|at| at.elapsed() < RESTOCK_INTERVAL) {
+            return;
+        }
+        let Ok(allocating) = self.batch.clone().try_lock_owned() else {
+            return;
+        };
+        *restocked = Some(Instant::now());
+        let (pool, mut count) = (self.clone(), SPARES);
+        tokio::spawn(carry(async move {
+            match pool.allocate(&mut count).await {
+                Ok(locations) => {
+                    pool.discard();
+                    pool.keep(locations);
+                }
+                Err(error) => tracing::debug!(%error, "block preallocation failed"),
+            }
+            drop(allocating);
+        }));
     }
 
     /// Returns the scheme for which the blocks are staged, if any.

@@ -6,7 +6,8 @@
 //! a stale map gives the right data or an error. After an error, the reader fetches the map again.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use tokio::time::Instant;
 use super::cache::{self, PageStore, Pages};
 use super::extent_map::{ExtentMap, Piece};
 use super::key_pin::KeyPin;
-use super::read_ahead::{self, Delay, Part, ReadAhead};
+use super::read_ahead::{self, Budget, Part, ReadAhead};
 use super::{DataEnv, Retries};
 use crate::namespace::{Namespace, location_of};
 use crate::{ClientError, Result};
@@ -44,6 +45,8 @@ static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 #[derive(Debug, Clone)]
 pub struct FileReader {
     shared: Arc<Shared>,
+    /// Prefetches hold only `shared`, so dropping the last clone of the reader cancels them.
+    read_ahead: Arc<Mutex<ReadAhead>>,
 }
 
 /// Decides how a reader treats a change of the content.
@@ -63,7 +66,8 @@ struct Shared {
     purpose: Purpose,
     deadline: Duration,
     state: Mutex<State>,
-    read_ahead: Mutex<ReadAhead>,
+    budget: Arc<Budget>,
+    read_ahead: Weak<Mutex<ReadAhead>>,
     /// Prevents concurrent reads from fetching the same part of the map.
     fetch_lock: tokio::sync::Mutex<()>,
 }
@@ -136,7 +140,7 @@ impl MapQuery {
 
 impl FileReader {
     pub(super) fn new(env: &DataEnv, namespace: Namespace, inode: Inode, purpose: Purpose) -> Self {
-        let read_ahead = ReadAhead::new(env.config.read_ahead, env.read_ahead_budget.clone());
+        let read_ahead = env.read_ahead_budget.open(env.config.read_ahead);
         let state = State {
             inode,
             map: ExtentMap::default(),
@@ -152,11 +156,13 @@ impl FileReader {
             purpose,
             deadline: env.config.data_deadline,
             state: Mutex::new(state),
-            read_ahead: Mutex::new(read_ahead),
+            budget: env.read_ahead_budget.clone(),
+            read_ahead: Arc::downgrade(&read_ahead),
             fetch_lock: tokio::sync::Mutex::default(),
         };
         Self {
             shared: Arc::new(shared),
+            read_ahead,
         }
     }
 
@@ -188,6 +194,12 @@ impl FileReader {
         pieces.iter().any(|piece| matches!(piece, Piece::Inline(_)))
     }
 
+    /// Announces sequential reads up to the offset `end`. The next read prefetches a whole window, and none prefetches
+    /// beyond `end`. This also holds for the clones of the reader.
+    pub fn will_read_to(&self, end: u64) {
+        self.read_ahead.lock().announce(end);
+    }
+
     /// Reads `len` bytes at `offset`. The result is shorter only at the end of the file.
     pub async fn read(&self, offset: u64, len: usize) -> Result<Bytes> {
         let pieces = self.read_pieces(offset, len).await?;
@@ -204,17 +216,12 @@ impl FileReader {
                 return Ok(Vec::new());
             }
             let shared = &self.shared;
-            let start = |range, delay: &Arc<Delay>| {
-                read_ahead::spawn(shared.clone().prefetch(range), delay.clone())
-            };
-            let parts = shared.read_ahead.lock().plan(offset..end, size, start);
-            let parts = parts.into_iter().map(|part| self.part(part));
-            let mut pieces = Vec::new();
-            let mut parts = futures::stream::iter(parts).buffered(MAX_CONCURRENT_FETCHES);
-            while let Some(mut part) = parts.try_next().await? {
-                pieces.append(&mut part);
-            }
-            Ok(pieces)
+            let start = |range| read_ahead::spawn(shared.clone().prefetch(range));
+            let (parts, _guard) =
+                shared
+                    .budget
+                    .plan(&self.read_ahead, Instant::now(), offset..end, size, start);
+            concat(parts.len(), |index| self.part(&parts[index])).await
         })
     }
 
@@ -238,13 +245,13 @@ impl FileReader {
         }
     }
 
-    async fn part(&self, part: Part) -> Result<Vec<Bytes>> {
+    async fn part(&self, part: &Part) -> Result<Vec<Bytes>> {
         let mut retries = Retries::new(self.shared.deadline);
         let range = match part {
             Part::Direct(range) => range,
             Part::Prefetched { fetch, start, want } => {
-                let data = fetch.await.map_err(|at| retries.inherit(at)).ok();
-                match data.and_then(|data| read_ahead::slice(&data, start, &want)) {
+                let data = fetch.clone().await.map_err(|at| retries.inherit(at)).ok();
+                match data.and_then(|data| read_ahead::slice(&data, *start, want)) {
                     Some(pieces) => return Ok(pieces),
                     // Only the read that needs the data waits for it.
                     None => want,
@@ -252,7 +259,7 @@ impl FileReader {
             }
         };
         loop {
-            match self.shared.read_range(&range, &mut retries).await {
+            match self.shared.read_range(range, &mut retries).await {
                 Ok(data) => return Ok(data),
                 Err(error) => retries.pause(error).await?,
             }
@@ -321,11 +328,10 @@ impl Shared {
             return Ok(data);
         }
         let (pieces, generation) = self.pieces(range.clone()).await.map_err(no_map)?;
-        let fetches = (0..pieces.len()).map(|index| self.fetch(&pieces[index]));
-        let fetches = futures::stream::iter(fetches).buffered(MAX_CONCURRENT_FETCHES);
-        let data: Result<Vec<Vec<Bytes>>> = retries.attempt(fetches.try_collect()).await;
-        match data {
-            Ok(data) => Ok(data.into_iter().flatten().collect()),
+        // Each function that took the future by value would hold another copy of it.
+        let fetches = pin!(concat(pieces.len(), |index| self.fetch(&pieces[index])));
+        match retries.attempt(fetches).await {
+            Ok(data) => Ok(data),
             Err(error) => {
                 let sources = pieces.iter().filter_map(Piece::address).collect();
                 Err(Failure {
@@ -355,12 +361,13 @@ impl Shared {
             return Ok(Some(Vec::new()));
         };
         let (start, wanted) = (first.start, range.start..range.end.min(last.end));
-        let reads = (0..pieces.len()).map(|index| self.fetch_pages(store, &pieces[index]));
-        let reads = futures::stream::iter(reads).buffered(MAX_CONCURRENT_FETCHES);
-        let data: Result<Vec<Vec<Bytes>>> = retries.attempt(reads.try_collect()).await;
+        let reads = concat(pieces.len(), |index| {
+            self.fetch_pages(store, &pieces[index])
+        });
+        let data = retries.attempt(Box::pin(reads)).await;
         Ok(data
             .ok()
-            .and_then(|data| read_ahead::slice(&data.concat(), start, &wanted)))
+            .and_then(|data| read_ahead::slice(&data, start, &wanted)))
     }
 
     async fn fetch_pages(
@@ -388,6 +395,11 @@ impl Shared {
         if let MapLookup::Hit(pieces, generation) = self.cached(&range)? {
             return Ok((pieces, generation));
         }
+        // Calls to the OM have large futures, which every read would otherwise allocate and move.
+        Box::pin(self.fetch_pieces(range)).await
+    }
+
+    async fn fetch_pieces(&self, range: Range<u64>) -> Result<(Vec<Piece>, u64)> {
         let _guard = self.fetch_lock.lock().await;
         let mut changes = 0;
         while changes < MAX_CHANGES {
@@ -479,14 +491,11 @@ impl Shared {
 
     /// Returns the file size, from the OM if it is not cached.
     async fn file_size(&self) -> Result<u64> {
-        let (cached, location) = {
-            let state = self.state.lock();
-            (state.size(), location_of(&state.inode)?.clone())
-        };
-        if let Some(size) = cached {
+        if let Some(size) = self.state.lock().size() {
             return Ok(size);
         }
-        let inode = self.namespace.get_attr(location).await?;
+        let location = location_of(&self.state.lock().inode)?.clone();
+        let inode = Box::pin(self.namespace.get_attr(location)).await?;
         let mut state = self.state.lock();
         if state.size().is_none() {
             state.inode = inode;
@@ -521,7 +530,9 @@ impl Shared {
         state.map = ExtentMap::default();
         state.previous_map = None;
         state.generation += 1;
-        self.read_ahead.lock().clear();
+        if let Some(read_ahead) = self.read_ahead.upgrade() {
+            read_ahead.lock().clear();
+        }
         self.blocks.close_files();
     }
 }
@@ -550,6 +561,18 @@ impl State {
 /// Returns the data version and size, which identify the content.
 fn content(inode: &Inode) -> Option<(u64, u64)> {
     inode.row.as_ref().map(|row| (row.data_version, row.size))
+}
+
+/// Runs `count` fetches concurrently, and returns their data in order. A single one needs no queue.
+async fn concat<F>(count: usize, fetch: impl Fn(usize) -> F) -> Result<Vec<Bytes>>
+where
+    F: Future<Output = Result<Vec<Bytes>>>,
+{
+    if count == 1 {
+        return fetch(0).await;
+    }
+    let fetches = futures::stream::iter((0..count).map(fetch));
+    fetches.buffered(MAX_CONCURRENT_FETCHES).try_concat().await
 }
 
 pub(super) fn zeros(mut length: u64) -> Vec<Bytes> {

@@ -68,6 +68,18 @@ impl BlockAllocator for SessionAllocator {
         self.pool.take_healthy().await
     }
 
+    fn spares(&self) -> Vec<Arc<LocatedBlock>> {
+        self.pool.spares()
+    }
+
+    fn take_spare(&self, block: &Arc<LocatedBlock>) -> bool {
+        self.pool.take_spare(block)
+    }
+
+    fn restock(&self) {
+        self.pool.restock();
+    }
+
     async fn scheme(&self) -> Result<Option<Scheme>> {
         self.pool.scheme().await
     }

@@ -69,6 +69,7 @@ impl Objects {
         let is_expected = from.etag.is_none_or(|etag| etag == source.etag());
         let reader = reader.filter(|_| is_expected).ok_or_else(changed)?;
         let range = range.unwrap_or(0..source.data_size);
+        reader.will_read_to(range.end);
         let mut upload = self.upload(to, replication);
         for offset in range.clone().step_by(STEP as usize) {
             let length = STEP.min(range.end - offset) as usize;

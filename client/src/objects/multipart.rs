@@ -84,9 +84,7 @@ impl Upload {
             CommitMultiPartUploadResponse,
             request
         );
-        if let Some(writer) = written.writer {
-            writer.close().await;
-        }
+        drop(written.writer);
         put.map(drop)
     }
 }

@@ -118,15 +118,13 @@ impl S3Key {
 impl Upload {
     /// Commits the key, replacing an existing one.
     pub async fn put(self, key: S3Key) -> Result<PutKeyResponse> {
-        let (objects, written) = self.finish().await?;
+        let (objects, written) = self.finish_in_group().await?;
 
         let request = PutKeyRequest {
             key_args: key.apply_to(written.args),
         };
         let put = call_until_resolved!(objects, PutKey, PutKey, request);
-        if let Some(writer) = written.writer {
-            writer.close().await;
-        }
+        drop(written.writer);
         put
     }
 }

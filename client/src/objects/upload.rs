@@ -1,7 +1,9 @@
 //! Streaming upload of a key, for callers that push data. The key is invisible until it is committed, and a dropped
 //! upload leaves nothing behind.
 
-use bytes::Bytes;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use ozone_model::Redundancy;
 use ozone_proto::namespace::{CommitRequest, Extent, InodeRef, WriteMode};
@@ -9,6 +11,7 @@ use ozone_proto::om::KeyArgs;
 use ozone_proto::om::om_request::Body as Request;
 
 use super::{KeyName, Objects};
+use crate::data::group_commit::{Destination, SMALL_UPLOAD_BYTES, Scope, SharedWriter, Stored};
 use crate::data::{FileWriter, inline_extents, uncommitted};
 use crate::{Result, own_session};
 
@@ -18,8 +21,9 @@ pub struct Upload {
     objects: Objects,
     args: KeyArgs,
     replication: Option<Redundancy>,
-    /// Data that is buffered while the key still fits the inline limit.
-    inline_parts: Vec<(u64, Bytes)>,
+    /// All data, until the upload has a writer of its own. It is a copy, because each tiny piece could keep a whole
+    /// receive buffer in memory, before any check of the caller's rights.
+    buffered: BytesMut,
     size: u64,
     stream_offset: u64,
     writer: Option<(FileWriter, u64)>,
@@ -33,7 +37,7 @@ pub(super) struct FlushedUpload {
     /// The key's name and extents.
     pub(super) args: KeyArgs,
     /// Must outlive the commit, because dropping it releases the blocks.
-    pub(super) writer: Option<FileWriter>,
+    pub(super) writer: Option<SharedWriter>,
 }
 
 impl Objects {
@@ -43,7 +47,7 @@ impl Objects {
             objects: self.clone(),
             args: name.args_with(replication),
             replication,
-            inline_parts: Vec::new(),
+            buffered: BytesMut::new(),
             size: 0,
             stream_offset: 0,
             writer: None,
@@ -58,7 +62,8 @@ impl Upload {
         self.args.mode = Some(mode);
     }
 
-    /// Declares the approximate offset of a part in its key, before any data is written. It affects only caching.
+    /// Declares the approximate offset of a part in its key, before any data is written. It affects caching, and
+    /// bounds the extents of the key.
     pub fn set_stream_offset(&mut self, offset: u64) {
         self.stream_offset = offset;
     }
@@ -70,36 +75,67 @@ impl Upload {
 
     /// Returns the number of bytes buffered in memory.
     pub fn pending(&self) -> usize {
-        let inline_parts = self.inline_parts.iter().map(|(_, data)| data.len()).sum();
         let writer = self.writer.as_ref();
-        writer.map_or(inline_parts, |(writer, _)| writer.pending())
+        writer.map_or(self.size as usize, |(writer, _)| writer.pending())
     }
 
-    /// Opens the block writer if `length` exceeds the inline limit, so that a missing bucket fails before any data is
-    /// sent.
+    /// Opens the block writer if `length` bytes are too many to buffer, so that a missing bucket fails before any data
+    /// is sent.
     pub async fn prepare(&mut self, length: u64) -> Result<()> {
-        match self.writer.is_none() && length > self.objects.inline_limit as u64 {
+        // A group has one secret, which no key of a single caller's choice could protect.
+        let may_share = length < SMALL_UPLOAD_BYTES && !self.objects.requests_encryption();
+        match self.lacks_block(length) && !may_share {
             true => self.open().await,
             false => Ok(()),
         }
     }
 
+    /// Whether `length` bytes exceed the inline limit, and the upload has no writer.
+    fn lacks_block(&self, length: u64) -> bool {
+        self.writer.is_none() && length > self.objects.inline_limit as u64
+    }
+
+    /// Returns the lookup of the bucket. It fails unless the caller may write the key.
+    fn destination(&self) -> BoxFuture<'static, Result<Destination>> {
+        let (objects, args) = (self.objects.clone(), &self.args);
+        let [volume, bucket, key] =
+            [&args.volume_name, &args.bucket_name, &args.key_name].map(String::clone);
+        Box::pin(async move {
+            let (dir, encrypts) = objects
+                .dir_for_key(&volume, &bucket, Some(&key), false)
+                .await?;
+            let session = own_session(&objects.session, &objects.namespace).await?;
+            Ok(Destination {
+                dir,
+                encrypts,
+                session,
+            })
+        })
+    }
+
+    /// Moves the buffered data to a writer of this upload alone.
     async fn open(&mut self) -> Result<()> {
-        let (volume, bucket) = (&self.args.volume_name, &self.args.bucket_name);
-        let (dir, encrypts) = self
-            .objects
-            .dir_for_key(volume, bucket, Some(&self.args.key_name), false)
-            .await?;
-        let session = own_session(&self.objects.session, &self.objects.namespace).await?;
+        let Destination {
+            dir,
+            encrypts,
+            session,
+        } = self.destination().await?;
         let data = &self.objects.data;
         let mut writer = data.waiting_writer(dir, &session, self.replication, encrypts);
         writer.set_stream_offset(self.stream_offset);
-        self.writer = Some((writer, session.id()));
+        let (writer, _) = self.writer.insert((writer, session.id()));
+        let buffered = std::mem::take(&mut self.buffered).freeze();
+        if !buffered.is_empty() {
+            writer.write(0, buffered).await?;
+        }
         Ok(())
     }
 
-    /// Flushes the block writer to free its buffers.
+    /// Stores the data to free its buffers, unless all of it fits the inline limit.
     pub async fn drain(&mut self) -> Result<()> {
+        if self.lacks_block(self.size) {
+            self.open().await?;
+        }
         if let Some((writer, _)) = &mut self.writer {
             self.extents.extend(writer.flush().await?);
         }
@@ -113,20 +149,12 @@ impl Upload {
                 return Ok(());
             }
             let at = self.size;
+            self.prepare(at + data.len() as u64).await?;
             self.size += data.len() as u64;
             if let Some((writer, _)) = &mut self.writer {
                 return writer.write(at, data).await;
             }
-            self.inline_parts.push((at, data));
-            if self.size <= self.objects.inline_limit as u64 {
-                return Ok(());
-            }
-            self.open().await?;
-            for (at, data) in std::mem::take(&mut self.inline_parts) {
-                if let Some((writer, _)) = &mut self.writer {
-                    writer.write(at, data).await?;
-                }
-            }
+            self.buffered.extend_from_slice(&data);
             Ok(())
         })
     }
@@ -145,9 +173,7 @@ impl Upload {
             ..Default::default()
         };
         let committed = objects.call_until_resolved(Request::Commit(request)).await;
-        if let Some(writer) = written.writer {
-            writer.close().await;
-        }
+        drop(written.writer);
         committed.map(drop)
     }
 
@@ -165,16 +191,50 @@ impl Upload {
             .map(drop)
     }
 
-    /// Flushes all data.
-    pub(super) async fn finish(self) -> Result<(Objects, FlushedUpload)> {
-        let (extents, session, writer) = match self.writer {
-            Some((mut writer, session)) => {
-                let mut extents = self.extents;
-                extents.extend(writer.flush().await?);
-                Box::pin(uncommitted::confirm(&mut writer, &extents)).await?;
-                (extents, Some(session), Some(writer))
+    /// Flushes all data to blocks of this upload alone.
+    pub(super) async fn finish(mut self) -> Result<(Objects, FlushedUpload)> {
+        self.drain().await?;
+        let Some((mut writer, session)) = self.writer.take() else {
+            return Ok(self.flushed(None));
+        };
+        let extents = std::mem::take(&mut self.extents);
+        Box::pin(uncommitted::confirm(&mut writer, &extents)).await?;
+        let writer = Arc::new(writer.into());
+        Ok(self.flushed(Some(Stored {
+            extents,
+            session,
+            writer,
+        })))
+    }
+
+    /// Like [`finish`](Self::finish), but a small upload shares its block with concurrent ones.
+    pub(super) async fn finish_in_group(mut self) -> Result<(Objects, FlushedUpload)> {
+        if self.lacks_block(self.size) {
+            let (user, remote, mut claims) = self.objects.identity();
+            // The facts hold the digest of the body, so no two signed uploads would share a group. Each commit has its own.
+            claims.facts = None;
+            let scope = Scope {
+                identity: (user, remote, claims),
+                volume: self.args.volume_name.clone(),
+                bucket: self.args.bucket_name.clone(),
+                replication: self.replication,
+            };
+            let (data, lookup) = (&self.objects.data, self.destination());
+            let content = std::mem::take(&mut self.buffered).freeze();
+            let pieces = vec![(0, content.clone())];
+            if let Some(stored) = data.store_in_group(scope, &pieces, lookup).await {
+                return Ok(self.flushed(Some(stored?)));
             }
-            None => (inline(self.inline_parts), None, None),
+            self.buffered.extend_from_slice(&content);
+        }
+        Box::pin(self.finish()).await
+    }
+
+    /// Without `stored`, the data is inline.
+    fn flushed(self, stored: Option<Stored>) -> (Objects, FlushedUpload) {
+        let (extents, session, writer) = match stored {
+            Some(it) => (it.extents, Some(it.session), Some(it.writer)),
+            None => (inline(self.buffered), None, None),
         };
         let args = KeyArgs {
             data_size: Some(self.size),
@@ -182,14 +242,13 @@ impl Upload {
             session,
             ..self.args
         };
-
-        Ok((self.objects, FlushedUpload { args, writer }))
+        (self.objects, FlushedUpload { args, writer })
     }
 }
 
-fn inline(parts: Vec<(u64, Bytes)>) -> Vec<Extent> {
-    match parts.is_empty() {
+fn inline(data: BytesMut) -> Vec<Extent> {
+    match data.is_empty() {
         true => Vec::new(),
-        false => inline_extents(parts),
+        false => inline_extents(vec![(0, data.freeze())]),
     }
 }

@@ -268,6 +268,7 @@ impl Ofs {
             object_id: 0,
             directory: is_directory(&inode),
             holders: None,
+            known_dir: None,
         };
         self.client.namespace().unlink(request).await?;
         Ok(())

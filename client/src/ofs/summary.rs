@@ -162,6 +162,7 @@ impl Ofs {
     /// Reads a file and returns the checksum of its content.
     pub async fn checksum(&self, path: &OfsPath, kind: CrcKind) -> Result<Checksum> {
         let (reader, length) = self.open(path).await?;
+        reader.will_read_to(length);
         let (algorithm, mut crc) = match kind {
             CrcKind::Crc32 => ("COMPOSITE-CRC32", RunningCrc::ieee()),
             CrcKind::Crc32c => ("COMPOSITE-CRC32C", RunningCrc::default()),

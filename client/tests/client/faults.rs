@@ -201,7 +201,11 @@ async fn the_durable_prefix_has_no_gaps_after_the_oldest_block_fails() {
     *new.leader.lock() = None;
     let (mut length, mut end) = (0, 0);
     while length < content.len() as u64 {
-        for extent in writer.durable_prefix().await.unwrap() {
+        writer.proceed(true).await.unwrap();
+        if !writer.has_durable() {
+            writer.next_reply().await.unwrap();
+        }
+        for extent in writer.take_durable() {
             length += extent.length;
             end = end.max(extent.file_offset + extent.length);
         }

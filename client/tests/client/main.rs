@@ -4,11 +4,14 @@
 
 mod cluster;
 mod faults;
+mod flushes;
 mod garbage;
+mod group_commit;
 mod node;
 mod objects;
 mod om;
 mod om_calls;
 mod reads;
 mod sessions;
+mod wide_streams;
 mod writes;

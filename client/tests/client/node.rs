@@ -11,7 +11,8 @@ use ozone_proto::hdds::datanode::xceiver_client_protocol_service_server::{
     XceiverClientProtocolService, XceiverClientProtocolServiceServer,
 };
 use ozone_proto::hdds::datanode::{
-    ChunkInfo, ContainerCommandRequestProto, ContainerCommandResponseProto, DatanodeBlockId,
+    BlockData, ChunkInfo, CommitRefusal, ContainerCommandRequestProto,
+    ContainerCommandResponseProto, DatanodeBlockId, DiskLoad, EchoResponseProto,
     GetCommittedBlockLengthResponseProto, PutBlockRequestProto, PutBlockResponseProto,
     ReadBlockRequestProto, ReadBlockResponseProto, Result as Code, WriteChunkRequestProto,
     WriteChunkResponseProto,
@@ -44,7 +45,14 @@ pub(crate) struct FakeNode {
     pub(crate) chunks: AtomicU64,
     pub(crate) uncached_chunks: AtomicU64,
     pub(crate) puts: AtomicU64,
+    /// Requests of any kind.
+    pub(crate) requests: AtomicU64,
+    /// Commits that close the block file.
+    pub(crate) eofs: AtomicU64,
     pub(crate) reads: AtomicU64,
+    pub(crate) load_queries: AtomicU64,
+    /// The answer to those queries. A datanode of 0.4.0 has none.
+    pub(crate) load: Mutex<Option<DiskLoad>>,
 
     /// Number of chunks until the datanode crashes; negative for never.
     pub(crate) dies_after: AtomicI64,
@@ -64,6 +72,8 @@ pub(crate) struct FakeNode {
     pub(crate) behind: AtomicI64,
     /// Never replies to a read or a chunk.
     pub(crate) silent: AtomicBool,
+    /// Ignores the commit that a chunk carries, as release 0.4.0 does.
+    pub(crate) is_old: AtomicBool,
 }
 
 impl FakeNode {
@@ -122,11 +132,20 @@ impl FakeNode {
     }
 
     fn handle(&self, request: &ContainerCommandRequestProto) -> Vec<Reply> {
+        self.requests.fetch_add(1, SeqCst);
         match request.body.as_ref().unwrap() {
             Request::WriteChunk(_) if self.silent.load(SeqCst) => Vec::new(),
             Request::WriteChunk(write) => vec![self.write(write)],
             Request::PutBlock(put) => vec![self.put(put)],
             Request::ReadBlock(read) => self.read(read),
+            Request::Echo(_) => {
+                self.load_queries.fetch_add(1, SeqCst);
+                let echo = EchoResponseProto {
+                    payload: None,
+                    load: self.load.lock().clone(),
+                };
+                vec![(Code::Success, Some(ResponseBody::Echo(echo)), None)]
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -165,11 +184,40 @@ impl FakeNode {
                 stored.push(peer.uuid.clone());
             }
         }
-        let response = WriteChunkResponseProto {
-            committed_block_length: None,
+        let mut response = WriteChunkResponseProto {
             stored,
-            full_members: None,
+            ..Default::default()
         };
+        let has_quorum = response.stored.len() > self.peers.lock().len() / 2;
+        if let Some(commit) = write.commit
+            && has_quorum
+            && !self.is_old.load(SeqCst)
+        {
+            let put = PutBlockRequestProto {
+                block_data: BlockData {
+                    block_id: write.block_id,
+                    size: Some((info.offset + info.len) as i64),
+                    chunks: vec![info],
+                    ..Default::default()
+                },
+                eof: commit.eof,
+                sync: write.flush,
+                incremental: Some(true),
+                ..Default::default()
+            };
+            match self.put(&put) {
+                (_, Some(ResponseBody::PutBlock(done)), _) => {
+                    response.committed_block_length = Some(done.committed_block_length);
+                }
+                (code, _, leader_uuid) => {
+                    response.refusal = Some(CommitRefusal {
+                        result: code.into(),
+                        message: String::new(),
+                        leader_uuid,
+                    });
+                }
+            }
+        }
         (
             Code::Success,
             Some(ResponseBody::WriteChunk(response)),
@@ -194,6 +242,7 @@ impl FakeNode {
         }
         assert!(put.sync() && put.incremental());
         self.puts.fetch_add(1, SeqCst);
+        self.eofs.fetch_add(put.eof().into(), SeqCst);
         let id = put.block_data.block_id;
         let mut length = 0;
         let mut bcsid = 0;

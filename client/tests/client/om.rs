@@ -36,6 +36,8 @@ pub(crate) const DIR: DirRef = DirRef {
     snapshot: 0,
 };
 const FILE: u64 = 10;
+/// No caller may write this key.
+pub(crate) const FORBIDDEN_KEY: &str = "forbidden";
 
 /// A request that the OM received.
 #[derive(Debug, Clone)]
@@ -47,6 +49,8 @@ pub(crate) struct ReceivedRequest {
 }
 
 pub(crate) struct FakeOm {
+    /// The blocks of an allocation go to so many pipelines in turn.
+    pub(crate) spread: Mutex<usize>,
     pub(crate) address: String,
     pub(crate) pipelines: Mutex<Vec<Vec<Arc<FakeNode>>>>,
     pub(crate) file: Mutex<File>,
@@ -80,6 +84,8 @@ pub(crate) struct FakeOm {
     pub(crate) rewrites: Mutex<Vec<Vec<Extent>>>,
     /// Blocks that the client has released.
     pub(crate) released: watch::Sender<Vec<u64>>,
+    /// If set, `PutKey` stores its extents here by name, instead of in the file.
+    pub(crate) keys: Mutex<Option<HashMap<String, Vec<Extent>>>>,
 }
 
 #[derive(Default)]
@@ -101,6 +107,7 @@ impl FakeOm {
         let this = Arc::new(Self {
             address: server.address().to_string(),
             pipelines: Mutex::default(),
+            spread: Mutex::default(),
             file: Mutex::default(),
             seen,
             excluded: Mutex::default(),
@@ -121,6 +128,7 @@ impl FakeOm {
             reclaimable: AtomicU64::new(0),
             rewrites: Mutex::default(),
             released: watch::Sender::default(),
+            keys: Mutex::default(),
         });
         *om.lock() = Some(this.clone());
         this
@@ -240,6 +248,9 @@ impl FakeOm {
                 }),
                 ..Default::default()
             }),
+            Request::InfoBucketRequest(it) if it.key_to_write() == FORBIDDEN_KEY => {
+                return Err(Status::PermissionDenied);
+            }
             Request::InfoBucketRequest(_) => ResponseBody::InfoBucketResponse(InfoBucketResponse {
                 root: Some(DIR),
                 ..Default::default()
@@ -253,13 +264,19 @@ impl FakeOm {
                 self.commit_key(request.key_args);
                 ResponseBody::CommitKeyResponse(CommitKeyResponse::default())
             }
-            Request::PutKey(request) => {
-                self.commit_key(request.key_args);
-                ResponseBody::PutKey(PutKeyResponse::default())
-            }
+            Request::PutKey(request) => ResponseBody::PutKey(self.put_key(request.key_args)?),
             Request::GetKeyInfoRequest(_) => ResponseBody::GetKeyInfoResponse(self.key_info()),
             _ => return Err(Status::NotSupportedOperation),
         })
+    }
+
+    fn put_key(&self, args: ozone_proto::om::KeyArgs) -> Result<PutKeyResponse, Status> {
+        match &mut *self.keys.lock() {
+            _ if args.key_name == FORBIDDEN_KEY => return Err(Status::PermissionDenied),
+            Some(keys) => drop(keys.insert(args.key_name, args.extents)),
+            None => self.commit_key(args),
+        }
+        Ok(PutKeyResponse::default())
     }
 
     fn commit_key(&self, args: ozone_proto::om::KeyArgs) {
@@ -311,7 +328,8 @@ impl FakeOm {
         let pipeline = clean.unwrap_or(0);
         drop(pipelines);
         self.excluded.lock().push(exclude);
-        let blocks = (0..request.count).map(|_| {
+        let blocks = (0..request.count as usize).map(|n| {
+            let pipeline = pipeline + n % (*self.spread.lock()).max(1);
             let local = self.next_local.fetch_add(1, SeqCst) + 1;
             self.placements
                 .lock()

@@ -328,26 +328,36 @@ async fn a_missing_block_fails_only_reads_of_its_range() {
     assert_eq!(error.errno(), libc::EIO, "{error}");
 }
 
+/// Returns the number of reads that each datanode has received since the last call, in ascending order.
+fn take_reads(cluster: &Cluster) -> Vec<u64> {
+    let mut reads = Vec::from_iter(cluster.nodes.iter().map(|it| it.reads.swap(0, SeqCst)));
+    reads.sort_unstable();
+    reads
+}
+
 #[tokio::test]
-async fn the_replicas_of_a_remote_block_take_turns() {
+async fn the_replicas_of_a_remote_block_take_turns_within_an_announced_range() {
     let cluster = Cluster::with(&[3], |config| config.blocks.hedge_after = WAIT_TIMEOUT).await;
     let part = data(MIB);
-    cluster.store(&part.repeat(33).into()).await;
+    cluster.store(&part.repeat(16).into()).await;
     let reader = cluster.reader();
-    let serving = || {
-        cluster
-            .nodes
-            .iter()
-            .filter(|node| node.reads.load(SeqCst) > 0)
-            .count()
-    };
-    // On a busy machine, the reader may need several attempts to learn that no replica is local.
-    let reads = async {
-        while serving() < 2 {
-            for at in [MIB, 32 * MIB] {
-                assert_same(&reader.read(at, part.len()).await.unwrap(), &part);
-            }
-        }
-    };
-    tokio::time::timeout(WAIT_TIMEOUT, reads).await.unwrap();
+    reader.will_read_to(12 * MIB);
+    for n in 0..12 {
+        assert_same(&reader.read(n * MIB, part.len()).await.unwrap(), &part);
+    }
+    assert_eq!(take_reads(&cluster), [4, 4, 4]);
+}
+
+#[tokio::test]
+async fn small_reads_of_a_hot_range_use_all_replicas_only_under_load() {
+    let cluster = Cluster::with(&[3], |config| config.blocks.hedge_after = WAIT_TIMEOUT).await;
+    cluster.store(&data(100_000)).await;
+    let reader = cluster.reader();
+    for _ in 0..10 {
+        reader.read(8192, 4096).await.unwrap();
+    }
+    assert_eq!(take_reads(&cluster), [0, 0, 10]);
+    let reads = (0..28).map(|_| reader.read(8192, 4096));
+    futures::future::try_join_all(reads).await.unwrap();
+    assert_eq!(take_reads(&cluster), [8, 8, 12]);
 }

@@ -50,13 +50,11 @@ async fn adjacent_writes_become_few_chunks_and_one_extent() {
 }
 
 #[tokio::test]
-async fn large_writes_are_split_at_the_chunk_size() {
+async fn large_writes_are_split_into_short_chunks_until_the_rate_is_known() {
     let cluster = Cluster::start(&[1]).await;
     let content = data(10 * MIB);
     cluster.store(&content).await;
-    let mut chunks = cluster.nodes[0].committed_chunks();
-    chunks.sort_unstable();
-    assert_eq!(chunks, [2 * MIB, 4 * MIB, 4 * MIB]);
+    assert_eq!(cluster.nodes[0].committed_chunks(), [MIB; 10]);
     assert_same(&cluster.read_all().await, &content);
 }
 
@@ -75,8 +73,9 @@ async fn full_blocks_are_followed_by_new_ones() {
 
 #[tokio::test]
 async fn more_than_the_window_is_written_with_bounded_memory() {
+    // A fast stream doubles the configured window.
     let window = 4 * MIB as usize;
-    let cluster = Cluster::with(&[1], |config| config.blocks.write_window = window).await;
+    let cluster = Cluster::with(&[1], |config| config.blocks.write_window = window / 2).await;
     let content = data(24 * MIB);
     let mut writer = cluster.writer().await;
     for n in 0..24 {

@@ -1,5 +1,6 @@
 //! The write path of a container: stage chunks, verify that they are stored, and commit them.
 
+use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
@@ -11,6 +12,9 @@ use super::{Container, OpenBlock, State};
 use crate::chunk::Chunk;
 use crate::error::{OpError, OpResult};
 use crate::rows::{BlockRow, Change, Counters};
+
+/// A container that opens a block file keeps at most this many idle ones open. A writer need not announce its last commit.
+pub(super) const MAX_IDLE_BLOCKS: usize = 64;
 
 /// A block commit from the pipeline's log, which makes written data visible.
 #[derive(Debug, Clone)]
@@ -126,6 +130,7 @@ impl Container {
             .create_block(local)
             .and_then(|file| OpenBlock::new(file, end));
         let block = Arc::new(created.map_err(|error| self.io_failed("open block in", &error))?);
+        close_oldest_idle(&mut open);
         open.insert(local, block.clone());
         Ok(block)
     }
@@ -383,5 +388,21 @@ impl Container {
         if open.get(&local).is_some_and(|block| !block.has_staged()) {
             open.remove(&local);
         }
+    }
+}
+
+/// Closes the idle blocks beyond [`MAX_IDLE_BLOCKS`]. Local ids ascend, so the lowest are the oldest.
+fn close_oldest_idle(open: &mut HashMap<i64, Arc<OpenBlock>>) {
+    if open.len() <= MAX_IDLE_BLOCKS {
+        return;
+    }
+    // Another holder may be about to stage a chunk.
+    let idle = open
+        .iter()
+        .filter(|(_, block)| Arc::strong_count(block) == 1 && !block.has_staged());
+    let mut idle = Vec::from_iter(idle.map(|(local, _)| *local));
+    idle.sort_unstable();
+    for local in idle.iter().rev().skip(MAX_IDLE_BLOCKS) {
+        open.remove(local);
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ozone_common::disk::{DiskFile, UNCACHED_WRITE_OFFSET};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::ContainerLayout;
 use crate::chunk::Chunk;
@@ -71,8 +71,12 @@ impl Tail {
 #[derive(Debug)]
 pub struct OpenBlock {
     file: Arc<dyn DiskFile>,
+    /// Held while the file changes, and locked before `tail`. The commit of earlier chunks thus waits for no write.
+    writing: Mutex<()>,
     tail: Mutex<Tail>,
     used: AtomicBool,
+    /// The error of an fsync, which the kernel reports only once. Held during an fsync, and locked before `tail`.
+    sync_failure: Mutex<Option<io::ErrorKind>>,
 }
 
 impl OpenBlock {
@@ -89,8 +93,10 @@ impl OpenBlock {
         };
         Ok(Self {
             file,
+            writing: Mutex::default(),
             tail: Mutex::new(tail),
             used: AtomicBool::new(true),
+            sync_failure: Mutex::default(),
         })
     }
 
@@ -109,7 +115,7 @@ impl OpenBlock {
     }
 
     pub(super) fn has_staged(&self) -> bool {
-        !self.tail.lock().staged.is_empty()
+        self.writing.is_locked() || !self.tail.lock().staged.is_empty()
     }
 
     pub(super) fn bypass_page_cache(&self) {
@@ -119,6 +125,7 @@ impl OpenBlock {
     /// Writes the next chunk. Idempotent. The caller has verified `data`.
     pub(super) fn write(&self, chunk: &Chunk, data: &[u8]) -> Result<(), WriteFailure> {
         self.used.store(true, Ordering::Relaxed);
+        let _writing = self.writing.lock();
         let mut tail = self.tail.lock();
         if tail.staged.get(&chunk.offset) == Some(chunk) {
             return Ok(());
@@ -139,24 +146,32 @@ impl OpenBlock {
         if existing == data.len() {
             return Ok(());
         }
-        self.truncate_stale(&mut tail)?;
         let rest = &data[existing..];
-        let written = if tail.end < tail.uncached_from {
-            self.file.write_at(rest, tail.end)
-        } else {
-            self.file.write_uncached(rest, tail.end)
-        };
+        // A chunk that is resent after a restart may have its commit in the log already, so its bytes must stay on disk.
+        if tail.stale && self.compare(rest, tail.end).is_err() {
+            self.file.set_len(tail.end)?;
+            tail.stale = false;
+        }
+        let (end, is_cached) = (tail.end, tail.end < tail.uncached_from);
+        let written = MutexGuard::unlocked(&mut tail, || match is_cached {
+            true => self.file.write_at(rest, end),
+            false => self.file.write_uncached(rest, end),
+        });
         if let Err(error) = written {
             tail.stale = self.file.set_len(tail.end).is_err();
             return Err(error.into());
         }
-        tail.stage(chunk);
+        // A repair may have stored the same bytes meanwhile.
+        if tail.end < chunk.end() {
+            tail.stage(chunk);
+        }
         Ok(())
     }
 
     /// Truncates the block to its final `size`.
     pub(super) fn trim(&self, size: u64) -> io::Result<()> {
         self.used.store(true, Ordering::Relaxed);
+        let _writing = self.writing.lock();
         let mut tail = self.tail.lock();
         tail.staged.clear();
         tail.end = size;
@@ -164,14 +179,6 @@ impl OpenBlock {
         tail.check_invariants();
         if self.file.len().map_or(true, |length| length > size) {
             self.file.set_len(size)?;
-        }
-        Ok(())
-    }
-
-    fn truncate_stale(&self, tail: &mut Tail) -> io::Result<()> {
-        if tail.stale {
-            self.file.set_len(tail.end)?;
-            tail.stale = false;
         }
         Ok(())
     }
@@ -191,7 +198,12 @@ impl OpenBlock {
 
     /// Whether exactly this chunk is staged.
     pub(super) fn is_staged(&self, chunk: &Chunk) -> bool {
-        self.tail.lock().staged.get(&chunk.offset) == Some(chunk)
+        let is_staged = || self.tail.lock().staged.get(&chunk.offset) == Some(chunk);
+        is_staged() || {
+            // The running write may be that of this chunk.
+            let _writing = self.writing.lock();
+            is_staged()
+        }
     }
 
     pub(super) fn unsynced_bytes(&self) -> u64 {
@@ -199,15 +211,26 @@ impl OpenBlock {
         tail.end.saturating_sub(tail.synced)
     }
 
-    /// Makes all earlier writes durable.
+    /// Makes all earlier writes durable. Shares a running fsync that covers them. Fails for good after one failure.
     pub(super) fn sync(&self, layout: &dyn ContainerLayout) -> io::Result<()> {
+        let wanted = self.end();
+        let mut failure = self.sync_failure.lock();
+        if let Some(kind) = *failure {
+            return Err(io::Error::new(kind, "an earlier fsync has failed"));
+        }
+        self.sync_to(wanted, layout)
+            .inspect_err(|error| *failure = Some(error.kind()))
+    }
+
+    fn sync_to(&self, wanted: u64, layout: &dyn ContainerLayout) -> io::Result<()> {
         let (end, synced, dir_synced) = {
             let tail = self.tail.lock();
             (tail.end, tail.synced, tail.dir_synced)
         };
-        if synced < end || !dir_synced {
-            self.file.sync_data()?;
+        if synced >= wanted && dir_synced {
+            return Ok(());
         }
+        self.file.sync_data()?;
         if !dir_synced {
             layout.sync_dir()?;
         }
@@ -297,6 +320,18 @@ mod tests {
     }
 
     #[test]
+    fn a_chunk_that_is_resent_after_a_restart_is_never_cut_off() {
+        let disk = FaultyDisk::new(Arc::new(RealDisk));
+        let (dir, block) = block(&*disk, b"goodnew", 4);
+        disk.power_off_after(1);
+        write(&block, 4, b"new").unwrap();
+        assert_eq!(
+            std::fs::read(dir.path().join("1.block")).unwrap(),
+            b"goodnew"
+        );
+    }
+
+    #[test]
     fn trimmed_data_no_longer_counts_as_synced() {
         let (dir, block) = block(&RealDisk, b"", 0);
         let layout = super::super::FilePerBlock::new(Arc::new(RealDisk), dir.path().to_path_buf());
@@ -338,5 +373,6 @@ mod tests {
         write(&block, 6, b"ghi").unwrap();
         disk.fail_sync(1);
         assert!(block.sync(&layout).is_err());
+        assert!(block.sync(&layout).is_err(), "the data may be lost");
     }
 }

@@ -4,31 +4,66 @@ use std::sync::Arc;
 
 use ozone_proto::space::Room;
 
-use super::{ContainerSet, State};
+use super::{ContainerSet, NewContainer, State};
 use crate::error::OpResult;
 use crate::volume::{Volume, VolumeSet};
 
+/// From this utilization on, a stream is taken to be writing to a disk.
+const BUSY_PERCENT: u32 = 75;
+
 impl ContainerSet {
     /// Picks the volume with the most free space per open container. Containers start empty, so free space alone would
-    /// put all of them on one disk. Blocking.
-    pub(super) fn choose_volume(&self, volumes: &VolumeSet, bytes: u64) -> OpResult<Arc<Volume>> {
-        let mut open = self.list();
-        open.retain(|container| container.state() == State::Open);
+    /// put all of them on one disk. An idle volume with half as much comes before a busy one. Blocking.
+    ///
+    /// A conversion writes to all open units at once, so a unit first avoids the volumes that have another.
+    ///
+    /// The container counts for that volume until the caller removes it from `placed`: a stream creates several at once.
+    pub(super) fn choose_volume(
+        &self,
+        volumes: &VolumeSet,
+        container: &NewContainer,
+    ) -> OpResult<Arc<Volume>> {
+        let (id, bytes, is_unit) = (
+            container.id,
+            container.required_space,
+            container.unit.is_some(),
+        );
         let working = volumes
             .iter()
             .filter(|it| it.failure().is_none() && !it.is_stalled());
-        let shares = working.filter_map(|volume| {
+        let roomy = Vec::from_iter(working.filter_map(|volume| {
             let disk = volume.report(0);
-            let here = open
-                .iter()
-                .filter(|it| it.volume.storage_id() == volume.storage_id());
-            let share = disk.remaining / (here.count() as u64 + 1);
             (Room::of(&disk) == Room::Ample && disk.remaining >= bytes)
-                .then(|| (share, volume.clone()))
-        });
-        match shares.max_by_key(|(share, _)| *share) {
-            Some((_, volume)) => Ok(volume),
-            None => volumes.choose(bytes),
-        }
+                .then_some((disk.remaining, volume))
+        }));
+        let mut placed = self.placed.lock();
+        let mut open = self.list();
+        open.retain(|it| it.state() == State::Open && !placed.contains_key(&it.id));
+        open.retain(|it| !is_unit || it.unit().is_some());
+        let shares = Vec::from_iter(roomy.into_iter().map(|(remaining, volume)| {
+            let disk = volume.storage_id();
+            let old = open
+                .iter()
+                .filter(|it| it.volume.storage_id() == disk)
+                .count();
+            let new = placed.values().filter(|it| *it == disk).count();
+            let is_idle = new == 0
+                && if is_unit {
+                    old == 0
+                } else {
+                    volume.io().busy_percent() < BUSY_PERCENT
+                };
+            (remaining / (old + new + 1) as u64, is_idle, volume)
+        }));
+        let most = shares.iter().map(|it| it.0).max().unwrap_or(0);
+        let best = shares
+            .into_iter()
+            .max_by_key(|(share, is_idle, _)| (*is_idle && *share >= most / 2, *share));
+        let Some((_, _, volume)) = best else {
+            drop(placed);
+            return volumes.choose(bytes);
+        };
+        placed.insert(id, volume.storage_id().to_owned());
+        Ok(volume)
     }
 }

@@ -2,40 +2,43 @@
 //!
 //! A long block that is read sequentially is prefetched into the page cache window by window, in large folios. The
 //! concurrent reads themselves would create small folios, which slow down later reads of the file.
+//!
+//! The datanode loads only windows that a read asks for, because the client takes the next ones from another replica.
 
+use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use ozone_common::disk::DiskFile;
 use parking_lot::Mutex;
 
 use super::ContainerLayout;
 
-/// Bytes prefetched at a time.
-const WINDOW_BYTES: u64 = 4 << 20;
+/// Bytes prefetched at a time: one huge page.
+const WINDOW_BYTES: u64 = 2 << 20;
 /// Shorter files are not prefetched.
 const MIN_FILE_LEN: u64 = 16 << 20;
-/// Clients merge sequential reads, so shorter ones are scattered, except at the start of a file.
+/// Clients merge sequential reads, so shorter ones are scattered.
 const MIN_READ_BYTES: u64 = 256 << 10;
-/// A read further than this from the prefetch position counts as a seek.
-const MAX_SEQUENTIAL_DISTANCE: u64 = 16 << 20;
+/// The number of reads, and of windows, that a file remembers.
+const HISTORY: usize = 16;
 
 /// A block file with its read-ahead state.
 #[derive(Debug)]
 pub(super) struct ReadAhead {
     file: Arc<dyn DiskFile>,
-    /// End offset of the prefetched range. Modified only under `prefetch_lock`.
-    position: AtomicU64,
-    prefetch_lock: Mutex<()>,
+    /// The start and end of the latest long reads, and whether each touches an earlier one. Newest first.
+    reads: Mutex<VecDeque<(u64, u64, bool)>>,
+    /// The offsets of the latest windows. Newest first.
+    windows: Mutex<VecDeque<(u64, Arc<OnceLock<()>>)>>,
 }
 
 impl ReadAhead {
     pub(super) fn new(file: Arc<dyn DiskFile>) -> Self {
         Self {
             file,
-            position: AtomicU64::new(0),
-            prefetch_lock: Mutex::new(()),
+            reads: Mutex::default(),
+            windows: Mutex::default(),
         }
     }
 
@@ -45,33 +48,44 @@ impl ReadAhead {
 
     /// Call before reading `[offset, end)`. Waits if another thread is prefetching the range.
     pub(super) fn prefetch(&self, offset: u64, end: u64) {
-        let is_scattered = offset > 0 && end - offset < MIN_READ_BYTES;
-        if is_scattered || self.is_prefetched(offset, end) {
+        if end - offset < MIN_READ_BYTES || !self.is_streaming(offset, end) {
             return;
         }
-        let _guard = self.prefetch_lock.lock();
-        let position = self.position.load(Ordering::Acquire);
-        if offset.abs_diff(position) > MAX_SEQUENTIAL_DISTANCE {
-            let from = offset - offset % WINDOW_BYTES;
-            self.position.store(from, Ordering::Release);
-            return;
-        }
-        loop {
-            let from = self.position.load(Ordering::Acquire);
-            if from >= end {
-                return;
+        for from in (offset - offset % WINDOW_BYTES..end).step_by(WINDOW_BYTES as usize) {
+            // Checksums extend a read slightly into its neighbours.
+            if end.min(from + WINDOW_BYTES) - offset.max(from) < MIN_READ_BYTES {
+                continue;
             }
-            let long = self.file.len().is_ok_and(|length| length >= MIN_FILE_LEN);
-            // Ignore prefetch errors: the read that follows reports any real failure.
-            let prefetched = long && self.file.populate(from, WINDOW_BYTES).is_ok();
-            let to = if prefetched { from + WINDOW_BYTES } else { end };
-            self.position.store(to, Ordering::Release);
+            self.window(from).get_or_init(|| {
+                if self.file.len().is_ok_and(|length| length >= MIN_FILE_LEN) {
+                    // The read that follows reports any real failure.
+                    let _ = self.file.populate(from, WINDOW_BYTES);
+                }
+            });
         }
     }
 
-    fn is_prefetched(&self, offset: u64, end: u64) -> bool {
-        let position = self.position.load(Ordering::Acquire);
-        end <= position && position - offset <= MAX_SEQUENTIAL_DISTANCE
+    /// Records a long read, and returns whether a quarter of the latest ones were sequential.
+    fn is_streaming(&self, offset: u64, end: u64) -> bool {
+        let mut reads = self.reads.lock();
+        let touches = offset == 0
+            || reads
+                .iter()
+                .any(|(from, to, _)| *from <= end && offset <= *to);
+        reads.truncate(HISTORY - 1);
+        reads.push_front((offset, end, touches));
+        4 * reads.iter().filter(|(_, _, touches)| *touches).count() >= reads.len()
+    }
+
+    fn window(&self, offset: u64) -> Arc<OnceLock<()>> {
+        let mut windows = self.windows.lock();
+        if let Some((_, loaded)) = windows.iter().find(|(at, _)| *at == offset) {
+            return loaded.clone();
+        }
+        let loaded = Arc::new(OnceLock::new());
+        windows.truncate(HISTORY - 1);
+        windows.push_front((offset, loaded.clone()));
+        loaded
     }
 }
 
@@ -163,7 +177,15 @@ mod tests {
 
     #[test]
     fn nearly_sequential_reads_prefetch_each_window_once() {
-        assert_eq!(prefetched_offsets(&[1, 0, 3, 2, 5, 4, 8]), [0, 4, 8]);
+        assert_eq!(prefetched_offsets(&[1, 0, 3, 2, 5, 4, 8]), [0, 2, 4, 8]);
+    }
+
+    #[test]
+    fn the_turns_of_other_replicas_are_not_prefetched() {
+        assert_eq!(
+            prefetched_offsets(&[4, 5, 6, 7, 16, 17, 18, 19]),
+            [4, 6, 16, 18]
+        );
     }
 
     #[test]
@@ -180,12 +202,12 @@ mod tests {
     fn a_long_read_is_prefetched_completely() {
         let file = Arc::new(RecordingFile::default());
         ReadAhead::new(file.clone()).prefetch(0, 32 << 20);
-        assert_eq!(file.0.lock().len(), 8);
+        assert_eq!(file.0.lock().len(), 16);
     }
 
     #[test]
     fn a_seek_prefetches_nothing_until_reads_are_sequential() {
         assert_eq!(prefetched_offsets(&[500, 100, 900]), [] as [u64; 0]);
-        assert_eq!(prefetched_offsets(&[500, 501, 502]), [500]);
+        assert_eq!(prefetched_offsets(&[500, 501, 502]), [500, 502]);
     }
 }

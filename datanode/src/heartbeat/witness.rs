@@ -92,6 +92,6 @@ impl Worker for WitnessWriter {
             self.saved =
                 ozone_kv::blocking(move || witness.save(&newest).map(|()| newest)).await??;
         }
-        Ok(Next::After(SAVE_INTERVAL))
+        Ok(Next::Tick(SAVE_INTERVAL))
     }
 }

@@ -25,6 +25,7 @@ mod sequence;
 mod write_chunk;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ozone_blockio::Datanodes;
 use ozone_common::clock::Clock;
@@ -50,10 +51,10 @@ use crate::pipeline::{Committer, Pipelines};
 use crate::storage::Storage;
 use crate::tokens::{Access, Grant, Tokens, block_of};
 
-/// Each copy holds its block in memory.
-const CONCURRENT_COPIES: usize = 2;
+/// Each copy holds its block in memory. The OM sends two on average, and those may wait for a hung disk elsewhere.
+const CONCURRENT_COPIES: usize = 4;
 
-pub(crate) type ResponseSender = mpsc::Sender<Result<ContainerCommandResponseProto, tonic::Status>>;
+pub(crate) type ResponseSender = mpsc::Sender<ContainerCommandResponseProto>;
 
 /// The context of one command.
 pub(crate) struct Call {
@@ -139,7 +140,7 @@ impl Call {
         let mut part = self.head.clone();
         part.set_result(Code::Success);
         part.body = Some(body);
-        self.responses.send(Ok(part)).await.is_ok()
+        self.responses.send(part).await.is_ok()
     }
 }
 
@@ -263,9 +264,9 @@ async fn execute(
             set_error(&mut response, error);
         }
     }
-    metrics::histogram!(metric::DATANODE_REQUEST_SECONDS, "op" => name).record(took.as_secs_f64());
+    record_duration(name, took);
     // The client may have disconnected; the command has taken effect regardless.
-    let _ = call.responses.send(Ok(response)).await;
+    let _ = call.responses.send(response).await;
 }
 
 /// Returns the response to a command that does not run.
@@ -288,9 +289,17 @@ fn take_head(request: &mut ContainerCommandRequestProto) -> ContainerCommandResp
     }
 }
 
-fn set_error(response: &mut ContainerCommandResponseProto, error: OpError) {
-    let (name, code) = (name(response.cmd_type), error.code.as_str_name());
+fn record_duration(name: &'static str, took: Duration) {
+    metrics::histogram!(metric::DATANODE_REQUEST_SECONDS, "op" => name).record(took.as_secs_f64());
+}
+
+fn count_failure(name: &'static str, error: &OpError) {
+    let code = error.code.as_str_name();
     metrics::counter!(metric::DATANODE_REQUEST_FAILURES, "op" => name, "code" => code).increment(1);
+}
+
+fn set_error(response: &mut ContainerCommandResponseProto, error: OpError) {
+    count_failure(name(response.cmd_type), &error);
     response.set_result(error.code);
     response.message = Some(error.message);
     response.leader_uuid = error.leader;
@@ -342,11 +351,12 @@ fn name(command: i32) -> &'static str {
     Type::try_from(command).map_or("unknown", |command| command.as_str_name())
 }
 
+/// Boxes each command, so that none copies a future of the size of the largest.
 async fn run(call: &Call, body: Request, turn: Turn) -> OpResult<Response> {
     match body {
         Request::WriteChunk(request) => match call.with_write_grant(&request.block_id) {
             Some(call) => Box::pin(hadoop::write::write_chunk(call, request)).await,
-            None => write_chunk::run(call, request, turn).await,
+            None => Box::pin(write_chunk::run(call, request, turn)).await,
         },
         Request::PutBlock(request) => match call.with_write_grant(&request.block_data.block_id) {
             Some(granted) => {
@@ -357,23 +367,25 @@ async fn run(call: &Call, body: Request, turn: Turn) -> OpResult<Response> {
                 ))
                 .await
             }
-            None => put_block::run(call, request, turn).await,
+            None => Box::pin(put_block::run(call, request, turn)).await,
         },
-        Request::GetBlock(request) => get_block::run(call, request).await,
-        Request::ReadBlock(request) => read_block::run(call, request).await,
-        Request::ReadChunk(request) => read_chunk::run(call, request).await,
-        Request::GetCommittedBlockLength(r) => get_committed_block_length::run(call, r).await,
-        Request::ListBlock(request) => list_block::run(call, request).await,
-        Request::ListStored(request) => list_stored::run(call, request).await,
-        Request::CheckBlocks(request) => check_blocks::run(call, request).await,
-        Request::CreateContainer(_) => create_container::run(call).await,
+        Request::GetBlock(request) => Box::pin(get_block::run(call, request)).await,
+        Request::ReadBlock(request) => Box::pin(read_block::run(call, request)).await,
+        Request::ReadChunk(request) => Box::pin(read_chunk::run(call, request)).await,
+        Request::GetCommittedBlockLength(r) => {
+            Box::pin(get_committed_block_length::run(call, r)).await
+        }
+        Request::ListBlock(request) => Box::pin(list_block::run(call, request)).await,
+        Request::ListStored(request) => Box::pin(list_stored::run(call, request)).await,
+        Request::CheckBlocks(request) => Box::pin(check_blocks::run(call, request)).await,
+        Request::CreateContainer(_) => Box::pin(create_container::run(call)).await,
         Request::ReadContainer(_) => read_container::run(call),
-        Request::CloseContainer(_) => close_container::run(call).await,
-        Request::DeleteContainer(request) => delete_container::run(call, request).await,
-        Request::ReadRanges(request) => read_ranges::run(call, request).await,
+        Request::CloseContainer(_) => Box::pin(close_container::run(call)).await,
+        Request::DeleteContainer(request) => Box::pin(delete_container::run(call, request)).await,
+        Request::ReadRanges(request) => Box::pin(read_ranges::run(call, request)).await,
         Request::CopyRanges(request) => Box::pin(copy_ranges::run(call, request)).await,
         Request::MeasureBlock(request) => Box::pin(measure_block::run(call, request)).await,
-        Request::Echo(request) => Ok(echo::run(request)),
+        Request::Echo(request) => Ok(echo::run(call, request)),
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) async fn report(call: &Call) -> OpError {
                 ..call.head.clone()
             };
             // Waits for room, because responses to later commands are no progress for this one. The caller may be gone.
-            let _ = call.responses.send(Ok(report)).await;
+            let _ = call.responses.send(report).await;
         }
     }
     std::future::pending().await

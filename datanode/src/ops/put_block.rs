@@ -49,9 +49,7 @@ pub(super) async fn commit(
     if block.replica_index() != 0 {
         return commit_unit(call, request, chunks).await;
     }
-    if let Some(container) = call.containers().find(call.container) {
-        container.check_index(0)?;
-    }
+
     let end = chunks.last().map_or(0, Chunk::end);
     if request.short_circuit == Some(true) {
         // A client of 0.4.0 got the block file before this datanode was upgraded. It now sends those chunks again.
@@ -66,13 +64,26 @@ pub(super) async fn commit(
         flags: data.flags.unwrap_or(0),
         chunks,
         sync: request.sync.unwrap_or(false),
+        flushed: Vec::new(),
         is_staged: grant.is_staged,
         eof: request.eof.unwrap_or(true),
     };
-    let done = call.dispatcher.committer.commit_block(proposal).await?;
+    propose(call, proposal).await
+}
+
+/// Commits a replicated block. The caller has checked the token.
+pub(super) async fn propose(
+    call: &Call,
+    proposal: Proposal,
+) -> OpResult<GetCommittedBlockLengthResponseProto> {
+    if let Some(container) = call.containers().find(call.container) {
+        container.check_index(0)?;
+    }
+    let local = proposal.local;
+    let done = Box::pin(call.dispatcher.committer.commit_block(proposal)).await?;
     Ok(committed_length(
         call.container,
-        block.local_id,
+        local,
         done.length,
         done.bcsid,
     ))

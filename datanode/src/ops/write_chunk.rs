@@ -5,30 +5,39 @@
 //!
 //! A member with a stalled disk skips its write if the others form a quorum, and fetches the data later. Otherwise it
 //! waits, so that slow disks on all members cause a delay and not an error.
+//!
+//! A chunk can carry its commit (docs/adr/0075). Leader A forwards it to B, and B to C. Each fsyncs it, and says so in its
+//! response, and A proposes the commit at once. If the fsync of C is late, C responds without it. A then asks all members
+//! as for a PutBlock, and proceeds with the answers of A and B.
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ozone_common::metric;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
-    DatanodeBlockId, Result as Code, WriteChunkRequestProto, WriteChunkResponseProto,
+    CommitRefusal, DatanodeBlockId, Result as Code, Type, WriteChunkRequestProto,
+    WriteChunkResponseProto,
 };
 
-use super::Call;
+use super::{Call, count_failure, put_block, record_duration};
 use crate::chunk::Chunk;
-use crate::container::{Container, on_container};
+use crate::container::{Container, DataStatus, ExpectedData, on_container};
 use crate::error::{OpError, OpResult};
 use crate::ops::Turn;
 use crate::peer::{Forward, Forwarded};
-use crate::pipeline::Pipeline;
+use crate::pipeline::{Pipeline, Proposal};
 use crate::tokens::{Access, Grant};
 use crate::volume::{Lane, run_blocking};
 
 /// Chunks up to this size are verified on the async thread.
 pub(super) const MAX_INLINE_VERIFY_BYTES: usize = 64 << 10;
+/// Pacing: how long a response waits for the fsync of its chunk. The chain waits for all members, but a commit needs only
+/// a quorum.
+const FLUSH_WAIT: Duration = Duration::from_millis(10);
 
 pub(super) async fn run(
     call: &Call,
@@ -62,10 +71,21 @@ pub(super) async fn run(
         chunk: info,
         data: data.clone(),
         uncached: request.uncached,
+        flush: request.flush,
         upstream: upstream.saturating_add(1),
     };
     let downstream = forward.start(next);
-    let quorum = pipeline.map_or(usize::MAX, |pipeline| pipeline.quorum());
+    let quorum = pipeline.as_ref().map_or(usize::MAX, |it| it.quorum());
+    let is_staged = grant.is_staged;
+    let commit_quorum = pipeline.map_or(usize::MAX, |it| it.commit_quorum(is_staged));
+    let commit = request.commit.map(|commit| (chunk.clone(), commit.eof()));
+    let to_flush = (request.flush == Some(true)).then(|| chunk.clone());
+    let local_flush = async {
+        match to_flush {
+            Some(chunk) => flush(call, block.local_id, chunk).await,
+            None => false,
+        }
+    };
     let needed = quorum.saturating_sub(upstream as usize);
     let local_write = write(
         call,
@@ -75,33 +95,106 @@ pub(super) async fn run(
         grant,
         request.uncached == Some(true),
     );
-    let (
-        local_write,
-        Forwarded {
-            mut stored,
-            mut full,
-        },
-    ) = store(call, local_write, (downstream.outcome(), needed), &mut turn).await;
+    let (local_write, forwarded) = store(
+        call,
+        (pin!(local_write), pin!(local_flush)),
+        (pin!(downstream.outcome()), needed),
+        &mut turn,
+    )
+    .await;
+    let mut response = respond(call, local_write, forwarded)?;
+    if let Some(put) = request.block {
+        turn.wait_for_all().await;
+        response.committed_block_length = Some(put_block::commit(call, put).await?);
+    } else if let Some((chunk, eof)) = commit
+        && response.stored.len() >= commit_quorum
+    {
+        let proposal = Proposal {
+            pipeline: call.pipeline.clone(),
+            container: call.container,
+            local: block.local_id,
+            size: chunk.end(),
+            flags: 0,
+            chunks: vec![chunk],
+            sync: true,
+            flushed: match response.flushed() {
+                true => response.stored.clone(),
+                false => Vec::new(),
+            },
+            is_staged,
+            eof,
+        };
+        commit_chunk(call, proposal, &mut response).await;
+    }
+    Ok(Response::WriteChunk(response))
+}
+
+/// Combines the results of [`store`]. Fails if no member has the chunk.
+fn respond(
+    call: &Call,
+    local_write: OpResult<bool>,
+    forwarded: Forwarded,
+) -> OpResult<WriteChunkResponseProto> {
+    let Forwarded {
+        mut stored,
+        mut full,
+        mut has_unflushed,
+    } = forwarded;
     match local_write {
-        Ok(()) => stored.insert(0, call.datanode().to_string()),
+        Ok(is_flushed) => {
+            has_unflushed |= !is_flushed;
+            stored.insert(0, call.datanode().to_string());
+        }
         Err(error) if stored.is_empty() => return Err(error),
         Err(error) => {
             full = full.saturating_add(u32::from(error.code == Code::DiskOutOfSpace));
             tracing::warn!(container = call.container, %error, "local chunk write failed, but other members stored the chunk");
         }
     }
-    let committed_block_length = match request.block {
-        Some(put) => {
-            turn.wait_for_all().await;
-            Some(super::put_block::commit(call, put).await?)
-        }
-        None => None,
-    };
-    Ok(Response::WriteChunk(WriteChunkResponseProto {
-        committed_block_length,
+    Ok(WriteChunkResponseProto {
         stored,
         full_members: (full > 0).then_some(full),
-    }))
+        flushed: (!has_unflushed).then_some(true),
+        ..Default::default()
+    })
+}
+
+/// Adds the outcome of a commit to `response`. The metrics count it as a PutBlock.
+async fn commit_chunk(call: &Call, proposal: Proposal, response: &mut WriteChunkResponseProto) {
+    let (name, clock) = (Type::PutBlock.as_str_name(), &call.dispatcher.clock);
+    let started = clock.monotonic();
+    match put_block::propose(call, proposal).await {
+        Ok(committed) => response.committed_block_length = Some(committed),
+        Err(error) => {
+            count_failure(name, &error);
+            response.refusal = Some(CommitRefusal {
+                result: error.code.into(),
+                message: error.message,
+                leader_uuid: error.leader,
+            });
+        }
+    }
+    record_duration(name, clock.monotonic().saturating_sub(started));
+}
+
+/// Fsyncs a block that ends with `chunk`, and returns whether that has succeeded in time. A late fsync continues.
+async fn flush(call: &Call, local: i64, chunk: Chunk) -> bool {
+    let Some(container) = call.containers().find(call.container) else {
+        return false;
+    };
+    let volume = container.volume();
+    let is_slow = volume.io().is_stalled(Lane::Sync) || volume.sync_times().typical() > FLUSH_WAIT;
+    let expected = ExpectedData {
+        committed: chunk.offset,
+        chunks: vec![chunk],
+    };
+    let sync = move |container: &Container| container.check_data(local, &expected, true);
+    tokio::select! {
+        biased;
+        status = on_container(&container, Lane::Sync, sync) => matches!(status, Ok(DataStatus::Present)),
+        () = std::future::ready(()), if is_slow => false,
+        () = call.dispatcher.clock.sleep(FLUSH_WAIT) => false,
+    }
 }
 
 async fn verified(chunk: Chunk, data: &Bytes) -> OpResult<Chunk> {
@@ -114,21 +207,27 @@ async fn verified(chunk: Chunk, data: &Bytes) -> OpResult<Chunk> {
 }
 
 /// Waits for the local write and the downstream members. Skips a stalled disk if `needed` downstream members have the
-/// chunk.
+/// chunk. The local result says whether `local_flush` has succeeded too.
 async fn store(
     call: &Call,
-    local_write: impl Future<Output = OpResult<()>>,
+    (mut local_write, local_flush): (
+        impl Future<Output = OpResult<()>> + Unpin,
+        impl Future<Output = bool>,
+    ),
     (downstream, needed): (impl Future<Output = Forwarded>, usize),
     turn: &mut Turn,
-) -> (OpResult<()>, Forwarded) {
-    let mut local_write = pin!(local_write);
+) -> (OpResult<bool>, Forwarded) {
     tokio::select! {
         // Never start a write on a disk that is already stalled.
         biased;
         () = call.dispatcher.storage.wait_write_stall(call.container) => {}
         written = &mut local_write => {
             turn.release();
-            return (written, downstream.await);
+            let flushed = async {
+                written?;
+                Ok(local_flush.await)
+            };
+            return futures::future::join(flushed, downstream).await;
         }
     }
     let forwarded = downstream.await;
@@ -137,7 +236,7 @@ async fn store(
             metrics::counter!(metric::DATANODE_CHUNKS_SKIPPED).increment(1);
             Err(OpError::new(Code::IoException, "the disk is stalled"))
         }
-        false => local_write.await,
+        false => local_write.await.map(|()| false),
     };
     turn.release();
     (written, forwarded)

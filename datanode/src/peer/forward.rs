@@ -33,6 +33,7 @@ pub(crate) struct Forward {
     pub(crate) chunk: ChunkInfo,
     pub(crate) data: Bytes,
     pub(crate) uncached: Option<bool>,
+    pub(crate) flush: Option<bool>,
     /// Number of members upstream of the receiver, including this datanode.
     pub(crate) upstream: u32,
 }
@@ -51,6 +52,8 @@ pub(crate) struct Forwarded {
     pub(crate) stored: Vec<String>,
     /// The number of those whose disk is full.
     pub(crate) full: u32,
+    /// One of those in `stored` has not confirmed an fsync.
+    pub(crate) has_unflushed: bool,
 }
 
 impl Forward {
@@ -127,6 +130,7 @@ impl Forward {
                 forward,
                 upstream: Some(self.upstream),
                 uncached: self.uncached,
+                flush: self.flush,
                 ..WriteChunkRequestProto::default()
             })),
             ..ContainerCommandRequestProto::default()
@@ -154,6 +158,7 @@ impl PendingForward {
                         (&response.body, response.result())
                     {
                         outcome.stored.clone_from(&write.stored);
+                        outcome.has_unflushed = !write.flushed();
                         outcome.full = outcome.full.saturating_add(write.full_members());
                         return outcome;
                     }

@@ -1,6 +1,7 @@
 //! The commit protocol: the leader confirms that a quorum stores the data, then proposes the log entry that makes it
 //! visible. Staged data must survive the loss of two members, so it needs all three for both steps.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -36,9 +37,22 @@ pub(crate) struct Proposal {
     pub(crate) chunks: Vec<Chunk>,
     /// Whether a quorum must fsync the data before the response.
     pub(crate) sync: bool,
+    /// The UUIDs of the datanodes that have confirmed to this one that they have fsynced the block with `chunks`.
+    pub(crate) flushed: Vec<String>,
     /// Whether all members must hold the data and the commit before the response.
     pub(crate) is_staged: bool,
     pub(crate) eof: bool,
+}
+
+impl Pipeline {
+    /// Returns the number of members that must store the data of a commit.
+    pub(crate) fn commit_quorum(&self, is_staged: bool) -> usize {
+        if is_staged {
+            self.members.len()
+        } else {
+            self.quorum()
+        }
+    }
 }
 
 /// Commits blocks in the pipelines that this datanode leads.
@@ -94,7 +108,7 @@ impl Committer {
                 return Err(OpError::new(Code::ContainerNotOpen, text));
             }
         }
-        let commit = self.commit_as_leader(&pipeline, &container, &proposal);
+        let commit = pin!(self.commit_as_leader(&pipeline, &container, &proposal));
         let committed = self
             .transfer_if_stalled(&pipeline, proposal.container, commit)
             .await?;
@@ -189,7 +203,7 @@ impl Committer {
             eof: proposal.eof,
         });
         let reply = self
-            .transfer_if_slow(pipeline, propose(pipeline, entry))
+            .transfer_if_slow(pipeline, pin!(propose(pipeline, entry)))
             .await?;
         Ok(Committed {
             length: reply.length,
@@ -231,11 +245,12 @@ impl Committer {
         proposal: &Proposal,
         expected: &ExpectedData,
     ) -> OpResult<Vec<String>> {
-        let needed = if proposal.is_staged {
-            pipeline.members.len()
-        } else {
-            pipeline.quorum()
-        };
+        let needed = pipeline.commit_quorum(proposal.is_staged);
+        let members = pipeline.members.iter().map(|it| it.uuid.to_string());
+        let flushed = Vec::from_iter(members.filter(|it| proposal.flushed.contains(it)));
+        if flushed.len() >= needed {
+            return Ok(flushed);
+        }
         let mut checks: FuturesUnordered<_> = pipeline
             .members
             .iter()

@@ -233,9 +233,13 @@ impl Pipelines {
             .collect()
     }
 
-    /// Returns the other members of each open pipeline.
-    pub(crate) fn other_members(&self) -> Vec<Member> {
-        let all = self.open.iter().flat_map(|entry| entry.members.clone());
+    /// Returns the other members of each open pipeline. Idle pipelines count only `with_idle`.
+    pub(crate) fn other_members(&self, with_idle: bool) -> Vec<Member> {
+        let chosen = self
+            .open
+            .iter()
+            .filter(|it| with_idle || !it.group.is_idle());
+        let all = chosen.flat_map(|entry| entry.members.clone());
         all.filter(|it| it.uuid != self.storage.datanode())
             .collect()
     }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
 use ozone_proto::hdds::datanode::{
     ContainerCommandRequestProto, ContainerCommandResponseProto, DatanodeBlockId, Result as Code,
@@ -13,7 +13,6 @@ use ozone_proto::hdds::datanode::{
 use ozone_rpc::server::Probation;
 use prost::Message;
 use tonic::Status;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 use crate::error::{OpError, OpResult};
 use crate::ops::ResponseSender;
@@ -87,15 +86,14 @@ fn needs_certificate() -> OpError {
     )
 }
 
-/// The codec of one stream. It responds to the first unauthorized command itself, and then fails.
-#[derive(Clone)]
-pub(crate) struct AuthorizingCodec {
+/// Decodes the commands of one stream.
+pub(crate) struct Authorizer {
     pub(crate) tokens: Arc<Tokens>,
     pub(crate) probation: Arc<Probation>,
     pub(crate) responses: ResponseSender,
 }
 
-impl AuthorizingCodec {
+impl Authorizer {
     fn authorize(
         &self,
         outline: &Outline,
@@ -120,56 +118,21 @@ impl AuthorizingCodec {
         self.probation.pass();
         Ok(request)
     }
-}
 
-impl Codec for AuthorizingCodec {
-    type Encode = ContainerCommandResponseProto;
-    type Decode = ContainerCommandRequestProto;
-    type Encoder = ResponseEncoder;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> ResponseEncoder {
-        ResponseEncoder
-    }
-
-    fn decoder(&mut self) -> Self {
-        self.clone()
-    }
-}
-
-impl Decoder for AuthorizingCodec {
-    type Item = ContainerCommandRequestProto;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Self::Item>, Status> {
-        let message = buffer.copy_to_bytes(buffer.remaining());
+    /// Responds to an unauthorized command itself, and then fails.
+    pub(crate) fn decode(&self, message: Bytes) -> Result<ContainerCommandRequestProto, Status> {
         let outline = Outline::decode(&message[..])
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        self.authorize(&outline, message)
-            .map(Some)
-            .map_err(|error| {
-                // The client may have disconnected, or stopped reading.
-                let _ = self.responses.try_send(Ok(ContainerCommandResponseProto {
-                    cmd_type: outline.cmd_type,
-                    call_id: outline.call_id,
-                    result: error.code.into(),
-                    message: Some(error.message.clone()),
-                    ..Default::default()
-                }));
-                Status::permission_denied(error.message)
-            })
-    }
-}
-
-pub(crate) struct ResponseEncoder;
-
-impl Encoder for ResponseEncoder {
-    type Item = ContainerCommandResponseProto;
-    type Error = Status;
-
-    fn encode(&mut self, item: Self::Item, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.reserve(item.encoded_len());
-        item.encode_raw(buffer);
-        Ok(())
+        self.authorize(&outline, message).map_err(|error| {
+            // The client may have disconnected, or stopped reading.
+            let _ = self.responses.try_send(ContainerCommandResponseProto {
+                cmd_type: outline.cmd_type,
+                call_id: outline.call_id,
+                result: error.code.into(),
+                message: Some(error.message.clone()),
+                ..Default::default()
+            });
+            Status::permission_denied(error.message)
+        })
     }
 }

@@ -8,25 +8,23 @@ use std::future::{Ready, ready};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use ozone_proto::hdds::datanode::ContainerCommandRequestProto;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
-use ozone_proto::hdds::datanode::xceiver_client_protocol_service_server::{
-    XceiverClientProtocolService, XceiverClientProtocolServiceServer,
-};
-use ozone_proto::hdds::datanode::{ContainerCommandRequestProto, ContainerCommandResponseProto};
-use ozone_rpc::MAX_MESSAGE;
+use ozone_proto::hdds::datanode::xceiver_client_protocol_service_server::SERVICE_NAME;
+use ozone_rpc::messages::{self, COMMANDS_PATH, Incoming};
 use ozone_rpc::server::PeerInfo;
 use ozone_security::guard::Guard;
 use prost::Message;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 use tonic::body::Body;
-use tonic::codegen::{BoxFuture, Service, http};
-use tonic::server::{Grpc, NamedService, StreamingService};
-use tonic::{Response, Status, Streaming};
+use tonic::codegen::{Service, http};
+use tonic::server::NamedService;
 
 use super::admission::{Admission, ChunkMemory};
-use super::anonymous::AuthorizingCodec;
+use super::anonymous::Authorizer;
 use crate::ops::{Dispatcher, ResponseSender, Sequencer, Turn, is_read, refusal};
 use crate::tokens::Tokens;
 
@@ -35,15 +33,12 @@ const RESPONSE_QUEUE_CAPACITY: usize = 8;
 /// Commands between cleanups of the sequencer.
 const PRUNE_INTERVAL: u64 = 1024;
 
-type Commands = tonic::Request<Streaming<ContainerCommandRequestProto>>;
-type Responses = ReceiverStream<Result<ContainerCommandResponseProto, Status>>;
-
-/// Chooses the codec of a stream by the credentials of its connection.
+/// Admits a stream by the certificate of its connection, or else each command by its token.
 #[derive(Clone)]
 pub(crate) struct ClientService {
     streams: Streams,
     tokens: Arc<Tokens>,
-    guarded: XceiverClientProtocolServiceServer<GuardedService>,
+    guard: Guard,
 }
 
 impl ClientService {
@@ -59,99 +54,74 @@ impl ClientService {
             memory: Arc::default(),
             shutdown,
         };
-        let guarded = XceiverClientProtocolServiceServer::new(GuardedService {
-            streams: streams.clone(),
-            guard,
-        })
-        .max_decoding_message_size(MAX_MESSAGE)
-        .max_encoding_message_size(MAX_MESSAGE);
         Self {
             streams,
             tokens,
-            guarded,
+            guard,
         }
+    }
+
+    fn start(&self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
+        if request.uri().path() != COMMANDS_PATH {
+            return Err(Status::unimplemented("unknown method"));
+        }
+        let request = tonic::Request::from_http(request);
+        let peer = request.extensions().get::<PeerInfo>();
+        let probation = peer.and_then(|peer| peer.probation.clone());
+        if let Some(probation) = &probation {
+            probation
+                .admit_call()
+                .map_err(|error| Status::unavailable(error.to_string()))?;
+        } else {
+            self.guard.admit(&request)?;
+        }
+        let (responses, queue) = mpsc::channel(RESPONSE_QUEUE_CAPACITY);
+        let commands = Commands {
+            messages: Incoming::new(request.into_inner()),
+            authorizer: probation.map(|probation| Authorizer {
+                tokens: self.tokens.clone(),
+                probation,
+                responses: responses.clone(),
+            }),
+        };
+        tokio::spawn(serve(self.streams.clone(), commands, responses));
+        Ok(messages::respond(ReceiverStream::new(queue)))
     }
 }
 
 impl NamedService for ClientService {
-    const NAME: &'static str = XceiverClientProtocolServiceServer::<GuardedService>::NAME;
+    const NAME: &'static str = SERVICE_NAME;
 }
 
 impl Service<http::Request<Body>> for ClientService {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = BoxFuture<Self::Response, Infallible>;
+    type Future = Ready<Result<Self::Response, Infallible>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let peer = request.extensions().get::<PeerInfo>();
-        let Some(probation) = peer.and_then(|peer| peer.probation.clone()) else {
-            return Service::call(&mut self.guarded, request);
+        ready(Ok(self.start(request).unwrap_or_else(Status::into_http)))
+    }
+}
+
+/// The commands of one stream.
+struct Commands {
+    messages: Incoming,
+    /// Present if the caller has no certificate.
+    authorizer: Option<Authorizer>,
+}
+
+impl Commands {
+    async fn next(&mut self) -> Result<Option<ContainerCommandRequestProto>, Status> {
+        let decode = |message| match &self.authorizer {
+            Some(authorizer) => authorizer.decode(message),
+            None => ContainerCommandRequestProto::decode(message)
+                .map_err(|error| Status::invalid_argument(error.to_string())),
         };
-        let (streams, tokens) = (self.streams.clone(), self.tokens.clone());
-        Box::pin(async move {
-            if let Err(error) = probation.admit_call() {
-                return Ok(Status::unavailable(error.to_string()).into_http());
-            }
-            let (responses, queue) = mpsc::channel(RESPONSE_QUEUE_CAPACITY);
-            let codec = AuthorizingCodec {
-                tokens,
-                probation,
-                responses: responses.clone(),
-            };
-            let stream = AnonymousStream {
-                streams,
-                responses,
-                queue: Some(ReceiverStream::new(queue)),
-            };
-            let mut grpc = Grpc::new(codec)
-                .max_decoding_message_size(MAX_MESSAGE)
-                .max_encoding_message_size(MAX_MESSAGE);
-            Ok(grpc.streaming(stream, request).await)
-        })
-    }
-}
-
-struct GuardedService {
-    streams: Streams,
-    guard: Guard,
-}
-
-#[tonic::async_trait]
-impl XceiverClientProtocolService for GuardedService {
-    type sendStream = Responses;
-
-    async fn send(&self, request: Commands) -> Result<Response<Responses>, Status> {
-        self.guard.admit(&request)?;
-        let (responses, queue) = mpsc::channel(RESPONSE_QUEUE_CAPACITY);
-        tokio::spawn(serve(self.streams.clone(), request.into_inner(), responses));
-        Ok(Response::new(ReceiverStream::new(queue)))
-    }
-}
-
-/// One stream, whose commands an [`AuthorizingCodec`] has admitted.
-struct AnonymousStream {
-    streams: Streams,
-    responses: ResponseSender,
-    queue: Option<Responses>,
-}
-
-impl StreamingService<ContainerCommandRequestProto> for AnonymousStream {
-    type Response = ContainerCommandResponseProto;
-    type ResponseStream = Responses;
-    type Future = Ready<Result<Response<Responses>, Status>>;
-
-    fn call(&mut self, request: Commands) -> Self::Future {
-        tokio::spawn(serve(
-            self.streams.clone(),
-            request.into_inner(),
-            self.responses.clone(),
-        ));
-        let queue = self.queue.take().map(Response::new);
-        ready(queue.ok_or_else(|| Status::internal("the stream has started already")))
+        self.messages.message().await?.map(decode).transpose()
     }
 }
 
@@ -163,18 +133,14 @@ struct Streams {
     shutdown: CancellationToken,
 }
 
-async fn serve(
-    streams: Streams,
-    mut requests: Streaming<ContainerCommandRequestProto>,
-    responses: ResponseSender,
-) {
+async fn serve(streams: Streams, mut commands: Commands, responses: ResponseSender) {
     let mut admission = Admission::new();
     let mut sequencer = Sequencer::default();
     let mut count = 0u64;
     loop {
         let next = tokio::select! {
             () = streams.shutdown.cancelled() => return,
-            next = requests.message() => next,
+            next = commands.next() => next,
         };
         let mut request = match next {
             Ok(Some(request)) => request,
@@ -190,7 +156,7 @@ async fn serve(
             && let Err(error) = streams.memory.count(&disk, data)
         {
             // The client may have disconnected.
-            let _ = responses.send(Ok(refusal(request, error))).await;
+            let _ = responses.send(refusal(request, error)).await;
             continue;
         }
         let reads = request.body.as_ref().is_some_and(is_read);

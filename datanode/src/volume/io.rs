@@ -47,6 +47,13 @@ impl IoLanes {
         self.lanes[lane as usize].1.is_stalled()
     }
 
+    /// Returns the recent share of the time with running writes, plus that with running fsyncs, up to 100.
+    pub(crate) fn busy_percent(&self) -> u32 {
+        let [write, sync] =
+            [Lane::Write, Lane::Sync].map(|it| self.lanes[it as usize].1.utilization());
+        ((write + sync).min(1.0) * 100.0) as u32
+    }
+
     /// Runs `work` on a blocking thread once the lane has a free slot.
     pub async fn run<T, F>(&self, lane: Lane, work: F) -> OpResult<T>
     where

@@ -440,7 +440,7 @@ pub(crate) mod tests {
         };
         let version = match VolumeVersion::read(&*disk, dir)? {
             Some(version) => version,
-            None => Volume::format(&*disk, dir, &owner, Uuid::from_u128(7))?,
+            None => Volume::format(&*disk, dir, &owner, Uuid::new_v4())?,
         };
         Volume::open(
             &disk,

@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const MAX_STRETCH: u32 = 8;
+/// Pacing: the time constant of the moving average of the utilization.
+const UTILIZATION_TIME: Duration = Duration::from_millis(150);
 
 /// The threshold at which a disk counts as stalled.
 #[derive(Debug, Clone)]
@@ -34,6 +36,18 @@ struct State {
     progress: Duration,
     /// The times from `progress` to the next success.
     steps: Latency,
+    /// The share of the time with running operations, and the monotonic time up to which it is measured.
+    utilization: (f64, Duration),
+}
+
+impl State {
+    /// Updates the utilization and returns it. Must precede each change of `running`.
+    fn measure(&mut self, now: Duration) -> f64 {
+        let ((before, since), present) = (self.utilization, f64::from(self.running > 0));
+        let weight = (-now.saturating_sub(since).div_duration_f64(UTILIZATION_TIME)).exp();
+        self.utilization = (present + (before - present) * weight, now);
+        self.utilization.0
+    }
 }
 
 /// Counts as a running operation until dropped, including by a panic.
@@ -43,6 +57,7 @@ impl Drop for Running<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         debug_assert!(state.running > 0, "operation count underflow");
+        state.measure(self.0.limit.clock.monotonic());
         state.running -= 1;
     }
 }
@@ -76,8 +91,14 @@ impl Watchdog {
         if state.running == 0 {
             state.progress = self.limit.clock.monotonic();
         }
+        state.measure(self.limit.clock.monotonic());
         state.running += 1;
         Running(self)
+    }
+
+    /// Returns the recent share of the time with running operations, from 0 to 1.
+    pub(super) fn utilization(&self) -> f64 {
+        self.state.lock().measure(self.limit.clock.monotonic())
     }
 
     pub(crate) fn is_stalled(&self) -> bool {
@@ -102,6 +123,23 @@ mod tests {
     use ozone_common::clock::ManualClock;
 
     use super::*;
+
+    #[test]
+    fn the_utilization_counts_a_running_operation_and_fades_after_it() {
+        let clock = Arc::new(ManualClock::new(0));
+        let watchdog = Watchdog::new(&StallLimit {
+            clock: clock.clone(),
+            after: Duration::MAX,
+        });
+        clock.advance(UTILIZATION_TIME * 3);
+        let running = watchdog.begin();
+        assert!(watchdog.utilization() < 0.1);
+        clock.advance(UTILIZATION_TIME * 3);
+        assert!(watchdog.utilization() > 0.9);
+        drop(running);
+        clock.advance(UTILIZATION_TIME * 3);
+        assert!(watchdog.utilization() < 0.1);
+    }
 
     #[test]
     fn a_disk_with_slow_steps_stalls_later_than_a_fast_one() {

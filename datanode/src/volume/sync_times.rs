@@ -40,6 +40,11 @@ impl SyncTimes {
         Ok(())
     }
 
+    /// Returns the median time of the recent fsyncs.
+    pub(crate) fn typical(&self) -> Duration {
+        self.latency.lock().typical()
+    }
+
     pub(crate) fn sustained(&self) -> Option<Duration> {
         self.latency.lock().sustained(self.clock.monotonic())
     }

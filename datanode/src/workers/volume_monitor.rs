@@ -82,7 +82,8 @@ impl VolumeMonitor {
             }
             return Ok(Next::After(RETRY_INTERVAL));
         };
-        volume.unless_failed(self.clock.sleep(CHECK_INTERVAL)).await;
+        let pause = self.clock.until_tick(CHECK_INTERVAL);
+        volume.unless_failed(self.clock.sleep(pause)).await;
         self.storage.check_volume(volume.clone(), false).await;
         let Some(reason) = volume.failure() else {
             return Ok(Next::Now);

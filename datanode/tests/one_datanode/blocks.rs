@@ -237,6 +237,7 @@ async fn blocks_are_listed_in_order_and_echo_returns_its_payload() {
         .collect();
     assert_eq!(locals, [101, 300]);
     let echo = EchoRequestProto {
+        load_of: None,
         payload: Some("hi".into()),
     };
     let response = client

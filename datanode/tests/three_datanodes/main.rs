@@ -11,6 +11,7 @@ mod containers;
 mod damaged_logs;
 mod disk_faults;
 mod fixture;
+mod flushes;
 mod hadoop_writes;
 mod rejoin;
 mod replay;

@@ -1,29 +1,65 @@
 //! The mount's memory budget for uncommitted data. It applies backpressure to writers until commits free memory.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+/// The limit in bytes while no stream needs more. It absorbs bursts.
+const BASE_LIMIT: usize = 32 << 20;
 
 /// A bounded count of bytes.
 #[derive(Debug)]
 pub(crate) struct Budget {
-    limit: usize,
+    max: usize,
+    limit: AtomicUsize,
     used: Mutex<usize>,
     freed: Notify,
+    exceeded: Notify,
 }
 
 impl Budget {
-    /// Returns an unused budget of `limit` bytes.
-    pub(crate) fn new(limit: usize) -> Self {
+    /// Returns an unused budget whose limit never exceeds `max` bytes.
+    pub(crate) fn new(max: usize) -> Self {
         Self {
-            limit,
+            max,
+            limit: BASE_LIMIT.min(max).into(),
             used: Mutex::new(0),
             freed: Notify::new(),
+            exceeded: Notify::new(),
         }
     }
 
     /// Returns the limit in bytes.
     pub(crate) fn limit(&self) -> usize {
-        self.limit
+        self.limit.load(Ordering::SeqCst)
+    }
+
+    /// Adapts the limit to streams that keep `demand` bytes in flight. Half as much again waits for the OM.
+    pub(crate) fn follow(&self, demand: usize) {
+        let limit = (demand + demand / 2).max(BASE_LIMIT).min(self.max);
+        if self.limit.swap(limit, Ordering::SeqCst) < limit {
+            self.freed.notify_waiters();
+        }
+    }
+
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.used() > self.limit()
+    }
+
+    /// Returns when a charge has exceeded the limit.
+    pub(crate) async fn exceeded(&self) {
+        let exceeded = self.exceeded.notified();
+        if !self.is_exceeded() {
+            exceeded.await;
+        }
+    }
+
+    /// Whether one of so many `files`, which holds `bytes`, need not wait for the others. Their bytes may be stuck, or
+    /// go to slower disks. Such files can add half of the limit.
+    pub(crate) fn is_within_share(&self, bytes: usize, files: usize) -> bool {
+        let limit = self.limit();
+        bytes == 0 || (bytes < limit / files.max(1) && self.used() <= limit + limit / 2)
     }
 
     /// Returns the number of bytes in use.
@@ -35,19 +71,23 @@ impl Budget {
     /// [wait](Self::wait) before it charges more. Any amount fits into an unused budget.
     pub(crate) fn charge(&self, bytes: usize) -> bool {
         let mut used = self.used.lock();
-        let fits = *used == 0 || *used + bytes <= self.limit;
+        let fits = *used == 0 || *used + bytes <= self.limit();
         *used += bytes;
+        drop(used);
+        if !fits {
+            self.exceeded.notify_waiters();
+        }
         fits
     }
 
-    /// Waits until the usage is within the limit, or the caller `has_no_charge` left. The bytes of others may be stuck.
-    pub(crate) async fn wait(&self, has_no_charge: impl Fn() -> bool) {
+    /// Waits until the usage is within the limit, or the caller `is_exempt`.
+    pub(crate) async fn wait(&self, is_exempt: impl Fn() -> bool) {
         loop {
             let freed = self.freed.notified();
             tokio::pin!(freed);
             // Registers before the check, so that no wakeup is missed.
             freed.as_mut().enable();
-            if self.used() <= self.limit || has_no_charge() {
+            if !self.is_exceeded() || is_exempt() {
                 return;
             }
             freed.await;
@@ -93,6 +133,24 @@ mod tests {
         budget.release(75);
         waiter.await.unwrap();
         assert_eq!(budget.used(), 30);
+    }
+
+    #[test]
+    fn the_limit_follows_the_demand_between_its_bounds() {
+        let budget = Budget::new(200 << 20);
+        for (demand, limit) in [(64, 96), (1000, 200), (1, 32)] {
+            budget.follow(demand << 20);
+            assert_eq!(budget.limit(), limit << 20);
+        }
+    }
+
+    #[test]
+    fn a_small_file_passes_a_stream_until_the_reserve_is_used_up() {
+        let budget = Budget::new(100);
+        budget.charge(111);
+        assert!(budget.is_within_share(1, 2) && !budget.is_within_share(110, 2));
+        budget.charge(40);
+        assert!(budget.is_within_share(0, 2) && !budget.is_within_share(1, 2));
     }
 
     #[test]

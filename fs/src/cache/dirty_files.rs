@@ -39,6 +39,15 @@ impl DirtyFiles {
         &self.budget
     }
 
+    /// Waits until a writer of `inode` may continue.
+    pub(crate) async fn wait_for_room(&self, inode: &Inode) {
+        let is_exempt = || {
+            let bytes = inode.data().buffer.lock().bytes();
+            self.budget.is_within_share(bytes, self.files.len())
+        };
+        self.budget.wait(is_exempt).await;
+    }
+
     /// A writer holds the result from its check of the delegation until the bytes are in the buffer.
     pub(crate) fn admit(&self) -> Admission<'_> {
         self.admission.read()

@@ -105,14 +105,14 @@ impl BackgroundFlusher {
 
     /// Flushes by age and under memory pressure, until `stop`.
     pub(crate) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
-        let mut due = self.clock.monotonic() + TICK;
+        let mut due = self.clock.monotonic() + self.clock.until_tick(TICK);
         loop {
             // Checks ages first, so that constant memory pressure cannot starve them.
             if self.clock.monotonic() >= due {
                 self.begin_flush(Commit::Aged, |inode| self.flusher.is_aged(inode.data()));
                 self.flusher.close_idle_writers();
                 metrics::gauge!(metric::FS_DIRTY_BYTES).set(self.dirty.budget().used() as f64);
-                due = self.clock.monotonic() + TICK;
+                due = self.clock.monotonic() + self.clock.until_tick(TICK);
             }
             let wait = due.saturating_sub(self.clock.monotonic());
             tokio::select! {

@@ -73,7 +73,7 @@ impl DataReader {
     /// Returns `None` if a concurrent change made the committed data shorter than expected.
     async fn read_once(&self, inode: &Inode, offset: u64, len: usize) -> Result<Option<Bytes>> {
         if inode.has_queued_truncation() && inode.with_row(|row| offset < row.size) {
-            self.queue.drain().await?;
+            Box::pin(self.queue.drain()).await?;
         }
         // Reads the buffer first, so that a concurrent commit is seen twice rather than missed.
         let (pieces, buffer_end) = match inode.data_if_any() {
@@ -102,7 +102,7 @@ impl DataReader {
             self.read_committed(inode, offset, wanted).await?
         };
         if base.len() < wanted {
-            self.requests.refresh_bytes(inode, NO_BYTES).await?;
+            Box::pin(self.requests.refresh_bytes(inode, NO_BYTES)).await?;
             let same = inode.with_row(|row| row.data_version == version);
             return if same {
                 Err(Errno::EIO.into())
@@ -118,7 +118,7 @@ impl DataReader {
 
     async fn read_committed(&self, inode: &Inode, offset: u64, len: usize) -> Result<Bytes> {
         let is_first = offset == 0 && inode.data().reader.lock().is_none();
-        if is_first && let Some(fetched) = self.neighbours.take(inode).await {
+        if is_first && let Some(fetched) = Box::pin(self.neighbours.take(inode)).await {
             let (reader, version) = (Arc::new(fetched.reader), fetched.version);
             inode
                 .data()
@@ -135,9 +135,11 @@ impl DataReader {
     /// Returns the file's reader, updated to the cached row.
     pub(crate) fn reader(&self, inode: &Inode) -> Arc<ozone_client::FileReader> {
         let mut slot = inode.data().reader.lock();
+        if let Some(cached) = slot.as_ref().filter(|it| it.version == inode.version()) {
+            return cached.reader.clone();
+        }
         let (found, version) = inode.to_wire();
         match &mut *slot {
-            Some(cached) if cached.version == version => cached.reader.clone(),
             Some(cached) => {
                 cached.reader.set_inode(found);
                 cached.version = version;

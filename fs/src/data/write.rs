@@ -261,8 +261,7 @@ impl DataWriter {
     async fn before_reply(&self, file: &FileHandle, offset: u64, length: u64, delay: ReplyDelay) {
         if delay.memory {
             self.dirty.signal_pressure();
-            let is_committed = || file.inode.data().buffer.lock().is_clean();
-            self.dirty.budget().wait(is_committed).await;
+            self.dirty.wait_for_room(&file.inode).await;
         }
         if delay.pages {
             self.invalidator
@@ -314,6 +313,9 @@ impl DataWriter {
             self.dirty.track(inode);
         }
         self.dirty.budget().release(written.replaced);
+        if written.wakes_pump {
+            inode.data().writer.wake_holder();
+        }
         if written.pump {
             let (this, inode) = (self.clone(), inode.clone());
             self.tasks.spawn(

@@ -46,6 +46,7 @@ pub(super) enum OpenError {
 pub(super) struct Directory {
     lock: File,
     size: u64,
+    used_segments: u64,
 }
 
 impl Directory {
@@ -69,7 +70,11 @@ impl Directory {
             TryLockError::WouldBlock => OpenError::InUse,
             TryLockError::Error(error) => error.into(),
         })?;
-        let mut directory = Self { lock, size: 0 };
+        let mut directory = Self {
+            lock,
+            size: 0,
+            used_segments: 0,
+        };
         let layout = fs::read_to_string(directory.path("layout")).unwrap_or_default();
         let size = layout
             .strip_prefix(&format!("{FORMAT} {wanted} "))
@@ -93,7 +98,7 @@ impl Directory {
             return Err(OpenError::Descriptors(needed));
         }
         fs::create_dir_all(directory.segments())?;
-        directory.keep_a_segment_free()?;
+        directory.used_segments = directory.keep_a_segment_free()?;
         Ok(directory)
     }
 
@@ -113,6 +118,11 @@ impl Directory {
 
     pub(super) fn segment_count(&self) -> u64 {
         self.size / self.segment_bytes()
+    }
+
+    /// Returns the number of segments in which earlier mounts have left pages.
+    pub(super) fn used_segments(&self) -> u64 {
+        self.used_segments
     }
 
     pub(super) fn supports_direct_io(&self) -> bool {
@@ -138,20 +148,23 @@ impl Directory {
     }
 
     /// foyer evicts only when it takes or finishes a segment, so it never writes again if a kill has left none free.
-    /// A free segment starts with zeros.
-    fn keep_a_segment_free(&self) -> io::Result<()> {
-        let mut used = Vec::new();
+    /// A free segment starts with zeros. Returns the number of the others.
+    fn keep_a_segment_free(&self) -> io::Result<u64> {
+        let (mut used, mut has_free) = (Vec::new(), false);
         for entry in fs::read_dir(self.segments())? {
             let (path, mut head) = (entry?.path(), [0; 64]);
             let file = File::open(&path)?;
             if file.read_exact_at(&mut head, 0).is_err() || head == [0; 64] {
-                return Ok(());
+                has_free = true;
+                continue;
             }
             used.push((file.metadata()?.modified()?, path));
         }
-        used.into_iter()
-            .min()
-            .map_or(Ok(()), |(_, path)| fs::remove_file(path))
+        if !has_free && let Some((_, oldest)) = used.iter().min() {
+            fs::remove_file(oldest)?;
+            return Ok(used.len() as u64 - 1);
+        }
+        Ok(used.len() as u64)
     }
 
     /// Makes the segments private and allocates them, so that writes still succeed when the disk fills up.
@@ -198,7 +211,7 @@ mod tests {
         for (byte, left) in [(0, 2), (1, 1)] {
             fs::write(segments.join("a"), [1; 4096]).unwrap();
             fs::write(segments.join("b"), [byte; 4096]).unwrap();
-            open();
+            assert_eq!(open().used_segments(), 1);
             assert_eq!(fs::read_dir(&segments).unwrap().count(), left);
         }
     }

@@ -52,6 +52,11 @@ impl Engine {
         (self.directory.segment_count() - 2) * (self.directory.segment_bytes() - PAGE_BYTES)
     }
 
+    /// Returns the bytes of the capacity that earlier mounts have taken.
+    pub(super) fn recovered_bytes(&self) -> u64 {
+        self.directory.used_segments() * (self.directory.segment_bytes() - PAGE_BYTES)
+    }
+
     /// Whether the index has the hash of `key`.
     pub(super) fn contains(&self, key: &Bytes) -> bool {
         self.cache.storage().may_contains(key)

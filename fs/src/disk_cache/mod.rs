@@ -3,6 +3,7 @@
 //! The cache has its own threads, and callers wait for them with a timeout. A failed or hanging disk thus only sends
 //! reads to the datanodes.
 
+mod admission;
 mod directory;
 mod engine;
 mod status;
@@ -23,12 +24,13 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
+use crate::disk_cache::admission::Admission;
 use crate::disk_cache::directory::{Directory, OpenError};
 use crate::disk_cache::engine::{BATCH_PAGES, Engine};
 
 pub(crate) use directory::MIN_SIZE;
 pub use status::DiskCacheStatus;
-pub(crate) use status::STATUS_XATTR;
+pub(crate) use status::{STATUS_XATTR, WARMUP_XATTR};
 
 /// A disk that takes longer for a read or a batch is bypassed until that operation ends.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -60,6 +62,7 @@ enum Job {
 struct Shared {
     dir: PathBuf,
     engine: OnceLock<Engine>,
+    admission: Mutex<Admission>,
     /// The pages in the queue.
     queued: Mutex<HashMap<Bytes, Bytes>>,
     overdue_reads: AtomicUsize,
@@ -130,6 +133,11 @@ impl DiskCache {
         value.into()
     }
 
+    /// Lets the next reads replace all cached pages.
+    pub(crate) fn begin_warmup(&self) {
+        self.shared.admission.lock().admit_all();
+    }
+
     fn encode(&self, key: PageKey) -> Bytes {
         self.cluster_id.bytes().chain(key.bytes()).collect()
     }
@@ -189,13 +197,16 @@ impl PageStore for DiskCache {
 
     fn contains(&self, key: PageKey) -> bool {
         let key = self.encode(key);
-        let is_queued = self.shared.queued.lock().contains_key(&key);
-        is_queued || self.shared.is_readable(&key)
+        self.shared.has(&key) || self.shared.admission.lock().declined(&key).is_some()
     }
 
     fn get(&self, key: PageKey) -> BoxFuture<'_, Option<Bytes>> {
         Box::pin(async move {
-            let page = self.read(self.encode(key)).await?;
+            let key = self.encode(key);
+            let Some(page) = self.read(key.clone()).await else {
+                return self.shared.admission.lock().declined(&key);
+            };
+            self.shared.admission.lock().record_use(&key, page.len());
             self.shared.status.lock().hit_bytes += page.len() as u64;
             metrics::counter!(metric::FS_DISK_CACHE_HIT_BYTES).increment(page.len() as u64);
             Some(page)
@@ -205,6 +216,10 @@ impl PageStore for DiskCache {
     fn put(&self, key: PageKey, page: Bytes) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let (key, length) = (self.encode(key), page.len() as u64);
+            // A page that has just been stored, or found damaged, has its room already.
+            if !self.shared.has(&key) && !self.shared.admission.lock().admit(&key, &page) {
+                return;
+            }
             let job = move || {
                 let earlier = self.shared.queued.lock().insert(key.clone(), page.clone());
                 earlier.is_none().then_some(Job::Write(key, page))
@@ -217,6 +232,11 @@ impl PageStore for DiskCache {
 }
 
 impl Shared {
+    fn has(&self, key: &Bytes) -> bool {
+        let is_queued = self.queued.lock().contains_key(key);
+        is_queued || self.is_readable(key)
+    }
+
     fn is_readable(&self, key: &Bytes) -> bool {
         self.overdue_reads.load(Relaxed) == 0
             && self.engine.get().is_some_and(|engine| engine.contains(key))
@@ -263,6 +283,7 @@ impl Shared {
             capacity_bytes: engine.capacity(),
             ..DiskCacheStatus::default()
         };
+        *self.admission.lock() = Admission::new(engine.capacity(), engine.recovered_bytes());
         let engine = self.engine.get_or_init(|| engine);
         *opened = None;
         runtime.block_on(async {

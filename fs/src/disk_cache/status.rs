@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 /// The attribute's name. Its value is JSON.
 pub(crate) const STATUS_XATTR: &str = "system.ozone.disk_cache";
+/// A read of this empty attribute announces a warmup. Setting one would need a writable mount.
+pub(crate) const WARMUP_XATTR: &str = "system.ozone.disk_cache.warmup";
 
 /// The state of a disk cache. The counters start with the mount.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -40,6 +42,15 @@ impl DiskCacheStatus {
         }
     }
 
+    /// Makes the cache in the mount of `path` store all data at its first read, until that has filled it once.
+    pub fn announce_warmup(path: &Path) -> io::Result<()> {
+        match rustix::fs::getxattr(path, WARMUP_XATTR, &mut [0_u8; 1][..]) {
+            // An older mount stores all data anyway.
+            Ok(_) | Err(Errno::NODATA | Errno::NOTSUP) => Ok(()),
+            Err(errno) => Err(errno.into()),
+        }
+    }
+
     /// Returns the room that an unfragmented file needs if it is encrypted. A large plain one needs 3% less.
     ///
     /// A page has a header, and is padded to 4 KiB. Two adjacent pages both store the window between them.
@@ -51,7 +62,8 @@ impl DiskCacheStatus {
     }
 }
 
-fn padded(bytes: u64) -> u64 {
+/// Returns the room of a page of `bytes`.
+pub(super) fn padded(bytes: u64) -> u64 {
     const HEADER_BYTES: u64 = 128;
     (bytes + HEADER_BYTES).next_multiple_of(4096)
 }

@@ -29,4 +29,8 @@ impl Clock for BootClock {
     fn sleep(&self, duration: Duration) -> Sleep {
         self.0.sleep(duration)
     }
+
+    fn until_tick(&self, period: Duration) -> Duration {
+        self.0.until_tick(period)
+    }
 }

@@ -58,6 +58,26 @@ impl Process {
     }
 }
 
+/// The capability to change the owner and the group of any file, as a bit of a set.
+pub(crate) const CAP_CHOWN: u64 = 1;
+/// The capability to act as the owner of any file.
+pub(crate) const CAP_FOWNER: u64 = 1 << 3;
+
+/// Whether the thread is known to have all `wanted` capabilities over the users of this mount.
+pub(crate) async fn is_capable(thread: Option<NonZeroU32>, wanted: u64) -> bool {
+    let find = move || {
+        let number = number_in_proc(thread?)?;
+        let status = read(&format!("/proc/{number}/status"))?;
+        let digits = status.lines().find_map(|it| it.strip_prefix("CapEff:"))?;
+        let effective = u64::from_str_radix(digits.trim(), 16).ok()?;
+        // Any user gets all capabilities in a user namespace of its own, but cannot map other users there.
+        let has_all_users =
+            read(&format!("/proc/{number}/uid_map"))? == read("/proc/self/uid_map")?;
+        Some(has_all_users && effective & wanted == wanted)
+    };
+    matches!(tokio::task::spawn_blocking(find).await, Ok(Some(true)))
+}
+
 /// Whether one of the thread's first descriptors is open for writing the inode `ino`. True after a timeout, so that the
 /// caller publishes no unfinished object.
 pub(crate) async fn can_write(thread: Option<NonZeroU32>, ino: u64) -> bool {

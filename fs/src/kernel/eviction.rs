@@ -54,7 +54,7 @@ impl Evictor {
         let mut swept = self.clock.monotonic();
         loop {
             tokio::select! {
-                () = self.clock.sleep(TICK) => {}
+                () = self.clock.sleep(self.clock.until_tick(TICK)) => {}
                 _ = stop.changed() => return,
             }
             if self.clock.monotonic() >= swept + SWEEP_INTERVAL {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use nix::unistd::Uid;
 use ozone_client::ClientConfig;
 use ozone_common::config::HostPort;
+use ozone_common::machine::Machine;
 use ozone_common::units::parse_size;
 
 use crate::disk_cache;
@@ -53,7 +54,7 @@ pub struct MountOptions {
     /// `busy_poll_us=N`: how long a thread polls for the next request while a program calls in a tight loop. With 0, it
     /// always sleeps.
     pub busy_poll: Duration,
-    /// `dirty_mb=N`: limit of uncommitted data, here in bytes. Above it, writers wait.
+    /// `dirty_mb=N`: upper bound of the limit of uncommitted data, here in bytes. Above that limit, writers wait.
     pub dirty_limit: usize,
     /// `cached_inodes=N`: number of cached inodes above which the mount evicts some. Each takes about 1.5 KiB.
     pub cached_inodes: usize,
@@ -101,9 +102,10 @@ impl Default for MountOptions {
             retry: None,
             threads: 4,
             busy_poll: Duration::from_micros(100),
-            dirty_limit: 32 << 20,
+            dirty_limit: (Machine::of_process().memory / 16).clamp(32 << 20, 1 << 30) as usize,
             cached_inodes: 160_000,
-            read_ahead: 4 << 20,
+            // A page fault reads this much. Streams rely on the mount's own read-ahead.
+            read_ahead: 1 << 20,
             cache_dir: None,
             cache_size: None,
             follower_reads: None,
@@ -336,11 +338,11 @@ mod tests {
         let options = parsed("ro,noexec,nosuid,nodev,nonempty,allow_other");
         assert!(options.read_only && options.noexec && options.nosuid && options.nodev);
         assert!(options.nonempty && options.allow_other);
-        let options = parsed("ttl_ms=500, threads=2,dirty_mb=64,read_ahead_mb=1,ro,rw");
+        let options = parsed("ttl_ms=500, threads=2,dirty_mb=64,read_ahead_mb=3,ro,rw");
         assert_eq!(options.ttl, Duration::from_millis(500));
         assert_eq!(
             (options.threads, options.dirty_limit, options.read_ahead),
-            (2, 64 << 20, 1 << 20)
+            (2, 64 << 20, 3 << 20)
         );
         assert!(!options.read_only);
         assert!(parsed("sync").sync && !parsed("sync,async").sync);

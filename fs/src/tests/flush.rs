@@ -159,7 +159,7 @@ async fn a_file_that_the_kernel_has_forgotten_stays_cached_until_its_loss_is_rep
     it.file.record_failure(nix::errno::Errno::EIO.into());
     it.base.inodes.forget(FILE_ID, 1);
     let kept = it.base.inodes.get(FILE_ID).unwrap();
-    assert!(kept.report_loss_if_closed().is_err());
+    assert!(kept.check_fit_for_new_name().is_err());
     it.base.inodes.drop_unused(FILE_ID);
     assert!(it.base.inodes.peek(FILE_ID).is_none());
 }

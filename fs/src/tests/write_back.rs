@@ -110,6 +110,26 @@ async fn chmod_and_chown_of_one_file_become_one_change() {
 }
 
 #[tokio::test]
+async fn the_chmod_of_a_former_owner_is_not_buffered() {
+    let it = Fixture::new().await;
+    it.delegate_bucket();
+    let owner = it.file.with_row(|row| row.uid);
+    for uid in [owner + 1, owner] {
+        let request = SetAttrRequest {
+            mode: Some(0o600),
+            expected_uid: Some(uid),
+            ..Default::default()
+        };
+        let is_queued = it
+            .metadata
+            .write_back
+            .queue_set_attr(&CALLER, &it.file, &request)
+            .await;
+        assert_eq!(is_queued, uid == owner);
+    }
+}
+
+#[tokio::test]
 async fn a_refused_create_is_rolled_back_and_reported_by_its_directory() {
     let it = Fixture::new().await;
     it.delegate_bucket();
@@ -136,6 +156,7 @@ async fn a_refused_link_cancels_the_removal_of_the_old_name() {
         source: Some(it.file.reference()),
         dir: Some(BUCKET),
         name: "link".into(),
+        known_dir: None,
     };
     it.metadata
         .write_back

@@ -19,7 +19,7 @@ use crate::cache::numbers::{SNAPSHOT_HANDLES, SNAPSHOT_INODES, SNAPSHOTS};
 use crate::cache::snapshot_inodes::slot_bits;
 use crate::cache::write_buffer::request::Write;
 use crate::data::write::AdmittedWrite;
-use crate::disk_cache::STATUS_XATTR;
+use crate::disk_cache::{STATUS_XATTR, WARMUP_XATTR};
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::write_back::approvals::checked_name;
@@ -343,6 +343,12 @@ impl Vfs {
             && let Some(cache) = &self.disk_cache
         {
             return Ok(Box::pin(cache.status()).await);
+        }
+        if name == WARMUP_XATTR.as_bytes()
+            && let Some(cache) = &self.disk_cache
+        {
+            cache.begin_warmup();
+            return Ok(Bytes::new());
         }
         self.overlays.detect(ino, name);
         let kind = TreeKind::of_inode(ino);

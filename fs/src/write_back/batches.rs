@@ -92,7 +92,7 @@ impl BatchSender {
         loop {
             tokio::select! {
                 () = self.queue.wait_due() => {}
-                () = self.clock.sleep(TICK) => self.queue.send_aged(WRITE_BACK_AGE),
+                () = self.clock.sleep(self.clock.until_tick(TICK)) => self.queue.send_aged(WRITE_BACK_AGE),
                 _ = stop.changed() => return,
             }
             while self.send_batch().await {}

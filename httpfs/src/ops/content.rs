@@ -38,6 +38,7 @@ pub(super) async fn open(call: Call) -> Result<Reply> {
         Arc::new(reader),
         wanted.start.min(length)..wanted.end.min(length),
     );
+    reader.will_read_to(range.end);
     let read = move |offset, length| {
         let reader = reader.clone();
         async move { reader.read(offset, length).await }

@@ -360,7 +360,8 @@ impl Schedule {
             if let Some(reason) = backups.outdated().await {
                 backups.create(reason).await?;
             }
-            backups.clock.sleep(pause.min(WATCH_INTERVAL)).await;
+            let tick = backups.clock.until_tick(WATCH_INTERVAL);
+            backups.clock.sleep(pause.min(tick)).await;
         }
         Ok(())
     }

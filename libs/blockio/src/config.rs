@@ -15,7 +15,8 @@ pub struct BlockConfig {
     pub chunk_size: usize,
     /// Bytes that one checksum covers.
     pub bytes_per_checksum: u32,
-    /// Maximum bytes per writer that are not durable yet. Above this limit, writes wait (backpressure).
+    /// Bytes per writer that are not durable yet, above which writes wait (backpressure). A fast stream gets up to twice
+    /// as much, and a wide one two runs for each block.
     pub write_window: usize,
     /// Time without progress after which a read from one replica fails.
     pub read_timeout: Duration,

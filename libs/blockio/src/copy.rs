@@ -1,13 +1,13 @@
 //! Makes a datanode copy ranges of blocks into a new block, so that the data does not pass through the caller.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
 use ozone_proto::hdds::datanode::{
-    CopyRange, CopyRangesRequest, CopySource, DatanodeBlockId, Reencryption, Type,
+    CopyRange, CopyRangesRequest, CopySource, DatanodeBlockId, Reencryption, Result as Code, Type,
 };
 use ozone_proto::namespace::{BlockLocation, BlockSource, Extent, extent::Source};
 
@@ -23,9 +23,13 @@ pub const MAX_COPY_RANGES: usize = 65_536;
 pub const MAX_COPY_SOURCES: usize = 4096;
 /// The timeout of a copy, in write timeouts.
 const TIMEOUT_FACTOR: u32 = 6;
+/// With this many datanodes excluded, a failed copy excludes no further one that still answers.
+const MAX_SUSPECTS: usize = 2;
 
 /// Concatenates the stored bytes of `extents` in the empty block `target`, and makes them durable on a quorum. The token
 /// of `target` must allow copies. After an error, the caller must retry with a new block.
+///
+/// The least busy member of `target` executes the copy, and among equals the one that has most of the bytes.
 pub async fn copy_ranges(
     datanodes: &Arc<Datanodes>,
     target: &BlockLocation,
@@ -41,9 +45,12 @@ pub async fn copy_ranges(
     members.sort_by_cached_key(|it| {
         (
             datanodes.exclude_list.has_datanode(&it.uuid),
+            datanodes.read_load.outstanding(it),
             Reverse(held.get(&it.uuid).copied()),
         )
     });
+    let length = ranges.iter().map(|range| range.length).sum();
+    let _outstanding = datanodes.read_load.begin(members[0], length);
     let body = Body::CopyRanges(CopyRangesRequest {
         block_id: block.id(0),
         pipeline: target.pipeline.clone().unwrap_or_default(),
@@ -75,13 +82,26 @@ pub async fn copy_ranges(
         Err(error) => {
             if block.scheme.is_some() && !datanodes.find_down(&block.members).await.is_empty() {
                 datanodes.exclude_while_down(&block.members);
-            } else {
-                // It may be cut off from the sources.
+            } else if should_avoid_executor(datanodes, &error) {
                 datanodes.exclude_datanode(members[0]);
             }
             Err(error)
         }
     }
+}
+
+/// The executor of a failed copy may be cut off from the sources. But one unreadable source fails many concurrent copies,
+/// and their exclusions would leave too few datanodes for a stripe.
+fn should_avoid_executor(datanodes: &Datanodes, error: &BlockError) -> bool {
+    let is_closed = matches!(
+        error,
+        BlockError::Datanode {
+            result: Code::ContainerNotOpen | Code::ClosedContainerIo,
+            ..
+        }
+    );
+    let excluded = datanodes.exclude_list.list().unwrap_or_default();
+    !is_closed && BTreeSet::from_iter(excluded.datanodes).len() < MAX_SUSPECTS
 }
 
 fn describe(

@@ -5,6 +5,7 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
@@ -27,6 +28,22 @@ pub fn implausible_ms(earlier_ms: u64, later_ms: u64, known_ms: u64) -> u64 {
         .saturating_sub(PLAUSIBLE_GAP.as_millis() as u64)
 }
 
+/// Pacing. The periods of an idle process are multiples of this, so that its checks share their wake-ups (docs/adr/0078).
+pub const TICK: Duration = Duration::from_millis(250);
+
+/// Returns the time until the next multiple of `period` in the life of this process: at most `period`, and possibly far
+/// less. It suits cheap checks, but no backoff and no rate limit.
+pub fn until_tick(period: Duration) -> Duration {
+    static ORIGIN: LazyLock<tokio::time::Instant> = LazyLock::new(tokio::time::Instant::now);
+    let past = ORIGIN.elapsed().as_nanos().checked_rem(period.as_nanos());
+    period - Duration::from_nanos(past.unwrap_or(0) as u64)
+}
+
+/// Sleeps for [`until_tick`].
+pub fn tick(period: Duration) -> tokio::time::Sleep {
+    tokio::time::sleep(until_tick(period))
+}
+
 /// The future returned by [`Clock::sleep`].
 pub type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -45,6 +62,11 @@ pub trait Clock: fmt::Debug + Send + Sync {
 
     /// Completes after `duration` of monotonic time.
     fn sleep(&self, duration: Duration) -> Sleep;
+
+    /// Returns the pause of a check that runs once in each `period`. Real clocks use [`until_tick`].
+    fn until_tick(&self, period: Duration) -> Duration {
+        period
+    }
 }
 
 /// The system's clocks.
@@ -86,6 +108,10 @@ impl Clock for SystemClock {
 
     fn sleep(&self, duration: Duration) -> Sleep {
         Box::pin(tokio::time::sleep(duration))
+    }
+
+    fn until_tick(&self, period: Duration) -> Duration {
+        until_tick(period)
     }
 }
 

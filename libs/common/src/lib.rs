@@ -15,6 +15,7 @@ pub mod http;
 pub mod ids;
 pub mod json;
 pub mod latency;
+pub mod machine;
 pub mod metric;
 pub mod names;
 pub mod net;

@@ -32,6 +32,8 @@ pub enum Next {
     Now,
     /// After a pause, or when woken.
     After(Duration),
+    /// At the next [tick](crate::clock::until_tick) of this period, or when woken.
+    Tick(Duration),
     /// Only when woken.
     WhenWoken,
     /// Never: the work is done.
@@ -190,6 +192,7 @@ impl Loop {
                 Next::Done => break,
                 Next::Now => continue,
                 Next::After(pause) => Some(pause),
+                Next::Tick(period) => Some(self.clock.until_tick(period)),
                 Next::WhenWoken => None,
             };
             self.wait(pause).await;

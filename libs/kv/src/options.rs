@@ -207,3 +207,30 @@ fn compression() -> [DBCompressionType; 7] {
     levels[..2].fill(DBCompressionType::None);
     levels
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_options_follow_the_machine_within_bounds() {
+        let sized = |mib: u64, cores, descriptors| {
+            let memory = mib << 20;
+            let it = DbOptions::default().sized_for(Machine {
+                memory,
+                cores,
+                descriptors,
+            });
+            (
+                it.memtable_total >> 20,
+                it.background_jobs,
+                it.max_open_files,
+            )
+        };
+        assert_eq!(sized(0, 1, 0), (32, 2, 512));
+        assert_eq!(sized(2048, 8, 20_000), (64, 4, 5000));
+        assert_eq!(sized(1 << 20, 256, u64::MAX), (512, 16, 65_536));
+        let own = Machine::of_process();
+        assert!(own.memory > 0 && own.descriptors > 0);
+    }
+}

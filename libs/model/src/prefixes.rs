@@ -4,7 +4,7 @@
 //! is a hash. Leases, delegations and notices use that id like the object id of any directory.
 
 use md5::{Digest, Md5};
-use ozone_proto::namespace::{DirRef, InodeRow, ReadDirRequest};
+use ozone_proto::namespace::{DirRef, InodeRow, KnownDirectory, ReadDirRequest};
 
 /// Maximum length of a key in bytes, as in Amazon S3.
 pub const MAX_KEY: usize = 1024;
@@ -88,6 +88,12 @@ pub fn listed_by(page: &ReadDirRequest) -> Option<DirRef> {
 /// Returns the identity of the directory with this row or marker. An implied directory is only its path, and has none.
 pub fn identity(row: &InodeRow) -> Option<u64> {
     row.is_from_mkdir.then_some(row.btime_ns)
+}
+
+/// Whether the directory with this row has taken the path of `known`. Mounts and the OM must agree on that, so that the lookup
+/// after a refusal finds a new inode.
+pub fn replaces(row: &InodeRow, known: &KnownDirectory) -> bool {
+    row.is_from_mkdir && identity(row) != known.identity && known.update_id < row.update_id
 }
 
 /// Returns the id of the lease on the owner, mode and ACLs that directories take from their bucket.

@@ -154,7 +154,7 @@ impl GroupConfig {
 /// Timing and storage options of a group.
 #[derive(Debug, Clone)]
 pub struct RaftOptions {
-    /// Heartbeat interval of an idle leader.
+    /// Heartbeat interval, unless the group is [idle](crate::Group::is_idle).
     pub heartbeat: Duration,
     /// Assumption: every voter refuses other candidates for at least this long after a request of its leader. Must be
     /// equal on all members, of every release, so neither a key nor a measurement changes it.

@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ozone_common::clock::TICK;
 use ozone_common::latency::Latency;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -57,6 +59,15 @@ impl Meter {
     }
 }
 
+/// The last request of a leader.
+#[derive(Debug, Clone, Copy)]
+struct Contact {
+    at: Instant,
+    term: u64,
+    /// The leader's [`Timing::idle_pause`].
+    idle_pause: Duration,
+}
+
 /// Turns the delays of one member into its timeouts.
 #[derive(Debug)]
 pub(crate) struct Timing {
@@ -67,8 +78,8 @@ pub(crate) struct Timing {
     /// The gaps between the requests of one leader. It sends a heartbeat only after the reply to the last, so they show
     /// the round trip, and a lack of CPU on either side.
     gaps: Meter,
-    /// The time and the term of the last request of a leader.
-    contact: Mutex<Option<(Instant, u64)>>,
+    contact: Mutex<Option<Contact>>,
+    leads_idle_group: AtomicBool,
 }
 
 impl Timing {
@@ -79,6 +90,7 @@ impl Timing {
             round_trips: Mutex::default(),
             gaps: Meter::default(),
             contact: Mutex::default(),
+            leads_idle_group: AtomicBool::new(false),
         }
     }
 
@@ -90,13 +102,59 @@ impl Timing {
         meter.record(took);
     }
 
-    /// Records a request of the leader of `term`.
-    pub(crate) fn record_contact(&self, term: u64) {
-        let now = Instant::now();
-        let before = self.contact.lock().replace((now, term));
+    /// Records whether this member leads an idle group. Returns the previous value.
+    pub(crate) fn set_idle(&self, is_idle: bool) -> bool {
+        self.leads_idle_group.swap(is_idle, Ordering::SeqCst)
+    }
+
+    /// Returns the time that this leader adds to its heartbeat interval. Zero unless the group is idle.
+    pub(crate) fn idle_pause(&self) -> Duration {
+        match self.leads_idle_group.load(Ordering::SeqCst) {
+            true => TICK.saturating_sub(self.options.heartbeat),
+            false => Duration::ZERO,
+        }
+    }
+
+    /// Returns the silence after which a heartbeat of an idle group is overdue.
+    pub(crate) fn idle_silence(&self) -> Duration {
+        TICK + self.options.heartbeat
+    }
+
+    /// Returns how long a heartbeat of an idle group waits for its reply. The next one still precedes any election.
+    pub(crate) fn idle_reply_timeout(&self) -> Duration {
+        self.options.read_lease()
+    }
+
+    /// Returns whether a leader has declared the group idle, and its next heartbeat is not overdue.
+    pub(crate) fn follows_idle_leader(&self) -> bool {
+        let last = *self.contact.lock();
+        last.is_some_and(|last| {
+            !last.idle_pause.is_zero() && last.at.elapsed() < self.idle_silence()
+        })
+    }
+
+    /// Returns whether the typical and the last round trip to `peer` are far below the heartbeat interval.
+    pub(crate) fn is_near(&self, peer: Uuid) -> bool {
+        self.round_trips
+            .lock()
+            .get(&peer)
+            .is_some_and(|(_, meter)| {
+                let latency = meter.latency.lock();
+                latency.typical().max(latency.latest()) < self.options.heartbeat / 2
+            })
+    }
+
+    /// Records a request of the leader of `term`. The `idle_pause` that it announces is no delay.
+    pub(crate) fn record_contact(&self, term: u64, idle_pause: Duration) {
+        let at = Instant::now();
+        let before = self.contact.lock().replace(Contact {
+            at,
+            term,
+            idle_pause,
+        });
         let gap = before
-            .filter(|(_, known)| *known == term)
-            .map(|(at, _)| now - at);
+            .filter(|before| before.term == term)
+            .map(|before| (at - before.at).saturating_sub(before.idle_pause));
         // A far longer gap was an outage, which says nothing about the speed of a running leader.
         if let Some(gap) =
             gap.filter(|gap| *gap > self.options.heartbeat && *gap < self.election_timeout() * 2)
@@ -107,7 +165,7 @@ impl Timing {
 
     /// Returns the time since the last request of a leader.
     pub(crate) fn silence(&self) -> Option<Duration> {
-        self.contact.lock().map(|(at, _)| at.elapsed())
+        self.contact.lock().map(|last| last.at.elapsed())
     }
 
     /// Returns how long an exchange with a quorum may take, without disks. A slow minority does not count.
@@ -224,6 +282,21 @@ mod tests {
             Timing::new(&options, Default::default()).request_timeout()
         });
         assert_eq!(timeouts, [MS * 900, MS * 3000]);
+    }
+
+    #[test]
+    fn an_announced_pause_lengthens_no_timeout() {
+        let is_lengthened = |gap: Duration, idle_pause: Duration| {
+            let timing = measured(0, [0, 0]);
+            for _ in 0..3 {
+                timing.record_contact(1, idle_pause);
+                timing.contact.lock().as_mut().unwrap().at -= gap;
+            }
+            timing.election_timeout() > MS * 900
+        };
+        assert!(is_lengthened(MS * 500, Duration::ZERO));
+        assert!(!is_lengthened(MS * 500, MS * 500));
+        assert!(is_lengthened(MS * 1000, MS * 500));
     }
 
     #[test]

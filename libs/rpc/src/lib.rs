@@ -2,6 +2,7 @@
 //!
 //! - [`server`] serves tonic services (plaintext on loopback, or TLS) with graceful shutdown.
 //! - [`channel`] keeps one channel per address, and opens separate connections for data.
+//! - [`messages`] streams file data without copies in the codec.
 //! - [`failover`] finds the leader among several servers and retries within a deadline.
 //! - [`discovery`] lists the SCMs that have joined since the start of the process.
 //! - [`liveness`] distinguishes an unresponsive server from a slow one.
@@ -18,6 +19,7 @@ pub mod discovery;
 pub mod failover;
 pub mod liveness;
 pub mod local;
+pub mod messages;
 pub mod own_user;
 mod probation;
 pub mod server;
@@ -35,6 +37,6 @@ pub const MEMBERS_HEADER: &str = "ozone-members";
 pub const STREAM_WINDOW: u32 = 8 << 20;
 /// Flow-control window of a connection, in bytes.
 pub const CONNECTION_WINDOW: u32 = 32 << 20;
-/// Maximum HTTP/2 frame size in bytes. Both ends must set it. The receiver copies the first frame of a longer message
-/// twice. With the overhead of TLS, a frame fits four offloaded TCP segments.
+/// Maximum HTTP/2 frame size in bytes. Both ends must set it. With the overhead of TLS, a frame fits four
+/// offloaded TCP segments.
 pub const MAX_FRAME: u32 = 252 << 10;

@@ -85,12 +85,7 @@ impl Principal {
         let mut source = None;
         needs(&mut |right, target| {
             if outcome.is_ok() {
-                outcome = self
-                    .check_need(right, target, action, rows)
-                    .and_then(|filter| {
-                        self.check_move(right, target, &mut source, rows)?;
-                        Ok(filter)
-                    });
+                outcome = self.check_next_need(right, target, action, &mut source, rows);
             }
         });
         outcome.map_err(|error| match error.status() {
@@ -105,6 +100,18 @@ impl Principal {
         right: Right,
         target: Target<'_>,
         action: Option<&str>,
+        rows: &dyn Rows,
+    ) -> Result<Filter> {
+        self.check_next_need(right, target, action, &mut None, rows)
+    }
+
+    /// `source` carries the place of a directory's `Move` to the `Create` that follows it.
+    fn check_next_need(
+        &self,
+        right: Right,
+        target: Target<'_>,
+        action: Option<&str>,
+        source: &mut Option<Place>,
         rows: &dyn Rows,
     ) -> Result<Filter> {
         let target = match target {
@@ -150,10 +157,18 @@ impl Principal {
                 controls: place.controls,
             });
         }
+        let hides_tags = self.is_denied_tags(right, &place);
+        if right == Right::Move && self.is_bound_by_acls() {
+            *source = Some(place).filter(Place::is_directory);
+        } else if right == Right::Create
+            && let Some(from) = source.take()
+        {
+            self.check_move(&from, &place, rows)?;
+        }
         Ok(Filter {
             listing,
             may_read: right == Right::Read,
-            hides_tags: self.is_denied_tags(right, &place),
+            hides_tags,
         })
     }
 

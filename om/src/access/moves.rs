@@ -16,7 +16,6 @@ use super::{policy, rules};
 use crate::error::{OmError, Result};
 use crate::state::namespace;
 use crate::state::principal::Principal;
-use crate::state::target::Target;
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -25,27 +24,14 @@ use crate::tables;
 const MAX_ENTRIES: usize = 4096;
 
 impl Principal {
-    /// Checks one need of a request. `source` carries the place of a directory's `Move` to the `Create` that follows it.
-    pub(super) fn check_move(
-        &self,
-        right: Right,
-        target: Target<'_>,
-        source: &mut Option<Place>,
-        rows: &dyn Rows,
-    ) -> Result<()> {
-        if right == Right::Move && self.is_bound_by_acls() {
-            *source = Place::find(&rows, right, target, self)?.filter(Place::is_directory);
-        } else if right == Right::Create
-            && let Some(from) = source.take()
-            && let Some(to) = Place::find(&rows, right, target, self)?
+    /// Checks the rename of a directory, after the rights on each of its names.
+    pub(super) fn check_move(&self, from: &Place, to: &Place, rows: &dyn Rows) -> Result<()> {
+        self.check_checkpoint_move(from, to)?;
+        if self.layout.has(Feature::MarkerModes)
+            && self.may_gain_grants(from, to)
+            && self.decide(Right::Move, None, from)? != Ground::Authority
         {
-            self.check_checkpoint_move(&from, &to)?;
-            if self.layout.has(Feature::MarkerModes)
-                && self.may_gain_grants(&from, &to)
-                && self.decide(Right::Move, None, &from)? != Ground::Authority
-            {
-                self.check_entries(&rows, &from)?;
-            }
+            self.check_entries(&rows, from)?;
         }
         Ok(())
     }
@@ -75,6 +61,7 @@ impl Principal {
         let [volume_id, bucket_id, .., parent_id] = top.ids()[..] else {
             return Ok(());
         };
+        rows.check_may_block()?;
         let refusal = |status, reason: &str| {
             let message = format!(
                 "User {} may not move {} to a path with other grants, because {reason}: move its entries one by one, or ask the bucket's owner",

@@ -86,6 +86,10 @@ impl Rows for Remembered<'_> {
     fn snapshot(&self) -> u64 {
         self.rows.snapshot()
     }
+
+    fn check_may_block(&self) -> Result<()> {
+        self.rows.check_may_block()
+    }
 }
 
 /// One field of an `InodeRow`, which decodes without the others.
@@ -362,6 +366,10 @@ impl RowSource for Visible<'_> {
 impl Rows for Visible<'_> {
     fn snapshot(&self) -> u64 {
         self.rows.snapshot()
+    }
+
+    fn check_may_block(&self) -> Result<()> {
+        self.rows.check_may_block()
     }
 }
 

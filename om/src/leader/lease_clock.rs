@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 use super::Leader;
 use super::grants::LEASE_DURATION;
 
-/// Pacing of the confirmations of leadership.
-const INTERVAL: Duration = Duration::from_millis(100);
+/// Pacing of the confirmations of leadership: half a tick of the process.
+const INTERVAL: Duration = Duration::from_millis(125);
 /// Pacing: how long the clock runs after a confirmation.
 const RUN_TIME: Duration = Duration::from_millis(250);
 /// Deadline of a confirmation, after which no session counts as silent. Shorter than the timeout of a session.
@@ -114,7 +114,7 @@ impl Leader {
             return Some(LEASE_DURATION);
         }
         self.lease_clock.wind();
-        Some(INTERVAL)
+        Some(self.clock.until_tick(INTERVAL))
     }
 }
 

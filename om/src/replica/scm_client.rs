@@ -626,6 +626,11 @@ impl Blocks {
         Ok(response.into_inner().now_ms)
     }
 
+    /// Returns the number of datanodes, which [`Self::stat_fs`] refreshes.
+    pub(crate) fn cluster_size(&self) -> usize {
+        self.cluster_size.lock().1
+    }
+
     /// Returns the raw disk space of the cluster, in bytes.
     pub async fn stat_fs(&self) -> Result<StatFsResponse> {
         let now = self.clock.monotonic();
@@ -641,6 +646,7 @@ impl Blocks {
             available: found.remaining(),
             ..Default::default()
         };
+        *self.cluster_size.lock() = (now, found.datanodes() as usize);
         *self.space.lock() = Some((now, space));
         Ok(space)
     }

@@ -53,7 +53,6 @@ pub enum Feature {
     KeyUsers,
     /// The ETag of a file under SSE-C or SSE-KMS is no digest of its content.
     OpaqueEtags,
-    /// Secrets have the formats of docs/adr/0072.
     /// Secrets and encrypted content have the formats of docs/adr/0072.
     AuthenticatedEncryption,
     /// Apply halts at a command that releases more of a block than its file has counted. Release 0.4.0 applies and
@@ -71,6 +70,8 @@ pub enum Feature {
     JavaKeys,
     /// Mounts change object stores as they change filesystem buckets: through drafts and the directories of prefixes.
     Drafts,
+    /// A change of attributes can depend on the owner of the inode.
+    ExpectedOwner,
 }
 
 impl Feature {
@@ -82,6 +83,7 @@ impl Feature {
             | Self::BlockedCustomerKeys
             | Self::Drafts
             | Self::Eviction
+            | Self::ExpectedOwner
             | Self::GuardedClock
             | Self::JavaKeys
             | Self::KeyUsers

@@ -129,13 +129,17 @@ impl Store {
 
     /// Like [`view`](Self::view), but reads that need the disk fail with [`OmError::NotInMemory`].
     pub fn view_in_memory(&self) -> View<'_> {
-        self.view_by(Db::snapshot_in_memory)
+        View {
+            may_block: false,
+            ..self.view_by(Db::snapshot_in_memory)
+        }
     }
 
     fn view_by(&self, snapshot: impl FnOnce(&Db) -> Snapshot<'_>) -> View<'_> {
         let generation = self.cache.generation();
         View {
             snapshot: snapshot(&self.db),
+            may_block: true,
             cache: &self.cache,
             generation,
         }
@@ -163,6 +167,7 @@ impl Store {
 /// A consistent point-in-time view of the database.
 pub struct View<'a> {
     snapshot: Snapshot<'a>,
+    may_block: bool,
     cache: &'a RowCache,
     generation: Generation,
 }
@@ -206,7 +211,11 @@ impl RowSource for View<'_> {
     }
 }
 
-impl Rows for View<'_> {}
+impl Rows for View<'_> {
+    fn check_may_block(&self) -> Result<()> {
+        self.may_block.then_some(()).ok_or(OmError::NotInMemory)
+    }
+}
 
 impl RowSource for Store {
     type Error = OmError;

@@ -11,10 +11,20 @@ pub trait Rows: RowSource<Error = OmError> {
     fn snapshot(&self) -> u64 {
         0
     }
+
+    /// Precedes a long scan in a request that usually reads a few rows. Fails with [`OmError::NotInMemory`] for the view of an
+    /// async thread, so that the read is repeated on a blocking one.
+    fn check_may_block(&self) -> Result<(), OmError> {
+        Ok(())
+    }
 }
 
 impl<R: Rows + ?Sized> Rows for &R {
     fn snapshot(&self) -> u64 {
         (**self).snapshot()
+    }
+
+    fn check_may_block(&self) -> Result<(), OmError> {
+        (**self).check_may_block()
     }
 }

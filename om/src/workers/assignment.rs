@@ -39,7 +39,7 @@ impl Worker for Assigner {
             .read_cached(|rows| tables::ASSIGNMENT.scan(rows, &Keys::all(), PAGE))
             .await?;
         if due.is_empty() {
-            return Ok(Next::After(INTERVAL));
+            return Ok(Next::Tick(INTERVAL));
         }
         for (_, row) in due {
             gate.run_until_cancelled(self.pass(row.root.unwrap_or_default()))

@@ -61,7 +61,7 @@ impl Worker for ClockTicker {
         if leader.state.position().index == 0 {
             tokio::select! {
                 biased;
-                () = gate.cancelled() => return Ok(Next::After(CHECK_INTERVAL)),
+                () = gate.cancelled() => return Ok(Next::Tick(CHECK_INTERVAL)),
                 () = leader.state.tenure_changed(written) => {}
                 () = leader.clock.sleep(CHECK_INTERVAL) => {}
             }
@@ -84,6 +84,6 @@ impl Worker for ClockTicker {
                 .propose_checked(Body::AdvanceClock(AdvanceClockRequest::default()))
                 .await?;
         }
-        Ok(Next::After(CHECK_INTERVAL))
+        Ok(Next::Tick(CHECK_INTERVAL))
     }
 }

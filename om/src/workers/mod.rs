@@ -106,7 +106,7 @@ impl Worker for SessionWatch {
         self.runner
             .expire_sessions(self.retention, SESSION_CHECK_INTERVAL)
             .await?;
-        Ok(Next::After(SESSION_CHECK_INTERVAL))
+        Ok(Next::Tick(SESSION_CHECK_INTERVAL))
     }
 }
 
@@ -148,7 +148,7 @@ impl Worker for Reclaim {
             }
             self.due = self.runner.leader.now() + self.interval;
         }
-        Ok(Next::After(self.interval.min(SPACE_CHECK_INTERVAL)))
+        Ok(Next::Tick(self.interval.min(SPACE_CHECK_INTERVAL)))
     }
 }
 

@@ -13,7 +13,6 @@ use ozone_proto::om::om_response::Body as Reply;
 
 use crate::error::{OmError, Result};
 use crate::ops::operation::Proposer;
-use crate::ops::session::allocate_blocks;
 use crate::request::runner::Runner;
 
 pub(super) async fn open_session(runner: &Runner, purpose: &str) -> Result<u64> {
@@ -40,33 +39,43 @@ pub(super) async fn close_session(runner: &Runner, session: u64) -> Result<()> {
         .map(drop)
 }
 
-/// Allocates a block of `size` bytes, away from the datanodes that have failed. With erasure coding, it is staged
-/// unless `striped`.
+/// Allocates a block of `size` bytes, away from the datanodes that have failed. With erasure coding, it is staged.
 pub(super) async fn allocate(
     runner: &Runner,
     datanodes: &Datanodes,
     session: u64,
     redundancy: Redundancy,
-    striped: bool,
     size: u64,
 ) -> Result<BlockLocation> {
-    let mut request = AllocateBlocksRequest {
+    let (scm, excluded) = (&runner.leader.blocks, datanodes.exclude_list().list());
+    let mut blocks = scm
+        .allocate(1, (size, 0), redundancy, false, excluded)
+        .await?;
+    let block = blocks.pop().ok_or_else(unexpected)?;
+    open(runner, session, redundancy, false, &block).await?;
+    Ok(block)
+}
+
+/// Gives the session a block that SCM has allocated with these parameters. No write may precede this.
+pub(super) async fn open(
+    runner: &Runner,
+    session: u64,
+    redundancy: Redundancy,
+    striped: bool,
+    block: &BlockLocation,
+) -> Result<()> {
+    let request = AllocateBlocksRequest {
         session,
         count: 1,
         striped,
-        size,
         replication: Some(redundancy.into()),
-        exclude: datanodes.exclude_list().list(),
+        allocated: vec![block.clone()],
         ..Default::default()
     };
-    allocate_blocks::prepare(&mut request, &runner.leader).await?;
-    match runner
+    runner
         .propose_checked(Body::AllocateBlocks(request))
-        .await?
-    {
-        Some(Reply::AllocateBlocks(mut response)) => response.blocks.pop().ok_or_else(unexpected),
-        _ => Err(unexpected()),
-    }
+        .await
+        .map(drop)
 }
 
 pub(super) fn unexpected() -> OmError {

@@ -41,7 +41,7 @@ impl Worker for WriteLeaseWatch {
         if !self.runner.leader.write_lease_buckets.is_empty() {
             gate.run_until_cancelled(self.round()).await.transpose()?;
         }
-        Ok(Next::After(INTERVAL))
+        Ok(Next::Tick(INTERVAL))
     }
 }
 

@@ -292,6 +292,7 @@ fn listings_of_large_entries_have_bounded_replies() {
             dir: Some(root),
             after: after.clone(),
             limit: 0,
+            known_dir: None,
         };
         let Reply::ReadDir(page) = read(&om, Body::ReadDir(request)) else {
             panic!("no entries")

@@ -44,6 +44,7 @@ fn create(om: &mut Om, root: DirRef, session: u64, data: &[u8]) -> Inode {
         source: file.r#ref.clone(),
         dir: Some(root),
         name: "b".into(),
+        known_dir: None,
     };
     assert_eq!(om.call(Body::Link(link)).status(), Status::Ok);
     file

@@ -29,6 +29,7 @@ fn link(om: &mut Om, file: &Inode, dir: DirRef, name: &'static str) -> Status {
         source: file.r#ref.clone(),
         dir: Some(dir),
         name: name.into(),
+        known_dir: None,
     };
     om.call(Body::Link(request)).status()
 }

@@ -24,6 +24,7 @@ mod objects;
 mod old_rows;
 mod open_keys;
 mod other_cluster;
+mod preconditions;
 mod privileges;
 mod quotas;
 mod request_checks;

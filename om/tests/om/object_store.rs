@@ -219,6 +219,7 @@ fn invalid_keys_and_filesystem_operations_are_refused() {
         source: inode.r#ref.clone(),
         dir: Some(root),
         name: "other".into(),
+        known_dir: None,
     };
     let response = om.call(Body::Link(link));
     assert_eq!(response.status(), Status::NotSupportedOperation);
@@ -607,6 +608,8 @@ fn a_prefix_is_renamed_whole_or_not_at_all() {
             from: from.into(),
             to: to.into(),
             no_replace,
+            known_from_dir: None,
+            known_to_dir: None,
         };
         assert_eq!(om.call(Body::RenamePrefix(request)).status(), status);
         assert_eq!(row(&om, &root, "a/first").is_none(), status == Status::Ok);

@@ -195,6 +195,7 @@ fn random_change(om: &Om, root: DirRef, rng: &mut StdRng) -> Body {
             source: r#ref,
             dir: Some(target),
             name: new_name.into(),
+            known_dir: None,
         }),
         14..17 => Body::Rename(RenameRequest {
             exchange: rng.random_bool(0.3),

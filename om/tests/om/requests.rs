@@ -79,6 +79,7 @@ impl Fixture {
             source: self.small.r#ref.clone(),
             dir: Some(self.inside),
             name: Bytes::from_static(b"linked"),
+            known_dir: None,
         };
         vec![
             Body::Create(self.create("created")),

@@ -235,6 +235,7 @@ fn a_block_is_freed_with_its_last_reference() {
         source: file.r#ref.clone(),
         dir: Some(root),
         name: Bytes::from_static(b"g"),
+        known_dir: None,
     };
     om.call(Body::Link(link));
     om.call(unlink(root, "f", false, None));
@@ -522,6 +523,7 @@ fn a_recursively_deleted_subtree_accepts_no_new_entries() {
         source: thesis.r#ref.clone(),
         dir: Some(inner),
         name: "link".into(),
+        known_dir: None,
     };
     let create = CreateRequest {
         dir: Some(inner),

@@ -348,6 +348,7 @@ pub(crate) fn unlink(dir: DirRef, name: &str, directory: bool, keep: Option<Open
         object_id: 0,
         directory,
         holders: keep,
+        known_dir: None,
     })
 }
 

@@ -23,8 +23,6 @@ use super::{
 };
 use crate::Action;
 
-/// How long a reply waits until Recon shows the change.
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 const HOUR_MS: f64 = 3_600_000.0;
 
 pub(super) async fn run(call: Call, body: Bytes) -> Result<Json<Outcome>> {
@@ -45,12 +43,7 @@ pub(super) async fn run(call: Call, body: Bytes) -> Result<Json<Outcome>> {
     let outcome = begin_traced("console", "action", perform(&call, action)).await;
     line.into_iter()
         .for_each(|line| line.finish(outcome.as_ref().err().map(ToString::to_string)));
-    let recon = &call.app.recon;
-    // The loops follow anyway.
-    let _ = tokio::time::timeout(REFRESH_TIMEOUT, async {
-        tokio::join!(recon.observe_oms(), recon.observe_scms(), recon.catch_up())
-    })
-    .await;
+    call.app.recon.refresh().await;
     outcome.map(Json)
 }
 

@@ -62,6 +62,7 @@ pub(super) fn content(
     start: u64,
     end: u64,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send + Unpin {
+    reader.will_read_to(end);
     let next = move |(reader, at): (FileReader, u64)| async move {
         if at >= end {
             return Ok(None);

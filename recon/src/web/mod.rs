@@ -159,6 +159,9 @@ async fn admit(app: &App, head: &axum::http::request::Parts) -> Result<Visitor, 
             "security is off, so Recon answers only as localhost or a loopback address",
         ));
     }
+    if head.uri.path().starts_with(openapi::ROOT) {
+        app.recon.wake().await;
+    }
     let is_change = ![Method::GET, Method::HEAD].contains(&head.method);
     let visitor = app.sessions.identify(app, &head.headers, is_change).await?;
     if let Some(path) = head.uri.path().strip_prefix(openapi::ROOT) {

@@ -20,6 +20,7 @@ pub(crate) async fn content(
     let Some(reader) = reader.filter(|_| !range.is_empty()).map(Arc::new) else {
         return Ok(Body::empty());
     };
+    reader.will_read_to(range.end);
     let read = move |offset, length| {
         let reader = reader.clone();
         async move { reader.read(offset, length).await }

@@ -3,6 +3,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use futures::StreamExt;
 use http::HeaderMap;
 use ozone_client::objects::Upload;
@@ -12,9 +13,15 @@ use ozone_common::gateway::{BODY_TIMEOUT, UploadReservation};
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::StreamingBlob;
 use s3s::{S3Error, S3ErrorCode, S3Result, TrailingHeaders, s3_error};
+use tokio::task::JoinHandle;
 
 use crate::body::checksum::{self, Hasher};
 use crate::error::{error_with_message, slow_down, to_s3_error};
+
+/// Bytes that justify the switch to another thread for their digests.
+const HASH_BATCH: usize = 512 << 10;
+/// Maximum number of pieces in a batch. Even a tiny one can keep a whole receive buffer in memory.
+const HASH_PIECES: usize = 128;
 
 /// The length and digests that the client declared for a body.
 #[derive(Default)]
@@ -175,6 +182,68 @@ impl Digests {
     }
 }
 
+/// Hashes a body on a blocking thread while the request receives and sends its next bytes.
+struct ConcurrentDigests {
+    state: HashState,
+    waiting: Vec<Bytes>,
+    waiting_bytes: usize,
+}
+
+enum HashState {
+    Idle(Box<Digests>),
+    /// With the bytes of the batch.
+    Busy(JoinHandle<Box<Digests>>, usize),
+}
+
+impl HashState {
+    async fn join(self) -> S3Result<Box<Digests>> {
+        match self {
+            Self::Idle(digests) => Ok(digests),
+            Self::Busy(job, _) => job.await.map_err(|error| s3_error!(error, InternalError)),
+        }
+    }
+}
+
+impl ConcurrentDigests {
+    fn new(state: HashState) -> Self {
+        Self {
+            state,
+            waiting: Vec::new(),
+            waiting_bytes: 0,
+        }
+    }
+
+    /// Returns the number of bytes that are kept for hashing: the newest ones, of at most two batches.
+    fn pending(&self) -> usize {
+        match self.state {
+            HashState::Idle(_) => self.waiting_bytes,
+            HashState::Busy(_, bytes) => self.waiting_bytes + bytes,
+        }
+    }
+
+    /// Waits for the previous batch if `data` completes another.
+    async fn push(mut self, data: Bytes) -> S3Result<Self> {
+        self.waiting_bytes += data.len();
+        self.waiting.push(data);
+        if self.waiting_bytes < HASH_BATCH && self.waiting.len() < HASH_PIECES {
+            return Ok(self);
+        }
+        let (mut digests, batch) = (self.state.join().await?, self.waiting);
+        let job = tokio::task::spawn_blocking(move || {
+            batch.iter().for_each(|data| digests.update(data));
+            digests
+        });
+        Ok(Self::new(HashState::Busy(job, self.waiting_bytes)))
+    }
+
+    /// Hashes the rest in place, so a small body needs no other thread.
+    async fn drain(self) -> S3Result<Box<Digests>> {
+        let mut digests = self.state.join().await?;
+        self.waiting.iter().for_each(|data| digests.update(data));
+        Ok(digests)
+    }
+}
+
 /// Writes `body` to `upload` and verifies its length and digests. `reservation` accounts for the buffered bytes, and applies
 /// backpressure when memory is exhausted.
 pub(crate) async fn receive(
@@ -188,7 +257,7 @@ pub(crate) async fn receive(
         .prepare(length.unwrap_or_default())
         .await
         .map_err(to_s3_error)?;
-    let mut digests = Digests::new(declared);
+    let mut digests = ConcurrentDigests::new(HashState::Idle(Box::new(Digests::new(declared))));
     let mut body = body.unwrap_or_else(empty);
     loop {
         let next = tokio::time::timeout(BODY_TIMEOUT, body.next()).await;
@@ -196,16 +265,17 @@ pub(crate) async fn receive(
             next.map_err(|_| s3_error!(RequestTimeout, "timed out reading the request body"))?;
         let Some(data) = next else { break };
         let data = data.map_err(stream_error)?;
-        digests.update(&data);
-        if !reservation.resize(upload.pending() + data.len()) {
+        if !reservation.resize(upload.pending() + digests.pending() + data.len()) {
+            digests = ConcurrentDigests::new(HashState::Idle(digests.drain().await?));
             upload.drain().await.map_err(to_s3_error)?;
             reservation
                 .wait(upload.pending() + data.len())
                 .await
                 .map_err(slow_down)?;
         }
+        digests = digests.push(data.clone()).await?;
         upload.write(data).await.map_err(to_s3_error)?;
-        reservation.resize(upload.pending());
+        reservation.resize(upload.pending() + digests.pending());
     }
     if let Some(length) = length.filter(|length| *length != upload.size()) {
         let message = format!(
@@ -214,11 +284,11 @@ pub(crate) async fn receive(
         );
         return Err(error_with_message(S3ErrorCode::IncompleteBody, message));
     }
-    digests.verify()
+    digests.drain().await?.verify()
 }
 
 fn empty() -> StreamingBlob {
-    StreamingBlob::wrap(futures::stream::empty::<Result<bytes::Bytes, std::io::Error>>())
+    StreamingBlob::wrap(futures::stream::empty::<Result<Bytes, std::io::Error>>())
 }
 
 fn parse_md5(text: &[u8]) -> S3Result<[u8; 16]> {
@@ -251,4 +321,25 @@ pub(crate) fn stream_error(error: s3s::StdError) -> S3Error {
         _ => S3ErrorCode::IncompleteBody,
     };
     error_with_message(code, format!("the body could not be read: {text}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn concurrent_digests_keep_the_order_and_hold_at_most_two_batches() {
+        let body: Bytes = (0..5 * HASH_BATCH + 3).map(|n| (n % 251) as u8).collect();
+        for step in [1000, HASH_BATCH, HASH_BATCH + 1] {
+            let fresh = Box::new(Digests::new(Declared::default()));
+            let mut digests = ConcurrentDigests::new(HashState::Idle(fresh));
+            for piece in body.chunks(step) {
+                digests = digests.push(body.slice_ref(piece)).await.unwrap();
+                assert!(digests.pending() < 2 * HASH_BATCH + step);
+                assert!(digests.waiting.len() < HASH_PIECES);
+            }
+            let received = digests.drain().await.unwrap().verify().unwrap();
+            assert_eq!(received.etag, hex::encode(Md5::checksum(&body)));
+        }
+    }
 }

@@ -4,7 +4,7 @@
 use std::io;
 
 use bytes::{Bytes, BytesMut};
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt, stream};
 use http::HeaderMap;
 use http_body_util::{BodyDataStream, StreamBody};
 use hyper::body::Frame;
@@ -46,11 +46,12 @@ pub(crate) fn bounded(headers: &HeaderMap, body: RequestBody) -> Body {
         signed: !mode.starts_with(b"STREAMING-UNSIGNED-"),
         state: ParseState::Head(Vec::new()),
     };
-    let stream = BodyDataStream::new(body).map(move |data| {
-        let data = data.map_err(io::Error::other)?;
-        chunks.feed(data).map(Frame::data)
+    let frames = BodyDataStream::new(body).map(move |data| {
+        let pieces = chunks.feed(data.map_err(io::Error::other)?)?;
+        let frames = pieces.into_iter().map(Frame::data).map(io::Result::Ok);
+        io::Result::Ok(stream::iter(frames))
     });
-    Body::http_body_unsync(StreamBody::new(stream))
+    Body::http_body_unsync(StreamBody::new(frames.try_flatten()))
 }
 
 fn malformed(reason: String) -> io::Error {
@@ -58,17 +59,25 @@ fn malformed(reason: String) -> io::Error {
 }
 
 impl ChunkLimiter {
-    /// Parses the next bytes of the body and returns the bytes to forward.
-    fn feed(&mut self, data: Bytes) -> io::Result<Bytes> {
-        let mut output = BytesMut::new();
+    /// Parses the next bytes of the body and returns the bytes to forward. The payload is not copied.
+    fn feed(&mut self, data: Bytes) -> io::Result<Vec<Bytes>> {
+        let (mut pieces, mut framing) = (Vec::new(), BytesMut::new());
         let mut rest = data.clone();
         while !rest.is_empty() {
-            self.step(&mut rest, &mut output)?;
+            if let Some(payload) = self.step(&mut rest, &mut framing)?
+                && !self.signed
+            {
+                framing.extend_from_slice(format!("{:x}\r\n", payload.len()).as_bytes());
+                pieces.extend([framing.split().freeze(), payload]);
+                framing.extend_from_slice(b"\r\n");
+            }
         }
-        Ok(if self.signed { data } else { output.freeze() })
+        pieces.push(if self.signed { data } else { framing.freeze() });
+        Ok(pieces)
     }
 
-    fn step(&mut self, rest: &mut Bytes, output: &mut BytesMut) -> io::Result<()> {
+    /// Consumes the start of `rest`, and returns it if it is payload. The last chunk and the trailers go to `output`.
+    fn step(&mut self, rest: &mut Bytes, output: &mut BytesMut) -> io::Result<Option<Bytes>> {
         match &mut self.state {
             ParseState::Head(head) => {
                 let end = rest.iter().position(|byte| *byte == b'\n');
@@ -86,13 +95,11 @@ impl ChunkLimiter {
                 debug_assert!(*left > 0, "a finished chunk must leave the data state");
                 let length = (*left).min(MAX_UNSIGNED).min(rest.len() as u64);
                 let piece = rest.split_to(usize::try_from(length).unwrap_or(rest.len()));
-                output.extend_from_slice(format!("{length:x}\r\n").as_bytes());
-                output.extend_from_slice(&piece);
-                output.extend_from_slice(b"\r\n");
                 *left -= length;
                 if *left == 0 {
                     self.state = ParseState::Crlf(2);
                 }
+                return Ok(Some(piece));
             }
             ParseState::Crlf(left) => {
                 debug_assert!(matches!(*left, 1 | 2), "{left} bytes left of a CRLF");
@@ -108,7 +115,7 @@ impl ChunkLimiter {
             }
             ParseState::Trailers => output.extend_from_slice(&rest.split_off(0)),
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Parses a complete chunk header.
@@ -145,7 +152,7 @@ mod tests {
         let mut chunks = ChunkLimiter { signed, state };
         let mut out = Vec::new();
         for data in body.chunks(step) {
-            out.extend(chunks.feed(Bytes::copy_from_slice(data))?);
+            out.extend(chunks.feed(Bytes::copy_from_slice(data))?.concat());
         }
         Ok(out)
     }
@@ -189,6 +196,18 @@ mod tests {
         assert_eq!(feed(true, body, 3).unwrap(), body);
         let large = format!("{:x};chunk-signature=0\r\n", MAX_SIGNED + 1);
         feed(true, large.as_bytes(), 100).unwrap_err();
+    }
+
+    #[test]
+    fn the_payload_of_an_unsigned_chunk_is_not_copied() {
+        let state = ParseState::Head(Vec::new());
+        let mut chunks = ChunkLimiter {
+            signed: false,
+            state,
+        };
+        let body = Bytes::from_static(b"5\r\nhello\r\n0\r\n\r\n");
+        let pieces = chunks.feed(body.clone()).unwrap();
+        assert_eq!(pieces[1].as_ptr_range(), body[3..8].as_ptr_range());
     }
 
     #[test]

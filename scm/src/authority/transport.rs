@@ -115,6 +115,6 @@ impl Worker for CertificateRenewal {
                 .replace(self.own.issue(&authority, &self.identity)?)?;
         }
         self.live.learn(self.revocations.trust_list()?, now_ms)?;
-        Ok(Next::After(CHECK_INTERVAL))
+        Ok(Next::Tick(CHECK_INTERVAL))
     }
 }

@@ -124,6 +124,6 @@ impl Worker for AuthorityUpkeep {
             self.pruned = now;
             self.records.prune_certificates().await?;
         }
-        Ok(Next::After(INTERVAL))
+        Ok(Next::Tick(INTERVAL))
     }
 }

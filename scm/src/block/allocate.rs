@@ -111,8 +111,9 @@ impl Allocator {
         for (turn, id) in (first_turn..).zip(ids) {
             let (pipeline, container) = loop {
                 let pipeline = candidates[turn % candidates.len()].clone();
+                let earlier = blocks.len() / candidates.len();
                 let container = self
-                    .container(&pipeline, turn / candidates.len(), request)
+                    .container(&pipeline, turn / candidates.len(), earlier, request)
                     .await;
                 let is_open = || {
                     self.store
@@ -258,10 +259,14 @@ impl Allocator {
 
     /// Picks the container for the next block, and creates one if all are full. Creates another in the background while
     /// the pipeline has fewer than its target.
+    ///
+    /// The pipeline has `earlier` blocks of this request. They get different containers up to its share of the disks, so that
+    /// the first stream on a new pipeline can use all of those.
     async fn container(
         self: &Arc<Self>,
         pipeline: &Pipeline,
         turn: usize,
+        earlier: usize,
         request: &BlockRequest,
     ) -> Result<ContainerId, ScmError> {
         if pipeline.is_striped() {
@@ -270,7 +275,13 @@ impl Allocator {
                 .ok_or_else(|| ScmError::Refused(format!("pipeline {} is closing", pipeline.id)));
         }
         let target_count = self.target_container_count(pipeline);
-        let choose = || self.choose_container(pipeline.id, (turn, target_count), request);
+        let least = target_count
+            .div_ceil(self.settings.containers_per_disk)
+            .min(earlier + 1);
+        let choose = || {
+            let (count, found) = self.choose_container(pipeline.id, (turn, target_count), request);
+            (count, found.filter(|_| count >= least))
+        };
         let (count, found) = choose();
         if let Some(found) = found {
             if count < target_count {

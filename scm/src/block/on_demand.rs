@@ -21,8 +21,16 @@ use crate::state::rows::uuid_bytes;
 
 /// With this many pipelines of one redundancy for each datanode, a new one replaces the oldest.
 const MAX_PIPELINES_PER_NODE: usize = 2;
+/// Maximum number of pipelines that one request adds. A writer without any pipeline waits for their creation.
+const MAX_ADDED_PIPELINES: usize = 16;
 /// How long new striped pipelines avoid a datanode that has failed to create a unit.
 const FAILURE_PAUSE: Duration = Duration::from_secs(30);
+
+/// Returns the number of open pipelines of `width` units that keeps all `disks` of so many `nodes` busy. A unit that shares
+/// its disk slows two whole pipelines, so the last few disks stay without one, unless a whole datanode would.
+fn striped_pipelines(nodes: usize, disks: usize, width: usize) -> usize {
+    (disks / width).max(nodes.div_ceil(width)).min(nodes)
+}
 
 impl Allocator {
     /// Returns at least one open pipeline whose members can all be written. Fails at once if too few datanodes can.
@@ -133,7 +141,7 @@ impl Allocator {
         pipelines
     }
 
-    /// Adds a striped pipeline while there are too few to keep all disks busy.
+    /// Adds a striped pipeline for each requested block, while there are too few to keep all disks busy.
     fn widen_in_background(self: &Arc<Self>, open: &Pipeline, request: &BlockRequest) {
         if !open.is_striped() {
             return;
@@ -143,17 +151,28 @@ impl Allocator {
         };
         let nodes = self.possible_members(request).len();
         let disks = nodes * self.nodes.fewest_disks(&open.members).max(1);
-        if self.alive_pipelines(open.replication).len()
-            >= disks.div_ceil(open.members.len()).min(nodes)
-        {
+        let missing = striped_pipelines(nodes, disks, open.members.len())
+            .saturating_sub(self.alive_pipelines(open.replication).len());
+        if missing == 0 {
             return;
         }
         let (allocator, request) = (self.clone(), request.clone());
         tokio::spawn(async move {
-            if let Err(error) = allocator.add_pipeline_for(&request).await {
-                tracing::debug!(%error, "cannot create an additional pipeline");
+            let mut members = Vec::new();
+            for _ in 0..request.count.min(missing.min(MAX_ADDED_PIPELINES) as u64) {
+                match allocator.add_pipeline_for(&request).await {
+                    Ok((added, _)) => members.extend_from_slice(&added.members),
+                    Err(error) => {
+                        tracing::debug!(%error, "cannot create an additional pipeline");
+                        break;
+                    }
+                }
             }
             drop(guard);
+            if !members.is_empty() {
+                allocator.work_queue.wait_for_pass().await;
+                allocator.prober.request_heartbeats(&members).await;
+            }
         });
     }
 
@@ -239,5 +258,17 @@ impl Allocator {
             return std::future::pending().await;
         }
         failed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn open_units_reach_every_datanode_and_otherwise_share_no_disk() {
+        assert_eq!(striped_pipelines(9, 36, 5), 7);
+        assert_eq!(striped_pipelines(7, 7, 5), 2);
+        assert_eq!(striped_pipelines(5, 5, 5), 1);
     }
 }

@@ -51,18 +51,10 @@ fn open_direct(mount: &SecondMount, name: &str) -> File {
 /// Verifies the files past the page cache, and returns the bytes that datanodes have served meanwhile.
 fn fetched(cluster: &Daemons, mount: &SecondMount, files: &[(String, Vec<u8>)]) -> u64 {
     let served = || -> u64 {
-        let names = [
-            "datanode_read_bytes_total",
-            "datanode_short_circuit_read_bytes_total",
-        ];
         let ports = cluster
             .datanode_numbers()
             .map(|n| cluster.http_port(Daemon::Datanode(n)));
-        let values = ports.flat_map(|port| names.map(|name| metrics::values(port, name, &[])));
-        values
-            .flatten()
-            .map(|value| value.parse::<u64>().unwrap())
-            .sum()
+        ports.map(metrics::served_bytes).sum()
     };
     let before = served();
     // The listing lets the mount fetch small files in batches.
@@ -285,4 +277,24 @@ fn eviction_and_a_failed_full_or_frozen_disk_only_cost_speed() {
         || warmup(&cluster, cached.path(), "vol/bucket/a"),
         "a write has failed",
     );
+}
+
+#[test]
+fn a_data_set_a_quarter_larger_than_the_cache_mostly_hits_even_after_a_remount() {
+    let cluster = Daemons::start(DaemonOptions::single_replica());
+    cluster.bucket("vol", "bucket");
+    let files: Files = vec![("bucket/set".into(), bytes(1, 1_000_003).repeat(84))];
+    write(&cluster, &files);
+    let (cache, size) = (cluster.dir().join("cache"), files[0].1.len() as u64);
+    for is_remount in [false, true] {
+        let cached = mount(&cluster, &cache, "64M");
+        if !is_remount {
+            assert!(fetched(&cluster, &cached, &files) >= size);
+        }
+        let missed = [(); 2].map(|()| fetched(&cluster, &cached, &files));
+        assert!(
+            missed.iter().all(|it| *it <= size / 2),
+            "{missed:?}, remount: {is_remount}"
+        );
+    }
 }

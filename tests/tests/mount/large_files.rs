@@ -111,6 +111,21 @@ fn a_large_file_round_trips_in_bounded_memory() {
 }
 
 #[test]
+fn a_thousand_open_streams_use_bounded_memory() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let (bucket, piece) = (cluster.bucket("vol", "streams"), bytes(1, MIB));
+    let path = |n: usize| bucket.join(n.to_string());
+    let files = Vec::from_iter((0..1000).map(|n| File::create_new(path(n)).unwrap()));
+    assert_bounded_memory(&cluster, "1,000 streams", || {
+        files
+            .iter()
+            .for_each(|it| it.write_all_at(&piece, 0).unwrap());
+        files.iter().for_each(|it| it.sync_all().unwrap());
+    });
+    assert!(std::fs::read(path(500)).unwrap() == piece);
+}
+
+#[test]
 fn random_writes_have_bounded_write_amplification() {
     let disk = PowerDisk::new();
     let mut cluster = Cluster::start(ClusterOptions {

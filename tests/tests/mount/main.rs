@@ -30,6 +30,7 @@ mod posix;
 mod queued_names;
 mod queued_uploads;
 mod quotas;
+mod read_ahead;
 mod shared_content;
 mod shared_files;
 mod shared_names;

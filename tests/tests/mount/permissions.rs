@@ -238,3 +238,31 @@ for name, change in ("owners/given", "true"), ("objects/given", "true"), ("objec
         .unwrap();
     assert_eq!(output.stdout, "0o700\n".repeat(3).as_bytes(), "{output:?}");
 }
+
+#[test]
+fn a_capability_replaces_the_ownership_that_another_mount_has_taken() {
+    let (cluster, bucket) = start();
+    let second = cluster.mount_again();
+    let path = bucket.join("given");
+    let _cached = File::create(&path).unwrap();
+    chown(&path, Some(USER), None).unwrap();
+    chown(second.path().join("vol/owners/given"), Some(OTHER), None).unwrap();
+    assert_eq!(fs::metadata(&path).unwrap().uid(), OTHER);
+    assert!(!may(USER, GROUP, "chmod 604 $0", &path));
+    let output = Command::new("setpriv")
+        .arg(format!("--reuid={USER}"))
+        .args([
+            "--inh-caps=+fowner",
+            "--ambient-caps=+fowner",
+            "chmod",
+            "604",
+        ])
+        .arg(&path)
+        .output()
+        .unwrap();
+    assert_eq!(
+        fs::metadata(&path).unwrap().mode() & 0o777,
+        0o604,
+        "{output:?}"
+    );
+}

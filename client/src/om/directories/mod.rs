@@ -61,7 +61,7 @@ pub(super) fn concerns(request: &Request) -> bool {
         }
         _ => {
             sets_root(request)
-                || requests::subject(request).is_some_and(|(dir, _)| dir.is_object_store())
+                || requests::subject(request).is_some_and(|it| it.dir.is_object_store())
         }
     }
 }
@@ -138,24 +138,28 @@ impl Directories {
             _ => {}
         }
 
-        let (used, is_read) = (
-            requests::directories(&request),
-            matches!(
-                request,
-                Request::GetAttr(_)
-                    | Request::Lookup(_)
-                    | Request::ReadDir(_)
-                    | Request::DelegateDirectory(_)
-            ),
+        let subject = requests::subject(&request);
+        let used = subject.map_or([0; 2], |it| it.used);
+        let is_read = matches!(
+            request,
+            Request::GetAttr(_)
+                | Request::Lookup(_)
+                | Request::ReadDir(_)
+                | Request::DelegateDirectory(_)
         );
         let has_entries = !matches!(request, Request::GetAttr(_) | Request::SetAttr(_));
-        let _no_rename = match requests::subject(&request) {
-            Some((dir, true)) => Some(self.locks.lock(|| self.paths(dir, used, has_entries)).await),
+        let _no_rename = match subject {
+            Some(it) if it.has_path => Some(
+                self.locks
+                    .lock(|| self.paths(it.dir, used, has_entries))
+                    .await,
+            ),
             _ => None,
         };
         let (dirs, epoch) = {
             let mut table = self.table.lock();
             table.check_current(used)?;
+            table.add_identities(&mut request, used);
             (table.translate(&mut request)?, table.epoch)
         };
         let mut reply = match request {
@@ -241,8 +245,12 @@ impl Directories {
             }
         };
         let _exclusive = self.locks.lock(paths).await;
-        self.table.lock().check_current(parents)?;
-        self.table.lock().both_names(&mut request)?;
+        let [known_from_dir, known_to_dir] = {
+            let mut table = self.table.lock();
+            table.check_current(parents)?;
+            table.both_names(&mut request)?;
+            parents.map(|number| table.known(number))
+        };
         if request.from_dir != request.to_dir {
             return Err(ClientError::om(
                 Status::CrossDevice,
@@ -270,6 +278,8 @@ impl Directories {
             to: to.clone(),
             no_replace: request.no_replace,
             session: om.session.load(Ordering::Acquire),
+            known_from_dir,
+            known_to_dir,
         };
         let moved = om
             .for_session(Arc::default())
@@ -290,5 +300,50 @@ impl Directories {
             replaced_id,
             ..Default::default()
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_proto::namespace::InodeRow;
+
+    use super::*;
+
+    #[test]
+    fn a_rename_carries_the_identities_of_both_directories() {
+        let root = DirRef {
+            volume_id: 2,
+            bucket_id: 3,
+            parent_id: 3,
+            snapshot: 0,
+        };
+        let mut table = Table::default();
+        let [from_dir, to_dir] = [(b"a/", 5), (b"b/", 6)].map(|(prefix, btime_ns)| {
+            let row = InodeRow {
+                object_id: prefixes::directory_id(3, prefix),
+                is_from_mkdir: true,
+                btime_ns,
+                ..Default::default()
+            };
+            table.identify(&row, false);
+            Some(DirRef {
+                parent_id: table.insert(&root, prefix),
+                ..root
+            })
+        });
+        let mut request = Request::Rename(RenameRequest {
+            from_dir,
+            to_dir,
+            ..Default::default()
+        });
+        let used = requests::subject(&request).unwrap().used;
+        table.add_identities(&mut request, used);
+        let Request::Rename(sent) = request else {
+            panic!("{request:?}")
+        };
+        assert_eq!(
+            [sent.known_from_dir, sent.known_to_dir].map(|it| it?.identity),
+            [Some(5), Some(6)]
+        );
     }
 }

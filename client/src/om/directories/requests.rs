@@ -13,23 +13,50 @@ use ozone_proto::om::om_request::Body as Request;
 use super::table::{Table, Tree, is_number};
 use crate::{ClientError, Result};
 
-/// The bucket of a request, and whether the request has a path that the rename of a directory would void.
-pub(super) fn subject(request: &Request) -> Option<(DirRef, bool)> {
+/// The place that a request concerns.
+#[derive(Clone, Copy)]
+pub(super) struct Subject {
+    /// A directory in the request's bucket.
+    pub(super) dir: DirRef,
+    /// Whether the request has a path that the rename of a directory would void.
+    pub(super) has_path: bool,
+    /// The live directories whose entries or attributes the request uses, or 0.
+    pub(super) used: [u64; 2],
+}
+
+pub(super) fn subject(request: &Request) -> Option<Subject> {
+    let within = |dir: Option<DirRef>, has_path: bool| {
+        Some(Subject {
+            dir: dir?,
+            has_path,
+            used: [live_number(dir.filter(|_| has_path)), 0],
+        })
+    };
+    let path = |dir| within(dir, true);
     let inode = |it: &Option<InodeRef>| {
         it.as_ref()
-            .and_then(|it| Some((it.dir?, is_number(it.object_id))))
+            .and_then(|it| within(it.dir, is_number(it.object_id)))
     };
-    let path = |dir: Option<DirRef>| dir.map(|dir| (dir, true));
+    let itself = |it: &Option<InodeRef>| {
+        let live = it.as_ref().filter(|it| live_number(it.dir) != 0);
+        Some(Subject {
+            used: [live.map_or(0, |it| it.object_id), 0],
+            ..inode(it)?
+        })
+    };
     match request {
         Request::Lookup(it) => path(it.dir),
         Request::ReadDir(it) => path(it.dir),
         Request::Create(it) => path(it.dir),
         Request::Link(it) => path(it.dir),
         Request::Unlink(it) => path(it.dir),
-        Request::Rename(it) => path(it.from_dir),
+        Request::Rename(it) => Some(Subject {
+            used: [it.from_dir, it.to_dir].map(live_number),
+            ..path(it.from_dir)?
+        }),
         Request::DelegateDirectory(it) => path(it.page.as_ref()?.dir),
-        Request::GetAttr(it) => inode(&it.r#ref),
-        Request::SetAttr(it) => inode(&it.r#ref),
+        Request::GetAttr(it) => itself(&it.r#ref),
+        Request::SetAttr(it) => itself(&it.r#ref),
         Request::Open(it) => inode(&it.r#ref),
         Request::Commit(it) => inode(&it.r#ref),
         Request::Publish(it) => inode(&it.r#ref),
@@ -38,29 +65,10 @@ pub(super) fn subject(request: &Request) -> Option<(DirRef, bool)> {
         Request::DelegateRange(it) => inode(&it.r#ref),
         Request::SetLocks(it) => inode(&it.file),
         Request::QueryLock(it) => inode(&it.file),
-        Request::GetUsage(it) => inode(&it.scope_of),
-        Request::StatFs(it) => Some((it.dir?, false)),
-        Request::AllocateBlocks(it) => Some((it.bucket?, false)),
+        Request::GetUsage(it) => itself(&it.scope_of),
+        Request::StatFs(it) => within(it.dir, false),
+        Request::AllocateBlocks(it) => within(it.bucket, false),
         _ => None,
-    }
-}
-
-/// Returns the live directories whose entries or attributes the request uses, or 0.
-pub(super) fn directories(request: &Request) -> [u64; 2] {
-    let itself = |it: &Option<InodeRef>| {
-        it.as_ref()
-            .filter(|it| live_number(it.dir) != 0)
-            .map_or(0, |it| it.object_id)
-    };
-    match request {
-        Request::GetAttr(it) => [itself(&it.r#ref), 0],
-        Request::SetAttr(it) => [itself(&it.r#ref), 0],
-        Request::GetUsage(it) => [itself(&it.scope_of), 0],
-        Request::Rename(it) => [it.from_dir, it.to_dir].map(live_number),
-        _ => [
-            live_number(subject(request).and_then(|(dir, has_path)| has_path.then_some(dir))),
-            0,
-        ],
     }
 }
 
@@ -86,7 +94,7 @@ fn gone() -> ClientError {
 }
 
 impl Table {
-    /// Fails with `STALE` if one of the [`directories`] has lost its path to another.
+    /// Fails with `STALE` if one of the directories has lost its path to another.
     pub(super) fn check_current(&self, numbers: [u64; 2]) -> Result<()> {
         match numbers.iter().any(|number| self.is_replaced(*number)) {
             true => Err(ClientError::om(
@@ -94,6 +102,22 @@ impl Table {
                 "another client has replaced the directory",
             )),
             false => Ok(()),
+        }
+    }
+
+    /// Adds the identities of the [`used`](Subject::used) directories, which the OM compares. The parts of a batch need none,
+    /// because no other client can replace a delegated directory.
+    pub(super) fn add_identities(&self, request: &mut Request, used: [u64; 2]) {
+        let [first, second] = used.map(|number| self.known(number));
+        match request {
+            Request::Lookup(it) => it.known_dir = first,
+            Request::ReadDir(it) => it.known_dir = first,
+            Request::Create(it) => it.known_dir = first,
+            Request::Link(it) => it.known_dir = first,
+            Request::Unlink(it) => it.known_dir = first,
+            Request::SetAttr(it) => it.known_dir = first,
+            Request::Rename(it) => (it.known_from_dir, it.known_to_dir) = (first, second),
+            _ => {}
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use ozone_model::prefixes;
-use ozone_proto::namespace::{DirRef, InodeRow};
+use ozone_proto::namespace::{DirRef, InodeRow, KnownDirectory};
 
 /// The upper bits of a number. It has 48 bits like an object id, and lies above the ids of all object stores.
 const TAG: u64 = 1 << 47 | 1 << 45;
@@ -39,8 +39,8 @@ enum Incarnation {
     Unknown,
     /// The one that a queued change creates.
     Queued,
-    /// The one with this [identity](prefixes::identity), as of this `update_id`.
-    Seen(Option<u64>, u64),
+    /// The one that a reply has shown.
+    Seen(KnownDirectory),
     /// One that another client has moved or removed, and whose path has a new directory.
     Replaced,
 }
@@ -131,17 +131,16 @@ impl Table {
         let Some(entry) = self.entries.get_mut(&(Tree::Live, number)) else {
             return;
         };
-        let identity = prefixes::identity(row);
+        let seen = Incarnation::Seen(KnownDirectory {
+            identity: prefixes::identity(row),
+            update_id: row.update_id,
+        });
         match entry.incarnation {
-            Incarnation::Queued if is_own => {
-                entry.incarnation = Incarnation::Seen(identity, row.update_id)
-            }
+            Incarnation::Queued if is_own => entry.incarnation = seen,
             // A batch can overlap with this mount's rename of a directory.
             _ if is_own => {}
-            Incarnation::Unknown => entry.incarnation = Incarnation::Seen(identity, row.update_id),
-            Incarnation::Seen(known, at)
-                if at < row.update_id && identity.is_some() && identity != known =>
-            {
+            Incarnation::Unknown => entry.incarnation = seen,
+            Incarnation::Seen(known) if prefixes::replaces(row, &known) => {
                 entry.incarnation = Incarnation::Replaced;
                 self.numbers.remove(&(Tree::Live, row.object_id));
                 self.epoch += 1;
@@ -156,6 +155,14 @@ impl Table {
         self.entries
             .get(&(Tree::Live, number))
             .is_some_and(|it| it.incarnation == Incarnation::Replaced)
+    }
+
+    /// Returns the identity of a live directory, once a reply has shown it.
+    pub(super) fn known(&self, number: u64) -> Option<KnownDirectory> {
+        match self.entries.get(&(Tree::Live, number))?.incarnation {
+            Incarnation::Seen(known) => Some(known),
+            _ => None,
+        }
     }
 
     /// Returns the number of a live prefix, if it has one.

@@ -30,6 +30,8 @@ pub struct ContainerSet {
     decision_locks: IdLocks,
     /// Ids of the containers that are being imported.
     importing: Mutex<HashSet<i64>>,
+    /// The storage ids of the containers that are being created. No I/O runs under this lock.
+    pub(super) placed: Mutex<HashMap<i64, String>>,
     changes: Mutex<Changes>,
     wake: watch::Sender<u64>,
 }
@@ -113,8 +115,11 @@ impl ContainerSet {
 
     /// Creates a container, or fails with `CONTAINER_EXISTS`. Blocking.
     pub fn create(&self, volumes: &VolumeSet, new: &NewContainer) -> OpResult<Arc<Container>> {
-        self.id_locks
-            .run(new.id, || self.create_locked(volumes, new))
+        self.id_locks.run(new.id, || {
+            let created = self.create_locked(volumes, new);
+            self.placed.lock().remove(&new.id);
+            created
+        })
     }
 
     fn create_locked(&self, volumes: &VolumeSet, new: &NewContainer) -> OpResult<Arc<Container>> {
@@ -122,7 +127,7 @@ impl ContainerSet {
             let text = format!("container {} already exists on this datanode", new.id);
             return Err(OpError::new(Code::ContainerExists, text));
         }
-        let volume = self.choose_volume(volumes, new.required_space)?;
+        let volume = self.choose_volume(volumes, new)?;
         let create = || Container::create(&volume, new);
         let container = Arc::new(volume.creations().watch(create)?);
         self.all.insert(new.id, container.clone());

@@ -126,3 +126,49 @@ fn idle_blocks_are_closed_and_reopened_on_write() {
     put(&container, 7, 2, 3_000, b"more");
     assert_eq!(read(&container, 7, (2_999, Some(5))).unwrap().len(), 956);
 }
+
+#[test]
+fn the_oldest_idle_blocks_are_closed_beyond_a_limit() {
+    let fixture = Fixture::real();
+    let container = fixture.container();
+    container
+        .write_chunk(1, &chunk_of(0, b"staged"), b"staged")
+        .unwrap();
+    let last = crate::container::commit::MAX_IDLE_BLOCKS as i64 + 10;
+    for local in 2..=last {
+        put(&container, local, local as u64, 0, b"old");
+    }
+    let open = BTreeSet::from_iter(container.open.lock().keys().copied());
+    assert_eq!(open, BTreeSet::from_iter((10..=last).chain([1])));
+    put(&container, 2, last as u64 + 1, 3, b"new");
+    assert_eq!(read(&container, 2, (0, None)).unwrap(), b"oldnew");
+}
+
+#[test]
+fn open_units_get_different_volumes_however_the_replicas_lie() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let open = |dir: &tempfile::TempDir| open_on(Arc::new(RealDisk), dir.path()).unwrap();
+    let both = set_of(dirs.each_ref().map(open).into());
+    let one = VolumeSet::new(&[dirs[0].path().to_owned()]);
+    one.slots()[0].set_volume(both.iter().next().unwrap());
+    let (set, scheme) = (ContainerSet::default(), ozone_model::Scheme::RS_3_2);
+    let create = |volumes, id, unit| {
+        let new = NewContainer {
+            id,
+            pipeline_id: "p".into(),
+            node_id: "dn-1".into(),
+            max_size: 1 << 20,
+            required_space: 1,
+            unit,
+        };
+        set.create(volumes, &new).unwrap()
+    };
+    for id in 1..=3 {
+        create(&one, id, None);
+    }
+    let unit = scheme
+        .index(1)
+        .map(|index| crate::unit::Unit { scheme, index });
+    let [a, b] = [4, 5].map(|id| create(&both, id, unit));
+    assert_ne!(a.volume().dir(), b.volume().dir());
+}

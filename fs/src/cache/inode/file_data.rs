@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use ozone_client::{FileReader, FileWriter};
+use ozone_client::FileReader;
 use parking_lot::Mutex;
 
 use crate::cache::handles::owners::Owners;
@@ -13,6 +13,7 @@ use crate::cache::inode::Version;
 use crate::cache::inode::draft::Draft;
 use crate::cache::inode::end_of_file::EndOfFile;
 use crate::cache::inode::write_delegation::Delegation;
+use crate::cache::inode::writer_lock::WriterLock;
 use crate::cache::write_buffer::WriteBuffer;
 
 #[derive(Default)]
@@ -32,7 +33,7 @@ pub(crate) struct FileData {
     /// Held while a write waits for a delegation, or is committed without one.
     pub(crate) unadmitted: tokio::sync::Mutex<()>,
     /// Writes to datanodes. Locked for a whole flush, so that flushes are ordered.
-    pub(crate) writer: tokio::sync::Mutex<Option<FileWriter>>,
+    pub(crate) writer: WriterLock,
     /// Held while the mount populates the kernel's page cache for the file.
     pub(crate) populating: tokio::sync::Mutex<()>,
     /// Notified when a flush has put its last commit into the write-back queue.

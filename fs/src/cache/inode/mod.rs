@@ -11,6 +11,7 @@ pub(crate) mod privileges;
 pub(crate) mod row_cache;
 pub(crate) mod table;
 mod write_delegation;
+pub(crate) mod writer_lock;
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -441,7 +442,7 @@ impl Inode {
 
     /// Fails with an unreported write-back error of a file that has no handle left to report it. Fails with EIO for a damaged
     /// draft, which a new name would publish.
-    pub(crate) fn report_loss_if_closed(&self) -> Result<()> {
+    pub(crate) fn check_fit_for_new_name(&self) -> Result<()> {
         if !self.is_directory() && (!self.is_open() || self.only_closing()) {
             self.report_loss()?;
         }

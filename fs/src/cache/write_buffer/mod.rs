@@ -71,6 +71,8 @@ pub(crate) struct Written {
     pub(crate) first: bool,
     /// Whether the caller must start the pump task, which streams long runs to the writer.
     pub(crate) pump: bool,
+    /// Whether the caller must wake the pump, which has a new run.
+    pub(crate) wakes_pump: bool,
 }
 
 impl WriteBuffer {
@@ -232,14 +234,16 @@ impl WriteBuffer {
         self.since.get_or_insert(now);
         self.assert_accounted(before + data.len(), replaced);
         let run = min_run_at(offset);
-        let pump = !self.is_pumping() && self.dirty.run_at(offset, run) >= run;
-        if pump {
+        let has_run = self.pump != Pump::Running && self.dirty.run_at(offset, run) >= run;
+        let pump = has_run && self.pump == Pump::Stopped;
+        if has_run {
             self.pump = Pump::Running;
         }
         Written {
             replaced,
             first,
             pump,
+            wakes_pump: has_run && !pump,
         }
     }
 
@@ -254,9 +258,12 @@ impl WriteBuffer {
     }
 
     /// Marks long runs as in flight. Returns them in write order, with the number of in-flight bytes that they replace.
-    /// `block_offset` is the block offset of their first byte. The pump must exit if there are none.
+    /// `block_offset` is the block offset of their first byte.
     pub(crate) fn take_runs(&mut self, block_offset: u64) -> (Vec<Piece>, usize) {
-        debug_assert_eq!(self.pump, Pump::Running, "only the pump takes runs");
+        debug_assert!(self.is_pumping(), "only the pump takes runs");
+        if self.pump == Pump::Waiting {
+            return (Vec::new(), 0);
+        }
         let before = self.bytes();
         let pieces = self
             .dirty
@@ -266,7 +273,7 @@ impl WriteBuffer {
                 min_run => run.aligned_len(min_run),
             });
         if pieces.is_empty() {
-            self.pump = Pump::Stopped;
+            self.pump = Pump::Waiting;
         }
         let replaced = self.in_flight.add(&pieces);
         self.assert_accounted(before, replaced);
@@ -307,7 +314,22 @@ impl WriteBuffer {
     }
 
     pub(crate) fn is_pumping(&self) -> bool {
-        self.pump == Pump::Running
+        self.pump != Pump::Stopped
+    }
+
+    /// Records the end of the pump. Returns false if it must continue, because a run has arrived.
+    pub(crate) fn stop_pump(&mut self) -> bool {
+        if self.pump == Pump::Waiting {
+            self.pump = Pump::Stopped;
+        }
+        !self.is_pumping()
+    }
+
+    /// Whether the pump is committing data, and all other data continues that stream. A flush would only interrupt it.
+    pub(crate) fn is_streaming(&self) -> bool {
+        self.is_pumping()
+            && matches!(self.in_flight, InFlight::Sent(_))
+            && self.dirty.only_continues_stream()
     }
 
     /// Whether durable ranges may be committed before the rest. That requires that they hold the newest in-flight data.

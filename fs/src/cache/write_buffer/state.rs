@@ -104,7 +104,10 @@ pub(super) enum WriterUse {
 pub(super) enum Pump {
     #[default]
     Stopped,
+    /// The buffer may have long runs.
     Running,
+    /// The pump has taken all long runs, and commits them.
+    Waiting,
 }
 
 /// Whether the mount has stored the buffer in the kernel's page cache since the file was opened.

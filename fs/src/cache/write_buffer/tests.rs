@@ -78,6 +78,13 @@ fn one_pump_runs_until_no_long_run_is_left() {
     assert!(!write(&mut buffer));
     assert_eq!(taken(&mut buffer), MIN_RUN);
     assert_eq!(taken(&mut buffer), 0);
+    assert!(
+        !write(&mut buffer) && !write(&mut buffer),
+        "it still commits"
+    );
+    assert!(!buffer.stop_pump());
+    assert_eq!([taken(&mut buffer), taken(&mut buffer)], [MIN_RUN, 0]);
+    assert!(buffer.is_streaming() && buffer.stop_pump());
     assert!(!write(&mut buffer));
     assert!(write(&mut buffer));
 }
@@ -147,6 +154,7 @@ fn a_stream_commit_keeps_the_age_of_other_data() {
     let data = vec![1; MIN_RUN];
     buffer.write((0, &data), 7, Duration::from_secs(2));
     buffer.take_runs(0);
+    assert!(!buffer.is_streaming(), "the other data needs a flush");
     // The short run is not taken, even if it would complete a piece of the block.
     assert!(buffer.take_runs(LONG_PIECE as u64 - 3).0.is_empty());
     buffer.take(Commit::Sent, 0);

@@ -224,6 +224,7 @@ impl Flusher {
                     .spawn_invalidation(vec![vec![Stale::Inode(inode.id)]]),
             );
         }
+        self.adapt_budget();
         self.dirty.budget().release(freed);
         self.release_idle(inode, writer).await;
         freed
@@ -383,9 +384,7 @@ impl Flusher {
     ) -> Result<&'a mut FileWriter> {
         let client = self.sessions.client();
         if let Some(writer) = writer {
-            if inode.encrypts(client.namespace()) {
-                writer.ensure_encrypted(|| client.data().new_secret());
-            }
+            self.update_encryption(inode, writer);
             return Ok(writer);
         }
         let session = self.sessions.ensure_open().await?;
@@ -395,6 +394,14 @@ impl Flusher {
             inode.erasure_coding(),
             inode.encrypts(client.namespace()),
         )))
+    }
+
+    /// A file can get a key while it has a writer.
+    fn update_encryption(&self, inode: &Inode, writer: &mut FileWriter) {
+        let client = self.sessions.client();
+        if inode.encrypts(client.namespace()) {
+            writer.ensure_encrypted(|| client.data().new_secret());
+        }
     }
 
     /// Closes a failed writer. The next writer resends the in-flight data.
@@ -415,7 +422,8 @@ impl Flusher {
     }
 
     pub(super) fn is_aged(&self, data: &FileData) -> bool {
-        let since = data.buffer.lock().since();
+        let buffer = data.buffer.lock();
+        let since = buffer.since().filter(|_| !buffer.is_streaming());
         since.is_some_and(|since| self.clock.monotonic().saturating_sub(since) >= WRITE_BACK_AGE)
     }
 }

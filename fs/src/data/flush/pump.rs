@@ -1,6 +1,12 @@
 //! Streaming writes: one task per file, the pump, sends long runs to the datanodes without waiting for a flush.
+//!
+//! Three stages overlap. For example, the OM commits the first 16 MiB of a file while the datanodes flush the second and
+//! receive the third. The pump commits only the durable prefix, so a crash leaves no hole in a stream.
 
+use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::OnceLock;
+use std::time::Duration;
 
 use ozone_client::{ClientError, FileWriter};
 
@@ -11,105 +17,204 @@ use crate::cache::write_buffer::dirty_map::Piece;
 use crate::data::flush::{Flusher, begin_use};
 use crate::errno::{FsError, Result};
 use crate::wire;
+use crate::write_back_queue::WRITE_BACK_AGE;
+
+/// The reason why the pump gives up the writer's lock.
+enum Pause {
+    /// The rest of the data needs further writes or a flush.
+    Idle,
+    /// Another task waits for the lock.
+    Yield,
+    /// All data in flight must be committed together.
+    Flush,
+}
+
+/// The state of the pump while it holds the writer's lock.
+struct Stream<'a> {
+    inode: &'a Inode,
+    writer: &'a mut FileWriter,
+    /// Runs that the buffer counts as in flight, and that wait for the write window. A flush assumes that the writer
+    /// has them, so this is empty at a pause.
+    backlog: &'a mut VecDeque<Piece>,
+    /// Monotonic time from which the blocks commit their data, however little it is.
+    due: &'a mut Duration,
+}
 
 impl Flusher {
-    /// Hands long runs to the file's writer until none is left, and commits data as it becomes durable.
+    /// Hands long runs to the file's writer and commits them, until none is left.
     pub(crate) async fn pump(&self, inode: &Inode) {
         let data = inode.data();
         loop {
-            let mut writer = data.writer.lock().await;
-            begin_use(data, &mut writer).await;
-            let block_offset = writer.as_ref().map_or(0, FileWriter::block_offset);
-            let (pieces, replaced) = data.buffer.lock().take_runs(block_offset);
-            self.dirty.budget().release(replaced);
-            if pieces.is_empty() {
-                data.buffer.lock().end_use();
-                break;
+            let mut slot = data.writer.lock().await;
+            begin_use(data, &mut slot).await;
+            let pause = self.stream(inode, &mut slot).await;
+            if pause.is_err() {
+                self.discard_writer(data, &mut slot).await;
             }
-            self.pump_runs(inode, data, &mut writer, pieces).await;
+            data.buffer.lock().end_use();
+            match pause {
+                Ok(Pause::Idle) if data.buffer.lock().stop_pump() => break,
+                Ok(Pause::Idle | Pause::Yield) => {}
+                // The writer has waited for space. Another one would wait again, for the garbage of the first.
+                Err(FsError::Client(error @ ClientError::Datanode { .. }))
+                    if error.is_out_of_space() && !inode.is_abandoned() =>
+                {
+                    self.end_flush(inode, &mut slot, Commit::Sent, Err(error.into()))
+                        .await;
+                }
+                Ok(Pause::Flush) | Err(_) => {
+                    self.write_out_locked(inode, data, &mut slot, Commit::Sent)
+                        .await;
+                }
+            }
         }
         // Flushes under memory pressure have skipped this file while the pump ran.
-        if self.dirty.budget().used() > self.dirty.budget().limit() {
+        if self.dirty.budget().is_exceeded() {
             self.dirty.signal_pressure();
         }
     }
 
-    async fn pump_runs(
-        &self,
-        inode: &Inode,
-        data: &FileData,
-        slot: &mut Option<FileWriter>,
-        pieces: Vec<Piece>,
-    ) {
-        let sent = async {
-            let writer = self.writer(inode, slot).await?;
-            for (offset, bytes) in pieces {
-                writer.write(offset, bytes).await?;
-            }
-            Ok::<_, FsError>(())
-        };
-        let sent = self.timeouts.run_bounded(sent).await;
-        if sent.is_err() {
-            self.discard_writer(data, slot).await;
+    pub(super) fn adapt_budget(&self) {
+        self.dirty
+            .budget()
+            .follow(self.sessions.client().data().write_demand());
+    }
+
+    fn take_runs(&self, data: &FileData, block_offset: u64) -> VecDeque<Piece> {
+        let (pieces, replaced) = data.buffer.lock().take_runs(block_offset);
+        self.dirty.budget().release(replaced);
+        pieces.into()
+    }
+
+    /// Sends and commits until the next pause. After an error, the caller must discard the writer.
+    async fn stream(&self, inode: &Inode, slot: &mut Option<FileWriter>) -> Result<Pause> {
+        let data = inode.data();
+        let mut backlog = self.take_runs(data, slot.as_ref().map_or(0, FileWriter::block_offset));
+        if backlog.is_empty() && (slot.is_none() || data.buffer.lock().in_flight_bytes() == 0) {
+            return Ok(Pause::Idle);
         }
-        data.buffer.lock().end_use();
-        // In-flight data stays in memory until it is committed.
-        let near_limit =
-            || data.buffer.lock().in_flight_bytes() >= self.dirty.budget().limit() / 4 * 3;
-        let is_done = match sent {
-            Ok(()) if near_limit() => self.commit_durable(inode, data, slot).await,
-            sent => sent.map(|()| true),
-        };
-        match is_done {
-            Ok(true) => {}
-            // The writer has waited for space. Another one would wait again, for the garbage of the first.
-            Err(FsError::Client(error @ ClientError::Datanode { .. }))
-                if error.is_out_of_space() && !inode.is_abandoned() =>
-            {
-                self.end_flush(inode, slot, Commit::Sent, Err(error.into()))
-                    .await;
+        let mut due = data.buffer.lock().since().unwrap_or_default() + WRITE_BACK_AGE;
+        loop {
+            let round = async {
+                let writer = self.writer(inode, slot).await?;
+                self.round(Stream {
+                    inode,
+                    writer,
+                    backlog: &mut backlog,
+                    due: &mut due,
+                })
+                .await
+            };
+            let (has_committed, pause) = self.timeouts.run_bounded(round).await?;
+            if has_committed {
+                self.release_blocks(inode, slot);
             }
-            Ok(false) | Err(_) => {
-                self.write_out_locked(inode, data, slot, Commit::Sent).await;
+            if data.buffer.lock().is_clean() {
+                self.release_idle(inode, slot).await;
+                return Ok(Pause::Idle);
+            }
+            if let Some(pause) = pause {
+                return Ok(pause);
             }
         }
     }
 
-    /// Commits the durable prefix of a stream while the rest stays in flight. Returns false if all in-flight data must
-    /// be committed together.
-    async fn commit_durable(
-        &self,
-        inode: &Inode,
-        data: &FileData,
-        slot: &mut Option<FileWriter>,
-    ) -> Result<bool> {
-        let Some(writer) = slot else { return Ok(false) };
-        if inode.is_abandoned() || !data.buffer.lock().allows_partial_commit() {
-            return Ok(false);
-        }
-        data.buffer.lock().begin_use();
-        let committed = async {
-            let extents = writer.durable_prefix().await?;
-            let ranges: Vec<_> = extents.iter().map(range_of).collect();
-            self.committer
-                .commit_extents(inode, data, extents, false)
-                .await?;
-            Ok::<_, FsError>(ranges)
+    /// Commits the durable prefix while it sends further data. Returns whether there was such a prefix.
+    async fn round(&self, mut stream: Stream<'_>) -> Result<(bool, Option<Pause>)> {
+        let inode = stream.inode;
+        let extents = match needs_flush(inode) {
+            true => Vec::new(),
+            false => stream.writer.take_durable(),
         };
-        let committed = self.timeouts.run_bounded(committed).await;
-        data.buffer.lock().end_use();
-        if committed.is_err() {
-            self.discard_writer(data, slot).await;
+        let (commits, succeeded) = (!extents.is_empty(), OnceLock::new());
+        if commits {
+            *stream.due = self.clock.monotonic() + WRITE_BACK_AGE / 2;
         }
-        let ranges = committed?;
-        self.release_blocks(inode, slot);
-        let (freed, all) = data.buffer.lock().commit_ranges(ranges.into_iter());
-        self.dirty.budget().release(freed);
-        if all {
-            self.release_idle(inode, slot).await;
+        let commit = async {
+            let outcome = self.commit_prefix(inode, extents).await;
+            succeeded.get_or_init(|| outcome.is_ok());
+            inode.data().writer.wake_holder();
+            outcome
+        };
+        // Neither stage cancels the other: the OM could apply a cancelled commit after a later one.
+        let (committed, pause) = futures::join!(commit, self.feed(&mut stream, &succeeded));
+        committed?;
+        let pause = pause?;
+        if pause.is_some() {
+            for (offset, bytes) in stream.backlog.drain(..) {
+                stream.writer.write(offset, bytes).await?;
+            }
         }
-        Ok(true)
+        Ok((commits, pause))
     }
+
+    async fn commit_prefix(&self, inode: &Inode, extents: Vec<wire::Extent>) -> Result<()> {
+        let (data, ranges) = (inode.data(), Vec::from_iter(extents.iter().map(range_of)));
+        self.committer
+            .commit_extents(inode, data, extents, false)
+            .await?;
+        let mut buffer = data.buffer.lock();
+        // Otherwise newer data for these ranges is in flight by now, and must stay visible.
+        if buffer.allows_partial_commit() {
+            let (freed, _) = buffer.commit_ranges(ranges.into_iter());
+            drop(buffer);
+            self.dirty.budget().release(freed);
+        }
+        Ok(())
+    }
+
+    /// Keeps the datanodes busy until the running commit has ended, and the next one or a pause is due.
+    async fn feed(
+        &self,
+        stream: &mut Stream<'_>,
+        succeeded: &OnceLock<bool>,
+    ) -> Result<Option<Pause>> {
+        let Stream {
+            inode,
+            writer,
+            backlog,
+            due,
+        } = stream;
+        let (data, budget) = (inode.data(), self.dirty.budget());
+        loop {
+            self.adapt_budget();
+            let left = due.saturating_sub(self.clock.monotonic());
+            let is_urgent = left.is_zero() || budget.is_exceeded();
+            writer.proceed(is_urgent).await?;
+            match succeeded.get() {
+                Some(false) => return Ok(None),
+                Some(true) if needs_flush(inode) => return Ok(Some(Pause::Flush)),
+                Some(true) if data.writer.has_waiters() => return Ok(Some(Pause::Yield)),
+                Some(true) if writer.has_durable() => return Ok(None),
+                _ => {}
+            }
+            if backlog.is_empty() {
+                **backlog = self.take_runs(data, writer.block_offset());
+            }
+            let fits = backlog
+                .front()
+                .is_some_and(|(_, bytes)| writer.has_room(bytes.len()) || !writer.is_sending());
+            if fits && let Some((offset, bytes)) = backlog.pop_front() {
+                self.update_encryption(inode, writer);
+                writer.write(offset, bytes).await?;
+                continue;
+            }
+            if succeeded.get().is_some() && !writer.is_sending() {
+                return Ok(Some(Pause::Idle));
+            }
+            tokio::select! {
+                biased;
+                replied = writer.next_reply() => replied?,
+                () = data.writer.woken() => {}
+                () = budget.exceeded(), if !is_urgent => {}
+                () = self.clock.sleep(left), if !is_urgent => {}
+            }
+        }
+    }
+}
+
+fn needs_flush(inode: &Inode) -> bool {
+    inode.is_abandoned() || !inode.data().buffer.lock().allows_partial_commit()
 }
 
 fn range_of(extent: &wire::Extent) -> Range<u64> {

@@ -46,6 +46,9 @@ impl MetadataWriteBack {
             if !inode.is_leased() || inode.is_unlinked() || !has_plain_xattrs(request, inode) {
                 return None;
             }
+            if inode.with_row(|row| request.expected_uid.is_some_and(|uid| uid != row.uid)) {
+                return None;
+            }
             if request
                 .size
                 .is_some_and(|size| !self.content.prepare_truncation(inode, size))
@@ -140,6 +143,8 @@ fn with_times(request: &SetAttrRequest, inode: &Inode, now: u64) -> SetAttrReque
         mtime_ns: request.mtime_ns.or(request.mtime_now.then_some(now)),
         atime_now: false,
         mtime_now: false,
+        // The delegation keeps other clients from changing the owner.
+        expected_uid: None,
         ..request.clone()
     }
 }

@@ -1,5 +1,8 @@
 //! The budget of hedged reads. Under overload all reads are late, and hedging all of them would double the load.
 
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -84,6 +87,27 @@ impl Drop for Hedge<'_> {
 }
 
 impl Datanodes {
+    /// Extends a silence of `waited` to the hedge delay of the first other member that answers a probe.
+    ///
+    /// Suppose that data from A fills the client's link, and the next turn is that of B. The handshake with B then waits in
+    /// the link's queue, and no probe has measured B yet. A and C answer as slowly, so a hedge would only repeat the bytes.
+    async fn await_own_link(&self, late: &Member, range: &BlockRange, waited: Duration) {
+        let mut probes = FuturesUnordered::new();
+        for member in &range.location.members {
+            if member.uuid != late.uuid
+                && let Some(liveness) = self.streams.liveness(member)
+            {
+                probes.push(async move { (liveness.responds().await, liveness) });
+            }
+        }
+        while let Some((responds, liveness)) = probes.next().await {
+            if responds {
+                let delay = liveness.stretch(self.config.hedge_after);
+                return sleep(delay.saturating_sub(waited)).await;
+            }
+        }
+    }
+
     /// Resolves when the read of `range` from `late` makes no progress, and the budget allows `cost` further bytes.
     /// A reserve of one hedge serves a read that leaves an unresponsive datanode, or a suspected one if the read
     /// `is_hedged` already.
@@ -97,7 +121,8 @@ impl Datanodes {
         let (least, liveness) = (self.config.hedge_after, self.streams.liveness(late));
         let delay = || liveness.as_ref().map_or(least, |it| it.stretch(least));
         loop {
-            self.streams.read_stalls(late, range, delay()).await;
+            let waited = delay();
+            self.streams.read_stalls(late, range, waited).await;
             self.suspect_datanode(late);
             let mut hedge = Hedge {
                 datanodes: self,
@@ -109,6 +134,10 @@ impl Datanodes {
             let Some(liveness) = &liveness else {
                 return hedge;
             };
+            Box::pin(self.await_own_link(late, range, waited)).await;
+            if !hedge.is_stuck() {
+                continue;
+            }
             let reserve = async {
                 match is_hedged {
                     true => liveness.wait_suspected(Instant::now()).await,

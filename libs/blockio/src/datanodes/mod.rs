@@ -1,10 +1,12 @@
 //! Connections to datanodes, and their recent failures.
 
 mod call;
+pub(crate) mod disks;
 mod down;
 mod exclude_list;
 pub(crate) mod hedge;
 pub(crate) mod local;
+pub(crate) mod read_load;
 mod recent_cells;
 
 use std::collections::HashMap;
@@ -17,8 +19,10 @@ use tokio::sync::Semaphore;
 use crate::config::BlockConfig;
 use crate::location::Member;
 use crate::streams::Streams;
+use disks::DiskTable;
 use hedge::HedgeBudget;
 use local::LocalDatanodes;
+use read_load::ReadLoad;
 use recent_cells::RecentCells;
 
 pub use exclude_list::ExcludeList;
@@ -33,8 +37,10 @@ pub struct Datanodes {
     pub(crate) streams: Streams,
     pub(crate) hedge_budget: HedgeBudget,
     pub(crate) local: LocalDatanodes,
+    pub(crate) read_load: ReadLoad,
     pub(crate) recent_cells: RecentCells,
     pub(crate) exclude_list: ExcludeList,
+    pub(crate) disks: Mutex<DiskTable>,
     /// The addresses that a task probes after a failed write, and whether another write has failed since its probe began.
     probed: Mutex<HashMap<Arc<str>, bool>>,
     /// One permit per block file that is open for short-circuit reads.
@@ -48,8 +54,10 @@ impl Datanodes {
             streams: Streams::new(channels),
             hedge_budget: HedgeBudget::new(),
             local: LocalDatanodes::default(),
+            read_load: ReadLoad::default(),
             recent_cells: RecentCells::default(),
             exclude_list: ExcludeList::new(config.exclude_ttl),
+            disks: Mutex::default(),
             probed: Mutex::default(),
             files: Arc::new(Semaphore::new(OPEN_FILES)),
             config,

@@ -21,6 +21,7 @@ use ozone_proto::hdds::datanode::{
 };
 
 use crate::datanodes::Datanodes;
+use crate::datanodes::read_load::TURN_BYTES;
 use crate::error::{BlockError, Result};
 use crate::location::BlockRange;
 use crate::location::{LocatedBlock, Member};
@@ -30,9 +31,6 @@ use crate::streams::PendingCall;
 
 /// Data bytes per response message.
 const MESSAGE_BYTES: u32 = 1 << 20;
-
-/// The replicas of a remote block take turns to serve this many bytes. A datanode reads a few MiB beyond each turn.
-const TURN_BYTES: u64 = 32 << 20;
 
 /// Maximum bytes that are read from a block file for one response message.
 const MAX_IN_PLACE_BYTES: usize = 16 << 20;
@@ -56,17 +54,23 @@ pub(super) async fn fetch(
 ) -> Result<Vec<Bytes>> {
     let file = local_files.file(datanodes, range, None).await;
     let file = file.as_ref();
-    let (end, mut reads) = (range.offset + range.length, Vec::new());
-    for offset in (range.offset..end).step_by(MESSAGE_BYTES as usize) {
-        let length = (end - offset).min(MESSAGE_BYTES.into());
+    let (mut offset, end, mut reads) = (range.offset, range.offset + range.length, Vec::new());
+    while offset < end {
+        let length = (end - offset)
+            .min(MESSAGE_BYTES.into())
+            .min(TURN_BYTES - offset % TURN_BYTES);
+        if length == range.length {
+            return fetch_part(datanodes, local_files, range, file).await;
+        }
         let part = BlockRange {
             offset,
             length,
             ..range.clone()
         };
         reads.push(async move { fetch_part(datanodes, local_files, &part, file).await });
+        offset += length;
     }
-    Ok(try_join_all(reads).await?.concat())
+    Ok(try_join_all(reads).await?.into_iter().flatten().collect())
 }
 
 async fn fetch_part(
@@ -84,12 +88,14 @@ async fn fetch_part(
                 !file.belongs_to(member),
             )
         });
-    } else if local_files.is_long_and_remote(range) {
-        let turn = range.offset / TURN_BYTES % order.len() as u64;
-        order.rotate_left(turn as usize);
-        order.sort_by_key(|member| datanodes.read_cost(member));
+    } else if let Some(nearest) = order
+        .chunk_by_mut(|a, b| datanodes.read_cost(a) == datanodes.read_cost(b))
+        .next()
+    {
+        datanodes.read_load.choose(range, nearest);
     }
     let read_replica = |member| async move {
+        let _outstanding = datanodes.read_load.begin(member, range.length);
         let file = file.filter(|file| file.belongs_to(member));
         let response = read_replica(
             datanodes,

@@ -28,7 +28,8 @@ const FALLBACK_TIMEOUT: Duration = Duration::from_millis(100);
 const OPEN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Number of files in a reader's cache, besides the units of one block. The oldest entry is evicted first.
-const CACHE_CAPACITY: usize = 4;
+/// The runs of a large file alternate between several blocks.
+const CACHE_CAPACITY: usize = 16;
 /// Delay before a failed request for a file is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -104,15 +105,6 @@ impl LocalFileCache {
         let replica = replica.unwrap_or(LocalReplica::Unavailable);
         self.insert(&range.location, unit, replica.clone());
         replica
-    }
-
-    /// Whether `range` is long, and this host is known to have no usable replica of it.
-    pub(super) fn is_long_and_remote(&self, range: &BlockRange) -> bool {
-        range.length >= MIN_READ_BYTES
-            && matches!(
-                self.cached(&range.location, None),
-                Some(LocalReplica::Unavailable)
-            )
     }
 
     /// Stops using a block file that failed verification.

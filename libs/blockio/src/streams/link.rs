@@ -4,13 +4,15 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use ozone_common::supervisor;
-use ozone_proto::hdds::datanode::ContainerCommandRequestProto as Request;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
-use ozone_proto::hdds::datanode::xceiver_client_protocol_service_client::XceiverClientProtocolServiceClient;
-use ozone_rpc::MAX_MESSAGE;
+use ozone_proto::hdds::datanode::{
+    ContainerCommandRequestProto as Request, ContainerCommandResponseProto as Response,
+};
 use ozone_rpc::channel::{ChannelError, Channels, DataConnection};
+use ozone_rpc::messages::{self, COMMANDS_PATH};
 use ozone_rpc::trust::describe;
 use parking_lot::Mutex;
+use prost::Message;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::Channel;
@@ -32,7 +34,7 @@ pub(super) enum Kind {
 impl Kind {
     pub(super) fn of(request: &Request) -> Self {
         match &request.body {
-            Some(Body::PutBlock(_)) => Self::Commit,
+            Some(Body::PutBlock(_) | Body::Echo(_)) => Self::Commit,
             // A pipeline has three members. A client can state any number, and must not open a connection with each.
             Some(Body::WriteChunk(write)) => Self::Write(write.upstream().min(2)),
             _ => Self::Read,
@@ -197,18 +199,18 @@ impl StreamTask {
 
     /// Delivers responses until the stream ends, and returns the reason.
     async fn run(&self, channel: Channel) -> String {
-        let mut stub = XceiverClientProtocolServiceClient::new(channel)
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE);
         let task = self.clone();
         let requests = futures::stream::poll_fn(move |cx| task.poll_request(cx));
-        let mut responses = match stub.send(requests).await {
-            Ok(responses) => responses.into_inner(),
+        let mut responses = match messages::call(channel, COMMANDS_PATH, requests).await {
+            Ok(responses) => responses,
             Err(status) => return describe(&status),
         };
         loop {
-            match responses.message().await {
-                Ok(Some(response)) => self.change(|it| it.queue.deliver(response, Instant::now())),
+            match responses.message().await.map(|it| it.map(Response::decode)) {
+                Ok(Some(Ok(response))) => {
+                    self.change(|it| it.queue.deliver(response, Instant::now()))
+                }
+                Ok(Some(Err(error))) => return error.to_string(),
                 Ok(None) => return "the stream was closed".to_owned(),
                 Err(status) => return status.to_string(),
             };

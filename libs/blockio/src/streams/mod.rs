@@ -223,6 +223,11 @@ impl PendingCall {
         }
     }
 
+    /// Whether a response or a failure waits to be taken.
+    pub(crate) fn is_answered(&self) -> bool {
+        !self.responses.is_empty()
+    }
+
     pub(crate) fn address(&self) -> &str {
         &self.address
     }

@@ -36,6 +36,15 @@ pub trait BlockAllocator: Send + Sync {
     /// Returns a replicated block that the exclude list does not affect, if one is available. Cancel safe.
     fn take_healthy(&self) -> impl Future<Output = Option<Arc<LocatedBlock>>> + Send;
 
+    /// Returns the preallocated replicated blocks that the exclude list does not affect. They stay with the allocator.
+    fn spares(&self) -> Vec<Arc<LocatedBlock>>;
+
+    /// Takes one of the [`spares`](Self::spares). Returns false if it is gone.
+    fn take_spare(&self, block: &Arc<LocatedBlock>) -> bool;
+
+    /// Starts to preallocate blocks in further containers, unless a recent attempt has brought none of use.
+    fn restock(&self);
+
     /// Returns the scheme, if the data is to be erasure coded. The first call allocates blocks.
     fn scheme(&self) -> impl Future<Output = Result<Option<Scheme>, Self::Error>> + Send;
 

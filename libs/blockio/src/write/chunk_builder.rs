@@ -15,6 +15,9 @@ use ozone_proto::namespace::{Extent, InlineSource, Secret, extent::Source};
 use crate::buffers::join;
 use crate::extents::Overlay;
 
+/// A shorter write is copied, unless it begins a chunk. Each may be a slice that keeps a large network buffer alive.
+const MIN_SHARED_BYTES: usize = 16 << 10;
+
 /// A contiguous byte range of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Run {
@@ -140,6 +143,10 @@ impl ChunkBuilder {
         self.stored = self.stored_with(file_offset, data.len());
         self.last_run = file_offset - run..file_offset + data.len() as u64;
         self.length += data.len();
+        let data = match data.len() < MIN_SHARED_BYTES && !self.parts.is_empty() {
+            true => Bytes::copy_from_slice(&data),
+            false => data,
+        };
         self.parts.push((file_offset, data));
     }
 
@@ -287,6 +294,14 @@ mod tests {
         let mut builder = ChunkBuilder::default();
         builder.push(5, data.clone());
         assert_eq!(builder.build(1, 0).data.as_ptr(), data.as_ptr());
+    }
+
+    #[test]
+    fn a_short_slice_does_not_keep_its_buffer_alive() {
+        let (mut builder, buffer) = (ChunkBuilder::default(), bytes(1 << 16, 7));
+        builder.push(0, bytes(1, 7));
+        builder.push(1, buffer.slice(..1));
+        assert!(buffer.is_unique());
     }
 
     #[test]

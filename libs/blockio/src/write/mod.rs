@@ -69,8 +69,8 @@ pub async fn write_block_with_window(
         return commit(block).await;
     }
     let mut block = PipelineWriter::new(datanodes.clone(), location);
-    for chunk in chunks {
-        block.send(chunk);
+    while let Some(chunk) = chunks.next() {
+        block.send(chunk, chunks.len() == 0);
         tokio::task::yield_now().await;
     }
     commit(block).await

@@ -180,7 +180,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.om.freed.block.grace", "60s", Kind::Duration, "How long a freed block is kept for readers that have cached its location."),
     KeySpec::new("ozone.om.compaction.enabled", "true", Kind::Bool, "Whether the OM compacts sparse blocks and fragmented files without a request."),
     KeySpec::new("ozone.om.compaction.delay", "15s", Kind::Duration, "How long a sparse block or a fragmented file waits for compaction, unless space is short."),
-    KeySpec::new("ozone.om.compaction.rate", "64MB", Kind::Size, "Bytes that compaction copies in a second, unless space is short.").above_zero(),
+    KeySpec::new("ozone.om.compaction.rate", "64MB", Kind::Size, "Bytes that compaction and conversion write to each datanode in a second, unless space is short.").above_zero(),
     KeySpec::new("ozone.om.conversion.delay", "10m", Kind::Duration, "The age at which replicated data of erasure-coded files is rewritten as stripes, unless space is short."),
     KeySpec::new("ozone.backup.enabled", "true", Kind::Bool, "Whether each OM and SCM backs up its metadata without a request, and moved blocks are kept until then."),
     KeySpec::new("ozone.backup.interval", "1h", Kind::Duration, "Time between scheduled backups.").above_zero(),

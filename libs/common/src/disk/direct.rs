@@ -1,10 +1,8 @@
 //! Uncached writes, which leave no data in the page cache.
 //!
-//! Since Linux 6.14, RWF_DONTCACHE makes the kernel copy the data, start write-back at once in maximum-size requests,
-//! and then free the pages. The fallback is O_DIRECT, where the disk reads the caller's memory in requests of at most 1
-//! MiB.
+//! With O_DIRECT the disk reads the caller's memory, which costs the least CPU. It needs whole pages. For other writes,
+//! RWF_DONTCACHE (Linux 6.14) makes the kernel copy the data, start write-back at once, and then free the pages.
 
-use std::cell::RefCell;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd;
@@ -18,17 +16,10 @@ use nix::libc;
 use rustix::io::{ReadWriteFlags, pwritev2};
 
 /// O_DIRECT alignment of offsets, lengths and buffers. Sufficient for sector sizes up to 4 KiB.
-const ALIGNMENT: usize = 4096;
+pub const ALIGNMENT: usize = 4096;
 /// Block offset from which both datanodes and clients write uncached. Caching such a long stream would cost a copy and
 /// evict other pages.
 pub const UNCACHED_WRITE_OFFSET: u64 = 32 << 20;
-/// Size of the bounce buffer in bytes.
-const BUFFER_BYTES: usize = 1 << 20;
-
-thread_local! {
-    /// Bounce buffer for unaligned data, allocated on first use.
-    static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-}
 
 /// Copies `data` into a buffer that is aligned for O_DIRECT and has capacity for `whole` bytes.
 pub fn aligned_copy(data: &[u8], whole: usize) -> Bytes {
@@ -57,23 +48,22 @@ impl Direct {
     /// Writes all of `buf` at `offset`. `file` must be the same in every call. Returns false if the caller must fall
     /// back to a buffered write.
     pub(super) fn write(&self, file: &File, buf: &[u8], offset: u64) -> io::Result<bool> {
+        if is_direct_io_aligned(offset, buf.len())
+            && let Some(direct) = self.direct.get_or_init(|| open(file).ok())
+        {
+            match write_aligned(direct, buf, offset) {
+                // The device requires a larger alignment.
+                Err(error) if error.raw_os_error() == Some(Errno::EINVAL as i32) => {}
+                written => return written.map(|()| true),
+            }
+        }
         if !self.dontcache_unsupported.load(Ordering::Relaxed) {
             match write_dontcache(file, buf, offset) {
                 Err(Errno::EOPNOTSUPP) => self.dontcache_unsupported.store(true, Ordering::Relaxed),
                 written => return Ok(written.map(|()| true)?),
             }
         }
-        if !is_direct_io_aligned(offset, buf.len()) {
-            return Ok(false);
-        }
-        let Some(direct) = self.direct.get_or_init(|| open(file).ok()) else {
-            return Ok(false);
-        };
-        match write_aligned(direct, buf, offset) {
-            // The device requires a larger alignment.
-            Err(error) if error.raw_os_error() == Some(Errno::EINVAL as i32) => Ok(false),
-            written => written.map(|()| true),
-        }
+        Ok(false)
     }
 }
 
@@ -107,18 +97,7 @@ fn write_aligned(direct: &File, buf: &[u8], offset: u64) -> io::Result<()> {
     if buf.as_ptr().addr().is_multiple_of(ALIGNMENT) {
         return direct.write_all_at(buf, offset);
     }
-    BUFFER.with_borrow_mut(|buffer| {
-        buffer.resize(BUFFER_BYTES + ALIGNMENT, 0);
-        let start = buffer.as_ptr().align_offset(ALIGNMENT);
-        let aligned = &mut buffer[start..start + BUFFER_BYTES];
-        let mut at = offset;
-        for piece in buf.chunks(BUFFER_BYTES) {
-            aligned[..piece.len()].copy_from_slice(piece);
-            direct.write_all_at(&aligned[..piece.len()], at)?;
-            at += piece.len() as u64;
-        }
-        Ok(())
-    })
+    direct.write_all_at(&aligned_copy(buf, buf.len()), offset)
 }
 
 #[cfg(test)]

@@ -13,5 +13,7 @@ pub(super) fn populate(file: &File, offset: u64, length: usize) -> io::Result<()
     let map = unsafe { MmapOptions::new().offset(offset).len(length).map(file) }?;
     // Best effort: on failure the kernel uses its normal page size.
     let _ = map.advise(Advice::HugePage);
+    // Otherwise the kernel may read a further huge page after the range.
+    let _ = map.advise(Advice::Random);
     map.advise(Advice::PopulateRead)
 }

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-pub use direct::{UNCACHED_WRITE_OFFSET, aligned_copy};
+pub use direct::{ALIGNMENT as DIRECT_IO_ALIGNMENT, UNCACHED_WRITE_OFFSET, aligned_copy};
 pub use faulty::{FaultyDisk, PowerCut};
 pub use keep::{keep_copy, kept_path, set_aside};
 pub use real::RealDisk;

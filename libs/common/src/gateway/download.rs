@@ -87,7 +87,11 @@ where
     R: Fn(u64, usize) -> F,
     F: Future<Output = Result<Bytes, E>>,
 {
-    let wanted = usize::try_from(PIECE_SIZE.min(range.end - range.start)).unwrap_or(usize::MAX);
+    // The reader prefetches aligned pieces, and would have to copy any other.
+    let wanted = match range.end - range.start {
+        rest @ ..=PIECE_SIZE => rest,
+        _ => PIECE_SIZE - range.start % PIECE_SIZE,
+    } as usize;
     let small = wanted.min(SMALL_PIECE_SIZE);
     let (length, permit) = match memory.piece(wanted) {
         Some(permit) => (wanted, permit),

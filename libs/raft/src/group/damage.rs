@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::backoff::Backoff;
+use ozone_common::clock::tick;
 use ozone_common::disk::{Disk, replace_file};
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -165,7 +166,7 @@ impl Group {
                 sleep(backoff.next_delay()).await;
             } else {
                 backoff.reset();
-                sleep(CHECK_INTERVAL).await;
+                tick(CHECK_INTERVAL).await;
             }
         }
     }

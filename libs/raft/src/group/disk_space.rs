@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
+use ozone_common::clock::tick;
 use ozone_common::supervisor;
-use tokio::time::sleep;
 
 use super::{Group, MemberRole};
 use crate::types::MemberId;
@@ -14,6 +14,8 @@ use crate::types::MemberId;
 /// Bytes to keep free: two log segments, one database flush, and the writes between two checks.
 pub const DISK_RESERVE: u64 = 64 << 20;
 const INTERVAL: Duration = Duration::from_millis(500);
+/// Pacing. An idle group fills no disk, so its leader asks the followers only once in so many intervals.
+const IDLE_INTERVALS: u32 = 4;
 
 /// The result of the latest check.
 #[derive(Default)]
@@ -74,7 +76,12 @@ impl Group {
     /// Never returns.
     pub(super) async fn watch_space_of_followers(&self) {
         loop {
-            sleep(INTERVAL).await;
+            for _ in 0..IDLE_INTERVALS {
+                tick(INTERVAL).await;
+                if !self.is_idle() || self.is_out_of_space() {
+                    break;
+                }
+            }
             let is_full = self.is_leader() && self.depends_on_full_follower().await;
             self.space.quorum_full.store(is_full, Ordering::SeqCst);
         }
@@ -109,7 +116,7 @@ impl Group {
             if let Ok(Some(available)) = supervisor::spawn_blocking(least).await {
                 self.space.record(available);
             }
-            sleep(INTERVAL).await;
+            tick(INTERVAL).await;
         }
     }
 }

@@ -6,6 +6,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver;
+use ozone_common::clock::{TICK, until_tick};
 use ozone_common::rng::{OsRng, Rng};
 use ozone_common::supervisor;
 use tokio::time::{Instant, sleep};
@@ -77,8 +79,31 @@ impl Timer {
         self.has_warned = excessive.is_some();
     }
 
+    /// Returns whether the leader of the last check still leads, and no election can be due before the next tick. Does not
+    /// wake openraft.
+    fn is_settled(&self, group: &Group) -> bool {
+        let (vote, contact) = {
+            let metrics = group.raft.server_metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.vote, metrics.last_leader_contact)
+        };
+        let is_known = vote.committed && vote.leader_id.term == self.term && self.elections == 0;
+        if !is_known || group.raft.runtime_config().is_elect_enabled() {
+            return false;
+        }
+        match vote.leader_id.voted_for == group.me {
+            true => group.has_quorum(),
+            false => {
+                contact.is_some_and(|at| at.elapsed() + TICK < group.options.min_election_timeout())
+            }
+        }
+    }
+
     /// Campaigns if that is due, and returns the time until the next check. Fails if the group has stopped.
     async fn check(&mut self, group: &Group) -> Result<Duration> {
+        if self.is_settled(group) {
+            return Ok(until_tick(TICK));
+        }
         let (raft, timing, interval) = (&group.raft, &group.timing, group.options.lease / 2);
         raft.runtime_config().elect(false);
         // openraft answers only after it has stored a pending vote.

@@ -9,6 +9,7 @@ use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::raft::{TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse};
+use ozone_common::clock::tick;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
@@ -142,7 +143,10 @@ impl Group {
     pub(super) async fn step_down_when_impaired(&self) {
         let (mut stuck_at, mut checks) = (None, 0);
         loop {
-            sleep(self.stretch(STALL_LIMIT) / STALL_CHECKS).await;
+            match stuck_at {
+                None => tick(STALL_LIMIT / STALL_CHECKS).await,
+                Some(_) => sleep(self.stretch(STALL_LIMIT) / STALL_CHECKS).await,
+            }
             let now = self.first_unapplied_on_followers();
             checks = if now.is_some() && now == stuck_at {
                 checks + 1

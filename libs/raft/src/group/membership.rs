@@ -111,7 +111,7 @@ impl Group {
     }
 
     /// Returns when this leader sent the last request that a member has answered.
-    fn last_answer(&self, id: MemberId) -> Option<RaftInstant> {
+    pub(super) fn last_answer(&self, id: MemberId) -> Option<RaftInstant> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         Some(*(*metrics.heartbeat.as_ref()?.get(&id)?)?)

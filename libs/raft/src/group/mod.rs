@@ -8,6 +8,7 @@ mod damage;
 mod disk_space;
 mod election;
 mod handover;
+mod idle;
 mod layout;
 mod leader_changes;
 mod membership;

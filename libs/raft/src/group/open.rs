@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::consistency::LogAndState;
 use super::damage::Damage;
 use super::disk_space::DiskSpace;
-use super::{Barriers, Group, Leadership, Raft, election, fatal, retention, status};
+use super::{Barriers, Group, Leadership, Raft, election, fatal, idle, retention, status};
 use crate::apply::{Adapter, PositionFiles};
 use crate::checkpoint::CheckpointDir;
 use crate::error::io_error;
@@ -214,6 +214,7 @@ impl Group {
             tasks: tasks.into(),
         });
         retention::start(&group, resets);
+        idle::start(&group);
         election::start(&group, preferred && !sole_voter);
         if sole_voter {
             group.wait_until_leading().await?;

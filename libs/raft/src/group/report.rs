@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use ozone_common::clock::{TICK, tick};
 use ozone_common::disk::Disk;
 use ozone_common::sampler::Sampler;
 use ozone_proto::monitor::{DirectoryReport, MemberReport, ReplacedCopy, ReplicaReport, Timing};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::Group;
 use crate::history::replaced_copies;
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A member that needs longer to apply the committed entries lags. It allows for one election.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1500);
 
@@ -80,7 +80,7 @@ impl Group {
     pub(super) async fn watch_progress(&self) {
         let mut stuck_at = None;
         loop {
-            sleep(CHECK_INTERVAL).await;
+            tick(TICK).await;
             let next = self.adapter.position().next();
             let last = self.raft.metrics().borrow_watched().last_log_index;
             // Without a quorum, the entries wait for other members and not for a disk.
@@ -96,7 +96,7 @@ impl Group {
         let mut leadership = self.watch_leadership();
         // A restarted member first shows the leader that it has stored. It has seen no change yet.
         while !self.is_in_quorum() {
-            sleep(CHECK_INTERVAL).await;
+            tick(TICK).await;
         }
         leadership.mark_changed();
         while leadership.changed().await.is_ok() {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
+use ozone_common::clock::{TICK, until_tick};
 use ozone_common::supervisor;
 use tokio::time::{Instant, timeout};
 
@@ -15,7 +16,6 @@ use super::{DISK_RESERVE, Group};
 use crate::net::StreamResets;
 use crate::types::{LogId, MemberId, Types};
 
-const INTERVAL: Duration = Duration::from_millis(200);
 /// A log that has grown by less than this within [`IDLE_PERIOD`] shrinks to this size.
 const IDLE_BYTES: u64 = 4 << 20;
 const IDLE_PERIOD: Duration = Duration::from_secs(10);
@@ -149,7 +149,7 @@ pub(super) fn start(group: &Arc<Group>, resets: StreamResets) {
                     }
                 }
             };
-            let _ = timeout(INTERVAL, flush_registered).await;
+            let _ = timeout(until_tick(TICK), flush_registered).await;
             let Some(group) = weak.upgrade() else {
                 return;
             };

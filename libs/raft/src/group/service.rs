@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{OptionFuture, join, join_all};
+use ozone_common::clock::tick;
 use ozone_common::supervisor;
 use tokio::sync::{Mutex, Notify, RwLock, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -104,8 +105,9 @@ impl Group {
             .is_some_and(|silence| silence < self.stretch(CONTACT_TIMEOUT))
     }
 
-    pub(crate) fn record_contact(&self, leader: &Vote) {
-        self.timing.record_contact(leader.leader_id.term);
+    pub(crate) fn record_contact(&self, leader: &Vote, idle_pause: Duration) {
+        self.timing
+            .record_contact(leader.leader_id.term, idle_pause);
     }
 
     async fn compare_periodically(&self, interval: Duration) {
@@ -171,7 +173,10 @@ impl Group {
             }
             let is_settled =
                 is_voter && stored.get_node(&self.me) == Some(&self.at_common_layout(&config.own));
-            sleep(if is_settled { INTERVALS.1 } else { INTERVALS.0 }).await;
+            match is_settled {
+                true => tick(INTERVALS.1).await,
+                false => sleep(INTERVALS.0).await,
+            }
         }
     }
 

@@ -164,8 +164,8 @@ impl Group {
     }
 
     async fn stopped(&self) -> RaftError {
-        // Both channels close when openraft stops. The one that has the cause changes with every request.
-        let mut rarely_changed = self.raft.server_metrics();
+        // This channel closes when openraft stops. Those of openraft change with every request.
+        let mut rarely_changed = self.watch_leadership();
         while rarely_changed.changed().await.is_ok() {}
         match self.fault() {
             Some(cause) => RaftError::Fatal(cause),

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
+use ozone_common::clock::{TICK, until_tick};
 use ozone_common::supervisor;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -83,10 +84,12 @@ impl Group {
 
     /// Waits for the next change of leadership, or for a heartbeat interval while this member is the leader.
     async fn wait_for_change(&self, seen: &mut watch::Receiver<super::Leadership>) -> Result<()> {
-        let limit = if self.is_leader() {
-            self.options.heartbeat
-        } else {
+        let limit = if !self.is_leader() {
             Duration::MAX
+        } else if self.is_idle() {
+            until_tick(TICK)
+        } else {
+            self.options.heartbeat
         };
         match timeout(limit, seen.changed()).await {
             Ok(Err(_)) => Err(RaftError::ShuttingDown),

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ozone_common::checksum::crc32c;
+use ozone_common::clock::tick;
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::disk::{Disk, OpenMode, keep_copy, kept_path, replace_file};
 use ozone_common::supervisor::spawn_blocking;
@@ -176,7 +177,7 @@ impl History {
     pub(crate) async fn record_commits(&self) {
         let mut recorded = self.recorded;
         loop {
-            sleep(RECORD_INTERVAL).await;
+            tick(RECORD_INTERVAL).await;
             let position = self.adapter.position();
             let is_due = position.applied > recorded && position.membership.nodes().count() > 1;
             let Some(text) = position.applied.filter(|_| is_due).map(encode_commit) else {

@@ -17,8 +17,11 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
+use tonic::{Status, Streaming};
 use uuid::Uuid;
 
 use super::{CommitDelay, StreamResets};
@@ -117,6 +120,7 @@ impl RaftNetworkFactory<Types> for Network {
             history: self.history.clone(),
             timing: self.timing.clone(),
             sends_heartbeats: false,
+            idle_call: None,
         }
     }
 
@@ -141,10 +145,21 @@ pub(crate) struct PeerClient {
     timing: Arc<Timing>,
     /// Whether each append is a heartbeat, whose reply has a deadline.
     sends_heartbeats: bool,
+    idle_call: Option<IdleCall>,
+}
+
+/// The call that the heartbeats of an idle group share. Each of its requests has had its reply.
+struct IdleCall {
+    requests: mpsc::Sender<wire::AppendRequest>,
+    replies: Streaming<wire::AppendReply>,
 }
 
 fn unreachable(cause: &(impl std::error::Error + 'static)) -> RpcError {
     RPCError::Unreachable(Unreachable::new(cause))
+}
+
+fn closed() -> RpcError {
+    unreachable(&std::io::Error::from(std::io::ErrorKind::UnexpectedEof))
 }
 
 impl PeerClient {
@@ -177,7 +192,7 @@ impl PeerClient {
     async fn call<T>(
         &self,
         action: RPCTypes,
-        call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+        call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, RpcError> {
         let limit = self.timing.request_timeout();
         match tokio::time::timeout(limit, call).await {
@@ -207,6 +222,49 @@ impl PeerClient {
         }
     }
 
+    /// Sends a heartbeat of an idle group, and keeps the call for the next one only after a success.
+    ///
+    /// Suppose that leader A gave up on a reply of B, and kept the call. A would take that reply for the answer to its next
+    /// heartbeat, and read for longer than B has promised.
+    async fn send_idle_heartbeat(
+        &mut self,
+        rpc: &AppendEntriesRequest<Types>,
+    ) -> Result<AppendResult<Types>, RpcError> {
+        let kept = self.idle_call.take();
+        let mut client = self.client().await?;
+        let request = append_request(self.group.clone(), self.to.clone(), rpc, &self.timing);
+        let sent = Instant::now();
+        let mut call = match kept {
+            Some(call) => {
+                call.requests
+                    .try_send(request)
+                    .map_err(|e| unreachable(&e))?;
+                call
+            }
+            None => {
+                let (requests, further) = mpsc::channel(1);
+                let all = futures::stream::iter([request]).chain(ReceiverStream::new(further));
+                let replies = self
+                    .call(RPCTypes::AppendEntries, client.append(all))
+                    .await?;
+                IdleCall { requests, replies }
+            }
+        };
+        let reply = tokio::time::timeout(self.timing.idle_reply_timeout(), call.replies.message())
+            .await
+            .map_err(|e| unreachable(&e))?
+            .map_err(|e| unreachable(&e))?;
+        let result = read_reply(reply.ok_or_else(closed)?).map_err(|e| unreachable(&e))?;
+        self.timing.record_round_trip(self.target.0, sent.elapsed());
+        if result.is_ok() {
+            self.idle_call = Some(call);
+            if let Some(history) = &self.history {
+                history.extend_agreement(self.target);
+            }
+        }
+        Ok(result)
+    }
+
     async fn open_append<S>(
         &mut self,
         mut input: S,
@@ -220,13 +278,20 @@ impl PeerClient {
         let Some(first) = input.next().await else {
             return Ok(futures::stream::empty().boxed());
         };
+        if self.sends_heartbeats && !self.timing.idle_pause().is_zero() {
+            let result = self.send_idle_heartbeat(&first).await?;
+            return Ok(futures::stream::iter([Ok(result)]).boxed());
+        }
+        // A call for each heartbeat costs more, but its headers tell a slow link from a slow disk.
+        self.idle_call = None;
         // The transport may poll the requests after the call has failed, when their entries may have been purged.
         let (calling, call_ended) = tokio::sync::oneshot::channel::<()>();
         let input = futures::stream::iter([first])
             .chain(self.commit_delay.clone().coalesce(input))
             .take_until(call_ended);
-        let (group, to) = (self.group.clone(), self.to.clone());
-        let requests = input.map(move |rpc| append_request(group.clone(), to.clone(), &rpc));
+        let (group, to, timing) = (self.group.clone(), self.to.clone(), self.timing.clone());
+        let requests =
+            input.map(move |rpc| append_request(group.clone(), to.clone(), &rpc, &timing));
         let mut client = self.client().await?;
         let sent = Instant::now();
         let replies = self
@@ -285,6 +350,7 @@ fn append_request(
     group: Bytes,
     to: Bytes,
     rpc: &AppendEntriesRequest<Types>,
+    timing: &Timing,
 ) -> wire::AppendRequest {
     wire::AppendRequest {
         group,
@@ -293,6 +359,7 @@ fn append_request(
         prev: rpc.prev_log_id.as_ref().map(wire::write_log_id),
         entries: rpc.entries.iter().map(wire::write_entry).collect(),
         commit: rpc.leader_commit.as_ref().map(wire::write_log_id),
+        idle_pause_ms: u32::try_from(timing.idle_pause().as_millis()).unwrap_or(u32::MAX),
     }
 }
 
@@ -329,7 +396,6 @@ impl RaftNetworkV2<Types> for PeerClient {
         let input = futures::stream::iter([rpc]);
         let mut replies = self.open_append(input, option).await?;
         let reply = replies.try_next().await?;
-        let closed = || unreachable(&std::io::Error::from(std::io::ErrorKind::UnexpectedEof));
         reply.ok_or_else(closed)
     }
 

@@ -1,6 +1,7 @@
 //! The receiving side: routes messages to the group they are for.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
@@ -98,7 +99,19 @@ fn write_vote_reply(reply: &VoteResponse<Types>) -> Response<wire::VoteReply> {
     })
 }
 
-/// Feeds a stream of appends to its group. A malformed message ends the stream.
+/// Decodes an append, checks its sender, and records the contact.
+fn admit_append(
+    group: &Group,
+    message: wire::AppendRequest,
+) -> Result<AppendEntriesRequest<Types>, Status> {
+    let idle_pause = Duration::from_millis(message.idle_pause_ms.into());
+    let request = read_append(message)?;
+    group.check_sender(&request.vote)?;
+    group.record_contact(&request.vote, idle_pause);
+    Ok(request)
+}
+
+/// Feeds a stream of appends to its group. A malformed or refused message ends the stream.
 async fn append_stream(
     registry: Arc<Registry>,
     mut incoming: Streaming<wire::AppendRequest>,
@@ -107,18 +120,15 @@ async fn append_stream(
         return Ok(stream::empty().boxed());
     };
     let group = registry.route(&first.group, &first.to)?;
-    let first = read_append(first)?;
-    group.check_sender(&first.vote)?;
-    let first = stream::iter([first]);
-    let rest = stream::unfold(incoming, |mut incoming| async move {
-        let message = incoming.message().await.ok()??;
-        Some((read_append(message).ok()?, incoming))
-    });
-    let contacted = group.clone();
-    let requests = first
-        .chain(rest)
-        .inspect(move |request| contacted.record_contact(&request.vote));
-    let results = group.raft().stream_append(requests);
+    let first = stream::iter([admit_append(&group, first)?]);
+    let rest = stream::unfold(
+        (incoming, group.clone()),
+        |(mut incoming, group)| async move {
+            let message = incoming.message().await.ok()??;
+            Some((admit_append(&group, message).ok()?, (incoming, group)))
+        },
+    );
+    let results = group.raft().stream_append(first.chain(rest));
     Ok(results
         .map(|result| result.map(write_result).map_err(stopped))
         .boxed())

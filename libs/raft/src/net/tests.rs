@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use openraft::errors::RPCError;
 use openraft::network::RPCOption;
 use openraft::raft::AppendEntriesRequest;
@@ -64,6 +64,7 @@ impl Service<http::Request<Body>> for SlowMember {
     }
 }
 
+/// The index in a reply is the number of earlier requests of its call.
 struct ReplyAfter(Duration);
 
 impl StreamingService<AppendRequest> for ReplyAfter {
@@ -71,15 +72,19 @@ impl StreamingService<AppendRequest> for ReplyAfter {
     type ResponseStream = BoxStream<AppendReply>;
     type Future = std::future::Ready<Result<Response<Self::ResponseStream>, Status>>;
 
-    fn call(&mut self, _: Request<Streaming<AppendRequest>>) -> Self::Future {
+    fn call(&mut self, call: Request<Streaming<AppendRequest>>) -> Self::Future {
         let delay = self.0;
-        let replies = stream::once(async move {
-            sleep(delay).await;
-            Ok::<_, Status>(AppendReply {
-                outcome: Outcome::Matched.into(),
-                ..AppendReply::default()
-            })
-        });
+        let replies = call
+            .into_inner()
+            .zip(stream::iter(0..))
+            .then(move |(_, index)| async move {
+                sleep(delay).await;
+                Ok::<_, Status>(AppendReply {
+                    outcome: Outcome::Matched.into(),
+                    log_id: Some(wire::LogId { term: 1, index }),
+                    ..AppendReply::default()
+                })
+            });
         std::future::ready(Ok(Response::new(replies.boxed())))
     }
 }
@@ -105,18 +110,27 @@ fn start(headers: Duration, reply: Duration) -> (Network, MemberInfo) {
     (network, member)
 }
 
+fn heartbeat() -> AppendEntriesRequest<Types> {
+    AppendEntriesRequest {
+        vote: Vote::new_committed(1, LEADER),
+        prev_log_id: None,
+        entries: Vec::new(),
+        leader_commit: None,
+    }
+}
+
+/// Sends a heartbeat, and returns the number of earlier ones in its call.
+async fn place_in_call(client: &mut PeerClient) -> Option<u64> {
+    let result = client.append_entries(heartbeat(), RPCOption::new(INTERVAL));
+    Some(result.await.ok()?.ok()??.index())
+}
+
 /// Sends empty appends until one has the `expected` result. A busy host can make a single one miss any deadline.
 async fn append_until(mut client: PeerClient, expected: fn(Result<(), RPCError<Types>>) -> bool) {
     let attempts = async {
         loop {
-            let append = AppendEntriesRequest::<Types> {
-                vote: Vote::new_committed(1, LEADER),
-                prev_log_id: None,
-                entries: Vec::new(),
-                leader_commit: None,
-            };
             let result = client
-                .append_entries(append, RPCOption::new(INTERVAL))
+                .append_entries(heartbeat(), RPCOption::new(INTERVAL))
                 .await;
             if expected(result.map(|reply| assert!(reply.is_ok()))) {
                 return;
@@ -157,4 +171,26 @@ async fn replication_waits_for_a_late_reply_to_an_empty_append() {
     let (mut network, member) = start(Duration::ZERO, LATE);
     let client = network.new_client(FOLLOWER, &member).await;
     append_until(client, |result| result.is_ok()).await;
+}
+
+#[tokio::test]
+async fn the_heartbeats_of_an_idle_group_share_one_call() {
+    let (mut network, member) = start(Duration::ZERO, Duration::ZERO);
+    let mut client = network.new_heartbeat_client(FOLLOWER, &member).await;
+    network.timing.set_idle(true);
+    let shared = async { while place_in_call(&mut client).await != Some(9) {} };
+    timeout(TIMEOUT, shared).await.expect("ten in one call");
+    network.timing.set_idle(false);
+    assert!(place_in_call(&mut client).await <= Some(0));
+}
+
+#[tokio::test]
+async fn the_reply_to_an_abandoned_heartbeat_does_not_answer_the_next() {
+    let (mut network, member) = start(Duration::ZERO, Duration::ZERO);
+    let mut client = network.new_heartbeat_client(FOLLOWER, &member).await;
+    network.timing.set_idle(true);
+    let opened = async { while place_in_call(&mut client).await.is_none() {} };
+    timeout(TIMEOUT, opened).await.expect("an open call");
+    assert_eq!(place_in_call(&mut client).now_or_never(), None);
+    assert!(place_in_call(&mut client).await <= Some(0));
 }

@@ -169,6 +169,12 @@ impl Member {
         Ok(opened)
     }
 
+    /// Returns how often the thread of this member's runtime has gone to sleep.
+    pub(crate) fn wake_ups(&self) -> u64 {
+        let runtime = self.running.as_ref().and_then(|it| it.runtime.as_ref());
+        runtime.expect("running").metrics().worker_park_count(0)
+    }
+
     /// Limits the free space of the disk.
     pub(crate) fn limit_free_space(&self, bytes: u64) {
         self.disk.limit_free_space(Some(bytes));

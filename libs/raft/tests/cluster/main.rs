@@ -4,6 +4,7 @@
 
 mod harness;
 mod histories;
+mod idle;
 mod lease;
 mod machine;
 mod missing_data;

@@ -100,7 +100,8 @@ impl Follower {
                 tracing::warn!(%error, "cannot update the list of revoked certificates: using the last one");
             }
             has_failed = outcome.is_err();
-            self.clock.sleep(SERVER_INTERVAL).await;
+            let pause = self.clock.until_tick(SERVER_INTERVAL);
+            self.clock.sleep(pause).await;
         }
     }
 }

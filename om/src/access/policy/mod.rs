@@ -113,6 +113,15 @@ fn may_match_below(pattern: &str, directory: &str) -> bool {
     fixed.starts_with(directory) || (fixed.len() < pattern.len() && directory.starts_with(fixed))
 }
 
+/// Whether only the last name of a key in either directory decides about a match, as with `/photos/*.jpg` below `/photos/`.
+fn ignores_directory(pattern: &str, directories: [&str; 2]) -> bool {
+    pattern.split_once('*').is_some_and(|(start, end)| {
+        !start.contains(['?', '$'])
+            && !end.contains(['*', '?', '$', '/'])
+            && directories.iter().all(|it| it.starts_with(start))
+    })
+}
+
 /// Returns whether a statement may allow something below the second prefix that it does not allow below the first.
 pub(super) fn may_allow_more(policy: &Policy, prefixes: [&str; 2], caller: &Identity) -> bool {
     let [from, to] = prefixes.map(|prefix| format!("/{prefix}"));
@@ -123,11 +132,9 @@ pub(super) fn may_allow_more(policy: &Policy, prefixes: [&str; 2], caller: &Iden
                 .any(|pattern| pattern.ends_with('*') && matches(pattern, dir, caller))
         };
         it.except_resources
-            || (it
-                .resources
-                .iter()
-                .any(|pattern| may_match_below(pattern, &to))
-                && !(has_all(&from) && has_all(&to)))
+            || (it.resources.iter().any(|pattern| {
+                may_match_below(pattern, &to) && !ignores_directory(pattern, [&from, &to])
+            }) && !(has_all(&from) && has_all(&to)))
     })
 }
 

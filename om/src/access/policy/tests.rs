@@ -147,3 +147,24 @@ fn only_a_required_fixed_name_makes_a_policy_private() {
         );
     }
 }
+
+#[test]
+fn a_renamed_directory_gains_nothing_from_a_pattern_for_last_names() {
+    for (pattern, from, to, gains) in [
+        ("/*.jpg", "a/", "b/", false),
+        ("/*.jpg", "a/", ".Trash/bilbo/Current/a/", false),
+        ("/photos/*.jpg", "photos/a/", "photos/b/", false),
+        ("/photos/*.jpg", "a/", "photos/a/", true),
+        ("/*b/x.jpg", "a/", "b/", true),
+        ("/*b?x.jpg", "a/", "b/", true),
+        ("/*b*.jpg", "a/", "b/", true),
+        ("/${aws:username}/*.jpg", "a/", "bilbo/", true),
+    ] {
+        let statements = vec![Statement {
+            resources: vec![pattern.to_owned()],
+            ..Default::default()
+        }];
+        let found = may_allow_more(&Policy { statements }, [from, to], &caller("bilbo"));
+        assert_eq!(found, gains, "{pattern} {from} {to}");
+    }
+}

@@ -191,7 +191,8 @@ impl LeaderOperation for ReportDeathRequest {
         })?;
         for session in ctx.leader.open_files.sessions_of(&client) {
             tracing::info!(session, "a client has died: closing its session");
-            if ctx.leader.open_files.has_leases(session) {
+            let is_mount = ctx.leader.open_files.has_leases(session);
+            if is_mount {
                 // The kernel of a dead mount answers from its cache until the lease ends.
                 ctx.leader.grants.end_lease(session).await;
             }
@@ -200,7 +201,9 @@ impl LeaderOperation for ReportDeathRequest {
                 ..Default::default()
             });
             ctx.proposer.propose_checked(close).await?;
-            discard::after_session(ctx.leader, ctx.proposer, session).await;
+            if is_mount {
+                discard::after_session(ctx.leader, ctx.proposer, session).await;
+            }
             ctx.leader.session_closed(session);
         }
         Ok(ReportDeathResponse {})

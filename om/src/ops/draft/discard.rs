@@ -63,7 +63,7 @@ pub(crate) fn request(
     }
 }
 
-/// Discards the drafts of a session that has just died or was evicted: before the next program reads content that then
+/// Discards the drafts of a mount that has just died or was evicted: before the next program reads content that then
 /// disappears, and before an evicted mount can claim its failed descriptors as open.
 pub(crate) async fn after_session(leader: &Leader, proposer: &dyn Proposer, session: u64) {
     if let Err(error) = Box::pin(discard_all(leader, proposer, session)).await {
@@ -71,6 +71,7 @@ pub(crate) async fn after_session(leader: &Leader, proposer: &dyn Proposer, sess
     }
 }
 
+/// Scans the drafts of all mounts, on a blocking thread. An index by session would cost each new file two more writes.
 async fn discard_all(leader: &Leader, proposer: &dyn Proposer, session: u64) -> Result<()> {
     let own = leader.read(move |rows| {
         let mut own = Vec::new();

@@ -59,6 +59,7 @@ pub(crate) fn create(
     root: &DirRef,
     apply: &mut Apply<'_>,
 ) -> Result<CreateResponse> {
+    prefixes::check_known_parent(apply, root, &request.name, request.known_dir)?;
     let (name, is_directory) = (&request.name, request.kind() == InodeKind::Directory);
     if !is_directory && request.kind() != InodeKind::File {
         return Err(OmError::refused(
@@ -196,6 +197,7 @@ pub(crate) fn set_directory_attr(
     };
     let mut change = SetAttrRequest {
         r#ref: Some(InodeRef::of(*root, prefix, &marker)),
+        expected_uid: None,
         ..request.clone()
     };
     if marker.object_lock().is_active(apply.command.now()) {
@@ -219,6 +221,7 @@ pub(crate) fn link(
     root: &DirRef,
     apply: &mut Apply<'_>,
 ) -> Result<LinkResponse> {
+    prefixes::check_known_parent(apply, root, &request.name, request.known_dir)?;
     let (name, StoredInode { slot, row: source }) =
         (&request.name, namespace::find(apply, source)?);
     page::check_shareable(root.bucket())?;
@@ -265,6 +268,7 @@ pub(crate) fn unlink(
     root: &DirRef,
     apply: &mut Apply<'_>,
 ) -> Result<UnlinkResponse> {
+    prefixes::check_known_parent(apply, root, &request.name, request.known_dir)?;
     let (name, holders) = (&request.name, request.holders.as_ref());
     let found =
         occupant(apply, root, name, request.directory)?.ok_or_else(|| refuse::not_found(name))?;
@@ -306,6 +310,8 @@ pub(crate) fn rename(
     apply: &mut Apply<'_>,
 ) -> Result<RenameResponse> {
     let (from, to) = (&request.from_name, &request.to_name);
+    prefixes::check_known_parent(apply, root, from, request.known_from_dir)?;
+    prefixes::check_known_parent(apply, root, to, request.known_to_dir)?;
     let source = occupant(apply, root, from, false)?
         .ok_or_else(|| refuse::not_found(from))?
         .row;

@@ -21,9 +21,10 @@ use crate::state::arrival;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{fencing, write_lease};
 use crate::state::limits;
-use crate::state::namespace::{self, Slot, implied, markers, unlink};
+use crate::state::namespace::{self, Slot, implied, markers, prefixes, unlink};
 use crate::state::object_lock;
 use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 
 /// Maximum bytes of an inode's extended attribute names and values: 16 times the limit of ext4 with 4 KiB blocks.
 const MAX_XATTR_BYTES: usize = 64 << 10;
@@ -126,8 +127,11 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
         if !draft::applies(apply, dir) {
             return Err(refuse::stale(location.object_id));
         }
+        prefixes::check_known(apply, dir, prefix, request.known_dir)?;
+        check_expected_owner(request, &found.row, apply.command)?;
         return draft::names::set_directory_attr(request, dir, prefix, apply);
     }
+    check_expected_owner(request, &found.row, apply.command)?;
     let mut row = found.row;
     if request.accessed {
         row.atime_ns = apply.time_ns;
@@ -193,6 +197,22 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     Ok(SetAttrResponse {
         inode: Some(namespace::inode(dir, &location.name, row)),
     })
+}
+
+/// Suppose that mount A admits a chmod by the owner Bob, and root gives the file to Ann on mount B. If the chown is applied
+/// first, the chmod must fail.
+fn check_expected_owner(
+    request: &SetAttrRequest,
+    row: &InodeRow,
+    command: &CommandContext,
+) -> Result<()> {
+    match request.expected_uid {
+        Some(uid) if uid != row.uid && command.layout.has(Feature::ExpectedOwner) => {
+            let message = format!("uid {uid} no longer owns inode {}", row.object_id);
+            Err(OmError::refused(Status::PermissionDenied, message))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Access times are exempt: readers set them.

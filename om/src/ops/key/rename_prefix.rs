@@ -65,6 +65,10 @@ impl WriteOperation for RenamePrefixRequest {
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         let root = namespace::dir_of(self.root.as_ref())?;
         check_session(ctx, self.session)?;
+        if ctx.command.layout.has(Feature::Drafts) {
+            prefixes::check_known_parent(ctx, root, self.from.as_bytes(), self.known_from_dir)?;
+            prefixes::check_known_parent(ctx, root, self.to.as_bytes(), self.known_to_dir)?;
+        }
         check_target(self, root, ctx)?;
         if self.session != 0 && ctx.command.layout.has(Feature::Drafts) {
             prefixes::parent(ctx, root, self.to.as_bytes())?;

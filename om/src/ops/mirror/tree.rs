@@ -323,6 +323,7 @@ impl<'a> Tree<'a> {
                 source,
                 dir: Some(to.dir),
                 name: to.name.clone(),
+                known_dir: None,
             },
             apply,
         )

@@ -31,6 +31,7 @@ pub(crate) fn visit_key(args: &KeyArgs, visit: Visitor<'_>) {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RowBound {
     /// A few rows for each path component. The runner tries such a read from memory first, on the async thread.
+    /// A rare longer scan has its own limit, and calls `Rows::check_may_block` first.
     Few,
     /// The operation enforces its own limit, such as a page size. Such a read runs on a blocking thread.
     Limited,

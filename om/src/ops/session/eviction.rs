@@ -79,7 +79,9 @@ pub(crate) async fn evict(
     if let Some(successor) = retained_sessions::successor(session).filter(|_| may_resume) {
         leader.open_files.copy_to_successor(session, successor);
     }
-    discard::after_session(leader, proposer, session).await;
+    if has_leases {
+        discard::after_session(leader, proposer, session).await;
+    }
     leader.session_closed(session);
     leader.evictions.add(report.clone());
     Ok(report)

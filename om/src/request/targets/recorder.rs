@@ -197,4 +197,27 @@ impl RowSource for Recorder<'_> {
     }
 }
 
-impl Rows for Recorder<'_> {}
+impl Rows for Recorder<'_> {
+    fn check_may_block(&self) -> Result<()> {
+        self.rows.check_may_block()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::state::OmState;
+
+    #[test]
+    fn a_long_scan_leaves_the_async_thread() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = OmState::open(dir.path(), 1).unwrap();
+        let store = state.store().unwrap();
+        let check = |rows: &dyn Rows| Recorder::new(&rows, false).check_may_block();
+        assert!(matches!(
+            check(&store.view_in_memory()),
+            Err(OmError::NotInMemory)
+        ));
+        check(&store.view()).unwrap();
+    }
+}

@@ -181,6 +181,7 @@ impl<'k> Run<'k> {
 }
 
 /// Runs that follow one another in a file and in a new block, and get one new secret.
+#[derive(Clone)]
 struct Stream {
     key: WrappingKey,
     /// Its start in the block.
@@ -195,7 +196,7 @@ struct Stream {
 }
 
 /// The content of one new block.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct NewBlock {
     /// The ranges to concatenate.
     pub sources: Vec<Extent>,

@@ -58,6 +58,15 @@ pub(crate) fn add(
     replace(apply, file, old, Some(row))
 }
 
+/// Returns the log index of the last change before the pass whose step has `seen` this row.
+pub(crate) fn began(seen: &FragmentedRow) -> u64 {
+    if seen.cursor == 0 {
+        seen.changed
+    } else {
+        seen.began
+    }
+}
+
 /// Records a step of a pass.
 pub(crate) fn settle(apply: &mut Apply<'_>, step: &SurveyedFile) -> Result<()> {
     let file = FileId::new(BucketId(step.bucket_id), ObjectId(step.object_id));
@@ -68,11 +77,7 @@ pub(crate) fn settle(apply: &mut Apply<'_>, step: &SurveyedFile) -> Result<()> {
         return Ok(());
     }
     let now_ms = apply.time_ms().cast_unsigned();
-    let began = if seen.cursor == 0 {
-        seen.changed
-    } else {
-        seen.began
-    };
+    let began = began(&seen);
     let again = FragmentedRow {
         queued_ms: now_ms,
         ..old

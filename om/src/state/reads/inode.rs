@@ -60,6 +60,7 @@ pub fn lookup(request: &LookupRequest, rows: &impl Rows) -> Result<LookupRespons
 /// Lookup of a path in an object store. A directory is named by its prefix.
 fn lookup_path(request: &LookupRequest, root: &DirRef, rows: &impl Rows) -> Result<LookupResponse> {
     let path = &request.name[..];
+    prefixes::check_known_parent(rows, root, path, request.known_dir)?;
     let Some(found) = prefixes::at_path(rows, root, path)? else {
         prefixes::parent(rows, root, path)?;
         return request

@@ -36,6 +36,7 @@ fn page_size(requested: usize) -> usize {
 pub fn read_dir(request: &ReadDirRequest, rows: &impl Rows) -> Result<ReadDirResponse> {
     let dir = namespace::dir_of(request.dir.as_ref())?;
     listed_directory(request, rows)?;
+    prefixes::check_known(rows, dir, request.prefix(), request.known_dir)?;
     let limit = page_size(request.limit as usize);
     let mut page = ReadDirResponse::default();
     let (mut after, mut bytes) = (request.after.to_vec(), 0);

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use ozone_common::ids::BlockId;
+use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
     BlockRefRow, BlockSource, Extent, FragmentedRow, SurveyedFile, Urgency,
 };
@@ -53,6 +54,35 @@ pub fn collect(rows: &impl Rows, files: &[FileId], now_ms: u64, delay_ms: u64) -
         }
     }
     Ok(batch)
+}
+
+/// Like [`collect`], but continues the last file in up to `limit` batches. Their steps must be settled in order.
+pub fn collect_ahead(
+    rows: &impl Rows,
+    files: &[FileId],
+    (now_ms, delay_ms): (u64, u64),
+    limit: usize,
+) -> Result<Vec<Batch>> {
+    let mut batches = vec![collect(rows, files, now_ms, delay_ms)?];
+    while batches.len() < limit
+        && let Some(last) = batches.last().and_then(|it| it.steps.last())
+        && let Some((seen, cursor)) = last.seen.zip(last.next)
+    {
+        let queued = FragmentedRow {
+            cursor,
+            began: fragmented_files::began(&seen),
+            ..seen
+        };
+        let mut batch = Batch::default();
+        let step = batch.step(rows, file_of(last), queued, (now_ms, delay_ms))?;
+        batch.steps.push(step);
+        batches.push(batch);
+    }
+    Ok(batches)
+}
+
+pub(super) fn file_of(step: &SurveyedFile) -> FileId {
+    FileId::new(BucketId(step.bucket_id), ObjectId(step.object_id))
 }
 
 impl Batch {

@@ -9,6 +9,7 @@ use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{BlockRefRow, BlockSource, ConversionAttempt, Urgency};
 use ozone_tables::{BlockRefKey, UnconvertedDueKey, UnconvertedKey};
 
+use super::queue::first_entries;
 use crate::error::Result;
 use crate::state::compaction::plan::Piece;
 use crate::state::compaction::survey::{Referrers, visit_extents};
@@ -33,6 +34,17 @@ pub struct Batch {
 }
 
 impl Batch {
+    pub(super) fn blocks(&self) -> impl Iterator<Item = BlockId> {
+        self.blocks
+            .iter()
+            .map(|it| BlockId::new(it.container, it.local))
+    }
+
+    /// Whether some extents did not fit. Those that share bytes with the batch then get a copy of their own.
+    pub(super) fn is_partial(&self) -> bool {
+        self.is_partial
+    }
+
     /// Returns the command that ends the work on this batch, which was read at the log index `read_at`.
     pub fn attempt(self, read_at: u64, failure: Option<String>) -> ConversionAttempt {
         let stays_due = self.is_partial && failure.is_none();
@@ -45,44 +57,52 @@ impl Batch {
     }
 }
 
-/// Takes up to `entries` blocks with about `budget` bytes from a queue, once one has waited for `wait_ms`.
-pub fn collect(
+/// Returns up to `entries` free blocks of a queue, once one has waited for `wait_ms`.
+pub fn due(
     rows: &impl Rows,
     urgency: Urgency,
     now_ms: u64,
     (wait_ms, entries): (u64, usize),
-    budget: u64,
-) -> Result<Option<Batch>> {
+    is_free: impl Fn(BlockId) -> bool,
+) -> Result<Vec<BlockId>> {
     // A file that is converted before the assignment reaches its copy would no longer share its bytes.
     if urgency == Urgency::Soon && tables::ASSIGNMENT.any(rows, &Keys::all())? {
-        return Ok(None);
+        return Ok(Vec::new());
     }
-    let queued =
-        tables::UNCONVERTED_DUE.scan_keys(rows, &UnconvertedDueKey::in_queue(urgency), entries)?;
+    let queue = UnconvertedDueKey::in_queue(urgency);
+    let queued = first_entries(rows, tables::UNCONVERTED_DUE, queue, entries, |it| {
+        is_free(it.block)
+    })?;
     let age = |key: &UnconvertedDueKey| now_ms.abs_diff(key.queued_ms);
     if queued.iter().all(|key| age(key) < wait_ms) {
-        return Ok(None);
+        return Ok(Vec::new());
     }
+    // Younger blocks join, so that a trickle of writes causes few rewrites of a partial stripe.
+    let due = queued.iter().filter(|key| age(key) >= wait_ms / 2);
+    Ok(due.map(|key| key.block).collect())
+}
+
+/// Takes the first of `blocks`, with about `budget` bytes.
+pub fn collect(rows: &impl Rows, blocks: &[BlockId], budget: u64) -> Result<Batch> {
     let (mut batch, mut referrers) = (Batch::default(), Referrers::new());
     let (mut bytes, mut references) = (0u64, 0);
-    // Younger blocks join, so that a trickle of writes causes few rewrites of a partial stripe.
-    for key in queued.iter().filter(|key| age(key) >= wait_ms / 2) {
+    for &block in blocks {
         if bytes >= budget || references >= MAX_REFERENCES {
             break;
         }
-        let row = tables::UNCONVERTED.get(rows, &UnconvertedKey::new(key.block))?;
+        let row = tables::UNCONVERTED.get(rows, &UnconvertedKey::new(block))?;
         bytes = bytes.saturating_add(row.unwrap_or_default().bytes);
-        references += add_referrers(rows, key.block, &mut referrers, |it| it.wanted.is_some())?;
+        references += add_referrers(rows, block, &mut referrers, |it| it.wanted.is_some())?;
         batch.blocks.push(BlockSource {
-            container: key.block.container.0,
-            local: key.block.local.0,
+            container: block.container.0,
+            local: block.local.0,
             ..Default::default()
         });
     }
     batch.pieces = pieces_of(rows, referrers)?;
     batch.is_partial = batch.pieces.len() == MAX_PIECES;
     batch.buckets = buckets_of(&batch.pieces);
-    Ok(Some(batch))
+    Ok(batch)
 }
 
 /// Adds the data of the partial stripes that earlier rewrites have left in the buckets of `pieces`.

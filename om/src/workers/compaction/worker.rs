@@ -1,7 +1,7 @@
 //! The background worker that serves the queues of compaction. All its state is in the database, so the next leader
 //! continues its work.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,35 +10,32 @@ use futures::future::join_all;
 use ozone_blockio::{BlockConfig, Datanodes, block_replicas};
 use ozone_common::ids::BlockId;
 use ozone_common::metric;
-use ozone_common::rate::RateLimit;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
-use ozone_model::Redundancy;
 use ozone_proto::hdds::datanode::BlockData;
-use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{
-    BlockLocation, BlockRow, BlockSource, Extent, ReleaseBlocksRequest, SettleCompactionRequest,
-    Urgency,
-};
-use ozone_proto::om::om_request::Body;
+use ozone_proto::namespace::{BlockRow, SettleCompactionRequest, SurveyedBlock, Urgency};
 use ozone_rpc::channel::Channels;
 use ozone_tables::{FragmentedDueKey, LastCommandKey, SparseBlockKey};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::claims::{Claimed, Claims, Subject};
+use super::copier::Copier;
+use super::queue::first_entries;
+use super::rewriter::{Batch, Rewriter};
 use super::{fragments, unconverted};
-use crate::error::{OmError, Result};
-use crate::ops::operation::Proposer;
+use crate::error::Result;
 use crate::request::runner::Runner;
-use crate::state::compaction::plan::{self, NewBlock, Piece};
+use crate::state::compaction::plan::Piece;
 use crate::state::compaction::survey;
 use crate::state::content::block_usage;
 use crate::state::content::conversion::DESPITE_SNAPSHOTS;
 use crate::store::rows::Rows;
 use crate::tables;
-use crate::workers::own_block;
 
 /// Interval between looks at the queues, the delay while space is short, and the pause after a failure.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Pacing: the same interval while the conversion of a changed bucket awaits its assignment.
+const ASSIGNMENT_INTERVAL: Duration = Duration::from_millis(100);
 /// A block with little garbage, or a file with few seams, waits this many delays.
 const LATER_DELAYS: u32 = 240;
 /// Queue entries read at a time.
@@ -49,6 +46,8 @@ const MAX_BLOCKS: usize = 64;
 const BATCH_BYTES: u64 = 256 << 20;
 /// The same while space is short.
 const SHORT_BATCH_BYTES: u64 = 16 << 20;
+/// Maximum factor by which a batch of conversion or defragmentation grows with the cluster.
+const MAX_SCALE: usize = 16;
 /// Rows that one command of the backfill reads.
 const BACKFILL_ROWS: u32 = 1000;
 
@@ -60,7 +59,7 @@ pub(crate) struct Settings {
     pub(crate) delay: Duration,
     /// The age at which staged data is cold.
     pub(crate) conversion_delay: Duration,
-    /// Bytes copied in a second.
+    /// Bytes written to each datanode in a second.
     pub(crate) rate: u64,
 }
 
@@ -68,8 +67,14 @@ pub(crate) struct Settings {
 pub(crate) struct Compactor {
     runner: Arc<Runner>,
     datanodes: Arc<Datanodes>,
-    bandwidth: RateLimit,
+    copier: Arc<Copier>,
+    claims: Arc<Claims>,
+    rewriter: Arc<Rewriter>,
     settings: Settings,
+    /// The bytes that clients had written after the last batch, while requests are queued.
+    written: Option<u64>,
+    /// Ends the batches in flight with the tenure.
+    _stop: DropGuard,
 }
 
 #[async_trait]
@@ -79,16 +84,8 @@ impl Worker for Compactor {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        let has_worked = tokio::select! {
-            biased;
-            () = gate.cancelled() => false,
-            has_worked = self.round() => has_worked?,
-        };
-        Ok(if has_worked {
-            Next::Now
-        } else {
-            Next::After(INTERVAL)
-        })
+        let next = gate.run_until_cancelled(self.step()).await;
+        Ok(next.transpose()?.unwrap_or(Next::Done))
     }
 }
 
@@ -97,16 +94,52 @@ impl Compactor {
         if !settings.enabled {
             runner.leader.space_pressure.turn_compaction_off();
         }
+        let datanodes = Datanodes::new(BlockConfig::default(), channels);
+        let copier = Copier::new(runner.clone(), datanodes.clone(), settings.rate);
+        let (claims, stop) = (Arc::<Claims>::default(), CancellationToken::new());
         Self {
+            rewriter: Rewriter::new(runner.clone(), copier.clone(), claims.clone(), stop.clone()),
             runner,
-            datanodes: Datanodes::new(BlockConfig::default(), channels),
-            bandwidth: RateLimit::new(settings.rate),
+            datanodes,
+            copier,
+            claims,
             settings,
+            written: None,
+            _stop: stop.drop_guard(),
         }
     }
 
-    /// Serves one batch of each queue. Returns false if nothing is due.
-    async fn round(&self) -> Result<bool> {
+    async fn step(&mut self) -> Result<Next> {
+        if self.rewriter.take_failure() {
+            self.pause(INTERVAL).await;
+        }
+        let mut claimed = self.claims.subscribe();
+        let has_batches = !claimed.borrow().is_empty();
+        let is_assigning = self
+            .runner
+            .leader
+            .read_cached(|rows| tables::ASSIGNMENT.any(rows, &Keys::all()))
+            .await?;
+        if self.round().await? {
+            return Ok(Next::Now);
+        }
+        if is_assigning {
+            return Ok(Next::After(ASSIGNMENT_INTERVAL));
+        }
+        if !has_batches {
+            return Ok(Next::Tick(INTERVAL));
+        }
+        // The end of a batch can make further work due.
+        tokio::select! {
+            biased;
+            _ = claimed.changed() => {}
+            () = self.runner.leader.clock.sleep(INTERVAL) => {}
+        }
+        Ok(Next::Now)
+    }
+
+    /// Starts one batch of each queue. Returns false if nothing is due.
+    async fn round(&mut self) -> Result<bool> {
         let leader = &self.runner.leader;
         let is_idle = leader.read_cached(|rows| {
             Ok(block_usage::totals(rows)?.backfilled
@@ -115,6 +148,7 @@ impl Compactor {
                 && !tables::FRAGMENTED_DUE.any(rows, &Keys::all())?)
         });
         if is_idle.await? {
+            self.written = None;
             return Ok(false);
         }
         let mut has_worked = self.serve_requests().await?;
@@ -128,7 +162,10 @@ impl Compactor {
         }
         has_worked |= self.serve_blocks(Urgency::Soon, false).await?;
         // Retries may fail forever, so they do not put off the last resort.
-        let is_last_resort = !has_worked && self.is_space_short() && self.is_last_resort().await?;
+        let is_last_resort = !has_worked
+            && self.is_space_short()
+            && self.claims.current().is_empty()
+            && self.is_last_resort().await?;
         has_worked |= self.serve_blocks(Urgency::Retry, false).await?;
         has_worked |=
             self.serve_blocks(Urgency::Later, is_last_resort).await? || self.backfill().await?;
@@ -156,57 +193,87 @@ impl Compactor {
                 (u64::try_from(cold_ms).unwrap_or(u64::MAX), CANDIDATES)
             }
         };
-        let (now_ms, budget) = (leader.clock.wall_ms(), self.budget());
-        let found = leader.read(move |store| {
-            let rows = store.view();
-            Ok((
-                unconverted::collect(&rows, urgency, now_ms, terms, budget)?,
-                log_index(&rows)?,
-            ))
+        let (now_ms, claimed) = (leader.clock.wall_ms(), self.claims.current());
+        let is_free = move |block| !claimed.has_block(block);
+        // An idle worker must not ask SCM for the scale.
+        let is_due = leader.read({
+            let is_free = is_free.clone();
+            move |store| {
+                Ok(!unconverted::due(&store.view(), urgency, now_ms, terms, is_free)?.is_empty())
+            }
         });
-        let (Some(mut batch), read_at) = found.await? else {
+        if !is_due.await? {
             return Ok(false);
-        };
-        let bytes = batch.pieces.iter().map(|piece| piece.length).sum();
-        let outcome = self
-            .rewrite(
-                std::mem::take(&mut batch.pieces),
-                DESPITE_SNAPSHOTS,
-                urgency,
-            )
-            .await;
-        if outcome.is_ok() {
-            metrics::counter!(metric::OM_COMPACTION_CONVERTED_BYTES).increment(bytes);
         }
-        let failure = outcome.err().map(|error| error.to_string());
-        self.settle(SettleCompactionRequest {
-            conversion: Some(batch.attempt(read_at, failure)),
-            ..Default::default()
-        })
-        .await?;
+        let (budget, scale) = (self.budget(), self.scale(urgency).await);
+        let found = leader.read(move |store| {
+            let (rows, (wait_ms, entries)) = (store.view(), terms);
+            let due =
+                unconverted::due(&rows, urgency, now_ms, (wait_ms, entries * scale), is_free)?;
+            let mut batch = unconverted::collect(&rows, &due, budget * scale as u64)?;
+            if batch.is_partial() && scale > 1 {
+                batch = unconverted::collect(&rows, &due[..entries.min(due.len())], budget)?;
+            }
+            Ok((batch, log_index(&rows)?))
+        });
+        let (mut found, read_at) = found.await?;
+        let bytes = found.pieces.iter().map(|piece| piece.length).sum();
+        let batch = Batch {
+            pieces: std::mem::take(&mut found.pieces),
+            read_at: DESPITE_SNAPSHOTS,
+            urgency,
+            claim: self.claims.claim(found.blocks().map(Subject::Block)),
+            settlement: Box::new(move |failure| {
+                if failure.is_none() {
+                    metrics::counter!(metric::OM_COMPACTION_CONVERTED_BYTES).increment(bytes);
+                }
+                vec![SettleCompactionRequest {
+                    conversion: Some(found.attempt(read_at, failure)),
+                    ..Default::default()
+                }]
+            }),
+        };
+        self.rewriter.rewrite(batch).await?;
         Ok(true)
     }
 
+    /// Returns the factor by which a batch grows, so that its sources lie on many disks and one file keeps many copies busy.
+    async fn scale(&self, urgency: Urgency) -> usize {
+        if urgency == Urgency::Retry || self.is_space_short() {
+            return 1;
+        }
+        self.copier.limit().await.div_ceil(2).min(MAX_SCALE)
+    }
+
     /// Requests have no rate limit, but take only half of the time while clients write.
-    async fn serve_requests(&self) -> Result<bool> {
+    async fn serve_requests(&mut self) -> Result<bool> {
         let leader = &self.runner.leader;
-        let written = || leader.read_cached(|rows| Ok(block_usage::totals(rows)?.written));
-        let (before, began) = (written().await?, leader.now());
+        let totals = || leader.read_cached(|rows| block_usage::totals(rows));
+        let (before, began) = (totals().await?, leader.now());
         // Files come first, because their rewrite empties blocks.
-        let has_worked = self.serve_files(Urgency::Requested).await?
-            || self.convert(Urgency::Requested).await?
-            || self.serve_blocks(Urgency::Requested, true).await?;
-        if has_worked && written().await? != before {
-            self.pause(leader.now().saturating_sub(began)).await;
+        let has_files = leader.read_cached(|rows| {
+            tables::FRAGMENTED_DUE.any(rows, &FragmentedDueKey::in_queue(Urgency::Requested))
+        });
+        let has_worked = if has_files.await? {
+            self.serve_files(Urgency::Requested).await?
+        } else {
+            self.convert(Urgency::Requested).await?
+                || self.serve_blocks(Urgency::Requested, true).await?
+        };
+        if has_worked {
+            let written = totals().await?.written;
+            if self.written.replace(written).unwrap_or(before.written) != written {
+                self.claims.wait_until(Claimed::is_empty).await;
+                self.pause(leader.now().saturating_sub(began)).await;
+            }
+        } else if before.requested == 0 {
+            self.written = None;
         }
         Ok(has_worked)
     }
 
     fn is_space_short(&self) -> bool {
-        self.runner
-            .leader
-            .space_pressure
-            .is_high(self.runner.leader.now())
+        self.copier.is_space_short()
     }
 
     async fn is_last_resort(&self) -> Result<bool> {
@@ -243,27 +310,15 @@ impl Compactor {
         let (wait, entries) = match urgency {
             Urgency::Requested => (Duration::ZERO, CANDIDATES),
             Urgency::Soon => (delay, CANDIDATES),
-            // One at a time, so that an unreadable block does not fail the others again.
-            Urgency::Retry => (delay.max(INTERVAL), 1),
+            Urgency::Retry => (delay.max(INTERVAL), self.rewriter.retry_entries()),
             Urgency::Later | Urgency::None => (usual.saturating_mul(LATER_DELAYS), MAX_BLOCKS),
         };
         (u64::try_from(wait.as_millis()).unwrap_or(u64::MAX), entries)
     }
 
-    /// Pauses, unless an administrator waits for the work.
-    async fn throttle(&self, urgency: Urgency, duration: Duration) {
-        if urgency != Urgency::Requested {
-            self.pause(duration).await;
-        }
-    }
-
+    /// Leaves time to foreground work, unless a writer waits for space.
     async fn pause(&self, duration: Duration) {
-        self.give_way(self.runner.leader.clock.sleep(duration))
-            .await;
-    }
-
-    /// Leaves time to foreground work until `pause` ends, unless a writer waits for space.
-    async fn give_way(&self, pause: impl Future<Output = ()>) {
+        let pause = self.runner.leader.clock.sleep(duration);
         let shortage = async {
             while !self.is_space_short() {
                 self.runner.leader.clock.sleep(INTERVAL).await;
@@ -276,48 +331,95 @@ impl Compactor {
         }
     }
 
-    async fn serve_files(&self, urgency: Urgency) -> Result<bool> {
+    /// Returns the next steps in the files of a queue, and the log index at which they were read.
+    async fn find_fragments(&self, urgency: Urgency) -> Result<(Vec<fragments::Batch>, u64)> {
         let leader = &self.runner.leader;
         let (now_ms, (wait_ms, entries)) = (leader.clock.wall_ms(), self.terms(urgency));
-        let found = leader.read(move |store| {
-            let rows = store.view();
-            let queued = tables::FRAGMENTED_DUE.scan_keys(
-                &rows,
-                &FragmentedDueKey::in_queue(urgency),
+        let claimed = self.claims.current();
+        let files = leader.read(move |store| {
+            let queue = FragmentedDueKey::in_queue(urgency);
+            let is_free = |key: &FragmentedDueKey| !claimed.has(Subject::File(key.file));
+            let mut due = first_entries(
+                &store.view(),
+                tables::FRAGMENTED_DUE,
+                queue,
                 entries,
+                is_free,
             )?;
-            let due = queued
-                .iter()
-                .filter(|key| now_ms.abs_diff(key.queued_ms) >= wait_ms);
-            let files: Vec<_> = due.map(|key| key.file).collect();
-            Ok((
-                fragments::collect(&rows, &files, now_ms, wait_ms)?,
-                log_index(&rows)?,
-            ))
+            due.retain(|key| now_ms.abs_diff(key.queued_ms) >= wait_ms);
+            Ok(Vec::from_iter(due.iter().map(|key| key.file)))
         });
-        let (
-            fragments::Batch {
-                mut steps, pieces, ..
-            },
-            read_at,
-        ) = found.await?;
-        if steps.is_empty() {
+        let files = files.await?;
+        if files.is_empty() {
+            return Ok((Vec::new(), 0));
+        }
+        let scale = self.scale(urgency).await;
+        loop {
+            let (claimed, files, now_ms) =
+                (self.claims.current(), files.clone(), leader.clock.wall_ms());
+            let found = leader.read(move |store| {
+                let rows = store.view();
+                Ok((
+                    fragments::collect_ahead(&rows, &files, (now_ms, wait_ms), scale)?,
+                    log_index(&rows)?,
+                ))
+            });
+            let (batches, read_at) = found.await?;
+            let mut moving = Vec::new();
+            for batch in &batches {
+                moving.extend(batch.pieces.iter().map(|it| Subject::Block(it.block)));
+            }
+            if !claimed.has_any(&moving) {
+                return Ok((batches, read_at));
+            }
+            // A file under random writes always has a block in flight, so skipping the file would starve it.
+            self.claims.wait_until(|it| !it.has_any(&moving)).await;
+        }
+    }
+
+    async fn serve_files(&self, urgency: Urgency) -> Result<bool> {
+        let (found, read_at) = self.find_fragments(urgency).await?;
+        let (mut pieces, mut requests, mut subjects) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for batch in found {
+            subjects.extend(
+                batch
+                    .steps
+                    .iter()
+                    .map(fragments::file_of)
+                    .map(Subject::File),
+            );
+            subjects.extend(batch.pieces.iter().map(|it| Subject::PartOf(it.block)));
+            pieces.extend(batch.pieces);
+            requests.push(SettleCompactionRequest {
+                files: batch.steps,
+                ..Default::default()
+            });
+        }
+        if subjects.is_empty() {
             return Ok(false);
         }
-        let moving: BTreeSet<_> = pieces.iter().map(|piece| piece.file.object.0).collect();
+        let moving: BTreeSet<_> = pieces.iter().map(|piece| piece.file).collect();
         let needed: BTreeSet<_> = pieces.iter().filter_map(Piece::named_key).collect();
         // A copy without its key would be as fragmented.
-        let lacks_key = leader.available_keys(&needed).await.len() < needed.len();
-        if lacks_key || self.rewrite(pieces, read_at, urgency).await.is_err() {
-            for step in &mut steps {
-                step.failed = moving.contains(&step.object_id);
-            }
+        let lacks_key = self.runner.leader.available_keys(&needed).await.len() < needed.len();
+        if lacks_key {
+            pieces.clear();
+            self.rewriter.isolate_retries();
         }
-        self.settle(SettleCompactionRequest {
-            files: steps,
-            ..Default::default()
-        })
-        .await?;
+        let batch = Batch {
+            pieces,
+            read_at,
+            urgency,
+            claim: self.claims.claim(subjects),
+            settlement: Box::new(move |failure| {
+                for step in requests.iter_mut().flat_map(|it| &mut it.files) {
+                    step.failed = (lacks_key || failure.is_some())
+                        && moving.contains(&fragments::file_of(step));
+                }
+                requests
+            }),
+        };
+        self.rewriter.rewrite(batch).await?;
         Ok(true)
     }
 
@@ -330,9 +432,9 @@ impl Compactor {
         } else {
             urgency
         });
-        let budget = self.budget();
+        let (budget, claimed) = (self.budget(), self.claims.current());
         let due = leader
-            .read(move |store| due_blocks(&store.view(), urgency, now_ms, terms, budget))
+            .read(move |store| due_blocks(&store.view(), urgency, now_ms, terms, budget, &claimed))
             .await?;
         if due.is_empty() {
             return Ok(false);
@@ -369,20 +471,33 @@ impl Compactor {
             }
         }
         // Trims need no free space, so they do not wait for the copies.
-        self.settle(SettleCompactionRequest {
-            blocks: trimmed,
-            ..Default::default()
-        })
-        .await?;
-        if self.rewrite(pieces, read_at, urgency).await.is_err() {
-            rewritten.iter_mut().for_each(|survey| survey.failed = true);
+        self.rewriter
+            .settle(SettleCompactionRequest {
+                blocks: trimmed,
+                ..Default::default()
+            })
+            .await?;
+        let subject = |it: &SurveyedBlock| Subject::Block(BlockId::new(it.container, it.local));
+        let claim = self.claims.claim(rewritten.iter().map(subject));
+        let batch = Batch {
+            pieces,
+            read_at,
+            urgency,
+            claim,
+            settlement: Box::new(move |failure| {
+                for survey in &mut rewritten {
+                    survey.failed |= failure.is_some();
+                }
+                vec![SettleCompactionRequest {
+                    blocks: rewritten,
+                    ..Default::default()
+                }]
+            }),
+        };
+        self.rewriter.rewrite(batch).await?;
+        if urgency != Urgency::Requested {
+            self.pause(survey_time).await;
         }
-        self.settle(SettleCompactionRequest {
-            blocks: rewritten,
-            ..Default::default()
-        })
-        .await?;
-        self.throttle(urgency, survey_time).await;
         Ok(true)
     }
 
@@ -395,48 +510,19 @@ impl Compactor {
         {
             return Ok(false);
         }
-        self.settle(SettleCompactionRequest {
-            backfill: BACKFILL_ROWS,
-            ..Default::default()
-        })
-        .await?;
+        self.rewriter
+            .settle(SettleCompactionRequest {
+                backfill: BACKFILL_ROWS,
+                ..Default::default()
+            })
+            .await?;
         self.pause(leader.now().saturating_sub(began)).await;
         Ok(true)
     }
 
-    async fn settle(&self, request: SettleCompactionRequest) -> Result<()> {
-        if request == SettleCompactionRequest::default() {
-            return Ok(());
-        }
-        self.runner
-            .propose_checked(Body::SettleCompaction(request))
-            .await
-            .map(drop)
-    }
-
-    async fn locate(&self, block: BlockId) -> Result<BlockLocation> {
-        let source = BlockSource {
-            container: block.container.0,
-            local: block.local.0,
-            ..Default::default()
-        };
-        let extents = [Extent {
-            source: Some(Source::Block(source)),
-            ..Default::default()
-        }];
-        Ok(self
-            .runner
-            .leader
-            .blocks
-            .locate(&extents, false, None)
-            .await?
-            .pop()
-            .unwrap_or_default())
-    }
-
     /// Returns the longest length that a replica or a unit knows, or `None` if no datanode tells it.
     async fn measure(&self, block: BlockId) -> Option<u64> {
-        let location = self.locate(block).await.ok()?;
+        let location = self.rewriter.locate(block).await.ok()?;
         let replicas = block_replicas(&self.datanodes, &location).await.ok()?;
         let length =
             |data: BlockData| match data.metadata.iter().find(|it| it.key == "blockGroupLen") {
@@ -447,125 +533,6 @@ impl Compactor {
             .into_iter()
             .filter_map(|replica| length(replica.block.ok()?.block_data))
             .max()
-    }
-
-    /// Moves the pieces, which were read at the log index `read_at`, to new blocks.
-    async fn rewrite(&self, pieces: Vec<Piece>, read_at: u64, urgency: Urgency) -> Result<()> {
-        let mut outcome = self
-            .try_rewrite(pieces.clone(), read_at, urgency, true)
-            .await;
-        if outcome.is_err()
-            && urgency == Urgency::Retry
-            && pieces.iter().any(|it| it.wanted.is_some())
-        {
-            // An unreadable partial stripe must not end all conversion in its bucket.
-            outcome = self.try_rewrite(pieces, read_at, urgency, false).await;
-        }
-        let Err(error) = outcome else {
-            return Ok(());
-        };
-        metrics::counter!(metric::OM_COMPACTION_FAILURES).increment(1);
-        tracing::warn!(%error, "cannot copy live data to a new block: will retry");
-        self.throttle(urgency, INTERVAL).await;
-        Err(error)
-    }
-
-    async fn try_rewrite(
-        &self,
-        pieces: Vec<Piece>,
-        read_at: u64,
-        urgency: Urgency,
-        completes_stripes: bool,
-    ) -> Result<()> {
-        for (redundancy, pieces) in self.by_redundancy(pieces).await? {
-            let leader = &self.runner.leader;
-            let pieces = leader.read(move |store| match redundancy.scheme() {
-                Some(scheme) if completes_stripes => {
-                    unconverted::with_partial_stripes(&store.view(), pieces, scheme)
-                }
-                _ => Ok(pieces),
-            });
-            let pieces = pieces.await?;
-            let needed = pieces.iter().filter_map(Piece::named_key).collect();
-            let keys = plan::Keys {
-                available: leader.available_keys(&needed).await,
-                suite: leader.common_layout().suite(),
-            };
-            let blocks =
-                leader.read(move |_| Ok(plan::lay_out(pieces, redundancy.scheme(), &keys)));
-            for block in blocks.await? {
-                let length = block.length;
-                let session = own_block::open_session(&self.runner, "compaction").await?;
-                let filled = self.fill(session, redundancy, block, read_at).await;
-                own_block::close_session(&self.runner, session).await?;
-                filled?;
-                metrics::counter!(metric::OM_COMPACTION_REWRITTEN_BYTES).increment(length);
-                if urgency != Urgency::Requested {
-                    self.give_way(self.bandwidth.acquire(length)).await;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Groups the pieces by the redundancy of their copies. Unless they await conversion, it is that of their containers.
-    async fn by_redundancy(&self, pieces: Vec<Piece>) -> Result<BTreeMap<Redundancy, Vec<Piece>>> {
-        let mut containers: BTreeMap<_, Vec<Piece>> = BTreeMap::new();
-        let mut groups: BTreeMap<_, Vec<Piece>> = BTreeMap::new();
-        for piece in pieces {
-            match piece.wanted {
-                Some(wanted) => groups.entry(wanted).or_default().push(piece),
-                None => containers
-                    .entry(piece.block.container)
-                    .or_default()
-                    .push(piece),
-            }
-        }
-        for (container, pieces) in containers {
-            let pipeline = self.locate(pieces[0].block).await?.pipeline;
-            let pipeline = pipeline
-                .ok_or_else(|| OmError::Scm(format!("container {container} has no replica")))?;
-            groups
-                .entry(Redundancy::of_pipeline(&pipeline))
-                .or_default()
-                .extend(pieces);
-        }
-        Ok(groups)
-    }
-
-    /// Has a datanode write one new block, and redirects the files to it.
-    async fn fill(
-        &self,
-        session: u64,
-        redundancy: Redundancy,
-        mut block: NewBlock,
-        read_at: u64,
-    ) -> Result<()> {
-        let (runner, length) = (&*self.runner, block.length);
-        let reencryptions = block.draw_secrets(&*runner.leader.rng);
-        let target =
-            own_block::allocate(runner, &self.datanodes, session, redundancy, true, length).await?;
-        let copy = runner
-            .leader
-            .blocks
-            .copy(&self.datanodes, &target, &block.sources, reencryptions)
-            .await?;
-        for command in block.commands(session, copy, read_at) {
-            runner
-                .propose_checked(Body::RewriteExtents(command))
-                .await?;
-        }
-        let blocks = vec![BlockSource {
-            offset: length,
-            ..copy
-        }];
-        runner
-            .propose_checked(Body::ReleaseBlocks(ReleaseBlocksRequest {
-                session,
-                blocks,
-            }))
-            .await
-            .map(drop)
     }
 }
 
@@ -582,9 +549,12 @@ fn due_blocks(
     now_ms: u64,
     (wait_ms, entries): (u64, usize),
     budget: u64,
+    claimed: &Claimed,
 ) -> Result<Vec<(BlockId, BlockRow)>> {
     let mut due = Vec::new();
-    for key in tables::SPARSE_BLOCK.scan_keys(rows, &SparseBlockKey::in_queue(urgency), entries)? {
+    let queue = SparseBlockKey::in_queue(urgency);
+    let is_free = |key: &SparseBlockKey| !claimed.has_block(key.block);
+    for key in first_entries(rows, tables::SPARSE_BLOCK, queue, entries, is_free)? {
         // An entry from the future is due too, so that a jump of the clock cannot strand it.
         if now_ms.abs_diff(key.queued_ms) >= wait_ms {
             due.extend(block_usage::find(rows, key.block)?.map(|row| (key.block, row)));

@@ -89,7 +89,7 @@ impl Pass {
         let scan_time = std::mem::take(&mut self.scan_time);
         match std::mem::take(&mut self.skipped) {
             true => Next::After((scan_time * PAUSE_FACTOR).clamp(SCAN_INTERVAL, MAX_BACKOFF)),
-            false => Next::After(SCAN_INTERVAL),
+            false => Next::Tick(SCAN_INTERVAL),
         }
     }
 }
@@ -196,7 +196,6 @@ impl InlinePacker {
             &self.datanodes,
             session,
             replication,
-            false,
             bytes as u64,
         )
         .await?;
@@ -259,11 +258,11 @@ mod tests {
         let mut pass = Pass::default();
         assert_eq!(pass.advance(Some(key(1))), Next::Now);
         assert_eq!(pass.after, Some(key(1)));
-        assert_eq!(pass.advance(None), Next::After(SCAN_INTERVAL));
+        assert_eq!(pass.advance(None), Next::Tick(SCAN_INTERVAL));
         assert_eq!(pass.after, None);
         pass.scan_time = Duration::from_secs(2);
         pass.skipped = true;
         assert_eq!(pass.advance(None), Next::After(Duration::from_secs(20)));
-        assert_eq!(pass.advance(None), Next::After(SCAN_INTERVAL));
+        assert_eq!(pass.advance(None), Next::Tick(SCAN_INTERVAL));
     }
 }

@@ -2,6 +2,7 @@
 
 use ozone_model::{Redundancy, Scheme};
 use ozone_om::state::namespace;
+use ozone_om::tables;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{CommitKeyRequest, CreateKeyRequest, KeyArgs, Status};
@@ -169,4 +170,36 @@ fn a_multipart_upload_awaits_conversion_only_once_it_is_complete() {
     assert_eq!(rig.conversion(), None);
     assert_eq!(complete(&mut rig.om, "key", &id, &[1]), Status::Ok);
     assert_eq!(rig.conversion().unwrap().pending[0].bytes, CELL);
+}
+
+#[test]
+fn runs_that_are_dealt_over_blocks_are_no_fragments_and_are_joined_by_conversion() {
+    // 4 MiB. A converted block has 240 cells.
+    const RUN: u64 = 64;
+    let mut rig = rig_with(Redundancy::THREE);
+    let file = rig.create("file");
+    for first in 0..3 {
+        let block = rig.block(5 * RUN);
+        let run = |n| {
+            extent(
+                (n * 3 + first) * RUN * CELL,
+                RUN * CELL,
+                block,
+                n * RUN * CELL,
+            )
+        };
+        let committed = rig.om.commit(&file, rig.session, (0..5).map(run).collect());
+        assert_eq!(committed.status(), Status::Ok);
+        rig.om.release(rig.session, block);
+    }
+    let content = rig.content("file");
+    assert!(rig.om.keys(tables::FRAGMENTED_DUE).is_empty());
+    rig.compact();
+    assert_eq!(rig.totals().rewritten, 0);
+
+    rig.set_redundancy(STRIPED);
+    rig.compact();
+    assert_eq!(rig.block_lengths(), [240; 4]);
+    assert_eq!(rig.totals().rewritten, 15 * RUN * CELL);
+    assert_eq!(rig.content("file"), content);
 }

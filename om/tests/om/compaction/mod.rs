@@ -7,10 +7,12 @@ mod rig;
 use std::collections::BTreeSet;
 
 use ozone_om::tables;
+use ozone_om::workers::compaction::fragments;
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{CompactRequest, Extent, InodeRow, Secret};
+use ozone_proto::namespace::{CompactRequest, Extent, InodeRow, Secret, SettleCompactionRequest};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{KeyArgs, PutKeyRequest, Status};
+use ozone_tables::FileId;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -35,6 +37,32 @@ fn a_long_dead_range_is_trimmed_and_refused_from_then_on() {
     );
     let late = rig.om.commit(&file, 0, vec![extent(0, 2, block, CELL - 1)]);
     assert_eq!(late.status(), Status::Stale);
+}
+
+#[test]
+fn steps_that_are_planned_ahead_cover_a_file_once_and_end_its_pass() {
+    // 80 MiB, of which a step takes 32.
+    const CELLS: u64 = 1280;
+    let mut rig = Rig::new();
+    let file = rig.create("file");
+    for first in 0..4 {
+        rig.write(&file, (first..CELLS).step_by(4));
+    }
+    let (store, id) = (
+        rig.om.state.store().unwrap(),
+        FileId::of(&rig.root, &rig.row("file")),
+    );
+    let batches = fragments::collect_ahead(&*store, &[id], (0, 0), 16).unwrap();
+    let pieces = Vec::from_iter(batches.iter().map(|it| it.pieces.len()));
+    assert_eq!(pieces, [512, 512, 256]);
+    for batch in batches {
+        assert_eq!(rig.om.keys(tables::FRAGMENTED_DUE).len(), 1);
+        rig.ok(Body::SettleCompaction(SettleCompactionRequest {
+            files: batch.steps,
+            ..Default::default()
+        }));
+    }
+    assert!(rig.om.keys(tables::FRAGMENTED_DUE).is_empty());
 }
 
 #[test]

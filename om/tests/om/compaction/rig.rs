@@ -240,8 +240,10 @@ impl Rig {
         let mut read_at = self.om.log.len() as u64;
         if settle == SettleCompactionRequest::default() {
             settle.assignment = self.assignment_step();
-            let collect =
-                |queue| unconverted::collect(&*store, queue, 0, (0, 1000), u64::MAX).unwrap();
+            let collect = |queue| {
+                let due = unconverted::due(&*store, queue, 0, (0, 1000), |_| true).unwrap();
+                (!due.is_empty()).then(|| unconverted::collect(&*store, &due, u64::MAX).unwrap())
+            };
             if let Some(mut batch) = [Urgency::Requested, Urgency::Soon, Urgency::Later]
                 .into_iter()
                 .find_map(collect)

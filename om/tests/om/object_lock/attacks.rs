@@ -177,6 +177,7 @@ impl Vault {
                 source: file.clone(),
                 dir: Some(self.root),
                 name: "link".into(),
+                known_dir: None,
             }),
             Body::Fence(FenceRequest {
                 r#ref: file.clone(),
@@ -193,6 +194,8 @@ impl Vault {
                 from: "top/".into(),
                 to: "moved/".into(),
                 no_replace: false,
+                known_from_dir: None,
+                known_to_dir: None,
             }),
         ];
         for (target, source) in [(&file, &other), (&other, &file)] {

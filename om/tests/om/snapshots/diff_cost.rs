@@ -102,6 +102,7 @@ fn the_change_log_does_not_grow_with_repeated_changes_or_temporary_names() {
             source,
             dir: Some(root),
             name: link.clone().into(),
+            known_dir: None,
         }));
         assert!(linked.success());
         model.om.call(unlink(root, &draft, false, None));

@@ -214,6 +214,7 @@ impl Model {
             source: source.r#ref,
             dir: Some(dir),
             name: name.into(),
+            known_dir: None,
         }));
     }
 

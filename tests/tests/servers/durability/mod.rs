@@ -4,6 +4,7 @@
 mod appends;
 mod prefixes;
 mod replaces;
+mod streams;
 
 use std::cell::RefCell;
 use std::fs::{self, File};

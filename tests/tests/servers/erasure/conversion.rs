@@ -8,8 +8,9 @@ use ozone_tests::ageing::EAGER;
 use ozone_tests::content::{bytes, number, write_durably};
 use ozone_tests::erasure::SCHEME;
 use ozone_tests::power::PowerDisk;
+use ozone_tests::slow::SlowDisks;
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Daemon, DaemonOptions, Daemons, blocks};
+use ozone_tests::{Daemon, DaemonOptions, Daemons, blocks, metrics};
 use serde_json::Value;
 
 use super::{BUCKET, start};
@@ -127,4 +128,78 @@ fn a_bucket_is_converted_and_back_through_power_cuts() {
     assert!(info(&cluster, "bucket", "vol/bucket")["conversion"].is_null());
     verify(&cluster, 3, 3 * SIZE);
     cluster.assert_fsck_passes("/");
+}
+
+#[test]
+fn one_file_is_converted_on_all_datanodes_at_once_and_past_a_hung_disk() {
+    // A copy has five stripes. Ten datanodes have two containers, and each takes two copies at a time.
+    const UNIT: u64 = 5 << 20;
+    const COPY: u64 = 3 * UNIT;
+    const SIZE: usize = 6 * COPY as usize;
+    let mut cluster = Daemons::new(DaemonOptions {
+        datanodes: 10,
+        properties: vec![
+            ("ozone.scm.stale.node.interval", "5m"),
+            ("ozone.scm.dead.node.interval", "10m"),
+        ],
+        ..DaemonOptions::default()
+    });
+    let [hung, others] = ["hung", "others"].map(|name| SlowDisks::new(cluster.dir(), name));
+    cluster.succeed(&["scm", "--init"]);
+    cluster.start_one(Daemon::Scm);
+    cluster.succeed(&["om", "--init"]);
+    cluster.start_one(Daemon::Om);
+    for n in cluster.datanode_numbers() {
+        let mut command = cluster.daemon_command(Daemon::Datanode(n));
+        command.envs(if n == 1 { &hung } else { &others }.environment());
+        cluster.spawn_command(Daemon::Datanode(n), command);
+        wait_for(TIMEOUT, || cluster.ready(Daemon::Datanode(n)));
+    }
+    cluster.start_one(Daemon::Mount);
+    let content = bytes(1, SIZE);
+    write_durably(&cluster.bucket("vol", "bucket").join("file"), &content).unwrap();
+    cluster.stop(Daemon::Mount);
+    await_used(&cluster, |used| used >= 3 * SIZE);
+    let used = |n| blocks::used(cluster.datanode_property(n, "hdds.datanode.dir").as_ref());
+    let before = Vec::from_iter(cluster.datanode_numbers().map(used));
+    let counter = |name| metrics::sum(cluster.http_port(Daemon::Om), name, &[]);
+    let rewritten = || counter("om_compaction_rewritten_bytes_total");
+
+    hung.hold_blocks(true);
+    others.hold_blocks(true);
+    let set = ["sh", "bucket", "set-replication-config", "vol/bucket"];
+    cluster.succeed(&[&set[..], &["-t", "EC", "-r", SCHEME]].concat());
+    wait_for(TIMEOUT, || {
+        let units = |n: usize| (used(n) + UNIT / 2).saturating_sub(before[n - 1]) / UNIT;
+        let units = Vec::from_iter(cluster.datanode_numbers().map(units));
+        units
+            .iter()
+            .all(|it| *it >= 2)
+            .then_some(())
+            .ok_or(format!("copies by datanode: {units:?}"))
+    });
+    assert_eq!(rewritten(), 0);
+
+    others.hold_blocks(false);
+    wait_for(TIMEOUT, || {
+        let copies = rewritten() / COPY;
+        (copies >= 4)
+            .then_some(())
+            .ok_or(format!("{copies} copies"))
+    });
+    assert_eq!(counter("om_compaction_failures_total"), 0);
+
+    hung.hold_blocks(false);
+    wait_for(TIMEOUT, || {
+        let bucket = info(&cluster, "bucket", "vol/bucket");
+        let is_done = bucket["conversion"].is_null() && rewritten() >= SIZE as u64;
+        is_done.then_some(()).ok_or(bucket.to_string())
+    });
+    assert_eq!(rewritten(), SIZE as u64, "bytes were copied twice");
+    assert!(
+        cluster
+            .ozone(&["sh", "key", "cat", "vol/bucket/file"])
+            .stdout
+            == content
+    );
 }

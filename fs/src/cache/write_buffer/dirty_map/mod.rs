@@ -106,6 +106,14 @@ impl DirtyMap {
         replaced
     }
 
+    /// Whether all pieces form one run that follows the data that was taken last.
+    pub(crate) fn only_continues_stream(&self) -> bool {
+        self.pieces.first_key_value().is_none_or(|(start, _)| {
+            self.stream.is_some_and(|(end, _)| end == *start)
+                && self.end() - start == self.bytes as u64
+        })
+    }
+
     /// Whether a write extends a long run, buffered or already taken, and no piece follows it directly.
     fn is_stream(&self, offset: u64, length: usize) -> bool {
         let held = |before: u64| self.run_at(before, STREAM_THRESHOLD) >= STREAM_THRESHOLD;

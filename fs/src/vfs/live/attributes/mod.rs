@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nix::errno::Errno;
+use ozone_client::model::grants::NO_BYTES;
 use ozone_common::clock::Clock;
 
 use crate::cache::attr::AttrReply;
@@ -19,6 +20,7 @@ use crate::cache::inode::table::InodeTable;
 use crate::data::flush::Flusher;
 use crate::errno::Result;
 use crate::host::caller::Caller;
+use crate::host::processes::{self, CAP_CHOWN, CAP_FOWNER};
 use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::Invalidator;
 use crate::kernel::own_changes::OwnChanges;
@@ -97,10 +99,9 @@ impl Attributes {
             self.requests.revalidate(&inode).await?;
         }
         let mut request = request(&changes)?;
-        if changes.mode.or(changes.uid).or(changes.gid).is_some()
-            || request.atime_ns.or(request.mtime_ns).is_some()
-        {
-            self.confirm_owner(caller, &inode).await?;
+        let capabilities = needed_capabilities(&request);
+        if capabilities != 0 {
+            request.expected_uid = self.confirm_owner(caller, &inode, capabilities).await?;
         }
         if let Some(data) = inode.data_if_any().filter(|_| changes.size.is_some()) {
             // The kernel admits no truncation between the parts of an append, and the end moves out of its range.
@@ -165,16 +166,29 @@ impl Attributes {
         Ok(self.entries.attr_reply(&inode))
     }
 
-    /// Precedes a change that only the owner may make. Another host may have given the inode away since this mount cached it,
-    /// or in an object store may have replaced the directory.
-    async fn confirm_owner(&self, caller: &Caller, inode: &Inode) -> Result<()> {
-        if caller.uid != 0 || (inode.is_directory() && inode.is_in_object_store()) {
-            self.requests.revalidate(inode).await?;
+    /// Precedes a change that only the owner, or a holder of `capabilities`, may make. Another host may have given the inode
+    /// away since the kernel cached it. Returns the uid that must still own the inode when the change takes effect.
+    async fn confirm_owner(
+        &self,
+        caller: &Caller,
+        inode: &Inode,
+        capabilities: u64,
+    ) -> Result<Option<u32>> {
+        if caller.uid == 0 {
+            return Ok(None);
         }
-        match inode.may_be_former_owner(caller.uid) {
-            true => Err(Errno::EPERM.into()),
-            false => Ok(()),
+        if !inode.is_leased() {
+            self.requests.refresh_bytes(inode, NO_BYTES).await?;
         }
+        if inode.with_row(|row| row.uid == caller.uid) {
+            return Ok(Some(caller.uid));
+        }
+        if inode.may_be_former_owner(caller.uid)
+            && !processes::is_capable(caller.pid, capabilities).await
+        {
+            return Err(Errno::EPERM.into());
+        }
+        Ok(None)
     }
 
     /// Sends a setattr request for the inode's current location, and caches the reply.
@@ -250,6 +264,18 @@ impl Attributes {
         };
         self.apply(caller, inode, request).await
     }
+}
+
+/// Returns the capabilities that the request needs if its caller is not the owner.
+fn needed_capabilities(request: &SetAttrRequest) -> u64 {
+    let mut needed = 0;
+    if request.uid.or(request.gid).is_some() {
+        needed |= CAP_CHOWN;
+    }
+    if request.mode.is_some() || request.atime_ns.or(request.mtime_ns).is_some() {
+        needed |= CAP_FOWNER;
+    }
+    needed
 }
 
 fn request(changes: &Changes) -> Result<SetAttrRequest> {

@@ -11,6 +11,7 @@ use crate::cache::implied;
 use crate::cache::inode::Inode;
 use crate::errno::Result;
 use crate::host::caller::Caller;
+use crate::host::processes::CAP_FOWNER;
 use crate::vfs::live::attributes::Attributes;
 use crate::wire::{SetAttrRequest, XAttr};
 
@@ -55,11 +56,14 @@ impl Attributes {
     ) -> Result<()> {
         let inode = self.inodes.get(ino)?;
         check(&xattr.name)?;
-        if acl::is_acl(&xattr.name) {
-            self.confirm_owner(caller, &inode).await?;
-        }
+        let expected_uid = match acl::is_acl(&xattr.name) {
+            true => self.confirm_owner(caller, &inode, CAP_FOWNER).await?,
+            false => None,
+        };
         if xattr.name == acl::ACCESS {
-            return self.set_access_acl(caller, &inode, xattr).await;
+            return self
+                .set_access_acl(caller, &inode, xattr, expected_uid)
+                .await;
         }
         if flags != 0 {
             self.requests.revalidate(&inode).await?;
@@ -71,6 +75,7 @@ impl Attributes {
         }
         let request = SetAttrRequest {
             set_xattrs: vec![xattr],
+            expected_uid,
             ..Default::default()
         };
         self.queue_or_apply(caller, &inode, request).await
@@ -100,6 +105,7 @@ impl Attributes {
         caller: &Caller,
         inode: &Arc<Inode>,
         xattr: XAttr,
+        expected_uid: Option<u32>,
     ) -> Result<()> {
         let parsed = Acl::parse(&xattr.value).ok_or(Errno::EINVAL)?;
         self.requests.revalidate(inode).await?;
@@ -113,6 +119,7 @@ impl Attributes {
         }
         let mut request = SetAttrRequest {
             mode: Some(special | parsed.mode()),
+            expected_uid,
             ..Default::default()
         };
         // `cp -p` and `mv` set the mode of every file by a minimal ACL: it is buffered like a chmod.
@@ -136,11 +143,13 @@ impl Attributes {
         if acl::is_acl(&name) && inode.is_leased() && value(&inode, &name).is_none() {
             return Ok(());
         }
-        if acl::is_acl(&name) {
-            self.confirm_owner(caller, &inode).await?;
-        }
+        let expected_uid = match acl::is_acl(&name) {
+            true => self.confirm_owner(caller, &inode, CAP_FOWNER).await?,
+            false => None,
+        };
         let request = SetAttrRequest {
             remove_xattrs: vec![name],
+            expected_uid,
             ..Default::default()
         };
         self.queue_or_apply(caller, &inode, request).await

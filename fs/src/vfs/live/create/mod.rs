@@ -315,13 +315,14 @@ impl Creator {
     ) -> Result<AttrReply> {
         let inode = self.inodes.get(ino)?;
         check_not_reserved(&parent, name)?;
-        inode.report_loss_if_closed()?;
+        inode.check_fit_for_new_name()?;
         self.commit_before_link(&inode).await?;
         self.quota_modes.learn(&inode).await;
         let request = LinkRequest {
             source: Some(inode.reference()),
             dir: Some(parent.children()),
             name: Bytes::copy_from_slice(name),
+            known_dir: None,
         };
         self.quota_modes.learn(&parent).await;
         if self.write_back.acquire_entry(&parent, name).await {
@@ -337,7 +338,7 @@ impl Creator {
         self.queue.forget_files();
         // A queued commit of the file may be refused.
         self.queue.drain_inode(&inode).await?;
-        inode.report_loss_if_closed()?;
+        inode.check_fit_for_new_name()?;
         let _links = self.own_changes.changing_inode(&inode, caller.pid);
         let change = self.own_changes.changing_name(&parent, name);
         let issued = parent.request_epoch();
@@ -381,6 +382,7 @@ pub(super) fn request(
         exclusive: false,
         session: 0,
         object_id: 0,
+        known_dir: None,
     })
 }
 

@@ -43,6 +43,8 @@ impl Remover {
             exchange: target == Target::Exchange,
             whiteout,
             holders: None,
+            known_from_dir: None,
+            known_to_dir: None,
         };
         if source.id != destination.id {
             self.quota_modes.learn(&source).await;
@@ -130,7 +132,7 @@ impl Remover {
         if replaces {
             self.flusher.queue_or_write_out(&inode).await;
         }
-        inode.report_loss_if_closed()?;
+        inode.check_fit_for_new_name()?;
         match replaces && !inode.is_directory() {
             true => inode.check_no_loss(),
             false => Ok(()),

@@ -28,6 +28,7 @@ impl Remover {
             object_id: 0,
             directory,
             holders: None,
+            known_dir: None,
         };
         self.write_back.acquire_removed_entry(&parent, name).await;
         self.queue.wait_for_room().await;

@@ -4,6 +4,8 @@
 //! then durable on a quorum. The client keeps each chunk in memory until then. When a member fails, the write continues
 //! through another one as long as a quorum remains. Otherwise the block is abandoned, and the file writer sends its
 //! uncommitted chunks to a new block. The quorum of a staged block is all members.
+//!
+//! A flush of a single chunk needs no `PutBlock`: the chunk goes to the leader, and carries its commit (docs/adr/0075).
 
 mod put;
 mod requests;
@@ -13,7 +15,9 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as ResponseBody;
-use ozone_proto::hdds::datanode::{ContainerCommandResponseProto as Response, Result as Code};
+use ozone_proto::hdds::datanode::{
+    ChunkCommit, ContainerCommandResponseProto as Response, Result as Code,
+};
 use ozone_rpc::liveness::Liveness;
 use tokio::time::Instant;
 
@@ -40,8 +44,14 @@ pub(super) struct PipelineWriter {
     opened: Instant,
     uncommitted: VecDeque<SentChunk>,
     put: Option<Put>,
+    /// The start of the latest `PutBlock`, or of the first chunk after a complete commit.
+    batch_began: Instant,
+    /// The latest reply, or the latest chunk that found no request in flight.
+    active: Instant,
     /// The block accepts no more chunks.
     full: bool,
+    /// A commit has left no chunk uncommitted.
+    was_flushed: bool,
     /// At least one member misses writes.
     degraded: bool,
     /// The datanodes keep even the start of the block out of their page caches.
@@ -53,6 +63,8 @@ struct SentChunk {
     chunk: Chunk,
     offset: u64,
     state: ChunkState,
+    /// A reply that has arrived during a `PutBlock`. It is handled afterwards, so that a failure does not waste the commit.
+    early_reply: Option<Result<Response>>,
 }
 
 #[derive(Debug)]
@@ -64,7 +76,38 @@ enum ChunkState {
 enum Reply {
     Chunk(usize, Result<Response>),
     Put(Result<Response>),
+    Early,
     Retry,
+}
+
+impl Put {
+    /// Cancel safe.
+    async fn reply(&mut self, members: &[Arc<Liveness>]) -> Reply {
+        match &mut self.state {
+            PutState::InFlight(pending) => {
+                let response = pending.next_unless_stalled(members).await;
+                Reply::Put(response.and_then(|response| match response.result() {
+                    Code::PipelineNotLeader => Ok(response),
+                    _ => pending.check_result(response),
+                }))
+            }
+            PutState::RetryAt(at) => {
+                tokio::time::sleep_until(*at).await;
+                Reply::Retry
+            }
+        }
+    }
+}
+
+/// Keeps the next reply for one of the `chunks`, which lets the writer send another. Cancel safe.
+async fn receive_early(chunks: &mut VecDeque<SentChunk>) {
+    for sent in chunks {
+        if let (ChunkState::Sending(pending), None) = (&mut sent.state, &sent.early_reply) {
+            sent.early_reply = Some(pending.response().await);
+            return;
+        }
+    }
+    std::future::pending().await
 }
 
 impl PipelineWriter {
@@ -94,7 +137,10 @@ impl PipelineWriter {
             opened: Instant::now(),
             uncommitted: VecDeque::new(),
             put: None,
+            batch_began: Instant::now(),
+            active: Instant::now(),
             full: false,
+            was_flushed: false,
             degraded,
             uncached: false,
             datanodes,
@@ -126,6 +172,21 @@ impl PipelineWriter {
         member.filter(|_| self.location.staged_for.is_none())
     }
 
+    /// Returns since when the block has waited for its next reply.
+    pub(super) fn waiting_since(&self) -> Instant {
+        self.active.max(self.batch_began)
+    }
+
+    /// Returns the bytes of the chunks that have no reply yet.
+    pub(super) fn unstored_bytes(&self) -> usize {
+        let unstored = self
+            .uncommitted
+            .iter()
+            .filter(|it| it.early_reply.is_none())
+            .filter(|it| matches!(&it.state, ChunkState::Sending(call) if !call.is_answered()));
+        unstored.map(|it| it.chunk.data.len()).sum()
+    }
+
     /// Stops accepting chunks.
     pub(super) fn seal(&mut self) {
         self.full = true;
@@ -142,7 +203,8 @@ impl PipelineWriter {
             || self.datanodes.exclude_list.is_outdated(&self.location)
     }
 
-    pub(super) fn send(&mut self, chunk: Chunk) {
+    /// Sends the next chunk. With `ends_flush`, its commit is due at once.
+    pub(super) fn send(&mut self, chunk: Chunk, ends_flush: bool) {
         let offset = self.length;
         debug_assert!(!self.full, "chunk sent to a sealed block");
         assert!(
@@ -152,11 +214,26 @@ impl PipelineWriter {
             "chunks of a block are not contiguous"
         );
         self.length += chunk.data.len() as u64;
-        let state = ChunkState::Sending(self.start_chunk(&chunk, offset));
+        if self.uncommitted.is_empty() {
+            self.batch_began = Instant::now();
+        }
+        if !self.is_waiting() {
+            self.active = Instant::now();
+        }
+        let commits = ends_flush && self.uncommitted.is_empty() && !self.dead[self.leader];
+        let commit = commits.then(|| {
+            // No chunk is in flight, so the new route reorders none.
+            self.writer = self.leader;
+            ChunkCommit {
+                eof: Some(self.is_last_flush()),
+            }
+        });
+        let state = ChunkState::Sending(self.start_chunk(&chunk, offset, commit));
         self.uncommitted.push_back(SentChunk {
             chunk,
             offset,
             state,
+            early_reply: None,
         });
     }
 
@@ -179,17 +256,20 @@ impl PipelineWriter {
 
     /// Waits for the next reply and handles it. Cancel safe.
     async fn step(&mut self) -> Progress {
-        match self.reply().await {
+        let reply = self.reply().await;
+        self.active = Instant::now();
+        match reply {
             Reply::Chunk(index, Ok(response)) => self.chunk_stored(index, &response),
             Reply::Chunk(_, Err(error)) => self.chunk_failed(error),
             Reply::Put(Ok(response)) => self.handle_put_response(&response),
             Reply::Put(Err(error)) => self.put_failed(error),
+            Reply::Early => Progress::Stored,
             Reply::Retry => self.retry_put(),
         }
     }
 
     /// Whether a quorum needs a member that is stalled.
-    fn is_stalled(&self) -> bool {
+    pub(super) fn is_stalled(&self) -> bool {
         let members = || 0..self.dead.len();
         let silent = members().filter(|index| self.is_silent(*index)).count();
         let live = members()
@@ -205,23 +285,18 @@ impl PipelineWriter {
 
     async fn reply(&mut self) -> Reply {
         if let Some(put) = &mut self.put {
-            return match &mut put.state {
-                PutState::InFlight(pending) => {
-                    let response = pending.next_unless_stalled(&self.liveness).await;
-                    Reply::Put(response.and_then(|response| match response.result() {
-                        Code::PipelineNotLeader => Ok(response),
-                        _ => pending.check_result(response),
-                    }))
-                }
-                PutState::RetryAt(at) => {
-                    tokio::time::sleep_until(*at).await;
-                    Reply::Retry
-                }
+            return tokio::select! {
+                biased;
+                reply = put.reply(&self.liveness) => reply,
+                () = receive_early(&mut self.uncommitted) => Reply::Early,
             };
         }
         for (index, sent) in self.uncommitted.iter_mut().enumerate() {
             if let ChunkState::Sending(pending) = &mut sent.state {
-                let response = pending.next_unless_stalled(&self.liveness).await;
+                let response = match sent.early_reply.take() {
+                    Some(response) => response,
+                    None => pending.next_unless_stalled(&self.liveness).await,
+                };
                 let response = response.and_then(|response| pending.check_result(response));
                 return Reply::Chunk(index, response);
             }
@@ -274,7 +349,11 @@ impl PipelineWriter {
         if self.dead[self.writer] && !self.is_waiting() {
             self.writer = self.next_live(self.writer);
         }
-        Progress::Stored
+        match (&response.committed_block_length, &response.refusal) {
+            (Some(committed), _) if index == 0 => self.committed(1, committed),
+            (_, Some(refusal)) if index == 0 => self.commit_refused(refusal),
+            _ => Progress::Stored,
+        }
     }
 
     fn chunk_failed(&mut self, error: BlockError) -> Progress {
@@ -287,8 +366,9 @@ impl PipelineWriter {
             let sent = &self.uncommitted[index];
             if matches!(sent.state, ChunkState::Sending(_)) {
                 bytes += sent.chunk.data.len();
-                let pending = self.start_chunk(&sent.chunk, sent.offset);
+                let pending = self.start_chunk(&sent.chunk, sent.offset, None);
                 self.uncommitted[index].state = ChunkState::Sending(pending);
+                self.uncommitted[index].early_reply = None;
             }
         }
         Progress::Resent(bytes)
@@ -321,7 +401,9 @@ impl PipelineWriter {
             }
             return false;
         }
-        tracing::warn!(block = self.location.name(), node = %failed.address, %error, "datanode failed");
+        if !self.dead[member] {
+            tracing::warn!(block = self.location.name(), node = %failed.address, %error, "datanode failed");
+        }
         self.datanodes.exclude_datanode(failed);
         self.dead[member] = true;
         self.degraded = true;

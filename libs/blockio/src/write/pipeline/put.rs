@@ -1,7 +1,10 @@
 //! Commits the chunks of a block: one `PutBlock` at a time, sent to the pipeline's leader.
 
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as ResponseBody;
-use ozone_proto::hdds::datanode::{ContainerCommandResponseProto as Response, Result as Code};
+use ozone_proto::hdds::datanode::{
+    CommitRefusal, ContainerCommandResponseProto as Response, GetCommittedBlockLengthResponseProto,
+    Result as Code,
+};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -10,6 +13,8 @@ use crate::error::BlockError;
 use crate::streams::PendingCall;
 use crate::write::block::{Progress, extents, put_threshold};
 
+/// Pacing: a slow stream commits its stored chunks at this interval.
+const PUT_INTERVAL: Duration = Duration::from_secs(1);
 /// Retry delay while the pipeline's leader is unknown.
 const ELECTION_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Pacing: a dead leader that its followers still name after this time may have another address, which only a new block
@@ -24,8 +29,20 @@ pub(super) struct Put {
     search: LeaderSearch,
     /// Leader redirects followed since the last delay.
     pub(super) redirects: usize,
-    /// No more chunks are expected for now, so the datanodes may close the block file.
+    /// No more chunks are expected, so the datanodes may close the block file.
     pub(super) eof: bool,
+}
+
+impl Put {
+    fn new(state: PutState, chunks: usize, eof: bool) -> Self {
+        Self {
+            state,
+            chunks,
+            search: LeaderSearch::new(Instant::now()),
+            redirects: 0,
+            eof,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -70,16 +87,40 @@ impl PipelineWriter {
         let (chunks, bytes) =
             stored.fold((0, 0), |(n, b), sent| (n + 1, b + sent.chunk.data.len()));
         let complete = chunks == self.uncommitted.len() && (all || self.full);
-        if chunks == 0 || !(complete || bytes >= put_threshold(&self.datanodes.config)) {
+        // The data after a run is in other blocks, and joins the durable prefix only after this run.
+        let pairs = self.uncommitted.iter().zip(self.uncommitted.iter().skip(1));
+        let ends_run = pairs
+            .take(chunks)
+            .any(|(a, b)| b.chunk.seq > a.chunk.seq + 1);
+        let is_due = bytes >= put_threshold(&self.datanodes.config)
+            || self.batch_began.elapsed() >= PUT_INTERVAL;
+        if chunks == 0 || !(complete || ends_run || is_due) {
             return;
         }
-        self.put = Some(Put {
-            state: PutState::InFlight(self.start_put(chunks, complete)),
-            chunks,
-            search: LeaderSearch::new(Instant::now()),
-            redirects: 0,
-            eof: complete,
-        });
+        self.batch_began = Instant::now();
+        let eof = complete && self.is_last_flush();
+        let state = PutState::InFlight(self.start_put(chunks, eof));
+        self.put = Some(Put::new(state, chunks, eof));
+    }
+
+    /// Predicts whether a flush ends the block. Most blocks have only one. After a second one the block file stays open,
+    /// because a datanode that reopens it must fsync its directory again.
+    pub(super) fn is_last_flush(&self) -> bool {
+        self.full || !self.was_flushed
+    }
+
+    /// Handles the refusal of the commit that the first chunk has carried, like that of a `PutBlock`.
+    pub(super) fn commit_refused(&mut self, refusal: &CommitRefusal) -> Progress {
+        let state = PutState::RetryAt(Instant::now());
+        self.put = Some(Put::new(state, 1, self.is_last_flush()));
+        match refusal.result() {
+            Code::PipelineNotLeader => self.follow_leader(refusal.leader_uuid.as_deref()),
+            result => self.put_failed(BlockError::Datanode {
+                result,
+                message: refusal.message.clone(),
+                node: self.location.members[self.leader].address.to_string(),
+            }),
+        }
     }
 
     pub(super) fn handle_put_response(&mut self, response: &Response) -> Progress {
@@ -92,20 +133,27 @@ impl PipelineWriter {
         let Some(put) = self.put.take() else {
             return Progress::Stored;
         };
+        self.committed(put.chunks, &response.committed_block_length)
+    }
+
+    /// Records that the leader has committed the first so many `chunks`.
+    pub(super) fn committed(
+        &mut self,
+        chunks: usize,
+        committed: &GetCommittedBlockLengthResponseProto,
+    ) -> Progress {
         assert!(
             self.uncommitted
-                .range(..put.chunks)
+                .range(..chunks)
                 .all(|sent| matches!(sent.state, ChunkState::Stored)),
             "PutBlock committed a chunk that was not stored"
         );
-        let bcsid = response
-            .committed_block_length
-            .block_id
-            .block_commit_sequence_id();
+        self.was_flushed |= chunks == self.uncommitted.len();
+        let bcsid = committed.block_id.block_commit_sequence_id();
         let member = &self.location.members[self.leader];
         self.datanodes.exclude_list.remove_datanode(&member.uuid);
         let location = self.location.clone();
-        let durable = self.uncommitted.drain(..put.chunks);
+        let durable = self.uncommitted.drain(..chunks);
         Progress::Durable(
             durable
                 .flat_map(|sent| extents(&location, &sent.chunk, sent.offset, bcsid))

@@ -2,7 +2,7 @@
 
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
 use ozone_proto::hdds::datanode::{
-    BlockData, ChunkInfo, PutBlockRequestProto, WriteChunkRequestProto,
+    BlockData, ChunkCommit, ChunkInfo, PutBlockRequestProto, WriteChunkRequestProto,
 };
 
 use super::PipelineWriter;
@@ -12,7 +12,12 @@ use crate::write::chunk_builder::Chunk;
 
 impl PipelineWriter {
     /// Sends a `WriteChunk`, to be forwarded to all other live members.
-    pub(super) fn start_chunk(&self, chunk: &Chunk, offset: u64) -> PendingCall {
+    pub(super) fn start_chunk(
+        &self,
+        chunk: &Chunk,
+        offset: u64,
+        commit: Option<ChunkCommit>,
+    ) -> PendingCall {
         // The receiver skips silent members by its own probes, which take the path of the chunk.
         let live = |index: &usize| *index != self.writer && !self.dead[*index];
         let forward = (0..self.location.members.len()).filter(live);
@@ -22,6 +27,8 @@ impl PipelineWriter {
             data: Some(chunk.data.clone()),
             container_auto_create: Some(true),
             uncached: self.uncached.then_some(true),
+            flush: commit.is_some().then_some(true),
+            commit,
             forward: forward
                 .map(|index| self.location.members[index].details.clone())
                 .collect(),

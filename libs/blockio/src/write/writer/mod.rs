@@ -8,7 +8,9 @@
 
 mod recovery;
 mod retries;
+mod runs;
 mod striping;
+mod width;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -30,10 +32,15 @@ use crate::write::chunk_builder::{Chunk, ChunkBuilder};
 use crate::write::pipeline::PipelineWriter;
 use crate::write::route::Route;
 use crate::write::target::Target;
+use recovery::Event;
 use retries::WriteRetries;
+use width::Width;
 
 /// Buffered bytes at which a chunk is built.
 const CHUNK_MIN: usize = 1 << 20;
+/// The chunks of a slow stream are short, because a datanode takes a write of over a second for a stalled disk.
+const CHUNKS_PER_RUN: usize = 4;
+const PAGE_SIZE: u64 = 4096;
 
 /// Writes new data for one file. The data becomes part of the file when the caller commits the extents from
 /// [`flush`](Self::flush) to the OM.
@@ -42,7 +49,11 @@ pub struct BlockWriter<A: BlockAllocator> {
     datanodes: Arc<Datanodes>,
     allocator: A,
     inline_limit: usize,
-    uncached: bool,
+    /// The bytes of the same stream that earlier writers store.
+    stream_offset: u64,
+    width: Width,
+    /// The content that the last replicated block has received in a row, in bytes.
+    run_length: u64,
     /// Set once the data is known to be erasure coded.
     scheme: Option<Scheme>,
     /// No stripes are written before this time.
@@ -50,7 +61,7 @@ pub struct BlockWriter<A: BlockAllocator> {
     builder: ChunkBuilder,
     /// Chunks to send, oldest first.
     queue: VecDeque<Chunk>,
-    /// Open blocks, oldest first. New chunks go to the last one of their kind.
+    /// Open blocks. New chunks go to the last one of their kind.
     blocks: VecDeque<Target>,
     /// Sealed or failed blocks that are not released yet.
     used: Vec<BlockSource>,
@@ -83,10 +94,12 @@ impl<A: BlockAllocator> BlockWriter<A> {
         }
         Self {
             builder,
+            width: Width::new(datanodes.clone()),
+            run_length: 0,
             datanodes,
             allocator,
             inline_limit,
-            uncached: false,
+            stream_offset: 0,
             scheme: None,
             stages_until: None,
             queue: VecDeque::new(),
@@ -138,7 +151,11 @@ impl<A: BlockAllocator> BlockWriter<A> {
     /// Declares that other writers store the first `offset` bytes of the same stream. Datanodes cache only the start of
     /// a stream.
     pub fn set_stream_offset(&mut self, offset: u64) {
-        self.uncached = offset >= UNCACHED_WRITE_OFFSET;
+        self.stream_offset = offset;
+    }
+
+    fn is_uncached(&self) -> bool {
+        self.stream_offset >= UNCACHED_WRITE_OFFSET
     }
 
     /// Makes the next flush write a block, however little data is buffered.
@@ -203,21 +220,33 @@ impl<A: BlockAllocator> BlockWriter<A> {
         Ok(maps)
     }
 
-    /// Waits until the oldest chunk is durable, and returns the extents of the durable prefix in write order. Unlike
-    /// [`flush`](Self::flush), it leaves later chunks in flight.
-    pub fn durable_prefix(&mut self) -> BoxFuture<'_, Result<Vec<Extent>, A::Error>> {
+    /// Handles the replies that have arrived, and sends the requests that are due. With `is_urgent`, a block commits as
+    /// soon as all its chunks are stored. Unlike [`flush`](Self::flush), it waits only for new blocks and after failures.
+    pub fn proceed(&mut self, is_urgent: bool) -> BoxFuture<'_, Result<(), A::Error>> {
         Box::pin(async move {
             self.allocator.check()?;
-            while self.uncommitted > 0 && !self.has_durable() {
-                // The oldest chunks may be held for a stripe, which no write can complete now.
-                let is_idle = !self.blocks.iter().any(|block| block.has_uncommitted());
-                self.advance(is_idle && self.scheme.is_some()).await?;
-                self.wait().await?;
-            }
-            // Keep the pipeline busy while the caller commits these extents.
             self.advance(false).await?;
-            Ok(self.take_durable())
+            self.put(is_urgent);
+            Ok(())
         })
+    }
+
+    /// Waits until [`proceed`](Self::proceed) has more to do, and forever if no request is in flight. Cancel safe.
+    pub fn next_reply(&mut self) -> BoxFuture<'_, Result<(), A::Error>> {
+        match self.blocks.iter().any(|block| block.is_waiting()) {
+            true => Box::pin(self.wait()),
+            false => Box::pin(std::future::pending()),
+        }
+    }
+
+    /// Whether a block has chunks that are not durable. Data that completes no chunk or stripe needs a flush instead.
+    pub fn is_sending(&self) -> bool {
+        self.blocks.iter().any(|block| block.has_uncommitted())
+    }
+
+    /// Whether a write of so many `bytes` fits into the write window.
+    pub fn has_room(&self, bytes: usize) -> bool {
+        self.uncommitted + bytes <= self.window()
     }
 
     /// Records that the OM has committed all extents returned so far, and releases the blocks that are done. The OM
@@ -277,12 +306,15 @@ impl<A: BlockAllocator> BlockWriter<A> {
         sent.chain(waiting).min().unwrap_or(u64::MAX)
     }
 
-    fn has_durable(&self) -> bool {
+    /// Whether [`take_durable`](Self::take_durable) has a result.
+    pub fn has_durable(&self) -> bool {
         let first = self.first_uncommitted();
         self.durable.iter().any(|durable| durable.seq < first)
     }
 
-    fn take_durable(&mut self) -> Vec<Extent> {
+    /// Returns the new extents of the durable prefix in write order. Later chunks may be durable in other blocks, but a
+    /// crash after their commit would leave a hole.
+    pub fn take_durable(&mut self) -> Vec<Extent> {
         self.assert_invariants();
         let first = self.first_uncommitted();
         self.durable.sort_by_key(|durable| durable.seq);
@@ -319,7 +351,13 @@ impl<A: BlockAllocator> BlockWriter<A> {
             // Every cell is aligned in its unit.
             _ => 0,
         };
-        block + (queued + self.builder.len()) as u64
+        let offset = block + (queued + self.builder.len()) as u64;
+        // The blocks of a wide stream agree only in their offsets within a page.
+        if self.is_wide() {
+            offset % PAGE_SIZE
+        } else {
+            offset
+        }
     }
 
     /// Releases the blocks and discards unflushed data, like dropping the writer. Call it only after committing or
@@ -359,7 +397,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
             && self.scheme.is_none()
             && length >= self.chunk_min();
         let limit = if is_whole {
-            self.chunk_max()
+            self.chunk_max().min(self.run() / CHUNKS_PER_RUN)
         } else {
             self.chunk_min()
         };
@@ -383,13 +421,15 @@ impl<A: BlockAllocator> BlockWriter<A> {
     fn window(&self) -> usize {
         // One stripe fills while another is in flight.
         let stripes = self.scheme.map_or(0, |it| 2 * it.stripe_bytes() as usize);
-        self.datanodes.config.write_window.max(stripes)
+        self.width.window(self.open_blocks().count()).max(stripes)
     }
 
     async fn wait_for_window(&mut self) -> Result<(), A::Error> {
         while self.uncommitted >= self.window() {
             self.advance(false).await?;
-            self.wait().await?;
+            if self.uncommitted >= self.window() {
+                self.wait().await?;
+            }
         }
         Ok(())
     }
@@ -397,6 +437,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
     /// Handles available replies, sends the queued chunks, and starts each `PutBlock` that is due.
     async fn advance(&mut self, all: bool) -> Result<(), A::Error> {
         self.poll_blocks()?;
+        self.review_width();
         while let Some(length) = self.queue.front().map(|chunk| chunk.data.len()) {
             if self.must_commit_first() {
                 self.put(true);
@@ -408,10 +449,16 @@ impl<A: BlockAllocator> BlockWriter<A> {
                 Route::Hold => break,
                 Route::Stage => {}
             }
+            if !self.choose_block() {
+                break;
+            }
             self.allocator.throttle(length).await;
             self.ensure_block(length).await?;
+            let ends_flush = all && self.queue.len() == 1;
             if let (Some(chunk), Some(block)) = (self.queue.pop_front(), self.replicated()) {
-                block.send(chunk);
+                let content: u64 = chunk.runs.iter().map(|run| run.length).sum();
+                block.send(chunk, ends_flush);
+                self.run_length += content;
             }
         }
         self.assert_invariants();
@@ -428,9 +475,11 @@ impl<A: BlockAllocator> BlockWriter<A> {
     }
 
     fn put(&mut self, all: bool) {
-        self.blocks
-            .iter_mut()
-            .for_each(|block| block.put_if_due(all));
+        let (is_wide, count) = (self.is_wide(), self.blocks.len());
+        for (index, block) in self.blocks.iter_mut().enumerate() {
+            let has_ended_run = is_wide && index + 1 < count;
+            block.put_if_due(all || has_ended_run);
+        }
     }
 
     fn poll_blocks(&mut self) -> Result<(), A::Error> {
@@ -445,15 +494,17 @@ impl<A: BlockAllocator> BlockWriter<A> {
         Ok(())
     }
 
-    /// Waits for a reply for the oldest block that has a request in flight.
+    /// Waits for a reply for any block, or for a change of the width.
     async fn wait(&mut self) -> Result<(), A::Error> {
         let Some(index) = self.blocks.iter().position(|block| block.is_waiting()) else {
             // No request is in flight: every chunk is stored or still queued.
             self.put(true);
             return Ok(());
         };
-        let progress = self.await_block(index).await?;
-        self.handle_progress(index, progress)?;
+        match self.await_event(index).await? {
+            Event::Reply(index, progress) => self.handle_progress(index, progress)?,
+            Event::Width(change) => self.change_width(change),
+        }
         self.retire();
         Ok(())
     }
@@ -479,6 +530,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
                 }
                 self.durable.extend(durable);
                 self.retries.committed(bytes as usize);
+                self.width.record_durable(bytes as usize);
                 Ok(())
             }
             Progress::Failed(error) => self.abandon_block(index, error),
@@ -494,44 +546,6 @@ impl<A: BlockAllocator> BlockWriter<A> {
             }
             !block.is_finished()
         });
-    }
-
-    /// Ensures that the last replicated block can accept a chunk of `length` bytes.
-    async fn ensure_block(&mut self, length: usize) -> Result<(), A::Error> {
-        if let Some(block) = self.replicated()
-            && block.has_capacity(length)
-        {
-            if !block.take_degraded() {
-                return Ok(());
-            }
-            // Switch to a healthy pipeline if one is available.
-            let Some(location) = self.allocator.take_healthy().await else {
-                return Ok(());
-            };
-            self.start_block(location);
-            return Ok(());
-        }
-        loop {
-            self.prepare_retry().await?;
-            match self.allocator.take().await {
-                Ok(location) => {
-                    self.start_block(location);
-                    return Ok(());
-                }
-                Err(error) => self.record_failed_allocation(error)?,
-            }
-        }
-    }
-
-    fn start_block(&mut self, location: Arc<LocatedBlock>) {
-        self.is_scattered = false;
-        if let Some(block) = self.replicated() {
-            block.seal();
-            self.retire();
-        }
-        let block =
-            PipelineWriter::new(self.datanodes.clone(), location).with_uncached(self.uncached);
-        self.blocks.push_back(Target::Replicated(block.into()));
     }
 }
 

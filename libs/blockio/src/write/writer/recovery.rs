@@ -3,18 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::future::{join_all, select_all};
 use ozone_rpc::liveness::Liveness;
 use tokio::time::Instant;
 
 use super::BlockWriter;
 use super::retries::FailedBlock;
+use super::width::Change;
 use crate::datanodes::Datanodes;
 use crate::error::BlockError;
 use crate::location::LocatedBlock;
 use crate::progress::ProgressWatch;
 use crate::write::allocator::BlockAllocator;
-use crate::write::block::Progress;
+use crate::write::block::{OpenBlock, Progress};
 use crate::write::target::Target;
 
 /// Deadline: the wait for stalled datanodes, as a multiple of the write timeout.
@@ -23,6 +25,13 @@ const STALL_LIMIT: u32 = 3;
 const SPACE_WAIT_LIMIT: Duration = Duration::from_secs(300);
 /// Pacing: how often a writer that waits for a reply probes its quorum, and looks for another pipeline.
 const SUCCESSOR_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The end of a writer's wait.
+pub(super) enum Event {
+    /// For the block with this index.
+    Reply(usize, Progress),
+    Width(Change),
+}
 
 impl<A: BlockAllocator> BlockWriter<A> {
     /// Whether the next chunk waits for a commit. After a failure, the new block must commit one chunk before it receives
@@ -34,21 +43,35 @@ impl<A: BlockAllocator> BlockWriter<A> {
         is_probing || !self.retries.may_send(sent, self.window())
     }
 
-    /// Waits for the next reply for a block. Fails after the allocator's deadline without progress, however many members
-    /// and blocks the writer has tried meanwhile.
-    pub(super) async fn await_block(&mut self, index: usize) -> Result<Progress, BlockError> {
+    /// Waits for the next event. The block at `index` must have a request in flight. Any hung block is replaced. Fails after
+    /// the allocator's deadline without progress, however many members and blocks the writer has tried meanwhile.
+    pub(super) async fn await_event(&mut self, index: usize) -> Result<Event, BlockError> {
+        let status = self.status();
         let (deadline, watch) = (self.allocator.deadline(), ProgressWatch::default());
-        let (block, datanodes) = (&mut self.blocks[index], &self.datanodes);
+        let (block, datanodes) = (&self.blocks[index], &self.datanodes);
         let (location, allocator) = (block.location().clone(), &self.allocator);
-        let awaited = match block {
-            Target::Replicated(block) => block.awaited_member(),
-            Target::Striped(_) => None,
-        };
+        let open = Vec::from_iter(self.open_blocks().map(|(_, it)| it.location().clone()));
+        let (mut replies, mut hangs) = (Vec::new(), Vec::new());
+        for (index, block) in self.blocks.iter_mut().enumerate() {
+            if !block.is_waiting() {
+                continue;
+            }
+            let awaited = match &*block {
+                Target::Replicated(it) => it.awaited_member().zip(Some(it.waiting_since())),
+                Target::Striped(_) => None,
+            };
+            let watched = block.location().clone();
+            let hang = find_successor(datanodes, allocator, watched, awaited, &open);
+            hangs.push(Box::pin(hang).map(move |it| Event::Reply(index, Progress::Failed(it))));
+            replies.push(block.progress().map(move |it| Event::Reply(index, it)));
+        }
+        let change = self.width.next_change(allocator, status);
         let reply = async {
             tokio::select! {
                 biased;
-                progress = block.progress() => progress,
-                error = find_successor(datanodes, allocator, &location, awaited) => Progress::Failed(error),
+                (event, ..) = select_all(replies) => event,
+                change = change => Event::Width(change),
+                (event, ..) = select_all(hangs) => event,
             }
         };
         let Some(deadline) = deadline else {
@@ -83,6 +106,10 @@ impl<A: BlockAllocator> BlockWriter<A> {
         error: BlockError,
     ) -> Result<(), A::Error> {
         let (mut stalled, mut may_have_moved) = (false, false);
+        let was_wide = self.is_wide();
+        // A stream narrows during a hang, and its sealed blocks then fail together. None of them is a new attempt.
+        let is_same_fault = self.retries.failures() > 0
+            && matches!(self.blocks.get(index), Some(Target::Replicated(it)) if it.next_offset().is_none());
         if let Some(mut block) = self.blocks.remove(index) {
             self.used.push(block.durable_end());
             self.retries
@@ -99,6 +126,9 @@ impl<A: BlockAllocator> BlockWriter<A> {
             tracing::warn!(block = block.location().name(), %error, "block write failed: retrying on a new block");
             self.queue.extend(abandoned.chunks);
             self.queue.make_contiguous().sort_by_key(|chunk| chunk.seq);
+            if was_wide && !matches!(error, BlockError::Datanode { .. }) {
+                self.seal_affected(block.location());
+            }
         }
         self.release_used();
         // Containers often close together, and trying each of them would use up the attempts.
@@ -109,7 +139,23 @@ impl<A: BlockAllocator> BlockWriter<A> {
         if !error.is_out_of_space() && (may_have_moved || (failures > 0 && may_be_closed)) {
             self.allocator.discard();
         }
+        if was_wide || is_same_fault {
+            // The other blocks take the chunks. One fault may end many blocks, and must not use up the attempts.
+            return Ok(());
+        }
         self.record_failure(error.of_write().into(), stalled)
+    }
+
+    /// Seals the blocks that have no quorum either, so that they get none of the chunks of the `failed` one.
+    fn seal_affected(&mut self, failed: &LocatedBlock) {
+        for block in &mut self.blocks {
+            let shares_pipeline = block.location().pipeline == failed.pipeline;
+            if let Target::Replicated(block) = block
+                && (shares_pipeline || block.is_stalled())
+            {
+                block.seal();
+            }
+        }
     }
 
     /// Counts a failure, and returns `error` once the retries are exhausted. If the datanodes are `stalled`, retries
@@ -185,27 +231,43 @@ impl<A: BlockAllocator> BlockWriter<A> {
 /// hang may be that of the client's own link.
 ///
 /// The `awaited` member must hang too. The others get only probes from this client, which a full link can delay.
+///
+/// Each reply for another block restarts this search. So it counts from the time in `awaited`, and prefers one of the
+/// writer's `open` blocks to an allocation.
 async fn find_successor(
     datanodes: &Arc<Datanodes>,
     allocator: &impl BlockAllocator,
-    block: &LocatedBlock,
-    awaited: Option<Arc<Liveness>>,
+    block: Arc<LocatedBlock>,
+    awaited: Option<(Arc<Liveness>, Instant)>,
+    open: &[Arc<LocatedBlock>],
 ) -> BlockError {
-    let Some(awaited) = awaited else {
+    let Some((awaited, since)) = awaited else {
         return std::future::pending().await;
     };
+    let mut first = Some(since);
     loop {
-        tokio::time::sleep(SUCCESSOR_INTERVAL).await;
+        match first.take() {
+            Some(_) if awaited.is_unresponsive() => {}
+            Some(since) => tokio::time::sleep_until(since + SUCCESSOR_INTERVAL).await,
+            None => tokio::time::sleep(SUCCESSOR_INTERVAL).await,
+        }
         let spare = block.members.len() - block.quorum();
         if awaited.responds().await || datanodes.find_down(&block.members).await.len() <= spare {
             continue;
         }
         datanodes.exclude_while_down(&block.members);
-        let Some(successor) = allocator.take_healthy().await else {
+        let healthy = open
+            .iter()
+            .position(|it| it.pipeline != block.pipeline && !datanodes.exclude_list.has(it));
+        let successor = if let Some(index) = healthy {
+            open[index].clone()
+        } else if let Some(successor) = allocator.take_healthy().await {
+            // It is the writer's next block.
+            allocator.put_back(successor.clone());
+            successor
+        } else {
             continue;
         };
-        // It is the writer's next block.
-        allocator.put_back(successor.clone());
         if !datanodes.find_down(&successor.members).await.is_empty() {
             datanodes.exclude_while_down(&successor.members);
         } else if !awaited.responds().await {

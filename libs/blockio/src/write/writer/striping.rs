@@ -91,7 +91,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
         let (source, window) = (location.source(), self.datanodes.config.bytes_per_checksum);
         match StripeWriter::new(self.datanodes.clone(), location, scheme, window) {
             Ok(block) => {
-                let block = block.with_uncached(self.uncached);
+                let block = block.with_uncached(self.is_uncached());
                 self.blocks.push_back(Target::Striped(block.into()));
                 self.is_scattered = false;
                 true

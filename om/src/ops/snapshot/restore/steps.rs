@@ -134,6 +134,7 @@ impl Entry<'_> {
             source: Some(self.reference(object)),
             dir: Some(self.dir),
             name: self.step.name.clone(),
+            known_dir: None,
         };
         inode::link::apply(&request, apply).map(drop)
     }

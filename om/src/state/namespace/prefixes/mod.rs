@@ -8,8 +8,8 @@ pub(crate) mod notices;
 
 use ozone_kv::Keys;
 use ozone_model::acl;
-use ozone_model::prefixes::{directory_id, split};
-use ozone_proto::namespace::{DirRef, DraftRow, InodeKind, InodeRow};
+use ozone_model::prefixes::{directory_id, identity, replaces, split};
+use ozone_proto::namespace::{DirRef, DraftRow, InodeKind, InodeRow, KnownDirectory};
 use ozone_tables::DraftKey;
 
 use super::{Slot, StoredInode, flat};
@@ -75,6 +75,35 @@ pub(crate) fn parent(rows: &impl Rows, root: &DirRef, key: &[u8]) -> Result<Inod
         return Err(refuse::no_directory(directory_id(root.bucket_id, prefix)));
     }
     Ok(describe(rows, root, prefix)?.row)
+}
+
+/// Fails with `STALE` if another directory has taken the path `prefix` from the one that a mount knows.
+///
+/// Suppose that the kernel of mount A lets Bob, the owner of `w`, remove `w/f`. Before that request arrives, Ann moves a
+/// private directory to `w` on mount B. The key `w/f` is now Ann's file, and only the identity of `w` shows that.
+pub(crate) fn check_known(
+    rows: &impl Rows,
+    root: &DirRef,
+    prefix: &[u8],
+    known: Option<KnownDirectory>,
+) -> Result<()> {
+    if let Some(known) = known.filter(|_| root.is_object_store() && prefix.ends_with(b"/"))
+        && super::child(rows, root, prefix)?.is_some_and(|it| identity(&it.row) != known.identity)
+        && replaces(&describe(rows, root, prefix)?.row, &known)
+    {
+        return Err(refuse::stale(directory_id(root.bucket_id, prefix)));
+    }
+    Ok(())
+}
+
+/// [`check_known`] for the directory in which `key` is an entry.
+pub(crate) fn check_known_parent(
+    rows: &impl Rows,
+    root: &DirRef,
+    key: &[u8],
+    known: Option<KnownDirectory>,
+) -> Result<()> {
+    check_known(rows, root, split(key).0, known)
 }
 
 /// Returns the directory or the file at `path`, which has no trailing slash.

@@ -280,6 +280,7 @@ pub(super) fn changes_of(inode: Option<Inode>) -> Vec<Body> {
             source: location,
             dir,
             name: "link".into(),
+            known_dir: None,
         }),
         Body::Rename(RenameRequest {
             from_dir: dir,

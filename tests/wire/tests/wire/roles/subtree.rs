@@ -93,6 +93,7 @@ async fn ids_lead_nowhere_else(cluster: &Daemons, file: &str) {
             source: other.clone(),
             dir: Some(own),
             name: "stolen".into(),
+            known_dir: None,
         }),
         Body::Create(create.clone()),
         Body::Create(create_request(

@@ -187,6 +187,7 @@ async fn unlink(call: &Call<'_>, entry: Entry) -> Result<()> {
         name: entry.location.name,
         object_id: entry.row.object_id,
         holders: None,
+        known_dir: None,
     };
     ignore_missing(call.write_unrecorded(Body::Unlink(request)).await.map(drop))
 }

@@ -115,6 +115,7 @@ impl Entry {
             after,
             limit,
             prefix: None,
+            known_dir: None,
         };
         let page = reply_of!(call.read(Body::ReadDir(request)).await?, ReadDir)?;
         Ok((

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use ozone_blockio::extents::parts;
+use ozone_blockio::extents::{end_of, parts};
 use ozone_common::ids::BlockId;
 use ozone_proto::hdds::{self, ContainerBlockId, Pipeline};
 use ozone_proto::namespace::{Extent, InodeRef};
@@ -25,7 +25,7 @@ const BLOCK_BYTES: u64 = 256 << 20;
 pub(super) const MAX_BLOCKS: u64 = 4096;
 /// The files of a listing share this many locations.
 const MAX_LISTED_BLOCKS: u64 = 16_384;
-/// A status reads this many extents for each block of a file, from its start.
+/// A status reads this many extents for each block of a file, and again for each block that those do not reach.
 const EXTENTS_PER_BLOCK: usize = 4;
 /// After this time without SCM, a status names no hosts.
 const SCM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -43,7 +43,7 @@ pub(in crate::server::transport::hadoop) async fn add_hosts(
         if key.is_file() && key.data_size > 0 {
             let ranges = block_ranges(key.data_size, most);
             let inode = key.inode.as_ref().and_then(|inode| inode.r#ref.clone());
-            queries.push((inode.unwrap_or_default(), ranges.len() * EXTENTS_PER_BLOCK));
+            queries.push((inode.unwrap_or_default(), ranges.clone()));
             files.push((key, ranges));
         }
     }
@@ -77,23 +77,29 @@ pub(in crate::server::transport::hadoop) async fn add_hosts(
     }
 }
 
-/// Returns up to the given number of extents of each file.
+/// Returns for each file at least the first extent in each of its ascending ranges.
 async fn first_extents(
     replica: &Replica,
-    files: Vec<(InodeRef, usize)>,
+    files: Vec<(InodeRef, Vec<Range<u64>>)>,
 ) -> Result<Vec<Vec<Extent>>> {
     let Some(dir) = files.first().and_then(|(file, _)| file.dir) else {
         return Ok(Vec::new());
     };
-    let is_cheap = matches!(files[..], [(_, EXTENTS_PER_BLOCK)]) && dir.snapshot == 0;
+    let is_cheap = matches!(&files[..], [(_, ranges)] if ranges.len() == 1) && dir.snapshot == 0;
     let read = move |rows: &dyn Rows| -> Result<Vec<Vec<Extent>>> {
-        let map = |(file, limit): &(InodeRef, usize)| {
+        let map = |(file, ranges): &(InodeRef, Vec<Range<u64>>)| {
             let row = match namespace::find(&rows, file) {
                 Err(error) if error.is_refusal() => return Ok(Vec::new()),
                 found => found?.row,
             };
-            let limit = row.extents.len().max(*limit);
-            Ok(file_map::read(&rows, FileId::of(&dir, &row), &row, 0, u64::MAX, limit)?.0)
+            let id = FileId::of(&dir, &row);
+            let limit = row.extents.len().max(ranges.len() * EXTENTS_PER_BLOCK);
+            let (mut found, more) = file_map::read(&rows, id, &row, 0, u64::MAX, limit)?;
+            let known_end = found.last().filter(|_| more).map_or(u64::MAX, end_of);
+            for &Range { start, end } in ranges.iter().filter(|it| it.start >= known_end) {
+                found.extend(file_map::read(&rows, id, &row, start, end, EXTENTS_PER_BLOCK)?.0);
+            }
+            Ok(found)
         };
         files.iter().map(map).collect()
     };

@@ -7,7 +7,7 @@ use procfs::{Current, Meminfo, ProcessCGroup, ProcessCGroups};
 
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
-/// The resources from which a server sizes its database.
+/// The resources from which a server sizes its database, and a mount its buffers.
 #[derive(Debug, Clone, Copy)]
 pub struct Machine {
     /// In bytes; 0 if unknown.
@@ -80,28 +80,6 @@ mod tests {
         }
         let groups = ProcessCGroups::from_buf_read(groups.as_bytes()).unwrap();
         cgroup_limit(root.path(), &groups)
-    }
-
-    #[test]
-    fn the_options_follow_the_machine_within_bounds() {
-        let sized = |mib: u64, cores, descriptors| {
-            let memory = mib << 20;
-            let it = crate::DbOptions::default().sized_for(Machine {
-                memory,
-                cores,
-                descriptors,
-            });
-            (
-                it.memtable_total >> 20,
-                it.background_jobs,
-                it.max_open_files,
-            )
-        };
-        assert_eq!(sized(0, 1, 0), (32, 2, 512));
-        assert_eq!(sized(2048, 8, 20_000), (64, 4, 5000));
-        assert_eq!(sized(1 << 20, 256, u64::MAX), (512, 16, 65_536));
-        let own = Machine::of_process();
-        assert!(own.memory > 0 && own.descriptors > 0);
     }
 
     #[test]

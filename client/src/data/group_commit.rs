@@ -1,0 +1,304 @@
+//! Group commit of small uploads (docs/adr/0076). The uploads that complete while a group is being stored form the next
+//! group. They share one lookup of the bucket, one block and its flushes. Each then commits its own key.
+//!
+//! Example: a gateway stores upload A at once, in a new block. Meanwhile B and C arrive. When A is durable, their group
+//! takes over its writer and appends both. The OM refuses B, whose bytes become garbage. No further group waits, so the
+//! block is released after the last of the three commits.
+
+use std::collections::HashMap;
+use std::mem::take;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use ozone_common::request::carry;
+use ozone_model::Redundancy;
+use ozone_proto::namespace::{DirRef, Extent};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{sleep, timeout};
+
+use super::{Data, FileWriter, uncommitted};
+use crate::session::Session;
+use crate::{Claims, ClientError, Result};
+
+/// Uploads below this size may join a group. No erasure code has a smaller cell, so each alone would fill none.
+pub(crate) const SMALL_UPLOAD_BYTES: u64 = 512 << 10;
+/// A group of this size starts at once on a new block, so that one pipeline does not limit a bucket.
+const GROUP_BYTES: usize = 2 << 20;
+/// A writer that has stored so much takes no further group. This bounds the garbage that one key can keep.
+const WRITER_BYTES: usize = 4 << 20;
+/// Pacing: the longest wait for the previous group, and for the lookup of another key. Only a stall reaches it.
+const STALL_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The `(offset, data)` pairs of one upload.
+type Pieces = Vec<(u64, Bytes)>;
+
+/// Dropping the last clone releases the blocks.
+pub(crate) type SharedWriter = Arc<tokio::sync::Mutex<FileWriter>>;
+
+/// Uploads of one scope may share a block.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Scope {
+    /// Only the first member's rights are checked before the data is stored, so all need the same credential.
+    pub(crate) identity: (String, Option<IpAddr>, Claims),
+    pub(crate) volume: String,
+    pub(crate) bucket: String,
+    pub(crate) replication: Option<Redundancy>,
+}
+
+/// The bucket and the owner of new blocks.
+pub(crate) struct Destination {
+    pub(crate) dir: DirRef,
+    pub(crate) encrypts: bool,
+    pub(crate) session: Arc<Session>,
+}
+
+/// The durable data of one upload.
+#[derive(Debug)]
+pub(crate) struct Stored {
+    pub(crate) extents: Vec<Extent>,
+    pub(crate) session: u64,
+    /// Must outlive the commit.
+    pub(crate) writer: SharedWriter,
+}
+
+/// The newest group of each scope, until it ends.
+#[derive(Debug, Default)]
+pub(super) struct Groups(Mutex<HashMap<Scope, Newest>>);
+
+#[derive(Debug)]
+struct Newest {
+    group: Arc<Group>,
+    /// Resolves when the group ends, with its writer if the next group may use that.
+    ended: oneshot::Receiver<GroupWriter>,
+}
+
+#[derive(Debug, Default)]
+struct Group {
+    members: Mutex<Members>,
+    full: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Members {
+    contents: Vec<Pieces>,
+    /// Dropped if the upload must be stored alone.
+    replies: Vec<oneshot::Sender<Result<Stored>>>,
+    bytes: usize,
+    is_closed: bool,
+}
+
+#[derive(Debug)]
+struct GroupWriter {
+    shared: SharedWriter,
+    dir: DirRef,
+    session: u64,
+    is_plain: bool,
+    bytes: usize,
+}
+
+/// Why a group was not stored.
+enum Failure {
+    /// It may concern only the key of the first member.
+    Lookup(ClientError),
+    Write(ClientError),
+    /// The remaining members are stored alone.
+    Dissolved,
+}
+
+impl Group {
+    /// Returns `None` if the group is full or has started.
+    fn add(&self, pieces: &Pieces) -> Option<oneshot::Receiver<Result<Stored>>> {
+        let mut members = self.members.lock();
+        if members.is_closed {
+            return None;
+        }
+        let (reply, outcome) = oneshot::channel();
+        members.contents.push(pieces.clone());
+        members.replies.push(reply);
+        members.bytes += length(pieces);
+        if members.bytes >= GROUP_BYTES {
+            members.is_closed = true;
+            self.full.notify_one();
+        }
+        Some(outcome)
+    }
+
+    /// Waits until the group is due. Returns the writer of the previous group, if that has passed it on.
+    async fn await_turn(&self, previous: Option<Newest>) -> Option<GroupWriter> {
+        let ended = previous?.ended;
+        tokio::select! {
+            biased;
+            writer = ended => writer.ok(),
+            () = self.full.notified() => None,
+            () = sleep(STALL_TIMEOUT) => None,
+        }
+    }
+
+    /// Returns the members. A cancelled one keeps its place, without content.
+    fn close(&self) -> Members {
+        let mut open = self.members.lock();
+        let mut members = take(&mut *open);
+        open.is_closed = true;
+        for (pieces, reply) in members.contents.iter_mut().zip(&members.replies) {
+            if reply.is_closed() {
+                pieces.clear();
+            }
+        }
+        members
+    }
+}
+
+fn length(pieces: &Pieces) -> usize {
+    pieces.iter().map(|(_, data)| data.len()).sum()
+}
+
+impl Data {
+    /// Makes a small upload durable together with others of its scope. Returns `None` if the caller must store it alone.
+    /// Only the `lookup` of a group's first member runs. Cancel safe.
+    pub(crate) async fn store_in_group(
+        &self,
+        scope: Scope,
+        pieces: &Pieces,
+        lookup: BoxFuture<'static, Result<Destination>>,
+    ) -> Option<Result<Stored>> {
+        self.join_group(scope, pieces, lookup)?.await.ok()
+    }
+
+    fn join_group(
+        &self,
+        scope: Scope,
+        pieces: &Pieces,
+        lookup: BoxFuture<'static, Result<Destination>>,
+    ) -> Option<oneshot::Receiver<Result<Stored>>> {
+        let mut groups = self.env.groups.0.lock();
+        if let Some(outcome) = groups.get(&scope).and_then(|it| it.group.add(pieces)) {
+            return Some(outcome);
+        }
+        let (group, (end, ended)) = (Arc::new(Group::default()), oneshot::channel());
+        let outcome = group.add(pieces);
+        let newest = Newest {
+            group: group.clone(),
+            ended,
+        };
+        let (data, previous) = (self.clone(), groups.insert(scope.clone(), newest));
+        drop(groups);
+        // In its own task, so that no member depends on the request of another.
+        tokio::spawn(carry(Box::pin(async move {
+            let writer = group.await_turn(previous).await;
+            let Members {
+                contents,
+                mut replies,
+                ..
+            } = group.close();
+            let outcome = tokio::select! {
+                biased;
+                _ = join_all(replies.iter_mut().map(|it| it.closed())) => Err(Failure::Dissolved),
+                outcome = data.store_group(contents, lookup, scope.replication, writer) => outcome,
+            };
+            // Before the replies, so that consecutive uploads of one client never share a block.
+            data.env.groups.remove(&scope, &group);
+            if let Some(writer) = reply(replies, outcome) {
+                // There may be no next group.
+                let _ = end.send(writer);
+            }
+        })));
+        outcome
+    }
+
+    /// The lookup begins after the last member has arrived, so each sees all earlier changes of the bucket.
+    async fn store_group(
+        &self,
+        contents: Vec<Pieces>,
+        lookup: BoxFuture<'static, Result<Destination>>,
+        replication: Option<Redundancy>,
+        previous: Option<GroupWriter>,
+    ) -> Result<(Vec<Vec<Extent>>, GroupWriter), Failure> {
+        let is_shared = contents.len() > 1;
+        let found = match is_shared {
+            // A paused mount may hold the directory of the first key.
+            true => timeout(STALL_TIMEOUT, lookup)
+                .await
+                .map_err(|_| Failure::Dissolved)?,
+            false => lookup.await,
+        };
+        let Destination {
+            dir,
+            encrypts,
+            session,
+        } = found.map_err(Failure::Lookup)?;
+        // Each key of a GDPR bucket needs a secret of its own.
+        if is_shared && dir.bucket().is_gdpr() {
+            return Err(Failure::Dissolved);
+        }
+        // A secret serves one group, because the bucket may have another key for the next.
+        let is_plain = !encrypts && !dir.bucket().is_gdpr();
+        let mut writer = previous
+            .filter(|it| is_plain && it.is_plain && it.bytes < WRITER_BYTES)
+            .filter(|it| (it.dir, it.session) == (dir, session.id()))
+            .unwrap_or_else(|| GroupWriter {
+                shared: Arc::new(
+                    self.waiting_writer(dir, &session, replication, encrypts)
+                        .into(),
+                ),
+                dir,
+                session: session.id(),
+                is_plain,
+                bytes: 0,
+            });
+        let maps = writer.store(&contents).await.map_err(Failure::Write)?;
+        Ok((maps, writer))
+    }
+}
+
+impl Groups {
+    /// Forgets the scope, unless a newer group follows `group`.
+    fn remove(&self, scope: &Scope, group: &Arc<Group>) {
+        let mut groups = self.0.lock();
+        if groups
+            .get(scope)
+            .is_some_and(|it| Arc::ptr_eq(&it.group, group))
+        {
+            groups.remove(scope);
+        }
+    }
+}
+
+impl GroupWriter {
+    async fn store(&mut self, contents: &[Pieces]) -> Result<Vec<Vec<Extent>>> {
+        self.bytes += contents.iter().map(length).sum::<usize>();
+        let mut writer = self.shared.lock().await;
+        let maps = writer.store_files(contents).await?;
+        Box::pin(uncommitted::confirm(&mut writer, &maps.concat())).await?;
+        Ok(maps)
+    }
+}
+
+/// Answers the members that still wait. Returns the writer after a success: a failed one still buffers its data.
+fn reply(
+    replies: Vec<oneshot::Sender<Result<Stored>>>,
+    outcome: Result<(Vec<Vec<Extent>>, GroupWriter), Failure>,
+) -> Option<GroupWriter> {
+    let (error, concerned) = match outcome {
+        Ok((maps, writer)) => {
+            for (reply, extents) in replies.into_iter().zip(maps) {
+                let _ = reply.send(Ok(Stored {
+                    extents,
+                    session: writer.session,
+                    writer: writer.shared.clone(),
+                }));
+            }
+            return Some(writer);
+        }
+        Err(Failure::Lookup(error)) => (error, 1),
+        Err(Failure::Write(error)) => (error, replies.len()),
+        Err(Failure::Dissolved) => return None,
+    };
+    for reply in replies.into_iter().take(concerned) {
+        let _ = reply.send(Err(error.clone()));
+    }
+    None
+}

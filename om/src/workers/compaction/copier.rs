@@ -1,0 +1,200 @@
+//! Runs copies concurrently. Each has a datanode fill one new block, and redirects the files to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_blockio::Datanodes;
+use ozone_common::{metric, supervisor};
+use ozone_model::Redundancy;
+use ozone_proto::namespace::{BlockLocation, BlockSource, ReleaseBlocksRequest, Urgency};
+use ozone_proto::om::om_request::Body;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::load::{self, Load};
+use crate::error::{OmError, Result};
+use crate::ops::operation::Proposer;
+use crate::request::runner::Runner;
+use crate::state::compaction::plan::NewBlock;
+use crate::workers::own_block;
+
+/// The blocks among which a copy chooses. SCM keeps no record of a block, so the others cost only their ids.
+const OFFERS: u32 = 16;
+/// Pacing: the first and the longest wait for SCM to open further containers, or for the rate to allow a copy.
+const MIN_WAIT: Duration = Duration::from_millis(50);
+const MAX_WAIT: Duration = Duration::from_secs(1);
+/// Deadline: the wait for the size of the cluster. Trims need no SCM.
+const SIZE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The blocks that a copy tries, so that a closed container or a lost datanode does not fail its batch.
+const ATTEMPTS: u32 = 3;
+
+/// The order for one copy.
+pub(super) struct Job {
+    pub(super) block: NewBlock,
+    pub(super) redundancy: Redundancy,
+    /// The log index at which its pieces were read.
+    pub(super) read_at: u64,
+    pub(super) urgency: Urgency,
+}
+
+pub(super) struct Copier {
+    runner: Arc<Runner>,
+    datanodes: Arc<Datanodes>,
+    /// Bytes written to each datanode in a second.
+    rate: u64,
+    /// The number of [`Slot`]s.
+    running: watch::Sender<usize>,
+    load: Mutex<Load>,
+    target_released: Notify,
+}
+
+/// Counts a job against the limit of the cluster, through all its attempts.
+struct Slot(Arc<Copier>);
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.0.running.send_modify(|count| *count -= 1);
+    }
+}
+
+/// An empty block, which counts against the limit of its container.
+struct Target {
+    copier: Arc<Copier>,
+    block: BlockLocation,
+}
+
+impl Drop for Target {
+    fn drop(&mut self) {
+        self.copier.load.lock().end(&self.block);
+        self.copier.target_released.notify_waiters();
+    }
+}
+
+impl Copier {
+    pub(super) fn new(runner: Arc<Runner>, datanodes: Arc<Datanodes>, rate: u64) -> Arc<Self> {
+        Arc::new(Self {
+            runner,
+            datanodes,
+            rate,
+            running: watch::Sender::new(0),
+            load: Mutex::default(),
+            target_released: Notify::new(),
+        })
+    }
+
+    pub(super) fn is_space_short(&self) -> bool {
+        let leader = &self.runner.leader;
+        leader.space_pressure.is_high(leader.now())
+    }
+
+    /// Returns the number of copies that may run at once, which is 1 while SCM does not answer.
+    pub(super) async fn limit(&self) -> usize {
+        let blocks = &self.runner.leader.blocks;
+        let Ok(Ok(space)) = tokio::time::timeout(SIZE_TIMEOUT, blocks.stat_fs()).await else {
+            return 1;
+        };
+        load::copy_limit(
+            blocks.cluster_size(),
+            space.available,
+            self.is_space_short(),
+        )
+    }
+
+    /// Waits until the cluster has room for the job, and starts it. Fails if SCM allocates no block. Cancel safe.
+    /// Calls must not overlap.
+    pub(super) async fn start(self: &Arc<Self>, job: Job) -> Result<AbortOnDropHandle<Result<()>>> {
+        let limit = self.limit().await;
+        // The sender outlives the wait, so it cannot fail.
+        let _ = self.running.subscribe().wait_for(|it| *it < limit).await;
+        self.running.send_modify(|count| *count += 1);
+        let slot = Slot(self.clone());
+        let target = self.find_target(&job).await?;
+        // On full disks, each failed attempt would take more of the reserve.
+        let is_hopeful = limit > 1 && job.urgency != Urgency::Retry;
+        let attempts = if is_hopeful { ATTEMPTS } else { 1 };
+        let task = supervisor::spawn("compaction-copy", async move {
+            let outcome = slot.0.run(&job, target, attempts).await;
+            drop(slot);
+            outcome
+        });
+        Ok(AbortOnDropHandle::new(task))
+    }
+
+    /// Asks SCM for blocks until one of them can take the job.
+    async fn find_target(self: &Arc<Self>, job: &Job) -> Result<Target> {
+        let (leader, length) = (&self.runner.leader, job.block.length);
+        let per_member = length.div_ceil(job.redundancy.min_readable() as u64);
+        let cost = Duration::from_secs_f64(per_member as f64 / self.rate as f64);
+        let mut wait = MIN_WAIT;
+        loop {
+            let released = self.target_released.notified();
+            let is_idle = self.load.lock().expire(leader.now());
+            let count = if is_idle { 1 } else { OFFERS };
+            let excluded = self.datanodes.exclude_list().list();
+            let offered = leader
+                .blocks
+                .allocate(count, (length, 0), job.redundancy, true, excluded)
+                .await?;
+            let is_paced = job.urgency != Urgency::Requested && !self.is_space_short();
+            let cost = is_paced.then_some(cost);
+            if let Some(block) = self.load.lock().begin(offered, cost, leader.now()) {
+                let copier = self.clone();
+                return Ok(Target { copier, block });
+            }
+            tokio::select! {
+                biased;
+                () = released => {}
+                () = leader.clock.sleep(wait) => wait = MAX_WAIT.min(wait * 2),
+            }
+        }
+    }
+
+    async fn run(self: &Arc<Self>, job: &Job, mut target: Target, mut attempts: u32) -> Result<()> {
+        loop {
+            let session = own_block::open_session(&self.runner, "compaction").await?;
+            let filled = self.fill(session, job, target).await;
+            own_block::close_session(&self.runner, session).await?;
+            attempts -= 1;
+            match filled {
+                Err(OmError::Datanode(error)) if attempts > 0 => {
+                    tracing::debug!(%error, "a copy has failed: trying another block");
+                    target = self.find_target(job).await?;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn fill(&self, session: u64, job: &Job, target: Target) -> Result<()> {
+        let (runner, leader) = (&*self.runner, &self.runner.leader);
+        // Each attempt draws its own secrets, so that no nonce repeats.
+        let (mut block, length) = (job.block.clone(), job.block.length);
+        let reencryptions = block.draw_secrets(&*leader.rng);
+        own_block::open(runner, session, job.redundancy, true, &target.block).await?;
+        let copy = leader
+            .blocks
+            .copy(
+                &self.datanodes,
+                &target.block,
+                &block.sources,
+                reencryptions,
+            )
+            .await
+            .inspect_err(|_| self.load.lock().record_failure(&target.block, leader.now()))?;
+        drop(target);
+        for command in block.commands(session, copy, job.read_at) {
+            runner
+                .propose_checked(Body::RewriteExtents(command))
+                .await?;
+        }
+        let blocks = vec![BlockSource {
+            offset: length,
+            ..copy
+        }];
+        let release = ReleaseBlocksRequest { session, blocks };
+        runner.propose_checked(Body::ReleaseBlocks(release)).await?;
+        metrics::counter!(metric::OM_COMPACTION_REWRITTEN_BYTES).increment(length);
+        Ok(())
+    }
+}

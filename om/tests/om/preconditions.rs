@@ -1,0 +1,148 @@
+//! Requests that a mount's kernel has admitted before another client's change.
+
+use ozone_om::ops;
+use ozone_om::store::layout_version::LayoutVersion;
+use ozone_proto::namespace::*;
+use ozone_proto::om::Status;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::om_response::Body as Reply;
+
+use crate::object_store::object_store;
+use crate::objects::put;
+use crate::support::{Om, rename, unlink};
+
+fn mkdir(root: DirRef, prefix: &'static str, known_dir: Option<KnownDirectory>) -> Body {
+    Body::Create(CreateRequest {
+        dir: Some(root),
+        name: prefix.into(),
+        kind: InodeKind::Directory.into(),
+        mode: 0o755,
+        known_dir,
+        ..Default::default()
+    })
+}
+
+fn make_w(om: &mut Om, session: u64, root: DirRef) -> Inode {
+    let response = om.call_as(session, mkdir(root, "w/", None));
+    let Some(Reply::Create(reply)) = response.body else {
+        panic!("{response:?}")
+    };
+    reply.inode.unwrap()
+}
+
+#[test]
+fn requests_for_a_replaced_directory_do_not_reach_its_successor() {
+    let temporary = tempfile::tempdir().unwrap();
+    let mut om = Om::open(temporary.path());
+    let (root, session) = (object_store(&mut om), om.open_session());
+    let old = make_w(&mut om, session, root);
+    assert_eq!(
+        om.call_as(session, unlink(root, "w/", true, None)).status(),
+        Status::Ok
+    );
+    let new = make_w(&mut om, session, root);
+    assert_eq!(put(&mut om, "w/f"), Status::Ok);
+
+    for (seen, expected) in [(old, Status::Stale), (new, Status::Ok)] {
+        let dir = Some(root);
+        let known_dir = seen.row.map(|row| KnownDirectory {
+            identity: Some(row.btime_ns),
+            update_id: row.update_id,
+        });
+        for read in [
+            Body::Lookup(LookupRequest {
+                dir,
+                name: "w/f".into(),
+                as_path: true,
+                known_dir,
+                ..Default::default()
+            }),
+            Body::ReadDir(ReadDirRequest {
+                dir,
+                prefix: Some("w/".into()),
+                limit: 10,
+                known_dir,
+                ..Default::default()
+            }),
+        ] {
+            let refusal = ops::read(&read, &*om.state.store().unwrap()).err();
+            assert_eq!(
+                refusal.map_or(Status::Ok, |it| it.status()),
+                expected,
+                "{read:?}"
+            );
+        }
+        let move_prefix = |from: &str, to: &str, known_from_dir, known_to_dir| {
+            Body::RenamePrefix(RenamePrefixRequest {
+                root: dir,
+                from: from.into(),
+                to: to.into(),
+                known_from_dir,
+                known_to_dir,
+                ..Default::default()
+            })
+        };
+        for write in [
+            mkdir(root, "w/d/", known_dir),
+            move_prefix("w/d/", "d/", known_dir, None),
+            move_prefix("d/", "w/d/", None, known_dir),
+            Body::Unlink(UnlinkRequest {
+                dir,
+                name: "w/d/".into(),
+                directory: true,
+                known_dir,
+                ..Default::default()
+            }),
+            Body::Rename(RenameRequest {
+                known_from_dir: known_dir,
+                ..rename(root, "w/f", root, "f")
+            }),
+            Body::Rename(RenameRequest {
+                known_to_dir: known_dir,
+                ..rename(root, "f", root, "w/f")
+            }),
+            Body::SetAttr(SetAttrRequest {
+                r#ref: seen.r#ref,
+                mode: Some(0o777),
+                known_dir,
+                ..Default::default()
+            }),
+        ] {
+            assert_eq!(
+                om.call_as(session, write.clone()).status(),
+                expected,
+                "{write:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_chmod_that_a_chown_has_overtaken_fails_once_the_layout_is_finalized() {
+    let temporary = tempfile::tempdir().unwrap();
+    let mut om = Om::open(temporary.path());
+    let (root, session) = om.bucket();
+    let file = om.create(root, "file", InodeKind::File);
+    let change = |uid, expected_uid| {
+        Body::SetAttr(SetAttrRequest {
+            r#ref: file.r#ref.clone(),
+            mode: Some(0o600),
+            uid,
+            expected_uid,
+            ..Default::default()
+        })
+    };
+    assert_eq!(om.call(change(Some(8), None)).status(), Status::Ok);
+    for (layout, uid, expected) in [
+        (LayoutVersion::FIRST, 7, Status::Ok),
+        (LayoutVersion::CURRENT, 7, Status::PermissionDenied),
+        (LayoutVersion::CURRENT, 8, Status::Ok),
+    ] {
+        om.layout = Some(layout.0);
+        assert_eq!(
+            om.call_as(session, change(None, Some(uid))).status(),
+            expected,
+            "{layout} {uid}"
+        );
+    }
+}
