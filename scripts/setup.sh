@@ -8,7 +8,7 @@
 #   conformance  the outside suites
 #   s3-clients   backup tools and other S3 clients
 #   soak         PostgreSQL and systemd
-#   bench, peers the tools of the benchmarks, and the systems that they compare with
+#   bench, peers the tools of the benchmarks with CephFS, and all systems that they compare with
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -117,6 +117,9 @@ fi
 if [[ $1 == soak ]]; then
   install postgresql systemd
   exit 0
+fi
+if [[ $1 == bench || $1 == peers ]]; then
+  install ceph-mon ceph-osd ceph-mds ceph-fuse
 fi
 if [[ $1 == bench ]]; then
   install iproute2 rsync sqlite3

@@ -18,9 +18,18 @@ pub(crate) struct Args {
     pub(crate) run: RunArgs,
 }
 
-/// Internal subcommands that the benchmark runs as child processes.
+/// Subcommands that measure nothing.
 #[derive(Subcommand)]
 pub(crate) enum Helper {
+    /// Draw figures that --save has written as an SVG image.
+    Chart {
+        /// The image to write.
+        #[arg(long, short, value_name = "FILE")]
+        output: PathBuf,
+        /// A row replaces the same row of an earlier file.
+        #[arg(required = true)]
+        saved: Vec<PathBuf>,
+    },
     /// Serve the in-memory FUSE filesystem until standard input is closed.
     #[command(hide = true)]
     Memfs {

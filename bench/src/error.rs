@@ -53,6 +53,12 @@ pub(crate) enum BenchError {
     Interrupted(nix::sys::signal::Signal),
     #[error("cannot {0}: {1}")]
     System(&'static str, io::Error),
+    #[error("{}: {line:?} is not a line that --save writes", path.display())]
+    SavedFigure { path: PathBuf, line: String },
+    #[error(
+        "only {limited} of at least {expected} bytes have passed the limited disks, so the rate is invalid"
+    )]
+    BypassedDisks { limited: u64, expected: u64 },
     #[error("a worker panicked")]
     Panicked,
     #[error(transparent)]

@@ -42,6 +42,9 @@ use crate::workloads::{
 fn main() -> ExitCode {
     let args = Args::parse();
     let outcome = match &args.helper {
+        Some(Helper::Chart { output, saved }) => {
+            deployed::Chart::load(saved).and_then(|chart| chart.draw(output))
+        }
         Some(Helper::Memfs { mountpoint }) => {
             memfs::serve(mountpoint).map_err(io_error("serve", mountpoint))
         }

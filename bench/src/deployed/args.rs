@@ -8,6 +8,8 @@ use clap::{Args, ValueEnum, value_parser};
 /// Rows that are measured together.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Group {
+    /// CPU time and wake-ups of servers and mounts without work.
+    Idle,
     /// Unpack, read again and remove a tree.
     Alone,
     /// The same while another mount saves a file twice a second.
@@ -38,12 +40,32 @@ pub(super) enum Group {
     DiskCache,
     /// Write a large file, and read it through another mount.
     Stream,
+    /// Appends of 64 KiB, each with an fsync.
+    Appends,
     /// SQLite commits.
     Database,
     /// A large object through S3.
     Multipart,
+    /// Eight S3 clients put objects of 100 KB.
+    SmallPuts,
     /// More and more clients put and get separate keys over limited links.
     FullLinks,
+    /// Write and read one stream on limited disks.
+    OneStream,
+    /// One mount writes twelve streams to limited disks.
+    TwelveStreams,
+    /// Convert three copies to RS 3-2 on limited disks.
+    Conversion,
+}
+
+impl Group {
+    /// Returns whether the group runs on clusters of its own, which have limited disks.
+    pub(super) fn limits_disks(self) -> bool {
+        matches!(
+            self,
+            Self::OneStream | Self::TwelveStreams | Self::Conversion
+        )
+    }
 }
 
 impl fmt::Display for Group {
@@ -55,6 +77,7 @@ impl fmt::Display for Group {
 /// Another storage system.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Peer {
+    Cephfs,
     Moosefs,
     Seaweedfs,
     Minio,
@@ -78,13 +101,13 @@ pub(crate) struct DeployedArgs {
     /// Number of files that a mount unpacks
     #[arg(long, default_value_t = 1500, default_value_if("quick", "true", "500"), value_parser = value_parser!(u32).range(2..))]
     pub(super) unpack_files: u32,
-    /// Number of files in each data set of small-writes, small-reads and disk-cache
+    /// Number of files in each data set of small-writes, small-reads, disk-cache and small-puts
     #[arg(long, default_value_t = 1500, default_value_if("quick", "true", "300"), value_parser = value_parser!(u32).range(1..))]
     pub(super) set_files: u32,
-    /// Size of the stream and of the multipart object in MiB
+    /// Size of the stream, of the multipart object and of the converted data in MiB
     #[arg(long, default_value_t = 256, default_value_if("quick", "true", "64"), value_parser = value_parser!(u32).range(1..))]
     pub(super) stream_mib: u32,
-    /// Number of SQLite commits
+    /// Number of SQLite commits, and of appends with an fsync
     #[arg(long, default_value_t = 150, default_value_if("quick", "true", "50"), value_parser = value_parser!(u32).range(1..=10_000))]
     pub(super) commits: u32,
     /// Number of lines in followed-log
@@ -99,7 +122,7 @@ pub(crate) struct DeployedArgs {
     /// Minimum idle time of a system between two groups of rows
     #[arg(long, default_value_t = 3)]
     pub(super) idle_seconds: u64,
-    /// Minimum age of a data set when it is read, for background work such as inline packing
+    /// Minimum age of a data set when it is read, and the rest before the row idle, for background work such as inline packing
     #[arg(long, default_value_t = 25)]
     pub(super) settle_seconds: u64,
     /// Rate of each storage host's link in full-links, in Mbit/s
@@ -111,6 +134,24 @@ pub(crate) struct DeployedArgs {
     /// Delay of the clients' link in each direction, in microseconds
     #[arg(long, default_value_t = 200)]
     pub(super) delay_us: u64,
+    /// Numbers of datanodes, with four limited disks each, in one-stream, twelve-streams and conversion
+    #[arg(long, value_delimiter = ',', default_value = "3,6,9", default_value_if("quick", "true", "6"), value_parser = value_parser!(u16).range(3..=50))]
+    pub(super) disk_datanodes: Vec<u16>,
+    /// Rate of each limited disk in MiB/s; the CPU must allow a higher rate than all disks do
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
+    pub(super) disk_rate: u32,
+    /// Most MiB in a row of one-stream or twelve-streams
+    #[arg(long, default_value_t = 2048, value_parser = value_parser!(u32).range(1..))]
+    pub(super) disk_mib: u32,
+    /// Streams on limited disks end after this time; the final fsync adds to it
+    #[arg(long, default_value_t = 30, default_value_if("quick", "true", "5"), value_parser = value_parser!(u64).range(1..))]
+    pub(super) disk_seconds: u64,
+    /// Save the figures of the chart, for `ozone-bench chart`
+    #[arg(long, value_name = "FILE")]
+    pub(super) save: Option<PathBuf>,
+    /// Draw the comparison as an SVG image
+    #[arg(long, value_name = "FILE")]
+    pub(super) chart: Option<PathBuf>,
 }
 
 impl DeployedArgs {

@@ -22,6 +22,7 @@ const FILES_PER_DIRECTORY: usize = 50;
 const READERS: usize = 8;
 /// The size of a record in the "hard" pattern of the IOR benchmark.
 const RECORD: usize = 47_008;
+const APPEND: usize = 64 << 10;
 /// Pages that are read from each MiB of a stream, on average.
 const RANDOM_READS_PER_MIB: usize = 4;
 
@@ -243,17 +244,45 @@ pub(super) fn read_strided(path: &Path, count: usize) -> Result<()> {
     verify_file(path, &records.concat())
 }
 
-pub(super) fn write_stream(path: &Path, mib: usize) -> Result<usize> {
+/// Appends `count` records, each with an fsync.
+pub(super) fn append_durably(path: &Path, count: usize) -> Result<usize> {
     let mut file = File::create(path).map_err(io_error("create", path))?;
-    (0..mib)
-        .try_for_each(|n| file.write_all(noise(n, MIB)))
-        .map_err(io_error("write", path))?;
-    file.sync_all().map_err(io_error("fsync", path))?;
-    Ok(mib)
+    (0..count)
+        .try_for_each(|n| {
+            file.write_all(noise(n, APPEND))
+                .and_then(|()| file.sync_all())
+        })
+        .map_err(io_error("append to", path))?;
+    Ok(count)
 }
 
-pub(super) fn read_stream(path: &Path, mib: usize) -> Result<usize> {
-    read_pieces(path, MIB, 0..mib)
+pub(super) fn read_appends(path: &Path, count: usize) -> Result<()> {
+    let records = Vec::from_iter((0..count).map(|n| noise(n, APPEND)));
+    verify_file(path, &records.concat())
+}
+
+/// Counts up to `count`, and stops early after `limit`.
+fn count_within(count: usize, limit: Duration) -> impl Iterator<Item = usize> {
+    let start = Instant::now();
+    (0..count).take_while(move |n| *n == 0 || start.elapsed() < limit)
+}
+
+/// Writes `mib` MiB, and stops early after `limit`.
+pub(super) fn write_stream(path: &Path, mib: usize, limit: Duration) -> Result<usize> {
+    let mut file = File::create(path).map_err(io_error("create", path))?;
+    let mut written = 0;
+    for n in count_within(mib, limit) {
+        file.write_all(noise(n, MIB))
+            .map_err(io_error("write", path))?;
+        written += 1;
+    }
+    file.sync_all().map_err(io_error("fsync", path))?;
+    Ok(written)
+}
+
+/// Reads `mib` MiB, and stops early after `limit`.
+pub(super) fn read_stream(path: &Path, mib: usize, limit: Duration) -> Result<usize> {
+    read_pieces(path, MIB, count_within(mib, limit))
 }
 
 pub(super) fn read_random_pages(path: &Path, mib: usize) -> Result<usize> {
@@ -265,13 +294,9 @@ pub(super) fn read_random_pages(path: &Path, mib: usize) -> Result<usize> {
     read_pieces(path, PAGE, pages.into_iter())
 }
 
-fn read_pieces(
-    path: &Path,
-    size: usize,
-    pieces: impl ExactSizeIterator<Item = usize>,
-) -> Result<usize> {
+fn read_pieces(path: &Path, size: usize, pieces: impl Iterator<Item = usize>) -> Result<usize> {
     let file = File::open(path).map_err(io_error("open", path))?;
-    let (count, mut buffer) = (pieces.len(), vec![0; size]);
+    let (mut count, mut buffer) = (0, vec![0; size]);
     for offset in pieces.map(|piece| piece * size) {
         file.read_exact_at(&mut buffer, offset as u64)
             .map_err(io_error("read", path))?;
@@ -282,6 +307,7 @@ fn read_pieces(
             &buffer,
             &noise(block, MIB)[offset % MIB..][..size],
         )?;
+        count += 1;
     }
     Ok(count)
 }

@@ -1,9 +1,47 @@
-//! Samples, and the tables of rates, costs and goals.
+//! Samples, and the tables of rates, resources, costs and goals.
 
-use super::args::Group;
+use clap::ValueEnum;
+
+use super::args::{Group, Peer};
+use super::chart::{Better, Chart};
+use super::site::Usage;
 use super::systems::{Counters, Kind};
 use crate::measure::median;
 use crate::table::align;
+
+const MIB: f64 = (1 << 20) as f64;
+
+/// The meaning of a row's amounts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unit {
+    /// Files or operations.
+    Operations,
+    Mib,
+    /// MiB, on disks of so many MiB/s. The rate is a multiple of that.
+    Disks(u32),
+    /// A resource that an idle system uses, so less is better.
+    Overhead,
+}
+
+impl Unit {
+    fn rate(self, sample: &Sample) -> f64 {
+        let rate = sample.amount / sample.seconds;
+        match self {
+            Self::Disks(mib) => rate / f64::from(mib),
+            _ => rate,
+        }
+    }
+
+    /// Returns the CPU seconds for 1,000 operations, for a GiB, or for a second without work.
+    fn cpu(self, sample: &Sample) -> f64 {
+        let units = match self {
+            Self::Operations => sample.amount / 1000.0,
+            Self::Mib | Self::Disks(_) => sample.amount / 1024.0,
+            Self::Overhead => sample.seconds,
+        };
+        sample.usage.cpu_seconds / units
+    }
+}
 
 /// A condition on a row of the measured build.
 #[derive(Clone, Copy)]
@@ -12,6 +50,10 @@ pub(super) enum Goal {
     Peer(f64),
     /// At least this multiple of an older build. docs/reference/performance.md says which one a row expects.
     Older(f64),
+    /// At most this multiple of an older build's CPU time.
+    OlderCpu(f64),
+    /// At least this rate.
+    Rate(f64),
     /// At least this multiple of the same step in the group `alone`.
     Alone(f64),
     /// Fewer OM calls for each file.
@@ -26,9 +68,10 @@ pub(super) enum Goal {
 /// One measurement.
 pub(super) struct Sample {
     pub(super) kind: Kind,
-    /// Files, operations or MiB.
+    /// In the [`Unit`] of the row.
     pub(super) amount: f64,
     pub(super) seconds: f64,
+    pub(super) usage: Usage,
     /// Before and after the measurement.
     pub(super) counters: Option<(Counters, Counters)>,
     pub(super) disk_flushes: Option<f64>,
@@ -43,7 +86,8 @@ impl Sample {
 
 struct Row {
     group: Group,
-    step: &'static str,
+    step: String,
+    unit: Unit,
     goals: Vec<Goal>,
     /// In the order of the rounds.
     samples: Vec<Sample>,
@@ -63,7 +107,16 @@ impl Row {
     }
 
     fn rates(&self, kind: Kind) -> Vec<f64> {
-        self.values(kind, |it| Some(it.amount / it.seconds))
+        self.values(kind, |it| Some(self.unit.rate(it)))
+    }
+
+    fn cpu(&self, kind: Kind) -> Vec<f64> {
+        self.values(kind, |it| Some(self.unit.cpu(it)))
+    }
+
+    /// Returns the use of a resource for each unit of work.
+    fn usage(&self, kind: Kind, resource: fn(Usage) -> f64) -> Vec<f64> {
+        self.values(kind, |it| Some(resource(it.usage) / it.amount))
     }
 
     /// Returns the growth of a counter for each unit of work.
@@ -77,7 +130,12 @@ impl Row {
             .iter()
             .map(|it| it.kind)
             .filter(|kind| matches!(kind, Kind::Peer(_)));
-        peers.max_by(|a, b| median(&self.rates(*a)).total_cmp(&median(&self.rates(*b))))
+        let by_rate =
+            |a: &Kind, b: &Kind| median(&self.rates(*a)).total_cmp(&median(&self.rates(*b)));
+        match self.unit {
+            Unit::Overhead => peers.min_by(by_rate),
+            _ => peers.max_by(by_rate),
+        }
     }
 
     /// Divides the measured build's rate by the `base` of the same round.
@@ -113,14 +171,16 @@ impl Report {
     pub(super) fn record(
         &mut self,
         group: Group,
-        step: &'static str,
+        step: &str,
+        unit: Unit,
         goals: &[Goal],
         sample: Sample,
     ) {
         let at = self.position(group, step).unwrap_or_else(|| {
             self.rows.push(Row {
                 group,
-                step,
+                step: step.to_owned(),
+                unit,
                 goals: goals.to_vec(),
                 samples: Vec::new(),
             });
@@ -132,8 +192,11 @@ impl Report {
             seconds,
             ..
         } = sample;
-        let (row, system, rate) = (self.rows[at].name(), kind.name(), amount / seconds);
-        eprintln!("  {row:<42} {system:<9} {rate:>9.1}/s  ({amount} in {seconds:.2} s)");
+        let (row, system, rate) = (self.rows[at].name(), kind.name(), unit.rate(&sample));
+        let cores = sample.usage.cpu_seconds / seconds;
+        eprintln!(
+            "  {row:<42} {system:<9} {rate:>9.1}  ({amount:.0} in {seconds:.2} s, {cores:.2} cores)"
+        );
         self.rows[at].samples.push(sample);
     }
 
@@ -144,7 +207,7 @@ impl Report {
     }
 
     pub(super) fn rates(&self, kinds: &[Kind]) -> String {
-        let mut header = vec!["files, operations or MiB a second"];
+        let mut header = vec!["files, operations or MiB a second; or disks"];
         header.extend(kinds.iter().map(|kind| kind.name()));
         header.extend(["of older", "of best peer"]);
         let cells = |row: &Row| {
@@ -155,6 +218,84 @@ impl Report {
             cells
         };
         align(header, self.rows.iter().map(cells))
+    }
+
+    fn rows_with_work(&self) -> impl Iterator<Item = &Row> {
+        self.rows.iter().filter(|row| row.unit != Unit::Overhead)
+    }
+
+    /// Lists each rate of each system with the resources that it has taken.
+    pub(super) fn resources(&self, kinds: &[Kind]) -> String {
+        let header = [
+            "for each file, operation or MiB",
+            "",
+            "rate",
+            "busy cores",
+            "CPU",
+            "page faults",
+            "KiB on clients' link",
+            "on all links",
+        ];
+        let cells = |row: &Row, kind: Kind| {
+            let unit = if row.unit == Unit::Operations {
+                "ms"
+            } else {
+                "s/GiB"
+            };
+            vec![
+                row.name(),
+                kind.name().to_owned(),
+                cell(&row.rates(kind), 1),
+                cell(
+                    &row.values(kind, |it| Some(it.usage.cpu_seconds / it.seconds)),
+                    2,
+                ),
+                format!("{} {unit:<5}", cell(&row.cpu(kind), 2)),
+                cell(&row.usage(kind, |it| it.page_faults), 1),
+                cell(&row.usage(kind, |it| it.client_link_bytes / 1024.0), 1),
+                cell(&row.usage(kind, |it| it.link_bytes / 1024.0), 1),
+            ]
+        };
+        let lines = self.rows_with_work().flat_map(|row| {
+            let measured = kinds.iter().filter(|kind| !row.rates(**kind).is_empty());
+            measured.map(move |kind| cells(row, *kind))
+        });
+        align(header, lines)
+    }
+
+    /// Returns the medians of all rows that peers can run, and of those on limited disks.
+    pub(super) fn chart(&self, kinds: &[Kind]) -> Chart {
+        let has_peers = |row: &&Row| {
+            Peer::value_variants()
+                .iter()
+                .any(|peer| Kind::Peer(*peer).runs(row.group))
+        };
+        let mut limited = Vec::from_iter(self.rows.iter().filter(|row| row.group.limits_disks()));
+        // Puts the clusters of one workload side by side.
+        limited.sort_by_key(|&row| (row.group as usize, row.step.split(',').next()));
+        let mut chart = Chart::default();
+        for row in self.rows.iter().filter(has_peers).chain(limited) {
+            let name = row.name();
+            let name = name.trim_end_matches(", MiB");
+            let (title, better) = match row.unit {
+                Unit::Operations => (format!("{name} (a second)"), Better::More),
+                Unit::Mib => (format!("{name} (MiB/s)"), Better::More),
+                Unit::Disks(_) => (format!("{name} (disks)"), Better::More),
+                Unit::Overhead => (name.to_owned(), Better::Less),
+            };
+            for &kind in kinds.iter().filter(|kind| !row.rates(**kind).is_empty()) {
+                chart.add(&title, better, kind.name(), median(&row.rates(kind)));
+                if (row.group, row.unit) == (Group::Stream, Unit::Mib) {
+                    chart.add(
+                        &format!("{name} (CPU s/GiB)"),
+                        Better::Less,
+                        kind.name(),
+                        median(&row.cpu(kind)),
+                    );
+                }
+            }
+        }
+        chart
     }
 
     pub(super) fn costs(&self, kind: Kind) -> String {
@@ -182,7 +323,7 @@ impl Report {
                 ),
             ]
         };
-        align(header, self.rows.iter().map(cells))
+        align(header, self.rows_with_work().map(cells))
     }
 
     /// Lists the goals whose baselines were measured.
@@ -205,8 +346,16 @@ impl Report {
                 format!("{times} of older"),
                 row.ratios(&row.rates(Kind::Older)),
             ),
+            Goal::OlderCpu(times) => {
+                let pairs = row.cpu(Kind::Ozone).into_iter().zip(row.cpu(Kind::Older));
+                (
+                    format!("{times} of older's CPU"),
+                    pairs.map(|(own, older)| own / older).collect(),
+                )
+            }
+            Goal::Rate(rate) => (format!("a rate of {rate}"), row.rates(Kind::Ozone)),
             Goal::Alone(times) => {
-                let alone = &self.rows[self.position(Group::Alone, row.step)?];
+                let alone = &self.rows[self.position(Group::Alone, &row.step)?];
                 (
                     format!("{times} of alone"),
                     row.ratios(&alone.rates(Kind::Ozone)),
@@ -220,7 +369,7 @@ impl Report {
             }
             Goal::LinkBytes(limit) => (
                 format!("{limit} bytes for each byte"),
-                row.costs(Kind::Ozone, |it| it.client_link_bytes / f64::from(1 << 20)),
+                row.usage(Kind::Ozone, |it| it.client_link_bytes / MIB),
             ),
             Goal::OmCalls(limit) => (
                 format!("under {limit} OM calls"),
@@ -239,7 +388,8 @@ impl Report {
             Goal::Peer(times) | Goal::Older(times) | Goal::Alone(times) | Goal::Peak(times, _) => {
                 median(&values) >= times
             }
-            Goal::LinkBytes(limit) => median(&values) <= limit,
+            Goal::Rate(rate) => median(&values) >= rate,
+            Goal::OlderCpu(limit) | Goal::LinkBytes(limit) => median(&values) <= limit,
             Goal::OmCalls(limit) => median(&values) < limit,
             Goal::NoDatanodeReads => most == 0.0,
         };
@@ -257,7 +407,45 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::deployed::args::Peer;
+
+    fn words(line: &str) -> String {
+        line.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn a_rate_is_in_disks_and_its_cpu_time_is_for_a_gib() {
+        let mut report = Report::default();
+        for (kind, amount) in [(Kind::Ozone, 512.0), (Kind::Older, 128.0)] {
+            let usage = Usage {
+                cpu_seconds: 8.0,
+                page_faults: 1024.0,
+                client_link_bytes: amount * MIB,
+                link_bytes: 3.0 * amount * MIB,
+            };
+            let sample = Sample {
+                kind,
+                amount,
+                seconds: 32.0,
+                usage,
+                counters: None,
+                disk_flushes: None,
+            };
+            let goals = [Goal::Rate(6.0), Goal::OlderCpu(0.65)];
+            report.record(Group::OneStream, "write", Unit::Disks(4), &goals, sample);
+        }
+        let lines = |table: String| Vec::from_iter(table.lines().skip(1).map(words));
+        assert_eq!(
+            lines(report.resources(&[Kind::Ozone])),
+            ["one-stream: write ozone 4.0 0.25 16.00 s/GiB 2.0 1024.0 3072.0"]
+        );
+        assert_eq!(
+            lines(report.goals()),
+            [
+                "one-stream: write a rate of 6 4.000 4.00-4.00 no",
+                "one-stream: write 0.65 of older's CPU 0.250 0.25-0.25 yes"
+            ]
+        );
+    }
 
     #[test]
     fn each_goal_is_judged_by_its_own_baseline_in_the_same_round() {
@@ -283,6 +471,7 @@ mod tests {
                 report.record(
                     group,
                     "unpack",
+                    Unit::Operations,
                     goals,
                     Sample {
                         kind,
@@ -290,11 +479,12 @@ mod tests {
                         seconds,
                         counters,
                         disk_flushes: None,
+                        usage: Usage::default(),
                     },
                 );
             }
         }
-        let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+
         assert_eq!(
             report
                 .goals()

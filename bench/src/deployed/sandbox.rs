@@ -30,6 +30,11 @@ pub(crate) fn directory() -> Option<PathBuf> {
     env::var_os(VARIABLE).map(PathBuf::from)
 }
 
+/// Returns whether data and logs outlast the run.
+pub(super) fn keeps_data() -> bool {
+    env::var_os("KEEP_DATA").is_some()
+}
+
 /// Unblocks the signals that [`run`] blocks. Child processes inherit the mask.
 pub(super) fn unblock_signals() -> Result<()> {
     signals()
@@ -48,7 +53,7 @@ pub(crate) fn run(base: &Path) -> Result<()> {
         .map_err(system_error("block signals"))?;
     let dir = TempDir::with_prefix_in("deployed-", base);
     let mut dir = dir.map_err(io_error("create a directory in", base))?;
-    if env::var_os("KEEP_DATA").is_some() {
+    if keeps_data() {
         dir.disable_cleanup(true);
         eprintln!("keeping data and logs in {}", dir.path().display());
     }

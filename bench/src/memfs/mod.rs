@@ -31,7 +31,7 @@ const TTL: Duration = Duration::from_millis(800);
 const MAX_WRITE: u32 = 1 << 20;
 const BACKGROUND: u16 = 64;
 const THREADS: usize = 4;
-const READ_AHEAD: u64 = 4 << 20;
+const READ_AHEAD: u64 = 1 << 20;
 const GENERATION: Generation = Generation(0);
 const NO_HANDLE: FileHandle = FileHandle(0);
 

@@ -2,6 +2,7 @@
 //! cores to the store.
 
 use std::cell::Cell;
+use std::ops::Range;
 use std::rc::Rc;
 
 use http_body_util::BodyExt;
@@ -14,8 +15,10 @@ use super::{Amounts, PART_SIZE, Target};
 use crate::error::{BenchError, Result, io_error};
 
 const LARGE: &str = "large";
-/// Connections that send the parts of a large object.
-const SENDERS: usize = 4;
+/// Connections that transfer the parts or ranges of a large object.
+const CONNECTIONS: usize = 4;
+/// Bytes of a ranged GET: the default of boto3.
+const RANGE_SIZE: usize = 8 << 20;
 
 /// An S3 endpoint under test.
 pub(crate) struct Store {
@@ -198,7 +201,7 @@ impl Target for Store {
             String::new();
             amounts.parts()
         ]));
-        self.distribute(amounts.parts(), SENDERS, |mut connection, left| {
+        self.distribute(amounts.parts(), CONNECTIONS, |mut connection, left| {
             let path = self.path(LARGE);
             let (id, part, etags) = (id.clone(), self.part.clone(), etags.clone());
             async move {
@@ -232,33 +235,60 @@ impl Target for Store {
         self.runtime.block_on(async {
             let mut connection = Connection::open(&self.s3).await?;
             let get = request("GET", &self.path(LARGE), &[]);
-            let mut body = connection.begin(get, &Content::empty()).await?.into_body();
-            let mut read = 0;
-            while let Some(frame) = body.frame().await {
-                let frame = frame.map_err(|error| connection.error(error))?;
-                let Some(mut data) = frame.data_ref().cloned() else {
-                    continue;
-                };
-                while !data.is_empty() {
-                    let at = read % PART_SIZE;
-                    let piece = data.split_to(data.len().min(PART_SIZE - at));
-                    if piece != self.part.bytes[at..at + piece.len()] {
-                        return Err(
-                            connection.error("GET returned different data than was written")
-                        );
-                    }
-                    read += piece.len();
-                }
-            }
-            match read == wanted {
-                true => Ok(()),
-                false => Err(connection.error(format!("{read} bytes instead of {wanted}"))),
-            }
+            download(&mut connection, get, &self.part, 0..wanted).await
         })
     }
 }
 
+/// Sends `get`, and compares the response with `range` of an object that repeats `part`.
+async fn download(
+    connection: &mut Connection,
+    get: Request,
+    part: &Content,
+    range: Range<usize>,
+) -> Result<()> {
+    let wanted = range.len();
+    let mut body = connection.begin(get, &Content::empty()).await?.into_body();
+    let mut read = 0;
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| connection.error(error))?;
+        let Some(mut data) = frame.data_ref().cloned() else {
+            continue;
+        };
+        while !data.is_empty() {
+            let at = (range.start + read) % PART_SIZE;
+            let piece = data.split_to(data.len().min(PART_SIZE - at));
+            if piece != part.bytes[at..at + piece.len()] {
+                return Err(connection.error("GET returned different data than was written"));
+            }
+            read += piece.len();
+        }
+    }
+    match read == wanted {
+        true => Ok(()),
+        false => Err(connection.error(format!("{read} bytes instead of {wanted}"))),
+    }
+}
+
 impl Store {
+    /// Reads and verifies the large object in concurrent ranges, in ascending order.
+    pub(crate) fn get_ranges(&self, amounts: &Amounts) -> Result<()> {
+        let size = amounts.parts() * PART_SIZE;
+        self.distribute(size / RANGE_SIZE, CONNECTIONS, |mut connection, left| {
+            let (path, part) = (self.path(LARGE), self.part.clone());
+            async move {
+                while let Some(n) = next(&left) {
+                    let end = size - n * RANGE_SIZE;
+                    let (start, mut get) = (end - RANGE_SIZE, request("GET", &path, &[]));
+                    get.headers
+                        .push(("range".to_owned(), format!("bytes={start}-{}", end - 1)));
+                    download(&mut connection, get, &part, start..end).await?;
+                }
+                Ok(())
+            }
+        })
+    }
+
     fn path(&self, key: &str) -> String {
         format!("{}/{key}", self.bucket)
     }

@@ -1,7 +1,9 @@
 //! The hosts of all systems. They share the machine's cores, disk and page cache.
 
 mod delay;
+mod disks;
 mod process;
+mod usage;
 
 use std::fs;
 use std::io;
@@ -12,9 +14,13 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ozone_tests::network::{Network, Subnet};
+use parking_lot::Mutex;
 
+pub(super) use self::disks::{Direction, Disks};
 pub(crate) use self::process::output;
 pub(super) use self::process::{Mount, Server};
+pub(super) use self::usage::Usage;
+use self::usage::{Processes, WakeUps};
 use crate::error::{Result, io_error, system_error};
 use crate::measure::median;
 
@@ -24,7 +30,7 @@ const SUBNET: Subnet = Subnet::Private;
 const CLIENT: usize = 1;
 /// The hosts of a system that store data.
 pub(super) const STORAGE: [usize; 3] = [1, 2, 3];
-/// The last host of a system, which runs its gateway.
+/// The host of a system that runs its gateway. Only further datanodes follow it.
 pub(super) const GATEWAY: usize = 4;
 
 pub(super) struct Site {
@@ -32,9 +38,9 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// Creates the clients' host, and the hosts of `systems` systems.
-    pub(super) fn new(systems: usize, delay: Duration) -> Result<Self> {
-        let network = Network::new(SUBNET, CLIENT + systems * GATEWAY);
+    /// Creates the clients' host, and `hosts` hosts for servers.
+    pub(super) fn new(hosts: usize, delay: Duration) -> Result<Self> {
+        let network = Network::new(SUBNET, CLIENT + hosts);
         let devices = ["near", "far"];
         delay::start(devices, delay)?;
         network.splice(CLIENT, devices);
@@ -46,13 +52,15 @@ impl Site {
         self.network.on(CLIENT, action)
     }
 
-    /// Returns the hosts of a system, which is counted from 0 and keeps its data in `dir`.
-    pub(super) fn hosts(&self, system: usize, dir: PathBuf) -> Result<Hosts<'_>> {
-        fs::create_dir(&dir).map_err(io_error("create", &dir))?;
+    /// Returns `count` hosts after the first `skip`, for a system that keeps its data in `dir`.
+    pub(super) fn hosts(&self, skip: usize, count: usize, dir: &Path) -> Result<Hosts<'_>> {
+        fs::create_dir(dir).map_err(io_error("create", dir))?;
         Ok(Hosts {
             network: &self.network,
-            offset: CLIENT + system * GATEWAY,
-            dir,
+            offset: CLIENT + skip,
+            count,
+            dir: dir.canonicalize().map_err(io_error("find", dir))?,
+            processes: Mutex::default(),
         })
     }
 
@@ -77,11 +85,13 @@ impl Site {
     }
 }
 
-/// The hosts and the directory of one system.
+/// The hosts and the directory of one system. A drop kills its servers.
 pub(super) struct Hosts<'a> {
     network: &'a Network,
     offset: usize,
+    count: usize,
     dir: PathBuf,
+    processes: Mutex<Processes>,
 }
 
 impl Hosts<'_> {
@@ -118,9 +128,31 @@ impl Hosts<'_> {
         }
     }
 
-    /// Returns the bytes that have crossed the clients' link.
-    pub(super) fn client_traffic(&self) -> u64 {
-        self.network.traffic(CLIENT)
+    /// Returns the totals of the links, and of the servers and mounts that still run.
+    pub(super) fn usage(&self) -> Usage {
+        let traffic = |host| self.network.traffic(host) as f64;
+        let servers: f64 = (1..=self.count)
+            .map(|host| traffic(self.offset + host))
+            .sum();
+        let (client_link_bytes, processes) = (traffic(CLIENT), self.processes.lock());
+        Usage {
+            cpu_seconds: processes.cpu_seconds(),
+            page_faults: processes.page_faults() as f64,
+            client_link_bytes,
+            // Both the sender and the receiver count a byte.
+            link_bytes: (servers + client_link_bytes) / 2.0,
+        }
+    }
+
+    pub(super) fn wake_ups(&self) -> WakeUps {
+        self.processes.lock().wake_ups()
+    }
+
+    /// Runs the command that `command` returns for a new mount point, on the host of the calling thread.
+    pub(super) fn mount(&self, command: impl FnOnce(&Path) -> Command) -> Result<Mount> {
+        let mount = Mount::start(&self.dir, command)?;
+        self.processes.lock().add_mount(mount.process()?);
+        Ok(mount)
     }
 
     /// Runs a command on a host, to its end.
@@ -131,7 +163,10 @@ impl Hosts<'_> {
     /// Starts a server on a host.
     pub(super) fn start(&self, host: usize, role: &str, command: &Command) -> Result<Server> {
         let log = self.dir.join(format!("{role}{host}.log"));
-        self.network
-            .on(self.offset + host, || Server::start(command, log))
+        let server = self
+            .network
+            .on(self.offset + host, || Server::start(command, log))?;
+        self.processes.lock().add_server(server.process()?);
+        Ok(server)
     }
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use nix::mount::{MntFlags, umount2};
 use ozone_tests::http;
+use procfs::process::Process;
 
 use crate::error::{BenchError, Result, io_error};
 
@@ -37,7 +38,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     })
 }
 
-/// A process that runs until the sandbox ends.
+/// A process. It keeps running after a drop.
 pub(crate) struct Server {
     child: Child,
     log: PathBuf,
@@ -67,6 +68,10 @@ impl Server {
             .spawn();
         let child = child.map_err(io_error("start", command.get_program().as_ref()))?;
         Ok(Self { child, log })
+    }
+
+    pub(super) fn process(&self) -> Result<Process> {
+        Ok(Process::new(self.child.id().cast_signed())?)
     }
 
     fn runs(&mut self) -> bool {
@@ -105,7 +110,7 @@ pub(crate) struct Mount {
 
 impl Mount {
     /// Runs the command that `command` returns for a new mount point in `dir`.
-    pub(crate) fn start(dir: &Path, command: impl FnOnce(&Path) -> Command) -> Result<Self> {
+    pub(super) fn start(dir: &Path, command: impl FnOnce(&Path) -> Command) -> Result<Self> {
         let point = tempfile::TempDir::with_prefix_in("mount-", dir);
         let point = point
             .map_err(io_error("create a directory in", dir))?
@@ -114,6 +119,10 @@ impl Mount {
         let mut server = Server::start(&command(&point), point.with_extension("log"))?;
         server.wait_until(|| fs::metadata(&point).is_ok_and(|root| root.dev() != disk))?;
         Ok(Self { server, point })
+    }
+
+    pub(super) fn process(&self) -> Result<Process> {
+        self.server.process()
     }
 
     pub(crate) fn path(&self) -> &Path {

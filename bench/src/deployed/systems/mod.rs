@@ -1,5 +1,6 @@
 //! The storage systems under test.
 
+mod ceph;
 mod ozone;
 mod peers;
 
@@ -9,7 +10,7 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum;
 use ozone_tests::s3::S3;
 
-pub(super) use self::ozone::{Counters, Ozone};
+pub(super) use self::ozone::{Counters, Datanodes, Ozone};
 use super::args::{Group, Peer};
 use super::site::{Hosts, Mount};
 use crate::args::RunArgs;
@@ -37,6 +38,7 @@ impl Kind {
         match self {
             Self::Ozone => "ozone",
             Self::Older => "older",
+            Self::Peer(Peer::Cephfs) => "CephFS",
             Self::Peer(Peer::Moosefs) => "MooseFS",
             Self::Peer(Peer::Seaweedfs) => "SeaweedFS",
             Self::Peer(Peer::Minio) => "MinIO",
@@ -47,6 +49,9 @@ impl Kind {
         match self {
             Self::Ozone | Self::Older => {
                 "three copies, three OMs and SCMs, TLS; durable at fsync, not at close"
+            }
+            Self::Peer(Peer::Cephfs) => {
+                "three copies, one monitor and MDS, encrypted; durable at fsync, not at close"
             }
             Self::Peer(Peer::Moosefs) => {
                 "three copies, one master, no TLS; fsyncs its change log and each chunk that it closes"
@@ -61,6 +66,7 @@ impl Kind {
     /// Returns whether the system takes part in a group of rows.
     pub(super) fn runs(self, group: Group) -> bool {
         match group {
+            Group::Idle => true,
             Group::DiskCache | Group::FullLinks => self == Self::Ozone,
             Group::S3Neighbour
             | Group::Quota
@@ -70,15 +76,29 @@ impl Kind {
             | Group::EightMounts
             | Group::Shared
             | Group::FollowedLog
-            | Group::Strided => !matches!(self, Self::Peer(_)),
-            Group::Multipart => self != Self::Peer(Peer::Moosefs),
+            | Group::Strided
+            | Group::OneStream
+            | Group::TwelveStreams
+            | Group::Conversion => !matches!(self, Self::Peer(_)),
+            Group::Multipart | Group::SmallPuts => {
+                !matches!(self, Self::Peer(Peer::Cephfs | Peer::Moosefs))
+            }
             Group::Alone
             | Group::Neighbour
             | Group::SmallWrites
             | Group::SmallReads
             | Group::Stream
-            | Group::Database => self != Self::Peer(Peer::Minio),
+            | Group::Appends
+            | Group::Database => self.has_mounts(),
         }
+    }
+
+    pub(super) fn runs_any(self, groups: &[Group]) -> bool {
+        groups.iter().any(|group| self.runs(*group))
+    }
+
+    pub(super) fn has_mounts(self) -> bool {
+        self != Self::Peer(Peer::Minio)
     }
 }
 
@@ -97,6 +117,7 @@ pub(super) fn select(args: &RunArgs) -> Result<Vec<(Kind, PathBuf)>> {
             continue;
         }
         let program = match peer {
+            Peer::Cephfs => installed("ceph-mds"),
             Peer::Moosefs => installed("mfsmaster"),
             Peer::Seaweedfs => installed("weed"),
             Peer::Minio => args.minio.clone().map_or_else(|| installed("minio"), Ok),
@@ -108,7 +129,7 @@ pub(super) fn select(args: &RunArgs) -> Result<Vec<(Kind, PathBuf)>> {
         }
     }
     let groups = args.deployed.groups();
-    selected.retain(|(kind, _)| groups.iter().any(|group| kind.runs(*group)));
+    selected.retain(|(kind, _)| kind.runs_any(&groups));
     Ok(selected)
 }
 
@@ -125,6 +146,8 @@ fn installed(name: &str) -> Result<PathBuf> {
 
 /// The servers of a running system.
 pub(super) trait System: Send + Sync {
+    fn hosts(&self) -> &Hosts<'_>;
+
     /// Starts a mount with empty caches.
     fn mount(&self) -> Result<Mount> {
         Err(lacks("a mount"))
@@ -147,20 +170,23 @@ fn lacks(feature: &str) -> BenchError {
     }
 }
 
-/// Starts a system, and waits until it accepts writes.
+/// Starts a system, and waits until it accepts writes. Peers ignore `datanodes`.
 pub(super) fn start<'a>(
     kind: Kind,
     program: &'a Path,
     hosts: Hosts<'a>,
+    datanodes: Datanodes,
     args: &'a RunArgs,
 ) -> Result<Box<dyn System + 'a>> {
     Ok(match kind {
         Kind::Ozone => Box::new(Ozone::start(
             program,
             hosts,
+            datanodes,
             args.deployed.mount_options.as_deref(),
         )?),
-        Kind::Older => Box::new(Ozone::start(program, hosts, None)?),
+        Kind::Older => Box::new(Ozone::start(program, hosts, datanodes, None)?),
+        Kind::Peer(Peer::Cephfs) => Box::new(ceph::CephFs::start(hosts)?),
         Kind::Peer(Peer::Moosefs) => Box::new(peers::MooseFs::start(program, hosts)?),
         Kind::Peer(Peer::Seaweedfs) => Box::new(peers::SeaweedFs::start(program, hosts)?),
         Kind::Peer(Peer::Minio) => Box::new(peers::Minio::start(program, hosts)?),

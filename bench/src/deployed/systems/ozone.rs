@@ -1,21 +1,40 @@
-//! A secure cluster with default settings. Each storage host runs an SCM, an OM and a datanode.
+//! A secure cluster with default settings. Each storage host runs an SCM, an OM and a datanode. Further hosts can run
+//! more datanodes.
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ozone_tests::s3::S3;
 use ozone_tests::{http, metrics, site};
 
 use super::{LIMITED, OBJECTS, RULED, SECRET, System, USER, WORK, s3_at};
-use crate::deployed::site::{GATEWAY, Hosts, Mount, STORAGE, Server};
-use crate::error::{BenchError, Result};
+use crate::deployed::site::{Disks, GATEWAY, Hosts, Mount, STORAGE, Server};
+use crate::error::{BenchError, Result, system_error};
 
 const OM_HTTP: u16 = 9874;
 const SCM_HTTP: u16 = 9876;
 const S3_PORT: u16 = 9878;
 const DATANODE_HTTP: u16 = 9882;
+const LIMITED_DISKS: usize = 4;
+
+/// The datanodes of a cluster, which run on its first hosts.
+pub(crate) enum Datanodes {
+    /// One on each storage host, with one disk.
+    Plain,
+    /// So many, each with four disks that can be limited.
+    Limited(usize, Disks),
+}
+
+impl Datanodes {
+    fn count(&self) -> usize {
+        match self {
+            Self::Plain => STORAGE.len(),
+            Self::Limited(count, _) => *count,
+        }
+    }
+}
 
 /// Work that the servers have done, summed over all hosts.
 #[derive(Clone, Copy, Default)]
@@ -25,12 +44,12 @@ pub(crate) struct Counters {
     pub(crate) datanode_calls: f64,
     pub(crate) datanode_fsyncs: f64,
     pub(crate) datanode_read_bytes: f64,
-    pub(crate) client_link_bytes: f64,
 }
 
 pub(crate) struct Ozone<'a> {
     program: &'a Path,
     hosts: Hosts<'a>,
+    datanodes: Datanodes,
     mount_options: Option<&'a str>,
 }
 
@@ -38,14 +57,17 @@ impl<'a> Ozone<'a> {
     pub(super) fn start(
         program: &'a Path,
         hosts: Hosts<'a>,
+        datanodes: Datanodes,
         mount_options: Option<&'a str>,
     ) -> Result<Self> {
         let cluster = Self {
             program,
             hosts,
+            datanodes,
             mount_options,
         };
-        (1..=GATEWAY).try_for_each(|host| cluster.configure(host))?;
+        (1..=GATEWAY.max(cluster.datanodes.count()))
+            .try_for_each(|host| cluster.configure(host))?;
         cluster.start_servers()?;
         let denial = r#"{"Statement": [{"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::ruled/closed/*"}]}"#;
         let policy = cluster.hosts.write("policy.json", denial)?;
@@ -102,10 +124,10 @@ impl<'a> Ozone<'a> {
                 "hdds.container.ratis.datanode.storage.dir",
                 "datanode/ratis",
             ),
-            ("hdds.datanode.dir", "data"),
         ] {
             set(key, &format!("{home}/{dir}"));
         }
+        set("hdds.datanode.dir", &self.data_dirs(host).join(","));
         set("hdds.datanode.client.address", &ip);
         set("hdds.datanode.hostname", &ip);
         for server in ["ozone.om", "ozone.scm", "hdds.datanode", "ozone.s3g"] {
@@ -124,6 +146,26 @@ impl<'a> Ozone<'a> {
         }
         site::write(&Path::new(&home).join("ozone-site.xml"), &properties);
         Ok(())
+    }
+
+    fn data_dirs(&self, host: usize) -> Vec<String> {
+        let count = match self.datanodes {
+            Datanodes::Plain => 1,
+            Datanodes::Limited(..) => LIMITED_DISKS,
+        };
+        let dir = self.hosts.dir().display();
+        Vec::from_iter((1..=count).map(|n| format!("{dir}/host{host}/data{n}")))
+    }
+
+    fn start_datanode(&self, host: usize) -> Result<Server> {
+        let serve = || self.serve(host, "datanode");
+        let Datanodes::Limited(_, disks) = &self.datanodes else {
+            return serve();
+        };
+        let dirs = self.data_dirs(host).into_iter().map(PathBuf::from);
+        disks
+            .attach(dirs.collect(), serve)
+            .map_err(system_error("limit disks with a seccomp filter"))?
     }
 
     fn start_servers(&self) -> Result<()> {
@@ -146,8 +188,10 @@ impl<'a> Ozone<'a> {
         for host in STORAGE {
             self.run(host, "om --init")?;
         }
+        for host in 1..=self.datanodes.count() {
+            servers.push((self.start_datanode(host)?, host, DATANODE_HTTP));
+        }
         for host in STORAGE {
-            servers.push((self.serve(host, "datanode")?, host, DATANODE_HTTP));
             servers.push((self.serve(host, "om")?, host, OM_HTTP));
         }
         for (mut server, host, port) in servers {
@@ -180,6 +224,14 @@ impl<'a> Ozone<'a> {
         self.command(GATEWAY, line)
     }
 
+    /// Returns the number of datanodes and their disks, if those can be limited.
+    pub(crate) fn limited_disks(&self) -> Result<(usize, Disks)> {
+        match &self.datanodes {
+            Datanodes::Plain => Err(super::lacks("limited disks")),
+            Datanodes::Limited(count, disks) => Ok((*count, disks.clone())),
+        }
+    }
+
     /// Limits the links of the servers to `mbit` Mbit/s, or removes their limits.
     pub(crate) fn set_link_rate(&self, mbit: Option<u32>) {
         self.hosts.set_rate(mbit);
@@ -188,7 +240,7 @@ impl<'a> Ozone<'a> {
     /// Starts a mount with additional options.
     pub(crate) fn mount_with(&self, options: Option<&str>) -> Result<Mount> {
         let options: Vec<_> = self.mount_options.into_iter().chain(options).collect();
-        Mount::start(self.hosts.dir(), |point| {
+        self.hosts.mount(|point| {
             let mut command = self.command(GATEWAY, "mount oms");
             command.arg(point);
             if !options.is_empty() {
@@ -208,17 +260,17 @@ impl<'a> Ozone<'a> {
         };
         let mut all = Counters::default();
         for host in STORAGE {
-            let (om, datanode) = (
-                self.metrics(host, OM_HTTP)?,
-                self.metrics(host, DATANODE_HTTP)?,
-            );
+            let om = self.metrics(host, OM_HTTP)?;
             all.om_calls += sum(&om, "om_requests_total");
             all.om_fsyncs += sum(&om, "raft_log_fsyncs_total");
+        }
+        for host in 1..=self.datanodes.count() {
+            let datanode = self.metrics(host, DATANODE_HTTP)?;
             all.datanode_calls += sum(&datanode, "datanode_request_seconds_count");
             all.datanode_fsyncs += sum(&datanode, "raft_log_fsyncs_total");
             all.datanode_read_bytes += sum(&datanode, "datanode_read_bytes_total");
         }
-        all.client_link_bytes = self.hosts.client_traffic() as f64;
+
         Ok(all)
     }
 
@@ -235,6 +287,10 @@ impl<'a> Ozone<'a> {
 }
 
 impl System for Ozone<'_> {
+    fn hosts(&self) -> &Hosts<'_> {
+        &self.hosts
+    }
+
     fn mount(&self) -> Result<Mount> {
         self.mount_with(None)
     }

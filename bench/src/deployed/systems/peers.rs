@@ -59,8 +59,12 @@ impl<'a> MooseFs<'a> {
 }
 
 impl System for MooseFs<'_> {
+    fn hosts(&self) -> &Hosts<'_> {
+        &self.0
+    }
+
     fn mount(&self) -> Result<Mount> {
-        Mount::start(self.0.dir(), |point| {
+        self.0.mount(|point| {
             let mut command = Command::new("mfsmount");
             command
                 .arg(point)
@@ -120,9 +124,13 @@ impl<'a> SeaweedFs<'a> {
 }
 
 impl System for SeaweedFs<'_> {
+    fn hosts(&self) -> &Hosts<'_> {
+        &self.hosts
+    }
+
     fn mount(&self) -> Result<Mount> {
         let filer = self.hosts.address(GATEWAY, Self::FILER_PORT).to_string();
-        Mount::start(self.hosts.dir(), |point| {
+        self.hosts.mount(|point| {
             let mut command = Command::new(self.program);
             command.args([
                 "-logtostderr",
@@ -164,6 +172,10 @@ impl<'a> Minio<'a> {
 }
 
 impl System for Minio<'_> {
+    fn hosts(&self) -> &Hosts<'_> {
+        &self.0
+    }
+
     fn s3(&self) -> Result<S3> {
         Ok(s3_at(self.0.address(MASTER, Self::PORT)))
     }

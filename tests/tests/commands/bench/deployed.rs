@@ -36,13 +36,19 @@ fn assert_clean(dir: &Path) {
 #[test]
 fn all_rows_are_measured_over_a_delayed_link() {
     let dir = tempfile::tempdir().unwrap();
-    let options = "--rounds 1 --unpack-files 6 --set-files 6 --stream-mib 2 --commits 3 --log-lines 20 --records 8 --link-clients 4 --idle-seconds 0 --settle-seconds 0";
-    let output = bench(dir.path(), options).output().unwrap();
+    let options = "--rounds 1 --unpack-files 6 --set-files 6 --stream-mib 2 --commits 3 --log-lines 20 --records 8 --link-clients 4 --disk-datanodes 5 --disk-rate 1 --disk-mib 2 --row-seconds 1 --idle-seconds 0 --settle-seconds 0";
+    let results = tempfile::tempdir().unwrap();
+    let [saved, image] = ["saved", "image"].map(|name| results.path().join(name));
+    let output = bench(dir.path(), options)
+        .arg("--save")
+        .arg(&saved)
+        .output()
+        .unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{text}\n{errors}");
     let tables: Vec<_> = text.trim().split("\n\n").collect();
-    let [header, rates, costs, goals] = tables[..] else {
+    let [header, rates, resources, costs, goals] = tables[..] else {
         panic!("{text}");
     };
     let figures = |table: &str, row: &str| -> Vec<f64> {
@@ -53,7 +59,25 @@ fn all_rows_are_measured_over_a_delayed_link() {
         words.filter_map(|word| word.parse().ok()).collect()
     };
     assert!(figures(header, "network")[0] >= 0.4, "{text}");
-    assert_eq!(rates.lines().skip(1).count(), 42, "{text}");
+    assert_eq!(rates.lines().skip(1).count(), 51, "{text}");
+    assert!(figures(rates, "idle: wake-ups a second")[0] > 0.0, "{text}");
+    let [_, _, cpu, _, client_kib, all_kib] = figures(resources, "stream: write, MiB")[..] else {
+        panic!("{text}");
+    };
+    assert!(
+        cpu > 0.0 && client_kib >= 1024.0 && all_kib >= 2048.0,
+        "{text}"
+    );
+    // So short a stream is in one block, which has one disk on each member.
+    assert!(
+        figures(rates, "one-stream: write, 5 datanodes")[0] <= 1.0,
+        "{text}"
+    );
+    let mut draw = Command::new(binary().with_file_name("ozone-bench"));
+    draw.args(["chart", "--output"]).args([&image, &saved]);
+    assert!(draw.status().unwrap().success());
+    let image = fs::read_to_string(image).unwrap();
+    assert!(image.contains("conversion: RS 3-2, 5 datanodes"), "{image}");
     assert!(
         figures(costs, "stream: write, MiB")[..4]
             .iter()

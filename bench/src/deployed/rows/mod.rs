@@ -1,5 +1,8 @@
 //! The rows and their goals.
 
+mod data;
+mod limited;
+
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,14 +16,14 @@ use ozone_tests::wait::wait_for;
 
 use super::args::{DeployedArgs, Group};
 use super::files::{self, Tree, create_dir, in_parallel};
-use super::report::{Goal, Report, Sample};
+use super::report::{Goal, Report, Sample, Unit};
 use super::site::{Mount, output};
 use super::systems::{Kind, LIMITED, OBJECTS, Ozone, RULED, System, WORK};
 use crate::error::{BenchError, Result, io_error};
 use crate::machine::disk_flushes;
 use crate::measure::timed;
-use crate::s3::{Amounts, PART_SIZE, Store, Target};
-use crate::targets::{drop_caches, sync_disk};
+use crate::s3::Store;
+use crate::targets::{drop_caches, sync_disk, touch_memory};
 
 const NEIGHBOUR_INTERVAL: Duration = Duration::from_millis(500);
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -70,25 +73,27 @@ fn sleep_until(since: Instant, seconds: u64) {
 /// A system with its clients.
 pub(super) struct Subject<'a> {
     kind: Kind,
-    system: Box<dyn System + 'a>,
-    /// Two, unless the system runs only S3 rows.
+    /// Two, unless the system runs only S3 rows. They are dropped while its servers still run.
     mounts: Vec<Mount>,
+    system: Box<dyn System + 'a>,
     store: Option<Store>,
     prepared: Instant,
     last_used: Instant,
 }
 
 impl<'a> Subject<'a> {
-    /// Starts the clients, and writes the data sets that the selected rows read.
+    /// Starts the clients, and writes the data sets that `groups` read.
     pub(super) fn prepare(
         kind: Kind,
         system: Box<dyn System + 'a>,
+        groups: &[Group],
         args: &DeployedArgs,
     ) -> Result<Self> {
-        let mut groups = args.groups();
+        let mut groups = groups.to_vec();
         groups.retain(|group| kind.runs(*group));
         let mut mounts = Vec::new();
-        if groups != [Group::Multipart] {
+        let is_s3 = |group: &Group| matches!(group, Group::Multipart | Group::SmallPuts);
+        if kind.has_mounts() && !groups.iter().all(is_s3) {
             let first = system.mount()?;
             create_dir(&first.path().join(WORK))?;
             mounts = vec![first, system.mount()?];
@@ -130,6 +135,7 @@ impl Turn<'_, '_> {
         sync_disk(self.disk)?;
         sleep_until(self.subject.last_used, self.args.idle_seconds);
         let outcome = match self.group {
+            Group::Idle => self.idle(),
             Group::Alone => self.tree(self.path(0)),
             Group::Neighbour => self.neighbour(),
             Group::S3Neighbour => self.s3_neighbour(),
@@ -145,9 +151,14 @@ impl Turn<'_, '_> {
             Group::SmallReads => self.small_reads(),
             Group::DiskCache => self.disk_cache(),
             Group::Stream => self.stream(),
+            Group::Appends => self.appends(),
             Group::Database => self.database(),
-            Group::Multipart => self.multipart(),
+            Group::Multipart => self.with_store(Self::multipart),
+            Group::SmallPuts => self.with_store(Self::small_puts),
             Group::FullLinks => self.full_links(),
+            Group::OneStream => self.one_stream(),
+            Group::TwelveStreams => self.twelve_streams(),
+            Group::Conversion => self.conversion(),
         };
         self.subject.last_used = Instant::now();
         outcome
@@ -175,13 +186,38 @@ impl Turn<'_, '_> {
         drop_caches(&[])
     }
 
-    /// Records a row, and returns the amount that `work` has done.
+    /// Records a row of files or operations, and returns the amount that `work` has done.
     fn measure(
         &mut self,
-        step: &'static str,
+        step: &str,
         goals: &[Goal],
         work: impl FnOnce() -> Result<usize>,
     ) -> Result<usize> {
+        self.measure_in(Unit::Operations, step, goals, work)
+    }
+
+    /// Records a row that fills buffers and caches. A virtual machine returns free memory to its host, so the cost of
+    /// that would otherwise depend on the preceding row.
+    fn measure_data(
+        &mut self,
+        unit: Unit,
+        step: &str,
+        goals: &[Goal],
+        work: impl FnOnce() -> Result<usize>,
+    ) -> Result<usize> {
+        // Covers three copies in the page cache, and the caches of the client.
+        touch_memory((u64::from(self.args.stream_mib) << 20) * 3 / 2)?;
+        self.measure_in(unit, step, goals, work)
+    }
+
+    fn measure_in(
+        &mut self,
+        unit: Unit,
+        step: &str,
+        goals: &[Goal],
+        work: impl FnOnce() -> Result<usize>,
+    ) -> Result<usize> {
+        let hosts = self.subject.system.hosts();
         let counters = || {
             self.subject
                 .system
@@ -191,18 +227,50 @@ impl Turn<'_, '_> {
                 .transpose()
         };
         let (before, flushes) = (counters()?, disk_flushes(self.disk));
+        let usage = hosts.usage();
         let (amount, time) = timed(work)?;
         let sample = Sample {
             kind: self.subject.kind,
             amount: amount as f64,
             seconds: time.as_secs_f64(),
+            usage: hosts.usage() - usage,
             disk_flushes: flushes
                 .zip(disk_flushes(self.disk))
                 .map(|(before, after)| after - before),
             counters: before.zip(counters()?),
         };
-        self.report.record(self.group, step, goals, sample);
+        self.report.record(self.group, step, unit, goals, sample);
         Ok(amount)
+    }
+
+    /// Reads no metrics, which would wake the servers.
+    fn idle(&mut self) -> Result<()> {
+        sleep_until(self.subject.last_used, self.args.settle_seconds);
+        let hosts = self.subject.system.hosts();
+        let (start, wake_ups, usage) = (Instant::now(), hosts.wake_ups(), hosts.usage());
+        thread::sleep(self.limits().1 * 2);
+        let seconds = start.elapsed().as_secs_f64();
+        let (wake_ups, usage) = (hosts.wake_ups().since(&wake_ups), hosts.usage() - usage);
+        for (step, goal, amount) in [
+            (
+                "% of a core",
+                Some(Goal::OlderCpu(0.25)),
+                usage.cpu_seconds * 100.0,
+            ),
+            ("wake-ups a second", None, wake_ups as f64),
+        ] {
+            let sample = Sample {
+                kind: self.subject.kind,
+                amount,
+                seconds,
+                usage,
+                counters: None,
+                disk_flushes: None,
+            };
+            self.report
+                .record(self.group, step, Unit::Overhead, goal.as_slice(), sample);
+        }
+        Ok(())
     }
 
     fn tree_in(&mut self, dir: &str) -> Result<()> {
@@ -407,30 +475,6 @@ impl Turn<'_, '_> {
         fs::remove_dir_all(&cache).map_err(io_error("remove", &cache))
     }
 
-    fn stream(&mut self) -> Result<()> {
-        let (here, there, mib) = (self.path(0), self.path(1), self.args.stream_mib as usize);
-        self.measure("write, MiB", &[Goal::Peer(1.5)], || {
-            files::write_stream(&here, mib)
-        })?;
-        // The mounts of SeaweedFS learn of changes asynchronously.
-        wait_for(VISIBILITY_TIMEOUT, || match fs::metadata(&there) {
-            Ok(file) if file.len() == (mib as u64) << 20 => Ok(()),
-            other => Err(format!("{} is incomplete: {other:?}", there.display())),
-        });
-        self.drop_caches()?;
-        self.measure("read cold, MiB", &[Goal::Peer(1.0)], || {
-            files::read_stream(&there, mib)
-        })?;
-        // The other mount may still have a part of the file in a cache of its own.
-        let mount = self.subject.system.mount()?;
-        let there = path_in(&mount, &self.name());
-        self.drop_caches()?;
-        self.measure("random 4 KiB reads, cold", &[Goal::Peer(1.0)], || {
-            files::read_random_pages(&there, mib)
-        })?;
-        fs::remove_file(&here).map_err(io_error("remove", &here))
-    }
-
     fn full_links(&mut self) -> Result<()> {
         self.subject
             .system
@@ -462,7 +506,7 @@ impl Turn<'_, '_> {
                 command
             }));
             let goals = [Goal::Peak(0.8, &steps[..point]), Goal::LinkBytes(1.2)];
-            self.measure(steps[point], &goals, || {
+            self.measure_data(Unit::Mib, steps[point], &goals, || {
                 in_parallel(commands, |mut it| output(&mut it)).map(|_| clients * mib)
             })?;
         }
@@ -489,32 +533,5 @@ impl Turn<'_, '_> {
             execute(&inserts).map(|_| count)
         })?;
         fs::remove_dir_all(&dir).map_err(io_error("remove", &dir))
-    }
-
-    fn multipart(&mut self) -> Result<()> {
-        let store = match self.subject.store.take() {
-            Some(store) => store,
-            None => Store::new(
-                self.subject.kind.name(),
-                self.subject.system.s3()?,
-                &[],
-                &content::bytes(2, PART_SIZE),
-            )?,
-        };
-        let amounts = Amounts {
-            objects: 0,
-            mib: self.args.stream_mib.into(),
-        };
-        let mib = (amounts.parts() * PART_SIZE) >> 20;
-        self.measure("PUT, MiB", &[Goal::Older(1.5)], || {
-            store.put_large(&amounts).map(|()| mib)
-        })?;
-        let get = || store.get_large(&amounts).map(|()| mib);
-        self.measure("GET, MiB", &[], get)?;
-        // The systems differ in how much of an upload they leave in the page cache.
-        self.drop_caches()?;
-        self.measure("GET cold, MiB", &[], get)?;
-        self.subject.store = Some(store);
-        Ok(())
     }
 }
