@@ -156,11 +156,11 @@ impl BlockPool {
     }
 
     pub(super) fn spares(&self) -> Vec<Arc<LocatedBlock>> {
-        let (ready, excluded) = (self.ready.lock(), self.exclude_list());
-        let healthy = ready.iter().filter(|(since, it)| {
-            since.elapsed() < MAX_AGE && !excluded.has(it) && !excluded.is_outdated(it)
-        });
-        healthy.map(|(_, it)| it.clone()).collect()
+        let ready = self.ready.lock();
+        let usable = ready
+            .iter()
+            .filter(|(since, it)| since.elapsed() < MAX_AGE && self.is_usable(it));
+        usable.map(|(_, it)| it.clone()).collect()
     }
 
     pub(super) fn take_spare(&self, block: &Arc<LocatedBlock>) -> bool {

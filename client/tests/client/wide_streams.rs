@@ -164,3 +164,33 @@ async fn an_encrypted_wide_stream_has_long_runs_and_reads_back() {
     let file = cluster.om.file.lock();
     assert!(file.extents.iter().all(|it| it.secret().is_some()));
 }
+
+#[tokio::test]
+async fn a_stream_widens_while_every_pipeline_has_a_dead_member() {
+    let cluster = Cluster::start(&[3]).await;
+    cluster.om.pipelines.lock().push(cluster.nodes.clone());
+    *cluster.om.spread.lock() = 2;
+    cluster.nodes[2].die();
+    for node in &cluster.nodes {
+        // Without the id of a disk, the second container may get the second disk.
+        *node.load.lock() = Some(DiskLoad {
+            storage_id: None,
+            busy_percent: Some(100),
+            disks: Some(2),
+        });
+        *node.leader.lock() = Some("unknown".into());
+    }
+    let (mut writer, content) = (cluster.writer().await, data(16 * MIB));
+    let (node, first) = (&cluster.nodes[0], 12 * MIB as usize);
+    writer.write(0, content.slice(..first)).await.unwrap();
+    run_until(&mut writer, || node.chunks.load(SeqCst) >= 12).await;
+    // The writer now knows of the dead member. The next reviews find the busy disk and a spare, and open it.
+    let seen = node.load_queries.load(SeqCst);
+    run_until(&mut writer, || node.load_queries.load(SeqCst) >= seen + 7).await;
+    writer
+        .write(first as u64, content.slice(first..))
+        .await
+        .unwrap();
+    finish(&cluster, writer, &content).await;
+    assert_eq!(node.blocks.lock().len(), 2);
+}

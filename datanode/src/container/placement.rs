@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
+use ozone_blockio::BUSY_PERCENT;
 use ozone_proto::space::Room;
 
 use super::{ContainerSet, NewContainer, State};
 use crate::error::OpResult;
 use crate::volume::{Volume, VolumeSet};
-
-/// From this utilization on, a stream is taken to be writing to a disk.
-const BUSY_PERCENT: u32 = 75;
 
 impl ContainerSet {
     /// Picks the volume with the most free space per open container. Containers start empty, so free space alone would

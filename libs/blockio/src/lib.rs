@@ -22,6 +22,7 @@ mod write;
 pub use buffers::{apply_secret, join};
 pub use config::BlockConfig;
 pub use copy::{MAX_COPY_BYTES, MAX_COPY_RANGES, MAX_COPY_SOURCES, copy_ranges};
+pub use datanodes::disks::BUSY_PERCENT;
 pub use datanodes::{Datanodes, ExcludeList};
 pub use error::BlockError;
 pub use inspect::{BlockReplica, ContainerReplica, block_replicas};

@@ -23,13 +23,13 @@ const VALIDITY: Duration = Duration::from_secs(3);
 const PLACEMENT_VALIDITY: Duration = Duration::from_secs(60);
 /// Deadline: without an answer in this time, a disk does not count as busy.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// From this utilization on, a disk limits the rate.
-const BUSY_PERCENT: u32 = 75;
+/// From this utilization on, a disk limits the rate of its streams, and new containers avoid it.
+pub const BUSY_PERCENT: u32 = 75;
 
 #[derive(Debug)]
 struct Placement {
     asked: Instant,
-    /// The time of the latest complete answer, and its loads by datanode.
+    /// The time of the latest answer of all live members, and its loads by datanode.
     answer: Option<(Instant, HashMap<String, DiskLoad>)>,
 }
 
@@ -64,6 +64,8 @@ pub(crate) struct DiskTable {
     containers: HashMap<u64, Placement>,
     nodes: HashMap<String, Node>,
     demands: HashMap<u64, Demand>,
+    /// The sum of the valid demands in bytes, and the time at which the first of them expires.
+    total_demand: Option<(usize, Instant)>,
     last_stream: u64,
 }
 
@@ -100,11 +102,14 @@ impl DiskTable {
     }
 
     /// Ranks a block whose disks are known to be unclaimed. The lowest rank is the best: the container exists, and its
-    /// datanodes have the fewest claims.
+    /// datanodes have the fewest claims. A member that was down at the query does not count.
     pub(crate) fn rank(&self, block: &LocatedBlock) -> Option<(bool, usize)> {
         let (loads, mut claims) = (&self.answer(block)?.1, 0);
         for member in &block.members {
-            let disk = &loads.get(&member.uuid)?.storage_id;
+            let Some(load) = loads.get(&member.uuid) else {
+                continue;
+            };
+            let disk = &load.storage_id;
             for rival in self.rivals(block, member) {
                 if rival.container == block.container || (disk.is_some() && rival.disk == *disk) {
                     return None;
@@ -154,10 +159,12 @@ impl DiskTable {
 
     pub(crate) fn set_demand(&mut self, stream: u64, demand: Demand) {
         self.demands.insert(stream, demand);
+        self.total_demand = None;
     }
 
     pub(crate) fn remove_stream(&mut self, stream: u64) {
         self.demands.remove(&stream);
+        self.total_demand = None;
     }
 
     pub(crate) fn demands(&self) -> impl Iterator<Item = &Demand> {
@@ -165,6 +172,20 @@ impl DiskTable {
         self.demands
             .values()
             .filter(move |it| now - it.renewed < VALIDITY)
+    }
+
+    /// A mount asks after each reply, so the sum is kept until a demand changes or expires.
+    fn total_demand(&mut self) -> usize {
+        let now = Instant::now();
+        if let Some((bytes, expiry)) = self.total_demand
+            && now < expiry
+        {
+            return bytes;
+        }
+        let oldest = self.demands().map(|it| it.renewed).min().unwrap_or(now);
+        let bytes: usize = self.demands().map(|it| it.bytes).sum();
+        self.total_demand = Some((bytes, oldest + VALIDITY));
+        bytes
     }
 
     /// Returns whether a query is due, and then counts it as sent.
@@ -205,22 +226,36 @@ impl DiskTable {
 impl Datanodes {
     /// Returns the bytes in flight that all streams together need to keep up their rates.
     pub fn write_demand(&self) -> usize {
-        self.disks.lock().demands().map(|it| it.bytes).sum()
+        self.disks.lock().total_demand()
     }
 
-    /// Asks the members for the disks of a block in the background, unless the latest query is younger than `max_age`.
+    /// Returns the indexes of the members that are not excluded, or `None` if they cannot commit the block.
+    pub(crate) fn live_quorum(&self, block: &LocatedBlock) -> Option<Vec<usize>> {
+        let excluded = &self.exclude_list;
+        let is_live = |index: &usize| !excluded.has_datanode(&block.members[*index].uuid);
+        let live = Vec::from_iter((0..block.members.len()).filter(is_live));
+        (live.len() >= block.quorum() && !excluded.has_pipeline(block)).then_some(live)
+    }
+
+    /// Asks the live members for the disks of a block in the background, unless the latest query is younger than `max_age`.
     /// With `None`, the caller needs the disks but not their load.
     pub(crate) fn query_disks(
         self: &Arc<Self>,
         block: &Arc<LocatedBlock>,
         max_age: Option<Duration>,
     ) {
-        if self.exclude_list.has(block) || !self.disks.lock().begin_query(block, max_age) {
+        let Some(live) = self.live_quorum(block) else {
+            return;
+        };
+        if !self.disks.lock().begin_query(block, max_age) {
             return;
         }
         let (this, block) = (self.clone(), block.clone());
         tokio::spawn(async move {
-            let loads = join_all(block.members.iter().map(|it| this.disk_load(&block, it)));
+            let loads = join_all(
+                live.into_iter()
+                    .map(|it| this.disk_load(&block, &block.members[it])),
+            );
             if let Ok(loads) = tokio::time::timeout(QUERY_TIMEOUT, loads).await
                 && let Some(loads) = loads.into_iter().collect()
             {

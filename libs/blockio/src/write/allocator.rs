@@ -36,7 +36,8 @@ pub trait BlockAllocator: Send + Sync {
     /// Returns a replicated block that the exclude list does not affect, if one is available. Cancel safe.
     fn take_healthy(&self) -> impl Future<Output = Option<Arc<LocatedBlock>>> + Send;
 
-    /// Returns the preallocated replicated blocks that the exclude list does not affect. They stay with the allocator.
+    /// Returns the preallocated replicated blocks, with excluded members only if no pipeline is healthy.
+    /// They stay with the allocator.
     fn spares(&self) -> Vec<Arc<LocatedBlock>>;
 
     /// Takes one of the [`spares`](Self::spares). Returns false if it is gone.

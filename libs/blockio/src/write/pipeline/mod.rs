@@ -63,14 +63,29 @@ struct SentChunk {
     chunk: Chunk,
     offset: u64,
     state: ChunkState,
-    /// A reply that has arrived during a `PutBlock`. It is handled afterwards, so that a failure does not waste the commit.
-    early_reply: Option<Result<Response>>,
 }
 
 #[derive(Debug)]
 enum ChunkState {
-    Sending(PendingCall),
+    Sending {
+        call: PendingCall,
+        /// A reply that has arrived during a `PutBlock`. It is handled afterwards, so that a failure does not waste the commit.
+        early_reply: Option<Box<Result<Response>>>,
+    },
     Stored,
+}
+
+impl ChunkState {
+    fn sending(call: PendingCall) -> Self {
+        Self::Sending {
+            call,
+            early_reply: None,
+        }
+    }
+
+    fn awaits_reply(&self) -> bool {
+        matches!(self, Self::Sending { call, early_reply: None } if !call.is_answered())
+    }
 }
 
 enum Reply {
@@ -102,8 +117,10 @@ impl Put {
 /// Keeps the next reply for one of the `chunks`, which lets the writer send another. Cancel safe.
 async fn receive_early(chunks: &mut VecDeque<SentChunk>) {
     for sent in chunks {
-        if let (ChunkState::Sending(pending), None) = (&mut sent.state, &sent.early_reply) {
-            sent.early_reply = Some(pending.response().await);
+        if let ChunkState::Sending { call, early_reply } = &mut sent.state
+            && early_reply.is_none()
+        {
+            *early_reply = Some(Box::new(call.response().await));
             return;
         }
     }
@@ -179,11 +196,7 @@ impl PipelineWriter {
 
     /// Returns the bytes of the chunks that have no reply yet.
     pub(super) fn unstored_bytes(&self) -> usize {
-        let unstored = self
-            .uncommitted
-            .iter()
-            .filter(|it| it.early_reply.is_none())
-            .filter(|it| matches!(&it.state, ChunkState::Sending(call) if !call.is_answered()));
+        let unstored = self.uncommitted.iter().filter(|it| it.state.awaits_reply());
         unstored.map(|it| it.chunk.data.len()).sum()
     }
 
@@ -228,12 +241,11 @@ impl PipelineWriter {
                 eof: Some(self.is_last_flush()),
             }
         });
-        let state = ChunkState::Sending(self.start_chunk(&chunk, offset, commit));
+        let state = ChunkState::sending(self.start_chunk(&chunk, offset, commit));
         self.uncommitted.push_back(SentChunk {
             chunk,
             offset,
             state,
-            early_reply: None,
         });
     }
 
@@ -292,12 +304,12 @@ impl PipelineWriter {
             };
         }
         for (index, sent) in self.uncommitted.iter_mut().enumerate() {
-            if let ChunkState::Sending(pending) = &mut sent.state {
-                let response = match sent.early_reply.take() {
-                    Some(response) => response,
-                    None => pending.next_unless_stalled(&self.liveness).await,
+            if let ChunkState::Sending { call, early_reply } = &mut sent.state {
+                let response = match early_reply.take() {
+                    Some(response) => *response,
+                    None => call.next_unless_stalled(&self.liveness).await,
                 };
-                let response = response.and_then(|response| pending.check_result(response));
+                let response = response.and_then(|response| call.check_result(response));
                 return Reply::Chunk(index, response);
             }
         }
@@ -364,11 +376,10 @@ impl PipelineWriter {
         let mut bytes = 0;
         for index in 0..self.uncommitted.len() {
             let sent = &self.uncommitted[index];
-            if matches!(sent.state, ChunkState::Sending(_)) {
+            if matches!(sent.state, ChunkState::Sending { .. }) {
                 bytes += sent.chunk.data.len();
                 let pending = self.start_chunk(&sent.chunk, sent.offset, None);
-                self.uncommitted[index].state = ChunkState::Sending(pending);
-                self.uncommitted[index].early_reply = None;
+                self.uncommitted[index].state = ChunkState::sending(pending);
             }
         }
         Progress::Resent(bytes)

@@ -107,11 +107,16 @@ impl Width {
             .ilog2()
     }
 
-    /// Returns the limit of bytes that are not durable. Each block stores one run while it commits another.
+    /// Returns the bytes that keep so many `blocks` busy. Each stores one run while it commits another.
+    fn runs_in_flight(&self, blocks: usize) -> usize {
+        2 * blocks * self.run(blocks)
+    }
+
+    /// Returns the limit of bytes that are not durable.
     pub(super) fn window(&self, blocks: usize) -> usize {
         let least = self.datanodes.config.write_window;
         let runs = if blocks > 1 {
-            2 * blocks * self.run(blocks)
+            self.runs_in_flight(blocks)
         } else {
             0
         };
@@ -208,6 +213,7 @@ impl Width {
         count: usize,
     ) -> Vec<Arc<LocatedBlock>> {
         let (mut spares, mut taken) = (allocator.spares(), Vec::new());
+        spares.retain(|it| self.datanodes.live_quorum(it).is_some());
         let mut table = self.datanodes.disks.lock();
         while taken.len() < count {
             let ranks = spares
@@ -238,7 +244,7 @@ impl Width {
     fn publish_demand(&mut self, is_disk_bound: bool) {
         let blocks = self.blocks.len();
         let for_disks = if is_disk_bound {
-            2 * blocks * self.run(blocks)
+            self.runs_in_flight(blocks)
         } else {
             0
         };
