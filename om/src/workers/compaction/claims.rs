@@ -1,6 +1,6 @@
 //! The subjects of the batches in flight. Their queue entries stay until a batch is settled, so the worker must skip them.
 //!
-//! Only the worker adds claims, and it looks at them before it opens a view of the database. If batch A is settled between
+//! The worker claims the entries, and looks at the claims before it opens a view of the database. If batch A is settled between
 //! the two steps, the worker merely skips A's blocks once more. In the other order, it could find them in the view and
 //! unclaimed, and copy them twice. Even that would only waste work, because each redirection names its old source.
 
@@ -10,8 +10,17 @@ use std::sync::Arc;
 use ozone_common::ids::BlockId;
 use ozone_model::Redundancy;
 use ozone_proto::ids::BucketId;
+use ozone_proto::namespace::Urgency;
 use ozone_tables::FileId;
 use tokio::sync::watch;
+
+/// The kinds of work. Each has one queue for each urgency.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Files,
+    Blocks,
+    Conversion,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
@@ -23,6 +32,10 @@ pub(super) enum Subject {
     PartOf(BlockId),
     /// The partial stripe of a bucket.
     PartialStripe(BucketId, Redundancy),
+    /// A queue, which starts no further batch meanwhile.
+    Queue(Kind, Urgency),
+    /// Marks each batch that serves a request.
+    Request,
 }
 
 /// The number of claims on each subject at one moment.
@@ -82,6 +95,18 @@ impl Claims {
 }
 
 impl Claim {
+    /// Adds the distinct `subjects` in one step, unless any is claimed. Returns whether it has added them.
+    pub(super) fn try_add(&mut self, subjects: &[Subject]) -> bool {
+        self.all.send_if_modified(|all| {
+            let is_free = !all.has_any(subjects);
+            if is_free {
+                Arc::make_mut(&mut all.0).extend(subjects.iter().map(|it| (*it, 1_usize)));
+                self.subjects.extend_from_slice(subjects);
+            }
+            is_free
+        })
+    }
+
     pub(super) fn add(&mut self, subjects: impl IntoIterator<Item = Subject>) {
         self.all.send_modify(|all| {
             let counts = Arc::make_mut(&mut all.0);
@@ -110,6 +135,18 @@ impl Drop for Claim {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_exclusive_claim_takes_all_subjects_or_none() {
+        let claims = Claims::default();
+        let both = [1, 2].map(|n| Subject::Block(BlockId::new(1, n)));
+        let (first, mut second) = (claims.claim([both[1]]), claims.claim([]));
+        assert!(!second.try_add(&both) && !claims.current().has(both[0]));
+        drop(first);
+        assert!(second.try_add(&both) && claims.current().has(both[0]));
+        drop(second);
+        assert!(claims.current().is_empty());
+    }
 
     #[test]
     fn a_block_is_claimed_until_the_last_of_its_batches_ends() {

@@ -38,6 +38,15 @@ pub(super) struct Job {
     pub(super) urgency: Urgency,
 }
 
+/// The blocks of SCM's last reply that no copy has taken. Copies that start without a wait between them share one reply.
+#[derive(Default)]
+pub(super) struct Offers {
+    blocks: Vec<BlockLocation>,
+    redundancy: Option<Redundancy>,
+    /// The bytes for which each block has room.
+    length: u64,
+}
+
 pub(super) struct Copier {
     runner: Arc<Runner>,
     datanodes: Arc<Datanodes>,
@@ -102,16 +111,26 @@ impl Copier {
     }
 
     /// Waits until the cluster has room for the job, and starts it. Fails if SCM allocates no block. Cancel safe.
-    /// Calls must not overlap.
-    pub(super) async fn start(self: &Arc<Self>, job: Job) -> Result<AbortOnDropHandle<Result<()>>> {
-        let limit = self.limit().await;
-        // The sender outlives the wait, so it cannot fail.
-        let _ = self.running.subscribe().wait_for(|it| *it < limit).await;
-        self.running.send_modify(|count| *count += 1);
+    pub(super) async fn start(
+        self: &Arc<Self>,
+        job: Job,
+        offers: &mut Offers,
+    ) -> Result<AbortOnDropHandle<Result<()>>> {
+        let mut limit = self.limit().await;
+        while !self.take_slot(limit) {
+            // Their containers may close during the wait.
+            offers.blocks.clear();
+            // The sender outlives the wait, so it cannot fail.
+            let _ = self.running.subscribe().wait_for(|it| *it < limit).await;
+            limit = self.limit().await;
+        }
         let slot = Slot(self.clone());
-        let target = self.find_target(&job).await?;
         // On full disks, each failed attempt would take more of the reserve.
         let is_hopeful = limit > 1 && job.urgency != Urgency::Retry;
+        if !is_hopeful {
+            offers.blocks.clear();
+        }
+        let target = self.find_target(&job, offers).await?;
         let attempts = if is_hopeful { ATTEMPTS } else { 1 };
         let task = supervisor::spawn("compaction-copy", async move {
             let outcome = slot.0.run(&job, target, attempts).await;
@@ -121,26 +140,59 @@ impl Copier {
         Ok(AbortOnDropHandle::new(task))
     }
 
-    /// Asks SCM for blocks until one of them can take the job.
-    async fn find_target(self: &Arc<Self>, job: &Job) -> Result<Target> {
-        let (leader, length) = (&self.runner.leader, job.block.length);
-        let per_member = length.div_ceil(job.redundancy.min_readable() as u64);
+    fn take_slot(&self, limit: usize) -> bool {
+        self.running.send_if_modified(|count| {
+            let has_room = *count < limit;
+            *count += usize::from(has_room);
+            has_room
+        })
+    }
+
+    /// Removes the best block from `offers`, unless all are too busy.
+    fn choose(self: &Arc<Self>, job: &Job, offers: &mut Offers) -> Option<Target> {
+        let per_member = job
+            .block
+            .length
+            .div_ceil(job.redundancy.min_readable() as u64);
         let cost = Duration::from_secs_f64(per_member as f64 / self.rate as f64);
+        let is_paced = job.urgency != Urgency::Requested && !self.is_space_short();
+        let (cost, now) = (is_paced.then_some(cost), self.runner.leader.now());
+        let mut load = self.load.lock();
+        let block = load.begin(offers.blocks.clone(), cost, now)?;
+        // A new reply could have better blocks than those in busy containers, which include the chosen one.
+        offers.blocks.retain(|it| load.is_unused(it));
+        Some(Target {
+            copier: self.clone(),
+            block,
+        })
+    }
+
+    /// Takes one of `offers`, or asks SCM for blocks until one of them can take the job.
+    async fn find_target(self: &Arc<Self>, job: &Job, offers: &mut Offers) -> Result<Target> {
+        let (leader, length) = (&self.runner.leader, job.block.length);
+        if offers.redundancy == Some(job.redundancy)
+            && length <= offers.length
+            && let Some(target) = self.choose(job, offers)
+        {
+            return Ok(target);
+        }
         let mut wait = MIN_WAIT;
         loop {
             let released = self.target_released.notified();
             let is_idle = self.load.lock().expire(leader.now());
             let count = if is_idle { 1 } else { OFFERS };
             let excluded = self.datanodes.exclude_list().list();
-            let offered = leader
+            let blocks = leader
                 .blocks
                 .allocate(count, (length, 0), job.redundancy, true, excluded)
                 .await?;
-            let is_paced = job.urgency != Urgency::Requested && !self.is_space_short();
-            let cost = is_paced.then_some(cost);
-            if let Some(block) = self.load.lock().begin(offered, cost, leader.now()) {
-                let copier = self.clone();
-                return Ok(Target { copier, block });
+            *offers = Offers {
+                blocks,
+                redundancy: Some(job.redundancy),
+                length,
+            };
+            if let Some(target) = self.choose(job, offers) {
+                return Ok(target);
             }
             tokio::select! {
                 biased;
@@ -159,7 +211,7 @@ impl Copier {
             match filled {
                 Err(OmError::Datanode(error)) if attempts > 0 => {
                     tracing::debug!(%error, "a copy has failed: trying another block");
-                    target = self.find_target(job).await?;
+                    target = self.find_target(job, &mut Offers::default()).await?;
                 }
                 outcome => return outcome,
             }

@@ -87,6 +87,11 @@ impl Load {
         Some(block)
     }
 
+    /// Whether the block's container has no copy, and its pipeline no recent failure.
+    pub(super) fn is_unused(&self, block: &BlockLocation) -> bool {
+        !self.copies.contains_key(&block.container) && !self.failed.contains_key(&pipeline(block))
+    }
+
     pub(super) fn end(&mut self, block: &BlockLocation) {
         match self.copies.get_mut(&block.container) {
             Some(count) if *count > 1 => *count -= 1,

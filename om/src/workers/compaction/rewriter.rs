@@ -1,13 +1,16 @@
 //! Turns batches into copies, and settles each batch after its last copy.
 //!
-//! The worker waits only until all copies of a batch have started. A batch in flight thus has a running copy or is being
-//! settled, so the limit of copies bounds the batches too. A slow copy delays only the settlement of its own batch.
+//! The worker waits only until all copies of a batch have started, and at most for [`PATIENCE`]. Suppose that a copy of
+//! batch A hangs, and batch B needs A's partial stripe. B then waits in its own task and holds its queue, while the worker
+//! serves the other queues. Each batch in flight holds a queue, has a running copy or is being settled, which bounds them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use ozone_common::ids::BlockId;
 use ozone_common::{metric, supervisor};
@@ -17,11 +20,12 @@ use ozone_proto::namespace::{
     BlockLocation, BlockSource, Extent, SettleCompactionRequest, Urgency,
 };
 use ozone_proto::om::om_request::Body;
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::claims::{Claim, Claims, Subject};
-use super::copier::{Copier, Job};
+use super::claims::{Claim, Claims, Kind, Subject};
+use super::copier::{Copier, Job, Offers};
 use super::unconverted;
 use crate::error::{OmError, Result};
 use crate::ops::operation::Proposer;
@@ -34,6 +38,10 @@ use crate::state::content::extents;
 const MANY_STRIPES: u64 = 32;
 /// Maximum number of entries in a batch of retries.
 const MAX_RETRY_ENTRIES: usize = 256;
+/// Pacing: the worker waits this long for one queue before it serves the others.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Pacing: the interval at which a pause checks for a shortage of space.
+const SHORTAGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the commands that end a batch, given the reason of its failure.
 type Settlement = Box<dyn FnOnce(Option<String>) -> Vec<SettleCompactionRequest> + Send + Sync>;
@@ -117,11 +125,93 @@ impl Rewriter {
         self.retry_entries.store(1, Ordering::Relaxed);
     }
 
-    /// Starts the copies of a batch. Also awaits the settlement of a retry, and of any batch while the limit is one copy.
-    pub(super) async fn rewrite(self: &Arc<Self>, mut batch: Batch) -> Result<()> {
+    /// Leaves time to foreground work, unless a writer waits for space.
+    pub(super) async fn pause(&self, duration: Duration) {
+        let pause = self.runner.leader.clock.sleep(duration);
+        let shortage = async {
+            while !self.copier.is_space_short() {
+                self.runner.leader.clock.sleep(SHORTAGE_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = shortage => {}
+            () = pause => {}
+        }
+    }
+
+    /// Holds the queues of requests until their batches have ended, and then for the time since `began` again.
+    pub(super) async fn pause_requests(self: &Arc<Self>, began: Duration) -> Result<()> {
+        let queues = [Kind::Files, Kind::Blocks, Kind::Conversion]
+            .map(|kind| Subject::Queue(kind, Urgency::Requested));
+        let rewriter = self.clone();
+        let pause = async move {
+            rewriter
+                .claims
+                .wait_until(|it| !it.has(Subject::Request))
+                .await;
+            let elapsed = rewriter.runner.leader.now().saturating_sub(began);
+            rewriter.pause(elapsed).await;
+            Ok(())
+        };
+        self.hold(self.claims.claim(queues), Box::pin(pause)).await
+    }
+
+    /// Holds a queue of files until none of `blocks` moves as a whole, and keeps further batches off them.
+    /// A file under random writes always has a block in flight, so merely skipping the file would starve it.
+    pub(super) async fn await_blocks(
+        &self,
+        urgency: Urgency,
+        blocks: BTreeSet<BlockId>,
+    ) -> Result<()> {
+        let mut claim = self.claims.claim([Subject::Queue(Kind::Files, urgency)]);
+        claim.add(blocks.iter().copied().map(Subject::PartOf));
+        let moving = Vec::from_iter(blocks.into_iter().map(Subject::Block));
+        let claims = self.claims.clone();
+        let ended = async move {
+            claims.wait_until(|it| !it.has_any(&moving)).await;
+            Ok(())
+        };
+        self.hold(claim, Box::pin(ended)).await
+    }
+
+    /// Runs `work` in a task that keeps `claim`. Waits for it up to [`PATIENCE`], and beyond that while the limit is one copy.
+    async fn hold(&self, claim: Claim, work: BoxFuture<'static, Result<()>>) -> Result<()> {
+        let stop = self.stop.clone();
+        let (sender, mut ended) = oneshot::channel::<Result<()>>();
+        supervisor::spawn("compaction-queue", async move {
+            let outcome = stop.run_until_cancelled(work).await.unwrap_or(Ok(()));
+            drop(claim);
+            if let Err(Err(error)) = sender.send(outcome) {
+                tracing::warn!(%error, "cannot record the end of a rewrite: will retry");
+            }
+        });
+        loop {
+            tokio::select! {
+                biased;
+                outcome = &mut ended => return outcome.unwrap_or(Ok(())),
+                () = self.runner.leader.clock.sleep(PATIENCE) => {}
+            }
+            if self.copier.limit().await > 1 {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Starts a batch, and holds its queue meanwhile.
+    pub(super) async fn rewrite(self: &Arc<Self>, kind: Kind, mut batch: Batch) -> Result<()> {
         if batch.pieces.is_empty() {
             return self.finish(batch, Copies::default()).await;
         }
+        if batch.urgency == Urgency::Requested {
+            batch.claim.add([Subject::Request]);
+        }
+        let queue = self.claims.claim([Subject::Queue(kind, batch.urgency)]);
+        self.hold(queue, Box::pin(self.clone().run(batch))).await
+    }
+
+    /// Starts the copies of a batch. Also awaits the settlement of a retry, and of any batch while the limit is one copy.
+    async fn run(self: Arc<Self>, mut batch: Batch) -> Result<()> {
         let mut copies = self.start(&mut batch, true).await;
         if batch.urgency == Urgency::Retry {
             copies.join().await;
@@ -173,6 +263,7 @@ impl Rewriter {
         let mut copies = Copies::default();
         let gives_way = batch.read_at == DESPITE_SNAPSHOTS && !self.copier.is_space_short();
         let starting = async {
+            let mut offers = Offers::default();
             for (at, job) in self
                 .plan(batch, completes_stripes)
                 .await?
@@ -187,7 +278,7 @@ impl Rewriter {
                 let copy = tokio::select! {
                     biased;
                     Err(error) = copies.try_join() => return Err(error),
-                    copy = self.copier.start(job) => copy?,
+                    copy = self.copier.start(job, &mut offers) => copy?,
                 };
                 copies.running.push(copy);
                 // Concurrent copies may have failed only because they shared the last free space.
@@ -250,13 +341,14 @@ impl Rewriter {
             |it: &Piece| Subject::PartialStripe(it.file.bucket, Redundancy::ErasureCoded(scheme));
         let stripes = Vec::from_iter(BTreeSet::from_iter(pieces.iter().map(stripe_of)));
         let bytes: u64 = pieces.iter().map(|it| it.length).sum();
-        if bytes < MANY_STRIPES * scheme.stripe_bytes() * stripes.len() as u64 {
+        let is_large = bytes >= MANY_STRIPES * scheme.stripe_bytes() * stripes.len() as u64;
+        // Batches claim their schemes in the same order, so they cannot wait for each other.
+        while !claim.try_add(&stripes) {
+            if is_large {
+                claim.add(stripes);
+                return Ok(pieces);
+            }
             self.claims.wait_until(|it| !it.has_any(&stripes)).await;
-        }
-        let is_taken = self.claims.current().has_any(&stripes);
-        claim.add(stripes);
-        if is_taken {
-            return Ok(pieces);
         }
         let leader = &self.runner.leader;
         let pieces = leader

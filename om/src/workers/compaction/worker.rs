@@ -18,7 +18,7 @@ use ozone_rpc::channel::Channels;
 use ozone_tables::{FragmentedDueKey, LastCommandKey, SparseBlockKey};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::claims::{Claimed, Claims, Subject};
+use super::claims::{Claimed, Claims, Kind, Subject};
 use super::copier::Copier;
 use super::queue::first_entries;
 use super::rewriter::{Batch, Rewriter};
@@ -111,7 +111,7 @@ impl Compactor {
 
     async fn step(&mut self) -> Result<Next> {
         if self.rewriter.take_failure() {
-            self.pause(INTERVAL).await;
+            self.rewriter.pause(INTERVAL).await;
         }
         let mut claimed = self.claims.subscribe();
         let has_batches = !claimed.borrow().is_empty();
@@ -181,6 +181,9 @@ impl Compactor {
     }
 
     async fn convert(&self, urgency: Urgency) -> Result<bool> {
+        if self.is_held(Kind::Conversion, urgency) {
+            return Ok(false);
+        }
         let leader = &self.runner.leader;
         let cold_ms = self
             .shortened(self.settings.conversion_delay)
@@ -233,7 +236,7 @@ impl Compactor {
                 }]
             }),
         };
-        self.rewriter.rewrite(batch).await?;
+        self.rewriter.rewrite(Kind::Conversion, batch).await?;
         Ok(true)
     }
 
@@ -263,8 +266,7 @@ impl Compactor {
         if has_worked {
             let written = totals().await?.written;
             if self.written.replace(written).unwrap_or(before.written) != written {
-                self.claims.wait_until(Claimed::is_empty).await;
-                self.pause(leader.now().saturating_sub(began)).await;
+                self.rewriter.pause_requests(began).await?;
             }
         } else if before.requested == 0 {
             self.written = None;
@@ -316,19 +318,9 @@ impl Compactor {
         (u64::try_from(wait.as_millis()).unwrap_or(u64::MAX), entries)
     }
 
-    /// Leaves time to foreground work, unless a writer waits for space.
-    async fn pause(&self, duration: Duration) {
-        let pause = self.runner.leader.clock.sleep(duration);
-        let shortage = async {
-            while !self.is_space_short() {
-                self.runner.leader.clock.sleep(INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = shortage => {}
-            () = pause => {}
-        }
+    /// Whether a queue still waits for an earlier batch.
+    fn is_held(&self, kind: Kind, urgency: Urgency) -> bool {
+        self.claims.current().has(Subject::Queue(kind, urgency))
     }
 
     /// Returns the next steps in the files of a queue, and the log index at which they were read.
@@ -365,19 +357,25 @@ impl Compactor {
                 ))
             });
             let (batches, read_at) = found.await?;
-            let mut moving = Vec::new();
-            for batch in &batches {
-                moving.extend(batch.pieces.iter().map(|it| Subject::Block(it.block)));
-            }
-            if !claimed.has_any(&moving) {
+            let blocks: BTreeSet<BlockId> = batches
+                .iter()
+                .flat_map(|it| &it.pieces)
+                .map(|it| it.block)
+                .collect();
+            if !blocks.iter().any(|it| claimed.has(Subject::Block(*it))) {
                 return Ok((batches, read_at));
             }
-            // A file under random writes always has a block in flight, so skipping the file would starve it.
-            self.claims.wait_until(|it| !it.has_any(&moving)).await;
+            self.rewriter.await_blocks(urgency, blocks).await?;
+            if self.is_held(Kind::Files, urgency) {
+                return Ok((Vec::new(), 0));
+            }
         }
     }
 
     async fn serve_files(&self, urgency: Urgency) -> Result<bool> {
+        if self.is_held(Kind::Files, urgency) {
+            return Ok(false);
+        }
         let (found, read_at) = self.find_fragments(urgency).await?;
         let (mut pieces, mut requests, mut subjects) = (Vec::new(), Vec::new(), BTreeSet::new());
         for batch in found {
@@ -419,12 +417,15 @@ impl Compactor {
                 requests
             }),
         };
-        self.rewriter.rewrite(batch).await?;
+        self.rewriter.rewrite(Kind::Files, batch).await?;
         Ok(true)
     }
 
     /// With `is_thorough`, blocks with little garbage do not wait long, and are rewritten too.
     async fn serve_blocks(&self, urgency: Urgency, is_thorough: bool) -> Result<bool> {
+        if self.is_held(Kind::Blocks, urgency) {
+            return Ok(false);
+        }
         let leader = &self.runner.leader;
         let now_ms = leader.clock.wall_ms();
         let terms = self.terms(if is_thorough {
@@ -494,9 +495,9 @@ impl Compactor {
                 }]
             }),
         };
-        self.rewriter.rewrite(batch).await?;
+        self.rewriter.rewrite(Kind::Blocks, batch).await?;
         if urgency != Urgency::Requested {
-            self.pause(survey_time).await;
+            self.rewriter.pause(survey_time).await;
         }
         Ok(true)
     }
@@ -516,7 +517,9 @@ impl Compactor {
                 ..Default::default()
             })
             .await?;
-        self.pause(leader.now().saturating_sub(began)).await;
+        self.rewriter
+            .pause(leader.now().saturating_sub(began))
+            .await;
         Ok(true)
     }
 

@@ -2,10 +2,12 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::path::Path;
 use std::time::Duration;
 
 use ozone_tests::ageing::EAGER;
 use ozone_tests::content::{bytes, number, write_durably};
+use ozone_tests::corrupt::find;
 use ozone_tests::erasure::SCHEME;
 use ozone_tests::power::PowerDisk;
 use ozone_tests::slow::SlowDisks;
@@ -73,6 +75,21 @@ fn cold_small_files_take_less_than_1_8_bytes_for_each_byte() {
     cluster.assert_fsck_passes("/");
 }
 
+/// Starts and mounts a new cluster, in which datanode `n` has `disks(n)` until its next start.
+fn start_on<'a>(cluster: &mut Daemons, disks: impl Fn(usize) -> &'a SlowDisks) {
+    cluster.succeed(&["scm", "--init"]);
+    cluster.start_one(Daemon::Scm);
+    cluster.succeed(&["om", "--init"]);
+    cluster.start_one(Daemon::Om);
+    for n in cluster.datanode_numbers() {
+        let mut command = cluster.daemon_command(Daemon::Datanode(n));
+        command.envs(disks(n).environment());
+        cluster.spawn_command(Daemon::Datanode(n), command);
+        wait_for(TIMEOUT, || cluster.ready(Daemon::Datanode(n)));
+    }
+    cluster.start_one(Daemon::Mount);
+}
+
 fn power_cut(cluster: &mut Daemons, disk: &PowerDisk) {
     let datanodes = cluster.datanode_numbers().map(Daemon::Datanode);
     let servers: Vec<_> = datanodes.chain([Daemon::Om, Daemon::Scm]).collect();
@@ -131,6 +148,83 @@ fn a_bucket_is_converted_and_back_through_power_cuts() {
 }
 
 #[test]
+fn a_power_cut_amid_concurrent_copies_loses_nothing() {
+    // A copy has five stripes, so the files need five copies or more.
+    const FILES: usize = 12;
+    const SIZE: usize = 6 << 20;
+    const TOTAL: usize = FILES * SIZE;
+    let disk = PowerDisk::new();
+    let mut cluster = Daemons::new(DaemonOptions {
+        datanodes: 5,
+        // The conversion stalls after its first copy.
+        properties: [&EAGER[..], &[(RATE, "1KB")]].concat(),
+        datanodes_in: Some(disk.path()),
+        ..DaemonOptions::default()
+    });
+    fs::create_dir(disk.path().join("metadata")).unwrap();
+    symlink(disk.path().join("metadata"), cluster.dir().join("metadata")).unwrap();
+    let slow = SlowDisks::new(cluster.dir(), "slow");
+    start_on(&mut cluster, |_| &slow);
+    let dir = cluster.bucket("vol", "bucket");
+    for n in 0..FILES {
+        write_durably(&dir.join(n.to_string()), &bytes(n as u64, SIZE)).unwrap();
+    }
+    cluster.stop(Daemon::Mount);
+    await_used(&cluster, |used| used >= 3 * TOTAL);
+    let verify = |cluster: &Daemons| {
+        let mount = cluster.mount_again();
+        for n in 0..FILES {
+            let content = fs::read(mount.path().join(format!("vol/bucket/{n}"))).unwrap();
+            assert!(content == bytes(n as u64, SIZE), "file {n} differs");
+        }
+    };
+    let set = ["sh", "bucket", "set-replication-config", "vol/bucket"];
+    cluster.succeed(&[&set[..], &["-t", "EC", "-r", SCHEME]].concat());
+    wait_for(TIMEOUT, || {
+        let port = cluster.http_port(Daemon::Om);
+        let copied = metrics::sum(port, "om_compaction_rewritten_bytes_total", &[]);
+        (copied > 0)
+            .then_some(())
+            .ok_or("no copy has ended".to_owned())
+    });
+
+    // At the cut, one copy has ended, and two or more have data that is not flushed.
+    cluster.stop(Daemon::Om);
+    cluster.unset(RATE);
+    slow.hold_blocks(true);
+    let data = cluster.datanode_property(1, "hdds.datanode.dir").to_owned();
+    let is_block = |path: &Path| path.extension().is_some_and(|end| end == "block");
+    let before = find(data.as_ref(), &is_block);
+    cluster.start_one(Daemon::Om);
+    wait_for(TIMEOUT, || {
+        let mut units = find(data.as_ref(), &is_block);
+        units.retain(|it| !before.contains(it) && it.metadata().is_ok_and(|it| it.len() > 0));
+        (units.len() >= 2)
+            .then_some(())
+            .ok_or(format!("new units: {units:?}"))
+    });
+    assert!(info(&cluster, "bucket", "vol/bucket")["conversion"].is_object());
+    power_cut(&mut cluster, &disk);
+    verify(&cluster);
+
+    wait_for(TIMEOUT, || {
+        let bucket = info(&cluster, "bucket", "vol/bucket");
+        bucket["conversion"]
+            .is_null()
+            .then_some(())
+            .ok_or(bucket.to_string())
+    });
+    // The files now refer only to stripes, which must be durable.
+    power_cut(&mut cluster, &disk);
+    verify(&cluster);
+    assert_eq!(
+        info(&cluster, "bucket", "vol/bucket")["usedBytes"],
+        TOTAL * 5 / 3
+    );
+    cluster.assert_fsck_passes("/");
+}
+
+#[test]
 fn one_file_is_converted_on_all_datanodes_at_once_and_past_a_hung_disk() {
     // A copy has five stripes. Ten datanodes have two containers, and each takes two copies at a time.
     const UNIT: u64 = 5 << 20;
@@ -145,17 +239,7 @@ fn one_file_is_converted_on_all_datanodes_at_once_and_past_a_hung_disk() {
         ..DaemonOptions::default()
     });
     let [hung, others] = ["hung", "others"].map(|name| SlowDisks::new(cluster.dir(), name));
-    cluster.succeed(&["scm", "--init"]);
-    cluster.start_one(Daemon::Scm);
-    cluster.succeed(&["om", "--init"]);
-    cluster.start_one(Daemon::Om);
-    for n in cluster.datanode_numbers() {
-        let mut command = cluster.daemon_command(Daemon::Datanode(n));
-        command.envs(if n == 1 { &hung } else { &others }.environment());
-        cluster.spawn_command(Daemon::Datanode(n), command);
-        wait_for(TIMEOUT, || cluster.ready(Daemon::Datanode(n)));
-    }
-    cluster.start_one(Daemon::Mount);
+    start_on(&mut cluster, |n| if n == 1 { &hung } else { &others });
     let content = bytes(1, SIZE);
     write_durably(&cluster.bucket("vol", "bucket").join("file"), &content).unwrap();
     cluster.stop(Daemon::Mount);
