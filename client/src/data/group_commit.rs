@@ -33,9 +33,6 @@ const WRITER_BYTES: usize = 4 << 20;
 /// Pacing: the longest wait for the previous group, and for the lookup of another key. Only a stall reaches it.
 const STALL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The `(offset, data)` pairs of one upload.
-type Pieces = Vec<(u64, Bytes)>;
-
 /// Dropping the last clone releases the blocks.
 pub(crate) type SharedWriter = Arc<tokio::sync::Mutex<FileWriter>>;
 
@@ -84,7 +81,7 @@ struct Group {
 
 #[derive(Debug, Default)]
 struct Members {
-    contents: Vec<Pieces>,
+    contents: Vec<Bytes>,
     /// Dropped if the upload must be stored alone.
     replies: Vec<oneshot::Sender<Result<Stored>>>,
     bytes: usize,
@@ -111,15 +108,15 @@ enum Failure {
 
 impl Group {
     /// Returns `None` if the group is full or has started.
-    fn add(&self, pieces: &Pieces) -> Option<oneshot::Receiver<Result<Stored>>> {
+    fn add(&self, content: &Bytes) -> Option<oneshot::Receiver<Result<Stored>>> {
         let mut members = self.members.lock();
         if members.is_closed {
             return None;
         }
         let (reply, outcome) = oneshot::channel();
-        members.contents.push(pieces.clone());
+        members.contents.push(content.clone());
         members.replies.push(reply);
-        members.bytes += length(pieces);
+        members.bytes += content.len();
         if members.bytes >= GROUP_BYTES {
             members.is_closed = true;
             self.full.notify_one();
@@ -143,17 +140,13 @@ impl Group {
         let mut open = self.members.lock();
         let mut members = take(&mut *open);
         open.is_closed = true;
-        for (pieces, reply) in members.contents.iter_mut().zip(&members.replies) {
+        for (content, reply) in members.contents.iter_mut().zip(&members.replies) {
             if reply.is_closed() {
-                pieces.clear();
+                *content = Bytes::new();
             }
         }
         members
     }
-}
-
-fn length(pieces: &Pieces) -> usize {
-    pieces.iter().map(|(_, data)| data.len()).sum()
 }
 
 impl Data {
@@ -162,24 +155,24 @@ impl Data {
     pub(crate) async fn store_in_group(
         &self,
         scope: Scope,
-        pieces: &Pieces,
+        content: &Bytes,
         lookup: BoxFuture<'static, Result<Destination>>,
     ) -> Option<Result<Stored>> {
-        self.join_group(scope, pieces, lookup)?.await.ok()
+        self.join_group(scope, content, lookup)?.await.ok()
     }
 
     fn join_group(
         &self,
         scope: Scope,
-        pieces: &Pieces,
+        content: &Bytes,
         lookup: BoxFuture<'static, Result<Destination>>,
     ) -> Option<oneshot::Receiver<Result<Stored>>> {
         let mut groups = self.env.groups.0.lock();
-        if let Some(outcome) = groups.get(&scope).and_then(|it| it.group.add(pieces)) {
+        if let Some(outcome) = groups.get(&scope).and_then(|it| it.group.add(content)) {
             return Some(outcome);
         }
         let (group, (end, ended)) = (Arc::new(Group::default()), oneshot::channel());
-        let outcome = group.add(pieces);
+        let outcome = group.add(content);
         let newest = Newest {
             group: group.clone(),
             ended,
@@ -212,7 +205,7 @@ impl Data {
     /// The lookup begins after the last member has arrived, so each sees all earlier changes of the bucket.
     async fn store_group(
         &self,
-        contents: Vec<Pieces>,
+        contents: Vec<Bytes>,
         lookup: BoxFuture<'static, Result<Destination>>,
         replication: Option<Redundancy>,
         previous: Option<GroupWriter>,
@@ -268,10 +261,14 @@ impl Groups {
 }
 
 impl GroupWriter {
-    async fn store(&mut self, contents: &[Pieces]) -> Result<Vec<Vec<Extent>>> {
-        self.bytes += contents.iter().map(length).sum::<usize>();
+    async fn store(&mut self, contents: &[Bytes]) -> Result<Vec<Vec<Extent>>> {
+        self.bytes += contents.iter().map(Bytes::len).sum::<usize>();
+        let files = Vec::from_iter(contents.iter().map(|content| match content.is_empty() {
+            true => Vec::new(),
+            false => vec![(0, content.clone())],
+        }));
         let mut writer = self.shared.lock().await;
-        let maps = writer.store_files(contents).await?;
+        let maps = writer.store_files(&files).await?;
         Box::pin(uncommitted::confirm(&mut writer, &maps.concat())).await?;
         Ok(maps)
     }

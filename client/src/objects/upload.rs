@@ -221,8 +221,7 @@ impl Upload {
             };
             let (data, lookup) = (&self.objects.data, self.destination());
             let content = std::mem::take(&mut self.buffered).freeze();
-            let pieces = vec![(0, content.clone())];
-            if let Some(stored) = data.store_in_group(scope, &pieces, lookup).await {
+            if let Some(stored) = data.store_in_group(scope, &content, lookup).await {
                 return Ok(self.flushed(Some(stored?)));
             }
             self.buffered.extend_from_slice(&content);

@@ -8,6 +8,7 @@ use http::request::Parts;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use parking_lot::Mutex;
+use ring::digest::{Context, SHA256};
 use s3s::{Body, S3Result, StdError};
 use sha2::{Digest, Sha256};
 
@@ -32,7 +33,7 @@ impl DocumentHash {
     }
 }
 
-/// Wraps a body that has a declared hash. `is_v4` says that `s3s` verifies it.
+/// Wraps a body that has a declared hash. `is_v4` says that `s3s` or [`detached`](super::detached) verifies it.
 pub(crate) fn watch(request: &Parts, mut body: Body, is_v4: bool) -> (Body, Option<DocumentHash>) {
     let header = request.headers.get("x-amz-content-sha256");
     let Some(declared) = header
@@ -71,10 +72,10 @@ pub(crate) fn watch(request: &Parts, mut body: Body, is_v4: bool) -> (Body, Opti
 /// Returns a body that ends with an error unless it has this SHA-256.
 pub(super) fn verified(body: Body, hash: Vec<u8>) -> Body {
     let frames = futures::stream::try_unfold(
-        (body, Sha256::new(), hash),
+        (body, Context::new(&SHA256), hash),
         |(mut body, mut hasher, hash)| async move {
             let Some(data) = body.next().await.transpose()? else {
-                return match hasher.finalize().to_vec() == hash {
+                return match hasher.finish().as_ref() == hash.as_slice() {
                     true => Ok(None),
                     false => Err(StdError::from(payload_mismatch())),
                 };

@@ -6,7 +6,7 @@ use s3s::dto::{PutObjectInput, UploadPartInput};
 use s3s::{S3Request, S3Result};
 
 use crate::auth::unsigned::unsigned;
-use crate::body::{unsized_body, xml_digests};
+use crate::body::{detached, xml_digests};
 use crate::error::slow_down;
 use crate::form::Signer;
 use crate::http::{address, allowed_headers};
@@ -60,12 +60,12 @@ impl S3Access for AccessCheck {
     }
 
     async fn put_object(&self, request: &mut S3Request<PutObjectInput>) -> S3Result<()> {
-        unsized_body::attach(&request.extensions, &mut request.input.body);
+        detached::attach(&request.extensions, &mut request.input.body);
         Ok(())
     }
 
     async fn upload_part(&self, request: &mut S3Request<UploadPartInput>) -> S3Result<()> {
-        unsized_body::attach(&request.extensions, &mut request.input.body);
+        detached::attach(&request.extensions, &mut request.input.body);
         Ok(())
     }
 }

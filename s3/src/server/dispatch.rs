@@ -14,7 +14,7 @@ use s3s::{Body, S3Error, S3ErrorCode, S3Result, s3_error};
 
 use crate::auth::unsigned::{Admission, unsigned};
 use crate::auth::{region, signature};
-use crate::body::{payload_hash, unsized_body, xml_copy, xml_digests};
+use crate::body::{detached, payload_hash, xml_copy, xml_digests};
 use crate::cors;
 use crate::form::{self, Form, Signer};
 use crate::gateway::Gateway;
@@ -88,7 +88,7 @@ impl Dispatcher {
         let (body, document_hash) = payload_hash::watch(&request, body, is_v4);
         let body = xml_copy::watch(&mut request, body);
         let body = xml_digests::watch(&mut request, body);
-        let body = unsized_body::detach(&mut request, body);
+        let body = detached::detach(&mut request, body, is_v4);
         let response = match signature::v2_bucket_with_slash(&request) {
             Some(other) => Box::pin(self.call_or_retry(request, body, other)).await,
             None => self.call(request, body).await,
