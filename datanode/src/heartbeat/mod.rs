@@ -183,12 +183,18 @@ impl Heartbeats {
                     continue;
                 }
             };
-            self.sleep(MIN_INTERVAL.min(next)).await;
+            let earliest = self.parts.clock.monotonic() + MIN_INTERVAL.min(next);
             tokio::select! {
                 () = self.parts.shutdown.cancelled() => return,
                 _ = heartbeat_trigger.changed() => {}
                 _ = containers.changed() => {}
-                () = self.parts.clock.sleep(next.saturating_sub(MIN_INTERVAL)) => {}
+                () = self.parts.clock.sleep(next) => continue,
+            }
+            if let Some(rest) = earliest.checked_sub(self.parts.clock.monotonic()) {
+                self.sleep(rest).await;
+            }
+            if self.parts.shutdown.is_cancelled() {
+                return;
             }
         }
     }

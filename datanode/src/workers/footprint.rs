@@ -108,8 +108,9 @@ impl Worker for FootprintMeter {
             }
             Part::Logs(..) => self.storage.traffic().set_log_bytes(footprint.metadata),
         }
-        Ok(Next::After(
-            MIN_INTERVAL + took.saturating_sub(Duration::from_millis(100)) * PAUSE_FACTOR,
-        ))
+        Ok(match took.checked_sub(Duration::from_millis(100)) {
+            Some(excess) => Next::After(MIN_INTERVAL + excess * PAUSE_FACTOR),
+            None => Next::Tick(MIN_INTERVAL),
+        })
     }
 }

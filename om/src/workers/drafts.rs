@@ -96,6 +96,10 @@ impl Worker for DraftCleanup {
             .filter(|(_, it)| self.is_abandoned(it))
             .map(|(key, _)| key)
             .collect();
-        Ok(Next::After(INTERVAL))
+        // Suspects and further pages need the whole pause.
+        Ok(match self.suspects.is_empty() && self.last.is_none() {
+            true => Next::Tick(INTERVAL),
+            false => Next::After(INTERVAL),
+        })
     }
 }

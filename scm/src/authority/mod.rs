@@ -13,6 +13,7 @@ pub(crate) mod transport;
 mod upkeep;
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use ozone_common::config::Config;
@@ -69,6 +70,8 @@ impl CertificatePolicy {
 #[derive(Debug)]
 pub(crate) struct Authority {
     sub: CertificateAuthority,
+    /// Caches [`Self::root_times`]. A rotation replaces the whole `Authority`.
+    root_times: OnceLock<(u64, u64)>,
     /// Present only on the SCM that formatted the cluster, or has led its last rotation.
     root: Option<CertificateAuthority>,
     base: PathBuf,
@@ -149,11 +152,22 @@ impl Authority {
             let root = root.filter(|root| is_current(root.credentials(), sub.credentials()));
             Self {
                 sub,
+                root_times: OnceLock::new(),
                 root,
                 base: base.to_owned(),
                 policy,
             }
         }))
+    }
+
+    /// Returns when the signing root and the oldest trusted root were created, in ms since the epoch.
+    fn root_times(&self) -> Result<(u64, u64), CredentialError> {
+        if let Some(times) = self.root_times.get() {
+            return Ok(*times);
+        }
+        let own = self.sub.credentials();
+        let times = (own.summary()?.root_ms, Summary::of(own.root())?.root_ms);
+        Ok(*self.root_times.get_or_init(|| times))
     }
 
     /// Returns the directory and the cluster id of each CA under `base`. Blocking.

@@ -135,14 +135,13 @@ impl Revocations {
 
     /// Returns the list for servers and clients. It names a new root only once this SCM can sign under it.
     pub(crate) fn trust_list(&self) -> Result<TrustList, ScmError> {
-        let authority = self.authorities.current()?;
-        let own = authority.sub.credentials();
+        let (signing_root_ms, oldest_root_ms) = self.authorities.current()?.root_times()?;
         let mut revocations = self.store.model().trust().revocations.clone();
         let now_ms = self.clock.wall_ms();
         revocations.retain(|it| !it.replaced || it.at_ms <= now_ms);
         Ok(TrustList {
-            signing_root_ms: own.summary()?.root_ms,
-            oldest_root_ms: Summary::of(own.root())?.root_ms,
+            signing_root_ms,
+            oldest_root_ms,
             revocations,
         })
     }

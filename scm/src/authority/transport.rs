@@ -79,6 +79,8 @@ pub(crate) struct CertificateRenewal {
     own: OwnCertificate,
     live: Arc<LiveCredentials>,
     grace: Duration,
+    /// The wall time before which no renewal is due. It saves parsing the certificate at each check.
+    fresh_until: Duration,
 }
 
 impl CertificateRenewal {
@@ -97,6 +99,7 @@ impl CertificateRenewal {
             own,
             live,
             grace,
+            fresh_until: Duration::ZERO,
         }
     }
 }
@@ -110,7 +113,12 @@ impl Worker for CertificateRenewal {
     async fn work(&mut self, _: &CancellationToken) -> Result<Next, WorkError> {
         let now_ms = self.own.clock.wall_ms();
         let (current, authority) = (self.live.credentials(), self.authorities.current()?);
-        if renewal_due(&current, self.grace, now_ms)?.is_zero() || !authority.has_issued(&current) {
+        let now = Duration::from_millis(now_ms);
+        if now >= self.fresh_until {
+            self.fresh_until = now + renewal_due(&current, self.grace, now_ms)?;
+        }
+        if now >= self.fresh_until || !authority.has_issued(&current) {
+            self.fresh_until = Duration::ZERO;
             self.live
                 .replace(self.own.issue(&authority, &self.identity)?)?;
         }
