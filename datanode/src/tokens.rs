@@ -13,6 +13,7 @@ use ozone_proto::namespace::Secret;
 use ozone_proto::virtual_block::VirtualBlock;
 use ozone_security::secret_keys::{KeyStore, SecretKey, SecretKeys};
 use ozone_security::token::{AccessMode, BlockTokenSecret, TokenVerifier};
+use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::error::{OpError, OpResult};
@@ -74,6 +75,7 @@ pub(crate) struct Grant {
 /// Verifies block tokens and signs peer tokens.
 pub(crate) struct Tokens {
     keys: KeyStore,
+    has_keys: watch::Sender<bool>,
     verifier: TokenVerifier,
     clock: Arc<dyn Clock>,
 }
@@ -85,6 +87,7 @@ impl Tokens {
         let verifier = TokenVerifier::new(keys.clone());
         Self {
             keys,
+            has_keys: watch::Sender::new(false),
             verifier,
             clock,
         }
@@ -104,6 +107,13 @@ impl Tokens {
             })
         });
         self.keys.update(SecretKeys::new(known));
+        self.has_keys.send_replace(true);
+    }
+
+    /// Waits until SCM has sent the first keys since the start. Cancel safe.
+    pub(crate) async fn wait_for_keys(&self) {
+        // The sender outlives the wait, so it cannot fail.
+        let _ = self.has_keys.subscribe().wait_for(|it| *it).await;
     }
 
     /// Signs a peer token for `block` with `own_id` as its owner. Returns `None` until SCM has sent a key.

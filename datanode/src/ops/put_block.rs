@@ -50,25 +50,41 @@ pub(super) async fn commit(
         return commit_unit(call, request, chunks).await;
     }
 
-    let end = chunks.last().map_or(0, Chunk::end);
     if request.short_circuit == Some(true) {
         // A client of 0.4.0 got the block file before this datanode was upgraded. It now sends those chunks again.
         let text = "short-circuit writes are not supported: send the chunks with WriteChunk";
         return Err(OpError::new(Code::ChunkFileInconsistency, text));
     }
+    let base = new_proposal(call, block.local_id, chunks, grant.is_staged);
     let proposal = Proposal {
-        pipeline: call.pipeline.clone(),
-        container: call.container,
-        local: block.local_id,
-        size: size.unwrap_or(end),
+        size: size.unwrap_or(base.size),
         flags: data.flags.unwrap_or(0),
-        chunks,
         sync: request.sync.unwrap_or(false),
-        flushed: Vec::new(),
-        is_staged: grant.is_staged,
         eof: request.eof.unwrap_or(true),
+        ..base
     };
     propose(call, proposal).await
+}
+
+/// Returns the proposal of a durable commit that ends the block with `chunks`.
+pub(super) fn new_proposal(
+    call: &Call,
+    local: i64,
+    chunks: Vec<Chunk>,
+    is_staged: bool,
+) -> Proposal {
+    Proposal {
+        pipeline: call.pipeline.clone(),
+        container: call.container,
+        local,
+        size: chunks.last().map_or(0, Chunk::end),
+        flags: 0,
+        chunks,
+        sync: true,
+        flushed: Vec::new(),
+        is_staged,
+        eof: true,
+    }
 }
 
 /// Commits a replicated block. The caller has checked the token.

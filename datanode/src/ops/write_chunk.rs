@@ -110,19 +110,12 @@ pub(super) async fn run(
         && response.stored.len() >= commit_quorum
     {
         let proposal = Proposal {
-            pipeline: call.pipeline.clone(),
-            container: call.container,
-            local: block.local_id,
-            size: chunk.end(),
-            flags: 0,
-            chunks: vec![chunk],
-            sync: true,
             flushed: match response.flushed() {
                 true => response.stored.clone(),
                 false => Vec::new(),
             },
-            is_staged,
             eof,
+            ..put_block::new_proposal(call, block.local_id, vec![chunk], is_staged)
         };
         commit_chunk(call, proposal, &mut response).await;
     }

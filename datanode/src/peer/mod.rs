@@ -130,6 +130,11 @@ impl Peers {
         outcome.map_err(|reason| OpError::internal(format!("{address}: {reason}")))
     }
 
+    /// Waits until requests can be signed. A call that serves a verified token or a command of SCM has the keys already.
+    pub(crate) async fn wait_for_keys(&self) {
+        self.tokens.wait_for_keys().await;
+    }
+
     /// Builds a request with a peer token for `block`. Local id 0 stands for the whole container.
     pub(crate) fn request<T>(&self, block: (i64, i64), message: T) -> Request<T> {
         let mut request = Request::new(message);

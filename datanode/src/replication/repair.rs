@@ -46,6 +46,11 @@ impl Worker for Repairer {
     }
 
     async fn work(&mut self, shutdown: &CancellationToken) -> Result<Next, WorkError> {
+        // The worker starts before the registration with SCM, and peers refuse a fetch without a token.
+        let keys = self.peers.wait_for_keys();
+        if shutdown.run_until_cancelled(keys).await.is_none() {
+            return Ok(Next::Done);
+        }
         let (mut is_pending, mut wasted) = (false, Duration::ZERO);
         for container in self.storage.containers().list() {
             let usable =
