@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use anyhow::{Error, Result};
 use clap::error::ErrorKind;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use ozone_cli::{DebugArgs, FreonArgs, FsArgs, RepairArgs, S3Args, ShArgs, TenantArgs};
 use ozone_common::config::{Config, ConfigSources};
 use ozone_common::supervisor::Supervisor;
@@ -195,7 +195,7 @@ fn main() -> ExitCode {
     // The exit codes 1 and 2 of these commands describe the cluster.
     let is_check = name == "doctor" || (name == "admin" && line.iter().any(|word| word == "fsck"));
     let line = ozone_cli::expand_options(escape_fs_args(line));
-    let mut args = match Args::try_parse_from(&line) {
+    let args = match parse_args(&line) {
         Ok(args) => args,
         Err(error)
             if error.kind() == ErrorKind::InvalidSubcommand
@@ -207,11 +207,6 @@ fn main() -> ExitCode {
         Err(error) if is_check && error.use_stderr() => return doctor::usage_error(&error),
         Err(error) => error.exit(),
     };
-    if !args.sets.is_empty()
-        && let Some(sets) = all_sets(&line)
-    {
-        args.sets = sets;
-    }
     if let Err(error) = ozone_common::descriptors::raise_limit() {
         eprintln!("cannot raise the limit on open files: {error}: set it with `ulimit -n`");
     }
@@ -232,24 +227,26 @@ fn main() -> ExitCode {
     exit_now(outcome.unwrap_or_else(fail))
 }
 
-/// Returns all values of `--set` in their order, or `None` for an invalid line. Of a global option, clap keeps only the values
+/// Parses a command line, with all values of `--set` in their order. Of a global option, clap keeps only the values
 /// of one subcommand, so this function gives each subcommand an option of its own.
-fn all_sets(words: &[OsString]) -> Option<Vec<String>> {
+fn parse_args(words: &[OsString]) -> Result<Args, clap::Error> {
     const ID: &str = "sets";
     fn add_below(command: clap::Command, option: &clap::Arg) -> clap::Command {
         command.mut_subcommands(|it| add_below(it.arg(option), option))
     }
-    let top = Args::command().mut_arg(ID, |it| it.global(false));
-    let option = top.get_arguments().find(|it| it.get_id() == ID)?.clone();
-    let matches = add_below(top, &option).try_get_matches_from(words).ok()?;
-    let levels = std::iter::successors(Some(&matches), |it| Some(it.subcommand()?.1));
-    Some(
-        levels
-            .filter_map(|it| it.try_get_many::<String>(ID).ok()?)
-            .flatten()
-            .cloned()
-            .collect(),
-    )
+    let mut top = Args::command().mut_arg(ID, |it| it.global(false));
+    let option = top.get_arguments().find(|it| it.get_id() == ID).cloned();
+    if let Some(option) = option {
+        top = add_below(top, &option);
+    }
+    let mut matches = top.try_get_matches_from_mut(words)?;
+    let sets = std::iter::successors(Some(&matches), |it| Some(it.subcommand()?.1))
+        .filter_map(|it| it.try_get_many::<String>(ID).ok()?)
+        .flatten()
+        .cloned()
+        .collect();
+    let args = Args::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut top))?;
+    Ok(Args { sets, ..args })
 }
 
 /// Returns the index of the first word after the global options.
@@ -516,7 +513,10 @@ mod tests {
     fn settings_count_at_each_level_of_subcommands() {
         let line = "ozone --set a=1 sh -D b=2 volume --set=c=3 list -Da=4";
         let words = Vec::from_iter(line.split(' ').map(OsString::from));
-        assert_eq!(all_sets(&words).unwrap(), ["a=1", "b=2", "c=3", "a=4"]);
+        assert_eq!(
+            parse_args(&words).unwrap().sets,
+            ["a=1", "b=2", "c=3", "a=4"]
+        );
     }
 
     /// Runs itself again as the process that exits.
