@@ -169,6 +169,7 @@ soak: root tools test-binaries long-test upgrade-test erasure-test object-store-
 	ROUNDS=$${ROUNDS:-50} MODEL_STEPS=$${MODEL_STEPS:-30} AGED_MIB=$${AGED_MIB:-128} AGED_FILES=$${AGED_FILES:-20000} \
 	  cargo test -p ozone-tests --test servers -- garbage:: --include-ignored --test-threads=1 --nocapture
 	COLD_FILES=$${COLD_FILES:-50000} cargo test -p ozone-tests --test servers -- erasure::conversion::cold --nocapture
+	PERIODS=$${PERIODS:-500} scripts/cluster-test.sh --in-memory cargo test -p ozone-tests --test servers -- erasure::schedules::periods --nocapture
 	SNAPSHOTS=$${SNAPSHOTS:-5000} cargo test -p ozone-om --test om -- snapshots::ageing::under_churn --nocapture
 	STEPS=$${STEPS:-100000} ROUNDS=$${ROUNDS:-100} cargo test -p ozone-tests --test mount -- delegations:: --test-threads=1 --nocapture
 	RACES=$${RACES:-2000} cargo test -p ozone-tests --test mount -- coherence::an_open_racing --nocapture

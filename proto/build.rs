@@ -74,6 +74,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".ozone.namespace.InlineSource.secret")
         .boxed(".hadoop.ozone.KeyArgs.encryption")
         .boxed(".hadoop.ozone.CallContext.keys")
+        .boxed(".ozone.namespace.SettleCompactionRequest.journal")
         .skip_debug([".ozone.namespace.Secret", ".ozone.encryption.CallerKeys"])
         .compile_fds(descriptors)?;
     Ok(())

@@ -1,13 +1,17 @@
-//! A large file on RS 3-2 beside three copies, and a large object beside MinIO with the same parity.
+//! A large file on RS 3-2 beside three copies, and a large object beside MinIO with the same parity. Also a
+//! snapshot whose data has moved, beside the live file.
 
 use std::cmp::Reverse;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
+use ozone_tests::ageing::EAGER;
 use ozone_tests::erasure::{DATANODES, SCHEME};
 use ozone_tests::minio::Minio;
 use ozone_tests::s3::{Gateway, S3};
-use ozone_tests::{Daemon, DaemonOptions, Daemons, content, metrics};
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, DaemonOptions, Daemons, blocks, content, metrics};
 
 use crate::args::{RunArgs, Sizes};
 use crate::error::{Result, io_error};
@@ -18,6 +22,8 @@ use crate::targets::{drop_caches, sync_disk, touch_memory};
 use crate::workloads::BigFile;
 
 const STEPS: [&str; 3] = ["write", "cold read", "cold read, two down"];
+/// The longest wait for the deletion of converted blocks.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The rates of the [`STEPS`] in each round, in MiB/s.
 type Rates = [Vec<f64>; 3];
@@ -70,6 +76,9 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<()> {
             STEPS.into_iter().enumerate().map(row)
         )
     );
+    fs::create_dir(dir).map_err(io_error("create", dir))?;
+    let [moved, live] = bench.moved_snapshot(sizes)?;
+    fs::remove_dir_all(dir).map_err(io_error("remove", dir))?;
     let [copies, striped, ..] = &columns;
     let goals = [
         ("write, to THREE", &striped[0], &copies[0], 1.3),
@@ -79,6 +88,12 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<()> {
             &striped[2],
             &striped[1],
             0.5,
+        ),
+        (
+            "read of moved data in a snapshot, to live",
+            &moved,
+            &live,
+            0.8,
         ),
     ];
     let rows = goals.map(|(name, ours, other, goal)| {
@@ -95,14 +110,19 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<()> {
 
 impl Bench<'_> {
     /// Starts a cluster that repairs nothing during a measurement.
-    fn cluster(&self, replication: &'static str) -> Daemons {
+    fn cluster(
+        &self,
+        replication: &'static str,
+        properties: &[(&'static str, &'static str)],
+    ) -> Daemons {
+        let patient = [
+            ("ozone.scm.stale.node.interval", "30m"),
+            ("ozone.scm.dead.node.interval", "60m"),
+        ];
         Daemons::start(DaemonOptions {
             datanodes: DATANODES.into(),
             replication,
-            properties: vec![
-                ("ozone.scm.stale.node.interval", "30m"),
-                ("ozone.scm.dead.node.interval", "60m"),
-            ],
+            properties: [&patient[..], properties].concat(),
             datanodes_in: Some(self.dir.to_owned()),
             ..DaemonOptions::default()
         })
@@ -117,7 +137,10 @@ impl Bench<'_> {
     }
 
     fn mount(&self, replication: &'static str) -> Result<[f64; 3]> {
-        let (mut cluster, file) = (self.cluster(replication), BigFile::new(self.amounts.mib));
+        let (mut cluster, file) = (
+            self.cluster(replication, &[]),
+            BigFile::new(self.amounts.mib),
+        );
         let bucket = cluster.bucket("vol", "bench");
         // The first write waits for a pipeline.
         BigFile::new(4).write(&bucket.join("first"))?;
@@ -131,8 +154,38 @@ impl Bench<'_> {
         Ok([write, healthy, read(&cluster)?])
     }
 
+    /// Converts a file after its snapshot. Returns the rates of cold reads in the snapshot, and of the live file.
+    fn moved_snapshot(&self, sizes: &Sizes) -> Result<[Vec<f64>; 2]> {
+        let (mut cluster, file) = (
+            self.cluster("THREE", &EAGER),
+            BigFile::new(self.amounts.mib),
+        );
+        file.write(&cluster.bucket("vol", "bench").join("large"))?;
+        cluster.stop(Daemon::Mount);
+        cluster.succeed_line("sh snapshot create vol/bench before");
+        cluster.succeed_line(&format!(
+            "sh bucket set-replication-config -t EC -r {SCHEME} --wait vol/bench"
+        ));
+        // Without the three copies, the snapshot can only read the stripes.
+        wait_for(DELETION_TIMEOUT, || match blocks::used(self.dir) >> 20 {
+            mib if mib <= 2 * self.amounts.mib => Ok(()),
+            mib => Err(format!("the datanodes still store {mib} MiB")),
+        });
+        let paths = ["vol/bench/.snapshot/before/large", "vol/bench/large"];
+        let mut rates: [Vec<f64>; 2] = Default::default();
+        for _ in 0..sizes.rounds {
+            // Each goes first once, so that the order favours neither.
+            for index in [0, 1, 1, 0] {
+                let mount = cluster.mount_again();
+                rates[index].push(self.rate(|| file.read(&mount.path().join(paths[index])))?);
+            }
+        }
+        eprintln!("moved data in a snapshot, and live: {rates:.0?} MiB/s");
+        Ok(rates)
+    }
+
     fn gateway(&self) -> Result<[f64; 3]> {
-        let mut cluster = self.cluster(SCHEME);
+        let mut cluster = self.cluster(SCHEME, &[]);
         BigFile::new(4).write(&cluster.bucket("vol", "bench").join("first"))?;
         let gateway = Gateway::start(&cluster, "bench");
         self.object(gateway.s3.clone(), || kill_busiest(&mut cluster))

@@ -90,6 +90,7 @@ impl<'a> Check<'a> {
             end: None,
             bcsid: 0,
             deep: self.args.deep,
+            copies: 0,
         };
         Item { need, path }
     }
@@ -155,6 +156,7 @@ impl<'a> Check<'a> {
                         start: extent.start,
                         end: Some(extent.end),
                         bcsid: extent.bcsid,
+                        copies: file.copies as usize,
                         deep: deep || self.unverified.contains(&block),
                     };
                     self.unnamed.remove(&block);

@@ -10,19 +10,22 @@ use ozone_model::Redundancy;
 use ozone_proto::fsck::fsck_request::Query;
 use ozone_proto::fsck::{
     Block, BlockList, BlockPage, BlockUse, ContainerList, DeleteLeakedBlocksRequest, ExtentPage,
-    FsckRequest, FsckResponse, ListExtents, ListQueued, MAX_ITEMS,
+    FollowMoves, FollowProgress, FsckRequest, FsckResponse, ListExtents, ListLostFiles, ListQueued,
+    LostFile, MAX_ITEMS, RecordLostFilesRequest,
 };
-use ozone_proto::hdds::LifeCycleState;
+use ozone_proto::hdds::{LifeCycleState, NodeOperationalState};
 use ozone_proto::om::{Status, om_request, om_response};
 use ozone_proto::scm::{
-    DeletionSuspension, GetContainerResponse, ListContainersRequest, ReplicaState,
-    ResumeDeletionRequest, StatusRequest, StatusResponse,
+    DeletionSuspension, GetContainerResponse, ListContainersRequest, ResumeDeletionRequest,
+    StatusRequest, StatusResponse,
 };
 use ozone_scm::AdminClient;
 
 /// An OM cannot open the checkpoint of a snapshot that is just being created or removed.
 const OM_RETRIES: u32 = 3;
 const OM_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Pacing.
+const FOLLOW_POLL: Duration = Duration::from_millis(100);
 
 /// Calls a method of `ScmAdminService` at the leader: `call!(scm.method(request))`.
 macro_rules! call {
@@ -46,8 +49,6 @@ pub(crate) struct Container {
     pub(crate) replicas: Vec<ContainerReplica>,
     /// Whether SCM is going to delete whole replicas.
     pub(crate) has_surplus: bool,
-    /// Whether all replicas are closed at the same commit.
-    pub(crate) is_closed: bool,
 }
 
 impl Cluster {
@@ -109,6 +110,74 @@ impl Cluster {
         Ok(())
     }
 
+    /// Makes a restored OM search for moved data once more, or for the last time, and waits for it. Returns the reason
+    /// why it may have missed some.
+    pub(crate) async fn follow_moves(&self, is_last: bool) -> Result<Option<String>> {
+        if !self.is_following().await? {
+            return Ok(None);
+        }
+        self.ask_om(Query::Following(FollowMoves { is_last }))
+            .await?;
+        while let Some(progress) = self.following().await? {
+            if !progress.is_running && (is_last || !progress.problem.is_empty()) {
+                return Ok(Some(progress.problem));
+            }
+            if !progress.is_running {
+                break;
+            }
+            tokio::time::sleep(FOLLOW_POLL).await;
+        }
+        Ok(None)
+    }
+
+    pub(crate) async fn is_following(&self) -> Result<bool> {
+        Ok(self.following().await?.is_some())
+    }
+
+    async fn following(&self) -> Result<Option<FollowProgress>> {
+        // An OM of release 0.4.0 knows this query too.
+        let reply = self.ask_om(Query::Uses(BlockList::default())).await?;
+        Ok(reply.following)
+    }
+
+    /// Describes a place whose blocks no listing has shown, with the remedy.
+    pub(crate) async fn absent_data(&self) -> Result<Option<String>> {
+        let status = self.scm_status().await?;
+        // An SCM that has gone back lacks the newer containers, and takes the deleted ones for missing.
+        if status.suspension.is_some_and(|it| it.new_epoch) {
+            let absent = status
+                .datanodes
+                .into_iter()
+                .filter(|it| {
+                    !it.heard || it.health == "DEAD" || it.storage.iter().any(|disk| disk.failed)
+                })
+                .filter_map(|it| it.datanode)
+                .find(|it| it.persisted_op_state() != NodeOperationalState::Decommissioned);
+            return Ok(absent.map(|it| {
+                format!(
+                    "datanode {} or one of its disks is absent: bring it back or decommission it",
+                    it.uuid_text()
+                )
+            }));
+        }
+        let (scm, count, mut next) = (&self.scm, MAX_ITEMS as u32, Some(0));
+        while let Some(start) = next {
+            let page =
+                call!(scm.list_containers(ListContainersRequest { start, count }))?.containers;
+            if let Some(missing) = page
+                .iter()
+                .find(|it| it.health_state().ends_with("MISSING"))
+            {
+                return Ok(Some(format!(
+                    "container {} is missing: bring its datanodes back or abandon it",
+                    missing.container_id
+                )));
+            }
+            next = page.last().map(|it| it.container_id + 1);
+        }
+        Ok(None)
+    }
+
     pub(crate) async fn suspension(&self) -> Result<Option<DeletionSuspension>> {
         Ok(self.scm_status().await?.suspension)
     }
@@ -127,6 +196,18 @@ impl Cluster {
                 om_request::Body::DeleteLeakedBlocks(DeleteLeakedBlocksRequest { blocks });
             self.client.call_om(request, Some).await?;
         }
+        Ok(())
+    }
+
+    /// Returns the unreadable files of earlier checks. An OM of release 0.4.0 refuses the query, and has none.
+    pub(crate) async fn lost_files(&self) -> Vec<LostFile> {
+        let reply = self.call_om(Query::Lost(ListLostFiles {})).await;
+        reply.unwrap_or_default().lost
+    }
+
+    pub(crate) async fn record_lost_files(&self, update: RecordLostFilesRequest) -> Result<()> {
+        let request = om_request::Body::RecordLostFiles(update);
+        self.client.call_om(request, Some).await?;
         Ok(())
     }
 
@@ -201,11 +282,6 @@ impl Cluster {
             LifeCycleState::Deleting | LifeCycleState::Deleted
         );
         let is_written = matches!(info.state(), LifeCycleState::Open | LifeCycleState::Closing);
-        let last_commit = info.sequence_id().cast_unsigned();
-        let mut reports = described.replicas.iter().flat_map(|it| &it.replica);
-        let is_closed = info.state() == LifeCycleState::Closed
-            && reports
-                .all(|it| it.state() == ReplicaState::ReplicaClosed && it.bcsid == last_commit);
         let pipeline = described.pipeline.filter(|_| is_written);
         let reported = described.replicas.into_iter().filter_map(|it| it.datanode);
         let mut seen = BTreeSet::new();
@@ -216,7 +292,6 @@ impl Cluster {
             .collect();
         let container = Container {
             redundancy,
-            is_closed,
             has_surplus: is_deleted || replicas.len() > redundancy.nodes(),
             replicas,
         };

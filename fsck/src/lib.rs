@@ -2,7 +2,9 @@
 
 mod check;
 mod cluster;
+mod leaks;
 mod losses;
+mod lost_files;
 mod parity;
 mod plan;
 mod report;
@@ -35,10 +37,10 @@ pub struct FsckArgs {
     /// Makes the datanodes verify all checksums. They repair the damage that they find.
     #[arg(long)]
     deep: bool,
-    /// Deletes the leaked blocks that most replicas of their closed container no longer have.
+    /// Deletes the leaked blocks, if the check is complete, all files are readable, and deletion is not suspended.
     #[arg(long, conflicts_with = "path")]
     delete_leaked: bool,
-    /// After a restore: lists the losses, deletes all unreferenced blocks for good, and resumes deletion. Exits with 0 then.
+    /// After a restore: lists the losses, resumes deletion, and exits with 0. Deletes all unreferenced blocks if all files are readable.
     #[arg(long, conflicts_with_all = ["path", "delete_leaked"])]
     accept_losses: bool,
     /// Makes --accept-losses refuse other losses than those of the check that has printed this digest.
@@ -89,8 +91,21 @@ pub fn check<'a>(
         if let Some(suspension) = &suspension {
             report.set_suspension(suspension.id, suspension.reason.clone());
         }
-        Check::new(args, &cluster, report).run().await?;
+        if let Some(problem) = report.with_progress(cluster.follow_moves(false)).await? {
+            eprintln!("The restored OM may not have found all moved data yet: {problem}");
+        }
+        // Read first, so that this check does not clear the later findings of another.
+        let known = cluster.lost_files().await;
+        let outcome = Check::new(args, &cluster, report).run().await;
+        if !args.dry_run
+            && let Some(update) = report.lost_files(known, outcome.is_ok())
+            && let Err(error) = cluster.record_lost_files(update).await
+        {
+            eprintln!("The OM has not stored this result for `ozone doctor`: {error}");
+        }
+        outcome?;
         match suspension {
+            _ if args.delete_leaked => leaks::delete(&cluster, report).await?,
             _ if !args.accept_losses => {}
             // SCM has not stored this suspension, so an agreement cannot end it.
             Some(suspension) if suspension.id == 0 => bail!(suspension.reason),

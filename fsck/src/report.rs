@@ -7,16 +7,19 @@ use std::time::Duration;
 
 use ozone_common::names::printable;
 use ozone_common::units::{rounded_duration, rounded_size};
-use ozone_proto::fsck::{Block, FileExtents};
+use ozone_proto::fsck::{Block, FileExtents, LostFile, RecordLostFilesRequest};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
 use crate::FsckArgs;
+use crate::lost_files::LostFiles;
 use crate::plan::Plan;
 use crate::unreferenced::Unreferenced;
 use crate::verdict::Verdict;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum number of leaked blocks that one run deletes.
+const MAX_LEAKED: usize = 10_000_000;
 
 /// The state of an affected file, the worst first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,6 +79,8 @@ pub struct Report {
     /// One entry for each path. When it is full, a worse finding displaces another.
     affected: BTreeMap<(State, String), Finding>,
     unreferenced: Vec<Unreferenced>,
+    leaked: Vec<Block>,
+    lost: LostFiles,
     miscounts: Vec<String>,
     is_truncated: bool,
     incomplete: Option<String>,
@@ -99,6 +104,8 @@ impl Report {
             counts: Counts::default(),
             affected: BTreeMap::new(),
             unreferenced: Vec::new(),
+            leaked: Vec::new(),
+            lost: LostFiles::new(args.deep),
             miscounts: Vec::new(),
             is_truncated: false,
             incomplete: None,
@@ -161,6 +168,7 @@ impl Report {
             State::UnderReplicated
         } else {
             self.counts.unreadable += 1;
+            self.lost.add(path, finding.block, &finding.verdict);
             if let Some(plan) = &mut self.plan {
                 plan.add_unreadable(path, finding.block);
             }
@@ -207,11 +215,41 @@ impl Report {
             plan.add_unreferenced(found.block);
         }
         self.counts.leaked += u64::from(found.is_leaked);
+        if found.is_leaked && self.leaked.len() < MAX_LEAKED {
+            self.leaked.push(found.block);
+        }
         if self.unreferenced.len() < self.max_listed {
             self.unreferenced.push(found);
         } else {
             self.is_truncated = true;
         }
+    }
+
+    /// Returns the first [`MAX_LEAKED`] leaked blocks.
+    pub(crate) fn leaked(&self) -> &[Block] {
+        &self.leaked
+    }
+
+    /// Returns the reason to keep the leaked blocks, with its remedy.
+    pub(crate) fn doubt_about_leaks(&self) -> Option<&'static str> {
+        if self.suspension.is_some() {
+            Some("deletion is suspended: see --accept-losses")
+        } else if !self.is_complete() {
+            Some("the check is incomplete: start all datanodes, and check again")
+        } else if self.counts.unreadable > 0 {
+            Some("one may hold the data of an unreadable file: recover or delete those files first")
+        } else {
+            None
+        }
+    }
+
+    /// Records that SCM has queued the [`leaked`](Self::leaked) blocks.
+    pub(crate) fn set_leaks_deleted(&mut self) {
+        let deleted = std::mem::take(&mut self.leaked).len();
+        self.counts.leaked -= deleted as u64;
+        self.counts.unreferenced -= deleted as u64;
+        self.unreferenced.retain(|it| !it.is_leaked);
+        self.add_deleted_blocks(deleted);
     }
 
     /// Records blocks whose live bytes the OM counts wrongly.
@@ -244,6 +282,18 @@ impl Report {
     /// Returns the losses, if every known replica has answered.
     pub(crate) fn plan(&self) -> Option<&Plan> {
         self.plan.as_ref().filter(|_| self.is_complete())
+    }
+
+    /// Returns the change of the OM's list of lost files, which had `known` before the check.
+    pub(crate) fn lost_files(
+        &self,
+        known: Vec<LostFile>,
+        has_ended: bool,
+    ) -> Option<RecordLostFilesRequest> {
+        let is_complete =
+            has_ended && self.incomplete.is_none() && self.counts.unverified_blocks == 0;
+        self.lost
+            .update(known, is_complete.then_some(self.path.as_str()))
     }
 
     /// Records the end of the suspension.
@@ -326,7 +376,7 @@ impl Report {
             json!({
                 "block": it.block.to_string(),
                 "leaked": it.is_leaked,
-                "deletable": it.is_deletable,
+                "deletable": it.is_leaked && self.doubt_about_leaks().is_none(),
                 "datanodes": it.datanodes,
             })
         });
@@ -436,7 +486,7 @@ impl fmt::Display for Report {
                     "Next: a complete `ozone admin fsck`, which prints the plan for --accept-losses"
                 )?,
             }
-        } else if !self.is_accepted && self.unreferenced.iter().any(|it| it.is_deletable) {
+        } else if !self.is_accepted && counts.leaked > 0 && self.doubt_about_leaks().is_none() {
             writeln!(f, "Next: ozone admin fsck --delete-leaked")?;
         }
         if let Some(reason) = &self.incomplete {

@@ -3,7 +3,7 @@
 //! A stored block only moves forward: in use, freed in the OM, queued in SCM, gone. It enters each stage before it leaves
 //! the last. The stages are searched in that order, so a block that is in none and is still stored afterwards is leaked.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -29,8 +29,6 @@ pub(crate) struct Unreferenced {
     pub(crate) datanodes: Vec<String>,
     /// False if it may go with a surplus replica.
     pub(crate) is_leaked: bool,
-    /// Whether a quorum of closed replicas lacks it, so that it was deleted before or was never committed.
-    pub(crate) is_deletable: bool,
 }
 
 /// Stored blocks that were not referenced when their container was checked.
@@ -38,7 +36,6 @@ pub(crate) struct Candidates<'a> {
     cluster: &'a Cluster,
     blocks: HashSet<Block>,
     rate: RateLimit,
-    delete_leaked: bool,
     /// The rest of `--settle`. All listings share it, so that a dead datanode does not delay every page.
     patience: Duration,
 }
@@ -49,7 +46,6 @@ impl<'a> Candidates<'a> {
             cluster,
             blocks: HashSet::new(),
             rate: RateLimit::new(args.rate.into()),
-            delete_leaked: args.delete_leaked,
             patience: args.settle,
         }
     }
@@ -86,19 +82,12 @@ impl<'a> Candidates<'a> {
         remove_queued(&mut left, |list| cluster.deleted_blocks(list)).await?;
         report.add_pending_blocks(open, unused - left.len());
         let containers = left.iter().map(|block| block.container).collect();
-        let mut deletable = Vec::new();
         for found in self
             .stored(&containers, |block| left.contains(block), report)
             .await?
         {
-            if self.delete_leaked && found.is_deletable {
-                deletable.push(found.block);
-            } else {
-                report.add_unreferenced(found);
-            }
+            report.add_unreferenced(found);
         }
-        cluster.delete(&deletable).await?;
-        report.add_deleted_blocks(deletable.len());
         Ok(())
     }
 
@@ -141,11 +130,10 @@ impl<'a> Candidates<'a> {
             }
         }
         let (mut found, mut unlisted) = (BTreeMap::new(), 0);
-        let (mut listed_replicas, mut listed_blocks) = (HashMap::<u64, usize>::new(), 0);
+        let mut listed_blocks = 0;
         let mut calls = stream::iter(calls).buffer_unordered(CONCURRENCY);
         while let Some((replica, has_surplus, locals)) = calls.next().await {
             let container = replica.container();
-            *listed_replicas.entry(container).or_default() += usize::from(locals.is_ok());
             let locals = locals.unwrap_or_else(|error| {
                 // A pipeline's member creates the container at the first write.
                 // A container with surplus replicas, as on a decommissioned datanode, yields no leaks.
@@ -174,17 +162,11 @@ impl<'a> Candidates<'a> {
                         block,
                         datanodes: Vec::new(),
                         is_leaked: !has_surplus,
-                        is_deletable: false,
                     });
                 entry.datanodes.push(replica.to_string());
             }
         }
         self.rate.acquire(listed_blocks).await;
-        for ((id, _), it) in &mut found {
-            let (container, lacking) = (&containers[id], listed_replicas[id] - it.datanodes.len());
-            it.is_deletable =
-                it.is_leaked && container.is_closed && lacking >= container.redundancy.quorum();
-        }
         Ok((found.into_values().collect(), unlisted))
     }
 }

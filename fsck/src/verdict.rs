@@ -21,6 +21,8 @@ pub(crate) struct Need {
     pub(crate) bcsid: u64,
     /// Whether their checksums must be verified.
     pub(crate) deep: bool,
+    /// The copies that the file needs, or 0 without a file. Every scheme has more units.
+    pub(crate) copies: usize,
 }
 
 impl Need {
@@ -94,7 +96,11 @@ pub(crate) struct Verdict {
     pub(crate) replicas: usize,
     /// `None` if the container is unknown.
     pub(crate) redundancy: Option<Redundancy>,
+    /// See [`Need::copies`].
+    pub(crate) needed_copies: usize,
     pub(crate) is_readable: bool,
+    /// Whether some datanodes are silent, and all others have the bytes.
+    pub(crate) is_outage: bool,
     /// Whether a datanode has refused the check itself.
     pub(crate) is_refused: bool,
     /// The offset of a needed byte that a replica has trimmed.
@@ -105,7 +111,8 @@ pub(crate) struct Verdict {
 
 impl Verdict {
     pub(crate) fn expected_replicas(&self) -> usize {
-        self.redundancy.map_or(0, Redundancy::nodes)
+        self.redundancy
+            .map_or(0, |it| it.nodes().max(self.needed_copies))
     }
 
     /// Returns the plural for what `replicas` counts.
@@ -157,6 +164,7 @@ pub(crate) fn judge(
 ) -> Verdict {
     let mut verdict = Verdict {
         redundancy,
+        needed_copies: need.copies,
         ..Verdict::default()
     };
     let Some(redundancy) = redundancy else {
@@ -196,6 +204,11 @@ pub(crate) fn judge(
         };
         verdict.faults.push(format!("{replica}: {fault}"));
     }
+    let errors = replies.iter().filter_map(|(_, reply)| reply.as_ref().err());
+    let silent = errors
+        .filter(|it| !matches!(it, BlockError::Datanode { .. }))
+        .count();
+    verdict.is_outage = silent > 0 && silent + good.len() == replies.len();
     verdict.replicas = distinct(&lasting);
     verdict.is_readable = need.is_readable(redundancy, &good);
     if let Some(scheme) = redundancy.scheme() {
@@ -209,6 +222,12 @@ pub(crate) fn judge(
         verdict
             .faults
             .push(format!("replicas that SCM knows: {}", replies.len()));
+    }
+    if redundancy.nodes() < need.copies {
+        verdict.faults.push(format!(
+            "the block is stored as {redundancy}, but the file needs {} copies: `ozone sh bucket info` shows the conversion",
+            need.copies
+        ));
     }
     verdict.faults.sort();
     verdict
@@ -225,6 +244,7 @@ mod tests {
 
     fn need(range: Range<u64>) -> Need {
         Need {
+            copies: 0,
             block: Block::default(),
             start: range.start,
             end: Some(range.end),

@@ -9,6 +9,7 @@ use ozone_client::wire::om::{BucketInfo, SnapshotInfo};
 use uuid::Uuid;
 
 use crate::error::Result;
+use crate::protection::Protection;
 
 /// A bucket, which need not exist, with a client of its cluster.
 #[derive(Debug, Clone)]
@@ -19,6 +20,8 @@ pub struct Bucket {
     pub volume: String,
     /// The name of the bucket.
     pub name: String,
+    /// The protections that the command neither takes from this bucket nor gives to it.
+    pub waived: Vec<Protection>,
 }
 
 impl fmt::Display for Bucket {
@@ -83,10 +86,7 @@ impl Bucket {
         base: Option<&MirrorRound>,
     ) -> Result<MirrorRound> {
         let number = base.map_or(0, number_of).saturating_add(1);
-        let name = format!(
-            "mirror-{mirror}-{number}-{:08x}",
-            Uuid::new_v4().as_fields().0
-        );
+        let name = snapshot_name(mirror, number);
         let new = NewSnapshot {
             name: &name,
             no_flush: false,
@@ -98,6 +98,17 @@ impl Bucket {
                 .create_held_snapshot(self.name(), new, &hold_of(mirror))
                 .await?,
         ))
+    }
+
+    /// Takes a snapshot that follows `other` and all held ones, so that the end of its round prunes them.
+    pub(crate) async fn take_last_snapshot(
+        &self,
+        mirror: &str,
+        other: Option<MirrorRound>,
+    ) -> Result<MirrorRound> {
+        let held = self.held_rounds(mirror).await?;
+        let last = held.into_iter().chain(other).max_by_key(number_of);
+        self.take_snapshot(mirror, last.as_ref()).await
     }
 
     /// Returns the rounds whose snapshots the mirror holds.
@@ -165,6 +176,13 @@ pub(crate) fn if_found<T>(outcome: ozone_client::Result<T>) -> Result<Option<T>>
 
 pub(crate) fn hold_of(mirror: &str) -> String {
     format!("mirror:{mirror}")
+}
+
+pub(crate) fn snapshot_name(mirror: &str, number: u64) -> String {
+    format!(
+        "mirror-{mirror}-{number}-{:08x}",
+        Uuid::new_v4().as_fields().0
+    )
 }
 
 /// Rounds count from 1.

@@ -7,16 +7,19 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ozone_client::proto::{MirrorRound, MirrorState, QuotaMode};
-use ozone_client::wire::settings::{Lifecycle, ObjectLock, TypedSetting, Versioning};
+use ozone_client::wire::settings::Lifecycle;
 use ozone_common::units::{parse_duration_with_unit, parse_size};
 use serde_json::json;
 
 use crate::bucket::Bucket;
 use crate::error::{MirrorError, Result};
 use crate::meter::{Meter, print};
+use crate::protection::Protection;
 use crate::receiver::{Fence, Origin, Receiver};
+use crate::resync::RoundOptions;
 use crate::store::StoreOptions;
-use crate::target::catch_up;
+use crate::target::{Target, catch_up};
+use crate::verify::{self, Findings};
 use crate::{recovery, store};
 
 /// The exit code after a copy that lacks files.
@@ -34,6 +37,9 @@ pub enum MirrorCommand {
         /// Keeps running, with this pause between rounds, such as 30s.
         #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit)]
         every: Option<Duration>,
+        /// Without a common snapshot, also removes and replaces the entries that are newer at the target.
+        #[arg(long)]
+        discard_changes: bool,
         #[command(flatten)]
         options: StoreOptions,
     },
@@ -44,6 +50,16 @@ pub enum MirrorCommand {
         /// Takes an earlier round from an S3 store, as `status` lists it.
         #[arg(long, value_name = "SNAPSHOT")]
         round: Option<String>,
+    },
+    /// Reads the last complete round of the mirror from FROM to TO, and names the files that TO cannot serve.
+    Verify {
+        #[command(flatten)]
+        ends: Ends,
+        /// Sends those files again, in a new round.
+        #[arg(long)]
+        repair: bool,
+        #[command(flatten)]
+        options: StoreOptions,
     },
     /// Copies the objects of an S3 store into a new bucket.
     Import(Ends),
@@ -86,6 +102,18 @@ pub struct Ends {
     /// The most content to send in a second, such as 10MiB.
     #[arg(long, value_name = "SIZE", value_parser = parse_bandwidth)]
     bandwidth: Option<NonZeroU64>,
+    /// Goes without these protections of the source, instead of refusing a target that cannot hold them.
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    waive: Vec<Protection>,
+}
+
+impl Ends {
+    fn round_options(&self, discards_changes: bool) -> RoundOptions {
+        RoundOptions {
+            bandwidth: self.bandwidth,
+            discards_changes,
+        }
+    }
 }
 
 fn parse_bandwidth(text: &str) -> Result<NonZeroU64, String> {
@@ -103,8 +131,17 @@ pub async fn run<E: From<MirrorError>>(
     connect: impl AsyncFn(&str, Option<&Path>) -> Result<Bucket, E>,
 ) -> Result<ExitCode, E> {
     let mut clients = Vec::new();
+    let waived = match &command {
+        MirrorCommand::Run { ends, .. }
+        | MirrorCommand::Restore { ends, .. }
+        | MirrorCommand::Verify { ends, .. }
+        | MirrorCommand::Import(ends)
+        | MirrorCommand::Failback { ends, .. } => ends.waive.clone(),
+        MirrorCommand::Failover { .. } | MirrorCommand::Status { .. } => Vec::new(),
+    };
     let outcome = dispatch(command, async |address: &str, conf: Option<&Path>| {
-        let bucket = connect(address, conf).await?;
+        let mut bucket = connect(address, conf).await?;
+        bucket.waived.clone_from(&waived);
         clients.push(bucket.client.clone());
         Ok::<_, E>(bucket.resolved().await?)
     })
@@ -119,7 +156,7 @@ pub async fn run<E: From<MirrorError>>(
     })
 }
 
-/// Returns the number of omitted files.
+/// Returns the number of omitted, skipped and damaged files.
 async fn dispatch<E: From<MirrorError>>(
     command: MirrorCommand,
     mut open: impl AsyncFnMut(&str, Option<&Path>) -> Result<Bucket, E>,
@@ -129,13 +166,15 @@ async fn dispatch<E: From<MirrorError>>(
         _ => None,
     };
     Ok(match &command {
-        MirrorCommand::Run { ends, options, .. }
+        MirrorCommand::Run { ends, options, .. } | MirrorCommand::Verify { ends, options, .. }
             if options.keep_for.is_some() && !is_store(&ends.to) =>
         {
             let reason = "--keep-for needs an S3 store: give the target a snapshot schedule";
             return Err(MirrorError::Refused(reason.to_owned()).into());
         }
-        MirrorCommand::Run { ends, .. } if is_store(&ends.from) => {
+        MirrorCommand::Run { ends, .. } | MirrorCommand::Verify { ends, .. }
+            if is_store(&ends.from) =>
+        {
             let reason = "an S3 store cannot be the source: use `ozone mirror restore` or `import`";
             return Err(MirrorError::Refused(reason.to_owned()).into());
         }
@@ -146,6 +185,7 @@ async fn dispatch<E: From<MirrorError>>(
         MirrorCommand::Run {
             ends,
             every,
+            discard_changes,
             options,
         } => {
             let mut source = open(&ends.from, ends.from_conf.as_deref()).await?;
@@ -156,14 +196,21 @@ async fn dispatch<E: From<MirrorError>>(
                 true => None,
                 false => Some(open(&ends.to, ends.to_conf.as_deref()).await?),
             };
-            Box::pin(mirror(&source, target.as_ref(), ends, *every, *options)).await?
+            let (target, discards) = (target.as_ref(), *discard_changes);
+            let rounds = mirror(&source, target, ends, *every, *options, None, discards);
+            Box::pin(rounds).await?
         }
+        MirrorCommand::Verify {
+            ends,
+            repair,
+            options,
+        } => Box::pin(verify(ends, repair.then_some(*options), &mut open)).await?,
         MirrorCommand::Restore { ends, .. } | MirrorCommand::Import(ends) => {
             let (to, meter) = (
                 open(&ends.to, ends.to_conf.as_deref()).await?,
                 Meter::new(ends.bandwidth),
             );
-            let round = if matches!(command, MirrorCommand::Import(_)) {
+            let mut round = if matches!(command, MirrorCommand::Import(_)) {
                 take_over(|| store::import(&ends.from, &to, &meter)).await?
             } else if is_store(&ends.from) {
                 take_over(|| store::restore(&ends.from, earlier_round, &to, &meter)).await?
@@ -171,8 +218,9 @@ async fn dispatch<E: From<MirrorError>>(
                 let target = open(&ends.from, ends.from_conf.as_deref()).await?;
                 take_over(|| recovery::restore(&target, &to, &meter)).await?
             };
+            round.skipped += meter.skipped();
             meter.report(&round)?;
-            round.omitted
+            round.omitted + round.skipped
         }
         MirrorCommand::Failback {
             ends,
@@ -180,8 +228,8 @@ async fn dispatch<E: From<MirrorError>>(
         } => {
             let target = open(&ends.from, ends.from_conf.as_deref()).await?;
             let source = open(&ends.to, ends.to_conf.as_deref()).await?;
-            take_over(|| recovery::fail_back(&target, &source, *discard_changes, ends.bandwidth))
-                .await?
+            let options = ends.round_options(*discard_changes);
+            take_over(|| recovery::fail_back(&target, &source, options)).await?
         }
         MirrorCommand::Failover { target, force } => {
             let target = open(target, None).await?;
@@ -199,6 +247,42 @@ async fn dispatch<E: From<MirrorError>>(
         }
         MirrorCommand::Status { target } => status(&open(target, None).await?).await.map(|()| 0)?,
     })
+}
+
+/// Returns the number of problems that are left. A store is verified without its source, which may be lost.
+async fn verify<E: From<MirrorError>>(
+    ends: &Ends,
+    repair: Option<StoreOptions>,
+    open: &mut impl AsyncFnMut(&str, Option<&Path>) -> Result<Bucket, E>,
+) -> Result<u64, E> {
+    let meter = Meter::new(ends.bandwidth);
+    let (findings, target) = if is_store(&ends.to) {
+        (store::verify(&ends.to, &meter).await?, None)
+    } else {
+        let source = open(&ends.from, ends.from_conf.as_deref()).await?;
+        let target = open(&ends.to, ends.to_conf.as_deref()).await?;
+        (
+            verify::buckets(&source, &target, &meter).await?,
+            Some(target),
+        )
+    };
+    drop(meter);
+    findings.report()?;
+    let mut left = findings.repairable();
+    if let Some(options) = repair.filter(|_| left > 0) {
+        let source = open(&ends.from, ends.from_conf.as_deref()).await?;
+        left = mirror(
+            &source,
+            target.as_ref(),
+            ends,
+            None,
+            options,
+            Some(&findings),
+            false,
+        )
+        .await?;
+    }
+    Ok(left + findings.unverified)
 }
 
 /// Repeats `attempt` until it has claimed its target, or fails for another reason.
@@ -222,23 +306,27 @@ async fn mirror(
     ends: &Ends,
     every: Option<Duration>,
     options: StoreOptions,
+    repair: Option<&Findings>,
+    discards_changes: bool,
 ) -> Result<u64> {
     warn_of_settings(source).await?;
-    let mut follows_success = false;
+    let (mut follows_success, mut choices) = (false, ends.round_options(discards_changes));
     loop {
         let round = || async {
             match target {
                 Some(target) => {
                     let mut receiver = Receiver::inspect(target, Origin::of(source).await?).await?;
-                    catch_up(source, &mut receiver, ends.bandwidth).await
+                    if let Some(findings) = repair {
+                        receiver.repair(findings);
+                    }
+                    catch_up(source, &mut receiver, choices).await
                 }
                 None => {
-                    catch_up(
-                        source,
-                        &mut store::open(&ends.to, source, options).await?,
-                        ends.bandwidth,
-                    )
-                    .await
+                    let mut store = store::open(&ends.to, source, options).await?;
+                    if let Some(findings) = repair {
+                        store.repair(findings);
+                    }
+                    catch_up(source, &mut store, choices).await
                 }
             }
         };
@@ -248,23 +336,24 @@ async fn mirror(
             false => take_over(round).await,
         };
         follows_success = outcome.is_ok();
+        // The operator's consent does not cover a later loss.
+        choices.discards_changes &= !follows_success;
         let pause = match (outcome, every) {
             (Ok(_), Some(pause)) => pause,
             (Err(error), Some(pause)) if !error.is_final() => {
                 eprintln!("ozone: the round has failed, and will be resumed: {error}");
                 pause.clamp(Duration::from_secs(1), RETRY_PAUSE)
             }
-            (outcome, _) => return Ok(outcome?.omitted),
+            (outcome, _) => return outcome.map(|it| it.omitted + it.skipped),
         };
         tokio::time::sleep(pause).await;
     }
 }
 
-/// Names the protections of the source that the target will lack.
+/// Names the limits and rules of the source that the target will lack.
 async fn warn_of_settings(source: &Bucket) -> Result<()> {
     let info = source.info().await?;
     let has_quota = info.quota_in_bytes() > 0 || info.quota_in_namespace() > 0;
-    let settings = info.settings;
     let lifecycle = source
         .client
         .objects()
@@ -283,16 +372,17 @@ async fn warn_of_settings(source: &Bucket) -> Result<()> {
         .await?;
     let quota_mode = source.client.namespace().quota_mode(root, None).await;
     for (what, exists) in [
-        ("noncurrent versions", Versioning::find(&settings).is_some()),
-        ("object locks", ObjectLock::find(&settings).is_some()),
         ("quota", has_quota),
         ("lifecycle rules", lifecycle.is_ok_and(|it| it.is_some())),
         (
             "directory quotas",
             quota_mode.is_ok_and(|(mode, _)| mode == QuotaMode::Directories),
         ),
-        ("policy", !policy.document().is_empty()),
-        ("prefix ACLs", policy.has_prefix_acls()),
+        // An OM of release 0.4.0 does not list them.
+        (
+            "prefix ACLs",
+            policy.has_prefix_acls() && policy.prefix_acls.is_empty(),
+        ),
     ] {
         if exists {
             eprintln!("ozone: warning: a mirror does not copy the {what} of {source}");
@@ -307,7 +397,7 @@ async fn status(target: &Bucket) -> Result<()> {
 }
 
 fn print_state(state: &MirrorState, earlier: &[MirrorRound], now_ms: u64) -> Result<()> {
-    let round = state.complete.as_ref();
+    let round = state.complete.as_ref().filter(|it| it.created_ms > 0);
     let earlier = earlier.iter().map(|it| {
         let time = jiff::Timestamp::from_millisecond(it.created_ms.cast_signed());
         json!({"snapshot": it.snapshot, "time": time.unwrap_or_default().to_string()})
@@ -318,6 +408,7 @@ fn print_state(state: &MirrorState, earlier: &[MirrorRound], now_ms: u64) -> Res
         "snapshot": round.map(|it| &it.snapshot),
         "lagSeconds": round.map(|it| now_ms.saturating_sub(it.created_ms) / 1000),
         "omitted": round.map_or(0, |it| it.omitted),
+        "skipped": round.map_or(0, |it| it.skipped),
         "earlier": Vec::from_iter(earlier),
     }))
 }

@@ -12,6 +12,12 @@ pub enum MirrorError {
     /// A cluster has rejected a request, or is unreachable.
     #[error("{0}{remedy}", remedy = remedy_of(.0))]
     Client(ClientError),
+    /// The datanodes cannot serve the content of one file.
+    #[error("{0}")]
+    Unreadable(ClientError),
+    /// An object of a store is missing, or fails its checksum.
+    #[error("{0}")]
+    Damaged(String),
     /// The source has lost the named snapshot during its round.
     #[error(
         "the snapshot {0} of this round is gone, probably because another `ozone mirror` has taken over: see `ozone mirror status`"
@@ -72,6 +78,21 @@ impl MirrorError {
             Self::StaleClaim(error) => error.om_status(),
             _ => None,
         }
+    }
+
+    /// Whether other files can succeed after the transfer of one has failed in this way.
+    pub(crate) fn concerns_one_file(&self) -> bool {
+        matches!(self, Self::Unreadable(_) | Self::Damaged(_))
+            || self.om_status() == Some(Status::QuotaExceeded)
+    }
+
+    /// Whether an entry of the round's snapshot may be the cause, so that a newer snapshot can succeed.
+    pub(crate) fn blames_snapshot(&self) -> bool {
+        matches!(self, Self::Unreadable(_))
+            || matches!(
+                self.om_status(),
+                Some(Status::QuotaExceeded | Status::InvalidRequest)
+            )
     }
 
     /// Whether a continuous mirror gives up.

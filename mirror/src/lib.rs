@@ -2,15 +2,20 @@
 
 mod bucket;
 mod command;
+mod compare;
 mod error;
 mod meter;
+mod protection;
 mod receiver;
 mod recovery;
+mod resync;
 mod source;
 mod store;
 mod target;
+mod verify;
 
 pub use bucket::Bucket;
 pub use command::{Ends, MirrorCommand, run};
 pub use error::MirrorError;
+pub use protection::Protection;
 pub use store::StoreOptions;

@@ -1,5 +1,6 @@
 //! The figures, the progress and the bandwidth limit of one round.
 
+use std::fmt::Display;
 use std::io::Write;
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ pub(crate) struct Meter {
 struct Counts {
     entries: u64,
     removed: u64,
+    skipped: u64,
     bytes: u64,
     expected_bytes: u64,
     logged: Duration,
@@ -62,6 +64,22 @@ impl Meter {
         self.update(|counts| counts.removed += count);
     }
 
+    /// Names an entry and its problem.
+    pub(crate) fn name(&self, path: &[u8], problem: impl Display) {
+        let path = String::from_utf8_lossy(path);
+        self.bar.suspend(|| eprintln!("ozone: {path:?} {problem}"));
+    }
+
+    /// Names and counts an entry that does not arrive.
+    pub(crate) fn skip(&self, path: &[u8], reason: impl Display) {
+        self.name(path, format_args!("is skipped: {reason}"));
+        self.counts.lock().skipped += 1;
+    }
+
+    pub(crate) fn skipped(&self) -> u64 {
+        self.counts.lock().skipped
+    }
+
     /// Announces content that is yet to pass.
     pub(crate) fn announce(&self, bytes: u64) {
         self.update(|counts| counts.expected_bytes = counts.expected_bytes.saturating_add(bytes));
@@ -88,6 +106,12 @@ impl Meter {
                 round.omitted
             );
         }
+        if round.skipped > 0 {
+            eprintln!(
+                "ozone: {} skipped files are missing from the copy, or have older content there",
+                round.skipped
+            );
+        }
         let counts = self.counts.lock();
         print(&json!({
             "snapshot": round.snapshot,
@@ -95,6 +119,7 @@ impl Meter {
             "removed": counts.removed,
             "bytes": counts.bytes,
             "omitted": round.omitted,
+            "skipped": round.skipped,
             "seconds": self.began.elapsed().as_millis() as f64 / 1000.0,
         }))
     }

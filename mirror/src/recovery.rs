@@ -1,6 +1,5 @@
 //! The uses of a target after a disaster. The same command continues each of them after an interruption.
 
-use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
@@ -11,6 +10,7 @@ use crate::bucket::{Bucket, hold_of};
 use crate::error::{MirrorError, Result};
 use crate::meter::Meter;
 use crate::receiver::{Fence, Origin, Receiver};
+use crate::resync::{self, RoundOptions};
 use crate::source::Round;
 use crate::target::{Target, catch_up, id_of};
 
@@ -20,7 +20,9 @@ pub(crate) async fn restore(
     to: &Bucket,
     meter: &Arc<Meter>,
 ) -> Result<MirrorRound> {
-    let last = reversed(Fence::read(target).await?.intact_round().await?);
+    let fence = Fence::read(target).await?;
+    fence.check_whole()?;
+    let last = reversed(fence.intact_round().await?);
     let mut origin = Origin::of(target).await?;
     // A mirror of the same bucket has other data.
     origin.identity.push_str("/copy");
@@ -35,29 +37,31 @@ pub(crate) async fn restore(
             .await?;
         let round = Round::new(target, None, copied.clone(), meter.clone());
         let entries = round.selected(|change| Some((change.new?, None)));
-        receiver.fill(copied.clone(), entries, meter).await?;
+        if !receiver.fill(copied.clone(), entries, meter).await? {
+            return Ok(copied);
+        }
         receiver.record_copy(copied.clone()).await?;
     }
     // Before the bucket opens, because the command cannot be repeated afterwards.
-    release(target, &hold).await?;
+    release(target, target, &hold).await?;
     receiver.fence.set(None).await?;
     Ok(copied)
 }
 
-/// Ends a hold on all rounds: an interrupted attempt may have held an earlier one.
-async fn release(target: &Bucket, hold: &str) -> Result<()> {
-    for round in target.rounds_with_hold("mirror-".to_owned(), hold).await? {
+/// Ends a hold on all rounds in `bucket`, which is `target` or its source: an interrupted attempt may have held an earlier one.
+pub(crate) async fn release(bucket: &Bucket, target: &Bucket, hold: &str) -> Result<()> {
+    for round in bucket.rounds_with_hold("mirror-".to_owned(), hold).await? {
         let fence = Fence::read(target).await?;
         if fence
             .complete()
             .is_some_and(|it| it.snapshot == round.snapshot)
         {
-            let objects = target.client.objects();
+            let objects = bucket.client.objects();
             objects
-                .release_snapshot(target.name(), &round.snapshot, hold)
+                .release_snapshot(bucket.name(), &round.snapshot, hold)
                 .await?;
         } else {
-            target.discard(&round, hold).await?;
+            bucket.discard(&round, hold).await?;
         }
     }
     Ok(())
@@ -76,12 +80,15 @@ pub(crate) async fn fail_over(target: &Bucket, force: bool) -> Result<()> {
 
 async fn open(target: &Bucket, force: bool) -> Result<()> {
     let mut fence = Fence::read(target).await?;
+    if !force && fence.phase() != Some(MirrorPhase::FailedOver) {
+        fence.check_whole()?;
+    }
     match fence.existing()?.phase() {
         MirrorPhase::FailedOver => return Ok(()),
         MirrorPhase::Receiving | MirrorPhase::RollingBack if !force && !fence.is_undecided() => {
             fence.roll_back().await?
         }
-        _ => {}
+        _ => fence.discard_drafts().await?,
     }
     fence.enter(MirrorPhase::FailedOver).await
 }
@@ -91,9 +98,9 @@ async fn open(target: &Bucket, force: bool) -> Result<()> {
 pub(crate) async fn fail_back(
     target: &Bucket,
     source: &Bucket,
-    discards_changes: bool,
-    bandwidth: Option<NonZeroU64>,
+    options: RoundOptions,
 ) -> Result<u64> {
+    let discards_changes = options.discards_changes;
     let (mut standby, mut primary) = (Fence::read(target).await?, Fence::read(source).await?);
     let (before, origin) = (standby.existing()?, Origin::of(target).await?);
     let has_begun = primary
@@ -112,12 +119,26 @@ pub(crate) async fn fail_back(
         eprintln!("ozone: {target} is a mirror of {source} already");
         return primary.set(None).await.map(|()| 0);
     }
-    if (!has_begun || primary.is_undecided())
-        && let Some(common) = common_round(&standby, &primary, &origin).await?
-    {
-        rewind(&mut primary, &origin, common, discards_changes).await?;
+    if !has_begun || primary.is_undecided() {
+        let base = match common_round(&standby, &primary, &origin).await? {
+            None => own_base(&standby, &mut primary, &origin, options).await?,
+            common => common,
+        };
+        if let Some(base) = base {
+            rewind(&mut primary, &origin, base, discards_changes).await?;
+        }
     }
+    // The rewind has decided on the changes of the source.
+    let options = RoundOptions {
+        discards_changes: true,
+        ..options
+    };
     let mut receiver = Receiver::inspect(source, origin).await?;
+    let skipped = before.complete.as_ref().map_or(0, |it| it.skipped);
+    receiver.fail_back(skipped);
+    if before.source == source.identity().await? {
+        receiver.carrier.reverse(&before);
+    }
     if primary.is_claimed() {
         // A failover since the rewind must end this command, not restart it.
         receiver.fence = primary;
@@ -128,14 +149,17 @@ pub(crate) async fn fail_back(
     // A killed attempt that has frozen the target may still record its last round there. This attempt must void that request
     // before a further round deletes the snapshots of that one.
     if before.phase() != MirrorPhase::Frozen {
-        catch_up(target, &mut receiver, bandwidth).await?;
+        catch_up(target, &mut receiver, options).await?;
     }
     standby.enter(MirrorPhase::Frozen).await?;
-    let sent = catch_up(target, &mut receiver, bandwidth).await?;
+    let sent = catch_up(target, &mut receiver, options).await?;
 
     let mut common = reversed(receiver.fence.intact_round().await?);
-    common.omitted = 0;
+    (common.omitted, common.skipped) = (0, skipped);
     if let Some(old) = &before.complete {
+        // The source may have versions and locks that the target has never got. The next round then lists all.
+        common.has_versions &= old.has_versions && !discards_changes;
+        common.has_locks &= old.has_locks && !discards_changes;
         if old.omitted > 0 {
             let all = Round::new(source, None, common.clone(), Meter::new(None));
             all.changes().try_for_each(async |_| Ok(())).await?;
@@ -175,11 +199,7 @@ async fn common_round(
     primary: &Fence<'_>,
     origin: &Origin,
 ) -> Result<Option<MirrorRound>> {
-    if primary
-        .state
-        .as_ref()
-        .is_some_and(|it| it.source != origin.identity && it.phase() != MirrorPhase::FailedOver)
-    {
+    if is_other_target(primary, origin) {
         return Ok(None);
     }
     let forward = standby.complete().map(|it| MirrorRound {
@@ -202,17 +222,71 @@ async fn common_round(
     Ok(None)
 }
 
+/// Returns a new snapshot of the old source, which stands in for a common round and makes the next one a resynchronisation.
+/// Returns `None` for any other bucket. Refuses a source with newer entries before the fence makes its writers fail.
+async fn own_base(
+    standby: &Fence<'_>,
+    primary: &mut Fence<'_>,
+    origin: &Origin,
+    options: RoundOptions,
+) -> Result<Option<MirrorRound>> {
+    let (source, expected) = (primary.bucket, standby.existing()?.source);
+    let is_source = match source.identity().await {
+        Err(MirrorError::Client(error)) if error.is_not_found() => false,
+        identity => identity? == expected,
+    };
+    if !is_source || is_other_target(primary, origin) {
+        return Ok(None);
+    }
+    let id = id_of([&expected, &origin.identity]);
+    let base = reversed(source.take_last_snapshot(&id, None).await?);
+    if !options.discards_changes {
+        let own = Round::new(source, None, base.clone(), Meter::new(options.bandwidth));
+        if let Err(error) = check_older(&own, standby, &id).await {
+            source.discard(&base, &hold_of(&id)).await?;
+            if primary.is_undecided() {
+                primary.enter(MirrorPhase::FailedOver).await?;
+            }
+            return Err(error);
+        }
+    }
+    Ok(Some(base))
+}
+
+/// Refuses an old source with entries that are newer than those of `standby`, or than its last round.
+async fn check_older(own: &Round<'_>, standby: &Fence<'_>, mirror: &str) -> Result<()> {
+    let (target, last) = (standby.bucket, standby.complete());
+    // Without a base, its number is too low to count as an unfinished round.
+    let now = target.take_snapshot(mirror, None).await?;
+    let current = Round::new(target, None, now.clone(), own.meter.clone());
+    let horizon_ns = last.map_or(0, |it| it.created_ms.saturating_mul(1_000_000));
+    let newer = resync::find_newer(&current, own, horizon_ns).await;
+    target.discard(&now, &hold_of(mirror)).await?;
+    newer?.check(
+        own.source,
+        "With --discard-changes, only a snapshot keeps them",
+    )
+}
+
+/// Whether the bucket receives a mirror of a third one.
+fn is_other_target(primary: &Fence<'_>, origin: &Origin) -> bool {
+    let state = primary.state.as_ref();
+    state.is_some_and(|it| it.source != origin.identity && it.phase() != MirrorPhase::FailedOver)
+}
+
 /// Fences the old source, and returns it to the common round.
 async fn rewind(
     primary: &mut Fence<'_>,
     origin: &Origin,
-    common: MirrorRound,
+    mut common: MirrorRound,
     discards_changes: bool,
 ) -> Result<()> {
+    // No rollback undoes a lock, so the source may keep some that the round lacks.
+    common.has_locks &= !discards_changes;
     let source = primary.bucket;
     let id = id_of([&source.identity().await?, &origin.identity]);
     let diverged = MirrorError::Refused(format!(
-        "{source} has diverged: its entries or the attributes of its root have changes that were never mirrored. List the entries with `ozone sh snapshot diff \
+        "{source} has diverged: its entries or the attributes of its root have changes that were skipped or never mirrored. List the entries with `ozone sh snapshot diff \
          {source} {} .`; --discard-changes leaves them in a snapshot",
         common.snapshot
     ));
@@ -247,9 +321,13 @@ async fn rewind(
     outcome
 }
 
-/// Whether any entry differs from the snapshot of `round`.
+/// Whether any entry differs from the snapshot of `round`, or was skipped by it.
 async fn has_changed(bucket: &Bucket, mirror: &str, round: &MirrorRound) -> Result<bool> {
-    let now = bucket.take_snapshot(mirror, Some(round)).await?;
+    if round.skipped > 0 {
+        return Ok(true);
+    }
+    let mut now = bucket.take_snapshot(mirror, Some(round)).await?;
+    now.has_versions = round.has_versions;
     let difference = Round::new(bucket, Some(round.clone()), now.clone(), Meter::new(None));
     let found = difference
         .changes()

@@ -1,5 +1,6 @@
 //! Reads one round from the source: its changed entries, and their content.
 
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,14 +9,16 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, Shared, join_all};
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
-use ozone_client::objects::{ChangedRange, SnapshotPair};
+use ozone_client::objects::ChangedRange;
 use ozone_client::proto::{
-    EntryChange, Inode, InodeKind, InodeRef, InodeRow, ListChangesResponse, MirrorRound, TreeEntry,
+    EntryChange, Inode, InodeKind, InodeRef, InodeRow, ListChangesRequest, ListChangesResponse,
+    MirrorRound, TreeEntry,
 };
 use ozone_client::{Client, ClientError, FileReader};
+use prost::Message;
 
 use crate::bucket::Bucket;
-use crate::error::Result;
+use crate::error::{MirrorError, Result};
 use crate::meter::Meter;
 
 /// Files of up to this many bytes are read whole, and [`GROUP`] at a time.
@@ -31,6 +34,8 @@ pub(crate) struct Entry {
     pub(crate) row: InodeRow,
     /// The target has this content already, if it has the inode.
     pub(crate) keeps_content: bool,
+    /// The target has the file as the previous round has sent it. Otherwise the file replaces any other whole.
+    pub(crate) has_base: bool,
     pub(crate) content: Content,
 }
 
@@ -55,6 +60,8 @@ pub(crate) enum Piece {
 #[derive(Clone)]
 pub(crate) struct Base {
     file: InodeRef,
+    /// The id at the source, even if `file` is at the target.
+    object_id: u64,
     data_version: u64,
     size: u64,
 }
@@ -66,13 +73,14 @@ impl Base {
         file.name = Bytes::copy_from_slice(&file.name);
         Some(Self {
             file,
+            object_id: row.object_id,
             data_version: row.data_version,
             size: row.size,
         })
     }
 
     fn has_content_of(&self, row: &InodeRow) -> bool {
-        (self.file.object_id, self.data_version, self.size)
+        (self.object_id, self.data_version, self.size)
             == (row.object_id, row.data_version, row.size)
     }
 }
@@ -84,6 +92,12 @@ pub(crate) struct Round<'a> {
     pub(crate) meter: Arc<Meter>,
     next: MirrorRound,
     omitted: AtomicU64,
+    /// The object ids of the entries that the target does not have as `base` has them.
+    stale: HashSet<u64>,
+    /// The names of stale entries that have not changed since `base`.
+    retried: Vec<EntryChange>,
+    /// In a resynchronisation, the target's cluster, which has the old files, and all changes.
+    compared: Option<(Client, Vec<EntryChange>)>,
 }
 
 impl<'a> Round<'a> {
@@ -99,7 +113,77 @@ impl<'a> Round<'a> {
             meter,
             next,
             omitted: AtomicU64::new(0),
+            stale: HashSet::new(),
+            retried: Vec::new(),
+            compared: None,
         }
+    }
+
+    /// Returns the round that sends all of the same snapshot.
+    pub(crate) fn whole(&self) -> Self {
+        Self::new(self.source, None, self.next.clone(), self.meter.clone())
+    }
+
+    /// Returns the round that has these changes since the snapshot `base` of `target`. It needs a whole pass of this one.
+    pub(crate) fn with_changes(
+        &self,
+        target: &Bucket,
+        base: MirrorRound,
+        changes: Vec<EntryChange>,
+    ) -> Self {
+        Self {
+            base: Some(base),
+            omitted: self.record().omitted.into(),
+            compared: Some((target.client.clone(), changes)),
+            ..self.whole()
+        }
+    }
+
+    /// Returns the same round, which sends these files whole if they have changed.
+    pub(crate) fn with_stale(&self, stale: HashSet<u64>) -> Self {
+        Self {
+            base: self.base.clone(),
+            stale,
+            ..self.whole()
+        }
+    }
+
+    /// Adds the unchanged stale entries to the [`changes`](Self::changes), as new ones.
+    pub(crate) async fn retry_stale(&mut self) -> Result<()> {
+        let mut retried = self.names_of(&self.stale).await?;
+        if !retried.is_empty() {
+            let changed = self.changes_of(&self.stale).await?;
+            let changed: HashSet<_> = changed
+                .into_iter()
+                .map(|it| (it.parent_id, it.name))
+                .collect();
+            retried.retain(|it| !changed.contains(&(it.parent_id, it.name.clone())));
+        }
+        self.retried = retried;
+        Ok(())
+    }
+
+    pub(crate) fn is_stale(&self, object_id: u64) -> bool {
+        self.stale.contains(&object_id)
+    }
+
+    /// Searches the whole new snapshot for the names of these object ids.
+    pub(crate) async fn names_of(&self, ids: &HashSet<u64>) -> Result<Vec<EntryChange>> {
+        self.whole().changes_of(ids).await
+    }
+
+    async fn changes_of(&self, ids: &HashSet<u64>) -> Result<Vec<EntryChange>> {
+        let (mut pages, mut found) = (self.changes(), Vec::new());
+        while !ids.is_empty()
+            && let Some(page) = pages.try_next().await?
+        {
+            for change in page {
+                if row_of(change.new.as_ref()).is_some_and(|it| ids.contains(&it.object_id)) {
+                    found.push(detached(&change)?);
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// Its count of omitted files is valid after a whole pass of [`changes`](Self::changes).
@@ -112,9 +196,16 @@ impl<'a> Round<'a> {
 
     /// Returns the pages of changes, as if both snapshots lacked the files that only a customer's key can read.
     pub(crate) fn changes(&self) -> BoxStream<'_, Result<Vec<EntryChange>>> {
+        if let Some((_, changes)) = &self.compared {
+            return stream::iter(changes.chunks(GROUP))
+                .map(|page| Ok(page.to_vec()))
+                .boxed();
+        }
         let omitted = self.base.as_ref().map_or(0, |it| it.omitted.cast_signed());
+        let retried = Vec::from_iter(self.retried.chunks(GROUP).map(|it| Ok(it.to_vec())));
         self.changes_from(Bytes::new(), omitted)
             .map_ok(|(page, _)| page.changes)
+            .chain(stream::iter(retried))
             .boxed()
     }
 
@@ -124,11 +215,6 @@ impl<'a> Round<'a> {
         cursor: Bytes,
         omitted: i64,
     ) -> BoxStream<'_, Result<(ListChangesResponse, i64)>> {
-        let pair = SnapshotPair {
-            of: self.source.name(),
-            from: self.base.as_ref().map_or("", |it| &it.snapshot),
-            to: &self.next.snapshot,
-        };
         let pages = stream::try_unfold(
             (Some(cursor), omitted),
             move |(cursor, mut omitted)| async move {
@@ -137,12 +223,7 @@ impl<'a> Round<'a> {
                         .store(omitted.max(0).cast_unsigned(), Ordering::Relaxed);
                     return Result::Ok(None);
                 };
-                let mut page = self
-                    .source
-                    .client
-                    .objects()
-                    .list_changes(pair, cursor, 0)
-                    .await?;
+                let mut page = self.page(cursor).await?;
                 for change in &mut page.changes {
                     omitted += i64::from(omit(&mut change.new)) - i64::from(omit(&mut change.old));
                 }
@@ -153,6 +234,29 @@ impl<'a> Round<'a> {
             },
         );
         pages.boxed()
+    }
+
+    async fn page(&self, cursor: Bytes) -> Result<ListChangesResponse> {
+        let (source, base, next) = (self.source, self.base.as_ref(), &self.next);
+        let request = ListChangesRequest {
+            volume: source.volume.clone(),
+            bucket: source.name.clone(),
+            from: base.map(|it| it.snapshot.clone()).unwrap_or_default(),
+            to: next.snapshot.clone(),
+            cursor,
+            limit: 0,
+            versions: next.has_versions,
+            adds_versions: next.has_versions && base.is_some_and(|it| !it.has_versions),
+            adds_locks: next.has_locks && base.is_some_and(|it| !it.has_locks),
+        };
+        let has_flags = request.versions || request.adds_locks;
+        let page = source.client.objects().list_changes_with(request).await?;
+        if has_flags && !page.knows_versions {
+            return Err(MirrorError::Refused(format!(
+                "the OM of {source} cannot list versions and locks: upgrade it, or go without them with --waive versions,locks"
+            )));
+        }
+        Ok(page)
     }
 
     /// Returns the entries that `select` takes from the changes.
@@ -168,7 +272,10 @@ impl<'a> Round<'a> {
     }
 
     /// Adds the means to read each entry. Nothing is read yet.
-    pub(crate) fn entries(&self, found: Vec<(TreeEntry, Option<Base>)>) -> Vec<Entry> {
+    pub(crate) fn entries(&self, mut found: Vec<(TreeEntry, Option<Base>)>) -> Vec<Entry> {
+        for (_, base) in &mut found {
+            base.take_if(|it| self.is_stale(it.object_id));
+        }
         let mut entries = Vec::with_capacity(found.len());
         for group in found.chunks(GROUP) {
             let small = group
@@ -191,10 +298,12 @@ impl<'a> Round<'a> {
                     meter: self.meter.clone(),
                     inode: inode_of(entry),
                     base: base.as_ref().map(|it| it.file.clone()),
+                    target: self.compared.as_ref().map(|it| it.0.clone()),
                     whole: position.map(|at| (whole.clone(), at)),
                 };
                 entries.push(Entry {
                     path: entry.path.clone(),
+                    has_base: base.is_some(),
                     keeps_content: base.as_ref().is_some_and(|it| it.has_content_of(&row)),
                     row,
                     content: Box::new(move |wanted| file.open(wanted).try_flatten_stream().boxed()),
@@ -214,6 +323,15 @@ fn omit(side: &mut Option<TreeEntry>) -> bool {
 /// Whether `new` has replaced `old` by an overwrite or a restore, so that equal extents mean equal content.
 pub(crate) fn is_successor(old: &InodeRow, new: &InodeRow) -> bool {
     new.first_object_id == old.first_id() && old.encryption == new.encryption
+}
+
+/// Returns a copy that does not keep the page of the original in memory.
+pub(crate) fn detached<M: Message + Default>(message: &M) -> Result<M> {
+    Ok(M::decode(&message.encode_to_vec()[..])?)
+}
+
+pub(crate) fn row_of(entry: Option<&TreeEntry>) -> Option<&InodeRow> {
+    entry?.row.as_ref()
 }
 
 pub(crate) fn inode_of(entry: &TreeEntry) -> Inode {
@@ -254,6 +372,8 @@ struct File {
     meter: Arc<Meter>,
     inode: Inode,
     base: Option<InodeRef>,
+    /// Set if `base` is in this cluster, where its extents mean nothing to the source.
+    target: Option<Client>,
     /// The read of the file's group, and its position there.
     whole: Option<(Shared<BoxFuture<'static, Contents>>, usize)>,
 }
@@ -270,12 +390,22 @@ impl File {
             self.base.filter(|_| wanted.has_base),
             self.inode.r#ref.clone().unwrap_or_default(),
         );
+        let copy = self.target.zip(base.clone()).map(|(client, file)| {
+            client.data().reader(Inode {
+                r#ref: Some(file),
+                ..Default::default()
+            })
+        });
+        let base = base.filter(|_| copy.is_none());
         let mut ranges = self
             .client
             .objects()
             .changed_ranges(base.as_ref(), &file)
-            .await?;
-        if wanted.has_base && base.is_none() {
+            .await
+            .map_err(read_failure)?;
+        if copy.is_some() {
+            ranges = with_holes(ranges, self.inode.row.as_ref().map_or(0, |it| it.size));
+        } else if wanted.has_base && base.is_none() {
             ranges.insert(
                 0,
                 ChangedRange {
@@ -293,11 +423,49 @@ impl File {
             .announce(data.map(|it| it.range.end - it.range.start).sum());
         let reader = Arc::new(self.client.data().reader(self.inode));
         let steps = stream::iter(ranges.into_iter().flat_map(steps));
-        Ok(steps.then(move |step| read(reader.clone(), step)).boxed())
+        let pieces = steps.then(move |step| read(reader.clone(), step)).boxed();
+        Ok(stream::try_unfold((pieces, copy), next_missing).boxed())
     }
 }
 
-fn steps(ChangedRange { range, is_hole }: ChangedRange) -> impl Iterator<Item = ChangedRange> {
+/// The remaining pieces of a file, and a reader of the target's copy until it fails.
+type Patch = (BoxStream<'static, Result<Piece>>, Option<FileReader>);
+
+/// Passes over the data that the copy has already.
+async fn next_missing((mut pieces, mut copy): Patch) -> Result<Option<(Piece, Patch)>> {
+    while let Some(piece) = pieces.try_next().await? {
+        if let (Piece::Data(offset, data), Some(reader)) = (&piece, &copy) {
+            let found = reader.read(*offset, data.len()).await;
+            match found {
+                Ok(found) if found == *data => continue,
+                Ok(_) => {}
+                Err(_) => copy = None,
+            }
+        }
+        return Ok(Some((piece, (pieces, copy))));
+    }
+    Ok(None)
+}
+
+/// Fills the gaps between the data of a file. Some of the holes are empty.
+fn with_holes(data: Vec<ChangedRange>, size: u64) -> Vec<ChangedRange> {
+    let hole = |range| ChangedRange {
+        range,
+        is_hole: true,
+    };
+    let (mut all, mut at) = (Vec::new(), 0);
+    for next in data {
+        all.push(hole(at..next.range.start));
+        at = next.range.end;
+        all.push(next);
+    }
+    all.push(hole(at..size));
+    all
+}
+
+pub(crate) fn steps(
+    ChangedRange { range, is_hole }: ChangedRange,
+) -> impl Iterator<Item = ChangedRange> {
     let (step, end) = (if is_hole { u64::MAX } else { STEP }, range.end);
     range.step_by(step as usize).map(move |at| ChangedRange {
         range: at..end.min(at.saturating_add(step)),
@@ -313,10 +481,23 @@ pub(crate) async fn read(
         return Ok(Piece::Hole(range));
     }
     let length = (range.end - range.start) as usize;
-    let data = reader.read(range.start, length).await?;
+    let data = reader
+        .read(range.start, length)
+        .await
+        .map_err(read_failure)?;
     if data.len() != length {
         let reason = format!("a file of the snapshot ends before byte {}", range.end);
         return Err(ClientError::Input { reason }.into());
     }
     Ok(Piece::Data(range.start, data))
+}
+
+/// Separates the failures that concern only the file that was read.
+pub(crate) fn read_failure(error: ClientError) -> MirrorError {
+    match error {
+        ClientError::Lost { .. }
+        | ClientError::Unavailable { .. }
+        | ClientError::Datanode { .. } => MirrorError::Unreadable(error),
+        error => error.into(),
+    }
 }

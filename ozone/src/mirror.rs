@@ -19,6 +19,7 @@ pub(crate) async fn run(command: MirrorCommand, config: &Config) -> Result<ExitC
             client,
             volume,
             name,
+            waived: Vec::new(),
         })
     };
     Box::pin(ozone_mirror::run(command, connect)).await

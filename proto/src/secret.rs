@@ -9,6 +9,7 @@ use ozone_cipher::{
     TAG_BYTES, apply_keystream, decrypt_key, decrypt_windows, derive_key, encrypt_key,
     encrypt_windows, unwrap_key, wrap_key,
 };
+use prost::Message;
 use prost::bytes::{Bytes, BytesMut};
 
 use crate::framing::{Framing, WINDOW, WINDOW_CONTENT};
@@ -18,6 +19,11 @@ use crate::namespace::{Secret, Wrapping};
 const FOR_WRAPPING: &[u8] = b"ozone key wrap";
 const FOR_CUSTOMER_FILE: &[u8] = b"ozone customer file";
 const FOR_HADOOP_BLOCK: &[u8] = b"ozone hadoop block";
+const FOR_SUCCESSOR: &[u8] = b"ozone successor";
+const FOR_SUCCESSOR_SALT: &[u8] = b"ozone successor salt";
+
+/// The length of the salt before a sealed successor.
+const SALT_BYTES: usize = 16;
 
 /// The constructions with which new data is written. Readers accept both.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -126,6 +132,29 @@ impl Secret {
     /// Returns the id of the key that wraps it, unless that is a customer's.
     pub fn named_key(&self) -> Option<u64> {
         Some(self.wrapped_by).filter(|id| ![0, WrappingKey::CUSTOMER].contains(id))
+    }
+
+    /// Encrypts the secret of a copy of this secret's content, so that the erasure of this one erases both. The salt is a
+    /// digest of `successor`, so no key encrypts two different values.
+    pub fn seal_successor(&self, successor: &Self) -> Bytes {
+        let mut window = successor.encode_to_vec();
+        let digest = derive_key(&window, &[], FOR_SUCCESSOR_SALT);
+        let salt = &digest[..SALT_BYTES];
+        window.extend_from_slice(&[0; TAG_BYTES]);
+        encrypt_windows(&self.successor_key(salt), 0, &mut window);
+        [salt, &window[..]].concat().into()
+    }
+
+    /// Reverses [`seal_successor`](Self::seal_successor). Returns `None` if another key has sealed it, or if it was changed.
+    pub fn open_successor(&self, sealed: &[u8]) -> Option<Self> {
+        let (salt, window) = sealed.split_at_checked(SALT_BYTES)?;
+        let mut window = window.to_vec();
+        let length = decrypt_windows(&self.successor_key(salt), 0, &mut window)?;
+        Self::decode(&window[..length]).ok().filter(|_| length > 0)
+    }
+
+    fn successor_key(&self, salt: &[u8]) -> [u8; 32] {
+        derive_key(&self.key::<40>(), salt, FOR_SUCCESSOR)
     }
 
     /// Returns the first `N` bytes of its five words.
@@ -292,6 +321,20 @@ mod tests {
     #[test]
     fn the_last_position_does_not_panic() {
         Secret::default().apply(u64::MAX, &mut [0; 64]);
+    }
+
+    #[test]
+    fn only_the_old_key_opens_an_unchanged_successor() {
+        let [old, new, other] = [1, 2, 3].map(|word| Secret::generate(|| word));
+        let sealed = old.seal_successor(&new);
+        assert_eq!(old.moved(7, 9).open_successor(&sealed), Some(new));
+        assert_eq!(other.open_successor(&sealed), None);
+        for at in 0..sealed.len() {
+            let mut changed = sealed.to_vec();
+            changed[at] ^= 1;
+            assert_eq!(old.open_successor(&changed), None);
+            assert_eq!(old.open_successor(&sealed[..at]), None);
+        }
     }
 
     #[test]

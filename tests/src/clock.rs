@@ -41,6 +41,11 @@ impl Clock {
         )
     }
 
+    /// Keeps the next whole second at most 200 ms away, so that a worker that sleeps until then notices a shift sooner.
+    pub fn shorten_ticks(&self) {
+        self.0.write_all_at(&[1], 2).unwrap();
+    }
+
     /// Sets the offset from the true time.
     pub fn shift(&self, hours: i16) {
         self.0.write_all_at(&hours.to_ne_bytes(), 0).unwrap();

@@ -35,6 +35,7 @@ pub mod ports;
 pub mod power;
 pub mod refused;
 pub mod s3;
+pub mod schedule;
 pub mod scms;
 pub mod shared;
 pub mod shell;

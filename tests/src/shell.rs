@@ -78,3 +78,10 @@ pub fn run(dir: &Path, program: &str, args: &[&str]) -> String {
     );
     out
 }
+
+impl crate::Daemons {
+    /// Like [`succeed`](Self::succeed), with spaces between the arguments.
+    pub fn succeed_line(&self, line: &str) -> String {
+        self.succeed(&Vec::from_iter(line.split(' ')))
+    }
+}

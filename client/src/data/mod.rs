@@ -2,6 +2,7 @@
 
 mod batch;
 mod cache;
+mod checksum;
 mod extent_map;
 pub(crate) mod group_commit;
 mod key_pin;

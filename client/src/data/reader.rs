@@ -184,6 +184,10 @@ impl FileReader {
         }
     }
 
+    pub(super) async fn locate(&self, range: Range<u64>) -> Result<(&BlockReader, Vec<Piece>)> {
+        Ok((&self.shared.blocks, self.shared.pieces(range).await?.0))
+    }
+
     pub(super) fn birth_ns(&self) -> u64 {
         self.shared.state.lock().birth_ns()
     }

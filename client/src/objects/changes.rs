@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ozone_common::waiting::Wait;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
-    BlockSource, Extent, FreedSpace, InodeRef, ListChangesRequest, ListChangesResponse,
+    BlockSource, Extent, FreedSpace, Inode, InodeRef, ListChangesRequest, ListChangesResponse,
     MeasureSnapshotRequest,
 };
 use ozone_proto::om::om_request::Body as Request;
@@ -32,6 +32,23 @@ pub struct ChangedRange {
     pub is_hole: bool,
 }
 
+fn measure_request(of: BucketName<'_>, name: &str, immediate: bool) -> MeasureSnapshotRequest {
+    MeasureSnapshotRequest {
+        volume: of.volume.to_owned(),
+        bucket: of.bucket.to_owned(),
+        name: name.to_owned(),
+        cursor: Bytes::new(),
+        immediate,
+    }
+}
+
+fn add_page(sum: &mut FreedSpace, page: FreedSpace) {
+    sum.bytes += page.bytes;
+    sum.blocks += page.blocks;
+    sum.trimmed_bytes += page.trimmed_bytes;
+    sum.replicated_bytes += page.replicated_bytes;
+}
+
 impl Objects {
     /// Returns a page of the entries that differ between two snapshots, or of all entries if `pair.from` is empty.
     /// `cursor` is the `next` of the previous page, and `limit` may be 0 for the OM's page size.
@@ -48,57 +65,126 @@ impl Objects {
             to: pair.to.to_owned(),
             cursor,
             limit,
+            ..Default::default()
         };
+        self.list_changes_with(request).await
+    }
+
+    /// Like [`list_changes`](Self::list_changes), with all options of the request.
+    pub async fn list_changes_with(
+        &self,
+        request: ListChangesRequest,
+    ) -> Result<ListChangesResponse> {
         call!(self, ListChanges, ListChanges, request)
     }
 
     /// Returns the sorted ranges that turn `old`, once it has the size of `new`, into `new`. Both files must be in
-    /// snapshots. It compares their extents, so data that has moved to another block counts as changed.
+    /// snapshots. It compares their extents, in which the OM names the present place of moved data. Data that was inline
+    /// in `old` has no such place, so it is read and compared, which fails like any read.
+    ///
+    /// A move between the requests for two maps looks like a change: the client gets block A for `old`, compaction copies
+    /// A to B, and the client gets B for `new`. A second comparison then finds B in both. Equal addresses always prove
+    /// equal bytes, so a range has changed only if it differs both times.
     pub async fn changed_ranges(
         &self,
         old: Option<&InodeRef>,
         new: &InodeRef,
     ) -> Result<Vec<ChangedRange>> {
-        let (mut old, mut new) = (Map::of(old), Map::of(Some(new)));
-        let (mut ranges, mut at) = (Vec::<ChangedRange>::new(), 0);
-        loop {
-            new.seek(&self.namespace, at).await?;
-            if at >= new.size {
-                return Ok(ranges);
-            }
-            old.seek(&self.namespace, at).await?;
-            let end = new.size.min(old.boundary(at)).min(new.boundary(at));
-            let content = new.content(at..end)?;
-            if content != old.content(at..end)? {
-                let (range, is_hole) = (at..end, content == Content::Hole);
-                match ranges.last_mut() {
-                    Some(last) if last.range.end == at && last.is_hole == is_hole => {
-                        last.range.end = end;
-                    }
-                    _ => ranges.push(ChangedRange { range, is_hole }),
-                }
-            }
-            at = end;
+        let all = ChangedRange {
+            range: 0..u64::MAX,
+            is_hole: false,
+        };
+        match self.compare_maps(old, new, vec![all]).await? {
+            (ranges, true) => Ok(self.compare_maps(old, new, ranges).await?.0),
+            (ranges, false) => Ok(ranges),
         }
+    }
+
+    /// Returns the parts of `candidates` that differ, and whether a move could explain one of them.
+    async fn compare_maps(
+        &self,
+        old: Option<&InodeRef>,
+        new: &InodeRef,
+        candidates: Vec<ChangedRange>,
+    ) -> Result<(Vec<ChangedRange>, bool)> {
+        let reader = self.data.reader(Inode {
+            r#ref: Some(new.clone()),
+            ..Default::default()
+        });
+        let (mut old, mut new) = (Map::of(old), Map::of(Some(new)));
+        let (mut ranges, mut may_have_moved) = (Vec::<ChangedRange>::new(), false);
+        for candidate in candidates {
+            let Range {
+                start: mut at,
+                end: limit,
+            } = candidate.range;
+            while at < limit {
+                new.seek(&self.namespace, at).await?;
+                if at >= new.size {
+                    break;
+                }
+                old.seek(&self.namespace, at).await?;
+                let end = limit
+                    .min(new.size)
+                    .min(old.boundary(at))
+                    .min(new.boundary(at));
+                let content = new.content(at..end)?;
+                let is_hole = content == Content::Hole;
+                let differs = match (old.content(at..end)?, content) {
+                    (Content::Inline(data), Content::Block(_)) => {
+                        reader.read(at, data.len()).await? != data
+                    }
+                    (Content::Block(before), Content::Block(after)) => {
+                        may_have_moved |= before != after;
+                        before != after
+                    }
+                    (before, after) => before != after,
+                };
+                if differs {
+                    match ranges.last_mut() {
+                        Some(last) if last.range.end == at && last.is_hole == is_hole => {
+                            last.range.end = end;
+                        }
+                        _ => ranges.push(ChangedRange {
+                            range: at..end,
+                            is_hole,
+                        }),
+                    }
+                }
+                at = end;
+            }
+        }
+        Ok((ranges, may_have_moved))
+    }
+
+    /// Like [`measure_snapshot`](Self::measure_snapshot), but omits the files that await their purge. Returns `None` if
+    /// the count needs more than `max_pages` requests.
+    pub async fn measure_snapshot_now(
+        &self,
+        of: BucketName<'_>,
+        name: &str,
+        max_pages: usize,
+    ) -> Result<Option<FreedSpace>> {
+        let (mut request, mut sum) = (measure_request(of, name, true), FreedSpace::default());
+        for _ in 0..max_pages {
+            let page = call!(self, MeasureSnapshot, MeasureSnapshot, request.clone())?;
+            add_page(&mut sum, page.freed.unwrap_or_default());
+            if page.next.is_empty() {
+                return Ok(Some(sum));
+            }
+            request.cursor = page.next;
+        }
+        Ok(None)
     }
 
     /// Returns the space that the deletion of a snapshot would free. Waits for the purge of files that are deleted already.
     pub async fn measure_snapshot(&self, of: BucketName<'_>, name: &str) -> Result<FreedSpace> {
-        let mut request = MeasureSnapshotRequest {
-            volume: of.volume.to_owned(),
-            bucket: of.bucket.to_owned(),
-            name: name.to_owned(),
-            cursor: Bytes::new(),
-        };
+        let mut request = measure_request(of, name, false);
         let wait = Wait::begin(|| "the OM to measure the snapshot");
         let (mut sum, mut polls) = (FreedSpace::default(), 0);
         loop {
             let page = call!(self, MeasureSnapshot, MeasureSnapshot, request.clone())?;
-            let freed = page.freed.unwrap_or_default();
-            sum.bytes += freed.bytes;
-            sum.blocks += freed.blocks;
-            sum.trimmed_bytes += freed.trimmed_bytes;
-            sum.replicated_bytes += freed.replicated_bytes;
+            add_page(&mut sum, page.freed.unwrap_or_default());
             if page.next.is_empty() {
                 return Ok(sum);
             }

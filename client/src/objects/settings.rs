@@ -2,7 +2,9 @@
 
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
-use ozone_proto::settings::{GetBucketSettingRequest, SetBucketSettingRequest, TypedSetting};
+use ozone_proto::settings::{
+    BucketSetting, GetBucketSettingRequest, SetBucketSettingRequest, SettingKind, TypedSetting,
+};
 
 use super::{Objects, call};
 use crate::{ClientError, Result};
@@ -30,7 +32,8 @@ impl Objects {
         bucket: &str,
         value: T,
     ) -> Result<()> {
-        self.change_setting(volume, bucket, Some(value)).await
+        self.change_bucket_setting(volume, bucket, T::KIND, Some(value.into()))
+            .await
     }
 
     /// Removes a setting of a bucket. It need not be set.
@@ -39,20 +42,23 @@ impl Objects {
         volume: &str,
         bucket: &str,
     ) -> Result<()> {
-        self.change_setting::<T>(volume, bucket, None).await
+        self.change_bucket_setting(volume, bucket, T::KIND, None)
+            .await
     }
 
-    async fn change_setting<T: TypedSetting>(
+    /// Sets a setting of any kind, or without `value` removes it.
+    pub async fn change_bucket_setting(
         &self,
         volume: &str,
         bucket: &str,
-        value: Option<T>,
+        kind: SettingKind,
+        value: Option<BucketSetting>,
     ) -> Result<()> {
         let request = SetBucketSettingRequest {
             volume: volume.to_owned(),
             bucket: bucket.to_owned(),
-            kind: T::KIND.into(),
-            value: value.map(Into::into),
+            kind: kind.into(),
+            value,
         };
         call!(self, SetBucketSetting, SetBucketSetting, request).map(drop)
     }

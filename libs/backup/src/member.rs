@@ -9,7 +9,7 @@ use ozone_common::clock::Clock;
 use ozone_common::config::Config;
 use ozone_common::supervisor;
 use ozone_common::worker::{Next, WorkError, Worker};
-use ozone_proto::backup::{BackupInfo, BackupReport, Reason};
+use ozone_proto::backup::{BackupInfo, BackupReport, Coverage, Losses, Reason};
 use ozone_raft::{Checkpoint, DISK_RESERVE, Group, RaftError};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
@@ -39,8 +39,8 @@ pub struct State {
     pub epoch: u64,
     /// The index of the last command, if the state has its own count.
     pub index: Option<u64>,
-    /// A backup with a lower index refers to moved blocks that have been freed.
-    pub freed_move: u64,
+    /// The backups that refer to freed data.
+    pub losses: Losses,
     /// The stored keys of encryption at rest. A backup with others may need a master key that has been retired.
     pub wrapped_keys: Vec<String>,
 }
@@ -63,6 +63,8 @@ pub struct Member {
 struct Status {
     /// Oldest first.
     backups: Vec<BackupInfo>,
+    /// Whether `backups` has been read from the store.
+    is_listed: bool,
     /// The last error, until a backup succeeds.
     failure: Option<String>,
 }
@@ -160,12 +162,61 @@ impl Backups {
             let info = BackupInfo {
                 epoch: state.epoch,
                 index: state.index.unwrap_or(index),
+                // Commands were applied while the checkpoint was taken.
+                end_index: (this.member.state)().index.unwrap_or(index) + 1,
+                losses: Some(state.losses),
                 keys_digest: keys.digest(&state.wrapped_keys),
                 ..info
             };
             this.store(info, keys, &files)
         })
         .await
+    }
+
+    /// Returns the changes in the newest backup. Each later backup includes all changes acknowledged before the call.
+    /// Fails if the member is not current, or has never been able to list its backups.
+    pub async fn coverage(self: &Arc<Self>) -> Result<Coverage> {
+        self.catch_up().await?;
+        let is_listed = self.status.lock().is_listed;
+        if !is_listed {
+            self.list().await?;
+        }
+        let epoch = self.inspect(|member| (member.state)().epoch).await?;
+        let (index, end_index) = match self.newest().await {
+            Some(it) if it.epoch == epoch && it.end_index > 0 => (it.index, it.end_index),
+            None if epoch == 0 => (0, 0),
+            // After a restore, the backup that counts may be in another place.
+            _ => (0, u64::MAX),
+        };
+        let oldest = self.status.lock().backups.iter().map(|it| it.index).min();
+        Ok(Coverage {
+            index,
+            end_index,
+            oldest_index: oldest.unwrap_or(u64::MAX),
+        })
+    }
+
+    /// Waits for a backup in progress, and returns the newest intact one.
+    async fn newest(&self) -> Option<BackupInfo> {
+        drop(self.turn.lock().await);
+        let status = self.status.lock();
+        status
+            .backups
+            .iter()
+            .rfind(|it| it.damage.is_empty())
+            .cloned()
+    }
+
+    /// Replaces the stored losses of `backups` by the present ones.
+    pub(crate) async fn with_losses(
+        self: &Arc<Self>,
+        mut backups: Vec<BackupInfo>,
+    ) -> Result<Vec<BackupInfo>> {
+        let losses = self.inspect(|member| (member.state)().losses).await?;
+        for backup in &mut backups {
+            backup.losses = Some(losses);
+        }
+        Ok(backups)
     }
 
     async fn catch_up(&self) -> Result<()> {
@@ -192,10 +243,7 @@ impl Backups {
 
     /// Returns the reason to replace the newest backup, if a restore of it would no longer fit the cluster.
     async fn outdated(self: &Arc<Self>) -> Option<Reason> {
-        // A backup in progress may be the replacement.
-        drop(self.turn.lock().await);
-        let backups = self.status.lock().backups.clone();
-        let newest = backups.into_iter().rfind(|it| it.damage.is_empty())?;
+        let newest = self.newest().await?;
         let compared = self.inspect(move |member| {
             let (state, keys) = ((member.state)(), member.dirs.stable_keys());
             if newest.epoch < state.epoch
@@ -203,7 +251,7 @@ impl Backups {
             {
                 return Some(Reason::Change);
             }
-            (newest.index < state.freed_move).then_some(Reason::Compaction)
+            (newest.index < state.losses.changed).then_some(Reason::Compaction)
         });
         compared.await.ok()?
     }
@@ -260,6 +308,8 @@ impl Backups {
         // This also removes the chunks of a failed attempt.
         let pruned = series.prune(self.keep);
         let info = added?;
+        // The backup needs its data even if the listing below fails.
+        self.status.lock().backups.push(info.clone());
         let members: Vec<_> = self
             .peers()
             .iter()
@@ -286,7 +336,9 @@ impl Backups {
             .into_iter()
             .map(|backup| backup.info)
             .collect();
-        self.status.lock().backups.clone_from(&backups);
+        let mut status = self.status.lock();
+        status.backups.clone_from(&backups);
+        status.is_listed = true;
         Ok(backups)
     }
 

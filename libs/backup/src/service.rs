@@ -5,7 +5,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use ozone_common::audit::Pending;
 use ozone_proto::backup::backup_service_server::{BackupService, BackupServiceServer};
-use ozone_proto::backup::{BackupInfo, BackupList, CreateRequest, ListRequest, VerifyRequest};
+use ozone_proto::backup::{
+    BackupInfo, BackupList, Coverage, CreateRequest, GetCoverageRequest, ListRequest, VerifyRequest,
+};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
@@ -69,9 +71,18 @@ impl BackupService for Service {
         outcome.map(Response::new)
     }
 
+    async fn get_coverage(
+        &self,
+        request: Request<GetCoverageRequest>,
+    ) -> Result<Response<Coverage>, Status> {
+        self.admit(request).await?;
+        Ok(Response::new(self.backups.coverage().await?))
+    }
+
     async fn list(&self, request: Request<ListRequest>) -> Result<Response<BackupList>, Status> {
         self.admit(request).await?;
         let backups = self.backups.list().await?;
+        let backups = self.backups.with_losses(backups).await?;
         Ok(Response::new(BackupList { backups }))
     }
 
@@ -81,6 +92,7 @@ impl BackupService for Service {
     ) -> Result<Response<BackupList>, Status> {
         let id = self.admit(request).await?.id;
         let backups = self.backups.verify(id).await?;
+        let backups = self.backups.with_losses(backups).await?;
         Ok(Response::new(BackupList { backups }))
     }
 }

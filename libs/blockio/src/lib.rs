@@ -7,6 +7,7 @@
 mod buffers;
 mod config;
 mod copy;
+pub mod crc;
 mod datanodes;
 pub mod erasure;
 mod error;

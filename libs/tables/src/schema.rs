@@ -4,13 +4,14 @@ use ozone_common::ids::SessionId;
 use ozone_kv::{KeyCodec, Raw, Table, TableSpec};
 use ozone_proto::encryption::NamedKey;
 use ozone_proto::epoch::{EpochRow, TenuresRow};
+use ozone_proto::fsck::LostFilesRow;
 use ozone_proto::namespace::{
     AssignmentRow, BackfillRow, BlockRefRow, BlockRow, BucketLocksRow, BucketRow, BucketRules,
     ClockRow, ConversionRow, DelegationToken, DeletedRow, DraftRow, ExtentSegment, FileLocksRow,
-    FragmentedRow, FreedBlockRow, GarbageTotals, InodeRef, InodeRow, LocationRow, MultipartRow,
-    OpenBlockRow, OpenKeyRow, OrphanRow, OwnerUsage, PackQueueRow, PartRow, RetryCacheClientRow,
-    RetryCacheRow, S3SecretRow, SessionRow, SnapshotRow, TrimRow, UnconvertedRow, VolumeRow,
-    WriteLeaseRow,
+    FragmentedRow, FreedBlockRow, GarbageTotals, InodeRef, InodeRow, JournalBlock, JournalRow,
+    LocationRow, MoveRecords, MultipartRow, OpenBlockRow, OpenKeyRow, OrphanRow, OwnerUsage,
+    PackQueueRow, PartRow, RelocationRow, RetryCacheClientRow, RetryCacheRow, S3SecretRow,
+    SessionRow, SnapshotRow, TrimRow, UnconvertedRow, VolumeRow, WriteLeaseRow,
 };
 use ozone_proto::restore::RestoreJob;
 use ozone_proto::settings::BucketSetting;
@@ -109,6 +110,8 @@ pub const FREED_BLOCK: Table<FreedBlockKey, FreedBlockRow> = Table::queue("freed
 
 /// The use of each block.
 pub const BLOCK: Table<BlockKey, BlockRow> = Table::new(META.name);
+/// The files that fsck has found unreadable.
+pub const LOST_FILES: Table<LostFilesKey, LostFilesRow> = Table::new(META.name);
 /// The sums of [`BLOCK`].
 pub const GARBAGE: Table<GarbageKey, GarbageTotals> = Table::new(META.name);
 /// The position up to which the blocks of older layouts are in [`BLOCK`].
@@ -117,6 +120,12 @@ pub const BACKFILL: Table<BackfillKey, BackfillRow> = Table::new(META.name);
 pub const TRIMMED: Table<TrimmedKey, TrimRow> = Table::new(META.name);
 /// Trimmed ranges that await deletion, the oldest first.
 pub const FREED_RANGES: Table<FreedRangesKey, TrimRow> = Table::queue(PACKING_QUEUE.name());
+/// The state of the journal of moves.
+pub const JOURNAL: Table<JournalKey, JournalRow> = Table::new(META.name);
+/// The blocks of that journal.
+pub const JOURNAL_BLOCK: Table<JournalBlockKey, JournalBlock> = Table::queue(PACKING_QUEUE.name());
+/// The moves that are not in such a block yet, the oldest first.
+pub const QUEUED_MOVES: Table<QueuedMovesKey, MoveRecords> = Table::queue(PACKING_QUEUE.name());
 /// Blocks that await a survey.
 pub const SPARSE_BLOCK: Table<SparseBlockKey, ()> = Table::queue(PACKING_QUEUE.name());
 /// Blocks that get another survey after the deletion of a snapshot.
@@ -145,6 +154,12 @@ pub const SNAPSHOT_DELETED: Table<DeletedSnapshotKey, SnapshotRow> =
     Table::new("snapshotDeletedTable");
 /// The references that only snapshots hold.
 pub const SNAPSHOT_BLOCK: Table<SnapshotBlockKey, BlockRefRow> = Table::queue("snapshotBlockTable");
+/// The present places of moved data that checkpoints map to older blocks.
+pub const RELOCATION: Table<RelocationKey, RelocationRow> = Table::queue(PACKING_QUEUE.name());
+/// The same rows, by the reference that they belong to.
+pub const RELOCATION_BY_BLOCK: Table<RelocationByBlockKey, ()> = Table::queue(PACKING_QUEUE.name());
+/// The positions of the passes that queue the blocks in [`PINNED_BLOCK`] again.
+pub const RESURVEY: Table<ResurveyKey, Raw> = Table::queue(PACKING_QUEUE.name());
 /// The changed names and inodes of buckets with snapshots. The row is true if the first change was the creation.
 pub const CHANGE_LOG: Table<ChangeLogKey, bool> = Table::queue("changeLogTable");
 /// The current or last job that copies a snapshot to each bucket.

@@ -1,40 +1,45 @@
 //! A bucket that receives the rounds of a mirror, or one copy (docs/adr/0057).
 
 mod changes;
+mod locks;
+mod resync;
 mod state;
+mod versions;
 mod writer;
 
+use std::collections::HashSet;
+use std::future::ready;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use futures::StreamExt;
+use futures::TryStreamExt;
 use futures::stream::BoxStream;
-use ozone_client::proto::{DirRef, MirrorPhase, MirrorRound, MirrorState};
+use ozone_client::proto::{DirRef, MirrorPhase, MirrorRound, MirrorState, PlacedEntry};
 use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::om::{BucketInfo, Status, StorageTypeProto};
-use ozone_client::wire::settings::{SettingKind, TypedSetting, Versioning};
+use ozone_client::wire::settings::{ObjectLock, TypedSetting, Versioning};
 
 use self::changes::Plan;
 pub(crate) use self::state::Fence;
-use self::writer::Writer;
+use self::writer::{Torn, Writer};
 use crate::bucket::{Bucket, hold_of, if_found};
+use crate::compare;
 use crate::error::{MirrorError, Result};
 use crate::meter::Meter;
+use crate::protection::{self, Carrier, Protections};
+use crate::resync::RoundOptions;
 use crate::source::{Entry, Round};
 use crate::target::{Target, id_of};
-
-/// The settings that a new target takes from its source.
-const COPIED_SETTINGS: [SettingKind; 3] = [
-    SettingKind::Encryption,
-    SettingKind::PublicAccessBlock,
-    SettingKind::Ownership,
-];
+use crate::verify::Findings;
 
 /// The source, as its target knows it.
 pub(crate) struct Origin {
     pub(crate) identity: String,
     pub(crate) name: String,
-    /// The layout, owner and settings of a new bucket. Without a layout, any will do.
+    /// The layout and owner of a new bucket. Without a layout, any will do.
     pub(crate) template: BucketInfo,
+    pub(crate) protections: Protections,
 }
 
 impl Origin {
@@ -43,6 +48,7 @@ impl Origin {
             identity: bucket.identity().await?,
             name: bucket.to_string(),
             template: bucket.info().await?,
+            protections: Protections::read(bucket).await?,
         })
     }
 
@@ -91,7 +97,12 @@ pub(crate) struct Receiver<'a> {
     origin: Origin,
     id: String,
     root: DirRef,
-    keeps_versions: bool,
+    /// The source's object ids of the files that the next round repairs.
+    damaged: HashSet<u64>,
+    torn: Torn,
+    /// In a failback, the number of files that the mirror had skipped before the failover.
+    failback: Option<u64>,
+    pub(crate) carrier: Carrier,
 }
 
 impl<'a> Receiver<'a> {
@@ -111,32 +122,59 @@ impl<'a> Receiver<'a> {
         Ok(Self {
             id: id_of([&identity, &origin.identity]),
             root: objects.bucket_dir(&bucket.volume, &bucket.name).await?,
-            keeps_versions: Versioning::find(&info.settings).is_some(),
+            carrier: Carrier::new(origin.protections.clone()),
+            damaged: HashSet::new(),
+            torn: Torn::default(),
+            failback: None,
             fence: Fence::new(bucket, info.mirror),
             origin,
         })
     }
 
-    /// Fills the bucket, and makes it an ordinary one. Parents must precede their entries.
+    /// Makes the rounds those of a failback. They skip no file, because the mirror would then overwrite it with the older one.
+    /// They retry none of the files that the mirror has `skipped`, because this bucket has the newer ones.
+    pub(crate) fn fail_back(&mut self, skipped: u64) {
+        self.failback = Some(skipped);
+    }
+
+    /// Fills the bucket, and makes it an ordinary one unless a file is skipped. Parents must precede their entries.
     pub(crate) async fn copy(
         mut self,
         round: MirrorRound,
         entries: BoxStream<'_, Result<Entry>>,
         meter: &Arc<Meter>,
     ) -> Result<()> {
-        self.fill(round, entries, meter).await?;
+        if !self.fill(round, entries, meter).await? {
+            return Ok(());
+        }
         self.fence.set(None).await
     }
 
-    /// Like [`copy`](Self::copy), but the bucket stays fenced.
+    /// Like [`copy`](Self::copy), but the bucket stays fenced. Returns whether all entries have arrived.
     pub(crate) async fn fill(
         &mut self,
         round: MirrorRound,
         entries: BoxStream<'_, Result<Entry>>,
         meter: &Arc<Meter>,
-    ) -> Result<()> {
+    ) -> Result<bool> {
+        let has_old_copies = round.skipped > 0;
         self.begin(round).await?;
-        self.writer(meter).write(entries).await
+        self.write(entries, &[], meter).await?;
+        if has_old_copies {
+            eprintln!(
+                "ozone: warning: {} gets no grants of a policy or of prefix ACLs, because they could expose older copies of skipped files",
+                self.fence.bucket
+            );
+        } else if meter.skipped() == 0 {
+            self.relax().await?;
+        }
+        if meter.skipped() > 0 {
+            eprintln!(
+                "ozone: {} has all other files, and is still read-only: repeat the command to try the skipped ones again, or open it with `ozone mirror failover --force`",
+                self.fence.bucket
+            );
+        }
+        Ok(meter.skipped() == 0)
     }
 
     /// Records that a copy has all of `round`, so that a further attempt does not need its snapshot.
@@ -147,12 +185,7 @@ impl<'a> Receiver<'a> {
 
     /// Begins or continues the round, and fences other processes off. Undoes the part of any other round.
     async fn begin(&mut self, round: MirrorRound) -> Result<()> {
-        if self.fence.is_undecided() {
-            return Err(MirrorError::Refused(format!(
-                "{} may have changes that were never mirrored: repeat the interrupted `ozone mirror failback`",
-                self.fence.bucket
-            )));
-        }
+        self.fence.check_decided()?;
         let is_other = self
             .pending()
             .is_some_and(|it| it.source_id != round.source_id);
@@ -166,7 +199,13 @@ impl<'a> Receiver<'a> {
             self.fence.roll_back().await?;
         }
         let state = match self.pending() {
-            Some(_) => self.fence.existing()?,
+            Some(begun) => MirrorState {
+                pending: Some(MirrorRound {
+                    has_locks: round.has_locks,
+                    ..begun.clone()
+                }),
+                ..self.fence.existing()?
+            },
             None => MirrorState {
                 pending: Some(round),
                 ..self
@@ -174,22 +213,165 @@ impl<'a> Receiver<'a> {
                     .state(MirrorPhase::Receiving, self.complete().cloned())
             },
         };
-        self.fence.set(Some(state)).await
+        self.fence.set(Some(state)).await?;
+        self.carrier.tighten(&mut self.fence).await
+    }
+
+    /// Writes the entries without the waived protections. A filesystem gets its locks last, because no rollback can undo them.
+    async fn write(
+        &self,
+        entries: BoxStream<'_, Result<Entry>>,
+        openings: &[PlacedEntry],
+        meter: &Arc<Meter>,
+    ) -> Result<()> {
+        let torn = self.torn.lock().len();
+        let (writer, mut locked) = (
+            self.writer(meter)
+                .before(openings)
+                .repairing(self.damaged.clone()),
+            Vec::new(),
+        );
+        let entries = self.without_waived(entries).map_ok(|entry| {
+            if !self.root.is_object_store() {
+                locked.extend(locks::of(&entry.path, &entry.row));
+            }
+            entry
+        });
+        writer.write(entries.boxed()).await?;
+        if self.torn.lock().len() > torn {
+            return Ok(());
+        }
+        locks::send(&writer, locked).await
+    }
+
+    fn without_waived<'s>(
+        &self,
+        entries: BoxStream<'s, Result<Entry>>,
+    ) -> BoxStream<'s, Result<Entry>> {
+        let waived = self.fence.bucket.waived.clone();
+        let entries = entries.try_filter_map(move |mut entry| {
+            let travels = protection::strip(&mut entry.row, &waived);
+            ready(Ok(travels.then_some(entry)))
+        });
+        entries.boxed()
     }
 
     fn writer(&self, meter: &Arc<Meter>) -> Writer {
-        Writer::new(
-            self.fence.bucket.client.clone(),
-            self.root,
-            self.fence.token(),
-            meter.clone(),
-        )
+        let torn = self.failback.is_none().then(|| self.torn.clone());
+        Writer::new(&self.fence, self.root, meter.clone(), torn)
     }
 
-    async fn stage(&mut self, round: &Round<'_>) -> Result<Plan> {
-        let state = self.fence.existing()?;
+    /// Returns the source's object ids of the entries that this bucket does not have as the base of the round has them.
+    async fn stale(&self, round: &Round<'_>) -> Result<HashSet<u64>> {
+        let (bucket, mut stale) = (self.fence.bucket, self.damaged.clone());
+        let Some(base) = self
+            .complete()
+            .filter(|it| round.base.is_some() && (it.skipped > 0 || self.failback > Some(0)))
+        else {
+            return Ok(stale);
+        };
+        let source = Round::new(round.source, None, base.clone(), round.meter.clone());
+        if bucket.has_snapshot(&base.snapshot, &base.own_id).await? {
+            let target = Round::new(bucket, None, base.clone(), round.meter.clone());
+            stale.extend(compare::outdated(&source, &target).await?);
+        } else {
+            // Any file may be a skipped one.
+            let mut pages = source.changes();
+            while let Some(page) = pages.try_next().await? {
+                stale.extend(
+                    page.into_iter()
+                        .filter_map(|it| Some(it.new?.row?.object_id)),
+                );
+            }
+        }
+        // A file that has moved since the failover may find a skipped one under its new name, and must replace that.
+        let mut pages = round.changes();
+        while self.failback.is_some()
+            && let Some(page) = pages.try_next().await?
+        {
+            let added = page.into_iter().filter(|it| it.old.is_none());
+            stale.extend(added.filter_map(|it| Some(it.new?.row?.object_id)));
+        }
+        Ok(stale)
+    }
+
+    /// Sends the round, and records it.
+    async fn deliver(&mut self, round: &Round<'_>) -> Result<MirrorRound> {
+        let skipped = self.transfer(round).await? + self.failback.unwrap_or(0);
+
+        let record = MirrorRound {
+            skipped,
+            ..round.record()
+        };
+        self.fence.finish(record.clone(), hold_of(&self.id)).await?;
+        self.damaged.clear();
+        self.fence.bucket.prune(&self.id, &record).await?;
+        Ok(record)
+    }
+
+    /// Sends the entries, and returns the number of skipped files.
+    ///
+    /// A filesystem is patched in place. If the source loses the end of `image` after the target has committed its start, the
+    /// target has neither version. It then returns to its snapshot, and gets the round again without `image`.
+    async fn transfer(&mut self, round: &Round<'_>) -> Result<u64> {
+        self.torn.lock().clear();
+        // An interrupted repair has staged for its own findings. Suppose that the source has renamed the damaged `new` to
+        // `report`: the old `report` still has its name, and a round without those findings would take it for `new`.
+        if self.pending().is_some_and(|it| it.skipped > 0) {
+            self.fence.roll_back().await?;
+        }
+        loop {
+            let (torn, skipped) = (self.torn.lock().len(), round.meter.skipped());
+            self.attempt(round).await?;
+            if self.torn.lock().len() == torn {
+                return Ok(round.meter.skipped() - skipped);
+            }
+            self.fence.roll_back().await?;
+        }
+    }
+
+    async fn attempt(&mut self, round: &Round<'_>) -> Result<()> {
+        self.begin(round.record()).await?;
+        let (state, settings) = (
+            self.fence.existing()?,
+            self.fence.bucket.info().await?.settings,
+        );
+        let (writer, keeps_versions) = (
+            self.writer(&round.meter),
+            Versioning::find(&settings).is_some(),
+        );
+        if round.base.is_some() && state.carried.is_some() {
+            if keeps_versions {
+                let removals = versions::Removals::begin(round, &writer).await?;
+                let covers = versions::entries(round, |it| !versions::is_covered(it));
+                let writer = writer.repairing(self.damaged.clone());
+                writer.send(self.without_waived(covers)).await?;
+                let covered = versions::entries(round, versions::is_covered);
+                self.write(covered, &[], &round.meter).await?;
+                return removals.finish(&writer).await;
+            }
+            if !state.is_staged && ObjectLock::find(&settings).is_some() {
+                locks::release_changed(round, &writer).await?;
+            }
+        }
+        if round.base.is_none() {
+            let entries = round.selected(|change| Some((change.new?, None)));
+            return self.write(entries, &[], &round.meter).await;
+        }
+        let mut plan = self.stage(round, !keeps_versions).await?;
+        let openings = plan.take_openings();
+        self.write(plan.entries(round), &openings, &round.meter)
+            .await?;
+        self.writer(&round.meter).open(openings).await
+    }
+
+    async fn stage(&mut self, round: &Round<'_>, patches: bool) -> Result<Plan> {
+        let mut state = self.fence.existing()?;
         let writer = (!state.is_staged).then(|| self.writer(&round.meter));
-        let plan = Plan::make(round, writer.as_ref(), !self.keeps_versions).await?;
+        if let Some(pending) = &mut state.pending {
+            pending.skipped = self.damaged.len() as u64;
+        }
+        let plan = Plan::make(round, writer.as_ref(), patches).await?;
         self.fence
             .set(Some(MirrorState {
                 is_staged: true,
@@ -214,17 +396,40 @@ impl Target for Receiver<'_> {
         self.fence.state.as_ref()?.pending.as_ref()
     }
 
+    fn keep_pending(&mut self) {
+        self.fence.keep_pending();
+    }
+
+    fn repair(&mut self, findings: &Findings) {
+        self.damaged.clone_from(&findings.damaged);
+    }
+
+    async fn prepare(&mut self, source: &Bucket, next: &mut MirrorRound) -> Result<()> {
+        self.carrier.prepare(source, next).await?;
+        // An old source may have locks that were never mirrored. No round of its failback may then weaken one.
+        next.has_locks &= self.failback.is_none() || self.complete().is_none_or(|it| it.has_locks);
+        Ok(())
+    }
+
+    async fn relax(&mut self) -> Result<()> {
+        self.carrier.relax(&mut self.fence).await
+    }
+
     async fn send(&mut self, round: &Round<'_>) -> Result<MirrorRound> {
-        self.begin(round.record()).await?;
-        let entries = match round.base {
-            Some(_) => self.stage(round).await?.entries(round),
-            None => round.selected(|change| Some((change.new?, None))),
-        };
-        self.writer(&round.meter).write(entries).await?;
-        let record = round.record();
-        self.fence.finish(record.clone(), hold_of(&self.id)).await?;
-        self.fence.bucket.prune(&self.id, &record).await?;
-        Ok(record)
+        let mut round = round.with_stale(self.stale(round).await?);
+        if self.failback.is_none() {
+            round.retry_stale().await?;
+        }
+        self.deliver(&round).await
+    }
+
+    fn is_resyncing(&self) -> bool {
+        self.complete().is_some_and(|it| it.source_id.is_empty())
+    }
+
+    async fn resync(&mut self, round: &Round<'_>, options: RoundOptions) -> Result<MirrorRound> {
+        let round = self.compare(round, options).await?;
+        self.deliver(&round).await
     }
 }
 
@@ -240,8 +445,6 @@ async fn create(bucket: &Bucket, template: &BucketInfo) -> Result<BucketInfo> {
             created => created?,
         }
     }
-    let mut settings = template.settings.clone();
-    settings.retain(|it| COPIED_SETTINGS.contains(&it.kind()));
     let info = BucketInfo {
         volume_name: bucket.volume.clone(),
         bucket_name: bucket.name.clone(),
@@ -249,7 +452,6 @@ async fn create(bucket: &Bucket, template: &BucketInfo) -> Result<BucketInfo> {
         bucket_layout: template.bucket_layout,
         owner: template.owner.clone(),
         metadata: template.metadata.clone(),
-        settings,
         ..Default::default()
     };
     match objects.create_bucket_with(info).await {

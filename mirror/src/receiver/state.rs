@@ -1,6 +1,6 @@
 //! The state of a target in its OM. Each update fails if another process has made one since this one has read it.
 
-use ozone_client::proto::{MirrorPhase, MirrorRound, MirrorState};
+use ozone_client::proto::{MirrorPhase, MirrorRound, MirrorState, ReceiveRequest};
 use ozone_client::wire::om::{CreateSnapshotRequest, Status, UpdateMirrorRequest};
 use ozone_client::wire::restore::{RestoreSnapshotRequest, RestoreState};
 
@@ -14,6 +14,8 @@ pub(crate) struct Fence<'a> {
     pub(crate) state: Option<MirrorState>,
     /// Whether an update has succeeded.
     is_claimed: bool,
+    /// The id of a partial round that the source has lost.
+    lost_round: Option<String>,
 }
 
 impl<'a> Fence<'a> {
@@ -22,6 +24,7 @@ impl<'a> Fence<'a> {
             bucket,
             state: state.map(|it| *it),
             is_claimed: false,
+            lost_round: None,
         }
     }
 
@@ -69,6 +72,32 @@ impl<'a> Fence<'a> {
             .is_some_and(|it| it.phase() == MirrorPhase::RollingBack && it.token == it.began)
     }
 
+    /// Refuses a round while the bucket [is undecided](Self::is_undecided).
+    pub(super) fn check_decided(&self) -> Result<()> {
+        if !self.is_undecided() {
+            return Ok(());
+        }
+        Err(MirrorError::Refused(format!(
+            "{} may have changes that were never mirrored: repeat the interrupted `ozone mirror failback`",
+            self.bucket
+        )))
+    }
+
+    /// Refuses a bucket whose recorded snapshot has only a part of a round. Such a record has no time.
+    pub(crate) fn check_whole(&self) -> Result<()> {
+        match self.complete() {
+            Some(round) if round.created_ms == 0 => Err(self.no_round()),
+            _ => Ok(()),
+        }
+    }
+
+    fn no_round(&self) -> MirrorError {
+        MirrorError::Refused(format!(
+            "{} has no snapshot of a complete round: run its mirror, or accept its partial content with `ozone mirror failover --force`",
+            self.bucket
+        ))
+    }
+
     pub(crate) fn token(&self) -> u64 {
         self.state.as_ref().map_or(0, |it| it.token)
     }
@@ -81,10 +110,7 @@ impl<'a> Fence<'a> {
     pub(crate) async fn intact_round(&self) -> Result<MirrorRound> {
         match self.existing()?.complete {
             Some(it) if self.bucket.has_snapshot(&it.snapshot, &it.own_id).await? => Ok(it),
-            _ => Err(MirrorError::Refused(format!(
-                "{} has no snapshot of a complete round: run its mirror, or accept its partial content with `ozone mirror failover --force`",
-                self.bucket
-            ))),
+            _ => Err(self.no_round()),
         }
     }
 
@@ -141,20 +167,70 @@ impl<'a> Fence<'a> {
         Ok(())
     }
 
-    /// Returns to the last complete round. Unless only a partial round is lost, a snapshot keeps the current state.
-    pub(crate) async fn roll_back(&mut self) -> Result<()> {
+    /// Discards the incomplete objects of a partial round, which mounts would see in the place of the old ones.
+    pub(crate) async fn discard_drafts(&mut self) -> Result<()> {
         let (
             Bucket {
                 client,
                 volume,
                 name,
+                ..
             },
             state,
         ) = (self.bucket, self.existing()?);
+        let root = client.objects().bucket_dir(volume, name).await?;
+        if state.phase() == MirrorPhase::Receiving
+            && state.carried.is_some()
+            && root.is_object_store()
+        {
+            // First, because a running mirror would add more.
+            self.set(Some(state)).await?;
+            let request = ReceiveRequest {
+                root: Some(root),
+                token: self.token(),
+                sweeps: true,
+                ..Default::default()
+            };
+            while !client.objects().receive(request.clone()).await?.is_swept {}
+        }
+        Ok(())
+    }
+
+    /// Makes the rollback of the pending round keep a snapshot, unless it has begun without one.
+    pub(super) fn keep_pending(&mut self) {
+        let state = self
+            .state
+            .as_ref()
+            .filter(|it| it.phase() == MirrorPhase::Receiving);
+        self.lost_round = state.and_then(|it| Some(it.pending.as_ref()?.source_id.clone()));
+    }
+
+    /// Returns to the last complete round. A snapshot keeps the current state, but a partial round only
+    /// [on request](Self::keep_pending).
+    pub(crate) async fn roll_back(&mut self) -> Result<()> {
+        if self.complete().is_some() {
+            self.discard_drafts().await?;
+        }
+        let (
+            Bucket {
+                client,
+                volume,
+                name,
+                ..
+            },
+            state,
+        ) = (self.bucket, self.existing()?);
+        // The record decides on the snapshot, so that a repeated rollback agrees with this one.
+        let pending = state
+            .pending
+            .clone()
+            .filter(|it| self.lost_round.as_ref() != Some(&it.source_id));
+        let no_undo = pending.is_some();
         if state.complete.is_some() {
             // First, because a running mirror would replace the snapshot.
             self.set(Some(MirrorState {
                 phase: MirrorPhase::RollingBack.into(),
+                pending,
                 ..state.clone()
             }))
             .await?;
@@ -168,7 +244,7 @@ impl<'a> Fence<'a> {
             volume: volume.clone(),
             bucket: name.clone(),
             snapshot: round?.snapshot,
-            no_undo: state.pending.is_some(),
+            no_undo,
             ..Default::default()
         };
         let (job, meter, mut shown) = (

@@ -1,23 +1,29 @@
 //! Writes entries into a fenced bucket. One call places a batch of names, and one more commits the data of its small files.
+//!
+//! A file that cannot be read, or exceeds a quota, is skipped: it gets no last commit, so its name keeps the last good copy.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use ozone_client::proto::{
-    ByteRange, CommitRequest, DirRef, IncompleteFile, InodeRow, PlacedEntry, ReceiveRequest,
-    ReceiveResponse, ReceivedData, StagedEntry,
+    ByteRange, CommitRequest, DirRef, IncompleteFile, InodeKind, InodeRow, PlacedEntry,
+    ReceiveRequest, ReceiveResponse, ReceivedData, StagedEntry,
 };
 use ozone_client::{Client, FileWriter};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::error::Result;
+use super::Fence;
+use crate::error::{MirrorError, Result};
 use crate::meter::Meter;
-use crate::source::{Entry, Piece, Wanted};
+use crate::protection::{self, Protection};
+use crate::source::{Entry, Piece, Wanted, detached};
 
 /// A batch ends at this [`weight`], which 250 plain entries reach.
 const BATCH_WEIGHT: usize = 1 << 20;
@@ -38,20 +44,93 @@ pub(super) struct Writer {
     token: u64,
     meter: Arc<Meter>,
     turns: Arc<Semaphore>,
+    has_drafts: bool,
+    /// The source's object ids of the files that the target has, but cannot serve.
+    damaged: Arc<HashSet<u64>>,
+    skips: bool,
+    torn: Torn,
+    waived: Vec<Protection>,
+    /// The directories that move, or get wider rights, in this round.
+    opened: Arc<HashSet<Bytes>>,
+}
+
+/// The source's object ids of the skipped files that have received a part of a patch. A writer leaves them alone.
+pub(super) type Torn = Arc<Mutex<HashSet<u64>>>;
+
+/// A file in transit.
+struct Transfer {
+    path: Bytes,
+    source_id: u64,
+    file: IncompleteFile,
+    /// The target has committed a part of it.
+    has_begun: bool,
+    closing: Option<PlacedEntry>,
 }
 
 /// Durable data, with the writer that keeps its blocks until the commit.
-type Written = (ReceivedData, FileWriter);
+struct Written {
+    transfer: Transfer,
+    data: ReceivedData,
+    _blocks: FileWriter,
+}
 
 impl Writer {
-    pub(super) fn new(client: Client, root: DirRef, token: u64, meter: Arc<Meter>) -> Self {
+    /// Without `torn`, or if the OM has no drafts, the failure of any file is an error.
+    pub(super) fn new(
+        fence: &Fence<'_>,
+        root: DirRef,
+        meter: Arc<Meter>,
+        torn: Option<Torn>,
+    ) -> Self {
+        let has_drafts = fence.state.as_ref().is_some_and(|it| it.has_drafts);
         Self {
-            client,
+            client: fence.bucket.client.clone(),
             root,
-            token,
+            token: fence.token(),
             meter,
             turns: Semaphore::new(LARGE_FILES).into(),
+            has_drafts,
+            damaged: Arc::default(),
+            skips: has_drafts && torn.is_some(),
+            torn: torn.unwrap_or_default(),
+            waived: fence.bucket.waived.clone(),
+            opened: Arc::default(),
         }
+    }
+
+    /// Returns a writer that sends these versions again.
+    pub(super) fn repairing(self, damaged: HashSet<u64>) -> Self {
+        Self {
+            damaged: damaged.into(),
+            ..self
+        }
+    }
+
+    /// Returns a writer that closes the old copies of the skipped files below these directories.
+    pub(super) fn before(self, openings: &[PlacedEntry]) -> Self {
+        Self {
+            opened: Arc::new(openings.iter().map(|it| it.path.clone()).collect()),
+            ..self
+        }
+    }
+
+    /// Returns the request that must follow a skip of `entry`. The OM closes a copy whose successor has other rights.
+    fn closing(&self, entry: &Entry) -> Option<PlacedEntry> {
+        let path = &entry.path[..];
+        let slashes = (0..path.len()).filter(|at| path[*at] == b'/');
+        let mut ends = slashes.flat_map(|at| [at, at + 1]).chain([0]);
+        ends.find(|end| self.opened.contains(&path[..*end]))?;
+        let mut placed = self.placed(entry);
+        placed.row.as_mut()?.mode = 0;
+        Some(placed)
+    }
+
+    pub(super) fn has_drafts(&self) -> bool {
+        self.has_drafts
+    }
+
+    fn replaces(&self, entry: &Entry) -> bool {
+        self.has_drafts && !entry.has_base && entry.row.kind() == InodeKind::File
     }
 
     async fn call(&self, request: ReceiveRequest) -> Result<ReceiveResponse> {
@@ -65,26 +144,52 @@ impl Writer {
 
     /// Stages the entries in order.
     pub(super) async fn stage(&self, entries: Vec<StagedEntry>) -> Result<()> {
-        let mut entries = entries.into_iter().peekable();
-        while entries.peek().is_some() {
-            let (mut staged, mut total) = (Vec::new(), 0);
-            while let Some(entry) = entries.next_if(|_| total < BATCH_WEIGHT) {
-                total += weight(&entry.path, &InodeRow::default());
-                staged.push(entry);
+        self.call_for(entries, |it| &it.path, |it| &mut it.staged)
+            .await
+    }
+
+    /// Gives existing entries their attributes.
+    pub(super) async fn open(&self, mut directories: Vec<PlacedEntry>) -> Result<()> {
+        for row in directories.iter_mut().flat_map(|it| &mut it.row) {
+            protection::strip(row, &self.waived);
+        }
+        let mut directories = directories.into_iter().peekable();
+        while directories.peek().is_some() {
+            let (mut request, mut total) = (ReceiveRequest::default(), 0);
+            while let Some(entry) = directories.next_if(|_| total < BATCH_WEIGHT) {
+                total += entry.row.as_ref().map_or(0, |it| weight(&entry.path, it));
+                request.placed.push(entry);
             }
-            self.call(ReceiveRequest {
-                staged,
-                ..Default::default()
-            })
-            .await?;
+            self.call(request).await?;
         }
         Ok(())
     }
 
-    /// Writes the entries, of which parents must come first. Then removes all that are still staged.
-    pub(super) async fn write(&self, entries: BoxStream<'_, Result<Entry>>) -> Result<()> {
+    /// Sends small items in order, in batches in one `field` of the request.
+    pub(super) async fn call_for<T>(
+        &self,
+        items: Vec<T>,
+        path: fn(&T) -> &Bytes,
+        field: fn(&mut ReceiveRequest) -> &mut Vec<T>,
+    ) -> Result<()> {
+        let mut items = items.into_iter().peekable();
+        while items.peek().is_some() {
+            let (mut request, mut total) = (ReceiveRequest::default(), 0);
+            while let Some(item) = items.next_if(|_| total < BATCH_WEIGHT) {
+                total += weight(path(&item), &InodeRow::default());
+                field(&mut request).push(item);
+            }
+            self.call(request).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the entries, of which parents must come first.
+    pub(super) async fn send(&self, entries: BoxStream<'_, Result<Entry>>) -> Result<()> {
         let (mut entries, mut transfers, mut linked) =
             (entries.fuse(), JoinSet::new(), HashSet::new());
+        // The further names of drafts, in batches. The last data of a draft gives it only one.
+        let mut links = Vec::new();
         loop {
             let (mut batch, mut total) = (Vec::new(), 0);
             while total < BATCH_WEIGHT
@@ -97,7 +202,20 @@ impl Writer {
                 break;
             }
             let mut files = self.place(batch).await?;
-            files.retain(|(entry, _)| entry.row.nlink <= 1 || linked.insert(entry.row.object_id));
+            let mut further = Vec::new();
+            files.retain(|(entry, _)| {
+                let is_first = entry.row.nlink <= 1 || linked.insert(entry.row.object_id);
+                if !is_first && self.replaces(entry) {
+                    further.push(self.placed(entry));
+                }
+                is_first
+            });
+            if !further.is_empty() {
+                links.push(detached(&ReceiveRequest {
+                    placed: further,
+                    ..Default::default()
+                })?);
+            }
             transfers.spawn(self.clone().fill(files));
             if transfers.len() == BATCHES
                 && let Some(ended) = transfers.join_next().await
@@ -108,6 +226,15 @@ impl Writer {
         while let Some(ended) = transfers.join_next().await {
             ended??;
         }
+        for request in links {
+            self.call(request).await?;
+        }
+        Ok(())
+    }
+
+    /// Like [`send`](Self::send), and then removes all entries that are still staged.
+    pub(super) async fn write(&self, entries: BoxStream<'_, Result<Entry>>) -> Result<()> {
+        self.send(entries).await?;
         while !self
             .call(ReceiveRequest {
                 sweeps: true,
@@ -119,13 +246,19 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns the files that need data.
-    async fn place(&self, batch: Vec<Entry>) -> Result<Vec<(Entry, IncompleteFile)>> {
-        let placed = Vec::from_iter(batch.iter().map(|entry| PlacedEntry {
+    fn placed(&self, entry: &Entry) -> PlacedEntry {
+        PlacedEntry {
             path: entry.path.clone(),
             row: Some(entry.row.clone()),
             keeps_content: entry.keeps_content,
-        }));
+            replaces: self.replaces(entry),
+            repairs: self.damaged.contains(&entry.row.object_id),
+        }
+    }
+
+    /// Returns the files that need data.
+    async fn place(&self, batch: Vec<Entry>) -> Result<Vec<(Entry, IncompleteFile)>> {
+        let placed = Vec::from_iter(batch.iter().map(|entry| self.placed(entry)));
         let reply = self
             .call(ReceiveRequest {
                 placed,
@@ -154,7 +287,7 @@ impl Writer {
         let mut transfers = stream::iter(transfers).buffer_unordered(FILES);
         let (mut ready, mut pieces, mut since) = (Vec::new(), 0, Instant::now());
         while let Some(written) = transfers.try_next().await? {
-            if let Some(commit) = written.as_ref().and_then(|(data, _)| data.commit.as_ref()) {
+            if let Some(commit) = written.as_ref().and_then(|it| it.data.commit.as_ref()) {
                 pieces += commit.extents.len() + commit.holes.len();
             }
             ready.extend(written);
@@ -166,8 +299,7 @@ impl Writer {
         self.commit_all(ready).await
     }
 
-    async fn commit_all(&self, written: Vec<Written>) -> Result<()> {
-        let (data, _writers): (Vec<_>, Vec<_>) = written.into_iter().unzip();
+    async fn commit(&self, data: Vec<ReceivedData>) -> Result<()> {
         if !data.is_empty() {
             self.call(ReceiveRequest {
                 data,
@@ -178,14 +310,101 @@ impl Writer {
         Ok(())
     }
 
-    /// Stores the content of a file. Leaves the last commit of a small one to the caller.
+    async fn commit_all(&self, written: Vec<Written>) -> Result<()> {
+        let data = written.iter().map(|it| it.data.clone()).collect();
+        match self.commit(data).await {
+            Err(error) if self.skips && error.concerns_one_file() => {}
+            outcome => return outcome,
+        }
+        // The OM has refused the whole batch, of which some files may fit.
+        for Written {
+            transfer,
+            data,
+            _blocks,
+        } in written
+        {
+            if let Err(error) = self.commit(vec![data]).await {
+                self.skip(transfer, error).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `error` unless the round can continue without the file.
+    async fn skip(&self, transfer: Transfer, error: MirrorError) -> Result<()> {
+        if !self.skips || !error.concerns_one_file() {
+            return Err(error);
+        }
+        self.meter.skip(&transfer.path, error);
+        self.open(Vec::from_iter(transfer.closing)).await?;
+        if !transfer.has_begun {
+            return Ok(());
+        }
+        if transfer.file.receipt.is_some_and(|it| it.is_new) {
+            // The other files need the quota that the draft has taken.
+            let commit = CommitRequest {
+                r#ref: transfer.file.r#ref,
+                session: self.client.session().await?.id(),
+                holes: vec![ByteRange {
+                    offset: 0,
+                    length: u64::MAX,
+                }],
+                ..Default::default()
+            };
+            self.commit(vec![ReceivedData {
+                commit: Some(commit),
+                ..Default::default()
+            }])
+            .await?;
+        } else if !self.root.is_object_store() {
+            self.torn.lock().insert(transfer.source_id);
+        }
+        Ok(())
+    }
+
+    /// Stores or skips the content of a file. Leaves the last commit of a small one to the caller.
     async fn transfer(&self, entry: Entry, file: IncompleteFile) -> Result<Option<Written>> {
+        if self.torn.lock().contains(&entry.row.object_id) {
+            self.meter
+                .skip(&entry.path, "it has failed before the rollback");
+            let closing = Vec::from_iter(self.closing(&entry));
+            self.open(closing).await?;
+            return Ok(None);
+        }
         let is_large = entry.row.size > LARGE_FILE;
         let _turn = if is_large {
             self.turns.acquire().await.ok()
         } else {
             None
         };
+        let mut transfer = Transfer {
+            path: entry.path.clone(),
+            source_id: entry.row.object_id,
+            closing: self.closing(&entry),
+            has_begun: file.receipt.is_some_and(|it| it.offset > 0),
+            file,
+        };
+        let written = match self.store(entry, &mut transfer).await {
+            Ok((data, _blocks)) => Written {
+                transfer,
+                data,
+                _blocks,
+            },
+            Err(error) => return self.skip(transfer, error).await.map(|()| None),
+        };
+        match is_large {
+            true => self.commit_all(vec![written]).await.map(|()| None),
+            false => Ok(Some(written)),
+        }
+    }
+
+    /// Returns the last commit of the file.
+    async fn store(
+        &self,
+        entry: Entry,
+        transfer: &mut Transfer,
+    ) -> Result<(ReceivedData, FileWriter)> {
+        let (file, replaces) = (transfer.file.clone(), self.replaces(&entry));
         let (session, receipt) = (
             self.client.session().await?,
             file.receipt.unwrap_or_default(),
@@ -214,22 +433,25 @@ impl Writer {
                         holes,
                         ..commit.clone()
                     }),
-                    row: None,
-                };
-                self.call(ReceiveRequest {
-                    data: vec![part],
                     ..Default::default()
-                })
-                .await?;
+                };
+                self.commit(vec![part]).await?;
+                transfer.has_begun = true;
                 blocks.committed();
                 (pieces, since) = (0, Instant::now());
             }
             pieces += 1;
             match piece {
-                Piece::Hole(hole) => commit.holes.push(ByteRange {
-                    offset: hole.start,
-                    length: hole.end - hole.start,
-                }),
+                Piece::Hole(hole) => {
+                    // A resumed round must see that the patch has begun. Only the hole that clears a whole file precedes its data.
+                    if hole.end <= entry.row.size {
+                        commit.size = hole.end;
+                    }
+                    commit.holes.push(ByteRange {
+                        offset: hole.start,
+                        length: hole.end - hole.start,
+                    });
+                }
                 Piece::Data(offset, data) => {
                     self.meter.pass(data.len()).await;
                     commit.size = offset + data.len() as u64;
@@ -238,17 +460,12 @@ impl Writer {
             }
         }
         commit.extents = blocks.flush().await?;
-        let written = (
-            ReceivedData {
-                commit: Some(commit),
-                row: Some(entry.row),
-            },
-            blocks,
-        );
-        match is_large {
-            true => self.commit_all(vec![written]).await.map(|()| None),
-            false => Ok(Some(written)),
-        }
+        let data = ReceivedData {
+            commit: Some(commit),
+            row: Some(entry.row),
+            path: if replaces { entry.path } else { Bytes::new() },
+        };
+        Ok((data, blocks))
     }
 }
 

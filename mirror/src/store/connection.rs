@@ -46,8 +46,9 @@ impl Store {
     }
 
     pub(super) fn damage(&self, what: impl Display) -> MirrorError {
-        self.refusal(format!(
-            "is damaged: {what}; put the original object back, or mirror to a new prefix"
+        MirrorError::Damaged(format!(
+            "{} is damaged: {what}; put the original object back, or run `ozone mirror verify --repair`",
+            self.url
         ))
     }
 }

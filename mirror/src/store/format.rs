@@ -1,9 +1,11 @@
 //! The messages and the index keys of a mirror in a store. Every later release must read them.
 
+use crate::protection::Protections;
+
 use std::ops::Range;
 
 use bytes::Bytes;
-use ozone_client::proto::{ByteRange, MirrorRound};
+use ozone_client::proto::{ByteRange, InodeRow, MirrorRound};
 use ozone_client::wire::om::BucketInfo;
 use prost::Message;
 
@@ -46,6 +48,12 @@ pub(super) struct Manifest {
     /// Those whose garbage is still stored. The newest is first.
     #[prost(message, repeated, tag = "12")]
     pub(super) collections: Vec<Collection>,
+    /// The weight of all recorded packs. A listing with another sum makes a round search the index for losses.
+    #[prost(uint64, tag = "13")]
+    pub(super) pack_bytes: u64,
+    /// A page of the index has only one copy left, until a collection rewrites it.
+    #[prost(bool, tag = "14")]
+    pub(super) needs_collection: bool,
 }
 
 /// Of the packs below `first_pack`, the rounds from the number `round` on need only those with chunks of `runs`.
@@ -84,6 +92,18 @@ pub(super) struct Tree {
     /// The end of the round by the clock of the mirror's host. An intruder in the source's cluster sets `created_ms`.
     #[prost(uint64, optional, tag = "8")]
     pub(super) stored_ms: Option<u64>,
+    /// Release 0.4.0 has stored only the latest settings, in the manifest.
+    #[prost(message, optional, tag = "20")]
+    pub(super) protections: Option<Protections>,
+    /// The index may have [`Skipped`] records.
+    #[prost(bool, tag = "13")]
+    pub(super) has_skips: bool,
+    /// A page of the index is lost, so the next round starts with an empty one.
+    #[prost(bool, tag = "14")]
+    pub(super) is_broken: bool,
+    /// The round has begun with an empty index, so it can continue without a common snapshot.
+    #[prost(bool, tag = "30")]
+    pub(super) is_whole: bool,
 }
 
 /// Sorted records, in a tree with `height` levels of pages.
@@ -108,6 +128,9 @@ pub(super) struct Blob {
     pub(super) length: u32,
     #[prost(bytes = "bytes", tag = "4")]
     pub(super) sha256: Bytes,
+    /// A second pack with the same content. Pages have one, because their loss would take intact files along.
+    #[prost(uint64, optional, tag = "5")]
+    pub(super) twin: Option<u64>,
 }
 
 /// Above the lowest level, each record has the first key and the [`Blob`] of a page.
@@ -151,6 +174,23 @@ pub(super) struct Version {
     pub(super) next_chunk: Option<u64>,
 }
 
+/// Marks a file that the next round must send whole. Its [`Version`] is empty, or that of a transfer which has begun.
+#[derive(Message)]
+pub(super) struct Skipped {
+    /// The last good copy, to which the chunks of the file belong.
+    #[prost(message, optional, tag = "1")]
+    pub(super) good: Option<InodeRow>,
+}
+
+impl Skipped {
+    pub(super) fn records(&self, file: u64) -> [Record; 2] {
+        [
+            Record::new(Key::Skipped(file).encode(), self),
+            Record::new(Key::Version(file).encode(), &Version::default()),
+        ]
+    }
+}
+
 /// `data` joins these ranges of the file. The rest of the chunk is a hole.
 #[derive(Message)]
 pub(super) struct Chunk {
@@ -169,6 +209,8 @@ pub(super) enum Key<'a> {
     Link(u64, u64, &'a [u8]),
     Version(u64),
     Chunk(u64, u64),
+    /// These follow the keys of all files.
+    Skipped(u64),
 }
 
 impl<'a> Key<'a> {
@@ -179,6 +221,7 @@ impl<'a> Key<'a> {
             Self::Link(file, dir, name) => {
                 [&b"f"[..], &bytes(file), &[0], &bytes(dir), name].concat()
             }
+            Self::Skipped(file) => [&b"s"[..], &bytes(file)].concat(),
             Self::Version(file) => [&b"f"[..], &bytes(file), &[1]].concat(),
             Self::Chunk(file, number) => [&b"f"[..], &bytes(file), &[2], &bytes(number)].concat(),
         })
@@ -200,6 +243,7 @@ impl<'a> Key<'a> {
             (b'f', (file, [2, rest @ ..])) => {
                 number(rest).map(|(chunk, _)| Self::Chunk(file, chunk))
             }
+            (b's', (file, [])) => Some(Self::Skipped(file)),
             _ => None,
         }
     }

@@ -16,6 +16,8 @@ use crate::error::{MirrorError, Result};
 const NAME: &str = "ozone-mirror";
 /// The SHA-256 of the manifest follows, and then the manifest.
 const MAGIC: &[u8] = b"ozone mirror, format 1\n";
+/// Release 0.4.0 would restore a skipped file with wrong bytes, so it must refuse an archive that has one.
+const MAGIC_WITH_SKIPS: &[u8] = b"ozone mirror, format 2\n";
 
 pub(super) struct Head {
     pub(super) store: Arc<Store>,
@@ -45,7 +47,10 @@ impl Head {
         };
         let condition = if_match(found.meta.e_tag.clone());
         let bytes = found.bytes().await.map_err(|it| store.failure(it))?;
-        let Some(rest) = bytes.strip_prefix(MAGIC) else {
+        let Some(rest) = bytes
+            .strip_prefix(MAGIC)
+            .or(bytes.strip_prefix(MAGIC_WITH_SKIPS))
+        else {
             return Err(store.refusal(
                 "has other data, or the mirror of a later release: name a new prefix, or upgrade",
             ));
@@ -56,7 +61,7 @@ impl Head {
                 store,
                 condition,
             }),
-            _ => Err(store.damage(format!("{NAME} has a wrong checksum"))),
+            _ => Err(store.refusal(format!("is damaged: {NAME} has a wrong checksum; put the original object back, or mirror to a new prefix"))),
         }
     }
 
@@ -92,7 +97,9 @@ impl Head {
 
     /// Waits until the packs are stored, and adds them to the manifest in memory.
     pub(super) async fn record(&mut self, packer: &mut Packer) -> Result<()> {
-        self.manifest.stored_bytes += packer.flush().await?;
+        let weight = packer.flush().await?;
+        self.manifest.stored_bytes += weight;
+        self.manifest.pack_bytes += weight;
         self.manifest.unrecorded_from = Some(packer.next_pack());
         Ok(())
     }
@@ -144,7 +151,18 @@ impl Head {
 
     fn encode(&self) -> Bytes {
         let body = self.manifest.encode_to_vec();
-        [MAGIC, &Sha256::digest(&body)[..], &body[..]]
+        let Manifest {
+            earlier,
+            complete,
+            pending,
+            ..
+        } = &self.manifest;
+        let mut trees = earlier.iter().chain(complete).chain(pending);
+        let magic = match trees.any(|it| it.has_skips || it.is_broken) {
+            true => MAGIC_WITH_SKIPS,
+            false => MAGIC,
+        };
+        [magic, &Sha256::digest(&body)[..], &body[..]]
             .concat()
             .into()
     }

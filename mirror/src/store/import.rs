@@ -16,6 +16,7 @@ use super::objects::{Object, Objects};
 use crate::bucket::{Bucket, if_found};
 use crate::error::Result;
 use crate::meter::Meter;
+use crate::protection::Protections;
 use crate::receiver::{Origin, Receiver};
 use crate::source::{Content, Entry, Piece};
 
@@ -52,6 +53,7 @@ pub(crate) async fn import(url: &str, to: &Bucket, meter: &Arc<Meter>) -> Result
             identity,
             name: store.url.clone(),
             template,
+            protections: Protections::default(),
         },
     )
     .await?;
@@ -225,6 +227,7 @@ async fn entry_of(objects: Arc<Objects>, item: Item) -> Result<Entry> {
         path: path.into(),
         row,
         keeps_content: false,
+        has_base: false,
         content,
     })
 }

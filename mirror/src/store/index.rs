@@ -1,6 +1,6 @@
 //! The index: a log-structured merge tree whose pages are in packs. Memory holds only a cache of pages.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::future::ready;
 use std::mem::take;
 use std::ops::Range;
@@ -10,14 +10,15 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
+use ozone_client::proto::InodeRow;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::OnceCell;
 
 use super::connection::Store;
-use super::format::{Blob, Key, Page, Record, Run};
+use super::format::{Blob, Key, Page, Record, Run, Skipped, Tree};
 use super::packs::{self, Kind, Packer};
-use crate::error::Result;
+use crate::error::{MirrorError, Result};
 
 const PAGE_BYTES: usize = 32 << 10;
 const CACHED_PAGES: usize = 512;
@@ -34,6 +35,8 @@ pub(super) struct Index {
     pub(super) store: Arc<Store>,
     /// By checksum.
     cache: Arc<Mutex<HashMap<Bytes, Arc<OnceCell<Page>>>>>,
+    /// If set, all copies of each page are read. It collects the errors of the damaged ones.
+    flaws: Option<Arc<Mutex<HashSet<String>>>>,
 }
 
 impl Index {
@@ -41,7 +44,81 @@ impl Index {
         Self {
             store,
             cache: Arc::default(),
+            flaws: None,
         }
+    }
+
+    /// Returns an index that checks both copies of the pages that it reads.
+    pub(super) fn checking(store: Arc<Store>) -> Self {
+        Self {
+            flaws: Some(Arc::default()),
+            ..Self::new(store)
+        }
+    }
+
+    /// Returns the errors of the damaged copies so far.
+    pub(super) fn flaws(&self) -> HashSet<String> {
+        self.flaws
+            .as_ref()
+            .map(|it| it.lock().clone())
+            .unwrap_or_default()
+    }
+
+    pub(super) async fn get<M: Message + Default>(
+        &self,
+        runs: &[Run],
+        key: Key<'_>,
+    ) -> Result<Option<M>> {
+        let key = key.encode();
+        let end = Bytes::from([&key[..], &[0]].concat());
+        let found = self.scan(runs, key..end).try_next().await?;
+        Ok(found.map(|it| it.parse()).transpose()?)
+    }
+
+    /// Returns the ids of the files that are marked as [`Skipped`].
+    pub(super) async fn skipped(&self, tree: &Tree) -> Result<HashSet<u64>> {
+        let mut records = self.scan(&tree.runs, Key::Skipped(0).encode()..Key::all().end);
+        let mut files = HashSet::new();
+        while tree.has_skips
+            && let Some(record) = records.try_next().await?
+        {
+            if let Some(Key::Skipped(file)) = Key::decode(&record.key) {
+                files.insert(file);
+            }
+        }
+        Ok(files)
+    }
+
+    /// Returns the row to which the chunks of a file in a complete tree belong.
+    pub(super) async fn stored_row(&self, tree: &Tree, file: u64) -> Result<Option<InodeRow>> {
+        if let Some(skipped) = self.get::<Skipped>(&tree.runs, Key::Skipped(file)).await? {
+            return Ok(skipped.good);
+        }
+        let links = Key::Link(file, 0, b"").up_to(Key::Version(file));
+        let link = self.scan(&tree.runs, links).try_next().await?;
+        let Some(Key::Link(_, dir, name)) = link.as_ref().and_then(|it| Key::decode(&it.key))
+        else {
+            return Ok(None);
+        };
+        self.get(&tree.runs, Key::Entry(dir, name)).await
+    }
+
+    async fn read_page(self, blob: Blob) -> Result<Page> {
+        let mut intact = None;
+        if let (Some(flaws), Some(twin)) = (&self.flaws, blob.twin) {
+            for pack in [blob.pack, twin] {
+                match packs::read_copy(&self.store, &blob, pack).await {
+                    Err(MirrorError::Damaged(flaw)) => {
+                        flaws.lock().insert(flaw);
+                    }
+                    data => intact = Some(data?),
+                }
+            }
+        }
+        Ok(Page::decode(match intact {
+            Some(data) => data,
+            None => packs::read(&self.store, &blob).await?,
+        })?)
     }
 
     /// Returns the current records in a range.
@@ -104,9 +181,7 @@ impl Index {
         if !slot.initialized() {
             // Other scans wait for this page, so it must arrive even while this scan is not polled.
             let slot = slot.clone();
-            let read = async move {
-                Result::<_>::Ok(Page::decode(packs::read(&self.store, &blob).await?)?)
-            };
+            let read = self.read_page(blob);
             tokio::spawn(async move { slot.get_or_try_init(|| read).await.map(|_| ()) }).await??;
         }
         let records = slot.get().map_or(&[][..], |page| &page.records);

@@ -10,11 +10,14 @@ mod index;
 mod objects;
 mod packs;
 mod restore;
+mod resync;
 mod sender;
+mod survey;
 mod target;
 
 pub(crate) use self::import::import;
 pub(crate) use self::restore::restore;
+pub(crate) use self::survey::verify;
 pub use self::target::StoreOptions;
 pub(crate) use self::target::{open, state};
 

@@ -14,7 +14,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 
 use super::connection::Store;
 use super::format::Blob;
-use crate::error::Result;
+use crate::error::{MirrorError, Result};
 
 const FOLDER: &str = "packs";
 const PACK_BYTES: usize = 8 << 20;
@@ -29,7 +29,7 @@ pub(super) fn path_of(store: &Store, pack: u64) -> Path {
     store.path(&format!("{FOLDER}/{pack:016x}"))
 }
 
-async fn digest(data: Bytes) -> Result<Bytes> {
+pub(super) async fn digest(data: Bytes) -> Result<Bytes> {
     let is_quick = data.len() <= QUICK_HASH_BYTES;
     let hash = move || Bytes::copy_from_slice(&Sha256::digest(&data));
     Ok(if is_quick {
@@ -39,12 +39,24 @@ async fn digest(data: Bytes) -> Result<Bytes> {
     })
 }
 
-/// Reads and verifies a blob.
+/// Reads and verifies a blob, from its twin if the first copy is damaged.
 pub(super) async fn read(store: &Store, blob: &Blob) -> Result<Bytes> {
+    match (read_copy(store, blob, blob.pack).await, blob.twin) {
+        (Err(MirrorError::Damaged(_)), Some(twin)) => read_copy(store, blob, twin).await,
+        (outcome, _) => outcome,
+    }
+}
+
+/// Reads and verifies the copy of a blob in `pack`.
+pub(super) async fn read_copy(store: &Store, blob: &Blob, pack: u64) -> Result<Bytes> {
+    let data = read_range(store, pack, range_of(blob)).await?;
     verified(
         store,
-        blob,
-        read_range(store, blob.pack, range_of(blob)).await?,
+        &Blob {
+            pack,
+            ..blob.clone()
+        },
+        data,
     )
     .await
 }
@@ -78,10 +90,16 @@ async fn read_range(store: &Store, pack: u64, range: Range<u64>) -> Result<Bytes
     match store.s3.get_range(&path, range.clone()).await {
         Ok(data) if data.len() as u64 == range.end - range.start => Ok(data),
         Ok(_) => Err(store.damage(format!("{path} is too short"))),
-        Err(Error::NotFound { .. }) => Err(store.refusal(format!(
-            "lacks {path}: stop any running mirror and try again, or put that object back"
+        Err(Error::NotFound { .. }) => Err(store.damage(format!(
+            "{path} is missing, unless a running mirror has just freed it"
         ))),
-        Err(error) => Err(store.failure(error)),
+        // A store refuses a range that begins after the end.
+        Err(error) => match store.s3.head(&path).await {
+            Ok(object) if object.size < range.end => {
+                Err(store.damage(format!("{path} is too short")))
+            }
+            _ => Err(store.failure(error)),
+        },
     }
 }
 
@@ -138,6 +156,16 @@ pub(super) enum Kind {
     Page,
 }
 
+impl Kind {
+    /// The copies of a pack have consecutive numbers.
+    pub(super) fn copies(self) -> u64 {
+        match self {
+            Self::Chunk => 1,
+            Self::Page => 2,
+        }
+    }
+}
+
 /// Fills packs, and uploads them in the background.
 pub(super) struct Packer {
     store: Arc<Store>,
@@ -170,12 +198,13 @@ impl Packer {
             .open
             .entry(kind)
             .or_insert((self.next_pack, Vec::new()));
-        self.next_pack = self.next_pack.max(*pack + 1);
+        self.next_pack = self.next_pack.max(*pack + kind.copies());
         let blob = Blob {
             pack: *pack,
             offset: buffer.len() as u32,
             length: data.len() as u32,
             sha256,
+            twin: (kind.copies() > 1).then_some(*pack + 1),
         };
         buffer.extend_from_slice(&data);
         if buffer.len() >= PACK_BYTES {
@@ -193,17 +222,21 @@ impl Packer {
 
     /// Ends a pack, and waits until at most `running` uploads are left.
     async fn upload(&mut self, kind: Kind, running: usize) -> Result<()> {
-        if let Some((pack, data)) = self.open.remove(&kind) {
-            let (store, path) = (self.store.clone(), path_of(&self.store, pack));
-            self.weight += MIN_WEIGHT.max(data.len() as u64);
-            self.uploads.spawn(async move {
-                store
-                    .s3
-                    .put(&path, data.into())
-                    .await
-                    .map(drop)
-                    .map_err(|it| store.failure(it))
-            });
+        if let Some((first, data)) = self.open.remove(&kind) {
+            let data = Bytes::from(data);
+            for pack in first..first + kind.copies() {
+                let data = data.clone();
+                let (store, path) = (self.store.clone(), path_of(&self.store, pack));
+                self.weight += MIN_WEIGHT.max(data.len() as u64);
+                self.uploads.spawn(async move {
+                    store
+                        .s3
+                        .put(&path, data.into())
+                        .await
+                        .map(drop)
+                        .map_err(|it| store.failure(it))
+                });
+            }
         }
         while self.uploads.len() > running
             && let Some(ended) = self.uploads.join_next().await

@@ -1,5 +1,6 @@
 //! Copies a complete round from a store into a bucket.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,13 +9,14 @@ use futures::{StreamExt, TryStreamExt};
 use ozone_client::proto::{InodeKind, InodeRow, MirrorRound};
 
 use super::connection::Store;
-use super::format::{CHUNK_BYTES, Chunk, Key, Record, Run};
+use super::format::{CHUNK_BYTES, Chunk, Key, Record, Run, Skipped, Tree};
 use super::head::Head;
 use super::index::{Index, Records};
 use super::packs;
 use crate::bucket::Bucket;
-use crate::error::Result;
+use crate::error::{MirrorError, Result};
 use crate::meter::Meter;
+use crate::protection::{Carrier, Protections};
 use crate::receiver::{Origin, Receiver};
 use crate::source::{Content, Entry, Piece};
 use crate::target::Target;
@@ -40,12 +42,14 @@ pub(crate) async fn restore(
     if trees.is_empty() {
         return Err(store.refusal("has no such round: `ozone mirror status` lists them"));
     }
+    let latest = Protections::of_settings(manifest.bucket.settings.clone());
     let origin = Origin {
+        protections: latest,
         identity: format!("store/{}", manifest.mirror),
         name: store.url.clone(),
         template: manifest.bucket,
     };
-    let receiver = Receiver::inspect(to, origin).await?;
+    let mut receiver = Receiver::inspect(to, origin).await?;
     if let Some(begun) = receiver.pending() {
         trees.retain(|it| it.round.source_id == begun.source_id);
     }
@@ -55,25 +59,37 @@ pub(crate) async fn restore(
              `ozone mirror failover --force`"
         )));
     };
+    if let Some(protections) = &tree.protections {
+        receiver.carrier = Carrier::new(protections.clone());
+    }
     meter.announce(tree.live_bytes);
+    let entries = entries(store, &tree, meter).await?;
+    receiver.copy(tree.round.clone(), entries, meter).await?;
+    Ok(tree.round)
+}
+
+/// Returns the entries of a tree, with the last good copies of skipped files. Names those that it cannot list.
+pub(super) async fn entries(
+    store: Arc<Store>,
+    tree: &Tree,
+    meter: &Arc<Meter>,
+) -> Result<BoxStream<'static, Result<Entry>>> {
+    let index = Index::new(store);
     let mut walk = Walk {
-        index: Index::new(store),
-        runs: tree.runs.into(),
+        skipped: index.skipped(tree).await?,
+        meter: meter.clone(),
+        index,
+        runs: tree.runs.clone().into(),
         open: Vec::new(),
     };
     walk.enter(Bytes::new(), 0);
-    receiver
-        .copy(
-            tree.round.clone(),
-            stream::try_unfold(walk, Walk::step).boxed(),
-            meter,
-        )
-        .await?;
-    Ok(tree.round)
+    Ok(stream::try_unfold(walk, Walk::step).boxed())
 }
 
 /// Visits the entries depth first.
 struct Walk {
+    skipped: HashSet<u64>,
+    meter: Arc<Meter>,
     index: Index,
     runs: Arc<[Run]>,
     /// The path and the remaining entries of each directory above the next entry.
@@ -88,7 +104,14 @@ impl Walk {
 
     async fn step(mut self) -> Result<Option<(Entry, Self)>> {
         while let Some((parent, entries)) = self.open.last_mut() {
-            let Some(record) = entries.try_next().await? else {
+            let next = match entries.try_next().await {
+                Err(MirrorError::Damaged(reason)) => {
+                    self.meter.skip(&[&parent[..], b"/*"].concat(), reason);
+                    None
+                }
+                next => next?,
+            };
+            let Some(record) = next else {
                 self.open.pop();
                 continue;
             };
@@ -100,7 +123,35 @@ impl Walk {
             } else {
                 [&parent[..], name].join(&b'/')
             });
-            let row: InodeRow = record.parse()?;
+            let mut row: InodeRow = record.parse()?;
+            if self.skipped.contains(&row.object_id) {
+                let mark = self
+                    .index
+                    .get::<Skipped>(&self.runs, Key::Skipped(row.object_id))
+                    .await?;
+                let Some(good) = mark.and_then(|it| it.good) else {
+                    self.meter
+                        .name(&path, "is missing: the mirror has skipped it");
+                    continue;
+                };
+                if (good.object_id, good.data_version, good.size)
+                    != (row.object_id, row.data_version, row.size)
+                {
+                    if row.noncurrent_key().is_some() {
+                        self.meter
+                            .name(&path, "is missing: the mirror has skipped it");
+                        continue;
+                    }
+                    self.meter
+                        .name(&path, "is an older copy: the mirror has skipped it");
+                    row = InodeRow {
+                        object_id: row.object_id,
+                        origin_id: good.public_id(),
+                        nlink: row.nlink,
+                        ..good
+                    };
+                }
+            }
             if row.kind() == InodeKind::Directory {
                 self.enter(path.clone(), row.object_id);
             }
@@ -110,6 +161,7 @@ impl Walk {
                     content: self.content(&row),
                     row,
                     keeps_content: false,
+                    has_base: false,
                 },
                 self,
             )));

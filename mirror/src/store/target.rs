@@ -1,5 +1,6 @@
 //! A prefix of a store as the target of a mirror.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -13,13 +14,19 @@ use ozone_common::units::parse_duration_with_unit;
 
 use super::collect;
 use super::connection::Store;
-use super::format::Manifest;
+use super::format::{Manifest, Tree};
 use super::head::Head;
+use super::packs::Packer;
+use super::resync::check_older;
 use super::sender::{Sender, plain_text_refusal};
+use super::survey::mark_losses;
 use crate::bucket::Bucket;
-use crate::error::Result;
+use crate::error::{MirrorError, Result};
+use crate::protection::Protections;
+use crate::resync::RoundOptions;
 use crate::source::Round;
 use crate::target::{Target, id_of};
+use crate::verify::Findings;
 
 /// The options of a mirror to an S3 store.
 #[derive(Debug, Clone, Copy, Args)]
@@ -35,6 +42,9 @@ pub struct StoreOptions {
 pub(crate) struct StoreTarget {
     head: Head,
     decrypts: bool,
+    protections: Protections,
+    /// Set if the next round is a repair: the damaged files.
+    damaged: Option<HashSet<u64>>,
 }
 
 /// Refuses a prefix that is neither empty nor a mirror of `source`. Changes nothing.
@@ -67,7 +77,12 @@ pub(crate) async fn open(url: &str, source: &Bucket, options: StoreOptions) -> R
     if let Some(time) = options.keep_for {
         head.manifest.keep_ms = time.as_millis() as u64;
     }
-    Ok(StoreTarget { head, decrypts })
+    Ok(StoreTarget {
+        protections: Protections::default(),
+        head,
+        decrypts,
+        damaged: None,
+    })
 }
 
 /// Describes the mirror in a store like one in a bucket, and returns its earlier rounds.
@@ -112,6 +127,42 @@ async fn is_empty(store: &Store) -> Result<bool> {
     }
 }
 
+impl StoreTarget {
+    /// Returns the tree of the round. A resumed round leaves the search for losses to its successor, unless it meets one.
+    async fn build(&mut self, round: &Round<'_>, packer: &mut Packer) -> Result<Tree> {
+        let resumes = self
+            .pending()
+            .is_some_and(|it| it.source_id == round.record().source_id);
+        if !resumes || self.damaged.is_some() {
+            mark_losses(&mut self.head, packer, self.damaged.take()).await?;
+        }
+        match self.attempt(round, packer).await {
+            Err(MirrorError::Damaged(_)) => {
+                mark_losses(&mut self.head, packer, Some(HashSet::new())).await?;
+                self.attempt(round, packer).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn attempt(&mut self, round: &Round<'_>, packer: &mut Packer) -> Result<Tree> {
+        let is_broken = self
+            .head
+            .manifest
+            .complete
+            .as_ref()
+            .is_some_and(|it| it.is_broken);
+        let whole = is_broken.then(|| round.whole());
+        let sender = Sender::new(
+            &mut self.head,
+            packer,
+            whole.as_ref().unwrap_or(round),
+            self.decrypts,
+        );
+        Box::pin(sender.send()).await
+    }
+}
+
 #[async_trait]
 impl Target for StoreTarget {
     fn id(&self) -> String {
@@ -126,12 +177,61 @@ impl Target for StoreTarget {
         self.head.manifest.pending.as_ref().map(|it| &it.round)
     }
 
+    fn keep_pending(&mut self) {
+        eprintln!(
+            "ozone: the next round replaces a partial one in {}, whose snapshot the source has lost",
+            self.head.store.url
+        );
+    }
+
+    fn repair(&mut self, findings: &Findings) {
+        self.damaged = Some(findings.damaged.clone());
+    }
+
+    async fn prepare(&mut self, source: &Bucket, next: &mut MirrorRound) -> Result<()> {
+        self.protections = Protections::read(source).await?;
+        // The cursor of a pending round belongs to its flags.
+        if self
+            .pending()
+            .is_none_or(|it| it.source_id != next.source_id)
+        {
+            self.protections.mark(next, &source.waived);
+            // The index has always had the lock in each row, and would keep outdated versions.
+            next.has_locks = false;
+            next.has_versions |= self.complete().is_some_and(|it| it.has_versions);
+        }
+        Ok(())
+    }
+
+    fn is_resyncing(&self) -> bool {
+        self.head
+            .manifest
+            .pending
+            .as_ref()
+            .is_some_and(|it| it.is_whole)
+    }
+
+    async fn resync(&mut self, round: &Round<'_>, options: RoundOptions) -> Result<MirrorRound> {
+        let resumes = self
+            .pending()
+            .is_some_and(|it| it.source_id == round.record().source_id);
+        if !resumes && !options.discards_changes {
+            check_older(&self.head, round).await?;
+        }
+        if let Some(last) = self.complete().filter(|_| self.head.manifest.keep_ms > 0) {
+            eprintln!(
+                "ozone: the round {} keeps the earlier state for the time of --keep-for",
+                last.snapshot
+            );
+        }
+        self.send(round).await
+    }
+
     async fn send(&mut self, round: &Round<'_>) -> Result<MirrorRound> {
-        let head = &mut self.head;
-        let mut packer = head.claim().await?;
-        let mut tree = Sender::new(head, &mut packer, round, self.decrypts)
-            .send()
-            .await?;
+        let mut packer = self.head.claim().await?;
+        let mut tree = self.build(round, &mut packer).await?;
+        let (head, mut record) = (&mut self.head, tree.round.clone());
+        tree.protections = Some(self.protections.clone());
         tree.stored_ms = Some(round.source.client.config().clock.wall_ms());
         head.manifest.advance(tree.clone());
         let collects = collect::is_due(&head.manifest, &tree);
@@ -143,12 +243,17 @@ impl Target for StoreTarget {
                 .prune(&head.manifest.mirror, &tree.round)
                 .await?;
             if collects {
-                collect::collect(head, tree, &mut packer, &round.meter).await?;
+                let damaged = collect::collect(head, tree, &mut packer, &round.meter).await?;
+                if !damaged.is_empty() {
+                    // The round may have skipped the same files.
+                    record.skipped = record.skipped.max(damaged.len() as u64);
+                    mark_losses(head, &mut packer, Some(damaged)).await?;
+                }
             }
             collect::sweep(head).await?;
         }
         head.manifest.unrecorded_from = None;
         head.write().await?;
-        Ok(round.record())
+        Ok(record)
     }
 }

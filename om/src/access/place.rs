@@ -2,7 +2,7 @@
 
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
-    BucketRow, BucketRules, DirRef, InodeRef, InodeRow, LocateRequest, VolumeRow,
+    BucketRow, BucketRules, DirRef, InodeRef, InodeRow, LocateRequest, Statement, VolumeRow,
 };
 use ozone_proto::om::Status;
 use ozone_proto::version::{self, VersionId};
@@ -12,6 +12,7 @@ use super::controls::Controls;
 use super::{rules, subtree};
 use crate::access::rights::Right;
 use crate::error::{Result, refuse};
+use crate::state::mirror;
 use crate::state::namespace::{
     self, Level, Slot, key_path, links, locations, markers, unlink, versions,
 };
@@ -61,6 +62,8 @@ pub(super) struct Place {
     pub(super) flat_root: Option<DirRef>,
     /// The target is the marker of a directory that has keys.
     pub(super) protects_keys: bool,
+    /// The bucket is the target of a mirror, also after a failover.
+    pub(super) is_mirrored: bool,
 }
 
 fn text(name: &[u8]) -> String {
@@ -161,7 +164,43 @@ impl Place {
         {
             place.add_markers(rows, &root)?;
         }
+        if principal.layout.has(Feature::MirroredProtections) {
+            place.close_outdated(right);
+            place.close_stage(right);
+        }
         Ok(Some(place.without_suspended_grants()))
+    }
+
+    /// Lets no policy or prefix open a file or a directory that a mirror has closed because of its old content.
+    fn close_outdated(&mut self, right: Right) {
+        let is_closed = |row: &InodeRow| {
+            let is_outdated = row.receipt.as_ref().is_some_and(|it| !it.is_complete);
+            let is_moving = self.is_mirrored && namespace::is_dir(row) && row.mode == 0;
+            row.acls.is_empty() && (is_moving || (is_outdated && row.mode & 0o066 == 0))
+        };
+        let mut path = self.above.iter().chain(&self.target).skip(BUCKET + 1);
+        if right == Right::Read && path.any(is_closed) {
+            self.rules.prefixes.clear();
+            if let Some(policy) = &mut self.rules.policy {
+                policy.statements.retain(|it| it.deny);
+            }
+        }
+    }
+
+    /// Denies all access inside the stage of a mirror: the rules for the real path of an entry do not match there.
+    /// The snapshot of a partial round has a stage too, and `failover --force` leaves one, which must keep its name.
+    fn close_stage(&mut self, right: Right) {
+        let inner = mirror::path_in_stage(&self.key, self.is_mirrored);
+        if inner.is_some_and(|it| !it.is_empty() || right == Right::Move) {
+            self.rules.policy.get_or_insert_default().statements = vec![Statement {
+                name: "MirrorStage".to_owned(),
+                deny: true,
+                except_users: true,
+                except_actions: true,
+                except_resources: true,
+                ..Default::default()
+            }];
+        }
     }
 
     /// Adds the directories of an object store that lie above the key, or in the prefix of a listing.
@@ -249,6 +288,7 @@ impl Place {
         place.is_in_snapshot = rows.snapshot() != 0;
         place.flat_root = Some(namespace::bucket_root(&bucket)).filter(DirRef::is_object_store);
         place.has_versions = bucket.versioning.is_some();
+        place.is_mirrored = bucket.mirror.is_some();
         place.descend(
             Depth::Bucket,
             bucket.inode.map(|inode| InodeRow {

@@ -93,6 +93,7 @@ registry! {
         Receive => Receive,
         UpdateSession => UpdateSession,
         ReclaimSnapshot => ReclaimSnapshot,
+        RecordLostFiles => RecordLostFiles,
         ReleaseBlocks => ReleaseBlocks,
         ReleaseSnapshot => ReleaseSnapshot,
         RemoveAclRequest => RemoveAclResponse,

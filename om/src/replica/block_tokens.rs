@@ -261,7 +261,7 @@ impl Tokens {
             // Clients retry this status: an OM may serve before its first fetch of the keys has succeeded.
             OmError::refused(
                 Status::OmNotInitialized,
-                "no signing key for block tokens has been received from SCM yet",
+                "no unexpired signing key for block tokens has been received from SCM yet",
             )
         })?;
         Ok(secret.sign(key))

@@ -19,8 +19,8 @@ use ozone_proto::hdds::block::scm_block_location_response::Body as Reply;
 use ozone_proto::hdds::block::{
     AllocateScmBlockRequestProto, ContainerLocation, DeleteScmKeyBlocksRequestProto,
     GetContainerLocationsRequest, GetContainerLocationsResponse, GetScmInfoRequestProto,
-    GetScmInfoResponseProto, KeyBlocks, ScmBlockLocationRequest, ScmBlockLocationResponse, Status,
-    TrimBlocksRequest, Type, UserInfo,
+    GetScmInfoResponseProto, KeyBlocks, Purpose, ScmBlockLocationRequest, ScmBlockLocationResponse,
+    Status, TrimBlocksRequest, Type, UserInfo,
 };
 use ozone_proto::hdds::datanode::Reencryption;
 use ozone_proto::hdds::{
@@ -311,6 +311,27 @@ impl Blocks {
     pub async fn allocate(
         &self,
         count: u32,
+        sizes: (u64, u64),
+        redundancy: Redundancy,
+        is_striped: bool,
+        exclude: Option<ExcludeListProto>,
+    ) -> Result<Vec<BlockLocation>> {
+        self.allocate_for(
+            Purpose::Growth,
+            count,
+            sizes,
+            redundancy,
+            is_striped,
+            exclude,
+        )
+        .await
+    }
+
+    /// Like [`Self::allocate`]. A `purpose` that frees space can get stripes on full datanodes.
+    pub(crate) async fn allocate_for(
+        &self,
+        purpose: Purpose,
+        count: u32,
         (size, longest): (u64, u64),
         redundancy: Redundancy,
         is_striped: bool,
@@ -332,6 +353,7 @@ impl Blocks {
             ec_replication_config: replication.ec_config(),
             client: None,
             staged: is_staged.then_some(true),
+            purpose: Some(purpose.into()),
         };
         let reply = self
             .send(
@@ -558,6 +580,7 @@ impl Blocks {
             container_i_ds,
             any_datanodes,
             client_ip: None,
+            list_from: None,
         })
         .await
     }
@@ -579,7 +602,8 @@ impl Blocks {
         rack
     }
 
-    async fn query_locations(
+    /// Returns SCM's present answer, without the cache and without waiting for reports.
+    pub(crate) async fn query_locations(
         &self,
         request: GetContainerLocationsRequest,
     ) -> Result<GetContainerLocationsResponse> {

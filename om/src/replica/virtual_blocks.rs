@@ -118,7 +118,7 @@ impl Replica {
                 return query(&live);
             }
             let snapshot = snapshots::at(&live, dir.bucket(), dir.snapshot)?;
-            query(&state.checkpoints.open(&snapshot)?)
+            query(&state.checkpoints.open(&snapshot, &live)?)
         })
         .await
     }

@@ -164,7 +164,7 @@ async fn read_checkpoint(
                     snapshots::find(&live, &volume, &bucket, &name)?
                 }
             };
-            let checkpoint = state.checkpoints.open(&row)?;
+            let checkpoint = state.checkpoints.open(&row, &live)?;
             // The snapshot's own bucket: a link may have pointed elsewhere at that time.
             let names = (&*row.volume, &*row.bucket);
             let filter = check(&AsOf {

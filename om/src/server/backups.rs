@@ -6,11 +6,12 @@ use ozone_backup::{Backups, Member, Schedule, State};
 use ozone_common::config::Config;
 use ozone_common::version_file::VersionFile;
 use ozone_common::worker::Workers;
+use ozone_proto::backup::Losses;
 
 use crate::error::Result;
 use crate::replica::{Replica, keyring};
 use crate::server::start;
-use crate::state::content::block_usage;
+use crate::state::content::{block_usage, move_journal};
 use crate::store::storage_dirs::StorageDirs;
 
 /// Starts the scheduled backups.
@@ -35,11 +36,18 @@ pub(super) fn schedule(
             let keys = state
                 .store()
                 .and_then(|store| keyring::stored_keys(&store.view()));
+            let unrecorded = state
+                .store()
+                .and_then(|store| move_journal::last_unrecorded(&store.view()));
             let position = state.position();
             State {
                 epoch: position.epoch,
                 index: Some(position.index),
-                freed_move: totals.map_or(0, |it| it.freed_move),
+                losses: Losses {
+                    changed: totals.map_or(0, |it| it.freed_move.max(it.freed_deletion)),
+                    moved: unrecorded.unwrap_or(0),
+                    epoch: position.epoch,
+                },
                 wrapped_keys: keys.into_iter().flatten().map(|it| it.wrapped).collect(),
             }
         }),

@@ -28,13 +28,15 @@ use crate::workers::compaction::worker::{Compactor, Settings};
 use crate::workers::drafts::DraftCleanup;
 use crate::workers::inline_packing::worker::InlinePacker;
 use crate::workers::lifecycle::LifecycleWorker;
+use crate::workers::missing_copies::MissingCopySearch;
+use crate::workers::moves::follower::MoveFollower;
 use crate::workers::recount::Recount;
 use crate::workers::restore::Restorer;
 use crate::workers::s3_secrets::EncryptSecrets;
 use crate::workers::schedules::Scheduler;
 use crate::workers::write_leases::WriteLeaseWatch;
 use crate::workers::{
-    EmptyTrash, MovedBlocks, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions,
+    BackupGate, EmptyTrash, Journal, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions,
     SessionWatch, UploadCleanup, bootstrap,
 };
 
@@ -104,8 +106,12 @@ impl Tenures {
             Err(error) => return Err(error),
         }
 
+        let mut follower = MoveFollower::new(runner.clone());
+        follower.prepare_tenure().await;
+
         // The workers start after the sessions are loaded, so that they reclaim no open file.
         let workers = self.start_workers(&runner)?;
+        workers.spawn(follower);
         tracing::info!(term, "this OM is the leader");
         self.serving.set(runner);
         tokio::select! {
@@ -160,7 +166,8 @@ impl Tenures {
             compaction,
         ));
         workers.spawn(Reclaim {
-            moved: MovedBlocks::new(self.backups.clone(), Arc::new(self.channels.to(Role::Om))),
+            journal: Journal::new(runner.clone(), self.channels.clone()),
+            gate: BackupGate::new(self.backups.clone(), Arc::new(self.channels.to(Role::Om))),
             runner: runner.clone(),
             interval: duration("ozone.block.deleting.service.interval")?,
             grace: duration("ozone.om.freed.block.grace")?,
@@ -189,6 +196,7 @@ impl Tenures {
         workers.spawn(Recount(runner.clone()));
         workers.spawn(Restorer(runner.clone()));
         workers.spawn(Assigner(runner.clone()));
+        workers.spawn(MissingCopySearch::new(runner.clone()));
         workers.spawn(Scheduler::new(runner.clone()));
         workers.spawn(ClockTicker::new(runner.clone()));
         workers.spawn(LifecycleWorker {

@@ -23,6 +23,7 @@ use crate::state::snapshots::change_log::{self, Changed};
 use crate::state::usage::{self, PendingUsage};
 use crate::state::{mirror, object_lock};
 use crate::store::BatchOverlay;
+use crate::store::layout_version::Feature;
 use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -320,6 +321,17 @@ impl Apply<'_> {
         });
     }
 
+    /// Records a change of a noncurrent version or a delete marker, for mirrors.
+    pub(crate) fn log_version_change(&mut self, inode: InodeKey) {
+        if self.command.layout.has(Feature::MirroredProtections) {
+            self.changed.push(Changed {
+                inode,
+                name: None,
+                is_implied: false,
+            });
+        }
+    }
+
     /// Writes an inode's row to its slot, and records the change for leases and snapshot diffs.
     pub fn store(&mut self, slot: &Slot, row: &InodeRow) -> Result<()> {
         self.inode_changed(row.object_id);
@@ -333,10 +345,10 @@ impl Apply<'_> {
                 name: None,
                 is_implied: false,
             }),
+            Slot::Version(key) => self.log_version_change(*key),
             Slot::Root
             | Slot::Volume(_)
             | Slot::Bucket { .. }
-            | Slot::Version(_)
             | Slot::Draft(_)
             | Slot::Prefix(_)
             | Slot::Orphan(_) => {}

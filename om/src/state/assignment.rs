@@ -16,7 +16,7 @@ use ozone_tables::{AssignmentKey, BucketIdKey, ConversionKey, FileId};
 
 use crate::error::{OmError, Result};
 use crate::state::apply::{Apply, first_unused_id};
-use crate::state::content::{conversion, extents, file_map};
+use crate::state::content::{conversion, extents, file_map, resurvey};
 use crate::state::namespace::{self, ROW_VERSION, Slot, StoredInode, flat, locations};
 use crate::state::object_lock;
 use crate::state::redundancy;
@@ -75,6 +75,7 @@ fn check_quota(bucket: &BucketRow, to: Redundancy) -> Result<()> {
 pub(crate) fn forget(apply: &mut Apply<'_>, bucket: BucketId) {
     apply.delete(tables::ASSIGNMENT, &AssignmentKey::new(bucket));
     apply.delete(tables::CONVERSION, &ConversionKey::new(bucket));
+    resurvey::forget(apply, bucket);
 }
 
 /// Returns the bucket's redundancy if it has changed since the `upload` began.
@@ -181,6 +182,9 @@ pub(crate) fn advance(apply: &mut Apply<'_>, step: &AssignmentStep) -> Result<us
         budget -= assign(apply, found, change.to, &mut cursor, budget)?;
     }
     if cursor.object_id == 0 && step.completes == change.index {
+        if conversion::progress(apply, root.bucket())?.is_some_and(|it| it.assigning) {
+            resurvey::begin(apply, root.bucket())?;
+        }
         apply.delete(tables::ASSIGNMENT, &key);
         conversion::update(apply, root.bucket(), |row| {
             row.conversion.get_or_insert_default().assigning = false

@@ -2,14 +2,20 @@
 //!
 //! The OM's own commands pass, because they move or purge data. The trash and lifecycle rules skip fenced buckets.
 
-use ozone_proto::namespace::{BucketRow, DirRef, MirrorPhase, MirrorState};
+use ozone_proto::ids::{BucketId, VolumeId};
+use ozone_proto::namespace::{BucketRow, DirRef, DraftRow, MirrorPhase, MirrorState};
 use ozone_proto::om::Status;
 use ozone_tables::{BucketIdKey, BucketMirror};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
+use crate::state::namespace::{self, drafts};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
+
+const STAGE_PREFIX: &str = ".ozone-mirror-";
+const STAGE_ID_LENGTH: usize = 32;
 
 fn fence(state: Option<&MirrorState>) -> Option<&MirrorState> {
     state.filter(|it| it.phase() != MirrorPhase::FailedOver)
@@ -22,6 +28,36 @@ pub(crate) fn is_fenced(bucket: &BucketRow) -> bool {
 /// Also true for a bucket that is no target.
 pub(crate) fn is_between_rounds(bucket: &BucketRow) -> bool {
     bucket.mirror.as_ref().is_none_or(|it| it.pending.is_none())
+}
+
+/// Returns the name below which the pending round keeps the entries that have no path.
+pub(crate) fn stage_name(bucket: &BucketRow) -> String {
+    // No entry of a snapshot can know the snapshot's random id.
+    let round = bucket.mirror.as_ref().and_then(|it| it.pending.as_ref());
+    let id = round
+        .iter()
+        .flat_map(|it| it.source_id.chars())
+        .filter(char::is_ascii_alphanumeric);
+    format!(
+        "{STAGE_PREFIX}{}",
+        id.take(STAGE_ID_LENGTH).collect::<String>()
+    )
+}
+
+/// Returns the path of `key` inside the stage of any round, which is empty for the stage itself. A clone or a failback can
+/// take a stage to a bucket that is no target. There, only a name with the whole id of a snapshot counts.
+pub(crate) fn path_in_stage(key: &str, is_target: bool) -> Option<&str> {
+    let rest = key.strip_prefix(STAGE_PREFIX)?;
+    let (id, inner) = rest.split_once('/').unwrap_or((rest, ""));
+    let is_whole = id.len() == STAGE_ID_LENGTH && id.bytes().all(|it| it.is_ascii_hexdigit());
+    (is_whole || (is_target && id.len() <= STAGE_ID_LENGTH)).then_some(inner)
+}
+
+/// Whether the draft belongs to a round that can continue.
+pub(crate) fn needs_draft(rows: &impl Rows, bucket: BucketId, record: &DraftRow) -> Result<bool> {
+    Ok(record.session == drafts::MIRROR
+        && namespace::bucket_by_id(rows, VolumeId(record.volume_id), bucket)?
+            .is_some_and(|it| !is_between_rounds(&it)))
 }
 
 /// Refuses a snapshot of half a round.
@@ -117,7 +153,8 @@ fn check_roots(apply: &Apply<'_>) -> Result<()> {
                 .as_ref()
                 .zip(new.inode.as_ref())
                 .is_some_and(|(old, new)| !old.has_rights_of(new))
-                || old.object_lock != new.object_lock)
+                || (old.object_lock != new.object_lock
+                    && !apply.command.layout.has(Feature::MirroredProtections)))
         {
             check(new.mirror.as_deref())?;
         }

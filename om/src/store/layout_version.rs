@@ -68,10 +68,26 @@ pub enum Feature {
     BlockedCustomerKeys,
     /// The Java client writes keys in buckets of either layout.
     JavaKeys,
+    /// A snapshot records the size of its files, and their redundancy.
+    SnapshotSizes,
     /// Mounts change object stores as they change filesystem buckets: through drafts and the directories of prefixes.
     Drafts,
+    /// A block with one copy is converted for each file that needs more, also in a bucket that was never changed.
+    MissingCopies,
+    /// Snapshots follow the moves of their data (docs/adr/0079).
+    Relocation,
+    /// Moves are recorded on the datanodes, and a restored OM follows them.
+    MoveJournal,
     /// A change of attributes can depend on the owner of the inode.
     ExpectedOwner,
+    /// A mirror sends whole files into drafts, and its rounds count the files that they have skipped.
+    SkippedFiles,
+    /// Freed data records its lifetime, so that it can wait for a backup.
+    KeptDeletions,
+    /// The OM remembers the files that fsck has found unreadable.
+    LostFiles,
+    /// The target of a mirror publishes objects whole, and receives versions and locks.
+    MirroredProtections,
 }
 
 impl Feature {
@@ -86,10 +102,18 @@ impl Feature {
             | Self::ExpectedOwner
             | Self::GuardedClock
             | Self::JavaKeys
+            | Self::SnapshotSizes
+            | Self::KeptDeletions
             | Self::KeyUsers
+            | Self::LostFiles
             | Self::MarkerModes
+            | Self::MirroredProtections
+            | Self::MissingCopies
+            | Self::MoveJournal
             | Self::OpaqueEtags
             | Self::ReferenceChecks
+            | Self::SkippedFiles
+            | Self::Relocation
             | Self::RootSquash => 17,
         })
     }

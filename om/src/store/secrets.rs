@@ -1,7 +1,7 @@
 //! Removes the secrets of encrypted extents from rows (docs/operations/security.md).
 
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{InodeRow, PartRow};
+use ozone_proto::namespace::{InodeRow, PartRow, Secret};
 use prost::Message;
 
 use crate::tables;
@@ -17,6 +17,30 @@ pub(crate) fn drop_secrets(row: &mut InodeRow) -> bool {
         };
     }
     had_any
+}
+
+/// Returns the part of a secret that locates its windows. It has no key, so it may outlast a GDPR file and its snapshots.
+pub(crate) fn framing_of(secret: Secret) -> Secret {
+    Secret {
+        shift: secret.shift,
+        windows_end: secret.windows_end,
+        ..Secret::default()
+    }
+}
+
+/// Like [`drop_secrets`], but keeps the positions of the tags in blocks. References count tags, so a purge without them
+/// would release too few bytes, and never free the block.
+pub(crate) fn drop_keys(row: &mut InodeRow) {
+    for extent in &mut row.extents {
+        let has_tags = extent.framing().has_tags();
+        match &mut extent.source {
+            Some(Source::Block(block)) => {
+                block.secret = block.secret.filter(|_| has_tags).map(framing_of);
+            }
+            Some(Source::Inline(inline)) => inline.secret = None,
+            None => {}
+        }
+    }
 }
 
 /// Returns an encoded row of `table` as an observer may store it.

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::ops::draft::discard;
 use crate::request::runner::Runner;
 use crate::state::message::internal_request;
+use crate::state::mirror;
 use crate::tables;
 
 /// Pacing: the pause between two pages, and their rows.
@@ -78,7 +79,10 @@ impl Worker for DraftCleanup {
             let record = self
                 .runner
                 .leader
-                .read(move |rows| tables::DRAFT.get(rows, &wanted))
+                .read(move |rows| match tables::DRAFT.get(rows, &wanted)? {
+                    Some(record) if mirror::needs_draft(rows, wanted.bucket, &record)? => Ok(None),
+                    record => Ok(record),
+                })
                 .await?;
             if let Some(record) = record.filter(|it| self.is_abandoned(it)) {
                 self.discard(key, &record).await;

@@ -2,6 +2,7 @@
 //! SCM. Each bounded unit of work goes through the Raft log like a client request.
 
 pub(crate) mod assignment;
+mod backup_gate;
 pub(crate) mod bootstrap;
 pub(crate) mod clock;
 pub mod compaction;
@@ -10,7 +11,8 @@ pub(crate) mod drafts;
 mod expired_rows;
 pub mod inline_packing;
 pub(crate) mod lifecycle;
-mod moved_blocks;
+pub(crate) mod missing_copies;
+pub(crate) mod moves;
 mod open_keys;
 mod own_block;
 pub(crate) mod recount;
@@ -39,6 +41,7 @@ use ozone_proto::om::om_request::Body;
 use ozone_tables::{FreedBlockKey, InodeKey};
 use tokio_util::sync::CancellationToken;
 
+use self::backup_gate::Freed;
 use crate::error::Result;
 use crate::ops::operation::Proposer;
 use crate::ops::session;
@@ -49,7 +52,9 @@ use crate::state::message::internal_request;
 use crate::store::rows::Rows;
 use crate::tables;
 
-pub use moved_blocks::{Due, MovedBlocks};
+pub use backup_gate::{BackupGate, Due, Horizon};
+pub use moves::follower::void_deletions;
+pub use moves::journal::Journal;
 pub use open_keys::OpenKeyCleanup;
 pub use retained_sessions::RetainedSessions;
 pub use snapshots::ReclaimSnapshots;
@@ -117,7 +122,8 @@ pub struct Reclaim {
     pub interval: Duration,
     /// How long a freed block is kept for readers that may still hold its location.
     pub grace: Duration,
-    pub moved: MovedBlocks,
+    pub gate: BackupGate,
+    pub journal: Journal,
     /// Monotonic time of the next regular round.
     pub due: Duration,
 }
@@ -129,7 +135,7 @@ impl Worker for Reclaim {
     }
 
     async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
-        let has_backup = self.moved.poll();
+        let has_backup = self.gate.poll(&self.runner.leader);
         if self.is_space_short().await?
             || has_backup
             || self.runner.leader.purge_due.swap(false, Ordering::Relaxed)
@@ -138,7 +144,7 @@ impl Worker for Reclaim {
         {
             self.end_sessions().await?;
             while !gate.is_cancelled() {
-                self.moved.poll();
+                self.gate.poll(&self.runner.leader);
                 let mut has_worked = self.purge().await?;
                 has_worked |= self.send_blocks().await?;
                 has_worked |= self.send_trims().await?;
@@ -147,6 +153,7 @@ impl Worker for Reclaim {
                 }
             }
             self.due = self.runner.leader.now() + self.interval;
+            Box::pin(self.journal.maintain(&self.gate)).await?;
         }
         Ok(Next::Tick(self.interval.min(SPACE_CHECK_INTERVAL)))
     }
@@ -247,24 +254,29 @@ impl Reclaim {
 
     /// Like [`send_blocks`](Self::send_blocks), for trimmed ranges. They stay queued while SCM refuses them.
     async fn send_trims(&mut self) -> Result<bool> {
-        let Some(recent) = self.within_grace() else {
+        let (Some(recorded), Some(recent)) = (self.journal.horizon().await?, self.within_grace())
+        else {
             return Ok(false);
         };
         let leader = &self.runner.leader;
-        let bounds = (recent, self.moved.horizon(), MAX_TRIMS);
-        let due = leader
-            .read(move |rows| {
-                moved_blocks::due(rows, tables::FREED_RANGES, bounds, |key, row| {
-                    (key.freed_ms.cast_signed(), row.moved)
+        let due = self
+            .gate
+            .select(leader, move |rows, mut horizon| {
+                horizon.moves = horizon.moves.min(recorded);
+                let bounds = (recent, horizon, MAX_TRIMS);
+                backup_gate::due(rows, tables::FREED_RANGES, bounds, |key, row| Freed {
+                    time_ms: key.freed_ms.cast_signed(),
+                    moved: row.moved,
+                    life: row.born..row.died,
                 })
             })
             .await?;
-        self.moved.request_backups(leader, &due);
         if due.entries.is_empty() {
             return Ok(false);
         }
         let (mut trims, mut request, mut bytes) = (Vec::new(), PurgeRequest::default(), 0);
         request.freed_move = due.moved;
+        request.freed_deletion = due.deleted;
         for (key, row) in due.entries {
             let ranges: Vec<_> = RangeSet::from_proto(&row.ranges).iter().collect();
             trims.push(([key.block.container.0, key.block.local.0], ranges));
@@ -272,6 +284,9 @@ impl Reclaim {
             bytes += row.bytes;
         }
         self.runner.witness().confirm().await?;
+        if !Box::pin(self.journal.admit(due.moved, &self.gate)).await? {
+            return Ok(true);
+        }
         if let Err(error) = leader.blocks.trim(&trims).await {
             tracing::warn!(%error, "cannot free dead ranges of blocks: will retry");
             return Ok(false);
@@ -285,15 +300,18 @@ impl Reclaim {
 
     /// Hands the oldest blocks that have had their grace period to SCM. Returns false if there are none.
     async fn send_blocks(&mut self) -> Result<bool> {
-        let Some(recent) = self.within_grace() else {
+        let (Some(recorded), Some(recent)) = (self.journal.horizon().await?, self.within_grace())
+        else {
             return Ok(false);
         };
         let leader = &self.runner.leader;
-        let horizon = self.moved.horizon();
-        let due = leader
-            .read(move |rows| deletable_blocks(rows, recent, horizon, MAX_BLOCKS))
+        let due = self
+            .gate
+            .select(leader, move |rows, mut horizon| {
+                horizon.moves = horizon.moves.min(recorded);
+                deletable_blocks(rows, recent, horizon, MAX_BLOCKS)
+            })
             .await?;
-        self.moved.request_backups(leader, &due);
         let keys: Vec<_> = due.entries.into_iter().map(|(key, _)| key).collect();
         let blocks: Vec<_> = keys
             .iter()
@@ -303,9 +321,13 @@ impl Reclaim {
             return Ok(false);
         }
         self.runner.witness().confirm().await?;
+        if !Box::pin(self.journal.admit(due.moved, &self.gate)).await? {
+            return Ok(true);
+        }
         self.runner.leader.blocks.delete(&blocks).await?;
         let request = PurgeRequest {
             freed_move: due.moved,
+            freed_deletion: due.deleted,
             sent_blocks: keys.iter().map(|key| key.encode().into()).collect(),
             limit: MAX_ROWS,
             ..Default::default()
@@ -335,18 +357,22 @@ impl Reclaim {
 }
 
 /// Returns up to `limit` blocks that were not freed at a `recent` time (ms since the epoch), oldest first. Skips those
-/// that data has left after the log index `horizon`. Fails if one is in use, because its deletion cannot be undone.
+/// that wait for a backup beyond `horizon`. Fails if one is in use, because its deletion cannot be undone.
 pub fn deletable_blocks(
     rows: &impl Rows,
     recent: Range<i64>,
-    horizon: u64,
+    horizon: Horizon,
     limit: usize,
 ) -> Result<Due<FreedBlockKey, FreedBlockRow>> {
-    let due = moved_blocks::due(
+    let due = backup_gate::due(
         rows,
         tables::FREED_BLOCK,
         (recent, horizon, limit),
-        |_, row| (row.freed_ms, row.moved),
+        |_, row| Freed {
+            time_ms: row.freed_ms,
+            moved: row.moved,
+            life: row.born..row.died,
+        },
     )?;
     for (key, _) in &due.entries {
         block_refs::check_unused(rows, key.block)?;

@@ -6,7 +6,7 @@ use ozone_om::state::content::file_map;
 use ozone_om::state::limits::MAX_DEPTH;
 use ozone_om::state::{namespace, reads};
 use ozone_om::tables;
-use ozone_om::workers::deletable_blocks;
+use ozone_om::workers::{Horizon, deletable_blocks};
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -338,7 +338,7 @@ fn freed_blocks_are_returned_oldest_first() {
     (1..=5).for_each(|local| om.release(session, local));
     let store = om.state.store().unwrap();
     let found = |recent, limit| -> Vec<u64> {
-        let due = deletable_blocks(&*store, recent, 0, limit).unwrap();
+        let due = deletable_blocks(&*store, recent, Horizon::default(), limit).unwrap();
         due.entries
             .iter()
             .map(|(key, _)| key.block.local.0)

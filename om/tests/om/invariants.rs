@@ -5,7 +5,7 @@ use std::path::Path;
 use ozone_common::ids::BlockId;
 use ozone_om::store::layout_version::LayoutVersion;
 use ozone_om::tables;
-use ozone_om::workers::deletable_blocks;
+use ozone_om::workers::{Horizon, deletable_blocks};
 use ozone_proto::namespace::{CommitRequest, Inode, InodeKind};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, Status};
@@ -14,7 +14,7 @@ use ozone_raft::StateMachine;
 use crate::support::{Om, extent};
 
 /// A file has 100 bytes of the sealed block 1. Block 2 is open. Also returns the session.
-fn with_file(dir: &Path) -> (Om, Inode, u64) {
+pub(crate) fn with_file(dir: &Path) -> (Om, Inode, u64) {
     let mut om = Om::open(dir);
     let (root, session) = om.bucket();
     let file = om.create(root, "file", InodeKind::File);
@@ -31,8 +31,10 @@ fn a_block_in_use_does_not_go_to_scm_for_deletion() {
     let (mut om, _, session) = with_file(dir.path());
     om.block(session, 3);
     om.release(session, 3);
-    let due =
-        || deletable_blocks(&*om.state.store().unwrap(), 0..0, 0, 10).map(|due| due.entries.len());
+    let due = || {
+        deletable_blocks(&*om.state.store().unwrap(), 0..0, Horizon::default(), 10)
+            .map(|due| due.entries.len())
+    };
     assert_eq!(due().unwrap(), 1);
     for used in [1, 2] {
         om.edit(tables::FREED_BLOCK, |key, _| {

@@ -16,6 +16,7 @@ mod invariants;
 mod lifecycle;
 mod locations;
 mod locks;
+mod losses;
 mod multipart;
 mod object_lock;
 mod object_store;

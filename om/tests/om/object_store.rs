@@ -546,8 +546,8 @@ fn a_snapshot_preserves_keys_and_the_diff_lists_their_changes() {
     let store = model.om.state.store().unwrap();
     let find = |name| snapshots::find(&*store, "vol", "bucket", name).unwrap();
     let (one, two) = (find("one"), find("two"));
-    let from = model.om.state.checkpoints.open(&one).unwrap();
-    let to = model.om.state.checkpoints.open(&two).unwrap();
+    let from = model.om.state.checkpoints.open(&one, &*store).unwrap();
+    let to = model.om.state.checkpoints.open(&two, &*store).unwrap();
     assert_eq!(model.found(&from), then);
     let scratch = tempfile::tempdir().unwrap();
     let mut report = ReportStore::new(scratch.path()).unwrap().begin().unwrap();

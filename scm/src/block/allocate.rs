@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ozone_common::ids::{BlockId, ContainerId, LocalId, PipelineId};
 use ozone_model::Redundancy;
+use ozone_proto::hdds::block::Purpose;
 use ozone_proto::space::Room;
 
 use super::Allocator;
@@ -39,6 +40,7 @@ pub(crate) struct BlockRequest {
     pub(crate) excluded: ExcludeList,
     /// The blocks are replicated, and their writer needs all members.
     pub(crate) is_staged: bool,
+    pub(crate) purpose: Purpose,
 }
 
 impl BlockRequest {
@@ -51,6 +53,7 @@ impl BlockRequest {
             owner: owner.to_owned(),
             excluded: ExcludeList::default(),
             is_staged: false,
+            purpose: Purpose::Growth,
         }
     }
 }

@@ -2,12 +2,14 @@
 //!
 //! Such a writer cannot wait until a failed datanode is stale. SCM opens a pipeline without the datanodes that it excludes.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_model::Redundancy;
+use ozone_proto::hdds::block::Purpose;
 use ozone_proto::space::Room;
 
 use super::Allocator;
@@ -100,15 +102,34 @@ impl Allocator {
             .collect()
     }
 
+    /// Compaction gets full datanodes only as the last resort, and only while deletion can return their space.
+    fn granted_purpose(&self, request: &BlockRequest) -> Purpose {
+        if request.purpose == Purpose::Growth
+            || self.epochs.is_deletion_suspended()
+            || self
+                .cluster
+                .has_room_for(&self.cluster.node_views(), request.replication)
+        {
+            return Purpose::Growth;
+        }
+        request.purpose
+    }
+
     /// Returns the datanodes that can take part, in id order. Staged writes go to full ones too, and get their error.
     fn available_nodes(&self, request: &BlockRequest) -> Vec<DatanodeId> {
+        let purpose = self.granted_purpose(request);
+        let has_room = |id| match purpose {
+            Purpose::Growth => self.nodes.room(id) != Room::Full,
+            Purpose::Conversion => self.nodes.largest_free(id) > 0,
+            Purpose::Rewrite => true,
+        };
         let mut nodes = self.cluster.writable_nodes();
         let model = self.store.model();
         nodes.retain(|id| {
             model.datanode(*id).is_some()
                 && !request.excluded.nodes.contains(id)
                 && !self.cluster.is_silent(*id)
-                && (request.is_staged || self.nodes.room(*id) != Room::Full)
+                && (request.is_staged || has_room(*id))
         });
         nodes
     }
@@ -194,7 +215,7 @@ impl Allocator {
         let mut available = self.possible_members(request);
         available.sort_by_cached_key(|id| {
             (
-                self.nodes.room(*id) != Room::Ample,
+                Reverse(self.nodes.room(*id)),
                 load.get(id).copied(),
                 self.rng.u64(),
             )

@@ -11,6 +11,7 @@ use ozone_common::clock::Clock;
 use ozone_common::ids::DatanodeId;
 use ozone_model::Redundancy;
 use ozone_proto::hdds::{self, DatanodeDetailsProto};
+use ozone_proto::space::Room;
 
 pub(crate) use self::planner::PipelinePlanner;
 use crate::config::settings::Settings;
@@ -78,6 +79,14 @@ impl ClusterMap {
     pub(crate) fn writable_nodes(&self) -> Vec<DatanodeId> {
         let writable = self.node_views().into_iter().filter(NodeView::is_writable);
         writable.map(|node| node.id).collect()
+    }
+
+    /// Whether enough of `nodes` answer and have room to form a pipeline.
+    pub(crate) fn has_room_for(&self, nodes: &[NodeView], redundancy: Redundancy) -> bool {
+        let mut roomy = nodes.iter().filter(|it| {
+            it.is_writable() && !self.is_silent(it.id) && self.nodes.room(it.id) != Room::Full
+        });
+        roomy.nth(redundancy.nodes() - 1).is_some()
     }
 
     /// Returns the number of datanodes, running or not, that are not leaving the cluster.

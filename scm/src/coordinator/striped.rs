@@ -80,7 +80,11 @@ impl Coordinator {
                 "sends no heartbeats"
             } else if node.state != OperationalState::InService {
                 "leaves service"
-            } else if node.registered && self.nodes.room(node.id) == Room::Full {
+            } else if node.registered
+                && self.nodes.room(node.id) == Room::Full
+                && self.cluster.has_room_for(nodes, pipeline.replication)
+            {
+                // Without a successor, the pipeline stays open for compaction.
                 "is full"
             } else if is_overdue && !has_unit(node.id) {
                 "lacks its unit"

@@ -1,4 +1,9 @@
 //! Tracks the delivery of deletion transactions and decides the next step for each. Does no I/O.
+//!
+//! Suppose that datanode E of five is dead, so that no other can take its units. A to D execute each transaction at once,
+//! but it stays in the table for E. Such transactions would use up [`MAX_IN_FLIGHT`], so a sweep *parks* them: it forgets
+//! their deliveries, and remembers only the highest id. When E returns or is replaced, all five datanodes get them again.
+//! Parking thus never completes a transaction.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -9,6 +14,8 @@ use ozone_common::ids::{ContainerId, DatanodeId};
 const RESEND_INTERVAL: Duration = Duration::from_secs(300);
 /// Maximum number of transactions in flight. The rest wait in the table.
 const MAX_IN_FLIGHT: usize = 100_000;
+/// With fewer transactions in flight, none is parked, which saves their second delivery.
+const PARKING_THRESHOLD: usize = MAX_IN_FLIGHT / 10;
 
 /// The datanodes that must execute a transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -17,6 +24,12 @@ pub(crate) struct Holders {
     pub(crate) nodes: BTreeSet<DatanodeId>,
     /// The replication factor, plus the replicas that are being replaced. With fewer `nodes`, a replica is still unreported.
     pub(crate) needed: usize,
+}
+
+impl Holders {
+    fn is_complete(&self) -> bool {
+        self.nodes.len() >= self.needed
+    }
 }
 
 /// The next step for a transaction.
@@ -44,6 +57,10 @@ pub(crate) struct Progress {
     newly_acked: BTreeSet<u64>,
     /// Whether the worker must rescan the table from the start.
     rescan: bool,
+    /// The transactions up to this id are parked, unless they are in flight.
+    parked_through: u64,
+    /// Whether this sweep has passed a transaction that is neither in flight nor parked.
+    has_skipped: bool,
 }
 
 impl Progress {
@@ -62,11 +79,12 @@ impl Progress {
         }
     }
 
-    /// Makes all unacknowledged transactions of `node` due for a resend.
+    /// Makes all unacknowledged transactions of `node` due for a resend, and all parked ones.
     pub(crate) fn schedule_resend(&mut self, node: DatanodeId) {
         for sent in self.in_flight.values_mut() {
             sent.at.remove(&node);
         }
+        (self.parked_through, self.has_skipped) = (0, true);
         self.rescan = true;
     }
 
@@ -74,9 +92,11 @@ impl Progress {
         self.rescan = true;
     }
 
-    /// Returns and clears the rescan request.
-    pub(crate) fn take_rescan(&mut self) -> bool {
-        std::mem::take(&mut self.rescan)
+    /// Begins a sweep of the table if one `is_due` or was requested, and returns whether it has.
+    pub(crate) fn begin_sweep(&mut self, is_due: bool) -> bool {
+        let begins = std::mem::take(&mut self.rescan) || is_due;
+        self.has_skipped &= !begins;
+        begins
     }
 
     /// Returns the transactions acknowledged since the last call, with their containers.
@@ -91,7 +111,8 @@ impl Progress {
     /// Returns the next step for transaction `id`.
     pub(crate) fn step(&self, id: u64, holders: &Holders, now: Duration) -> Step {
         let sent = self.in_flight.get(&id);
-        if sent.is_none() && self.in_flight.len() >= MAX_IN_FLIGHT {
+        let stays_parked = id <= self.parked_through && !holders.is_complete();
+        if sent.is_none() && (stays_parked || self.in_flight.len() >= MAX_IN_FLIGHT) {
             return Step::Wait;
         }
         let acknowledged = |node: &DatanodeId| sent.is_some_and(|s| s.acknowledged.contains(node));
@@ -100,8 +121,7 @@ impl Progress {
             .iter()
             .filter(|node| !acknowledged(node))
             .collect();
-        let complete = holders.nodes.len() >= holders.needed;
-        if missing.is_empty() && complete && !holders.nodes.is_empty() {
+        if missing.is_empty() && holders.is_complete() && !holders.nodes.is_empty() {
             return Step::Done;
         }
         let sent_recently = |node: &DatanodeId| {
@@ -136,7 +156,24 @@ impl Progress {
         );
     }
 
-    /// Stops tracking a transaction that was removed from the table.
+    /// Parks a transaction if it awaits only absent replicas. A sweep calls this after each step, in the order of the ids.
+    pub(crate) fn try_park(&mut self, id: u64, holders: &Holders) {
+        let Some(sent) = self.in_flight.get(&id) else {
+            self.has_skipped |= id > self.parked_through && !holders.nodes.is_empty();
+            return;
+        };
+        if self.in_flight.len() > PARKING_THRESHOLD
+            && !holders.is_complete()
+            && holders.nodes.is_subset(&sent.acknowledged)
+        {
+            self.remove(id);
+            if !self.has_skipped {
+                self.parked_through = self.parked_through.max(id);
+            }
+        }
+    }
+
+    /// Stops tracking a transaction.
     pub(crate) fn remove(&mut self, id: u64) {
         self.in_flight.remove(&id);
         self.newly_acked.remove(&id);
@@ -195,6 +232,65 @@ mod tests {
             progress.step(1, &holders(&[1, 2, 3, 4], 3), START),
             send(&[4])
         );
+    }
+
+    /// Sweeps `table`, and then acknowledges all deliveries. Returns the ids of the sent transactions.
+    fn sweep(progress: &mut Progress, table: &mut Vec<u64>, holders: &Holders) -> Vec<u64> {
+        progress.begin_sweep(true);
+        let mut sent = Vec::new();
+        table.retain(|&id| {
+            let step = progress.step(id, holders, START);
+            if let Step::Send(nodes) = &step {
+                for &node in nodes {
+                    progress.sent(id, ContainerId(1), node, START);
+                    sent.push((id, node));
+                }
+            }
+            progress.try_park(id, holders);
+            if step == Step::Done {
+                progress.remove(id);
+            }
+            step != Step::Done
+        });
+        for &(id, node) in &sent {
+            progress.acknowledge(id, node);
+        }
+        sent.into_iter().map(|(id, _)| id).collect()
+    }
+
+    #[test]
+    fn a_dead_datanode_does_not_stall_deletion_on_the_others() {
+        let (mut progress, alive) = (Progress::default(), holders(&[1], 2));
+        let all = Vec::from_iter(1..=MAX_IN_FLIGHT as u64 + 10);
+        let mut table = all.clone();
+        let sent = [(); 3].map(|()| sweep(&mut progress, &mut table, &alive));
+        assert!(sent.concat() == all, "each transaction is sent once");
+        assert!(table == all, "the dead datanode still needs them");
+    }
+
+    #[test]
+    fn parked_transactions_reach_a_datanode_that_returns_or_is_replaced() {
+        let (mut progress, alive) = (Progress::default(), holders(&[1], 3));
+        let mut table = Vec::from_iter(1..=PARKING_THRESHOLD as u64 + 1);
+        sweep(&mut progress, &mut table, &alive);
+        sweep(&mut progress, &mut table, &alive);
+        assert_eq!(progress.step(1, &alive, RESEND_INTERVAL), Step::Wait);
+        assert_eq!(
+            progress.step(1, &holders(&[1, 4, 5], 3), START),
+            send(&[1, 4, 5])
+        );
+        progress.schedule_resend(node_id(2));
+        assert_eq!(progress.step(1, &holders(&[1, 2], 3), START), send(&[1, 2]));
+    }
+
+    #[test]
+    fn a_transaction_that_was_never_sent_is_not_parked_with_later_ones() {
+        let (mut progress, alive) = (Progress::default(), holders(&[1], 3));
+        let mut later = Vec::from_iter(2..=PARKING_THRESHOLD as u64 + 2);
+        sweep(&mut progress, &mut later, &alive);
+        progress.try_park(1, &alive);
+        progress.try_park(2, &alive);
+        assert_eq!(progress.step(1, &alive, START), send(&[1]));
     }
 
     #[test]

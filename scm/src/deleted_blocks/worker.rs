@@ -58,8 +58,9 @@ pub(crate) struct BlockDeletion {
     deletions: Arc<Deletions>,
     /// The last transaction processed in this sweep.
     cursor: u64,
-    /// Monotonic time of the next full sweep. Until then only new transactions are processed.
-    next_sweep: Duration,
+    /// Monotonic time of the next full sweep. Until then only new transactions are processed. `None` during a sweep,
+    /// so that a long one reaches the newest transactions.
+    next_sweep: Option<Duration>,
     /// Counter that gives each command a unique key, so that the queue does not deduplicate them.
     batch: u64,
 }
@@ -109,16 +110,16 @@ impl BlockDeletion {
             moves: moves.clone(),
             deletions: deletions.clone(),
             cursor: 0,
-            next_sweep: Duration::ZERO,
+            next_sweep: None,
             batch: 0,
         }
     }
 
     async fn round(&mut self) -> Result<Next, ScmError> {
         let now = self.clock.monotonic();
-        if self.deletions.progress.lock().take_rescan() || now >= self.next_sweep {
-            self.cursor = 0;
-            self.next_sweep = now + self.settings.deletion_interval;
+        let is_due = self.next_sweep.is_some_and(|at| now >= at);
+        if self.deletions.progress.lock().begin_sweep(is_due) {
+            (self.cursor, self.next_sweep) = (0, None);
         }
         let page = self.read_page().await?;
         let is_last = page.len() < PAGE_SIZE;
@@ -135,10 +136,13 @@ impl BlockDeletion {
             self.send(node, Body::TrimBlocks(command), now);
         }
         self.remove(round.done).await?;
-        Ok(match is_last {
-            true => Next::After(self.next_sweep.saturating_sub(now)),
-            false => Next::Now,
-        })
+        if !is_last {
+            return Ok(Next::Now);
+        }
+        let next_sweep = self
+            .next_sweep
+            .get_or_insert(now + self.settings.deletion_interval);
+        Ok(Next::After(next_sweep.saturating_sub(now)))
     }
 
     async fn read_page(&self) -> Result<Vec<(u64, DeletedBlocksRow)>, ScmError> {
@@ -193,6 +197,7 @@ impl BlockDeletion {
                 }
             }
         }
+        self.deletions.progress.lock().try_park(id, &holders);
     }
 
     fn add_transaction(

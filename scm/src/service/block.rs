@@ -41,6 +41,9 @@ use crate::safemode::SafeMode;
 use crate::state::machine::Store;
 use crate::state::ops::{Command, WitnessOm};
 
+/// Containers in one page of a listing.
+const CONTAINER_PAGE: usize = 256;
+
 /// Serves the OMs.
 pub(crate) struct BlockService {
     identity: Arc<Identity>,
@@ -184,7 +187,10 @@ impl BlockService {
                 Ok(Response::TrimBlocksResponse(TrimBlocksResponse {}))
             }
             Some(Request::GetScmInfoRequest(_)) => Ok(Response::GetScmInfoResponse(self.info())),
-            Some(Request::GetContainerLocationsRequest(body)) => {
+            Some(Request::GetContainerLocationsRequest(mut body)) => {
+                if let Some(first) = body.list_from {
+                    body.container_i_ds = self.container_page(ContainerId(first));
+                }
                 let mut found = self.locations(&body).await?;
                 if let Some(ip) = body.client_ip {
                     found.client_rack = self.cluster.client_rack(ip).await;
@@ -215,6 +221,7 @@ impl BlockService {
         let request = BlockRequest {
             size: body.size,
             is_staged: body.staged() && replication == Redundancy::THREE,
+            purpose: body.purpose(),
             count: u64::from(body.num_blocks),
             replication: replication.max(self.cluster.min_replication()),
             owner: body.owner,
@@ -282,6 +289,7 @@ impl BlockService {
             outdated: model.om_witness().scm_epoch != model.epoch().number,
             started_ns: self.started_ns,
             unsupported: false,
+            suspends_deletion: Some(model.suspension().is_some()),
             scm_epoch: Some(model.epoch().number),
         })
     }
@@ -318,6 +326,15 @@ impl BlockService {
             c_time: Some(self.identity.c_time_wire()),
             safe_mode: Some(self.safemode.is_on()),
         }
+    }
+
+    fn container_page(&self, first: ContainerId) -> Vec<i64> {
+        let model = self.store.model();
+        model
+            .containers_from(first)
+            .take(CONTAINER_PAGE)
+            .map(|it| id_to_wire(it.id))
+            .collect()
     }
 
     fn awaits_reports(&self) -> bool {

@@ -136,6 +136,7 @@ async fn containers_close_when_full_or_on_request_and_are_replaced() {
         container_i_ds: vec![first, third, 999],
         any_datanodes: None,
         client_ip: None,
+        list_from: None,
     };
     let response = om
         .call(

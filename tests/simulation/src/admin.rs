@@ -24,7 +24,7 @@ use crate::{kernel, network, trace};
 /// The volume of all buckets. The gateway serves it by default.
 pub(crate) const VOLUME: &str = "s3v";
 /// Has the smallest stripes.
-const SCHEME: &str = "rs-3-2-512k";
+pub(crate) const SCHEME: &str = "rs-3-2-512k";
 /// No workload reaches these limits, but clients must reserve their shares.
 const QUOTA: QuotaChange = QuotaChange {
     space: Some(1 << 36),
@@ -119,17 +119,38 @@ impl Admin {
         }
     }
 
+    async fn fsck(&self, om: &Client, option: &str) -> Report {
+        let command = FsckArgs::augment_args(Command::new("fsck"));
+        let args = FsckArgs::from_arg_matches(&command.get_matches_from(["fsck", option]));
+        let args = args.expect("valid arguments");
+        let (scm, mut report) = (scm_client(&self.scm_options), Report::new(&args));
+        if let Err(error) = ozone_fsck::check(&args, om, scm, &mut report).await {
+            report.set_incomplete(error.to_string());
+        }
+        trace::event("fsck", &report);
+        report
+    }
+
+    /// Resumes deletion after a restore, and returns the number of unreadable extents. `om` is a client of the new epoch.
+    pub(crate) async fn accept_losses(&self, om: &Client) -> u64 {
+        let mut was_suspended = false;
+        loop {
+            let json = self.fsck(om, "--accept-losses").await.to_json();
+            // An attempt whose last reply was too late has resumed deletion all the same.
+            let has_resumed =
+                was_suspended && json["deletionSuspended"].is_null() && json["error"].is_null();
+            was_suspended |= !json["deletionSuspended"].is_null();
+            if has_resumed || json["status"] == "LOSSES_ACCEPTED" {
+                return json["unreadableExtents"].as_u64().expect("a count");
+            }
+            sleep(FSCK_INTERVAL).await;
+        }
+    }
+
     /// Repeats a deep fsck until the repairs are complete. Panics on a finding that no repair explains.
     pub(crate) async fn wait_for_clean_fsck(&self) {
-        let command = FsckArgs::augment_args(Command::new("fsck"));
-        let args = FsckArgs::from_arg_matches(&command.get_matches_from(["fsck", "--deep"]));
-        let args = args.expect("valid arguments");
         loop {
-            let (scm, mut report) = (scm_client(&self.scm_options), Report::new(&args));
-            if let Err(error) = ozone_fsck::check(&args, &self.om, scm, &mut report).await {
-                report.set_incomplete(error.to_string());
-            }
-            trace::event("fsck", &report);
+            let report = self.fsck(&self.om, "--deep").await;
             if report.exit_code() == ExitCode::SUCCESS {
                 return;
             }

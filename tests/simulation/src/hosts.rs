@@ -28,6 +28,11 @@ pub(crate) const WRITER: Host = Host(19);
 pub(crate) const S3_CLIENT: Host = Host(20);
 pub(crate) const MOUNTS: [Host; 3] = hosts_from(21);
 
+/// The directory of a run.
+pub(crate) const ROOT_DIR: &str = "/proc/self/cwd";
+/// The place of all backups. It is on no host, so no fault reaches it.
+pub(crate) const BACKUP_DIR: &str = "/proc/self/cwd/backups";
+
 /// The settings of [`Feature::EagerJobs`].
 const EAGER_JOBS: [(&str, &str); 5] = [
     ("ozone.om.compaction.delay", "500ms"),
@@ -93,6 +98,10 @@ impl fmt::Debug for Host {
     }
 }
 
+pub(crate) fn om_address(om: Host) -> String {
+    format!("{}:{}", om.ip(), OM_PORTS[0].1)
+}
+
 pub(crate) fn gateway_address() -> String {
     format!("{}:9878", GATEWAY.ip())
 }
@@ -118,8 +127,7 @@ pub(crate) fn site(plan: &Plan) -> Config {
         ("ozone.om.db.cache.size", "64MB"),
         ("hdds.heartbeat.interval", "500ms"),
         ("fs.trash.interval", "10080"),
-        // Backups write to the real disk.
-        ("ozone.backup.enabled", "false"),
+        ("ozone.backup.dir", BACKUP_DIR),
         ("ozone.s3g.http-address", &gateway),
         // An outage can make a datanode stale, and two in a row can make it dead.
         ("ozone.scm.heartbeat.thread.interval", "500ms"),

@@ -63,7 +63,7 @@ fn main() {
     ozone_scm::enforce_lock_order();
     // Messages contain paths, so the length of `dir` would change the run.
     std::env::set_current_dir(dir).expect("DIR is a directory");
-    runtime().block_on(simulate(Path::new("/proc/self/cwd")));
+    runtime().block_on(simulate(Path::new(hosts::ROOT_DIR)));
 }
 
 async fn phase<T>(name: &str, work: impl Future<Output = T>) -> T {
@@ -103,6 +103,14 @@ async fn simulate(dir: &Path) -> ! {
     }
     phase("restore the groups", admin.wait_for_voters()).await;
     phase("compare the replicas", admin.assert_equal_replicas()).await;
+    if let Some(archive) = &mut workloads.archive {
+        phase("move the archive", archive.age()).await;
+        phase(
+            "restore a backup",
+            archive.restore(&mut cluster.oms, &admin),
+        )
+        .await;
+    }
     trace::summarize();
     kernel::exit(0)
 }

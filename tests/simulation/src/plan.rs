@@ -50,6 +50,8 @@ choices!(Feature {
     SmallContainers: 50,
     /// The bucket of the mounts is an object store.
     MountedObjects: 30,
+    /// The OMs take backups, and the run ends with a restore. Implies `EagerJobs`.
+    Backups: 15,
 });
 
 choices!(Fault {
@@ -166,6 +168,9 @@ impl Plan {
         }
         plan.force("WITHOUT", false);
         plan.force("WITH", true);
+        if plan.has(Feature::Backups) {
+            plan.features.insert(Feature::EagerJobs);
+        }
         // The crash of a mount takes back unpublished changes that others have read. The checker has no such step.
         let crashes = [
             Fault::MountKill,

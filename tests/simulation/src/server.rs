@@ -1,5 +1,6 @@
 //! Starts, stops and crashes the real servers. Each run of a server is a process with a runtime of its own.
 
+use std::error::Error;
 use std::fmt::Display;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -8,12 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ozone_backup::{Backup, Restore, Series};
 use ozone_client::Client;
-use ozone_common::clock::SystemClock;
+use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::Config;
-use ozone_common::disk::{Disk, PowerCut};
+use ozone_common::disk::{Disk, PowerCut, RealDisk};
 use ozone_common::rng::OsRng;
 use ozone_datanode::{DatanodeOptions, DatanodeServer};
+use ozone_om::store::storage_dirs::StorageDirs;
 use ozone_om::{OmOptions, OmServer};
 use ozone_scm::{ScmOptions, ScmServer};
 use ozone_tests::corrupt::find;
@@ -23,7 +26,7 @@ use tokio::sync::oneshot;
 use crate::disk::TimedDisk;
 use crate::hosts::{GATEWAY, Host, OMS, SCMS};
 use crate::kernel::{self, Process};
-use crate::plan::{Fault, Plan};
+use crate::plan::{Fault, Feature, Plan};
 use crate::{network, preemption, runtime, trace, wal};
 
 /// The limit on the difference between two wall clocks.
@@ -35,6 +38,7 @@ pub(crate) struct Server {
     site: Config,
     dir: PathBuf,
     data_disks: usize,
+    takes_backups: bool,
     max_skew_ms: u64,
     runtime: fn() -> Runtime,
     starts: usize,
@@ -65,6 +69,7 @@ impl Server {
             site: site.clone(),
             dir: root.join(host.name()),
             data_disks: plan.disks_per_datanode,
+            takes_backups: plan.has(Feature::Backups) && OMS.contains(&host),
             max_skew_ms: if plan.injects(Fault::ClockSkew) {
                 MAX_SKEW_MS
             } else {
@@ -92,6 +97,7 @@ impl Server {
             ("hdds.datanode.http-address", format!("{ip}:9882")),
             ("hdds.datanode.dir", Vec::from_iter(disks).join(",")),
             ("ozone.metadata.dirs", dir),
+            ("ozone.backup.enabled", self.takes_backups.to_string()),
         ];
         for (key, group) in [("ozone.scm.node.id", SCMS), ("ozone.om.node.id", OMS)] {
             if group.contains(&self.host) {
@@ -213,6 +219,20 @@ impl Server {
         trace::event("lost disk", self.host);
         self.dir.set_extension("new");
         (self.disk, self.formatted) = (TimedDisk::new(), Arc::default());
+    }
+
+    /// Gives this stopped OM an empty disk, and takes the steps of `ozone admin backup restore` there.
+    pub(crate) fn restore(&mut self, series: Series, backup: Backup) -> Result<(), Box<dyn Error>> {
+        self.dir.set_extension("restored");
+        (self.disk, self.starts) = (TimedDisk::new(), 0);
+        let (config, now_ms) = (self.config(), SystemClock::new().wall_ms());
+        let dirs = StorageDirs::from_config(&config)?;
+        let om = ozone_om::server::survivor(&config, &RealDisk, Some(&backup.info.cluster_id))?;
+        let restore = Restore::plan(series, backup, &dirs.backed_up(), om.log_dir());
+        restore.download(&|_| ())?;
+        restore.install(now_ms)?;
+        dirs.request_epoch(&RealDisk, "the OM was restored from a backup")?;
+        Ok(om.force(&RealDisk, now_ms)?)
     }
 
     fn end(&self, process: Process) {

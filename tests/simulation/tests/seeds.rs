@@ -131,6 +131,10 @@ const MARKS: &[(&str, &[&str])] = &[
         ],
     ),
     ("Mounts,MountPartition,Transfer", &["isolated mount"]),
+    (
+        "Backups,Encryption,Snapshots",
+        &["restored moved file", "restored newest backup"],
+    ),
 ];
 /// The marks that are messages in the logs of servers and mounts.
 const LOGGED_MARKS: &[&str] = &[

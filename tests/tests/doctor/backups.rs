@@ -1,31 +1,124 @@
-//! Backups that fail or are damaged.
+//! Backups that fail or are damaged, and lost files.
 
 use std::fs;
 use std::path::Path;
 
 use ozone_tests::ageing::EAGER;
+use ozone_tests::blocks::BlockLocation;
 use ozone_tests::corrupt::{find, flip};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::fixture::{KEY, TIMEOUT, create_bucket, impatient, options, start, store_key};
 
-/// Waits until a later deletion has reached a datanode.
-fn overtake_moved_blocks(cluster: &Daemons) {
-    store_key(cluster);
-    await_deletion(cluster);
+/// Waits until the leader, which is one of `oms`, has failed to get backups for the freed `bytes`, and still holds them.
+fn await_held(cluster: &Daemons, oms: &[Daemon], bytes: u64) {
+    wait_for(TIMEOUT, || {
+        let has_failed = oms
+            .iter()
+            .any(|om| cluster.log(*om).contains("too few OMs can take a backup"));
+        let [held] = cluster.garbage_totals(["freed"]);
+        (has_failed && held >= bytes)
+            .then_some(())
+            .ok_or(format!("{held} bytes wait"))
+    });
+}
+
+fn block_of_key(cluster: &Daemons) -> BlockLocation {
+    BlockLocation::parse_all(&cluster.succeed(&["sh", "key", "info", KEY])).remove(0)
 }
 
 fn await_deletion(cluster: &Daemons) {
-    let info = cluster.succeed(&["sh", "key", "info", KEY]);
-    let block = ozone_tests::blocks::BlockLocation::parse_all(&info).remove(0);
+    let block = block_of_key(cluster);
     cluster.succeed(&["sh", "key", "delete", KEY]);
+    await_freed(cluster, &block);
+}
+
+fn await_freed(cluster: &Daemons, block: &BlockLocation) {
     wait_for(TIMEOUT, || {
         block
             .file(&cluster.data_dir(1))
             .map_or(Ok(()), |file| Err(format!("{file:?} exists")))
     });
+}
+
+/// Returns the losses of each backup of the OM, oldest first.
+fn losses(cluster: &Daemons, words: &[&str]) -> Value {
+    let printed = cluster.succeed(&[&["admin", "backup"], words, &["--json"]].concat());
+    let all: Vec<Value> = serde_json::from_str(&printed).unwrap();
+    all.iter()
+        .filter(|it| it["service"] == "om")
+        .map(|it| it["mayLose"].clone())
+        .collect()
+}
+
+#[test]
+fn only_deleted_data_of_the_newest_backup_awaits_the_next_one() {
+    let mut options = impatient(1);
+    options.properties.extend(EAGER);
+    options
+        .properties
+        .push(("ozone.om.compaction.enabled", "false"));
+    let cluster = start(options);
+    store_key(&cluster);
+    let saved = block_of_key(&cluster);
+    cluster.succeed(&["admin", "backup", "create"]);
+
+    // The OM can list its backups, but cannot add one.
+    let dir = cluster.dir().join("metadata/backups");
+    let is_label =
+        |path: &Path| path.ends_with("label") && path.to_string_lossy().contains("/backups/om_");
+    let label = find(&dir, &is_label).remove(0);
+    fs::remove_file(&label).unwrap();
+    fs::create_dir(&label).unwrap();
+    store_key(&cluster);
+    await_held(&cluster, &[Daemon::Om], 1);
+    await_deletion(&cluster);
+    assert!(saved.file(&cluster.data_dir(1)).is_some());
+    assert_eq!(losses(&cluster, &["list"]), json!([[]]));
+
+    fs::remove_dir(&label).unwrap();
+    await_freed(&cluster, &saved);
+    for words in [
+        &["list"][..],
+        &["verify"],
+        &["list", "--from", dir.to_str().unwrap()],
+    ] {
+        wait_for(TIMEOUT, || match losses(&cluster, words) {
+            found if found == json!([["changed files"], []]) => Ok(()),
+            found => Err(found.to_string()),
+        });
+    }
+}
+
+#[test]
+fn an_unreadable_file_is_reported_until_it_is_whole_or_deleted() {
+    let mut options = impatient(1);
+    options.properties.extend(EAGER);
+    let mut cluster = start(options);
+    let doctor = cluster.doctor();
+    store_key(&cluster);
+    let file = block_of_key(&cluster).file(&cluster.data_dir(1)).unwrap();
+    let hidden = file.with_extension("hidden");
+    let lose = |cluster: &Daemons| {
+        fs::rename(&file, &hidden).unwrap();
+        let checked = cluster.ozone(&["admin", "fsck", "--settle=0s"]);
+        assert_eq!(checked.status.code(), Some(2), "{checked:?}");
+    };
+    lose(&cluster);
+    cluster.kill9(Daemon::Om);
+    cluster.start_one(Daemon::Om);
+    let found = doctor.finds("files_unreadable", &[KEY]);
+    assert_eq!(found.severity, "critical");
+    fs::rename(&hidden, &file).unwrap();
+    doctor.cures(&found);
+
+    lose(&cluster);
+    doctor.finds("files_unreadable", &[KEY]);
+    cluster.succeed(&["sh", "key", "delete", KEY]);
+    doctor.clears("files_unreadable");
+    cluster.kill9(Daemon::Datanode(1));
 }
 
 #[test]
@@ -52,7 +145,7 @@ fn moved_blocks_await_backups_of_most_oms_and_the_last_om_follows() {
     cluster.kill9(Daemon::OmNode(3));
     cluster.succeed(&["admin", "compact", "/"]);
     await_backup(&cluster, &first);
-    overtake_moved_blocks(&cluster);
+    await_held(&cluster, &[1, 2].map(Daemon::OmNode), size);
     assert!(cluster.stored_bytes() >= 2 * size);
     fs::remove_file(&second).unwrap();
     cluster.await_stored_at_most(size * 9 / 8);
@@ -71,7 +164,7 @@ fn moved_blocks_await_backups_of_most_oms_and_the_last_om_follows() {
 }
 
 #[test]
-fn moved_blocks_await_a_backup_even_if_space_is_short_unless_backups_are_off() {
+fn only_moved_blocks_await_a_failing_backup_if_space_is_short_unless_backups_are_off() {
     let mut options = impatient(3);
     options.properties.extend(EAGER);
     options.properties.extend([
@@ -87,7 +180,7 @@ fn moved_blocks_await_a_backup_even_if_space_is_short_unless_backups_are_off() {
     );
     let size = cluster.write_fragmented("other", "data", "image").len() as u64;
     cluster.succeed(&["admin", "compact", "/"]);
-    overtake_moved_blocks(&cluster);
+    await_held(&cluster, &[Daemon::Om], size);
     assert!(cluster.stored_bytes() >= 2 * size);
     doctor.clears("backup_incomplete");
 
@@ -99,7 +192,8 @@ fn moved_blocks_await_a_backup_even_if_space_is_short_unless_backups_are_off() {
     }
     await_deletion(&cluster);
     assert!(cluster.stored_bytes() >= 2 * size);
-    doctor.clears("backup_incomplete");
+    doctor.finds("backup_incomplete", &["space was short"]);
+    assert!(cluster.log(Daemon::Om).contains("so deleted data is freed"));
     for is_enabled in ["false", "true"] {
         cluster.stop(Daemon::Om);
         cluster.set("ozone.backup.enabled", is_enabled);

@@ -1,4 +1,4 @@
-//! Mirrors that have stopped.
+//! Mirrors that have stopped, or skip files.
 
 use std::process::Command;
 
@@ -44,5 +44,22 @@ fn a_mirror_of_either_kind_lags_until_its_snapshot_is_deleted() {
         cluster.sh(&format!("snapshot release {snapshot} --name {hold}"));
         cluster.sh(&format!("snapshot delete {snapshot}"));
     }
+    doctor.clears("mirror_lag");
+}
+
+#[test]
+fn a_skipped_file_is_reported_until_it_arrives() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let source = cluster.bucket("vol", "source");
+    cluster.sh("bucket create --space-quota 1MB vol/target");
+    std::fs::write(source.join("large"), vec![1_u8; 2 << 20]).unwrap();
+    let (doctor, run) = (
+        cluster.doctor(),
+        ["mirror", "run", "vol/source", "vol/target"],
+    );
+    assert_eq!(cluster.ozone(&run).status.code(), Some(3));
+    doctor.follow(&doctor.finds("mirror_lag", &["into /vol/target", "skipped 1 of"]));
+    cluster.sh("bucket clrquota vol/target --space-quota");
+    cluster.succeed(&run);
     doctor.clears("mirror_lag");
 }

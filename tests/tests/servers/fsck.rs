@@ -207,7 +207,7 @@ fn faults_of_one_replica_and_leaks_are_found_on_a_secure_cluster() {
     assert_eq!(paths(&run("--deep --settle=2m", 1), "REPAIRED"), [keys[0]]);
     run("--deep --settle=2m", 0);
 
-    only_leaks_on_a_minority_are_deleted(&cluster, &small);
+    leaks_are_deleted_only_while_all_files_are_readable(&cluster, &small);
 
     let ann = cluster.dir().join("ann.pem").display().to_string();
     cluster.succeed(&["admin", "cert", "client", "ann", &ann]);
@@ -233,7 +233,7 @@ fn faults_of_one_replica_and_leaks_are_found_on_a_secure_cluster() {
 }
 
 /// `block` has the files of any block.
-fn only_leaks_on_a_minority_are_deleted(cluster: &Daemons, block: &[PathBuf; 3]) {
+fn leaks_are_deleted_only_while_all_files_are_readable(cluster: &Daemons, block: &[PathBuf; 3]) {
     let run = |options: &str| report(&cluster.ozone(&fsck(options)), 1);
     let on_one = block[0].with_file_name("7.block");
     let on_two = [0, 1].map(|n| block[n].with_file_name("8.block"));
@@ -245,15 +245,48 @@ fn only_leaks_on_a_minority_are_deleted(cluster: &Daemons, block: &[PathBuf; 3])
         [&found["unreferencedBlocks"], &found["leakedBlocks"]],
         [2, 2]
     );
+    without(block, || {
+        let refused = report(&cluster.ozone(&fsck("--delete-leaked --settle=0s")), 2);
+        assert_eq!(
+            [&refused["leakedBlocks"], &refused["deletedBlocks"]],
+            [2, 0]
+        );
+    });
     let id = found["unreferenced"][0]["block"].as_str().unwrap();
     // SCM may have closed it already.
     cluster.ozone(&["admin", "container", "close", id.trim_end_matches("/7")]);
     wait_for(TIMEOUT, || {
-        let found = run("--delete-leaked");
-        (!on_one.exists()).then_some(()).ok_or(found.to_string())
+        let output = cluster.ozone(&fsck("--delete-leaked"));
+        let is_stored = on_two.iter().chain([&on_one]).any(|it| it.exists());
+        (output.status.success() && !is_stored)
+            .then_some(())
+            .ok_or(format!("{output:?}"))
     });
-    assert_eq!(run("")["leakedBlocks"], 1);
-    on_two.iter().for_each(|it| fs::remove_file(it).unwrap());
+}
+
+#[test]
+fn a_clone_of_a_snapshot_with_one_copy_gets_the_three_of_its_bucket() {
+    let cluster = Daemons::start(DaemonOptions {
+        datanodes: 3,
+        ..DaemonOptions::default()
+    });
+    let run = |line: &str| cluster.succeed(&words(line));
+    let source = cluster.dir().join("source");
+    fs::write(&source, bytes(1, SIZE)).unwrap();
+    run("sh volume create /vol");
+    run("sh bucket create -t RATIS -r ONE /vol/bucket");
+    run(&format!("sh key put /vol/bucket/key {}", source.display()));
+    run("sh snapshot create /vol/bucket monday");
+    run("sh key delete /vol/bucket/key");
+    run("sh bucket set-replication-config -t RATIS -r THREE --wait /vol/bucket");
+    run("sh bucket clone /vol/bucket monday /vol/clone");
+    wait_for(TIMEOUT, || {
+        let info = run("sh key info /vol/clone/key");
+        assert!(info.contains("THREE"), "{info}");
+        let block = BlockLocation::parse_all(&info).remove(0);
+        let files = (1..=3).flat_map(|n| block.file(&cluster.data_dir(n)));
+        (files.count() == 3).then_some(()).ok_or(info)
+    });
 }
 
 #[test]

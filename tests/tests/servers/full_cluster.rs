@@ -1,4 +1,4 @@
-//! Three datanodes with TLS, small disks and the default reserve get all their space back.
+//! Datanodes with small disks and the default reserve get all their space back.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::statvfs;
+use ozone_tests::ageing::EAGER;
 use ozone_tests::blocks::used;
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::corrupt::find;
@@ -140,4 +141,63 @@ fn full_disks_are_compacted_and_end_without_containers() {
                 .ok_or(format!("{info:?}"))
         });
     }
+}
+
+#[test]
+fn full_disks_compact_stripes_and_postpone_a_conversion_that_takes_space() {
+    let disk = PowerDisk::sized(1 << 30);
+    let cluster = Daemons::start(DaemonOptions {
+        datanodes: 5,
+        properties: EAGER.to_vec(),
+        datanodes_in: Some(disk.path()),
+        ..DaemonOptions::default()
+    });
+    let run = |line: &str| cluster.succeed(&Vec::from_iter(line.split(' ')));
+    let (source, mut content) = (cluster.dir().join("source"), bytes(1, 12 * MIB));
+    run("sh volume create vol");
+    for (bucket, options, size) in [
+        ("striped", "EC -r rs-3-2-1024k", 12),
+        ("single", "RATIS -r ONE", 1),
+    ] {
+        fs::write(&source, &content[..size * MIB]).unwrap();
+        run(&format!("sh bucket create -t {options} vol/{bucket}"));
+        run(&format!("sh key put vol/{bucket}/key {}", source.display()));
+    }
+    let (ballast, striped) = (fill(&disk), cluster.mountpoint().join("vol/striped/key"));
+    wait_for(TIMEOUT, || {
+        let stat = statvfs(&striped).unwrap();
+        let free = stat.blocks_available() * stat.fragment_size();
+        (free < MIB as u64)
+            .then_some(())
+            .ok_or(format!("{free} bytes are free"))
+    });
+
+    run("sh bucket set-replication-config -t RATIS -r THREE vol/single");
+    wait_for(TIMEOUT, || {
+        let info = run("sh bucket info vol/single");
+        info.contains("add disks").then_some(()).ok_or(info)
+    });
+    let check = || cluster.ozone(&["admin", "fsck", "--settle=0s", "/vol/single"]);
+    let report = String::from_utf8(check().stdout).unwrap();
+    assert!(report.contains("has 1 of 3 replicas"), "{report}");
+
+    // The stripes shrink from 20 to 5 MiB. The other key takes up to 4 MiB.
+    perforate(&striped, &mut content);
+    await_at_most(&[disk.path()], 12 * MIB);
+    assert!(
+        cluster
+            .ozone(&["sh", "key", "cat", "vol/striped/key"])
+            .stdout
+            == content
+    );
+
+    drop(ballast);
+    wait_for(TIMEOUT, || {
+        let output = check();
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or(format!("{output:?}"))
+    });
 }

@@ -5,6 +5,7 @@ mod diff;
 mod hold;
 pub(super) mod restore;
 mod schedule;
+mod sizes;
 mod versions;
 mod view;
 
@@ -16,7 +17,7 @@ use self::diff::{Diff, ListDiff};
 use self::hold::{Hold, HoldName};
 use self::restore::Restore;
 use self::schedule::ScheduleCommand;
-use self::view::SnapshotView;
+use self::sizes::Sizes;
 use crate::args::address::Address;
 use crate::error::Result;
 use crate::output::{Listing, print_json, print_line};
@@ -163,12 +164,15 @@ impl List {
         let mut pages = self.options.pages()?;
         let objects = shell.client(&address).await?.objects();
         let mut listing = Listing::default();
+        let mut sizes = Sizes::of_listing(objects, bucket);
         while let Some(page) = pages.next() {
             let snapshots = objects.list_snapshots(bucket, &page).await?;
             pages.advance(snapshots.len(), snapshots.last().map(|last| last.name()));
-            listing
-                .print(snapshots.into_iter().map(SnapshotView::from))
-                .await?;
+            let mut views = Vec::new();
+            for info in snapshots {
+                views.push(sizes.describe(info).await);
+            }
+            listing.print(views).await?;
         }
         listing.end().await
     }
@@ -180,7 +184,7 @@ impl Named {
         let bucket = bucket_of(&address)?;
         let objects = shell.client(&address).await?.objects();
         let info = objects.info_snapshot(bucket, &self.name).await?;
-        print_json(&SnapshotView::from(info)).await
+        print_json(&Sizes::of_one(objects, bucket).describe(info).await).await
     }
 }
 

@@ -1,6 +1,6 @@
 //! Output formats of snapshots and snapshot diffs.
 
-use ozone_client::proto::SnapshotHold;
+use ozone_client::proto::{FreedSpace, SnapshotHold};
 use ozone_client::wire::hdds::Uuid;
 use ozone_client::wire::om::diff_report_entry_proto::DiffTypeProto;
 use ozone_client::wire::om::{
@@ -28,6 +28,8 @@ pub(super) struct SnapshotView {
     exclusive_size: u64,
     exclusive_replicated_size: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
+    exclusive_is_lower_bound: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     scheduled: Option<bool>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     holds: Vec<HoldView>,
@@ -49,16 +51,19 @@ impl From<SnapshotHold> for HoldView {
     }
 }
 
-impl From<SnapshotInfo> for SnapshotView {
-    fn from(info: SnapshotInfo) -> Self {
+impl SnapshotView {
+    /// `freed` is the space that the deletion would free, if that was measured.
+    pub(super) fn new(info: SnapshotInfo, freed: Option<FreedSpace>) -> Self {
         Self {
             creation_time: info.creation_time(),
             snapshot_status: info.snapshot_status().as_str_name(),
             snapshot_id: info.snapshot_id.map(id).unwrap_or_default(),
             referenced_size: info.referenced_size(),
             referenced_replicated_size: info.referenced_replicated_size(),
-            exclusive_size: info.exclusive_size(),
-            exclusive_replicated_size: info.exclusive_replicated_size(),
+            exclusive_size: freed.map_or(info.exclusive_size(), |it| it.bytes),
+            exclusive_replicated_size: freed
+                .map_or(info.exclusive_replicated_size(), |it| it.replicated_bytes),
+            exclusive_is_lower_bound: freed.is_none().then_some(true),
             volume_name: info.volume_name.unwrap_or_default(),
             bucket_name: info.bucket_name.unwrap_or_default(),
             name: info.name.unwrap_or_default(),

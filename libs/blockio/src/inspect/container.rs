@@ -64,7 +64,12 @@ impl ContainerReplica {
 
     /// Returns the local ids of all blocks that have a row or a file.
     pub async fn stored_blocks(&self) -> Result<Vec<u64>> {
-        let (mut locals, mut next) = (Vec::new(), Some(0));
+        self.stored_blocks_from(0).await
+    }
+
+    /// Like [`stored_blocks`](Self::stored_blocks), from the local id `first` on.
+    pub async fn stored_blocks_from(&self, first: u64) -> Result<Vec<u64>> {
+        let (mut locals, mut next) = (Vec::new(), Some(first));
         while let Some(start) = next {
             let body = Body::ListStored(ListStoredRequest { start });
             let Some(Reply::ListStored(page)) = self.call(Type::ListStored, body).await? else {

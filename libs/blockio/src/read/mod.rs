@@ -13,9 +13,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use ozone_common::checksum::crc32c;
 use ozone_proto::hdds::datanode::ChunkInfo;
 
 use crate::buffers::join;
+use crate::crc;
 use crate::datanodes::Datanodes;
 use crate::error::{BlockError, Result};
 use crate::location::{BlockRange, LocatedBlock};
@@ -23,6 +25,9 @@ use short_circuit::LocalFileCache;
 use striped::StripedBlock;
 
 pub use peer::fetch_from_peer;
+
+/// A shorter range costs little more to read than the checksums of its block.
+const MIN_COMPOSED_BYTES: u64 = 256 << 10;
 
 /// Reads the blocks of one file, and keeps a few local block files open. Reads may run concurrently.
 #[derive(Debug)]
@@ -44,6 +49,32 @@ impl BlockReader {
     pub async fn read(&self, range: &BlockRange) -> Result<Vec<Bytes>> {
         self.decrypt(range, self.fetch(&range.stored()).await?)
             .await
+    }
+
+    /// Returns the CRC-32C of the content of `range`. Reads only the bytes that no stored checksum covers: the edges, or
+    /// all of a short or encrypted range. Fails like [`read`](Self::read).
+    pub async fn crc32c(&self, range: &BlockRange) -> Result<u32> {
+        let mut chunks = Vec::new();
+        if range.secret.is_none() && range.length >= MIN_COMPOSED_BYTES {
+            // A token for a part of a block admits only reads.
+            let listed = read_chunks(&self.datanodes, &range.location, range.bcsid).await;
+            chunks = listed.unwrap_or_default();
+        }
+        let (run, known) = crc::of_windows(&chunks, range.offset..range.offset + range.length);
+        let (start, end) = (run.start - range.offset, run.end - range.offset);
+        let head = self.extend_crc(0, range.part(0, start)).await?;
+        let tail = range.part(end, range.length - end);
+        self.extend_crc(crc::append(head, known, end - start), tail)
+            .await
+    }
+
+    async fn extend_crc(&self, mut sum: u32, range: BlockRange) -> Result<u32> {
+        if range.length > 0 {
+            for piece in self.read(&range).await? {
+                sum = crc::append(sum, crc32c(&piece), piece.len() as u64);
+            }
+        }
+        Ok(sum)
     }
 
     async fn decrypt(&self, range: &BlockRange, stored: Vec<Bytes>) -> Result<Vec<Bytes>> {

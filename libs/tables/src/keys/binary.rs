@@ -61,6 +61,15 @@ binary_keys! {
 
     /// A name that only mounts see in an object store.
     struct DraftKey tag(&10u64.to_be_bytes()) { bucket: BucketId, name: Vec<u8> }
+
+    /// The relocations in one segment of a file that belong to its reference to `block` with this `birth`.
+    struct RelocationKey tag(&20u64.to_be_bytes()) { file: FileId, segment: u64, block: BlockId, birth: u64 }
+
+    /// The same, by reference.
+    struct RelocationByBlockKey tag(&21u64.to_be_bytes()) { block: BlockId, file: FileId, birth: u64, segment: u64 }
+
+    /// A bucket whose pinned blocks await another survey. [`BucketId::NONE`] stands for all buckets.
+    struct ResurveyKey tag(&22u64.to_be_bytes()) { bucket: BucketId }
     /// The target of a restore or a clone.
     struct RestoreKey tag(b"#RESTORE/") { bucket: BucketId }
 
@@ -78,6 +87,12 @@ binary_keys! {
 
     /// A file with a write lease.
     struct WriteLeaseKey tag(b"#WRITELEASE/") { file: FileId }
+
+    /// The moves of the command `index`.
+    struct QueuedMovesKey tag(&30u64.to_be_bytes()) { index: u64 }
+
+    /// A block of the journal of moves.
+    struct JournalBlockKey tag(&31u64.to_be_bytes()) { block: BlockId }
 
     /// A block with trimmed ranges.
     struct TrimmedKey tag(b"#TRIMMED/") { block: BlockId }
@@ -339,7 +354,36 @@ impl RestoredLinkKey {
     }
 }
 
+impl RelocationKey {
+    /// Selects the rows of a file, beginning with those of `segment`.
+    pub fn from_segment(file: FileId, segment: u64) -> Keys<Self> {
+        select(file).after_cursor(tagged(Self::TAG, (file, segment)))
+    }
+
+    /// Selects the rows of one segment.
+    pub fn of_segment(file: FileId, segment: u64) -> Keys<Self> {
+        select((file, segment))
+    }
+
+    /// Returns the key that finds the same row by its reference.
+    pub const fn by_block(&self) -> RelocationByBlockKey {
+        RelocationByBlockKey::new(self.block, self.file, self.birth, self.segment)
+    }
+}
+
+impl RelocationByBlockKey {
+    /// Selects the rows of one reference.
+    pub fn of_reference(block: BlockId, file: FileId, birth: u64) -> Keys<Self> {
+        select(((block, file), birth))
+    }
+}
+
 impl PinnedBlockKey {
+    /// Selects the blocks that wait for any snapshot of a bucket.
+    pub fn in_bucket(bucket: BucketId) -> Keys<Self> {
+        select(bucket)
+    }
+
     /// Selects the blocks that wait for a snapshot.
     pub fn of_snapshot(bucket: BucketId, snapshot: u64) -> Keys<Self> {
         select((bucket, snapshot))
@@ -382,6 +426,11 @@ impl SnapshotIndexKey {
 }
 
 impl SnapshotBlockKey {
+    /// Selects a bucket's references.
+    pub fn in_bucket(bucket: BucketId) -> Keys<Self> {
+        select(bucket)
+    }
+
     /// Selects a bucket's references, beginning with those of `snapshot` that were created after `birth`.
     pub fn born_after(bucket: BucketId, snapshot: u64, birth: u64) -> Keys<Self> {
         let last_block = BlockId::new(u64::MAX, u64::MAX);

@@ -248,8 +248,10 @@ single_keys! {
     LastSnapshotKey = "#LASTSNAPSHOT";
     SnapshotCountKey = "#SNAPSHOTS";
     GarbageKey = "#GARBAGE";
+    LostFilesKey = "#LOSTFILES";
     ClockKey = "#CLOCK";
     BackfillKey = "#BACKFILL";
+    JournalKey = "#JOURNAL";
     EpochKey = "#EPOCH";
     TenuresKey = "#TENURES";
     PositionKey = "#TRANSACTIONINFO";

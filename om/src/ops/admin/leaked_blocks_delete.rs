@@ -8,6 +8,7 @@ use crate::error::{Result, refuse};
 use crate::ops::admin::fsck::blocks::use_of;
 use crate::ops::epoch::witness::Witness;
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::state::content::move_journal;
 
 impl Operation for DeleteLeakedBlocksRequest {
     type Reply = DeleteLeakedBlocksResponse;
@@ -41,6 +42,15 @@ impl LeaderOperation for DeleteLeakedBlocksRequest {
         Box::pin(Witness::new(ctx.leader, ctx.proposer).confirm()).await?;
         if unused.is_empty() {
             return Ok(DeleteLeakedBlocksResponse {});
+        }
+        if ctx
+            .leader
+            .read_cached(|rows| move_journal::is_following(rows))
+            .await?
+        {
+            return Err(refuse::invalid(
+                "the restored OM still follows moved data, which these blocks may hold: run `ozone admin fsck --accept-losses` with the release of the OM",
+            ));
         }
         ctx.leader.blocks.delete(&unused).await?;
         tracing::info!(blocks = ?unused, "leaked blocks are queued for deletion");

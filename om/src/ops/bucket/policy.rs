@@ -18,6 +18,7 @@ use crate::ops::rights::check_access::revoke_guards;
 use crate::replica::Replica;
 use crate::state::apply::Apply;
 use crate::state::namespace;
+use crate::state::principal::Principal;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
 
@@ -146,6 +147,18 @@ impl ReadOperation for GetBucketPolicyRequest {
             is_public: rules.policy.as_ref().map(policy::is_public),
             has_prefix_acls: Some(!rules.prefixes.is_empty()),
             document: rules.policy.map(|_| rules.policy_text),
+            prefix_acls: rules.prefixes,
+            enforces_acls: None,
         })
+    }
+
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
+        reply.enforces_acls = Some(replica.admins.enforces_acls);
+        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! RewriteExtents: redirects extents to the copy that a datanode has made of them.
+//! RewriteExtents: redirects the extents of files and snapshots to the copy that a datanode has made of them.
 //!
 //! Each range names its old source, so bytes that were overwritten in the meantime are not affected. Clients see no
 //! change: times, `update_id` and `data_version` stay the same.
@@ -16,9 +16,10 @@ use crate::error::{Result, refuse};
 use crate::ops::compaction::settle::adopt_if_sealed;
 use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
-use crate::state::content::{block_refs, block_usage, conversion, file_map};
-use crate::state::namespace::{StoredInode, locations, unlink};
+use crate::state::content::{block_refs, block_usage, conversion, move_journal, relocation};
+use crate::state::namespace::locations;
 use crate::state::{limits, snapshots};
+use crate::store::layout_version::Feature;
 
 impl Operation for RewriteExtentsRequest {
     type Reply = RewriteExtentsResponse;
@@ -60,27 +61,37 @@ impl WriteOperation for RewriteExtentsRequest {
             block_usage::mark_moved(apply, source)?;
         }
         let is_single = conversion::stored_as(apply, block)? == Some(Redundancy::ONE.into());
+        move_journal::queue(apply, self, is_single);
+        let relocates = apply.command.layout.has(Feature::Relocation);
         let mut bucket = None;
         let file_of =
             |range: &MovedRange| FileId::new(BucketId(range.bucket_id), ObjectId(range.object_id));
         for ranges in self.ranges.chunk_by(|a, b| file_of(a) == file_of(b)) {
             let file = file_of(&ranges[0]);
-            // A new snapshot keeps the old source, so the copy would only add to it.
-            if snapshots::newest_before(apply, file.bucket, apply.index)? > Some(self.read_at) {
+            // Without relocation, a new snapshot keeps the old source, so the copy would only add to it.
+            if !relocates
+                && snapshots::newest_before(apply, file.bucket, apply.index)? > Some(self.read_at)
+            {
                 continue;
             }
-            if let Some(StoredInode { slot, mut row }) = locations::find_file(apply, file)? {
-                // The bucket may have changed again during the copy.
-                if (is_single || self.read_at == conversion::DESPITE_SNAPSHOTS)
-                    && conversion::wanted(apply, file.bucket, block, row.replication)?.is_some()
-                {
-                    continue;
-                }
-                let referrer = unlink::referrer(apply, file, &slot)?;
-                file_map::redirect(apply, referrer, &mut row, &target, ranges)?;
-                apply.store_unchanged(&slot, row)?;
+            let mut live = locations::find_file(apply, file)?;
+            // The bucket may have changed again during the copy.
+            if let Some(found) = &live
+                && (is_single || self.read_at == conversion::DESPITE_SNAPSHOTS)
+                && conversion::wanted(apply, file.bucket, block, found.row.replication)?.is_some()
+            {
+                live = None;
+            }
+            if live.is_some() {
                 bucket = Some(file.bucket);
             }
+            relocation::move_file(apply, file, live, &target, ranges)?;
+        }
+        if relocates {
+            // A block that a clone shares must not displace the clone's own partial stripe.
+            let owner = BucketId(self.owner);
+            let exists = locations::get(apply, owner.root(), BucketId::NONE)?.is_some();
+            bucket = (exists && block_refs::is_referenced(apply, block)?).then_some(owner);
         }
         if let Some(bucket) = bucket {
             conversion::note_partial_stripe(apply, bucket, &target)?;

@@ -12,8 +12,11 @@ use crate::error::Result;
 use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::assignment;
-use crate::state::content::{block_refs, block_usage, conversion, fragmented_files};
+use crate::state::content::{
+    block_refs, block_usage, conversion, fragmented_files, missing_copies, move_journal, resurvey,
+};
 use crate::state::namespace::{self, ROW_VERSION, locations};
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for SettleCompactionRequest {
@@ -36,7 +39,14 @@ impl WriteOperation for SettleCompactionRequest {
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let relocates = apply.command.layout.has(Feature::Relocation);
+        if relocates && self.resurvey {
+            resurvey::advance(apply)?;
+        }
         for block in &self.blocks {
+            if relocates {
+                block_refs::release_unread(apply, block)?;
+            }
             block_usage::settle(apply, block)?;
         }
         for file in &self.files {
@@ -53,6 +63,12 @@ impl WriteOperation for SettleCompactionRequest {
         }
         if let Some(attempt) = &self.conversion {
             conversion::settle(apply, attempt)?;
+        }
+        if let Some(found) = &self.missing_copies {
+            missing_copies::queue(apply, found)?;
+        }
+        if let Some(step) = &self.journal {
+            move_journal::advance(apply, step)?;
         }
         let assigned = match &self.assignment {
             Some(step) => assignment::advance(apply, step)? as u32,

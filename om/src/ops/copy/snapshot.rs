@@ -4,7 +4,7 @@
 //! A checkpoint also has rows of files that were deleted before it. The snapshot does not keep their blocks, so a source
 //! must be reachable by its name.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{InodeRef, SourcePage};
@@ -17,11 +17,12 @@ use crate::access::{AsOf, READ_TAGS};
 use crate::error::{Result, refuse};
 use crate::ops::operation::Prepare;
 use crate::state::apply::Apply;
-use crate::state::content::etag;
+use crate::state::content::{block_refs, block_usage, etag, extents};
 use crate::state::namespace::{self, key_path};
 use crate::state::principal::Principal;
 use crate::state::snapshots;
 use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 
 /// Returns the first page of `range` of a file in a snapshot.
 pub(super) async fn page_of_inode(
@@ -35,7 +36,7 @@ pub(super) async fn page_of_inode(
         let dir = namespace::dir_of(source.dir.as_ref())?;
         let live = store.view();
         let snapshot = snapshots::at(&live, dir.bucket(), dir.snapshot)?;
-        let checkpoint = state.checkpoints.open(&snapshot)?;
+        let checkpoint = state.checkpoints.open(&snapshot, &live)?;
         let rows = AsOf {
             snapshot: &checkpoint,
             live: &live,
@@ -68,7 +69,7 @@ pub(super) async fn page_of_key(
         let (name, key) = snapshots::reads::split(&source.key_name).unwrap_or_default();
         let live = store.view();
         let snapshot = snapshots::find(&live, &source.volume_name, &source.bucket_name, name)?;
-        let checkpoint = state.checkpoints.open(&snapshot)?;
+        let checkpoint = state.checkpoints.open(&snapshot, &live)?;
         let rows = AsOf {
             snapshot: &checkpoint,
             live: &live,
@@ -93,7 +94,25 @@ pub(super) async fn page_of_key(
 pub(super) fn still_pinned(page: Option<&SourcePage>, apply: &Apply<'_>) -> Result<SourcePage> {
     let page = page.ok_or_else(|| refuse::invalid("the command lacks the page of its source"))?;
     snapshots::at(apply, BucketId(page.bucket_id), page.snapshot)?;
+    if apply.command.layout.has(Feature::Relocation) && !is_in_place(page, apply)? {
+        return Err(page::cannot_share("compaction has just moved the source"));
+    }
     Ok(page.clone())
+}
+
+/// Whether the blocks of a page still have its ranges. The snapshot keeps only the places to which they have moved.
+fn is_in_place(page: &SourcePage, apply: &Apply<'_>) -> Result<bool> {
+    let mut by_block = BTreeMap::<_, Vec<_>>::new();
+    for (block, range) in page.extents.iter().filter_map(extents::in_block) {
+        by_block.entry(block).or_default().push(range);
+    }
+    for (block, ranges) in by_block {
+        let trimmed = block_usage::trimmed(apply, block)?;
+        if !block_refs::may_refer(apply, block)? || ranges.iter().any(|it| trimmed.overlaps(it)) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn check_read(

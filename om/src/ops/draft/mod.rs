@@ -147,7 +147,7 @@ fn stand_in(
 }
 
 /// Returns `source` with another id. The copy shares its blocks, and is not stored yet.
-fn copy(
+pub(crate) fn copy(
     apply: &mut Apply<'_>,
     root: &DirRef,
     (name, object_id): (&[u8], u64),

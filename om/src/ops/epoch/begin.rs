@@ -6,6 +6,7 @@ use crate::access::rights::Access;
 use crate::error::Result;
 use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
+use crate::state::content::move_journal;
 use crate::state::history;
 
 impl Operation for BeginEpochRequest {
@@ -29,6 +30,7 @@ impl WriteOperation for BeginEpochRequest {
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         history::begin_epoch(ctx, &self.lost.clone().unwrap_or_default())?;
+        move_journal::begin_following(ctx)?;
         Ok(BeginEpochResponse {})
     }
 }

@@ -16,6 +16,7 @@ use crate::state::content::block_refs::Referrer;
 use crate::state::content::{block_usage, file_map};
 use crate::state::namespace::{self, unlink};
 use crate::state::{open_keys, usage};
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for PurgeRequest {
@@ -66,6 +67,11 @@ pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeRespo
     if request.freed_move > 0 {
         block_usage::update_totals(apply, |totals| {
             totals.freed_move = totals.freed_move.max(request.freed_move);
+        })?;
+    }
+    if request.freed_deletion > 0 && apply.command.layout.has(Feature::KeptDeletions) {
+        block_usage::update_totals(apply, |totals| {
+            totals.freed_deletion = totals.freed_deletion.max(request.freed_deletion);
         })?;
     }
     open_keys::expire(apply, decoded(&request.open_keys))?;

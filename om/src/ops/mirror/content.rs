@@ -1,6 +1,6 @@
 //! The content and the attributes of a received inode.
 
-use ozone_model::ContentUsage;
+use ozone_model::{ContentUsage, acl};
 use ozone_proto::namespace::{DirRef, InodeRow, ReceivedData};
 use ozone_tables::FileId;
 
@@ -12,6 +12,7 @@ use crate::state::content::file_map::{self, Change};
 use crate::state::content::{etag, extents, packing_queue};
 use crate::state::limits;
 use crate::state::namespace::{self, StoredInode, locations, unlink};
+use crate::store::layout_version::Feature;
 
 /// Adds data to a file that is incomplete in the round that `began`.
 pub(super) fn write(
@@ -61,6 +62,46 @@ pub(super) fn write(
     locations::set_key(apply, &row, dir, &location.name);
     apply.account_content(dir, &slot, before, &row)?;
     apply.store(&slot, &row)
+}
+
+/// Closes a file with old bytes, if its rights or its path change with its content: the new ones may not fit those bytes.
+/// Returns whether it has done so. The incomplete receipt also suspends the grants of policies and prefixes.
+pub(super) fn close_outdated(
+    apply: &Apply<'_>,
+    row: &mut InodeRow,
+    source: &InodeRow,
+    has_moved: bool,
+) -> bool {
+    let is_same = (row.mode & 0o7777, row.uid, row.gid)
+        == (source.mode & 0o7777, source.uid, source.gid)
+        && (&row.acls, &row.xattrs) == (&source.acls, &source.xattrs);
+    let closes = (has_moved || !is_same) && apply.command.layout.has(Feature::MirroredProtections);
+    if closes {
+        row.mode &= if row.uid == source.uid { 0o700 } else { 0 };
+        row.acls.clear();
+        row.xattrs.retain(|it| it.name != acl::ACCESS);
+        row.receipt.take_if(|it| it.is_complete);
+        row.receipt.get_or_insert_default();
+    }
+    closes
+}
+
+/// Like [`close_outdated`], for the last good copy of a file that arrives as a draft.
+pub(super) fn close_old_copy(
+    apply: &mut Apply<'_>,
+    copy: Option<StoredInode>,
+    source: &InodeRow,
+    has_moved: bool,
+) -> Result<()> {
+    // Another file with further names lives on, and gets its rights through those.
+    if let Some(StoredInode { slot, mut row }) = copy
+        && row.kind == source.kind
+        && (row.nlink <= 1 || row.btime_ns == source.btime_ns)
+        && close_outdated(apply, &mut row, source, has_moved)
+    {
+        apply.store(&slot, &row)?;
+    }
+    Ok(())
 }
 
 /// Returns `row`, whose content equals that of `source`, with the attributes of `source`.

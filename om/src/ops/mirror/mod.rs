@@ -1,14 +1,17 @@
 //! The verbs by which `ozone mirror` fills its target (docs/adr/0057).
 
 mod content;
+mod history;
+mod locks;
+mod objects;
 mod receive;
 mod tree;
 mod update;
 
-use ozone_proto::namespace::BucketRow;
+use ozone_proto::namespace::{BucketRow, InodeRow};
 use ozone_proto::om::Status;
 
-use crate::error::{OmError, Result};
+use crate::error::{OmError, Result, refuse};
 
 /// Refuses a mirror that has missed an update of the bucket's state.
 fn check_token(bucket: &BucketRow, token: u64) -> Result<()> {
@@ -20,4 +23,8 @@ fn check_token(bucket: &BucketRow, token: u64) -> Result<()> {
         bucket.volume, bucket.name
     );
     Err(OmError::refused(Status::Fenced, message))
+}
+
+fn row_of(row: Option<&InodeRow>) -> Result<&InodeRow> {
+    row.ok_or_else(|| refuse::invalid("an entry has no attributes"))
 }

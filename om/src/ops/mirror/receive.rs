@@ -4,8 +4,9 @@ use bytes::Bytes;
 use ozone_proto::namespace::{IncompleteFile, MirrorPhase, ReceiveRequest, ReceiveResponse};
 use prost::Message;
 
-use super::content;
+use super::objects::Objects;
 use super::tree::Tree;
+use super::{content, history, locks};
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::operation::{
@@ -14,6 +15,7 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::namespace;
 use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// The weight of an entry in the row bound, besides its path and its extents.
 const ENTRY_COST: usize = 20;
@@ -40,7 +42,14 @@ impl Operation for ReceiveRequest {
             .staged
             .iter()
             .map(|it| &it.path)
-            .chain(self.placed.iter().map(|it| &it.path));
+            .chain(self.placed.iter().chain(&self.locked).map(|it| &it.path))
+            .chain(self.removed.iter().map(|it| &it.key))
+            .chain(
+                self.data
+                    .iter()
+                    .map(|it| &it.path)
+                    .filter(|it| !it.is_empty()),
+            );
         let names = paths.map(|path| path.split(|byte| *byte == b'/').count());
         let commits = self.data.iter().flat_map(|it| &it.commit);
         let ranges = commits.map(|it| it.extents.len() + it.holes.len());
@@ -51,6 +60,13 @@ impl Operation for ReceiveRequest {
 impl WriteOperation for ReceiveRequest {
     fn space(&self) -> Space {
         Space::takes_if(!self.placed.is_empty() || !self.data.is_empty())
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        match self.locked.is_empty() && self.removed.is_empty() {
+            true => LayoutVersion::FIRST,
+            false => Feature::MirroredProtections.layout(),
+        }
     }
 
     fn validate(&self) -> Result<()> {
@@ -93,19 +109,44 @@ impl WriteOperation for ReceiveRequest {
             .began;
         apply.is_mirror = true;
         let (mut tree, mut reply) = (Tree::new(&bucket, began), ReceiveResponse::default());
+        let objects = Objects::of(apply, &bucket, began);
         for entry in &self.staged {
-            tree.stage(apply, entry)?;
+            match &objects {
+                Some(objects) => objects.stage(apply, entry)?,
+                None => tree.stage(apply, entry)?,
+            }
         }
         for (index, entry) in (0..).zip(&self.placed) {
-            let file = tree.place(apply, entry)?;
+            let file = match &objects {
+                Some(objects) if !entry.path.is_empty() => objects.place(apply, entry)?,
+                _ => tree.place(apply, entry)?,
+            };
             reply
                 .incomplete
                 .extend(file.map(|file| IncompleteFile { index, ..file }));
         }
         for data in &self.data {
             content::write(apply, root, began, data)?;
+            match &objects {
+                Some(objects) => objects.complete(apply, data)?,
+                None => tree.publish(apply, data)?,
+            }
         }
-        reply.is_swept = self.sweeps && tree.sweep(apply)?;
+        reply.is_swept = self.sweeps
+            && objects.as_ref().map_or(Ok(true), |it| it.sweep(apply))?
+            && tree.sweep(apply)?;
+        let root = namespace::bucket_root(&bucket);
+        for entry in &self.locked {
+            let source = super::row_of(entry.row.as_ref())?;
+            let found = match objects {
+                Some(_) => history::find(apply, &root, &entry.path, source)?,
+                None => tree.find(apply, &entry.path)?,
+            };
+            found.map_or(Ok(()), |it| locks::set(apply, &bucket, it, source))?;
+        }
+        for version in self.removed.iter().filter(|_| bucket.versioning.is_some()) {
+            history::remove(apply, &root, version)?;
+        }
         tree.finish(apply)?;
         Ok(reply)
     }

@@ -2,6 +2,9 @@
 //!
 //! An entry that loses its name is staged under its object id at the source, where a new name finds it. So is a link to
 //! each file with several names. The stage is a closed directory in the root, or a prefix in an object store.
+//!
+//! A file that arrives whole is a draft in the stage until its last data. If the mirror cannot read the new `report`, it
+//! leaves that draft to the sweep, and the old `report` keeps its name.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -10,17 +13,18 @@ use bytes::Bytes;
 use ozone_model::ContentUsage;
 use ozone_proto::namespace::{
     BucketRow, DirRef, IncompleteFile, InodeKind, InodeRef, InodeRow, LinkRequest, OpenHolders,
-    PlacedEntry, Receipt, RenameRequest, StagedEntry,
+    PlacedEntry, Receipt, ReceivedData, RenameRequest, StagedEntry,
 };
 
-use super::content::with_attributes;
+use super::content::{close_old_copy, close_outdated, with_attributes};
 use crate::error::{Result, refuse, unless_refused};
 use crate::ops::inode::create::{Attributes, initial_row, insert_entry};
 use crate::ops::inode::unlink::detach_directory;
 use crate::ops::inode::{link, rename};
 use crate::state::apply::Apply;
-use crate::state::encryption;
 use crate::state::namespace::{self, StoredInode, bucket_layout, unlink, versions};
+use crate::state::{encryption, mirror};
+use crate::store::layout_version::Feature;
 
 /// Staged entries that one command removes.
 const SWEEP: usize = 500;
@@ -57,13 +61,7 @@ pub(super) struct Tree<'a> {
 impl<'a> Tree<'a> {
     pub(super) fn new(bucket: &'a BucketRow, began: u64) -> Self {
         let root = namespace::bucket_root(bucket);
-        // No entry of a snapshot can know the snapshot's random id.
-        let round = bucket.mirror.as_ref().and_then(|it| it.pending.as_ref());
-        let id = round
-            .iter()
-            .flat_map(|it| it.source_id.chars())
-            .filter(char::is_ascii_alphanumeric);
-        let name = format!(".ozone-mirror-{}", id.take(32).collect::<String>()).into();
+        let name = mirror::stage_name(bucket).into();
         Self {
             bucket,
             root,
@@ -108,11 +106,15 @@ impl<'a> Tree<'a> {
         }
         let missing = || refuse::not_found(&entry.path);
         let at = self.resolve(apply, &entry.path)?.ok_or_else(missing)?;
+        if entry.replaces && source.kind() == InodeKind::File && self.has_drafts(apply) {
+            return self.replace(apply, &at, source);
+        }
         let mut found = at.find(apply)?;
         if let Some(other) = found.take_if(|it| !self.can_become(&it.row, source)) {
             self.remove(apply, &at, other)?;
         }
-        if found.is_none() {
+        let has_moved = found.is_none();
+        if has_moved {
             self.provide(apply, &at, source)?;
             found = at.find(apply)?;
         }
@@ -126,13 +128,110 @@ impl<'a> Tree<'a> {
         }
         match self.receipt(&found.row).filter(|it| !it.is_complete) {
             None => self.complete(apply, found, source).map(|()| None),
-            receipt => Ok(Some(IncompleteFile {
-                index: 0,
-                r#ref: at.reference(&found.row),
-                receipt,
-                encrypts: found.row.encryption.is_some() || self.bucket.encryption.is_some(),
-            })),
+            Some(receipt) => {
+                if !receipt.is_new && close_outdated(apply, &mut found.row, source, has_moved) {
+                    apply.store(&found.slot, &found.row)?;
+                }
+                Ok(Some(self.incomplete(&at, &found.row)))
+            }
         }
+    }
+
+    /// Gives a draft its name, once `data` has completed it.
+    pub(super) fn publish(&mut self, apply: &mut Apply<'_>, data: &ReceivedData) -> Result<()> {
+        if let Some(source) = data.row.as_ref().filter(|it| it.kind() == InodeKind::File)
+            && !data.path.is_empty()
+            && self.has_drafts(apply)
+        {
+            let at = self
+                .resolve(apply, &data.path)?
+                .ok_or_else(|| refuse::not_found(&data.path))?;
+            if self.replace(apply, &at, source)?.is_some() {
+                return Err(refuse::invalid(
+                    "the data does not belong to the draft of its path",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The drafts of an object store are not in its stage.
+    fn has_drafts(&self, apply: &Apply<'_>) -> bool {
+        !self.root.is_object_store() && apply.command.layout.has(Feature::SkippedFiles)
+    }
+
+    /// Returns the draft of a file while it needs data. Afterwards gives it the name.
+    fn replace(
+        &mut self,
+        apply: &mut Apply<'_>,
+        at: &Name,
+        source: &InodeRow,
+    ) -> Result<Option<IncompleteFile>> {
+        if let Some(found) = at
+            .find(apply)?
+            .filter(|it| self.has_arrived(&it.row, source))
+        {
+            return self.complete(apply, found, source).map(|()| None);
+        }
+        let draft = self.open_stage(apply, format_args!("draft-{}", source.object_id))?;
+        let row = match draft.find(apply)? {
+            Some(found) if self.can_become(&found.row, source) => found.row,
+            other => {
+                other.map_or(Ok(()), |it| self.remove(apply, &draft, it))?;
+                self.create(apply, &draft, source)?
+            }
+        };
+        if !self.has_arrived(&row, source) {
+            // The last good copy follows a rename.
+            let staged = self.open_stage(apply, source.object_id)?;
+            for (name, has_moved) in [(&staged, true), (at, false)] {
+                let copy = name.find(apply)?;
+                close_old_copy(apply, copy, source, has_moved)?;
+            }
+            self.take(apply, &staged, at, source)?;
+            return Ok(Some(self.incomplete(&draft, &row)));
+        }
+        self.take(apply, &draft, at, source)?;
+        let found = at.find(apply)?.ok_or_else(|| refuse::not_found(&at.name))?;
+        self.complete(apply, found, source).map(|()| None)
+    }
+
+    /// Whether this round has sent all of `source` into the new file `row`.
+    fn has_arrived(&self, row: &InodeRow, source: &InodeRow) -> bool {
+        self.can_become(row, source)
+            && self
+                .receipt(row)
+                .is_some_and(|it| it.is_new && it.is_complete)
+    }
+
+    fn incomplete(&self, at: &Name, row: &InodeRow) -> IncompleteFile {
+        IncompleteFile {
+            index: 0,
+            r#ref: at.reference(row),
+            receipt: self.receipt(row),
+            encrypts: row.encryption.is_some() || self.bucket.encryption.is_some(),
+        }
+    }
+
+    /// Puts an entry of the stage in the place of any other at `to`. Returns false if the stage lacks it.
+    fn take(
+        &mut self,
+        apply: &mut Apply<'_>,
+        staged: &Name,
+        to: &Name,
+        source: &InodeRow,
+    ) -> Result<bool> {
+        let Some(found) = staged.find(apply)? else {
+            return Ok(false);
+        };
+        if let Some(other) = to.find(apply)? {
+            self.remove(apply, to, other)?;
+        }
+        match has_links(source) {
+            true => self.link(apply, staged.reference(&found.row), to)?,
+            false => self.rename(apply, staged, to)?,
+        }
+        Ok(true)
     }
 
     /// Removes a page of staged entries. Returns whether the stage is gone.
@@ -173,6 +272,12 @@ impl<'a> Tree<'a> {
         Ok(())
     }
 
+    /// Returns the inode that has `path`.
+    pub(super) fn find(&self, apply: &Apply<'_>, path: &Bytes) -> Result<Option<StoredInode>> {
+        self.resolve(apply, path)?
+            .map_or(Ok(None), |at| at.find(apply))
+    }
+
     /// Returns `None` if the parent is missing.
     fn resolve(&self, apply: &Apply<'_>, path: &Bytes) -> Result<Option<Name>> {
         let mut at = Name {
@@ -200,8 +305,8 @@ impl<'a> Tree<'a> {
     }
 
     /// Creates the stage if it is missing, and returns the place of an entry there.
-    fn open_stage(&mut self, apply: &mut Apply<'_>, source_id: u64) -> Result<Name> {
-        let name = source_id.to_string();
+    fn open_stage(&mut self, apply: &mut Apply<'_>, name: impl ToString) -> Result<Name> {
+        let name = name.to_string();
         if let Some(found) = self.in_stage(apply, &name)? {
             return Ok(found);
         }
@@ -225,6 +330,7 @@ impl<'a> Tree<'a> {
         Receipt {
             began: self.began,
             data_version: source.data_version,
+            version_ms: 0,
             offset: 0,
             is_new,
             is_complete: is_new && source.size == 0,
@@ -243,15 +349,20 @@ impl<'a> Tree<'a> {
 
     /// Gives the free name to the staged inode, or else to a new one.
     fn provide(&mut self, apply: &mut Apply<'_>, at: &Name, source: &InodeRow) -> Result<()> {
-        let has_links = source.nlink > 1 && !namespace::is_dir(source);
         if let Some(staged) = self.in_stage(apply, &source.object_id.to_string())?
-            && let Some(found) = staged.find(apply)?
+            && self.take(apply, &staged, at, source)?
         {
-            return match has_links {
-                true => self.link(apply, staged.reference(&found.row), at),
-                false => self.rename(apply, &staged, at),
-            };
+            return Ok(());
         }
+        let row = self.create(apply, at, source)?;
+        if has_links(source) {
+            let staged = self.open_stage(apply, source.object_id)?;
+            self.link(apply, at.reference(&row), &staged)?;
+        }
+        Ok(())
+    }
+
+    fn create(&mut self, apply: &mut Apply<'_>, at: &Name, source: &InodeRow) -> Result<InodeRow> {
         let layout = bucket_layout::of(&at.dir);
         layout.check_new_name(&at.dir, &at.name)?;
         let mut row = self.closed_row(apply, source.kind())?;
@@ -272,11 +383,7 @@ impl<'a> Tree<'a> {
         self.touch(apply, at.dir)?;
         versions::supersede(apply, (&at.dir, &at.name), None, &mut row, None)?;
         insert_entry(apply, &at.dir, &at.name, &mut row)?;
-        if has_links {
-            let staged = self.open_stage(apply, source.object_id)?;
-            self.link(apply, at.reference(&row), &staged)?;
-        }
-        Ok(())
+        Ok(row)
     }
 
     /// Returns a new inode that grants no rights.
@@ -363,4 +470,8 @@ impl<'a> Tree<'a> {
         }
         Ok(())
     }
+}
+
+fn has_links(row: &InodeRow) -> bool {
+    row.nlink > 1 && !namespace::is_dir(row)
 }

@@ -20,6 +20,7 @@ use crate::state::mirror;
 use crate::state::namespace::{self, ROW_VERSION};
 use crate::state::snapshots;
 use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for CreateSnapshotRequest {
@@ -154,7 +155,7 @@ pub(crate) fn insert(
     snapshots::check_free(apply, &key, &name)?;
     let count = snapshots::count(apply)?;
     check_limit(limit, count)?;
-    let row = SnapshotRow {
+    let mut row = SnapshotRow {
         version: ROW_VERSION,
         id: id.as_bytes().to_vec().into(),
         name,
@@ -165,10 +166,16 @@ pub(crate) fn insert(
         index: apply.index,
         created_ms: apply.time_ms(),
         deleted_ms: 0,
+        logs_versions: apply.command.layout.has(Feature::MirroredProtections),
         referenced_bytes: bucket.used_bytes,
         inode: bucket.inode.clone(),
         ..Default::default()
     };
+    if apply.command.layout.has(Feature::SnapshotSizes) {
+        let size = bucket.accounting.as_ref().map_or(0, |it| it.size);
+        row.size = Some(size.cast_unsigned().min(i64::MAX.cast_unsigned()));
+        row.replication = bucket.replication.or(apply.command.default_replication);
+    }
     apply.put(tables::SNAPSHOT_INFO, &key, &row);
     let index = SnapshotIndexKey::new(BucketId(row.bucket_id), NewestFirst(row.index));
     apply.put(tables::SNAPSHOT, &index, &key);

@@ -7,6 +7,7 @@ use crate::error::Result;
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::state::reads::inode::without_map;
 use crate::state::snapshots::changes::Comparison;
+use crate::state::snapshots::changes::history::History;
 use crate::state::target::Target;
 use crate::state::{namespace, snapshots};
 use crate::store::View;
@@ -46,7 +47,7 @@ fn list(
     checkpoints: &Checkpoints,
 ) -> Result<ListChangesResponse> {
     let (volume, bucket) = (&request.volume, &request.bucket);
-    let open = |name: &str| checkpoints.open(&snapshots::find(live, volume, bucket, name)?);
+    let open = |name: &str| checkpoints.open(&snapshots::find(live, volume, bucket, name)?, live);
     let from = Some(request.from.as_str()).filter(|name| !name.is_empty());
     let (from, to) = (from.map(open).transpose()?, open(&request.to)?);
     let comparison = Comparison {
@@ -60,7 +61,16 @@ fn list(
         0 => MAX_PAGE,
         requested => requested.min(MAX_PAGE),
     };
-    let mut page = comparison.page(&request.cursor, limit)?;
+    let logs_versions =
+        |name: &str| snapshots::find(live, volume, bucket, name).map(|it| it.logs_versions);
+    let history = History {
+        of: comparison,
+        versions: request.versions,
+        adds_versions: request.adds_versions,
+        adds_locks: request.adds_locks,
+        is_logged: from.is_some() && logs_versions(&request.from)? && logs_versions(&request.to)?,
+    };
+    let mut page = history.page(&request.cursor, limit)?;
     for change in &mut page.changes {
         for entry in change.old.iter_mut().chain(&mut change.new) {
             entry.row = entry.row.take().map(without_map);
@@ -68,6 +78,7 @@ fn list(
     }
     Ok(ListChangesResponse {
         changes: page.changes,
+        knows_versions: true,
         next: page.next.unwrap_or_default().into(),
     })
 }

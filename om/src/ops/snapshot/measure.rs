@@ -20,7 +20,7 @@ impl Operation for MeasureSnapshotRequest {
 
     fn targets(&self, visit: Visitor<'_>) {
         // The first page recalls the deletions that mounts have buffered.
-        visit(match self.cursor.is_empty() {
+        visit(match self.cursor.is_empty() && !self.immediate {
             true => Target::Bucket(&self.volume, &self.bucket),
             false => Target::BucketMetadata(&self.volume, &self.bucket),
         });
@@ -36,7 +36,13 @@ impl LeaderOperation for MeasureSnapshotRequest {
         let (request, state) = (self.clone(), ctx.leader.state.clone());
         let read = move |live: &View<'_>| {
             let row = snapshots::find(live, &request.volume, &request.bucket, &request.name)?;
-            freed_space::page(live, &state.checkpoints, &row, &request.cursor)
+            freed_space::page(
+                live,
+                &state.checkpoints,
+                &row,
+                &request.cursor,
+                !request.immediate,
+            )
         };
         let page = Box::pin(ctx.read_checked(self.clone(), read)).await?;
         if !page.next.is_empty() && page.next == self.cursor {

@@ -1,4 +1,4 @@
-//! The mirrors that lag. A mirror is known by the names of its snapshots, which outlast a released hold.
+//! The mirrors that lag or skip files. A mirror is known by the names of its snapshots, which outlast a released hold.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,18 +44,28 @@ pub(super) fn lagging(rows: &impl Rows, now_ms: u64, max_lag: Duration) -> Resul
         let target = target.filter(|(_, round)| hold_of(&round.snapshot).as_ref() == Some(&hold));
         let lag_ms = now_ms.saturating_sub(match target {
             Some((MirrorPhase::FailedOver, _)) => continue,
-            Some((_, round)) => round.created_ms,
-            None => created_ms,
+            // The record of a partial round has no time.
+            Some((_, round)) if round.created_ms > 0 => round.created_ms,
+            _ => created_ms,
         });
-        if is_released || lag_ms > millis(max_lag) {
+        let report = MirrorLag {
+            bucket: format!("/{volume}/{bucket}"),
+            snapshot,
+            hold,
+            lag_ms,
+            is_released,
+            is_target: target.is_some(),
+            skipped: 0,
+        };
+        let skipped = target.map_or(0, |(_, round)| round.skipped);
+        if skipped > 0 {
             reports.push(MirrorLag {
-                bucket: format!("/{volume}/{bucket}"),
-                snapshot,
-                hold,
-                lag_ms,
-                is_released,
-                is_target: target.is_some(),
+                skipped,
+                ..report.clone()
             });
+        }
+        if is_released || lag_ms > millis(max_lag) {
+            reports.push(report);
         }
     }
     reports.truncate(MAX_REPORTED);

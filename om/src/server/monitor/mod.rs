@@ -32,6 +32,7 @@ use tonic::{Request, Response, Status};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::ops::admin::clients::mount_reports;
+use crate::ops::admin::lost_files;
 use crate::replica::Replica;
 use crate::request::activity::Activity;
 use crate::request::serving::Serving;
@@ -278,6 +279,7 @@ impl MonitorService {
                 clock_doubt_ms: leader.expiry.doubt_ms(rows)?,
                 overdue_schedules: leader.schedules.report(now),
                 garbage: Some(block_usage::totals(rows)?),
+                lost_files: lost_files::list(rows)?,
                 slowest: activity.slowest(now, rows),
                 ..LeaderReport::default()
             })

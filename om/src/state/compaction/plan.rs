@@ -11,6 +11,7 @@ use ozone_common::rng::Rng;
 use ozone_model::{Redundancy, Scheme};
 use ozone_proto::encryption::{Framing, Suite, WINDOW, WINDOW_CONTENT, WrappingKey};
 use ozone_proto::hdds::datanode::Reencryption;
+use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
     BlockRefRow, BlockSource, Extent, MovedRange, RewriteExtentsRequest, Secret,
@@ -19,6 +20,7 @@ use ozone_tables::FileId;
 
 use crate::state::content::extents;
 use crate::state::redundancy;
+use crate::store::secrets::framing_of;
 
 /// Maximum length of a new block, unless one stripe is longer. It fits into the reserve of a full datanode.
 const BLOCK_BYTES: u64 = 16 << 20;
@@ -31,6 +33,10 @@ const MAX_RANGES: usize = 1024;
 #[derive(Debug, Clone, Copy)]
 pub struct Piece {
     pub(crate) file: FileId,
+    /// The bucket whose blocks take the copy.
+    pub(crate) owner: BucketId,
+    /// Whether the live file has the extent, and not only a snapshot.
+    is_live: bool,
     /// The block that has the bytes now.
     pub block: BlockId,
     /// The redundancy of the copy, if it is not that of the block.
@@ -50,6 +56,8 @@ impl Piece {
         };
         Some(Self {
             file,
+            owner: file.bucket,
+            is_live: true,
             block: BlockId::new(source.container, source.local),
             wanted: redundancy::named(reference.wanted),
             file_offset: extent.file_offset,
@@ -58,6 +66,50 @@ impl Piece {
             bcsid: source.bcsid,
             secret: source.secret,
         })
+    }
+
+    /// Like [`new`](Self::new), for an extent of a snapshot.
+    pub(super) fn of_snapshot(
+        file: FileId,
+        extent: &Extent,
+        wanted: Option<Redundancy>,
+    ) -> Option<Self> {
+        Some(Self {
+            is_live: false,
+            wanted,
+            ..Self::new(file, extent, &BlockRefRow::default())?
+        })
+    }
+
+    /// Returns a value that is equal for pieces that map each offset of one file to the same stored byte.
+    pub(super) fn mapping(&self) -> (FileId, BlockId, Option<(u64, bool)>, u64) {
+        let framing = self.secret.map(|it| (it.shift, self.framing().has_tags()));
+        let content = match framing {
+            Some((shift, true)) => {
+                let position = self.offset.wrapping_add(shift);
+                position / WINDOW * WINDOW_CONTENT + position % WINDOW
+            }
+            _ => self.offset,
+        };
+        (
+            self.file,
+            self.block,
+            framing,
+            content.wrapping_sub(self.file_offset),
+        )
+    }
+
+    /// Extends the piece to the end of `later`, which starts within it or in its last window.
+    fn cover(&mut self, later: &Self) {
+        let length = self.before(later) + later.length;
+        if length > self.length {
+            self.length = length;
+            if let Some((secret, later)) = self.secret.as_mut().zip(later.secret) {
+                secret.windows_end = later.windows_end;
+            }
+        }
+        self.bcsid = self.bcsid.max(later.bcsid);
+        self.is_live |= later.is_live;
     }
 
     /// Returns the id of the named key that wraps its secret.
@@ -92,6 +144,15 @@ impl Piece {
             ..*self
         })
     }
+}
+
+/// Returns the bytes that live files have among the pieces. Those of snapshots mostly repeat them.
+pub(crate) fn live_bytes(pieces: &[Piece]) -> u64 {
+    pieces
+        .iter()
+        .filter(|it| it.is_live)
+        .map(|it| it.length)
+        .sum()
 }
 
 /// The means to encrypt content again.
@@ -154,14 +215,7 @@ impl<'k> Run<'k> {
         if stream(&piece) != stream(&self.pieces[0]) || piece.offset >= copied.end {
             return false;
         }
-        let length = whole.before(&piece) + piece.length;
-        if length > whole.length {
-            whole.length = length;
-            if let Some((secret, later)) = whole.secret.as_mut().zip(piece.secret) {
-                secret.windows_end = later.windows_end;
-            }
-        }
-        whole.bcsid = whole.bcsid.max(piece.bcsid);
+        whole.cover(&piece);
         self.pieces.push(piece);
         true
     }
@@ -193,6 +247,8 @@ struct Stream {
     changes: Vec<Reencryption>,
     /// The indexes of its pieces among the moves of the block.
     moves: Range<usize>,
+    /// The stored secret of each of those pieces.
+    old_secrets: Vec<Secret>,
 }
 
 /// The content of one new block.
@@ -203,6 +259,7 @@ pub struct NewBlock {
     /// The length of the block. It differs from that of the sources if encryption changes their windows.
     pub length: u64,
     suite: Suite,
+    owner: u64,
     moves: Vec<MovedRange>,
     streams: Vec<Stream>,
     is_shared: bool,
@@ -286,6 +343,7 @@ impl NewBlock {
             length: stored.end - stored.start,
             source: Some(Source::Block(source)),
         });
+        self.owner = whole.owner.0;
         self.is_shared |= !run.pieces.is_sorted_by(|a, b| a.span().end <= b.offset);
         self.moves.extend(run.pieces.iter().map(|piece| MovedRange {
             bucket_id: piece.file.bucket.0,
@@ -296,8 +354,10 @@ impl NewBlock {
             local,
             old_offset: piece.offset,
             old_end: piece.span().end,
+            old_framing: piece.secret.map(framing_of),
             new_offset: framing.advance(offset, whole.before(piece)),
             secret: None,
+            sealed_secret: Default::default(),
         }));
     }
 
@@ -312,10 +372,13 @@ impl NewBlock {
             next: None,
             changes: Vec::new(),
             moves: self.moves.len()..self.moves.len(),
+            old_secrets: Vec::new(),
         });
         stream.length += whole.length;
         stream.next = Some((whole.file, whole.file_offset + whole.length));
         stream.moves.end += run.pieces.len();
+        let secrets = run.pieces.iter().map(|it| it.secret.unwrap_or_default());
+        stream.old_secrets.extend(secrets);
         let offset = self.gathered() + whole.framing().lead(whole.offset);
         stream.changes.push(Reencryption {
             offset,
@@ -333,13 +396,14 @@ impl NewBlock {
     }
 
     /// Gives each stream its new secret, and returns the work of the datanode.
-    pub(crate) fn draw_secrets(&mut self, rng: &dyn Rng) -> Vec<Reencryption> {
+    pub fn draw_secrets(&mut self, rng: &dyn Rng) -> Vec<Reencryption> {
         let mut changes = Vec::new();
         for stream in self.streams.drain(..) {
             let new =
                 Secret::generate(|| rng.u64()).for_run(self.suite, 0, stream.offset, stream.length);
             let wrapped = stream.key.wrap(new, self.suite);
-            for range in &mut self.moves[stream.moves] {
+            for (range, old) in self.moves[stream.moves].iter_mut().zip(stream.old_secrets) {
+                range.sealed_secret = old.seal_successor(&wrapped);
                 range.secret = Some(wrapped);
             }
             changes.extend(
@@ -367,6 +431,7 @@ impl NewBlock {
             block: Some(block),
             length: self.length,
             shared: self.is_shared,
+            owner: self.owner,
             read_at,
             ranges: ranges.to_vec(),
         };
@@ -379,7 +444,10 @@ impl NewBlock {
 /// With a `scheme`, a block has either whole stripes or one partial stripe.
 pub fn lay_out(pieces: Vec<Piece>, scheme: Option<Scheme>, keys: &Keys) -> Vec<NewBlock> {
     let mut runs = runs(pieces, keys);
-    runs.sort_by_key(|run| (run.whole.file, run.whole.file_offset));
+    // Data that only snapshots have dies sooner, and would separate the extents of the live files.
+    runs.sort_by_key(|Run { whole, .. }| {
+        (whole.owner, whole.is_live, whole.file, whole.file_offset)
+    });
     let groups = match scheme {
         Some(scheme) => stripes(&runs, scheme.stripe_bytes(), keys.suite),
         None => runs.into_iter().map(|run| vec![run]).collect(),
@@ -389,7 +457,7 @@ pub fn lay_out(pieces: Vec<Piece>, scheme: Option<Scheme>, keys: &Keys) -> Vec<N
     for group in groups {
         let mut alone = NewBlock::new(keys.suite);
         group.iter().for_each(|run| alone.push(run));
-        let bucket = group[0].whole.file.bucket;
+        let bucket = group[0].whole.owner;
         let is_same_bucket = last_bucket.replace(bucket) == Some(bucket);
         let fits = |block: &&mut NewBlock| {
             is_same_bucket
@@ -421,7 +489,7 @@ fn stripes<'k>(runs: &[Run<'k>], stripe_bytes: u64, suite: Suite) -> Vec<Vec<Run
             let room = stripe_bytes - filled.length;
             let is_open = |stripe: &mut Vec<Run<'_>>| {
                 room > 0
-                    && stripe[0].whole.file.bucket == run.whole.file.bucket
+                    && stripe[0].whole.owner == run.whole.owner
                     && stripe.len() < MAX_COPY_RANGES
                     && sources.len() < MAX_COPY_SOURCES
                     && filled.gathered() + room + 3 * WINDOW <= MAX_COPY_BYTES
@@ -443,8 +511,41 @@ fn stripes<'k>(runs: &[Run<'k>], stripe_bytes: u64, suite: Suite) -> Vec<Vec<Run
     stripes
 }
 
+/// Leaves one piece for each byte that a file and its snapshots have in common, because its move serves them all.
+///
+/// The pieces of snapshots give way. A long one would keep the live extents within it apart from their neighbours in the
+/// file, and the file would be defragmented for ever.
+fn without_repeats(mut pieces: Vec<Piece>) -> Vec<Piece> {
+    let end = |piece: &Piece| piece.file_offset + piece.length;
+    pieces.sort_by_key(|piece| (piece.mapping(), piece.file_offset));
+    let mut distinct = Vec::new();
+    for alike in pieces.chunk_by(|a, b| a.mapping() == b.mapping()) {
+        let (live, past): (Vec<Piece>, Vec<Piece>) = alike.iter().partition(|it| it.is_live);
+        let mut done = 0;
+        for piece in past {
+            let part = |from: u64, to: u64| {
+                piece.clip(
+                    from - piece.file_offset,
+                    to.saturating_sub(piece.file_offset),
+                )
+            };
+            done = piece.file_offset.max(done);
+            let later = &live[live.partition_point(|it| end(it) <= done)..];
+            for next in later.iter().take_while(|it| it.file_offset < end(&piece)) {
+                distinct.extend(part(done, next.file_offset));
+                done = end(next);
+            }
+            distinct.extend(part(done, end(&piece)));
+            done = done.max(end(&piece));
+        }
+        distinct.extend(live);
+    }
+    distinct
+}
+
 /// Joins the pieces that overlap, and splits the results so that each fits into a block.
-fn runs(mut pieces: Vec<Piece>, keys: &Keys) -> Vec<Run<'_>> {
+fn runs(pieces: Vec<Piece>, keys: &Keys) -> Vec<Run<'_>> {
+    let mut pieces = without_repeats(pieces);
     pieces.sort_by_key(|piece| (piece.block, piece.offset, piece.file));
     let mut joined: Vec<Run<'_>> = Vec::new();
     for piece in pieces {

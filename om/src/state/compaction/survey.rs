@@ -11,26 +11,29 @@ use ozone_common::ids::BlockId;
 use ozone_model::RangeSet;
 use ozone_proto::ids::{BucketId, VolumeId};
 use ozone_proto::namespace::{
-    BlockRefRow, BlockRow, Extent, InodeRow, SnapshotId, SurveyedBlock, Urgency,
+    BlockRefRow, BlockRow, Extent, InodeRow, SettleCompactionRequest, SnapshotId, SurveyedBlock,
+    Urgency,
 };
-use ozone_tables::{BlockRefKey, FileId, NewestFirst, SnapshotIndexKey};
+use ozone_tables::{BlockRefKey, FileId};
 
 use super::plan::Piece;
+use super::snapshot_use::{
+    MAX_CHECKPOINTS, MAX_PIECES, MAX_RELEASED, Snapshot, SnapshotUse, deciding_snapshots,
+};
 use crate::error::{OmError, Result};
 use crate::state::content::block_usage::{self, SPARSE, STEP, WINDOW};
 use crate::state::content::{block_refs, extents, file_map};
 use crate::state::namespace::locations;
 use crate::state::snapshots;
 use crate::store::checkpoints::Checkpoints;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
 /// A survey takes no further block after this many references, and does not examine a block that has more.
 pub(crate) const MAX_REFERENCES: usize = 32_768;
-/// A block with more live extents is not rewritten.
-const MAX_PIECES: usize = 65_536;
-/// Maximum number of checkpoints that are read for one reference.
-const MAX_CHECKPOINTS: usize = 64;
+/// A striped block is rewritten from this fraction (1/n) of garbage, because trims free only whole stripes.
+const SPARSE_STRIPES: u64 = 5;
 /// Maximum number of trimmed ranges in a block.
 const MAX_TRIMMED: usize = 4096;
 /// Shorter dead ranges are left to a rewrite, if one is possible.
@@ -49,8 +52,10 @@ type Findings = BTreeMap<BlockId, Finding>;
 pub struct Verdict {
     /// The command for the block, which is valid whether or not `pieces` are moved.
     pub survey: SurveyedBlock,
-    /// The live extents, if the block is worth rewriting.
+    /// The extents to move, if the block is worth rewriting or its snapshots await a conversion.
     pub pieces: Vec<Piece>,
+    /// Whether the move of `pieces` collects garbage.
+    pub(crate) is_rewritten: bool,
     /// The bytes that stay stored after the trim or the rewrite.
     kept: u64,
 }
@@ -66,8 +71,9 @@ struct Finding {
     /// The bytes of `needed` before the snapshots were read.
     live: u64,
     pieces: Vec<Piece>,
-    /// The snapshots that determine the ranges that all snapshots need.
-    snapshots: BTreeSet<(BucketId, u64)>,
+    snapshots: SnapshotUse,
+    /// Whether snapshots follow moves.
+    relocates: bool,
     is_shared: bool,
     is_in_doubt: bool,
     is_unmeasured: bool,
@@ -81,11 +87,44 @@ pub fn survey(
     checkpoints: &Checkpoints,
     blocks: &[(BlockId, Option<u64>)],
     is_thorough: bool,
+    layout: LayoutVersion,
 ) -> Result<Vec<Verdict>> {
-    Ok(find(rows, checkpoints, blocks, None)?
+    find(rows, checkpoints, blocks, None, layout)?
         .into_iter()
-        .map(|(block, finding)| finding.decide(block, is_thorough))
-        .collect())
+        .map(|(block, finding)| finding.decide(rows, block, is_thorough))
+        .collect()
+}
+
+/// Distributes surveys to commands of a bounded cost.
+pub(crate) fn settlements(surveys: Vec<SurveyedBlock>) -> Vec<SettleCompactionRequest> {
+    let (mut commands, mut released) = (Vec::<SettleCompactionRequest>::new(), 0);
+    for survey in surveys {
+        released += survey.released.len();
+        match commands.last_mut().filter(|_| released <= MAX_RELEASED) {
+            Some(command) => command.blocks.push(survey),
+            None => {
+                released = survey.released.len();
+                commands.push(SettleCompactionRequest {
+                    blocks: vec![survey],
+                    ..Default::default()
+                });
+            }
+        }
+    }
+    commands
+}
+
+/// Returns the extents that snapshots have in `blocks`, within the limits of a survey. `rows` must be a consistent view.
+pub(crate) fn snapshot_pieces(
+    rows: &impl Rows,
+    checkpoints: &Checkpoints,
+    blocks: impl IntoIterator<Item = BlockId>,
+) -> Result<Vec<Piece>> {
+    let blocks = Vec::from_iter(blocks.into_iter().map(|block| (block, None)));
+    let (mut findings, _, past) = find_references(rows, &blocks, None, LayoutVersion::CURRENT)?;
+    read_snapshots(rows, checkpoints, past, &mut findings);
+    let movable = findings.values().filter(|it| it.snapshots.can_follow());
+    Ok(movable.flat_map(|it| it.snapshots.pieces()).collect())
 }
 
 /// Returns the bytes of a block that compaction keeps, or would keep `without` a snapshot.
@@ -95,11 +134,13 @@ pub(crate) fn kept_bytes(
     block: BlockId,
     without: Option<(BucketId, u64)>,
 ) -> Result<u64> {
-    match find(rows, checkpoints, &[(block, None)], without)?.remove(&block) {
+    let (blocks, layout) = ([(block, None)], LayoutVersion::CURRENT);
+    match find(rows, checkpoints, &blocks, without, layout)?.remove(&block) {
         Some(finding) if finding.has_failed => Err(OmError::Storage(
             "the checkpoint of a snapshot cannot be read: see the OM's log".into(),
         )),
-        found => Ok(found.map_or(0, |finding| finding.decide(block, false).kept)),
+        Some(finding) => Ok(finding.decide(rows, block, false)?.kept),
+        None => Ok(0),
     }
 }
 
@@ -108,7 +149,21 @@ fn find(
     checkpoints: &Checkpoints,
     blocks: &[(BlockId, Option<u64>)],
     without: Option<(BucketId, u64)>,
+    layout: LayoutVersion,
 ) -> Result<Findings> {
+    let (mut findings, live, past) = find_references(rows, blocks, without, layout)?;
+    read_live(rows, live, &mut findings)?;
+    read_snapshots(rows, checkpoints, past, &mut findings);
+    Ok(findings)
+}
+
+/// Begins a finding for each block. Also returns the references to read in the live tree, and in each snapshot.
+fn find_references(
+    rows: &impl Rows,
+    blocks: &[(BlockId, Option<u64>)],
+    without: Option<Snapshot>,
+    layout: LayoutVersion,
+) -> Result<(Findings, Referrers, BTreeMap<Snapshot, Referrers>)> {
     let since = block_usage::totals(rows)?.since;
     let (mut findings, mut live, mut references) = (Findings::new(), Referrers::new(), 0);
     let mut past: BTreeMap<(BucketId, u64), Referrers> = BTreeMap::new();
@@ -122,6 +177,7 @@ fn find(
             length: row.length.max(length.unwrap_or(0)),
             trimmed: block_usage::trimmed(rows, block)?,
             is_unmeasured: row.unmeasured && length.is_none(),
+            relocates: layout.has(Feature::Relocation),
             ..Default::default()
         };
         let mut referrers =
@@ -137,74 +193,43 @@ fn find(
             }
             let indexes = deciding_snapshots(rows, &key, &reference, since, without)?;
             finding.is_in_doubt |= indexes.len() > MAX_CHECKPOINTS;
-            for snapshot in indexes.into_iter().map(|index| (key.file.bucket, index)) {
-                finding.snapshots.insert(snapshot);
+            for snapshot in indexes.iter().map(|index| (key.file.bucket, *index)) {
                 let of_file = past
                     .entry(snapshot)
                     .or_default()
                     .entry(key.file)
                     .or_default();
-                // Two references claim one snapshot if the death of one is unknown. An empty row spans the whole file.
-                of_file
-                    .entry(block)
-                    .and_modify(|row| *row = BlockRefRow::default())
-                    .or_insert(reference);
+                // Data from several blocks may have moved into this one, each with a reference of its own.
+                let row = of_file.entry(block).or_insert(reference);
+                (row.from, row.to) = (row.from.min(reference.from), row.to.max(reference.to));
+                row.grown = row.grown.min(reference.grown);
             }
+            finding
+                .snapshots
+                .add_reference(rows, &row, (key, reference), indexes)?;
         }
         findings.insert(block, finding);
     }
-    read_live(rows, live, &mut findings)?;
+    Ok((findings, live, past))
+}
+
+fn read_snapshots(
+    rows: &impl Rows,
+    checkpoints: &Checkpoints,
+    past: BTreeMap<Snapshot, Referrers>,
+    findings: &mut Findings,
+) {
     for (snapshot, referrers) in past {
-        if let Err(error) = read_snapshot(rows, checkpoints, snapshot, referrers, &mut findings) {
+        if let Err(error) = read_snapshot(rows, checkpoints, snapshot, referrers, findings) {
             tracing::warn!(%error, index = snapshot.1, "cannot read a snapshot: its blocks are compacted later");
             for finding in findings
                 .values_mut()
-                .filter(|it| it.snapshots.contains(&snapshot))
+                .filter(|it| it.snapshots.snapshots().contains(&snapshot))
             {
                 (finding.is_in_doubt, finding.has_failed) = (true, true);
             }
         }
     }
-    Ok(findings)
-}
-
-/// Returns the snapshots that have a reference, up to the first after its last gain. Later ones need no other ranges.
-/// Gains are recorded from the log index `since`.
-fn deciding_snapshots(
-    rows: &impl Rows,
-    key: &BlockRefKey,
-    reference: &BlockRefRow,
-    since: u64,
-    without: Option<(BucketId, u64)>,
-) -> Result<Vec<u64>> {
-    let grown = if reference.grown == 0 {
-        since
-    } else {
-        reference.grown
-    };
-    let (bucket, mut after) = (key.file.bucket, key.birth.unwrap_or(reference.birth));
-    let mut found = Vec::new();
-    while found.len() <= MAX_CHECKPOINTS {
-        let at = SnapshotIndexKey::new(bucket, NewestFirst(after + 1));
-        let Some((next, _)) = tables::SNAPSHOT
-            .scan_back(rows, &SnapshotIndexKey::in_bucket(bucket), &at, 1)?
-            .pop()
-        else {
-            break;
-        };
-        after = next.index.0;
-        if reference.death != 0 && after > reference.death {
-            break;
-        }
-        if without == Some((bucket, after)) {
-            continue;
-        }
-        found.push(after);
-        if after > grown {
-            break;
-        }
-    }
-    Ok(found)
 }
 
 fn read_live(rows: &impl Rows, referrers: Referrers, findings: &mut Findings) -> Result<()> {
@@ -252,34 +277,47 @@ fn read_snapshot(
     findings: &mut Findings,
 ) -> Result<()> {
     referrers.retain(|_, references| {
-        references
-            .keys()
-            .any(|block| findings.get(block).is_some_and(Finding::may_shrink))
+        references.keys().any(|block| {
+            findings
+                .get(block)
+                .is_some_and(Finding::depends_on_snapshots)
+        })
     });
     if referrers.is_empty() {
         return Ok(());
     }
     let snapshot = snapshots::at(rows, bucket, index)?;
-    let checkpoint = checkpoints.open(&snapshot)?;
+    let checkpoint = checkpoints.open(&snapshot, rows)?;
     for (file, references) in referrers {
         let mut unseen: BTreeSet<BlockId> = references.keys().copied().collect();
-        if let Some(found) =
-            locations::find_file_in(&checkpoint, VolumeId(snapshot.volume_id), file)?
-        {
+        let found = locations::find_file_in(&checkpoint, VolumeId(snapshot.volume_id), file)?;
+        if let Some(found) = &found {
             visit_extents(
                 &checkpoint,
                 (file, &found.row),
                 &references,
-                |block, range, _| {
+                |block, range, extent| {
                     unseen.remove(&block);
-                    findings
-                        .entry(block)
-                        .and_modify(|it| it.needed.insert(range));
+                    let Some(finding) = findings.get_mut(&block) else {
+                        return;
+                    };
+                    // An orphan in a checkpoint follows no move, so its bytes may be gone.
+                    if finding.trimmed.overlaps(&range) {
+                        finding.is_in_doubt = true;
+                    } else {
+                        finding.snapshots.add_extent(file, extent);
+                    }
+                    finding.needed.insert(range);
                 },
             )?;
         }
         for block in unseen {
-            findings.entry(block).and_modify(|it| it.is_in_doubt = true);
+            findings.entry(block).and_modify(|it| {
+                let has_moved = it.relocates
+                    && found.is_some()
+                    && it.snapshots.add_absence(&it.row, file, index);
+                it.is_in_doubt |= !has_moved;
+            });
         }
     }
     Ok(())
@@ -314,6 +352,12 @@ pub(crate) fn visit_extents(
 }
 
 impl Finding {
+    /// Whether the extents of further snapshots can change the verdict.
+    fn depends_on_snapshots(&self) -> bool {
+        let is_all_live = self.live > 0 && self.live + self.row.trimmed >= self.length;
+        self.may_shrink() || (self.relocates && !self.is_in_doubt && !is_all_live)
+    }
+
     /// Whether the block has bytes that are neither known to be needed nor trimmed.
     fn may_shrink(&self) -> bool {
         let unneeded: u64 = self
@@ -344,9 +388,30 @@ impl Finding {
         dead
     }
 
-    fn decide(self, block: BlockId, is_thorough: bool) -> Verdict {
-        let has_snapshots = !self.snapshots.is_empty();
-        let is_movable = !self.is_in_doubt && !has_snapshots && self.pieces.len() <= MAX_PIECES;
+    /// Returns the extents of snapshots that need another redundancy, unless the conversion of live data takes them along.
+    fn unconverted(&self) -> Vec<Piece> {
+        if self.needed.bytes() == self.live || self.pieces.iter().any(|it| it.wanted.is_some()) {
+            return Vec::new();
+        }
+        self.snapshots
+            .pieces()
+            .filter(|it| it.wanted.is_some())
+            .collect()
+    }
+
+    fn decide(mut self, rows: &impl Rows, block: BlockId, is_thorough: bool) -> Result<Verdict> {
+        let former = self.snapshots.snapshots();
+        let released = if self.is_in_doubt {
+            Vec::new()
+        } else {
+            self.snapshots.take_unread(rows)?
+        };
+        let snapshots = self.snapshots.snapshots();
+        let has_snapshots = !snapshots.is_empty();
+        let is_movable = !self.is_in_doubt
+            && self.needed.bytes() > 0
+            && self.pieces.len() <= MAX_PIECES
+            && (!has_snapshots || (self.relocates && self.snapshots.can_follow()));
         let is_retry = self.row.urgency() == Urgency::Retry;
         let dead = self.dead(if is_movable && !is_retry {
             MIN_TRIM
@@ -359,11 +424,28 @@ impl Finding {
         } else {
             self.needed.bytes()
         };
-        let fraction = if is_thorough { STEP } else { SPARSE };
-        let is_rewritten = is_movable
-            && self.live > 0
-            && stored.saturating_sub(needed) >= (stored / fraction).max(MIN_GAIN);
-        let pins = self.snapshots.iter().filter(|_| self.live < stored);
+        let fraction = match block_usage::scheme(&self.row) {
+            _ if is_thorough => STEP,
+            Some(_) => SPARSE_STRIPES,
+            None => SPARSE,
+        };
+        let is_rewritten =
+            is_movable && stored.saturating_sub(needed) >= (stored / fraction).max(MIN_GAIN);
+        let pieces = if is_rewritten {
+            self.pieces
+                .drain(..)
+                .chain(self.snapshots.pieces())
+                .collect()
+        } else if is_movable {
+            self.unconverted()
+        } else {
+            Vec::new()
+        };
+        let pins = snapshots.iter().filter(|_| self.live < stored);
+        let id = |&(bucket, index): &Snapshot| SnapshotId {
+            bucket_id: bucket.0,
+            index,
+        };
         let survey = SurveyedBlock {
             container: block.container.0,
             local: block.local.0,
@@ -383,24 +465,22 @@ impl Finding {
             } else {
                 dead.to_proto()
             },
-            snapshots: pins
-                .map(|&(bucket, index)| SnapshotId {
-                    bucket_id: bucket.0,
-                    index,
-                })
-                .collect(),
+            snapshots: pins.map(id).collect(),
+            unpinned: former.difference(&snapshots).map(id).collect(),
             // A block that outlives its rewrite has changed meanwhile.
-            retry: is_rewritten,
+            retry: !pieces.is_empty() || released.len() == MAX_RELEASED,
+            released,
             failed: self.has_failed || self.is_unmeasured,
         };
-        Verdict {
+        Ok(Verdict {
             survey,
-            kept: if is_rewritten { needed } else { stored },
-            pieces: if is_rewritten {
-                self.pieces
+            is_rewritten,
+            kept: if is_rewritten || needed == 0 {
+                needed
             } else {
-                Vec::new()
+                stored
             },
-        }
+            pieces,
+        })
     }
 }

@@ -9,15 +9,19 @@ use std::ops::Range;
 
 use ozone_common::ids::{BlockId, SessionId};
 use ozone_model::Redundancy;
+use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
     BlockRefRow, BlockSource, Extent, FreedBlockRow, InodeRow, OpenBlockRow, Replication,
+    SurveyedBlock,
 };
-use ozone_tables::{BlockRefKey, FileId, FreedBlockKey, InlineKey, OpenBlockKey, SnapshotBlockKey};
+use ozone_tables::{
+    BlockRefKey, FileId, FreedBlockKey, InlineKey, OpenBlockKey, PinnedBlockKey, SnapshotBlockKey,
+};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
-use crate::state::content::{block_usage, conversion, extents};
+use crate::state::content::{block_usage, conversion, extents, relocation};
 use crate::state::namespace::ROW_VERSION;
 use crate::state::snapshots;
 use crate::state::snapshots::span::SnapshotSpan;
@@ -162,6 +166,7 @@ impl RefChange {
                     };
                     leave_to_snapshots(apply, &key, &old, referrer.until)?;
                 }
+                Some(_) if leave_to_relocated(apply, block, referrer.file, old.bytes)? => {}
                 _ => free_if_unused(apply, block)?,
             }
         }
@@ -232,6 +237,7 @@ impl NewReferences {
                         to: gain.span.end,
                         death: 0,
                         wanted,
+                        snapshot: 0,
                     };
                     conversion::count(apply, file.bucket, block, &BlockRefRow::default(), &row)?;
                     apply.put(
@@ -272,17 +278,104 @@ fn leave_to_snapshots(
     Ok(())
 }
 
-/// Releases up to `limit` references that only a deleted snapshot holds, and returns their number.
+/// Gives the snapshots between the birth and the death of `new` a reference to the `block` that their data has moved to.
+pub(super) fn add_relocated(
+    apply: &mut Apply<'_>,
+    block: BlockId,
+    file: FileId,
+    mut new: BlockRefRow,
+) -> Result<()> {
+    if new.grown == 0 {
+        new.grown = block_usage::totals(apply)?.since;
+    }
+    let mut key = SnapshotBlockKey::new(file.bucket, 0, new.birth, block, file.object);
+    if let Some(old) = tables::BLOCK_REF.get(apply, &key.by_block())? {
+        key.snapshot = old.snapshot;
+        new.bytes += tables::SNAPSHOT_BLOCK
+            .get(apply, &key)?
+            .map_or(0, |it| it.bytes);
+        apply.delete(tables::SNAPSHOT_BLOCK, &key);
+        (new.from, new.to) = (new.from.min(old.from), new.to.max(old.to));
+        (new.grown, new.death) = (new.grown.max(old.grown), new.death.max(old.death));
+    }
+    key.snapshot = snapshots::newest_before(apply, file.bucket, new.death)?.ok_or_else(|| {
+        OmError::Inconsistent(format!(
+            "no snapshot holds the relocations to block {block}"
+        ))
+    })?;
+    new.snapshot = key.snapshot;
+    leave_to_snapshots(apply, &key, &new, new.death)
+}
+
+/// Counts the last `bytes` of a file in a block for the snapshots that have followed it there. Returns false if none has.
+fn leave_to_relocated(
+    apply: &mut Apply<'_>,
+    block: BlockId,
+    file: FileId,
+    bytes: u64,
+) -> Result<bool> {
+    let oldest = tables::BLOCK_REF
+        .scan(apply, &BlockRefKey::of_file(block, file), 1)?
+        .pop();
+    let Some((_, row)) = oldest.filter(|(_, row)| row.snapshot != 0) else {
+        return Ok(false);
+    };
+    let key = SnapshotBlockKey::new(file.bucket, row.snapshot, row.birth, block, file.object);
+    let counted = tables::SNAPSHOT_BLOCK
+        .get(apply, &key)?
+        .map_or(0, |it| it.bytes);
+    let bytes = bytes.max(counted);
+    apply.put(tables::SNAPSHOT_BLOCK, &key, &BlockRefRow { bytes, ..row });
+    Ok(true)
+}
+
+/// Ends a reference that only snapshots hold, and returns the number of its rows of relocations.
+fn release(apply: &mut Apply<'_>, key: &SnapshotBlockKey, row: &BlockRefRow) -> Result<usize> {
+    apply.delete(tables::SNAPSHOT_BLOCK, key);
+    apply.delete(tables::BLOCK_REF, &key.by_block());
+    if row.snapshot == 0 {
+        return Ok(0);
+    }
+    relocation::forget(apply, key)
+}
+
+/// Releases the references through which no snapshot reads, unless the survey is outdated.
+pub(crate) fn release_unread(apply: &mut Apply<'_>, survey: &SurveyedBlock) -> Result<()> {
+    let block = BlockId::new(survey.container, survey.local);
+    let rows = block_usage::find(apply, block)?.zip(survey.seen);
+    if survey.released.is_empty()
+        || rows.is_none_or(|(now, seen)| now.open || now.epoch != seen.epoch)
+    {
+        return Ok(());
+    }
+    for it in &survey.released {
+        let (bucket, object) = (BucketId(it.bucket_id), ObjectId(it.object_id));
+        let key = SnapshotBlockKey::new(bucket, it.snapshot, it.birth, block, object);
+        if let Some(row) = tables::SNAPSHOT_BLOCK.get(apply, &key)? {
+            release(apply, &key, &row)?;
+        }
+    }
+    for snapshot in &survey.unpinned {
+        let pin = PinnedBlockKey::new(BucketId(snapshot.bucket_id), snapshot.index, block);
+        apply.delete(tables::PINNED_BLOCK, &pin);
+    }
+    free_if_unused(apply, block)
+}
+
+/// Releases up to `limit` references that only a deleted snapshot holds. Returns their number, or `limit` if their
+/// relocations have ended the step early.
 pub fn free_exclusive_references(
     apply: &mut Apply<'_>,
     span: &SnapshotSpan,
     limit: usize,
 ) -> Result<usize> {
-    let found = exclusive_references(apply, span, limit)?;
-    for (key, _) in &found {
-        apply.delete(tables::SNAPSHOT_BLOCK, key);
-        apply.delete(tables::BLOCK_REF, &key.by_block());
+    let (found, mut relocations) = (exclusive_references(apply, span, limit)?, 0);
+    for (key, row) in &found {
+        relocations += release(apply, key, row)?;
         free_if_unused(apply, key.block)?;
+        if relocations >= limit {
+            return Ok(limit);
+        }
     }
     Ok(found.len())
 }
@@ -324,11 +417,18 @@ fn free_if_unused(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
         return Ok(());
     }
     let usage = block_usage::remove(apply, block)?;
+    let was_never_used = usage.born > 0 && usage.length == 0;
     let row = FreedBlockRow {
         version: ROW_VERSION,
         freed_ms: apply.time_ms(),
         bytes: block_usage::stored(&usage),
         moved: usage.moved,
+        born: usage.born,
+        died: if was_never_used {
+            0
+        } else {
+            block_usage::lifetime_index(apply)
+        },
     };
     let key = FreedBlockKey::new(u64::try_from(row.freed_ms).unwrap_or(0), block);
     apply.put(tables::FREED_BLOCK, &key, &row);

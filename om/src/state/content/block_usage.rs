@@ -23,6 +23,7 @@ use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::limits::MAX_BLOCK;
 use crate::state::namespace::ROW_VERSION;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -52,8 +53,14 @@ pub(crate) fn update_totals(
 ) -> Result<()> {
     let old = totals(apply)?;
     let mut new = old;
+    if new.journal_since.is_none() && apply.command.layout.has(Feature::MoveJournal) {
+        let has_older_blocks = old.since > 0 || !old.backfilled;
+        new.journal_since = Some(if has_older_blocks { apply.index } else { 0 });
+    }
     if new.since == 0 {
         new.since = apply.index;
+        new.resurveyed = apply.command.layout.has(Feature::Relocation);
+        new.copies_checked = apply.command.layout.has(Feature::MissingCopies);
     }
     edit(&mut new);
     if new != old {
@@ -177,13 +184,24 @@ fn collectable(row: &BlockRow) -> u64 {
     }
 }
 
+/// Returns the log index for a birth or a death of data in this command, or 0 if its layout records none.
+pub(super) fn lifetime_index(apply: &Apply<'_>) -> u64 {
+    if apply.command.layout.has(Feature::KeptDeletions) {
+        apply.index
+    } else {
+        0
+    }
+}
+
 /// Starts to count a new block.
 pub(super) fn open(
     apply: &mut Apply<'_>,
     block: BlockId,
     redundancy: Option<Redundancy>,
 ) -> Result<()> {
-    let old = find(apply, block)?.unwrap_or_default();
+    let old = find(apply, block)?;
+    let born = old.map_or(lifetime_index(apply), |it| it.born);
+    let old = old.unwrap_or_default();
     let replication = redundancy.map(Into::into);
     replace(
         apply,
@@ -193,10 +211,30 @@ pub(super) fn open(
             version: ROW_VERSION,
             open: true,
             replication,
+            born,
             epoch: apply.index,
             ..old
         }),
     )
+}
+
+/// Opens the destination of a move that a restore has lost. Any backup may need it. Its trims are void: none has gone to
+/// SCM in this epoch, and the leader has checked the ranges on the datanodes.
+pub(super) fn reopen(apply: &mut Apply<'_>, block: BlockId, redundancy: Redundancy) -> Result<()> {
+    let old = find(apply, block)?.unwrap_or_default();
+    apply.delete(tables::TRIMMED, &TrimmedKey::new(block));
+    let row = BlockRow {
+        version: ROW_VERSION,
+        open: true,
+        shared: true,
+        replication: Some(redundancy.into()),
+        epoch: apply.index,
+        born: 0,
+        trimmed: 0,
+        residue: 0,
+        ..old
+    };
+    replace(apply, block, &old, Some(row))
 }
 
 /// Records that the writer has finished the block, with `length` bytes if it has told.
@@ -439,6 +477,8 @@ fn trim(apply: &mut Apply<'_>, block: BlockId, row: &mut BlockRow, dead: &RangeS
         ranges: all.to_proto(),
         bytes,
         moved: row.moved,
+        born: row.born,
+        died: lifetime_index(apply),
     };
     let key = FreedRangesKey::new(apply.time_ms().cast_unsigned(), apply.index, block);
     apply.put(tables::FREED_RANGES, &key, &ranges);

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use ozone_common::ids::BlockId;
+use ozone_model::Redundancy;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
     BlockRefRow, BlockSource, Conversion, ConversionAttempt, ConversionRow, PendingConversion,
@@ -18,6 +19,7 @@ use crate::state::apply::Apply;
 use crate::state::content::block_usage;
 use crate::state::namespace::ROW_VERSION;
 use crate::state::redundancy;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -64,20 +66,26 @@ pub(crate) fn stored_as(rows: &impl Rows, block: BlockId) -> Result<Option<Repli
 
 /// Returns the redundancy to which a file with `replication` must convert its bytes in `block`, if any.
 pub(crate) fn wanted(
-    rows: &impl Rows,
+    apply: &Apply<'_>,
     bucket: BucketId,
     block: BlockId,
     replication: Option<Replication>,
 ) -> Result<Option<Replication>> {
-    let has = redundancy::named(stored_as(rows, block)?);
+    let has = redundancy::named(stored_as(apply, block)?);
     let Some(needs) = redundancy::named(replication).filter(|needs| has != Some(*needs)) else {
         return Ok(None);
     };
-    // Only a change of the bucket alters a number of copies: a new default of the cluster must not drop any.
+    // Only a change of the bucket lowers a number of copies: a new default of the cluster must not drop any.
     let is_due = needs.scheme().is_some()
         || has.is_some_and(|it| it.scheme().is_some())
-        || of_bucket(rows, bucket)?.change.is_some();
+        || is_single_copy(apply, has)
+        || of_bucket(apply, bucket)?.change.is_some();
     Ok(is_due.then(|| needs.into()))
+}
+
+/// Whether any conversion of a block that `has` this redundancy is a repair.
+fn is_single_copy(apply: &Apply<'_>, has: Option<Redundancy>) -> bool {
+    has == Some(Redundancy::ONE) && apply.command.layout.has(Feature::MissingCopies)
 }
 
 /// Counts the change of a live reference.
@@ -117,7 +125,11 @@ pub(super) fn count(
     if queued.is_none() || is_warm {
         row = at_end(apply, row, Urgency::Later);
     }
-    replace(apply, block, queued, (row.bytes > 0).then_some(row))
+    replace(apply, block, queued, (row.bytes > 0).then_some(row))?;
+    if before == 0 && after > 0 && is_single_copy(apply, redundancy::named(from)) {
+        hasten(apply, block, Urgency::Soon)?;
+    }
+    Ok(())
 }
 
 fn pending_bytes(

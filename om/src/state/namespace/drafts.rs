@@ -15,6 +15,9 @@ use crate::state::usage;
 use crate::store::rows::Rows;
 use crate::tables;
 
+/// The session in the record of a draft that a mirror writes.
+pub(crate) const MIRROR: u64 = 0;
+
 /// Returns the record of the draft or the emptied directory `name`. Snapshots show neither.
 pub(crate) fn record(rows: &impl Rows, root: &DirRef, name: &[u8]) -> Result<Option<DraftRow>> {
     if !root.is_object_store() || rows.snapshot() != 0 {
@@ -92,7 +95,8 @@ pub(super) fn settle(apply: &mut Apply<'_>, root: &DirRef, name: &[u8]) -> Resul
         return Ok(());
     };
     let current = super::child(apply, root, name)?.map_or(0, |it| it.row.object_id);
-    if current == record.base_id {
+    // Older versions of the key can arrive while a mirror writes the newest.
+    if current == record.base_id || record.session == MIRROR {
         return Ok(());
     }
     if current != 0 || !apply.command.is_internal {

@@ -196,7 +196,7 @@ pub fn reclaim(
     mut row: InodeRow,
     death: u64,
 ) {
-    secrets::drop_secrets(&mut row);
+    secrets::drop_keys(&mut row);
     let key = InodeKey::new(volume, bucket, row.id());
     let table = match namespace::kind(&row) {
         InodeKind::Directory => tables::DELETED_DIRECTORY,

@@ -49,7 +49,7 @@ fn describe(args: &KeyArgs, with_locations: bool, rows: &impl Rows) -> Result<Ke
     };
     if !with_locations {
         row.extents.clear();
-    } else if row.extents_in_table {
+    } else {
         let file = FileId::of(&dir, &row);
         row.extents = file_map::read(rows, file, &row, 0, u64::MAX, MAX_PAGE)?.0;
     }

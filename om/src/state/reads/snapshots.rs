@@ -1,6 +1,7 @@
 //! Snapshot metadata: GetSnapshotInfo, ListSnapshot, and the `.snapshot` directory of a bucket.
 
 use ozone_kv::Keys;
+use ozone_model::Redundancy;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{DirRef, Inode, InodeKind, InodeRow, SnapshotRow};
 use ozone_proto::om::{
@@ -10,17 +11,15 @@ use ozone_proto::om::{
 use ozone_tables::SnapshotKey;
 
 use crate::error::{Result, refuse};
-use crate::state::content::block_refs;
+use crate::state::content::conversion;
 use crate::state::namespace::{self, Level, ROW_VERSION};
-use crate::state::snapshots;
-use crate::state::snapshots::span::SnapshotSpan;
+use crate::state::redundancy;
+use crate::state::snapshots::{self, freed_space};
 use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of snapshots in one reply.
 const MAX_PAGE: usize = 1000;
-/// Maximum number of references that count towards a snapshot's exclusive size.
-const MAX_COUNTED_REFS: usize = 100_000;
 
 /// GetSnapshotInfo.
 pub fn info(request: &SnapshotInfoRequest, rows: &impl Rows) -> Result<SnapshotInfoResponse> {
@@ -35,16 +34,33 @@ pub fn info(request: &SnapshotInfoRequest, rows: &impl Rows) -> Result<SnapshotI
     })
 }
 
-/// Computes the snapshot's exclusive size on demand.
+/// Adds the sizes that change after the snapshot. Mirrors and listings send these requests often, so they read no
+/// checkpoint, and the exclusive sizes are lower bounds. MeasureSnapshot has the exact ones.
 fn with_sizes(row: &SnapshotRow, rows: &impl Rows) -> Result<SnapshotInfo> {
-    let mut info = snapshots::info(row);
-    let span = SnapshotSpan::around(rows, BucketId(row.bucket_id), row.index)?;
-    let references = block_refs::exclusive_references(rows, &span, MAX_COUNTED_REFS)?;
-    let bytes = references.iter().map(|(_, reference)| reference.bytes);
-    let exclusive = bytes.fold(0, u64::saturating_add);
-    info.exclusive_size = Some(exclusive);
-    info.exclusive_replicated_size = Some(exclusive);
-    Ok(info)
+    let freed = freed_space::in_whole_blocks(rows, row)?;
+    Ok(SnapshotInfo {
+        referenced_replicated_size: Some(replicated_size(row, rows)?),
+        exclusive_size: Some(freed.bytes),
+        exclusive_replicated_size: Some(freed.replicated_bytes),
+        ..snapshots::info(row)
+    })
+}
+
+/// Returns the bytes of the snapshot's files as a quota counts them. Their data follows a later change of the bucket's
+/// redundancy, except to a single copy.
+fn replicated_size(row: &SnapshotRow, rows: &impl Rows) -> Result<u64> {
+    let change = conversion::of_bucket(rows, BucketId(row.bucket_id))?.change;
+    let later = change
+        .filter(|it| it.index > row.index)
+        .and_then(|it| it.to);
+    let [old, new] = [row.replication, later].map(redundancy::named);
+    Ok(match (row.size, old, new) {
+        (Some(size), Some(old), Some(new)) if new != Redundancy::ONE => {
+            // The size includes holes, which take no space.
+            new.stored_bytes(size.min(old.usable_bytes(row.referenced_bytes)))
+        }
+        _ => row.referenced_bytes,
+    })
 }
 
 /// ListSnapshot: the snapshots of a bucket, sorted by name.

@@ -52,33 +52,33 @@ struct Cursor {
     after: Option<Vec<u8>>,
 }
 
-/// Returns the page at `cursor`. The cursor does not advance until the earlier deletions in the bucket are purged.
+/// Returns the page at `cursor`. With `awaits_purge`, the cursor does not advance until the earlier deletions in the bucket
+/// are purged.
 pub fn page(
     rows: &impl Rows,
     checkpoints: &Checkpoints,
     snapshot: &SnapshotRow,
     cursor: &[u8],
+    awaits_purge: bool,
 ) -> Result<MeasureSnapshotResponse> {
     let last = tables::LAST_COMMAND.get(rows, &LastCommandKey)?;
     let mut position = Cursor {
         snapshot: snapshot.index,
         began: last.map_or(u64::MAX, |last| last.0),
-        ..Cursor::default()
+        stage: if awaits_purge {
+            AWAITS_PURGE
+        } else {
+            EXCLUSIVE
+        },
+        after: None,
     };
     if position.merge(cursor).is_err() || position.snapshot != snapshot.index {
         return Err(refuse::invalid(
             "the cursor does not belong to this snapshot: start again without it",
         ));
     }
-    let mut count = Count {
-        rows,
-        checkpoints,
-        span: SnapshotSpan::around(rows, BucketId(snapshot.bucket_id), snapshot.index)?,
-        cursor: position,
-        freed: FreedSpace::default(),
-        rows_read: 0,
-    };
-    let next = match count.run(VolumeId(snapshot.volume_id))? {
+    let mut count = Count::new(rows, snapshot, position)?;
+    let next = match count.run(checkpoints, VolumeId(snapshot.volume_id))? {
         true => Vec::new(),
         false => count.cursor.encode_to_vec(),
     };
@@ -88,36 +88,53 @@ pub fn page(
     })
 }
 
+/// Returns the space in the blocks that only `snapshot` refers to, as far as one page reaches.
+pub(crate) fn in_whole_blocks(rows: &impl Rows, snapshot: &SnapshotRow) -> Result<FreedSpace> {
+    let mut count = Count::new(rows, snapshot, Cursor::default())?;
+    count.scan_exclusive()?;
+    Ok(count.freed)
+}
+
 struct Count<'a, R> {
     rows: &'a R,
-    checkpoints: &'a Checkpoints,
     span: SnapshotSpan,
     cursor: Cursor,
     freed: FreedSpace,
     rows_read: usize,
 }
 
-impl<R: Rows> Count<'_, R> {
+impl<'a, R: Rows> Count<'a, R> {
+    fn new(rows: &'a R, snapshot: &SnapshotRow, cursor: Cursor) -> Result<Self> {
+        Ok(Self {
+            rows,
+            span: SnapshotSpan::around(rows, BucketId(snapshot.bucket_id), snapshot.index)?,
+            cursor,
+            freed: FreedSpace::default(),
+            rows_read: 0,
+        })
+    }
+
     /// Returns whether the count is complete.
-    fn run(&mut self, volume: VolumeId) -> Result<bool> {
+    fn run(&mut self, checkpoints: &Checkpoints, volume: VolumeId) -> Result<bool> {
         let (bucket, index) = (self.span.bucket, self.span.index);
         loop {
             let is_complete = match self.cursor.stage {
                 AWAITS_PURGE => self.is_purged(volume)?,
-                EXCLUSIVE => {
-                    let keys = SnapshotBlockKey::born_after(bucket, index, self.span.older);
-                    self.scan(tables::SNAPSHOT_BLOCK, keys, Self::add_whole)?
-                }
+                EXCLUSIVE => self.scan_exclusive()?,
                 OPEN => {
                     let keys = OpenBlockKey::of_session(SessionId(0));
-                    self.scan(tables::OPEN_BLOCK, keys, |it, key| it.add_part(key.block))?
+                    self.scan(tables::OPEN_BLOCK, keys, |it, key| {
+                        it.add_part(checkpoints, key.block)
+                    })?
                 }
                 QUEUED => self.scan(tables::SPARSE_BLOCK, Keys::all(), |it, key| {
-                    it.add_part(key.block)
+                    it.add_part(checkpoints, key.block)
                 })?,
                 PINNED => {
                     let keys = PinnedBlockKey::of_snapshot(bucket, index);
-                    self.scan(tables::PINNED_BLOCK, keys, |it, key| it.add_part(key.block))?
+                    self.scan(tables::PINNED_BLOCK, keys, |it, key| {
+                        it.add_part(checkpoints, key.block)
+                    })?
                 }
                 _ => return Ok(true),
             };
@@ -126,6 +143,11 @@ impl<R: Rows> Count<'_, R> {
             }
             (self.cursor.stage, self.cursor.after) = (self.cursor.stage + 1, None);
         }
+    }
+
+    fn scan_exclusive(&mut self) -> Result<bool> {
+        let keys = SnapshotBlockKey::born_after(self.span.bucket, self.span.index, self.span.older);
+        self.scan(tables::SNAPSHOT_BLOCK, keys, Self::add_whole)
     }
 
     /// Until their purge, deleted files and snapshots keep their references.
@@ -188,7 +210,7 @@ impl<R: Rows> Count<'_, R> {
     }
 
     /// Counts a block that stays, in the first stage that has it.
-    fn add_part(&mut self, block: BlockId) -> Result<bool> {
+    fn add_part(&mut self, checkpoints: &Checkpoints, block: BlockId) -> Result<bool> {
         let row = block_usage::find(self.rows, block)?.unwrap_or_default();
         let stage = match row.urgency() {
             _ if row.open => OPEN,
@@ -206,7 +228,7 @@ impl<R: Rows> Count<'_, R> {
             .any(|it| it.file.bucket == self.span.bucket)
         {
             self.rows_read += references.len() * SURVEY_ROWS;
-            let kept = |without| survey::kept_bytes(self.rows, self.checkpoints, block, without);
+            let kept = |without| survey::kept_bytes(self.rows, checkpoints, block, without);
             let snapshot = (self.span.bucket, self.span.index);
             let bytes = kept(None)?.saturating_sub(kept(Some(snapshot))?);
             self.freed.trimmed_bytes += bytes;
@@ -222,6 +244,11 @@ impl<R: Rows> Count<'_, R> {
 
     fn is_freed_whole(&mut self, block: BlockId) -> Result<bool> {
         let rows = self.rows;
+        // Snapshots refer to the source of a move until its next survey, although they may no longer need it.
+        let row = block_usage::find(rows, block)?.unwrap_or_default();
+        if row.moved != 0 && (row.open || row.urgency() != Urgency::None) {
+            return Ok(false);
+        }
         tables::BLOCK_REF.visit(rows, BlockRefKey::of_block(block), |key, row| {
             self.rows_read += 1;
             self.is_exclusive(&key, &row)

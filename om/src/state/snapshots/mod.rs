@@ -168,7 +168,7 @@ pub fn info(row: &SnapshotRow) -> SnapshotInfo {
         deletion_time: Some(time(row.deleted_ms)).filter(|at| *at != 0),
         snapshot_path: Some(format!("{}/{}", row.volume, row.bucket)),
         checkpoint_dir: Some(format!("-{id}")),
-        referenced_size: Some(row.referenced_bytes),
+        referenced_size: Some(row.size.unwrap_or(row.referenced_bytes)),
         referenced_replicated_size: Some(row.referenced_bytes),
         exclusive_size: Some(0),
         exclusive_replicated_size: Some(0),

@@ -20,6 +20,7 @@ pub use self::defrag::{Defragmenter, Outcome};
 pub use self::reader::Checkpoint;
 use self::reader::OpenDbs;
 use crate::error::{OmError, Result};
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Subdirectory of the database that holds the checkpoints.
@@ -136,7 +137,8 @@ impl Checkpoints {
     }
 
     /// Opens the snapshot's checkpoint for reading, and evicts the least recently used one if necessary.
-    pub fn open(&self, row: &SnapshotRow) -> Result<Checkpoint> {
+    /// For reads of extents, `live` must be a consistent view that has the snapshot.
+    pub fn open<'a>(&self, row: &SnapshotRow, live: &'a dyn Rows) -> Result<Checkpoint<'a>> {
         let id = id(row);
         let db = {
             let mut open = self.open.lock();
@@ -152,6 +154,7 @@ impl Checkpoints {
             ))
         })?;
         Ok(Checkpoint {
+            live,
             db,
             index: row.index,
         })

@@ -4,13 +4,15 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-use ozone_kv::{Db, DbOptions, KvError, Row, RowSource, TableSpec};
+use ozone_kv::{Db, DbOptions, KeyCodec, KvError, Row, RowSource, TableSpec};
+use ozone_tables::RelocationKey;
 use parking_lot::RwLock;
 use uuid::Uuid;
 
 use super::bucket_rows;
 use crate::error::{OmError, Result};
 use crate::store::rows::Rows;
+use crate::tables;
 
 /// The database of one checkpoint, which all its readers share.
 pub(super) struct SharedDb {
@@ -88,13 +90,16 @@ impl OpenDbs {
 }
 
 /// The rows of a snapshot. Those of other buckets can disappear at any time.
+///
+/// Scans of [`tables::RELOCATION`] go to the live database, so that every view of these rows finds moved data.
 #[derive(Clone)]
-pub struct Checkpoint {
+pub struct Checkpoint<'a> {
+    pub(super) live: &'a dyn Rows,
     pub(super) db: Arc<SharedDb>,
     pub(super) index: u64,
 }
 
-impl RowSource for Checkpoint {
+impl RowSource for Checkpoint<'_> {
     type Error = OmError;
 
     fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
@@ -108,6 +113,9 @@ impl RowSource for Checkpoint {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>> {
+        if table == tables::RELOCATION.spec() && prefix.starts_with(RelocationKey::TAG) {
+            return self.live.scan_raw(table, prefix, after, limit);
+        }
         Ok(self
             .db
             .read(|db| db.scan_raw(table, prefix, after, limit))?)
@@ -126,7 +134,7 @@ impl RowSource for Checkpoint {
     }
 }
 
-impl Rows for Checkpoint {
+impl Rows for Checkpoint<'_> {
     fn snapshot(&self) -> u64 {
         self.index
     }

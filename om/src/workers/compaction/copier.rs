@@ -6,6 +6,7 @@ use std::time::Duration;
 use ozone_blockio::Datanodes;
 use ozone_common::{metric, supervisor};
 use ozone_model::Redundancy;
+use ozone_proto::hdds::block::Purpose;
 use ozone_proto::namespace::{BlockLocation, BlockSource, ReleaseBlocksRequest, Urgency};
 use ozone_proto::om::om_request::Body;
 use parking_lot::Mutex;
@@ -36,6 +37,7 @@ pub(super) struct Job {
     /// The log index at which its pieces were read.
     pub(super) read_at: u64,
     pub(super) urgency: Urgency,
+    pub(super) purpose: Purpose,
 }
 
 /// The blocks of SCM's last reply that no copy has taken. Copies that start without a wait between them share one reply.
@@ -182,10 +184,23 @@ impl Copier {
             let is_idle = self.load.lock().expire(leader.now());
             let count = if is_idle { 1 } else { OFFERS };
             let excluded = self.datanodes.exclude_list().list();
-            let blocks = leader
-                .blocks
-                .allocate(count, (length, 0), job.redundancy, true, excluded)
-                .await?;
+            let allocate = |excluded| {
+                leader.blocks.allocate_for(
+                    job.purpose,
+                    count,
+                    (length, 0),
+                    job.redundancy,
+                    true,
+                    excluded,
+                )
+            };
+            // A copy that finds a disk full excludes a datanode, without which a small cluster has no stripe.
+            let may_insist = excluded.is_some() && self.is_space_short();
+            let mut offered = allocate(excluded).await;
+            if offered.is_err() && may_insist {
+                offered = allocate(None).await;
+            }
+            let blocks = offered?;
             *offers = Offers {
                 blocks,
                 redundancy: Some(job.redundancy),

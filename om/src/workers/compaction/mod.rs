@@ -13,5 +13,6 @@ pub mod fragments;
 mod load;
 mod queue;
 mod rewriter;
+pub mod room;
 pub mod unconverted;
 pub(crate) mod worker;

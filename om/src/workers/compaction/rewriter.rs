@@ -15,6 +15,7 @@ use futures::stream::FuturesUnordered;
 use ozone_common::ids::BlockId;
 use ozone_common::{metric, supervisor};
 use ozone_model::{Redundancy, Scheme};
+use ozone_proto::hdds::block::Purpose;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
     BlockLocation, BlockSource, Extent, SettleCompactionRequest, Urgency,
@@ -33,6 +34,7 @@ use crate::request::runner::Runner;
 use crate::state::compaction::plan::{self, Piece};
 use crate::state::content::conversion::DESPITE_SNAPSHOTS;
 use crate::state::content::extents;
+use crate::store::layout_version::Feature;
 
 /// A batch with this many stripes for each bucket may leave a partial stripe of its own.
 const MANY_STRIPES: u64 = 32;
@@ -52,6 +54,7 @@ pub(super) struct Batch {
     /// The log index at which the pieces were read, or [`DESPITE_SNAPSHOTS`] for a conversion.
     pub(super) read_at: u64,
     pub(super) urgency: Urgency,
+    pub(super) purpose: Purpose,
     pub(super) claim: Claim,
     pub(super) settlement: Settlement,
 }
@@ -240,6 +243,15 @@ impl Rewriter {
         Ok(())
     }
 
+    /// Settles a batch as failed, without any copy.
+    pub(super) async fn refuse(&self, batch: Batch, reason: OmError) -> Result<()> {
+        let copies = Copies {
+            failure: Some(reason),
+            ..Copies::default()
+        };
+        self.finish(batch, copies).await
+    }
+
     async fn finish(&self, batch: Batch, mut copies: Copies) -> Result<()> {
         copies.join().await;
         if let Some(error) = &copies.failure {
@@ -319,6 +331,7 @@ impl Rewriter {
                     redundancy,
                     read_at: batch.read_at,
                     urgency: batch.urgency,
+                    purpose: batch.purpose,
                 };
                 jobs.push((*turn, job));
             }
@@ -340,7 +353,7 @@ impl Rewriter {
         let stripe_of =
             |it: &Piece| Subject::PartialStripe(it.file.bucket, Redundancy::ErasureCoded(scheme));
         let stripes = Vec::from_iter(BTreeSet::from_iter(pieces.iter().map(stripe_of)));
-        let bytes: u64 = pieces.iter().map(|it| it.length).sum();
+        let bytes = plan::live_bytes(&pieces);
         let is_large = bytes >= MANY_STRIPES * scheme.stripe_bytes() * stripes.len() as u64;
         // Batches claim their schemes in the same order, so they cannot wait for each other.
         while !claim.try_add(&stripes) {
@@ -351,8 +364,14 @@ impl Rewriter {
             self.claims.wait_until(|it| !it.has_any(&stripes)).await;
         }
         let leader = &self.runner.leader;
+        let (state, layout) = (leader.state.clone(), leader.common_layout());
         let pieces = leader
-            .read(move |store| unconverted::with_partial_stripes(&store.view(), pieces, scheme))
+            .read(move |store| {
+                let checkpoints = layout
+                    .has(Feature::Relocation)
+                    .then_some(&state.checkpoints);
+                unconverted::with_partial_stripes(&store.view(), checkpoints, pieces, scheme)
+            })
             .await?;
         claim.add(BTreeSet::from_iter(
             pieces.iter().map(|it| Subject::PartOf(it.block)),

@@ -12,9 +12,10 @@ use ozone_tables::{BlockRefKey, UnconvertedDueKey, UnconvertedKey};
 use super::queue::first_entries;
 use crate::error::Result;
 use crate::state::compaction::plan::Piece;
-use crate::state::compaction::survey::{Referrers, visit_extents};
+use crate::state::compaction::survey::{Referrers, snapshot_pieces, visit_extents};
 use crate::state::content::{block_usage, conversion};
 use crate::state::namespace::locations;
+use crate::store::checkpoints::Checkpoints;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -38,6 +39,18 @@ impl Batch {
         self.blocks
             .iter()
             .map(|it| BlockId::new(it.container, it.local))
+    }
+
+    /// Adds the extents that snapshots have in the same blocks, so that they keep sharing bytes with other files.
+    pub fn add_snapshots(&mut self, rows: &impl Rows, checkpoints: &Checkpoints) -> Result<()> {
+        if self.is_partial {
+            return Ok(());
+        }
+        let blocks = BTreeSet::from_iter(self.pieces.iter().map(|it| it.block));
+        let mut pieces = snapshot_pieces(rows, checkpoints, blocks)?;
+        pieces.retain(|it| it.wanted.is_some());
+        self.pieces.extend(pieces);
+        Ok(())
     }
 
     /// Whether some extents did not fit. Those that share bytes with the batch then get a copy of their own.
@@ -91,7 +104,10 @@ pub fn collect(rows: &impl Rows, blocks: &[BlockId], budget: u64) -> Result<Batc
             break;
         }
         let row = tables::UNCONVERTED.get(rows, &UnconvertedKey::new(block))?;
-        bytes = bytes.saturating_add(row.unwrap_or_default().bytes);
+        let pinned = block_usage::find(rows, block)?.map_or(0, |it| it.pinned);
+        bytes = bytes
+            .saturating_add(row.unwrap_or_default().bytes)
+            .saturating_add(pinned);
         references += add_referrers(rows, block, &mut referrers, |it| it.wanted.is_some())?;
         batch.blocks.push(BlockSource {
             container: block.container.0,
@@ -106,8 +122,10 @@ pub fn collect(rows: &impl Rows, blocks: &[BlockId], budget: u64) -> Result<Batc
 }
 
 /// Adds the data of the partial stripes that earlier rewrites have left in the buckets of `pieces`.
+/// With `checkpoints`, that includes the data of snapshots.
 pub fn with_partial_stripes(
     rows: &impl Rows,
+    checkpoints: Option<&Checkpoints>,
     mut pieces: Vec<Piece>,
     scheme: Scheme,
 ) -> Result<Vec<Piece>> {
@@ -119,11 +137,21 @@ pub fn with_partial_stripes(
             );
             if block_usage::find(rows, block)?
                 .is_some_and(|row| block_usage::scheme(&row) == Some(scheme))
-                && add_referrers(rows, block, &mut referrers, |it| it.wanted.is_none())?
+                && tables::BLOCK_REF
+                    .scan_keys(rows, &BlockRefKey::of_block(block), MAX_REFERENCES + 1)?
+                    .len()
                     <= MAX_REFERENCES
             {
+                add_referrers(rows, block, &mut referrers, |it| it.wanted.is_none())?;
+                let mut found = pieces_of(rows, referrers)?;
+                if let Some(checkpoints) = checkpoints {
+                    found.extend(snapshot_pieces(rows, checkpoints, [block])?);
+                }
+                found.retain(|piece| piece.wanted.is_none());
+                // Otherwise the bytes that only a clone has would begin a second partial stripe in the clone.
+                found.iter_mut().for_each(|piece| piece.owner = bucket);
                 pieces.retain(|piece| piece.block != block);
-                pieces.extend(pieces_of(rows, referrers)?);
+                pieces.extend(found);
             }
         }
     }

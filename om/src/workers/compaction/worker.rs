@@ -1,7 +1,7 @@
 //! The background worker that serves the queues of compaction. All its state is in the database, so the next leader
 //! continues its work.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,23 +12,28 @@ use ozone_common::ids::BlockId;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
+use ozone_proto::hdds::block::Purpose;
 use ozone_proto::hdds::datanode::BlockData;
-use ozone_proto::namespace::{BlockRow, SettleCompactionRequest, SurveyedBlock, Urgency};
+use ozone_proto::namespace::{SettleCompactionRequest, SurveyedBlock, Urgency};
 use ozone_rpc::channel::Channels;
-use ozone_tables::{FragmentedDueKey, LastCommandKey, SparseBlockKey};
+use ozone_tables::{FragmentedDueKey, LastCommandKey};
+use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::claims::{Claimed, Claims, Kind, Subject};
+use super::claims::{Claims, Kind, Subject};
 use super::copier::Copier;
-use super::queue::first_entries;
+use super::queue::{MAX_BLOCKS, due_blocks, first_entries};
 use super::rewriter::{Batch, Rewriter};
+use super::room::{self, Room};
 use super::{fragments, unconverted};
 use crate::error::Result;
 use crate::request::runner::Runner;
-use crate::state::compaction::plan::Piece;
+use crate::state::compaction::plan::{self, Piece};
 use crate::state::compaction::survey;
-use crate::state::content::block_usage;
 use crate::state::content::conversion::DESPITE_SNAPSHOTS;
+use crate::state::content::{block_usage, resurvey};
+use crate::store::View;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -36,12 +41,12 @@ use crate::tables;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Pacing: the same interval while the conversion of a changed bucket awaits its assignment.
 const ASSIGNMENT_INTERVAL: Duration = Duration::from_millis(100);
+/// Pacing: a conversion that waits for deletions shows that in its buckets after this time, and then at this interval.
+const WAIT_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// A block with little garbage, or a file with few seams, waits this many delays.
 const LATER_DELAYS: u32 = 240;
 /// Queue entries read at a time.
 const CANDIDATES: usize = 256;
-/// Maximum number of blocks in one survey.
-const MAX_BLOCKS: usize = 64;
 /// A survey takes no further block after this many needed bytes. Its blocks are freed only when all are copied.
 const BATCH_BYTES: u64 = 256 << 20;
 /// The same while space is short.
@@ -73,6 +78,8 @@ pub(crate) struct Compactor {
     settings: Settings,
     /// The bytes that clients had written after the last batch, while requests are queued.
     written: Option<u64>,
+    /// While conversions wait for deletions: the monotonic time of the next report of each queue.
+    wait_reports: Mutex<BTreeMap<Urgency, Duration>>,
     /// Ends the batches in flight with the tenure.
     _stop: DropGuard,
 }
@@ -105,6 +112,7 @@ impl Compactor {
             claims,
             settings,
             written: None,
+            wait_reports: Mutex::default(),
             _stop: stop.drop_guard(),
         }
     }
@@ -141,6 +149,15 @@ impl Compactor {
     /// Starts one batch of each queue. Returns false if nothing is due.
     async fn round(&mut self) -> Result<bool> {
         let leader = &self.runner.leader;
+        let layout = leader.common_layout();
+        let is_due = move |rows: &View<'_>| resurvey::is_due(rows, layout);
+        if self.settings.enabled && leader.read_cached(is_due).await? {
+            let request = SettleCompactionRequest {
+                resurvey: true,
+                ..Default::default()
+            };
+            self.rewriter.settle(request).await?;
+        }
         let is_idle = leader.read_cached(|rows| {
             Ok(block_usage::totals(rows)?.backfilled
                 && !tables::SPARSE_BLOCK.any(rows, &Keys::all())?
@@ -199,32 +216,44 @@ impl Compactor {
         let (now_ms, claimed) = (leader.clock.wall_ms(), self.claims.current());
         let is_free = move |block| !claimed.has_block(block);
         // An idle worker must not ask SCM for the scale.
-        let is_due = leader.read({
+        let due = leader.read({
             let is_free = is_free.clone();
-            move |store| {
-                Ok(!unconverted::due(&store.view(), urgency, now_ms, terms, is_free)?.is_empty())
-            }
+            move |store| unconverted::due(&store.view(), urgency, now_ms, terms, is_free)
         });
-        if !is_due.await? {
+        let due = due.await?;
+        if due.is_empty() {
             return Ok(false);
         }
-        let (budget, scale) = (self.budget(), self.scale(urgency).await);
+        let room = Room::measure(leader, self.settings.enabled).await?;
+        let Some(step) = room.step() else {
+            let reason = room.wait_reason();
+            self.report_wait(urgency, due, reason).await?;
+            return Ok(false);
+        };
+        self.wait_reports.lock().clear();
+        let (budget, scale) = (step.min(self.budget()), self.scale(urgency).await);
+        let (state, layout) = (leader.state.clone(), leader.common_layout());
         let found = leader.read(move |store| {
             let (rows, (wait_ms, entries)) = (store.view(), terms);
             let due =
                 unconverted::due(&rows, urgency, now_ms, (wait_ms, entries * scale), is_free)?;
-            let mut batch = unconverted::collect(&rows, &due, budget * scale as u64)?;
+            let mut batch = unconverted::collect(&rows, &due, step.min(budget * scale as u64))?;
             if batch.is_partial() && scale > 1 {
                 batch = unconverted::collect(&rows, &due[..entries.min(due.len())], budget)?;
             }
-            Ok((batch, log_index(&rows)?))
+            if layout.has(Feature::Relocation) {
+                batch.add_snapshots(&rows, &state.checkpoints)?;
+            }
+            let admission = room.admit(&rows, batch.blocks());
+            Ok((batch, admission, log_index(&rows)?))
         });
-        let (mut found, read_at) = found.await?;
-        let bytes = found.pieces.iter().map(|piece| piece.length).sum();
+        let (mut found, admission, read_at) = found.await?;
+        let bytes = plan::live_bytes(&found.pieces);
         let batch = Batch {
             pieces: std::mem::take(&mut found.pieces),
             read_at: DESPITE_SNAPSHOTS,
             urgency,
+            purpose: *admission.as_ref().unwrap_or(&Purpose::Growth),
             claim: self.claims.claim(found.blocks().map(Subject::Block)),
             settlement: Box::new(move |failure| {
                 if failure.is_none() {
@@ -236,8 +265,32 @@ impl Compactor {
                 }]
             }),
         };
-        self.rewriter.rewrite(Kind::Conversion, batch).await?;
+        match admission {
+            Ok(_) => self.rewriter.rewrite(Kind::Conversion, batch).await?,
+            Err(reason) => self.rewriter.refuse(batch, reason).await?,
+        }
         Ok(true)
+    }
+
+    /// Shows a long wait as the failure of the buckets of the next batch. Its blocks keep their places in the queue.
+    async fn report_wait(&self, urgency: Urgency, due: Vec<BlockId>, reason: String) -> Result<()> {
+        let leader = &self.runner.leader;
+        let next = leader.now() + WAIT_REPORT_INTERVAL;
+        let report_at = *self.wait_reports.lock().entry(urgency).or_insert(next);
+        if leader.now() < report_at {
+            return Ok(());
+        }
+        self.wait_reports.lock().insert(urgency, next);
+        let batch =
+            leader.read(move |store| unconverted::collect(&store.view(), &due, BATCH_BYTES));
+        let mut attempt = batch.await?.attempt(0, Some(reason));
+        attempt.blocks.clear();
+        let request = SettleCompactionRequest {
+            conversion: Some(attempt),
+            ..Default::default()
+        };
+        self.rewriter.settle(request).await?;
+        Ok(())
     }
 
     /// Returns the factor by which a batch grows, so that its sources lie on many disks and one file keeps many copies busy.
@@ -345,14 +398,14 @@ impl Compactor {
         if files.is_empty() {
             return Ok((Vec::new(), 0));
         }
-        let scale = self.scale(urgency).await;
+        let (scale, layout) = (self.scale(urgency).await, leader.common_layout());
         loop {
             let (claimed, files, now_ms) =
                 (self.claims.current(), files.clone(), leader.clock.wall_ms());
             let found = leader.read(move |store| {
                 let rows = store.view();
                 Ok((
-                    fragments::collect_ahead(&rows, &files, (now_ms, wait_ms), scale)?,
+                    fragments::collect_ahead(&rows, &files, (now_ms, wait_ms), scale, layout)?,
                     log_index(&rows)?,
                 ))
             });
@@ -408,6 +461,7 @@ impl Compactor {
             pieces,
             read_at,
             urgency,
+            purpose: Purpose::Rewrite,
             claim: self.claims.claim(subjects),
             settlement: Box::new(move |failure| {
                 for step in requests.iter_mut().flat_map(|it| &mut it.files) {
@@ -451,16 +505,17 @@ impl Compactor {
             )
         }))
         .await;
-        let (state, began) = (leader.state.clone(), leader.now());
+        let (state, began, layout) = (leader.state.clone(), leader.now(), leader.common_layout());
         let found = leader.read(move |store| {
             let rows = store.view();
             Ok((
-                survey::survey(&rows, &state.checkpoints, &blocks, is_thorough)?,
+                survey::survey(&rows, &state.checkpoints, &blocks, is_thorough, layout)?,
                 log_index(&rows)?,
             ))
         });
-        let (verdicts, read_at) = found.await?;
+        let (mut verdicts, read_at) = found.await?;
         let survey_time = leader.now().saturating_sub(began);
+        let purpose = room::admit_verdicts(leader, &mut verdicts).await?;
 
         let (mut trimmed, mut rewritten, mut pieces) = (Vec::new(), Vec::new(), Vec::new());
         for verdict in verdicts {
@@ -472,27 +527,22 @@ impl Compactor {
             }
         }
         // Trims need no free space, so they do not wait for the copies.
-        self.rewriter
-            .settle(SettleCompactionRequest {
-                blocks: trimmed,
-                ..Default::default()
-            })
-            .await?;
+        for request in survey::settlements(trimmed) {
+            self.rewriter.settle(request).await?;
+        }
         let subject = |it: &SurveyedBlock| Subject::Block(BlockId::new(it.container, it.local));
         let claim = self.claims.claim(rewritten.iter().map(subject));
         let batch = Batch {
             pieces,
             read_at,
             urgency,
+            purpose,
             claim,
             settlement: Box::new(move |failure| {
                 for survey in &mut rewritten {
                     survey.failed |= failure.is_some();
                 }
-                vec![SettleCompactionRequest {
-                    blocks: rewritten,
-                    ..Default::default()
-                }]
+                survey::settlements(rewritten)
             }),
         };
         self.rewriter.rewrite(Kind::Blocks, batch).await?;
@@ -543,34 +593,4 @@ fn log_index(rows: &impl Rows) -> Result<u64> {
     Ok(tables::LAST_COMMAND
         .get(rows, &LastCommandKey)?
         .map_or(0, |last| last.0))
-}
-
-/// Returns the sparsest of the blocks that are due in a queue, with about `budget` needed bytes.
-fn due_blocks(
-    rows: &impl Rows,
-    urgency: Urgency,
-    now_ms: u64,
-    (wait_ms, entries): (u64, usize),
-    budget: u64,
-    claimed: &Claimed,
-) -> Result<Vec<(BlockId, BlockRow)>> {
-    let mut due = Vec::new();
-    let queue = SparseBlockKey::in_queue(urgency);
-    let is_free = |key: &SparseBlockKey| !claimed.has_block(key.block);
-    for key in first_entries(rows, tables::SPARSE_BLOCK, queue, entries, is_free)? {
-        // An entry from the future is due too, so that a jump of the clock cannot strand it.
-        if now_ms.abs_diff(key.queued_ms) >= wait_ms {
-            due.extend(block_usage::find(rows, key.block)?.map(|row| (key.block, row)));
-        }
-    }
-    let needed = |row: &BlockRow| block_usage::stored(row) - block_usage::garbage(row);
-    due.sort_by_key(|(_, row)| needed(row) * 100 / block_usage::stored(row).max(1));
-    due.truncate(MAX_BLOCKS);
-    let mut taken = 0;
-    due.retain(|(_, row)| {
-        let fits = taken < budget;
-        taken += needed(row);
-        fits
-    });
-    Ok(due)
 }

@@ -54,16 +54,17 @@ fn only_whole_stripes_count_as_trimmed() {
 }
 
 #[test]
-fn copies_stay_shared_and_a_snapshot_keeps_the_old_blocks() {
+fn copies_stay_shared_and_a_snapshot_follows_them() {
     let mut rig = rig_with(Redundancy::THREE);
     let (file, copy) = (rig.create("file"), rig.create("copy"));
     rig.write(&file, 0..48);
     rig.copy(&file, &copy);
-    let (snapshot, old) = (rig.snapshot(), rig.map("file"));
+    let (snapshot, old) = (rig.snapshot(), rig.content("file"));
     rig.set_redundancy(STRIPED);
     rig.compact();
     assert!(rig.is_stored_as("file", STRIPED) && rig.is_stored_as("copy", STRIPED));
-    assert_eq!((rig.read(&old), rig.stored()), (rig.content("copy"), 96));
+    assert_eq!(rig.content("copy"), old);
+    assert_eq!((rig.content_in(snapshot, "file"), rig.stored()), (old, 48));
     rig.delete_snapshot(snapshot);
     rig.compact();
     assert_eq!(rig.stored(), 48);

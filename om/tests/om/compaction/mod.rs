@@ -1,11 +1,15 @@
 //! Compaction frees garbage, and never a byte that a file or a snapshot needs.
 
 mod conversion;
+mod following;
 mod freed_space;
+mod relocation;
 mod rig;
+mod space;
 
 use std::collections::BTreeSet;
 
+use ozone_om::store::layout_version::LayoutVersion;
 use ozone_om::tables;
 use ozone_om::workers::compaction::fragments;
 use ozone_proto::namespace::extent::Source;
@@ -52,7 +56,8 @@ fn steps_that_are_planned_ahead_cover_a_file_once_and_end_its_pass() {
         rig.om.state.store().unwrap(),
         FileId::of(&rig.root, &rig.row("file")),
     );
-    let batches = fragments::collect_ahead(&*store, &[id], (0, 0), 16).unwrap();
+    let batches =
+        fragments::collect_ahead(&*store, &[id], (0, 0), 16, LayoutVersion::CURRENT).unwrap();
     let pieces = Vec::from_iter(batches.iter().map(|it| it.pieces.len()));
     assert_eq!(pieces, [512, 512, 256]);
     for batch in batches {
@@ -269,7 +274,7 @@ fn run_history(steps: Vec<(u8, usize, Vec<u64>)>, old: usize, converts: bool) {
             8 if rig.row(NAMES[n]).replication == rig.row(NAMES[(n + 1) % 3]).replication => {
                 rig.copy(&files[n], &files[(n + 1) % 3])
             }
-            9 => snapshots.push((rig.snapshot(), NAMES.map(|name| rig.map(name)))),
+            9 => snapshots.push((rig.snapshot(), NAMES.map(|name| rig.content(name)))),
             10 | 11 if n < snapshots.len() => rig.delete_snapshot(snapshots.remove(n).0),
             12 => {
                 rig.ok(unlink(rig.root, NAMES[n], false, None));
@@ -284,8 +289,8 @@ fn run_history(steps: Vec<(u8, usize, Vec<u64>)>, old: usize, converts: bool) {
                 let before = NAMES.map(|name| rig.content(name));
                 rig.finish(pending);
                 assert_eq!(NAMES.map(|name| rig.content(name)), before);
-                for map in snapshots.iter().flat_map(|(_, maps)| maps) {
-                    rig.read(map);
+                for (index, contents) in &snapshots {
+                    assert_eq!(&NAMES.map(|name| rig.content_in(*index, name)), contents);
                 }
                 pending = rig.prepare();
             }
@@ -313,6 +318,7 @@ fn run_history(steps: Vec<(u8, usize, Vec<u64>)>, old: usize, converts: bool) {
         rig.ok(unlink(rig.root, name, false, None));
     }
     rig.compact();
+    following::dequeue_moves(&mut rig);
     assert_eq!(
         (
             rig.stored(),

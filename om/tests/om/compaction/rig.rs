@@ -7,8 +7,9 @@ use ozone_model::Redundancy;
 use ozone_om::state::compaction::plan::{self, Piece};
 use ozone_om::state::compaction::survey;
 use ozone_om::state::content::conversion::{DESPITE_SNAPSHOTS, progress};
-use ozone_om::state::content::{block_usage, extents, file_map};
-use ozone_om::state::{assignment, namespace};
+use ozone_om::state::content::{block_usage, extents, file_map, resurvey};
+use ozone_om::state::{assignment, namespace, snapshots};
+use ozone_om::store::layout_version::{Feature, LayoutVersion};
 use ozone_om::tables;
 use ozone_om::workers::compaction::{fragments, unconverted};
 use ozone_proto::namespace::*;
@@ -67,7 +68,7 @@ impl Rig {
         self.block_as(cells, Redundancy::THREE)
     }
 
-    fn block_as(&mut self, cells: u64, redundancy: Redundancy) -> u64 {
+    pub(super) fn block_as(&mut self, cells: u64, redundancy: Redundancy) -> u64 {
         let local = self.om.log.len() as u64;
         self.om.block_as(self.session, local, Some(redundancy));
         self.redundancies.insert(local, redundancy);
@@ -171,6 +172,37 @@ impl Rig {
         .0
     }
 
+    /// Returns the row and the map of a file in a snapshot. Small pages exercise their ends.
+    pub(super) fn file_in(&self, snapshot: u64, name: &str) -> (InodeRow, Vec<Extent>) {
+        let store = self.om.state.store().unwrap();
+        let snapshot = snapshots::at(&*store, self.root.bucket(), snapshot).unwrap();
+        let rows = self.om.state.checkpoints.open(&snapshot, &*store).unwrap();
+        let row = namespace::child(&rows, &self.root, name.as_bytes())
+            .unwrap()
+            .unwrap()
+            .row;
+        let (file, mut map) = (FileId::of(&self.root, &row), Vec::new());
+        loop {
+            let from = map.last().map_or(0, extents::end);
+            let (page, more) = file_map::read(&rows, file, &row, from, u64::MAX, 20).unwrap();
+            map.extend(page);
+            if !more {
+                return (row, map);
+            }
+        }
+    }
+
+    pub(super) fn content_in(&self, snapshot: u64, name: &str) -> Cells {
+        self.read(&self.file_in(snapshot, name).1)
+    }
+
+    /// Whether all blocks on the datanodes have this redundancy.
+    pub(super) fn is_all_stored_as(&self, redundancy: Redundancy) -> bool {
+        self.blocks
+            .keys()
+            .all(|it| self.redundancies[it] == redundancy)
+    }
+
     /// Panics if a cell was deleted.
     pub(super) fn read(&self, map: &[Extent]) -> Cells {
         let mut cells = Cells::new();
@@ -203,15 +235,17 @@ impl Rig {
     /// Surveys all queued files, or else all queued blocks, or else converts. Copies the data. Returns the remaining commands.
     pub(super) fn prepare(&mut self) -> Vec<Body> {
         let store = self.om.state.store().unwrap();
+        let layout = self.om.layout.map_or(LayoutVersion::CURRENT, LayoutVersion);
+        let relocates = layout.has(Feature::Relocation);
         let files = tables::FRAGMENTED_DUE
             .scan_keys(&store, &Keys::all(), 1000)
             .unwrap();
         let files: Vec<_> = files.iter().map(|key| key.file).collect();
-        let batch = fragments::collect(&*store, &files, 0, 0).unwrap();
+        let batch = fragments::collect(&*store, &files, 0, 0, layout).unwrap();
         let mut pieces = batch.pieces;
         let mut settle = SettleCompactionRequest {
             files: batch.steps,
-            blocks: Vec::new(),
+            resurvey: resurvey::is_due(&*store, layout).unwrap(),
             backfill: if self.totals().backfilled { 0 } else { 3 },
             ..Default::default()
         };
@@ -230,7 +264,7 @@ impl Rig {
                 .map(|key| (key.block, length(key.block.local.0).or(Some(0))))
                 .collect();
             for verdict in
-                survey::survey(&*store, &self.om.state.checkpoints, &queued, false).unwrap()
+                survey::survey(&*store, &self.om.state.checkpoints, &queued, false, layout).unwrap()
             {
                 assert!(!verdict.survey.failed);
                 settle.blocks.push(verdict.survey);
@@ -248,6 +282,11 @@ impl Rig {
                 .into_iter()
                 .find_map(collect)
             {
+                if relocates {
+                    batch
+                        .add_snapshots(&*store, &self.om.state.checkpoints)
+                        .unwrap();
+                }
                 pieces = std::mem::take(&mut batch.pieces);
                 settle.conversion = Some(batch.attempt(read_at, None));
                 read_at = DESPITE_SNAPSHOTS;
@@ -263,7 +302,9 @@ impl Rig {
         let mut commands = Vec::new();
         for (redundancy, mut pieces) in groups {
             if let Some(scheme) = redundancy.scheme() {
-                pieces = unconverted::with_partial_stripes(&*store, pieces, scheme).unwrap();
+                let checkpoints = relocates.then_some(&self.om.state.checkpoints);
+                pieces = unconverted::with_partial_stripes(&*store, checkpoints, pieces, scheme)
+                    .unwrap();
             }
             commands.extend(self.copy_to_new_blocks(pieces, redundancy, read_at));
         }

@@ -18,7 +18,7 @@ pub(super) const EXEMPT: &[&str] = &[
     "AbortMultiPartUploadRequest AllocateBlockRequest AllocateBlocks CommitMultiPartUploadRequest InitiateMultiPartUploadRequest",
     "CancelDelegationToken GetDelegationToken RenewDelegationToken VerifyDelegationToken RefetchSecretKey ManageKeys StoreNamedKey",
     "CreateS3Key DeleteS3Key EncryptS3Secrets GetS3SecretRequest RevokeS3SecretRequest SetS3SecretRequest",
-    "BeginEpoch FinalizeLayout RemoveOm TransferLeadership OpenSession UpdateSession ReserveIds",
+    "BeginEpoch FinalizeLayout RecordLostFiles RemoveOm TransferLeadership OpenSession UpdateSession ReserveIds",
     "DeleteSnapshotRequest ReclaimSnapshot RenameSnapshotRequest",
     // They change only rights, quotas or advisory locks.
     "AddAclRequest RemoveAclRequest SetAclRequest SetBucketPolicy DelegateLocks SetLocks",

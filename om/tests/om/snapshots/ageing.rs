@@ -135,11 +135,12 @@ fn under_churn_the_last_snapshot_costs_at_most_twice_the_hundredth() {
         "{mean} bytes on average"
     );
     assert!(count < 1000 || last.0 <= 2 * early.0);
+    let store = om.state.store().unwrap();
     for (.., recorded, end) in &costs {
         let checkpoint = om
             .state
             .checkpoints
-            .open(&all_snapshots(&om)[end - 1])
+            .open(&all_snapshots(&om)[end - 1], &*store)
             .unwrap();
         assert!(tree(&checkpoint, root) == *recorded);
     }
@@ -161,7 +162,8 @@ fn defragmentation_keeps_the_rows_of_the_bucket_and_no_others_under_an_open_read
     model.om.commit(&foreign, model.session, extents());
     snapshot(&mut model.om, 0);
     let row = all_snapshots(&model.om).pop().unwrap();
-    let reader = model.om.state.checkpoints.open(&row).unwrap();
+    let store = model.om.state.store().unwrap();
+    let reader = model.om.state.checkpoints.open(&row, &*store).unwrap();
     assert!(tables::BLOCK_REF.any(&reader, &Keys::all()).is_err());
     defragment_all(&model.om);
     // The first location is that of the bucket in its volume.

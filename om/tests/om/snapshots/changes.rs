@@ -58,7 +58,7 @@ fn check_all(model: &Model, limit: usize) {
     let store = model.om.state.store().unwrap();
     let open = |(index, _): &(u64, Tree)| {
         let row = snapshots::at(&*store, model.root.bucket(), *index).unwrap();
-        model.om.state.checkpoints.open(&row).unwrap()
+        model.om.state.checkpoints.open(&row, &*store).unwrap()
     };
     let checkpoints: Vec<_> = model.recorded.values().map(open).collect();
     let mut trees: Vec<&dyn Rows> = vec![&*store];

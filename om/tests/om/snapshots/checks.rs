@@ -40,7 +40,7 @@ impl Model {
             .values()
             .map(|(index, recorded)| {
                 let row = snapshots::at(&*store, self.root.bucket(), *index).unwrap();
-                let checkpoint = self.om.state.checkpoints.open(&row).unwrap();
+                let checkpoint = self.om.state.checkpoints.open(&row, &*store).unwrap();
                 assert_eq!(
                     tree(&checkpoint, self.root),
                     *recorded,

@@ -53,7 +53,7 @@ fn diff_cost(names: usize, changes: usize) -> (usize, u64) {
     let opened = model.recorded.values().map(|(index, _)| {
         let row = snapshots::at(&*store, model.root.bucket(), *index).unwrap();
         let rows = CountingRows {
-            rows: model.om.state.checkpoints.open(&row).unwrap(),
+            rows: model.om.state.checkpoints.open(&row, &*store).unwrap(),
             rows_read: Cell::new(0),
         };
         (*index, rows)

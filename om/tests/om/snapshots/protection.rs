@@ -177,8 +177,9 @@ fn the_buckets_of_a_slot_share_a_checkpoint_that_a_restart_completes() {
     fs::rename(path(0), format!("{}.tmp", path(0).display())).unwrap();
     fs::remove_dir_all(path(2)).unwrap();
     let om = Om::open(dir.path());
+    let store = om.state.store().unwrap();
     for row in &rows {
-        let checkpoint = om.state.checkpoints.open(row).unwrap();
+        let checkpoint = om.state.checkpoints.open(row, &*store).unwrap();
         namespace::bucket(&checkpoint, "vol", &row.bucket).unwrap();
     }
 }

@@ -1,5 +1,6 @@
 //! `ozone admin backup` (docs/operations/backups.md).
 
+mod losses;
 mod restore;
 
 use std::time::Duration;
@@ -17,6 +18,7 @@ use ozone_proto::backup::{BackupInfo, CreateRequest, ListRequest, Reason, Verify
 use ozone_recon::cluster::{Failure, Member, Probe};
 use serde_json::{Value, json};
 
+use self::losses::Loss;
 use crate::daemon::blocking;
 use crate::{doctor, output};
 
@@ -30,9 +32,9 @@ pub(super) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Lists the backups, oldest first.
+    /// Lists the backups, oldest first, and the files that each may no longer restore.
     List(ReadArgs),
-    /// Reads backups completely, and fails if one is damaged.
+    /// Reads backups completely, and fails if one is damaged, or if none restores all unchanged files.
     Verify {
         /// Default: all backups.
         id: Option<String>,
@@ -68,25 +70,24 @@ pub(super) async fn run(command: Command, config: Config) -> Result<()> {
         Command::List(args) => (Action::List, args),
         Command::Verify { id, args } => (Action::Verify(id.unwrap_or_default()), args),
     };
-    let (mut backups, failures) = match from {
+    let (mut backups, known, failures) = match &from {
         Some(place) => {
-            let (location, action) = (Location::parse(&place, &config)?, action.clone());
-            (
-                blocking(move || read(&location, &action)).await??,
-                Vec::new(),
-            )
+            let (location, action) = (Location::parse(place, &config)?, action.clone());
+            let (selected, known) = blocking(move || read(&location, &action)).await??;
+            (selected, known, Vec::new())
         }
-        None => ask_all(config, &action).await?,
+        None => {
+            let (backups, failures) = ask_all(config, &action).await?;
+            (backups.clone(), backups, failures)
+        }
     };
     backups.sort_by_key(|backup| backup.created_ms);
-    let header = [
-        "ID", "MEMBER", "EPOCH", "INDEX", "AGE", "REASON", "SIZE", "ADDED", "DAMAGE",
-    ];
-    output::either(
-        json,
-        backups.iter().map(to_json).collect(),
-        output::table(header, 0, backups.iter().map(row)),
-    )?;
+    print(&backups, &known, json)?;
+    if from.is_some() && !json {
+        eprintln!(
+            "note: only the servers know of data that was freed after the newest backup in this place"
+        );
+    }
     ensure!(failures.is_empty(), "{}", failures.join("; "));
     if matches!(action, Action::Verify(_)) {
         ensure!(
@@ -98,22 +99,48 @@ pub(super) async fn run(command: Command, config: Config) -> Result<()> {
             damaged == 0,
             "damaged backups: {damaged}: run `ozone admin backup verify` at the servers, then `ozone admin backup create`"
         );
+        let mut of_oms = backups.iter().filter(|it| losses::is_of_om(it)).peekable();
+        ensure!(
+            of_oms.peek().is_none()
+                || of_oms.any(|it| !losses::of(it, &known).contains(&Loss::Moved)),
+            "a restore may lose unchanged files, whose data has moved: use a newer backup, or run `ozone admin backup create`"
+        );
     }
     Ok(())
 }
 
-/// Blocks.
-fn read(location: &Location, action: &Action) -> Result<Vec<BackupInfo>> {
-    let mut all = Vec::new();
+/// Prints `backups` with the losses that the `known` ones show.
+fn print(backups: &[BackupInfo], known: &[BackupInfo], json: bool) -> Result<()> {
+    let header = [
+        "ID", "MEMBER", "EPOCH", "INDEX", "AGE", "REASON", "SIZE", "ADDED", "MAY LOSE", "DAMAGE",
+    ];
+    let names = |it: &BackupInfo| Vec::from_iter(losses::of(it, known).into_iter().map(Loss::name));
+    output::either(
+        json,
+        backups.iter().map(|it| to_json(it, &names(it))).collect(),
+        output::table(header, 0, backups.iter().map(|it| row(it, &names(it)))),
+    )?;
+    for loss in Loss::ALL {
+        if !json && backups.iter().any(|it| names(it).contains(&loss.name())) {
+            eprintln!("{}: {}", loss.name(), loss.meaning());
+        }
+    }
+    Ok(())
+}
+
+/// Returns the backups that `action` selects, and all in the place. Blocks.
+fn read(location: &Location, action: &Action) -> Result<(Vec<BackupInfo>, Vec<BackupInfo>)> {
+    let (mut selected, mut known) = (Vec::new(), Vec::new());
     for series in location.open()?.all_series()? {
         let mut backups = series.list()?;
+        known.extend(backups.iter().map(|it| losses::anticipate(it.info.clone())));
         if let Action::Verify(id) = action {
             let bar = ozone_cli::progress_bar(backups.iter().map(|it| it.info.bytes).sum());
             backups = series.verify(id, &|bytes| bar.inc(bytes))?;
         }
-        all.extend(backups.into_iter().map(|backup| backup.info));
+        selected.extend(backups.into_iter().map(|backup| backup.info));
     }
-    Ok(all)
+    Ok((selected, known))
 }
 
 /// Returns the backups of the members that have answered, and the errors of the others.
@@ -186,7 +213,7 @@ fn age(backup: &BackupInfo) -> String {
     ))
 }
 
-fn row(backup: &BackupInfo) -> [String; 9] {
+fn row(backup: &BackupInfo, losses: &[&str]) -> [String; 10] {
     [
         backup.id.clone(),
         backup.member.clone(),
@@ -196,11 +223,12 @@ fn row(backup: &BackupInfo) -> [String; 9] {
         reason(backup),
         rounded_size(backup.bytes),
         rounded_size(backup.added_bytes),
+        losses.join(", "),
         backup.damage.clone(),
     ]
 }
 
-fn to_json(backup: &BackupInfo) -> Value {
+fn to_json(backup: &BackupInfo, losses: &[&str]) -> Value {
     json!({
         "id": backup.id,
         "service": backup.service,
@@ -212,6 +240,7 @@ fn to_json(backup: &BackupInfo) -> Value {
         "reason": reason(backup),
         "bytes": backup.bytes,
         "addedBytes": backup.added_bytes,
+        "mayLose": losses,
         "damage": backup.damage,
     })
 }

@@ -1,29 +1,29 @@
-//! Blocks that the newest backup of an OM refers to were moved and freed.
+//! Blocks that the newest backup of an OM refers to were freed.
 
 use crate::cluster::{Observation, Service};
 use crate::doctor::Finding;
 use crate::doctor::Severity::Warning;
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
-    let moved = seen
+    let freed = seen
         .om()
         .and_then(|om| om.garbage)
-        .map_or(0, |totals| totals.freed_move);
+        .map_or(0, |totals| totals.freed_move.max(totals.freed_deletion));
     let oms = seen
         .replicas()
         .filter(|(member, _)| member.service == Service::Om);
     let findings = oms.filter_map(|(member, replica)| {
         let report = replica.backups.as_ref().filter(|it| it.enabled)?;
-        let lacks_move = match report.backups.iter().rfind(|it| it.damage.is_empty()) {
-            Some(newest) => newest.index < moved,
+        let is_outdated = match report.backups.iter().rfind(|it| it.damage.is_empty()) {
+            Some(newest) => newest.index < freed,
             // An OM that has just started has yet to list its backups.
-            None => moved > 0 && !report.failure.is_empty(),
+            None => freed > 0 && !report.failure.is_empty(),
         };
-        let problem = format!("blocks were freed, but no backup of {member} records the move of their data");
-        lacks_move.then(|| {
+        let problem = format!("blocks were freed, but no backup of {member} records the deletion or move of their data");
+        is_outdated.then(|| {
             Finding::new(Warning, problem)
-                .cause("backups were turned off, or most OMs had one while this OM was down, slow or failed to take one")
-                .effect("a restore from its backups would lose the files that compaction has moved, even unchanged ones")
+                .cause("backups were turned off or failed while space was short, or most OMs had one while this OM was down, slow or failed to take one")
+                .effect("a restore from its backups may lose files: `ozone admin backup list` says which")
                 .command("ozone admin backup create")
         })
     });

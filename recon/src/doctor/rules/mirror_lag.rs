@@ -1,4 +1,4 @@
-//! A mirror has completed no round for too long, or its snapshot has lost its hold.
+//! A mirror has completed no round for too long, has skipped files, or its snapshot has lost its hold.
 
 use ozone_proto::monitor::{LeaderReport, MirrorLag};
 
@@ -21,6 +21,16 @@ fn finding(om: &LeaderReport, mirror: &MirrorLag) -> Finding {
         hold,
         ..
     } = mirror;
+    if mirror.skipped > 0 {
+        let problem = format!(
+            "a mirror into {bucket} has skipped {} of its files",
+            mirror.skipped
+        );
+        return Finding::new(Warning, problem)
+            .cause("they are unreadable at the source, or exceed the target's quota")
+            .effect("the target has older copies or none. Each round names and retries them")
+            .command(format!("ozone mirror status {bucket}"));
+    }
     let side = if mirror.is_target { "into" } else { "of" };
     let problem = format!("a mirror {side} {bucket} lags by {}", time(mirror.lag_ms));
     let finding = Finding::new(Warning, problem);

@@ -24,6 +24,7 @@ mod disk_slow;
 mod disk_stalled;
 mod drain_blocked;
 mod few_members;
+mod files_unreadable;
 mod garbage;
 mod job_postponed;
 mod leader_changes;
@@ -117,6 +118,7 @@ pub(super) const ALL: &[Rule] = rules![
     containers_missing,
     containers_damaged,
     containers_unknown,
+    files_unreadable,
     under_replicated,
     copies_unconfirmed,
     replication_stopped,

@@ -1,5 +1,6 @@
 //! The workloads of clients and of the S3 gateway. Each has buckets of its own, and verifies all that it reads.
 
+mod archive;
 mod keys;
 mod objects;
 mod overwrites;
@@ -16,6 +17,7 @@ use ozone_client::{ClientError, Result};
 use ozone_common::config::Config;
 use tokio::time::sleep;
 
+use self::archive::Archive;
 use self::keys::SharedKeys;
 use self::objects::ObjectClient;
 use self::overwrites::Overwriter;
@@ -27,6 +29,7 @@ use crate::{kernel, trace};
 
 #[derive(Default)]
 pub(crate) struct Workloads<'a> {
+    pub(crate) archive: Option<Archive<'a>>,
     keys: Option<SharedKeys>,
     objects: Vec<ObjectClient<'a>>,
     overwriter: Option<Overwriter<'a>>,
@@ -40,6 +43,9 @@ impl<'a> Workloads<'a> {
         let mut all = Self::default();
         if plan.injects(Fault::ClockDaysAhead) {
             all.retained = Some(Retained::start(plan, admin).await?);
+        }
+        if plan.has(Feature::Backups) {
+            all.archive = Some(Archive::start(plan, site, admin).await?);
         }
         if plan.has(Feature::Keys) {
             all.keys = Some(SharedKeys::start(site, admin).await?);
@@ -59,6 +65,7 @@ impl<'a> Workloads<'a> {
     /// Starts operations until the time `end`.
     pub(crate) async fn run(&mut self, end: Duration) {
         tokio::join!(
+            join_all(self.archive.iter_mut().map(|it| it.run(end))),
             join_all(self.keys.iter().map(|it| it.run(end))),
             join_all(self.objects.iter_mut().map(|it| it.run(end))),
             join_all(self.overwriter.iter_mut().map(|it| it.run(end))),

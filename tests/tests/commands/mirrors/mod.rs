@@ -1,8 +1,11 @@
 //! `ozone mirror` between buckets, and with S3 stores.
 
+mod damage;
 mod late_requests;
 mod objects;
+mod protections;
 mod recovery;
+mod resync;
 mod rounds;
 mod store_objects;
 mod stores;
@@ -79,7 +82,7 @@ fn assert_refused(cluster: &impl Host, line: &str, reason: &str) {
     );
 }
 
-/// Starts a command, and returns once `file` has at least `size` bytes.
+/// Starts a command, and returns once `file` or a draft in its bucket has at least `size` bytes.
 fn start_until(cluster: &impl Host, line: &str, file: &Path, size: u64) -> Running {
     let running = Running(
         command(cluster, line)
@@ -87,8 +90,30 @@ fn start_until(cluster: &impl Host, line: &str, file: &Path, size: u64) -> Runni
             .spawn()
             .unwrap(),
     );
-    await_size(file, size);
+    wait_for(PATIENCE, || {
+        let stages = file
+            .ancestors()
+            .skip(1)
+            .take(2)
+            .flat_map(|dir| starting_with(dir, ".ozone-mirror-"));
+        let mut files = stages
+            .flat_map(|stage| starting_with(&stage, "draft-"))
+            .chain([file.to_owned()]);
+        let has_begun = files.any(|it| it.metadata().is_ok_and(|it| it.len() >= size));
+        has_begun
+            .then_some(())
+            .ok_or(format!("{} has not begun", file.display()))
+    });
     running
+}
+
+/// The directory may be missing.
+fn starting_with(dir: &Path, prefix: &str) -> Vec<PathBuf> {
+    let entries = dir.read_dir().into_iter().flatten().map_while(Result::ok);
+    entries
+        .filter(|it| it.file_name().to_string_lossy().starts_with(prefix))
+        .map(|it| it.path())
+        .collect()
 }
 
 fn await_size(file: &Path, size: u64) {

@@ -113,6 +113,20 @@ fn objects_keep_their_metadata_and_omissions_are_reported_in_every_round() {
     );
     assert_eq!(exiting_with(3, &cluster, RUN)[0]["omitted"], 1);
     assert_eq!(s3.call("DELETE", "/source/customer", b"").status, 204);
+    assert_eq!(
+        exiting_with(3, &cluster, RUN)[0]["omitted"],
+        1,
+        "the version is still there"
+    );
+    assert_eq!(
+        s3.call_with_query(
+            "DELETE",
+            ("/source/customer", &[("versionId", "null")]),
+            b""
+        )
+        .status,
+        204
+    );
     assert_eq!(mirror(&cluster, RUN)["omitted"], 0);
 }
 

@@ -106,11 +106,12 @@ fn only_its_own_mirror_changes_a_target() {
     // Another snapshot of the same name is no base.
     delete_held(&cluster, "source", &base);
     cluster.sh(&format!("snapshot create vol/source {base}"));
-    assert_refused(&cluster, RUN, "diverged");
+    assert_eq!(mirror(&cluster, RUN)["bytes"], 0);
+    assert!(snapshots(&target).contains(&format!("kept-{base}")));
     assert_equal(&source, &target, "after the refusals");
 }
 
-fn delete_held(cluster: &Cluster, bucket: &str, name: &str) {
+pub(super) fn delete_held(cluster: &Cluster, bucket: &str, name: &str) {
     let id = name.split('-').nth(1).unwrap();
     cluster.sh(&format!(
         "snapshot release vol/{bucket} {name} --name mirror:{id}"
@@ -166,6 +167,14 @@ fn a_round_whose_snapshot_is_deleted_is_undone() {
     delete_held(&cluster, "source", &snapshots(&source)[1]);
     script(&source, "mv new newer");
     mirror(&cluster, RUN);
+    let mut kept = snapshots(&target);
+    kept.retain(|it| !it.starts_with("mirror-"));
+    assert_eq!(kept.len(), 1, "{kept:?}");
+    let part = target.join(".snapshot").join(&kept[0]);
+    assert!(
+        part.join("empty").is_dir(),
+        "the snapshot has the partial round"
+    );
     assert_equal(&source, &target, "after the next round");
 }
 
@@ -290,12 +299,13 @@ fn a_mirror_names_the_limits_that_it_does_not_copy_or_that_stop_it() {
     cluster.sh("prefix addacl -a user:games:r vol/source/a/");
     cluster.sh("bucket setquota vol/target --namespace-quota 30");
     script(&source, "seq 30 | xargs touch");
-    for text in ["directory quotas", "prefix ACLs", "Raise that quota"] {
+    for text in ["directory quotas", "Raise that quota"] {
         assert_refused(&cluster, RUN, text);
     }
     cluster.sh("bucket clrquota vol/target --namespace-quota");
     mirror(&cluster, RUN);
     assert_equal(&source, &target, "without the quota");
+    assert!(cluster.sh("prefix getacl vol/target/a/").contains("games"));
 }
 
 #[test]

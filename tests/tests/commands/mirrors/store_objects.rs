@@ -113,7 +113,7 @@ fn encrypted_files_leave_only_with_consent_and_return_encrypted() {
 }
 
 /// A cluster whose own gateway is the store. Unlike MinIO, that accepts any key.
-struct OwnStore(Cluster, S3);
+pub(super) struct OwnStore(pub(super) Cluster, pub(super) S3);
 
 impl Host for OwnStore {
     fn program(&self) -> Command {

@@ -245,7 +245,7 @@ fn kept_rounds_outlast_an_attack_and_collections_until_they_expire() {
 }
 
 #[test]
-fn a_foreign_diverged_or_damaged_prefix_is_refused_unchanged() {
+fn a_foreign_or_damaged_prefix_is_refused_unchanged_and_an_outdated_one_is_used() {
     let site = Site::with(Minio::start());
     write(&site.source, "file", 1, 50_000);
     site.put("foreign/object", b"data");
@@ -261,7 +261,7 @@ fn a_foreign_diverged_or_damaged_prefix_is_refused_unchanged() {
     let (other, before) = (site.cluster.bucket("vol", "other"), site.listed("ETag"));
     assert_refused(&site, "run vol/other s3://backup/foreign", "has other data");
     assert_refused(&site, "run vol/other s3://backup/m", "from /vol/source");
-    assert_refused(&site, RUN, "has diverged");
+
     assert_refused(
         &site,
         "restore s3://backup/foreign vol/copy",
@@ -269,6 +269,7 @@ fn a_foreign_diverged_or_damaged_prefix_is_refused_unchanged() {
     );
     assert_refused(&site, "restore s3://backup/m vol/source", "has other data");
     assert_eq!((site.listed("ETag"), snapshots(&other).len()), (before, 0));
+    assert_eq!(site.send(), 0, "the older manifest has equal content");
 
     for key in ["m/ozone-mirror", "m/packs/0000000100000000"] {
         let intact = site

@@ -124,6 +124,29 @@ fn a_followers_backup_has_the_moves_of_compaction() {
 }
 
 #[test]
+fn the_newest_backup_restores_a_file_that_was_cut_after_the_one_before() {
+    let mut cluster = Daemons::new(DaemonOptions {
+        datanodes: 1,
+        replication: "ONE",
+        properties: [&EAGER[..], &[("ozone.backup.dir", "{dir}/backups")]].concat(),
+        ..DaemonOptions::default()
+    });
+    cluster.start_servers();
+    cluster.start_one(Daemon::Mount);
+    let (path, content) = (cluster.bucket("vol", "data").join("log"), bytes(1, 8 << 20));
+    write_durably(&path, &content).unwrap();
+    backups(&cluster, "create");
+    nix::unistd::truncate(&path, 5 << 20).unwrap();
+    cluster.stop(Daemon::Mount);
+    cluster.await_stored_at_most(6 << 20);
+    cluster.kill9(Daemon::Om);
+    cluster.succeed(&args("restore om"));
+    cluster.start_one(Daemon::Om);
+    assert_reads(&cluster, "log", &content[..5 << 20]);
+    accept_losses(&cluster);
+}
+
+#[test]
 fn a_secure_cluster_returns_from_encrypted_backups_in_s3() {
     let store = Cluster::start(ClusterOptions::single_replica());
     let s3 = S3::of(&store, "root");

@@ -1,6 +1,8 @@
 //! The runbooks of `docs/operations/disaster-recovery.md`.
 
 mod backups;
+mod drill;
+mod moves;
 mod om_epochs;
 mod quorum;
 mod scm_epochs;

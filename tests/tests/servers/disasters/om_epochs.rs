@@ -201,7 +201,7 @@ fn an_old_copy_deletes_nothing_until_the_listed_losses_are_accepted() {
     );
     cluster.start_one(Daemon::Datanode(1));
 
-    // The deletion of `held` has waited in SCM. The same copy refers to its block again.
+    // The deletion of `held` has waited. The same copy refers to its block again.
     with_om_down(&mut cluster, restore);
     await_replicas(&cluster, &newer, 3);
     wait_for(TIMEOUT, || {
@@ -219,13 +219,21 @@ fn an_old_copy_deletes_nothing_until_the_listed_losses_are_accepted() {
             false => Err(report.to_string()),
         }
     });
-    assert_eq!(accepted["deletedBlocks"], accepted["unreferencedBlocks"]);
+    // Nothing proves that the unreadable file has not moved to the block of `newer`.
+    assert_eq!(accepted["deletedBlocks"], 0, "{accepted}");
     cluster.doctor().clears("deletion_suspended");
+    assert_eq!(fsck(&cluster, &["--delete-leaked"])["deletedBlocks"], 0);
+    await_replicas(&cluster, &newer, 3);
+    await_names(&dir, &["deleted", "held", "kept"]);
+    fs::remove_file(dir.join("deleted")).unwrap();
+    wait_for(TIMEOUT, || {
+        let report = fsck(&cluster, &["--delete-leaked"]);
+        let has_deleted = report["deletedBlocks"].as_u64() > Some(0);
+        has_deleted.then_some(()).ok_or(report.to_string())
+    });
     await_replicas(&cluster, &newer, 0);
     await_replicas(&cluster, &held, 3);
     assert_intact(&cluster, &["kept", "held"]);
-    await_names(&dir, &["deleted", "held", "kept"]);
-    fs::remove_file(dir.join("deleted")).unwrap();
     cluster.stop(Daemon::Mount);
 }
 

@@ -4,6 +4,7 @@ mod conversion;
 mod racks;
 mod reads;
 mod reconstruction;
+mod schedules;
 mod writes;
 
 use ozone_tests::erasure::{DATANODES, SCHEME};

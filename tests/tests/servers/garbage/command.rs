@@ -101,8 +101,6 @@ fn fsck_names_a_file_that_needs_a_trimmed_range() {
         2 * MIB,
     );
     cluster.stop(Daemon::Mount);
-    // The snapshot rules out a rewrite.
-    cluster.succeed(&["sh", "snapshot", "create", "vol/bucket", "snap"]);
     assert_eq!(compact(&cluster, "/vol")["trimmed"], 2 * MIB);
     cluster.await_stored_at_most(2 * MIB as u64 + 8192);
     cluster.assert_fsck_passes("/");

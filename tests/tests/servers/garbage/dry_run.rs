@@ -40,6 +40,14 @@ fn a_dry_run_omits_the_blocks_of_copies_clones_and_restored_files() {
     let freed = 5 * MIB as u64;
     assert_eq!(report["freedBytes"], freed, "{report}");
     assert_eq!(report["freedReplicatedBytes"], 3 * freed);
+    let [info, listed]: [Value; 2] = ["info vol/bucket old", "list vol/bucket"]
+        .map(|line| serde_json::from_str(&sh(&format!("snapshot {line}"))).unwrap());
+    assert_eq!(listed[0], info);
+    assert_eq!(info["referencedSize"], 4 * freed);
+    assert_eq!(info["referencedReplicatedSize"], 12 * freed);
+    assert_eq!(info["exclusiveSize"], freed);
+    assert_eq!(info["exclusiveReplicatedSize"], 3 * freed);
+    assert!(info["exclusiveIsLowerBound"].is_null());
     assert_eq!(cluster.garbage_totals(["stored"]), [4 * freed]);
     sh("snapshot delete vol/bucket old");
     cluster.await_stored_at_most(3 * freed + MIB as u64);

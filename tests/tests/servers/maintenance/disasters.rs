@@ -160,12 +160,25 @@ impl Drill<'_> {
             .daemons
             .command(&["admin", "backup", "restore", service]);
         if let OmNode(n) = server {
+            command.arg(self.last_manual_backup());
             command.arg(format!("--set=ozone.om.node.id=om{n}"));
         }
         succeed(command.arg(format!(
             "--set=ozone.metadata.dirs={}",
             self.dir(server).display()
         )));
+    }
+
+    /// Returns the id of the OMs' backup that matches the ledger. Deletions may have caused newer ones.
+    fn last_manual_backup(&self) -> String {
+        let daemons = &self.fleet.daemons;
+        let from = format!("--from={}", daemons.dir().join("backups").display());
+        let listed = daemons.succeed(&["admin", "backup", "list", "--json", &from]);
+        let all: Vec<serde_json::Value> = serde_json::from_str(&listed).unwrap();
+        let last = all
+            .iter()
+            .rfind(|it| it["service"] == "om" && it["reason"] == "manual");
+        last.unwrap()["id"].as_str().unwrap().to_owned()
     }
 
     fn regrow(&mut self, [first, others @ ..]: [Daemon; 3]) {

@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use ozone_blockio::crc::{multiply, shift};
+
 use crate::chunk::Chunk;
 
 /// The client reads whole windows, and has no other read-ahead.
@@ -185,31 +187,6 @@ fn split(range: Range<u64>, step: u64) -> impl Iterator<Item = Range<u64>> {
     range
         .step_by(step as usize)
         .map(move |start| start..end.min(start + step))
-}
-
-/// Multiplies two polynomials modulo that of CRC-32C. The highest bit is the constant term. `crc_fast` can combine
-/// checksums too, but rebuilds its operator for each pair.
-fn multiply(mut left: u32, mut right: u32) -> u32 {
-    const POLYNOMIAL: u32 = 0x82f6_3b78;
-    let mut product = 0;
-    while left != 0 {
-        product ^= right * (left >> 31);
-        left <<= 1;
-        right = (right >> 1) ^ (POLYNOMIAL * (right & 1));
-    }
-    product
-}
-
-/// Returns the factor that moves a CRC past `bytes` further bytes: x to the power of their bits.
-fn shift(mut bytes: u64) -> u32 {
-    let (mut power, mut square) = (1 << 31, 1 << 23);
-    while bytes != 0 {
-        if bytes & 1 == 1 {
-            power = multiply(power, square);
-        }
-        (square, bytes) = (multiply(square, square), bytes >> 1);
-    }
-    power
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use ozone_proto::namespace::{BlockRefRow, BlockRow, DirRef, InodeRef};
 use ozone_tables::{BlockRefKey, FileId, InodeKey};
 
 use crate::error::Result;
-use crate::state::content::{block_refs, block_usage, conversion};
+use crate::state::content::{block_refs, block_usage, conversion, move_journal};
 use crate::state::namespace::{links, locations};
 use crate::state::reads::paths;
 use crate::store::rows::Rows;
@@ -99,13 +99,15 @@ pub(crate) fn freed(rows: &impl Rows, after: &[u8]) -> Result<BlockPage> {
 
 pub(crate) fn use_of(rows: &impl Rows, Block { container, local }: Block) -> Result<BlockUse> {
     let block = BlockId::new(container, local);
-    Ok(if block_refs::is_referenced(rows, block)? {
-        BlockUse::Referenced
-    } else if block_refs::is_open(rows, block)? {
-        BlockUse::Open
-    } else {
-        BlockUse::None
-    })
+    Ok(
+        if block_refs::is_referenced(rows, block)? || move_journal::has_block(rows, block)? {
+            BlockUse::Referenced
+        } else if block_refs::is_open(rows, block)? {
+            BlockUse::Open
+        } else {
+            BlockUse::None
+        },
+    )
 }
 
 /// Returns the path of a file that refers to the block and is not deleted. Tries the first [`MAX_ITEMS`] references.

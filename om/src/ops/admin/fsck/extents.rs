@@ -4,10 +4,11 @@
 //! behind the cursor, so a second sweep lists the files that have changed since the first page.
 
 use ozone_kv::{EncodeKey, Encoded, KeyCodec, Keys, Table};
+use ozone_model::Redundancy;
 use ozone_proto::fsck::{ExtentCursor, ExtentPage, ListExtents, PartialFile, Scope, Stage};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow};
-use ozone_tables::{BucketIdKey, BucketKey, LastCommandKey, PartKey, VersionKey};
+use ozone_tables::{BucketIdKey, BucketKey, FileId, LastCommandKey, PartKey, VersionKey};
 
 use super::page::Page;
 use super::scope;
@@ -72,6 +73,23 @@ struct Tree<'a> {
     path: String,
     /// The id and the path of the directory that was visited last.
     directory: Option<(ObjectId, String)>,
+}
+
+impl Tree<'_> {
+    /// Returns a row that leads to the rest of a long map. In a snapshot, relocations can lengthen the map in a row too.
+    fn row_to_continue(&self, object: ObjectId) -> Result<InodeRow> {
+        let file = FileId::new(self.root.bucket(), object);
+        if self.rows.snapshot() != 0
+            && let Some(found) =
+                namespace::locations::find_file_in(&self.rows, self.root.volume(), file)?
+        {
+            return Ok(found.row);
+        }
+        Ok(InodeRow {
+            extents_in_table: true,
+            ..InodeRow::default()
+        })
+    }
 }
 
 impl Walk<'_> {
@@ -146,7 +164,7 @@ impl Walk<'_> {
         }
         match snapshots::at(live, tree.root.bucket(), self.at.snapshot) {
             Ok(row) => self.visit_tree(Tree {
-                rows: &checkpoints.open(&row)?,
+                rows: &checkpoints.open(&row, live)?,
                 path: format!("{}/{}/{}", tree.path, snapshots::DIRECTORY, row.name),
                 ..tree
             }),
@@ -180,10 +198,7 @@ impl Walk<'_> {
         while !self.page.is_full() {
             self.page.charge(1);
             if let Some(rest) = self.at.partial.take() {
-                let row = InodeRow {
-                    extents_in_table: true,
-                    ..InodeRow::default()
-                };
+                let row = tree.row_to_continue(ObjectId(rest.object))?;
                 let file = (tree.root.bucket(), &row);
                 self.at.partial = self.page.add(&tree.rows, file, rest, true)?;
                 continue;
@@ -361,6 +376,7 @@ impl Walk<'_> {
             object: row.object_id,
             from: 0,
             to: row.size,
+            copies: Redundancy::of_row(row.replication).staged().nodes() as u32,
         };
         let file = (tree.root.bucket(), row);
         self.at.partial = self.page.add(&tree.rows, file, whole, repeated)?;

@@ -1,4 +1,4 @@
-//! Fsck: the OM's answers to `ozone admin fsck` (docs/adr/0020). Each is bounded and leaves no state in the OM.
+//! Fsck: the OM's answers to `ozone admin fsck` (docs/adr/0020). Each is bounded, and no listing leaves state in the OM.
 
 pub(crate) mod blocks;
 pub(crate) mod extents;
@@ -6,12 +6,14 @@ mod page;
 mod scope;
 
 use ozone_proto::fsck::fsck_request::Query;
-use ozone_proto::fsck::{FsckRequest, FsckResponse, MAX_ITEMS};
+use ozone_proto::fsck::{FollowProgress, FsckRequest, FsckResponse, MAX_ITEMS};
+use ozone_proto::namespace::JournalStep;
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::replica::Replica;
+use crate::state::content::move_journal;
 use crate::store::rows::Rows;
 
 /// The local id in a token for a whole container.
@@ -36,6 +38,19 @@ impl LeaderOperation for FsckRequest {
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
         let query = self.query.clone().ok_or_else(refuse::not_supported)?;
         let leader = ctx.leader.clone();
+        if let Query::Following(request) = &query
+            && leader
+                .read_cached(|rows| move_journal::is_following(rows))
+                .await?
+        {
+            let step = JournalStep {
+                requests_last: Some(request.is_last),
+                ..Default::default()
+            };
+            ctx.proposer
+                .propose_checked(move_journal::command(step))
+                .await?;
+        }
         ctx.leader
             .read(move |store| answer(query, &store.view(), &leader))
             .await
@@ -45,6 +60,12 @@ impl LeaderOperation for FsckRequest {
 fn answer(query: Query, rows: &impl Rows, replica: &Replica) -> Result<FsckResponse> {
     let mut reply = FsckResponse {
         cluster_id: replica.blocks.cluster_id().to_owned(),
+        following: move_journal::state(rows)?
+            .following
+            .map(|it| FollowProgress {
+                is_running: it.answered < it.requested,
+                problem: it.problem,
+            }),
         ..FsckResponse::default()
     };
     match query {
@@ -61,6 +82,8 @@ fn answer(query: Query, rows: &impl Rows, replica: &Replica) -> Result<FsckRespo
                 reply.push_uses(blocks::use_of(rows, block)?);
             }
         }
+        Query::Lost(_) => reply.lost = super::lost_files::list(rows)?,
+        Query::Following(_) => {}
         Query::File(block) => reply.file = blocks::live_file(rows, block)?,
         Query::Tokens(list) => {
             let sign = |id| {

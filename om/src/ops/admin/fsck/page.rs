@@ -48,7 +48,7 @@ impl<'a> Page<'a> {
     }
 
     /// Adds a range of a file in `tree`. Returns the rest if it does not fit, which happens only to maps in
-    /// `extentTable`. The page contains neither inline data nor the secrets of GDPR buckets.
+    /// `extentTable` or in a snapshot. The page contains neither inline data nor the secrets of GDPR buckets.
     pub(super) fn add(
         &mut self,
         tree: &impl Rows,
@@ -65,6 +65,7 @@ impl<'a> Page<'a> {
         self.charge(extents.len() + range.path.len() / PATH_BYTES);
         let mut listed = FileExtents {
             path: range.path.clone(),
+            copies: range.copies,
             repeated,
             ..FileExtents::default()
         };

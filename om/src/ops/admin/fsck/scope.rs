@@ -32,7 +32,7 @@ pub(super) fn resolve(path: &str, live: &impl Rows, checkpoints: &Checkpoints) -
     let mut scope = of_buckets(BucketKey::of_row(&row).encode());
     if let Some((name, key)) = snapshots::reads::split(key) {
         let snapshot = snapshots::find(live, volume, bucket, name)?;
-        narrow(&mut scope, &checkpoints.open(&snapshot)?, &root, key)?;
+        narrow(&mut scope, &checkpoints.open(&snapshot, live)?, &root, key)?;
     } else if key.trim_matches('/') == snapshots::DIRECTORY {
         scope.snapshot = Some(snapshots::LIST);
     } else if !key.is_empty() {

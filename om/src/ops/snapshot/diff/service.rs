@@ -127,7 +127,7 @@ fn compare(
     id: &str,
 ) -> Result<Option<Report>> {
     let checkpoints = &leader.state.checkpoints;
-    let open = |index| checkpoints.open(&snapshots::at(&live, root.bucket(), index)?);
+    let open = |index| checkpoints.open(&snapshots::at(&live, root.bucket(), index)?, live);
     let (from, to) = (
         key.from.map(open).transpose()?,
         key.to.map(open).transpose()?,

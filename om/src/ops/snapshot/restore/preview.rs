@@ -49,7 +49,7 @@ impl LeaderOperation for PreviewRestoreRequest {
             }
             let source =
                 snapshots::find(&live, &request.volume, &request.bucket, &request.snapshot)?;
-            let checkpoint = state.checkpoints.open(&source)?;
+            let checkpoint = state.checkpoints.open(&source, &live)?;
             let options = RestoreJob {
                 path: scope::resolve(&checkpoint, &live, &source, &request.path)?,
                 cursor: request.cursor,

@@ -60,7 +60,7 @@ impl WriteOperation for RestoreSnapshotRequest {
             let source =
                 snapshots::find(store, &request.volume, &request.bucket, &request.snapshot)?;
             let path = scope::resolve(
-                &state.checkpoints.open(&source)?,
+                &state.checkpoints.open(&source, store)?,
                 store,
                 &source,
                 &request.path,

@@ -22,7 +22,7 @@ use self::segments::{SegmentEditor, row_before};
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::{RefChange, Referrer};
-use crate::state::content::{extents, fragmented_files};
+use crate::state::content::{extents, fragmented_files, relocation};
 use crate::state::encryption;
 use crate::state::namespace::ROW_VERSION;
 use crate::store::rows::Rows;
@@ -36,7 +36,27 @@ pub(crate) const SEGMENT: u64 = 4 << 20;
 const PAGE: usize = 64;
 
 /// Returns up to `limit` extents of `row` in `[from, to)`, in order, and whether more follow.
+///
+/// Only this function tells where the data of a snapshot is: the rows of its checkpoint may name freed blocks.
 pub fn read(
+    rows: &impl Rows,
+    file: FileId,
+    row: &InodeRow,
+    from: u64,
+    to: u64,
+    limit: usize,
+) -> Result<(Vec<Extent>, bool)> {
+    let (stored, more) = read_stored(rows, file, row, from, to, limit)?;
+    if rows.snapshot() == 0 {
+        return Ok((stored, more));
+    }
+    let mut found = relocation::resolve(rows, file, &stored, limit)?;
+    let more = more || found.len() > limit;
+    found.truncate(limit);
+    Ok((found, more))
+}
+
+fn read_stored(
     rows: &impl Rows,
     file: FileId,
     row: &InodeRow,
@@ -208,7 +228,7 @@ pub fn redirect(
 }
 
 /// Returns an extent within `range` with its source in `block`, or `None` if it was written after the copy.
-fn moved(extent: &Extent, range: &MovedRange, block: &BlockSource) -> Option<Extent> {
+pub(crate) fn moved(extent: &Extent, range: &MovedRange, block: &BlockSource) -> Option<Extent> {
     let Some(Source::Block(old)) = &extent.source else {
         return None;
     };

@@ -233,6 +233,35 @@ pub(crate) fn detach(
     unlink::dispose(apply, root, &name, found, None).map(drop)
 }
 
+/// Adds an entry that has its version id already. No entry of `name` may have its time.
+pub(crate) fn merge(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    name: &[u8],
+    mut row: InodeRow,
+) -> Result<()> {
+    let is_newest = newest_time(apply, root, name)? < Some(row.version_time_ms());
+    if is_newest && let Some(current) = super::child(apply, root, name)? {
+        retire(apply, root, name, current.row)?;
+    }
+    apply.account(root, usage::of_name(false) + row.content_usage());
+    if is_newest && !row.is_delete_marker() {
+        return store_current(apply, root, name, &row);
+    }
+    locations::set_key(apply, &row, root, name);
+    insert(apply, root, name, &mut row);
+    Ok(())
+}
+
+/// Returns the time of the newest entry of `name`, in ms since the epoch.
+pub(crate) fn newest_time(rows: &impl Rows, root: &DirRef, name: &[u8]) -> Result<Option<u64>> {
+    let newest = match super::child(rows, root, name)? {
+        Some(current) => Some(current.row),
+        None => newest_before(rows, root, name, u64::MAX)?,
+    };
+    Ok(newest.map(|it| it.version_time_ms()))
+}
+
 /// Makes the current version noncurrent. It keeps its object id, and thus its blocks and its readers.
 fn retire(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], mut row: InodeRow) -> Result<()> {
     let key = flat::bucket_key(&*apply, root)?.object(name);
@@ -246,14 +275,18 @@ fn retire(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], mut row: InodeRow) 
 /// Reverses [`retire`].
 fn promote(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], mut row: InodeRow) -> Result<()> {
     take(apply, root, name, &mut row);
-    locations::set_key(apply, &row, root, name);
+    store_current(apply, root, name, &row)
+}
+
+fn store_current(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], row: &InodeRow) -> Result<()> {
+    locations::set_key(apply, row, root, name);
     apply.name_changed(root, name);
     apply.store(
         &Slot::Key {
             dir: *root,
             name: name.to_vec(),
         },
-        &row,
+        row,
     )
 }
 
@@ -282,6 +315,7 @@ fn insert(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], row: &mut InodeRow)
     (version.time_ms, version.is_null, version.key) = (time_ms, is_null, name.to_vec().into());
     row.update_id = apply.index;
     let object = Counter(row.object_id);
+    apply.log_version_change(InodeKey::of(root, row.id()));
     apply.put(tables::INODE, &InodeKey::of(root, row.id()), &*row);
     apply.put(
         tables::VERSION,
@@ -299,6 +333,7 @@ fn insert(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], row: &mut InodeRow)
 
 /// Reverses [`insert`].
 fn take(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], row: &mut InodeRow) {
+    apply.log_version_change(InodeKey::of(root, row.id()));
     apply.delete(tables::INODE, &InodeKey::of(root, row.id()));
     apply.delete(
         tables::VERSION,

@@ -4,6 +4,7 @@
 //! The entries of a renamed directory do not differ. A directory that only one tree has precedes its entries.
 
 mod cursor;
+pub(crate) mod history;
 mod log;
 mod pager;
 pub(crate) mod tree;
@@ -39,6 +40,6 @@ pub struct Page {
 impl Comparison<'_> {
     /// Returns up to `limit` changes after `cursor`, which is empty for the first page.
     pub fn page(&self, cursor: &[u8], limit: usize) -> Result<Page> {
-        Pager::new(self, cursor)?.fill(limit.max(1))
+        Pager::new(self, cursor, false)?.fill(limit.max(1))
     }
 }

@@ -33,6 +33,8 @@ pub(super) struct Pager<'a> {
     /// `None` if the whole trees are walked.
     log: Option<MergedLog<'a>>,
     lists_removed_trees: bool,
+    /// Whether unchanged files with a version id or a lock are listed too.
+    repeats_protected: bool,
     cursor: Cursor,
     changes: Vec<EntryChange>,
     bytes: usize,
@@ -47,10 +49,14 @@ fn index_of(rows: &dyn Rows) -> u64 {
 }
 
 impl<'a> Pager<'a> {
-    pub(super) fn new(of: &Comparison<'a>, position: &[u8]) -> Result<Self> {
+    pub(super) fn new(
+        of: &Comparison<'a>,
+        position: &[u8],
+        repeats_protected: bool,
+    ) -> Result<Self> {
         let (from, to) = (of.from.map(index_of), index_of(of.to));
         let cursor = Cursor::parse(position, vec![of.root.parent_id, from.unwrap_or(0), to])?;
-        let log = match from.filter(|_| !cursor.is_whole) {
+        let log = match from.filter(|_| !cursor.is_whole && !repeats_protected) {
             Some(from) => {
                 let between = from.min(to).saturating_add(1)..from.max(to);
                 MergedLog::open(of.log, of.root.bucket(), between, cursor.logged().as_ref())?
@@ -62,6 +68,7 @@ impl<'a> Pager<'a> {
             new: Tree::new(Some(of.to), of.root),
             log,
             lists_removed_trees: of.lists_removed_trees,
+            repeats_protected,
             cursor,
             changes: Vec::new(),
             bytes: 0,
@@ -226,6 +233,9 @@ impl<'a> Pager<'a> {
         let [old, new] = pair.map(|found| found.map(|found| found.row));
         match (&old, &new) {
             (None, None) => return Ok(()),
+            (_, Some(new))
+                if self.repeats_protected
+                    && (new.object_version.is_some() || new.lock.is_some()) => {}
             (Some(old), Some(new)) if compared(old) == compared(new) => return Ok(()),
             _ => {}
         }
@@ -250,7 +260,7 @@ fn is_same_link(pair: &Pair) -> bool {
 }
 
 /// Clears the fields that reads, fences, compaction and conversion change without a log entry.
-fn compared(row: &InodeRow) -> InodeRow {
+pub(super) fn compared(row: &InodeRow) -> InodeRow {
     InodeRow {
         update_id: 0,
         atime_ns: 0,

@@ -166,7 +166,7 @@ impl<'a> Tree<'a> {
     }
 }
 
-fn entry(dir: DirRef, dir_path: &[u8], name: &[u8], row: InodeRow) -> TreeEntry {
+pub(super) fn entry(dir: DirRef, dir_path: &[u8], name: &[u8], row: InodeRow) -> TreeEntry {
     let path = Bytes::from([dir_path, name].concat());
     TreeEntry {
         r#ref: Some(InodeRef {

@@ -18,7 +18,7 @@ use rustix::fs::copy_file_range;
 use super::Admin;
 use crate::garbage::MIB;
 
-/// Only the first has snapshots, so the blocks of the second can be rewritten.
+/// Only the first has snapshots.
 pub(super) const BUCKETS: [&str; 2] = ["history", "plain"];
 const FILES_PER_BUCKET: usize = 3;
 const MAX_SNAPSHOTS: usize = 3;

@@ -164,6 +164,7 @@ impl Rights {
             | Body::Compact(_)
             | Body::GetGarbage(_)
             | Body::DeleteLeakedBlocks(_)
+            | Body::RecordLostFiles(_)
             | Body::ListOpenFiles(_)
             | Body::ListClients(_)
             | Body::EvictClient(_)

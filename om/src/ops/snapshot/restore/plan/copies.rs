@@ -81,7 +81,7 @@ impl Planner<'_> {
         };
         let mut row = attributes::of_copy(wanted, object_id);
         // A change of the bucket's redundancy has passed over the files of its snapshots.
-        let changed = assignment::changed_during(&self.live, &self.job.target_root(), wanted)?;
+        let changed = assignment::changed_during(&self.live, &self.job.source_root(), wanted)?;
         if changed.is_some() && !object_lock::forbids_redundancy(wanted, changed) {
             row.replication = changed;
         }

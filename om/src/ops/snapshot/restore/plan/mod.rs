@@ -45,7 +45,12 @@ pub(crate) fn next(
     if job.phase() == RestorePhase::Finish {
         return Ok(last(job));
     }
-    let open = |index| checkpoints.open(&snapshots::at(live, job.source_root().bucket(), index)?);
+    let open = |index| {
+        checkpoints.open(
+            &snapshots::at(live, job.source_root().bucket(), index)?,
+            live,
+        )
+    };
     let source = open(job.source_root().snapshot)?;
     let start = job.is_in_place().then(|| open(job.id)).transpose()?;
     let mut planner = Planner::new(job, &source, live, now)?;

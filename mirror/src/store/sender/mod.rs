@@ -1,6 +1,9 @@
 //! Turns the changes of one round into chunks and records of the index.
 
-use std::collections::{BTreeMap, HashSet};
+mod reuse;
+mod skips;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Display;
 use std::mem::take;
 use std::ops::Range;
@@ -8,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::future::join_all;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use ozone_client::objects::ChangedRange;
 use ozone_client::proto::{
@@ -23,7 +26,7 @@ use super::index::{Index, Updates};
 use super::packs::{Kind, Packer};
 use crate::bucket::hold_of;
 use crate::error::{MirrorError, Result};
-use crate::source::{Entry, Piece, Round, Wanted, inode_of, is_successor, read};
+use crate::source::{Entry, Piece, Round, Wanted, inode_of, is_successor, read, read_failure};
 
 /// Between these limits, an interruption loses a tenth of the time that the round has taken.
 const CHECKPOINT_INTERVAL: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(30);
@@ -44,13 +47,19 @@ pub(super) struct Sender<'a> {
     round: &'a Round<'a>,
     decrypts: bool,
     index: Index,
-    /// The last complete round.
+    /// The last complete round. In a resynchronisation, only its chunks are of use.
     base: Tree,
     tree: Tree,
     updates: Updates,
     update_bytes: usize,
     /// An earlier attempt may have sent files of the current page.
     repeats_page: bool,
+    /// The files that `base` marks as skipped, so that their chunks are no base.
+    stale: HashSet<u64>,
+    /// The files that `tree` marks as skipped.
+    marked: HashSet<u64>,
+    /// The files that this attempt has skipped, and whether they have a good copy.
+    failed: HashMap<u64, bool>,
     began: Instant,
     checkpoint_due: Instant,
 }
@@ -64,6 +73,8 @@ struct File {
     stored: Option<Version>,
     /// The file that it has replaced, and whose blocks it may share: a restore and an edit of an object make such files.
     predecessor: Option<InodeRef>,
+    /// The id of the entry that had its name.
+    replaced: Option<u64>,
 }
 
 impl File {
@@ -85,6 +96,10 @@ impl File {
             is_linked: row.nlink > 1,
             version,
             stored: None,
+            replaced: change
+                .old
+                .as_ref()
+                .and_then(|it| Some(it.row.as_ref()?.object_id)),
             predecessor: replaced.and_then(|it| it.r#ref.clone()),
             entry: entry.clone(),
         })
@@ -106,7 +121,11 @@ impl<'a> Sender<'a> {
         decrypts: bool,
     ) -> Self {
         let (base, record) = (
-            head.manifest.complete.clone().unwrap_or_default(),
+            head.manifest
+                .complete
+                .clone()
+                .filter(|it| !it.is_broken)
+                .unwrap_or_default(),
             round.record(),
         );
         let pending = head
@@ -117,9 +136,17 @@ impl<'a> Sender<'a> {
         Self {
             index: Index::new(head.store.clone()),
             repeats_page: pending.is_some(),
+            stale: HashSet::new(),
+            marked: HashSet::new(),
+            failed: HashMap::new(),
             tree: pending.unwrap_or_else(|| Tree {
                 round: record,
-                ..base.clone()
+                is_whole: round.base.is_none(),
+                ..round
+                    .base
+                    .as_ref()
+                    .map(|_| base.clone())
+                    .unwrap_or_default()
             }),
             updates: Updates::new(),
             update_bytes: 0,
@@ -135,6 +162,8 @@ impl<'a> Sender<'a> {
 
     /// Returns the complete tree, whose packs are stored.
     pub(super) async fn send(mut self) -> Result<Tree> {
+        // First, because the cursor of a checkpoint cannot express the end of the changes.
+        self.retry_skipped().await?;
         let mut pages = self
             .round
             .changes_from(self.tree.cursor.clone(), self.tree.omitted);
@@ -148,8 +177,11 @@ impl<'a> Sender<'a> {
             (self.tree.cursor, self.tree.omitted, self.repeats_page) = (page.next, omitted, false);
         }
         self.flush().await?;
+        let mut round = self.round.record();
+        round.skipped = self.marked.len() as u64;
         Ok(Tree {
-            round: self.round.record(),
+            round,
+            has_skips: !self.marked.is_empty(),
             ..self.tree
         })
     }
@@ -172,7 +204,7 @@ impl<'a> Sender<'a> {
         }
         let weight = |row: &InodeRow| {
             row.allocated / u64::from(row.nlink.max(1))
-                + (row.encoded_len() + name.len() + ENTRY_OVERHEAD) as u64
+                + (row.encoded_len() + name.len() + ENTRY_OVERHEAD) as u64 * Kind::Page.copies()
         };
         let live_bytes = self.tree.live_bytes + new.as_ref().map_or(0, weight);
         self.tree.live_bytes = live_bytes.saturating_sub(old.as_ref().map_or(0, weight));
@@ -198,21 +230,32 @@ impl<'a> Sender<'a> {
         let mut small = Vec::new();
         for file in self.unsent_files(changes).await? {
             self.tree.highest_file = self.tree.highest_file.max(file.id);
-            match file.version.size > CHUNK_BYTES {
-                true => self.send_large(&file).await?,
-                false => small.push(file),
+            match self.failed.get(&file.id) {
+                Some(true) => {}
+                // It may have replaced another file under this name.
+                Some(false) => self.keep_good_copy(&file).await?,
+                None if file.version.size <= CHUNK_BYTES => small.push(file),
+                None => {
+                    if let Err(error) = self.send_large(&file).await {
+                        self.skip(&file, error).await?;
+                    }
+                }
             }
         }
-        let entries = small
-            .iter_mut()
-            .map(|it| (take(&mut it.entry), None))
-            .collect();
+        let entries = small.iter().map(|it| (it.entry.clone(), None)).collect();
         let mut entries = self.round.entries(entries).into_iter();
         for files in small.chunks(REQUESTS) {
             let read_all =
                 |entry: Entry| (entry.content)(Wanted::default()).try_collect::<Vec<_>>();
             let reads = Vec::from_iter(entries.by_ref().take(files.len()).map(read_all));
-            for (file, pieces) in files.iter().zip(try_join_all(reads).await?) {
+            for (file, pieces) in files.iter().zip(join_all(reads).await) {
+                let pieces = match pieces {
+                    Ok(pieces) => pieces,
+                    Err(error) => {
+                        self.skip(file, error).await?;
+                        continue;
+                    }
+                };
                 self.remove_chunks(file, ALL_CHUNKS).await?;
                 self.add_chunk(file, 0, pieces).await?;
                 self.record_version(file, None).await?;
@@ -248,8 +291,10 @@ impl<'a> Sender<'a> {
     /// Adds the version that the index has.
     async fn look_up(&self, mut file: File) -> Result<File> {
         let keys = Key::Version(file.id).up_to(Key::Chunk(file.id, 0));
-        let may_be_stored =
-            file.id <= self.base.highest_file || file.is_linked || self.repeats_page;
+        let may_be_stored = file.id <= self.base.highest_file
+            || file.is_linked
+            || self.repeats_page
+            || self.marked.contains(&file.id);
         let value = match self.updates.get(&keys.start) {
             None if may_be_stored => self
                 .index
@@ -260,6 +305,9 @@ impl<'a> Sender<'a> {
             updated => updated.cloned().flatten(),
         };
         file.stored = value.map(Version::decode).transpose()?;
+        if self.round.base.is_none() {
+            file.replaced = self.stored_namesake(&file).await?;
+        }
         Ok(file)
     }
 
@@ -269,12 +317,17 @@ impl<'a> Sender<'a> {
             file.entry.r#ref.clone().unwrap_or_default(),
         );
         let base = self.base_of(file, &new).await?;
+        let base = base
+            .filter(|it| !self.marked.contains(&file.id) && !self.stale.contains(&it.object_id));
         let changed = match &base {
             Some(base) => self.changed_chunks(file, base, &new).await?,
             None => vec![ALL_CHUNKS],
         };
         let resumed = file.begun().and_then(|it| it.next_chunk);
-        let predecessor = base.map(|it| it.object_id).filter(|id| *id != file.id);
+        // A move of blocks may have made an earlier attempt remove chunks that now count as unchanged.
+        let predecessor = base
+            .map(|it| it.object_id)
+            .filter(|id| *id != file.id || resumed.is_some() || self.repeats_page);
         if resumed.is_none() {
             for numbers in predecessor.map_or(&changed[..], |_| &[ALL_CHUNKS]) {
                 self.remove_chunks(file, numbers.clone()).await?;
@@ -312,6 +365,9 @@ impl<'a> Sender<'a> {
 
     /// Returns the file as the last round has it, under any name, or else its predecessor.
     async fn base_of(&self, file: &File, new: &InodeRef) -> Result<Option<InodeRef>> {
+        if self.round.base.is_none() {
+            return Ok(None);
+        }
         let links = Key::Link(file.id, 0, b"").up_to(Key::Version(file.id));
         let link = self.index.scan(&self.base.runs, links).try_next().await?;
         let Some(Key::Link(object_id, parent_id, name)) =
@@ -344,7 +400,8 @@ impl<'a> Sender<'a> {
             .client
             .objects()
             .changed_ranges(Some(old), new)
-            .await?;
+            .await
+            .map_err(read_failure)?;
         // The last chunk shows a truncation.
         let tail = file.version.size / CHUNK_BYTES..ALL_CHUNKS.end;
         Ok(ranges
@@ -377,16 +434,21 @@ impl<'a> Sender<'a> {
     }
 
     async fn remove_chunks(&mut self, file: &File, numbers: Range<u64>) -> Result<()> {
-        if file.stored.is_some() {
-            let keys = Key::Chunk(file.id, numbers.start).up_to(Key::Chunk(file.id, numbers.end));
-            let mut chunks = self.index.scan(&self.tree.runs, keys);
-            while let Some(chunk) = chunks.try_next().await? {
-                self.update(Record {
-                    key: Bytes::copy_from_slice(&chunk.key),
-                    value: None,
-                });
-                self.checkpoint_if_full().await?;
-            }
+        match file.stored {
+            Some(_) => self.remove_stored_chunks(file, numbers).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn remove_stored_chunks(&mut self, file: &File, numbers: Range<u64>) -> Result<()> {
+        let keys = Key::Chunk(file.id, numbers.start).up_to(Key::Chunk(file.id, numbers.end));
+        let mut chunks = self.index.scan(&self.tree.runs, keys);
+        while let Some(chunk) = chunks.try_next().await? {
+            self.update(Record {
+                key: Bytes::copy_from_slice(&chunk.key),
+                value: None,
+            });
+            self.checkpoint_if_full().await?;
         }
         Ok(())
     }
@@ -403,8 +465,7 @@ impl<'a> Sender<'a> {
             }
         }
         if !joined.is_empty() {
-            self.round.meter.pass(joined.len()).await;
-            let data = self.packer.add(Kind::Chunk, joined.into()).await?;
+            let data = self.store_chunk(file, number, joined.into()).await?;
             self.update(Record::new(
                 Key::Chunk(file.id, number).encode(),
                 &Chunk { ranges, data },
@@ -414,6 +475,9 @@ impl<'a> Sender<'a> {
     }
 
     async fn record_version(&mut self, file: &File, next_chunk: Option<u64>) -> Result<()> {
+        if next_chunk.is_none() {
+            self.unmark(file.id);
+        }
         self.update(Record::new(
             Key::Version(file.id).encode(),
             &Version {

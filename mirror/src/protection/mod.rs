@@ -1,0 +1,136 @@
+//! The settings that protect a bucket, and their way to a target (docs/adr/0082).
+
+mod carrier;
+mod merge;
+mod policy;
+mod volume;
+
+use std::fmt;
+
+use clap::ValueEnum;
+use ozone_client::proto::{InodeRow, MirrorRound, PrefixAcl};
+use ozone_client::wire::settings::{BucketSetting, SettingKind};
+use prost::Message;
+
+pub(crate) use self::carrier::Carrier;
+use self::volume::VolumeAccess;
+use crate::bucket::Bucket;
+use crate::error::{MirrorError, Result};
+
+/// A protection that the operator can waive, so that it does not travel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Protection {
+    /// The bucket policy and the prefix ACLs.
+    Policy,
+    /// The public access block.
+    PublicAccessBlock,
+    /// The object ownership.
+    Ownership,
+    /// The keys of the bucket and of its files.
+    Encryption,
+    /// Versioning, noncurrent versions and delete markers.
+    Versions,
+    /// Object lock, retentions and legal holds.
+    Locks,
+    /// The check that the target's volume admits no further users.
+    Volume,
+}
+
+/// Object lock follows versioning, which it needs.
+const SETTINGS: [(SettingKind, Protection); 5] = [
+    (
+        SettingKind::PublicAccessBlock,
+        Protection::PublicAccessBlock,
+    ),
+    (SettingKind::Ownership, Protection::Ownership),
+    (SettingKind::Encryption, Protection::Encryption),
+    (SettingKind::Versioning, Protection::Versions),
+    (SettingKind::ObjectLock, Protection::Locks),
+];
+
+impl fmt::Display for Protection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.to_possible_value().ok_or(fmt::Error)?.get_name())
+    }
+}
+
+/// The protections of one bucket. Stores keep this message, so its field numbers must not change.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Protections {
+    #[prost(message, repeated, tag = "1")]
+    settings: Vec<BucketSetting>,
+    /// The statements of the policy, in JSON and without the bucket's name.
+    #[prost(string, repeated, tag = "2")]
+    denials: Vec<String>,
+    #[prost(string, repeated, tag = "3")]
+    grants: Vec<String>,
+    /// Sorted, so a prefix precedes the longer ones that override it.
+    #[prost(message, repeated, tag = "4")]
+    prefixes: Vec<PrefixAcl>,
+    /// Whether the cluster checks the rights of signed requests, if that is known.
+    #[prost(bool, optional, tag = "5")]
+    enforces_acls: Option<bool>,
+    /// `None` unless the cluster checks rights.
+    #[prost(message, optional, tag = "6")]
+    volume: Option<VolumeAccess>,
+}
+
+impl Protections {
+    /// Returns those of a bucket without a policy.
+    pub(crate) fn of_settings(settings: Vec<BucketSetting>) -> Self {
+        Self {
+            settings,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) async fn read(bucket: &Bucket) -> Result<Self> {
+        let mut found = Self::of_settings(bucket.info().await?.settings);
+        if bucket.waived.contains(&Protection::Policy) {
+            return Ok(found);
+        }
+        let rules = bucket
+            .client
+            .objects()
+            .bucket_policy(&bucket.volume, &bucket.name)
+            .await?;
+        (found.denials, found.grants) = policy::split(rules.document()).map_err(|error| {
+            MirrorError::Refused(format!(
+                "cannot read the policy of {bucket}: {error}. Set it again, or add --waive policy"
+            ))
+        })?;
+        (found.prefixes, found.enforces_acls) = (rules.prefix_acls, rules.enforces_acls);
+        if found.enforces_acls == Some(true) {
+            found.volume = Some(VolumeAccess::read(bucket).await?);
+        }
+        found.prefixes.sort_by(|a, b| a.prefix.cmp(&b.prefix));
+        // Each cluster resolves the names itself.
+        for entry in found.prefixes.iter_mut().flat_map(|it| &mut it.acls) {
+            entry.id = entry.id.filter(|_| entry.name.is_empty());
+        }
+        Ok(found)
+    }
+
+    /// Decides whether `round` carries versions and locks.
+    pub(crate) fn mark(&self, round: &mut MirrorRound, waived: &[Protection]) {
+        let travels =
+            |kind, protection| self.setting(kind).is_some() && !waived.contains(&protection);
+        round.has_versions = travels(SettingKind::Versioning, Protection::Versions);
+        round.has_locks = travels(SettingKind::ObjectLock, Protection::Locks);
+    }
+
+    fn setting(&self, kind: SettingKind) -> Option<&BucketSetting> {
+        self.settings.iter().find(|it| it.kind() == kind)
+    }
+}
+
+/// Removes the waived protections from the row of a file. Returns whether the file still travels.
+pub(crate) fn strip(row: &mut InodeRow, waived: &[Protection]) -> bool {
+    row.lock.take_if(|_| waived.contains(&Protection::Locks));
+    row.encryption
+        .take_if(|_| waived.contains(&Protection::Encryption));
+    let version = row
+        .object_version
+        .take_if(|_| waived.contains(&Protection::Versions));
+    version.is_none_or(|it| it.key.is_empty())
+}

@@ -1,0 +1,56 @@
+//! Protects the newer entries of an archive whose snapshot the source lacks (docs/adr/0083).
+
+use futures::{StreamExt, TryStreamExt};
+use ozone_client::proto::{EntryChange, InodeKind, InodeRow, TreeEntry};
+
+use super::format::Tree;
+use super::head::Head;
+use super::restore::entries;
+use crate::compare::join;
+use crate::error::Result;
+use crate::meter::Meter;
+use crate::resync::NewerEntries;
+use crate::source::{Entry, Round, row_of};
+
+const REMEDY: &str = "Save them with `ozone mirror restore`; with --discard-changes, they stay only for the time of --keep-for";
+
+/// Refuses a round that would remove or replace entries which may be newer. Changes nothing.
+pub(super) async fn check_older(head: &Head, round: &Round<'_>) -> Result<()> {
+    let Some(tree) = head.manifest.complete.clone() else {
+        return Ok(());
+    };
+    let tree = Tree {
+        has_skips: false,
+        ..tree
+    };
+    let stored = entries(head.store.clone(), &tree, &Meter::new(None)).await?;
+    let mut pairs = join([round.changes(), stored.map_ok(page_of).boxed()]);
+    // A source may have lost changes of a file and then changed it again. Only a kept round makes its replacement harmless.
+    let mut newer = NewerEntries::after(if head.manifest.keep_ms > 0 {
+        u64::MAX
+    } else {
+        0
+    });
+    while let Some(pair) = pairs.try_next().await? {
+        let [original, copy] = pair.each_ref().map(|it| row_of(it.as_ref()).map(content));
+        newer.judge(&pair, original == copy);
+    }
+    newer.check(&head.store.url, REMEDY)
+}
+
+/// Identifies the content. The index has the source's own rows, and a restored OM repeats no id or version.
+fn content(row: &InodeRow) -> Option<[u64; 3]> {
+    (row.kind() != InodeKind::Directory).then(|| [row.first_id(), row.data_version, row.size])
+}
+
+fn page_of(entry: Entry) -> Vec<EntryChange> {
+    let new = TreeEntry {
+        path: entry.path,
+        row: Some(entry.row),
+        r#ref: None,
+    };
+    vec![EntryChange {
+        new: Some(new),
+        ..Default::default()
+    }]
+}

@@ -1,0 +1,142 @@
+//! The versions of a target. They keep the ids that they have at the source (docs/adr/0082).
+//!
+//! A target can have further versions. Suppose that a rollback has put a copy of `v1` on top of a key, and that the
+//! source's current version `v2` is older than this copy. The OM then gives `v2` a later time, and thus another id:
+//! the right current version matters more than its id.
+
+use ozone_proto::namespace::{DirRef, InodeRow, ObjectVersion, OpenHolders, RemovedVersion};
+use ozone_proto::version::VersionId;
+use ozone_tables::VersionKey;
+
+use crate::error::{Result, refuse};
+use crate::state::apply::Apply;
+use crate::state::namespace::{self, Slot, StoredInode, versions};
+use crate::tables;
+
+/// The number of times that a noncurrent version tries if other entries have its own.
+const MAX_SHIFT_MS: usize = 1000;
+
+/// A removed object is lost to the programs that have it open.
+pub(super) fn no_holders(row: &InodeRow) -> OpenHolders {
+    OpenHolders {
+        object_id: row.object_id,
+        sessions: Vec::new(),
+    }
+}
+
+/// Returns the entry of `key` that is the version `source`.
+pub(super) fn find(
+    apply: &Apply<'_>,
+    root: &DirRef,
+    key: &[u8],
+    source: &InodeRow,
+) -> Result<Option<StoredInode>> {
+    // A null version has this id too, if the target has had another.
+    let id = VersionId::Unique {
+        time_ms: source.version_time_ms(),
+        object_id: source.public_id(),
+    };
+    let found = versions::find(apply, root, key, id)?;
+    if found.is_some() || source.version_id() != VersionId::Null {
+        return Ok(found);
+    }
+    let identity = |it: &InodeRow| {
+        (
+            it.version_time_ms(),
+            it.btime_ns,
+            it.size,
+            it.is_delete_marker(),
+        )
+    };
+    Ok(versions::find(apply, root, key, VersionId::Null)?
+        .filter(|it| identity(&it.row) == identity(source)))
+}
+
+/// Gives `row` the version id of `source`.
+pub(super) fn label(row: &mut InodeRow, source: &InodeRow, time_ms: u64, is_null: bool) {
+    row.origin_id = if is_null { 0 } else { source.public_id() };
+    row.object_version = Some(Box::new(ObjectVersion {
+        time_ms,
+        is_null,
+        is_delete_marker: source.is_delete_marker(),
+        ..Default::default()
+    }));
+}
+
+/// Adds `row` as the version `source` of `key`.
+pub(super) fn add(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    key: &[u8],
+    mut row: InodeRow,
+    source: &InodeRow,
+) -> Result<()> {
+    // A damaged or hidden copy gives way, unless it is locked.
+    if let Some(old) = find(apply, root, key, source)?
+        && !old.row.object_lock().is_active(apply.command.now())
+    {
+        erase(apply, root, key, &old.row)?;
+    }
+    let mut is_null = source.version_id() == VersionId::Null;
+    if is_null && let Some(other) = versions::find(apply, root, key, VersionId::Null)? {
+        is_null = !versions::keeps(versions::setting(apply, root)?, &other.row)
+            && other.row.version_time_ms() < source.version_time_ms();
+        if is_null {
+            erase(apply, root, key, &other.row)?;
+        }
+    }
+    label(
+        &mut row,
+        source,
+        free_time(apply, root, key, source)?,
+        is_null,
+    );
+    versions::merge(apply, root, key, row)
+}
+
+fn free_time(apply: &Apply<'_>, root: &DirRef, key: &[u8], source: &InodeRow) -> Result<u64> {
+    let (wanted, newest) = (
+        source.version_time_ms(),
+        versions::newest_time(apply, root, key)?,
+    );
+    if wanted > i64::MAX.cast_unsigned() {
+        return Err(refuse::invalid("the time of a version is out of range"));
+    }
+    if source.noncurrent_key().is_none() {
+        return Ok(wanted.max(newest.map_or(0, |it| it.saturating_add(1))));
+    }
+    for time_ms in (0..=wanted).rev().take(MAX_SHIFT_MS) {
+        if Some(time_ms) != newest
+            && !tables::VERSION.contains(apply, &VersionKey::of(root.bucket(), key, time_ms))?
+        {
+            return Ok(time_ms);
+        }
+    }
+    Err(refuse::exists(key))
+}
+
+/// Removes a version that the source no longer has. A locked one stays.
+pub(super) fn remove(apply: &mut Apply<'_>, root: &DirRef, removed: &RemovedVersion) -> Result<()> {
+    let key = &removed.key[..];
+    let Some(StoredInode { slot, row }) =
+        find(apply, root, key, super::row_of(removed.row.as_ref())?)?
+    else {
+        return Ok(());
+    };
+    let time_ms = row.version_time_ms();
+    let uncovers = !matches!(slot, Slot::Version(_))
+        || (versions::newest_time(apply, root, key)? == Some(time_ms)
+            && versions::newest_before(apply, root, key, time_ms)?
+                .is_some_and(|it| !it.is_delete_marker()));
+    if row.object_lock().is_active(apply.command.now()) || (uncovers && !removed.uncovers) {
+        return Ok(());
+    }
+    erase(apply, root, key, &row)
+}
+
+/// Keeps the times of the root, which come from the source.
+fn erase(apply: &mut Apply<'_>, root: &DirRef, key: &[u8], row: &InodeRow) -> Result<()> {
+    let before = namespace::directory(apply, root)?;
+    versions::remove(apply, root, key, row.version_id(), Some(&no_holders(row)))?;
+    apply.store_unchanged(&before.slot, before.row)
+}

@@ -1,0 +1,430 @@
+//! Snapshots follow the moves of their data, and the old blocks are freed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use ozone_common::rng::{Rng, SeededRng};
+use ozone_kv::Keys;
+use ozone_model::{Redundancy, Scheme};
+use ozone_om::state::compaction::{plan, survey};
+use ozone_om::state::content::extents;
+use ozone_om::store::layout_version::LayoutVersion;
+use ozone_om::tables;
+use ozone_proto::encryption::{Framing, Suite, WrappingKey};
+use ozone_proto::namespace::extent::Source;
+use ozone_proto::namespace::{
+    BlockSource, ByteRange, CommitRequest, CopyRangeRequest, Extent, Inode, ReleaseBlocksRequest,
+    Secret, SettleCompactionRequest, SourcePage,
+};
+use ozone_proto::om::Status;
+use ozone_proto::om::om_request::Body;
+
+use super::rig::{CELL, Cells, Rig};
+use crate::support::unlink;
+
+const STRIPED: Redundancy = Redundancy::ErasureCoded(Scheme::RS_3_2);
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+fn convert(rig: &mut Rig, redundancy: Redundancy) {
+    assert_eq!(rig.set_redundancy(redundancy), Status::Ok);
+    rig.compact();
+}
+
+/// Returns a rig whose file `a` has 16 cells in a block of 32, with three copies.
+fn with_sparse_file(layout: LayoutVersion) -> (Rig, Inode, Cells) {
+    let mut rig = Rig::with(|om| {
+        om.layout = Some(layout.0);
+        om.bucket().0
+    });
+    convert(&mut rig, Redundancy::THREE);
+    let file = rig.create("a");
+    rig.write(&file, 0..32);
+    rig.punch(&file, (0..32).step_by(2));
+    let content = rig.content("a");
+    (rig, file, content)
+}
+
+/// Returns the command that the leader prepares for a copy of a file in a snapshot.
+fn copy_from(rig: &Rig, snapshot: u64, name: &str, target: &Inode) -> Body {
+    let (row, extents) = rig.file_in(snapshot, name);
+    let mut source = target.r#ref.clone().unwrap();
+    source.dir.as_mut().unwrap().snapshot = snapshot;
+    (source.name, source.object_id) = (name.to_owned().into(), row.object_id);
+    let page = SourcePage {
+        bucket_id: rig.root.bucket_id,
+        snapshot,
+        end: row.size,
+        inode: Some(row),
+        extents,
+    };
+    Body::CopyRange(CopyRangeRequest {
+        source: Some(source),
+        target: target.r#ref.clone(),
+        length: u64::MAX,
+        page: Some(Box::new(page)),
+        ..Default::default()
+    })
+}
+
+#[test]
+fn a_snapshot_between_the_plan_and_its_command_follows_the_move() {
+    let (mut rig, file, content) = with_sparse_file(LayoutVersion::CURRENT);
+    let commands = rig.prepare();
+    let snapshot = rig.snapshot();
+    rig.punch(&file, 0..8);
+    rig.finish(commands);
+    rig.compact();
+    assert_eq!(rig.content_in(snapshot, "a"), content);
+    assert_eq!((rig.stored(), rig.totals().rewritten), (16, 16 * CELL));
+}
+
+#[test]
+fn data_that_only_a_snapshot_has_is_converted_and_keeps_one_row() {
+    let (mut rig, _, content) = with_sparse_file(LayoutVersion::CURRENT);
+    let snapshot = rig.snapshot();
+    rig.ok(unlink(rig.root, "a", false, None));
+    rig.compact();
+    for redundancy in [STRIPED, Redundancy::THREE, STRIPED] {
+        convert(&mut rig, redundancy);
+        assert!(rig.is_all_stored_as(redundancy));
+        assert_eq!(
+            (&rig.content_in(snapshot, "a"), rig.stored()),
+            (&content, 16)
+        );
+        assert_eq!(rig.om.keys(tables::RELOCATION).len(), 1);
+        assert_eq!(rig.om.keys(tables::PINNED_BLOCK).len(), 1);
+    }
+}
+
+#[test]
+fn a_file_in_a_partial_stripe_is_defragmented_under_its_snapshot() {
+    let mut rig = Rig::new();
+    convert(&mut rig, STRIPED);
+    let file = rig.create("a");
+    rig.write(&file, 0..24);
+    rig.compact();
+    let (snapshot, content) = (rig.snapshot(), rig.content("a"));
+    rig.write(&file, (0..24).step_by(2));
+    rig.compact();
+    assert_eq!((rig.map("a").len(), rig.stored()), (1, 36));
+    assert_eq!(rig.content_in(snapshot, "a"), content);
+}
+
+#[test]
+fn a_snapshot_does_not_follow_to_a_single_copy() {
+    let (mut rig, file, content) = with_sparse_file(LayoutVersion::CURRENT);
+    let snapshot = rig.snapshot();
+    convert(&mut rig, Redundancy::ONE);
+    assert!(rig.is_stored_as("a", Redundancy::ONE));
+    rig.punch(&file, 0..32);
+    rig.compact();
+    assert!(rig.is_all_stored_as(Redundancy::THREE));
+    assert_eq!(rig.content_in(snapshot, "a"), content);
+}
+
+#[test]
+fn a_snapshot_of_the_previous_release_moves_only_after_the_finalization() {
+    let (mut rig, _, content) = with_sparse_file(LayoutVersion::FIRST);
+    let snapshot = rig.snapshot();
+    convert(&mut rig, STRIPED);
+    assert!(!rig.is_all_stored_as(STRIPED) && rig.om.keys(tables::RELOCATION).is_empty());
+    rig.om.layout = None;
+    rig.compact();
+    assert!(rig.is_all_stored_as(STRIPED));
+    assert_eq!(rig.content_in(snapshot, "a"), content);
+}
+
+#[test]
+fn a_page_from_before_a_move_is_refused_and_a_later_one_shares_the_new_block() {
+    let (mut rig, _, content) = with_sparse_file(LayoutVersion::CURRENT);
+    let (snapshot, copy) = (rig.snapshot(), rig.create("b"));
+    let early = copy_from(&rig, snapshot, "a", &copy);
+    rig.compact();
+    assert_eq!(rig.om.call(early).status(), Status::NotSupportedOperation);
+    rig.ok(copy_from(&rig, snapshot, "a", &copy));
+    rig.compact();
+    assert_eq!((rig.content("b"), rig.stored()), (content, 16));
+}
+
+/// Makes one random change to a file. A copy of a snapshot is applied after the `pending` commands.
+fn change(
+    rig: &mut Rig,
+    files: &mut [Inode; 3],
+    snapshots: &[(u64, [Cells; 3])],
+    pending: &mut Vec<Body>,
+    rng: &SeededRng,
+) {
+    // A segment of the map ends at cell 64.
+    let (n, from) = (rng.u64() as usize % 3, 40 + rng.u64() % 40);
+    let (cells, other) = (from..=from + rng.u64() % 24, (n + 1) % 3);
+    match rng.u64() % 10 {
+        0..3 => _ = rig.write(&files[n], cells),
+        3..6 => _ = rig.write(&files[n], cells.step_by(2)),
+        6 => rig.punch(&files[n], cells.step_by(3)),
+        7 if rig.row(NAMES[n]).replication == rig.row(NAMES[other]).replication => {
+            rig.copy(&files[other], &files[n])
+        }
+        8 if !snapshots.is_empty() => {
+            let (index, contents) = &snapshots[from as usize % snapshots.len()];
+            let copy = copy_from(rig, *index, NAMES[n], &files[n]);
+            rig.finish(std::mem::take(pending));
+            let status = rig.om.call(copy).status();
+            if status != Status::NotSupportedOperation {
+                assert_eq!(status, Status::Ok);
+                let now = rig.content(NAMES[n]);
+                assert!(contents[n].iter().all(|(at, stamp)| now[at] == *stamp));
+            }
+        }
+        _ => {
+            rig.ok(unlink(rig.root, NAMES[n], false, None));
+            files[n] = rig.create(NAMES[n]);
+        }
+    }
+}
+
+/// With `races`, changes and snapshots fall between the plans and their commands.
+fn run_schedule(seed: u64, races: bool) {
+    println!("seed {seed}");
+    let (rng, mut rig) = (SeededRng::new(seed), Rig::new());
+    convert(&mut rig, Redundancy::THREE);
+    let mut files = NAMES.map(|name| rig.create(name));
+    let (mut snapshots, mut pending, mut has_relocated) = (Vec::new(), Vec::new(), false);
+    let verify = |rig: &Rig, snapshots: &[(u64, [Cells; 3])]| {
+        for (index, contents) in snapshots {
+            assert_eq!(&NAMES.map(|name| rig.content_in(*index, name)), contents);
+        }
+    };
+    for period in 0..24 {
+        for _ in 0..4 {
+            change(&mut rig, &mut files, &snapshots, &mut pending, &rng);
+        }
+        let live = NAMES.map(|name| rig.content(name));
+        snapshots.push((rig.snapshot(), live.clone()));
+        if snapshots.len() > 4 {
+            rig.delete_snapshot(snapshots.remove(rng.u64() as usize % 4).0);
+        }
+        for _ in 0..=rng.u64() % 6 {
+            rig.finish(pending);
+            verify(&rig, &snapshots);
+            pending = rig.prepare();
+        }
+        if !races || period == 8 {
+            rig.finish(std::mem::take(&mut pending));
+            rig.compact();
+        }
+        if period == 8 {
+            convert(&mut rig, STRIPED);
+        }
+        assert_eq!(NAMES.map(|name| rig.content(name)), live);
+        has_relocated |= !rig.om.keys(tables::RELOCATION).is_empty();
+    }
+    rig.finish(pending);
+    rig.compact();
+    verify(&rig, &snapshots);
+    assert!(has_relocated && rig.is_all_stored_as(STRIPED));
+    let contents = snapshots.iter().flat_map(|(_, contents)| contents);
+    let distinct = BTreeSet::from_iter(contents.flat_map(Cells::values)).len() as u64;
+    // A copy that races with a move gets bytes of its own.
+    assert!(
+        races || rig.stored() * 4 <= distinct * 5,
+        "{} cells for {distinct}",
+        rig.stored()
+    );
+
+    for (index, _) in snapshots {
+        rig.delete_snapshot(index);
+    }
+    assert!(
+        rig.om.keys(tables::RELOCATION).is_empty()
+            && rig.om.keys(tables::RELOCATION_BY_BLOCK).is_empty()
+    );
+    for name in NAMES {
+        rig.ok(unlink(rig.root, name, false, None));
+    }
+    rig.compact();
+    assert_eq!(
+        (
+            rig.stored(),
+            rig.om.rows(tables::BLOCK_REF),
+            rig.om.rows(tables::SNAPSHOT_BLOCK)
+        ),
+        (0, 0, 0)
+    );
+    assert!(rig.om.keys(tables::PINNED_BLOCK).is_empty());
+}
+
+#[test]
+fn random_schedules_keep_every_snapshot_in_little_space_and_leave_no_rows() {
+    for seed in 0..6 {
+        run_schedule(seed, seed >= 2);
+    }
+}
+
+/// A rig whose datanodes hold real ciphertext.
+struct Encrypted {
+    rig: Rig,
+    key: WrappingKey,
+    rng: SeededRng,
+    blocks: BTreeMap<u64, Vec<u8>>,
+}
+
+fn decrypt(secret: Secret, offset: u64, length: u64, block: &[u8]) -> Bytes {
+    let stored = Framing::of(Some(&secret)).stored(offset, length);
+    let stored = &block[stored.start as usize..stored.end as usize];
+    secret.decrypt(offset, length, stored.into()).unwrap()
+}
+
+impl Encrypted {
+    fn open(&mut self, bytes: Vec<u8>) -> BlockSource {
+        let local = self.rig.block(0);
+        self.blocks.insert(local, bytes);
+        BlockSource {
+            container: 1,
+            local,
+            ..Default::default()
+        }
+    }
+
+    fn seal(&mut self, mut block: BlockSource) {
+        block.offset = self.blocks[&block.local].len() as u64;
+        let (session, blocks) = (self.rig.session, vec![block]);
+        self.rig.ok(Body::ReleaseBlocks(ReleaseBlocksRequest {
+            session,
+            blocks,
+        }));
+    }
+
+    fn read(&self, extent: &Extent) -> Bytes {
+        let Some(Source::Block(source)) = extent.source else {
+            panic!("inline")
+        };
+        let secret = self.key.reveal(source.secret.unwrap()).unwrap();
+        decrypt(
+            secret,
+            source.offset,
+            extent.length,
+            &self.blocks[&source.local],
+        )
+    }
+
+    fn survey(&self) -> Vec<survey::Verdict> {
+        let (state, store) = (&self.rig.om.state, self.rig.om.state.store().unwrap());
+        let blocks = tables::BLOCK.scan_keys(&store, &Keys::all(), 10).unwrap();
+        let blocks = Vec::from_iter(blocks.iter().map(|it| (it.block, None)));
+        survey::survey(
+            &*store,
+            &state.checkpoints,
+            &blocks,
+            true,
+            LayoutVersion::CURRENT,
+        )
+        .unwrap()
+    }
+
+    /// Rewrites the only block, and deletes it.
+    fn rewrite(&mut self, has_key: bool) {
+        let keys = plan::Keys {
+            available: BTreeMap::from_iter(has_key.then_some((self.key.id(), self.key))),
+            suite: Suite::Authenticated,
+        };
+        let mut new = plan::lay_out(self.survey().remove(0).pieces, None, &keys).remove(0);
+        let (old, mut bytes) = (self.blocks.pop_first().unwrap().1, Vec::new());
+        for (_, range) in new.sources.iter().filter_map(extents::in_block) {
+            bytes.extend_from_slice(&old[range.start as usize..range.end as usize]);
+        }
+        if has_key {
+            let gathered = std::mem::take(&mut bytes);
+            for stream in new.draw_secrets(&self.rng).chunk_by(|a, b| a.new == b.new) {
+                let parts = Vec::from_iter(
+                    stream
+                        .iter()
+                        .map(|it| decrypt(it.old, it.offset, it.length, &gathered)),
+                );
+                stream[0]
+                    .new
+                    .encrypt(parts.iter().map(|it| &it[..]), &mut bytes);
+            }
+        }
+        let block = self.open(bytes);
+        for command in new.commands(self.rig.session, block, 0) {
+            self.rig.ok(Body::RewriteExtents(command));
+        }
+        self.seal(block);
+        let blocks = self.survey().into_iter().map(|it| it.survey).collect();
+        self.rig.ok(Body::SettleCompaction(SettleCompactionRequest {
+            blocks,
+            ..Default::default()
+        }));
+        assert_eq!(self.rig.om.keys(tables::BLOCK).len(), 1);
+    }
+}
+
+#[test]
+fn snapshots_decrypt_after_moves_with_and_without_their_key() {
+    const PART: u64 = 50_000;
+    let mut it = Encrypted {
+        rig: Rig::new(),
+        key: WrappingKey::new(7, [3; 32]),
+        rng: SeededRng::new(1),
+        blocks: BTreeMap::new(),
+    };
+    let (content, mut bytes) = (
+        Vec::from_iter((0..4 * PART).map(|at| (at % 251) as u8)),
+        Vec::new(),
+    );
+    let secret = Secret::generate(|| it.rng.u64()).for_run(Suite::Authenticated, 0, 0, 4 * PART);
+    secret.encrypt([&content[..]], &mut bytes);
+    let (file, block) = (it.rig.create("a"), it.open(bytes));
+    let secret = Some(it.key.wrap(secret, Suite::Authenticated));
+    let whole = Extent {
+        file_offset: 0,
+        length: 4 * PART,
+        source: Some(Source::Block(BlockSource { secret, ..block })),
+    };
+    assert_eq!(
+        it.rig
+            .om
+            .commit(&file, it.rig.session, vec![whole])
+            .status(),
+        Status::Ok
+    );
+    it.seal(block);
+    // Each snapshot has a shorter end of each part, so the deletion of the oldest leaves a sparse block.
+    let snapshots = [33_000, 22_000, 12_000, 2_000].map(|kept| {
+        let holes = (0..4)
+            .map(|n| ByteRange {
+                offset: n * PART,
+                length: PART - kept,
+            })
+            .collect();
+        it.rig.ok(Body::Commit(CommitRequest {
+            r#ref: file.r#ref.clone(),
+            holes,
+            ..Default::default()
+        }));
+        (it.rig.snapshot(), 4 * kept)
+    });
+    for (round, has_key) in [false, true, false, true].into_iter().enumerate() {
+        it.rewrite(has_key);
+        for &(index, length) in &snapshots[round..] {
+            let (_, map) = it.rig.file_in(index, "a");
+            assert_eq!(map.iter().map(|it| it.length).sum::<u64>(), length);
+            for extent in &map {
+                assert!(
+                    it.read(extent)
+                        == content[extent.file_offset as usize..extents::end(extent) as usize]
+                );
+            }
+        }
+        let store = it.rig.om.state.store().unwrap();
+        let rows = tables::RELOCATION.scan(&store, &Keys::all(), 10).unwrap();
+        for relocation in rows.iter().flat_map(|(_, row)| &row.relocations) {
+            let holds_key = |source: Option<BlockSource>| source.unwrap().secret.unwrap().key0 != 0;
+            assert_eq!(
+                [relocation.origin, relocation.target].map(holds_key),
+                [false, round > 0]
+            );
+        }
+        it.rig.delete_snapshot(snapshots[round].0);
+    }
+}

@@ -1,0 +1,82 @@
+//! A file gets the copies that it needs, and the space of a conversion is known before it begins.
+
+use ozone_common::ids::BlockId;
+use ozone_model::{Redundancy, Scheme};
+use ozone_om::state::content::missing_copies;
+use ozone_om::store::layout_version::LayoutVersion;
+use ozone_om::workers::compaction::room::Estimate;
+use ozone_om::workers::compaction::unconverted;
+use ozone_proto::namespace::{SettleCompactionRequest, Urgency};
+use ozone_proto::om::Status;
+use ozone_proto::om::om_request::Body;
+
+use super::rig::{CELL, Rig};
+use crate::support::extent;
+
+/// Creates a file that `needs` a redundancy, with a block of one copy. The bucket is never changed.
+fn write_single_copy(rig: &mut Rig, name: &str, needs: Redundancy) {
+    rig.om.default_replication = Some(needs.into());
+    let (file, block) = (rig.create(name), rig.block_as(1, Redundancy::ONE));
+    let committed = rig
+        .om
+        .commit(&file, rig.session, vec![extent(0, CELL, block, 0)]);
+    assert_eq!(committed.status(), Status::Ok);
+    rig.om.release(rig.session, block);
+}
+
+#[test]
+fn a_single_copy_in_a_file_that_needs_three_is_converted_at_once() {
+    let mut rig = Rig::new();
+    write_single_copy(&mut rig, "file", Redundancy::THREE);
+    let store = rig.om.state.store().unwrap();
+    let due = unconverted::due(&*store, Urgency::Soon, 0, (0, 10), |_| true);
+    assert_eq!(due.unwrap().len(), 1);
+    assert!(!missing_copies::is_search_due(&*store).unwrap());
+    rig.compact();
+    assert!(rig.is_stored_as("file", Redundancy::THREE));
+}
+
+#[test]
+fn a_search_finds_the_single_copies_of_the_previous_layout() {
+    let mut rig = Rig::with(|om| {
+        om.layout = Some(LayoutVersion::FIRST.0);
+        om.bucket().0
+    });
+    write_single_copy(&mut rig, "one", Redundancy::ONE);
+    write_single_copy(&mut rig, "three", Redundancy::THREE);
+    assert_eq!(rig.conversion(), None);
+
+    rig.om.layout = None;
+    let (store, mut cursor) = (rig.om.state.store().unwrap(), Vec::new());
+    for _ in 0..3 {
+        assert!(missing_copies::is_search_due(&*store).unwrap());
+        let (found, next) = missing_copies::search(&*store, &cursor, 1).unwrap();
+        cursor = next;
+        rig.ok(Body::SettleCompaction(SettleCompactionRequest {
+            missing_copies: Some(found),
+            ..Default::default()
+        }));
+    }
+    assert!(!missing_copies::is_search_due(&*store).unwrap());
+    rig.compact();
+    assert!(rig.is_stored_as("one", Redundancy::ONE));
+    assert!(rig.is_stored_as("three", Redundancy::THREE));
+}
+
+#[test]
+fn an_estimate_counts_shared_bytes_once_and_frees_no_block_that_a_snapshot_keeps() {
+    let mut rig = Rig::new();
+    rig.set_redundancy(Redundancy::ErasureCoded(Scheme::RS_3_2));
+    rig.compact();
+    let (file, copy) = (rig.create("file"), rig.create("copy"));
+    let block = BlockId::new(1, rig.write(&file, 0..3));
+    rig.copy(&file, &copy);
+    let store = rig.om.state.store().unwrap();
+    let cells = |snapshots_follow| {
+        let estimate = Estimate::of(&*store, [block].into_iter(), snapshots_follow).unwrap();
+        (estimate.taken / CELL, estimate.freed / CELL)
+    };
+    assert_eq!(cells(false), (5, 9));
+    rig.snapshot();
+    assert_eq!([cells(false), cells(true)], [(5, 0), (5, 9)]);
+}
