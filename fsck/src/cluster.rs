@@ -134,6 +134,12 @@ impl Cluster {
         Ok(self.following().await?.is_some())
     }
 
+    /// Whether the OM last went back in time with a layout that follows no moves.
+    pub(crate) async fn has_skipped_moves(&self) -> Result<bool> {
+        let reply = self.ask_om(Query::Uses(BlockList::default())).await?;
+        Ok(reply.has_skipped_moves)
+    }
+
     async fn following(&self) -> Result<Option<FollowProgress>> {
         // An OM of release 0.4.0 knows this query too.
         let reply = self.ask_om(Query::Uses(BlockList::default())).await?;

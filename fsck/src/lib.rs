@@ -101,6 +101,13 @@ pub fn check<'a>(
             && let Some(update) = report.lost_files(known, outcome.is_ok())
             && let Err(error) = cluster.record_lost_files(update).await
         {
+            // Without that list, the OM would free the blocks to which those files may have moved.
+            if args.accept_losses && suspension.is_some() && report.losses().0 > 0 {
+                bail!(
+                    "deletion stays suspended, because the OM has not stored the list of unreadable files ({error}): check \
+                     again, or delete those files and their snapshots"
+                );
+            }
             eprintln!("The OM has not stored this result for `ozone doctor`: {error}");
         }
         outcome?;

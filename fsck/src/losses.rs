@@ -83,6 +83,13 @@ pub(crate) async fn accept(
 /// For example, file F has moved from block A to B, and the three datanodes with that record are dead. F is whole again when
 /// one of them returns, but only while the OM follows moves. The agreement would end that.
 async fn gap_in_moves(cluster: &Cluster, unreferenced: &[Block]) -> Result<Option<String>> {
+    // Such an OM frees the blocks that were open in its backup. SCM may already hold those deletions.
+    if cluster.has_skipped_moves().await? {
+        return Ok(Some(
+            "the OM has gone back to a state with the layout of release 0.4.0, which follows no moves: restore a newer backup"
+                .to_owned(),
+        ));
+    }
     // The OM refers to each block of the journal that it has read.
     for block in unreferenced.iter().filter(|it| it.local >= JOURNAL_BIT) {
         if is_committed(cluster, *block).await? {

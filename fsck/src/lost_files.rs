@@ -9,7 +9,7 @@ pub(crate) struct LostFiles {
     /// One more than the OM names, so that it notices the rest.
     found: Vec<LostFile>,
     /// Whether silent datanodes have hidden the state of some extent.
-    has_outage: bool,
+    pub(crate) has_outage: bool,
 }
 
 impl LostFiles {

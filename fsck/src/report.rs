@@ -281,7 +281,9 @@ impl Report {
 
     /// Returns the losses, if every known replica has answered.
     pub(crate) fn plan(&self) -> Option<&Plan> {
-        self.plan.as_ref().filter(|_| self.is_complete())
+        self.plan
+            .as_ref()
+            .filter(|_| self.is_complete() && !self.lost.has_outage)
     }
 
     /// Returns the change of the OM's list of lost files, which had `known` before the check.

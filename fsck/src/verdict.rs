@@ -81,6 +81,17 @@ fn distinct(parts: &[Option<UnitIndex>]) -> usize {
         + BTreeSet::from_iter(parts.iter().flatten()).len()
 }
 
+/// Whether the `silent` ones of the `asked` datanodes are the only fault, or suffice together with the `good` ones.
+fn is_outage(
+    redundancy: Redundancy,
+    good: &[Option<UnitIndex>],
+    silent: usize,
+    asked: usize,
+) -> bool {
+    silent > 0
+        && (silent + good.len() == asked || silent + distinct(good) >= redundancy.min_readable())
+}
+
 /// What one datanode has of a container.
 pub(crate) struct Answer {
     /// `None` for a whole replica.
@@ -99,7 +110,7 @@ pub(crate) struct Verdict {
     /// See [`Need::copies`].
     pub(crate) needed_copies: usize,
     pub(crate) is_readable: bool,
-    /// Whether some datanodes are silent, and all others have the bytes.
+    /// Whether some datanodes are silent, and their return may make the bytes readable.
     pub(crate) is_outage: bool,
     /// Whether a datanode has refused the check itself.
     pub(crate) is_refused: bool,
@@ -208,7 +219,7 @@ pub(crate) fn judge(
     let silent = errors
         .filter(|it| !matches!(it, BlockError::Datanode { .. }))
         .count();
-    verdict.is_outage = silent > 0 && silent + good.len() == replies.len();
+    verdict.is_outage = is_outage(redundancy, &good, silent, replies.len());
     verdict.replicas = distinct(&lasting);
     verdict.is_readable = need.is_readable(redundancy, &good);
     if let Some(scheme) = redundancy.scheme() {
@@ -225,7 +236,8 @@ pub(crate) fn judge(
     }
     if redundancy.nodes() < need.copies {
         verdict.faults.push(format!(
-            "the block is stored as {redundancy}, but the file needs {} copies: `ozone sh bucket info` shows the conversion",
+            "the block is stored as {redundancy}, but the file needs {} copies: the OM converts it once upgrades are finalized \
+             (see `ozone sh bucket info`); if a snapshot stays so, copy the file out and delete the snapshot",
             need.copies
         ));
     }
@@ -251,6 +263,13 @@ mod tests {
             bcsid: 0,
             deep: false,
         }
+    }
+
+    #[test]
+    fn damage_is_no_loss_while_silent_datanodes_may_have_enough_units() {
+        let good = [1, 2].map(UnitIndex::new);
+        assert!(is_outage(STRIPED, &good, 2, 5) && is_outage(Redundancy::THREE, &[], 2, 3));
+        assert!(!is_outage(STRIPED, &good[..1], 1, 5) && !is_outage(STRIPED, &good, 0, 5));
     }
 
     #[test]

@@ -145,6 +145,22 @@ impl Bucket {
         }
     }
 
+    /// Shows the doctor of this cluster how many files of the round a store lacks. The count ends with the snapshot.
+    pub(crate) async fn note_skipped(&self, mirror: &str, round: &MirrorRound) -> Result<()> {
+        if round.skipped > 0 {
+            self.client
+                .objects()
+                .note_skipped_files(
+                    self.name(),
+                    &round.snapshot,
+                    &hold_of(mirror),
+                    round.skipped,
+                )
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Discards the snapshots that `complete` has made needless. Later ones may belong to another process.
     pub(crate) async fn prune(&self, mirror: &str, complete: &MirrorRound) -> Result<()> {
         for round in self.held_rounds(mirror).await? {

@@ -1,84 +1,40 @@
 //! Compares the snapshots of two buckets, which may be in different clusters.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
-use ozone_client::proto::{EntryChange, InodeKind, InodeRow, TreeEntry};
+use ozone_client::FileReader;
+use ozone_client::objects::ChangedRange;
+use ozone_client::proto::{InodeKind, InodeRow, TreeEntry};
 
 use crate::bucket::Bucket;
 use crate::error::{MirrorError, Result};
+use crate::join::{Listing, Pair, join};
 use crate::meter::Meter;
-use crate::source::{Piece, Round, detached, inode_of, read, row_of, steps};
+use crate::source::{Piece, Round, inode_of, read, read_failure, row_of, steps};
 
 /// A smaller file is read, which takes fewer requests than its checksums.
 const MIN_CHECKSUMMED_BYTES: u64 = 256 << 10;
 /// The bytes that one compared checksum covers.
 const CHECKSUM_STEP: u64 = 16 << 20;
 
-/// The entries of one path at the source and at the target.
-pub(crate) type Pair = [Option<TreeEntry>; 2];
-
-/// Pairs the entries of two rounds without a base. Those that only one has come last, and stay in memory until then.
+/// Pairs the entries of two rounds without a base.
 pub(crate) fn pairs<'a>(
     source: &'a Round<'_>,
     target: &'a Round<'_>,
 ) -> BoxStream<'a, Result<Pair>> {
-    join([source.changes(), target.changes()])
+    join(move || [listing(source), listing(target)])
 }
 
-/// Like [`pairs`], for any two listings.
-pub(crate) fn join(
-    pages: [BoxStream<'_, Result<Vec<EntryChange>>>; 2],
-) -> BoxStream<'_, Result<Pair>> {
-    let join = Join {
-        pages: pages.map(Some),
-        waiting: Default::default(),
-    };
-    stream::try_unfold(join, Join::step)
-        .map_ok(|pairs| stream::iter(pairs).map(Result::Ok))
+/// Returns the entries of a round without a base.
+pub(crate) fn listing<'a>(round: &'a Round<'_>) -> Listing<'a> {
+    round
+        .changes()
+        .map_ok(|page| stream::iter(page.into_iter().filter_map(|it| it.new)).map(Result::Ok))
         .try_flatten()
         .boxed()
-}
-
-struct Join<'a> {
-    /// `None` after the last page.
-    pages: [Option<BoxStream<'a, Result<Vec<EntryChange>>>>; 2],
-    /// The entries that the other side has not listed yet, by path.
-    waiting: [HashMap<Bytes, TreeEntry>; 2],
-}
-
-impl Join<'_> {
-    /// Both sides list in the same order, so the one with fewer waiting entries is behind.
-    async fn step(mut self) -> Result<Option<(Vec<Pair>, Self)>> {
-        let side = match &self.pages {
-            [Some(_), Some(_)] => usize::from(self.waiting[1].len() < self.waiting[0].len()),
-            [source, _] => usize::from(source.is_none()),
-        };
-        let mut pairs = Vec::new();
-        let Some(pages) = &mut self.pages[side] else {
-            pairs.extend(self.waiting[0].drain().map(|(_, it)| [Some(it), None]));
-            pairs.extend(self.waiting[1].drain().map(|(_, it)| [None, Some(it)]));
-            return Ok((!pairs.is_empty()).then_some((pairs, self)));
-        };
-        let page = pages.try_next().await?;
-        if page.is_none() {
-            self.pages[side] = None;
-        }
-        for entry in page.into_iter().flatten().filter_map(|it| it.new) {
-            if let Some(other) = self.waiting[1 - side].remove(&entry.path) {
-                let mut pair = [Some(entry), Some(other)];
-                pair.swap(0, side);
-                pairs.push(pair);
-            } else {
-                let entry = detached(&entry)?;
-                self.waiting[side].insert(entry.path.clone(), entry);
-            }
-        }
-        Ok(Some((pairs, self)))
-    }
 }
 
 /// Returns the source's object ids of the entries that a round has skipped, given its snapshots at both ends.
@@ -111,8 +67,12 @@ pub(crate) enum Verdict {
     Unreadable(usize, MirrorError),
 }
 
-/// Reads two entries, except where both have holes.
-pub(crate) async fn content(files: [(&Bucket, &TreeEntry); 2], meter: &Meter) -> Result<Verdict> {
+/// Reads two entries, except where both have holes. With `trusts_checksums`, equal checksums on the datanodes suffice.
+pub(crate) async fn content(
+    files: [(&Bucket, &TreeEntry); 2],
+    trusts_checksums: bool,
+    meter: &Meter,
+) -> Result<Verdict> {
     let Some((a, b)) = files[0].1.row.as_ref().zip(files[1].1.row.as_ref()) else {
         return Ok(Verdict::Different);
     };
@@ -125,12 +85,25 @@ pub(crate) async fn content(files: [(&Bucket, &TreeEntry); 2], meter: &Meter) ->
     if !is_file || a.size == 0 {
         return Ok(Verdict::Equal);
     }
-    let (mut ranges, mut readers) = (Vec::new(), Vec::new());
-    for (Bucket { client, .. }, entry) in files {
-        let file = entry.r#ref.clone().unwrap_or_default();
-        ranges.extend(client.objects().changed_ranges(None, &file).await?);
-        readers.push(Arc::new(client.data().reader(inode_of(entry))));
+    let (mut maps, mut readers) = (Vec::<Vec<ChangedRange>>::new(), Vec::new());
+    for (bucket, entry) in files {
+        match data_ranges(bucket, entry).await {
+            Err(error @ MirrorError::Unreadable(_)) => {
+                return Ok(Verdict::Unreadable(maps.len(), error));
+            }
+            map => maps.push(map?),
+        }
+        readers.push(Arc::new(bucket.client.data().reader(inode_of(entry))));
     }
+    if trusts_checksums
+        && is_checksummed(a)
+        && is_checksummed(b)
+        && maps[0] == maps[1]
+        && has_equal_checksums(&readers, &maps[0]).await
+    {
+        return Ok(Verdict::Equal);
+    }
+    let mut ranges = maps.concat();
     ranges.sort_by_key(|it| it.range.start);
     let mut compared = 0;
     for mut data in ranges {
@@ -159,29 +132,27 @@ pub(crate) async fn content(files: [(&Bucket, &TreeEntry); 2], meter: &Meter) ->
     Ok(Verdict::Equal)
 }
 
-/// Whether the checksums on the datanodes show two files to be equal. Otherwise only their [`content`] can decide.
-pub(crate) async fn has_equal_checksums(files: [(&Bucket, &TreeEntry); 2]) -> bool {
-    let (mut maps, mut readers) = (Vec::new(), Vec::new());
-    for (Bucket { client, .. }, entry) in files {
-        // The stored checksums of an encrypted file cover its ciphertext.
-        if entry
-            .row
-            .as_ref()
-            .is_none_or(|it| it.allocated < MIN_CHECKSUMMED_BYTES || it.encryption.is_some())
-        {
-            return false;
-        }
-        let file = entry.r#ref.clone().unwrap_or_default();
-        let Ok(map) = client.objects().changed_ranges(None, &file).await else {
-            return false;
-        };
-        maps.push(map);
-        readers.push(client.data().reader(inode_of(entry)));
+/// Asks the OM only about a file with holes.
+async fn data_ranges(bucket: &Bucket, entry: &TreeEntry) -> Result<Vec<ChangedRange>> {
+    if let Some(row) = entry.row.as_ref().filter(|it| it.allocated == it.size) {
+        return Ok(vec![ChangedRange {
+            range: 0..row.size,
+            is_hole: false,
+        }]);
     }
-    if maps[0] != maps[1] {
-        return false;
-    }
-    for data in &maps[0] {
+    let file = entry.r#ref.clone().unwrap_or_default();
+    let ranges = bucket.client.objects().changed_ranges(None, &file).await;
+    ranges.map_err(read_failure)
+}
+
+/// The stored checksums of an encrypted file cover its ciphertext.
+fn is_checksummed(row: &InodeRow) -> bool {
+    row.allocated >= MIN_CHECKSUMMED_BYTES && row.encryption.is_none()
+}
+
+/// Whether the checksums on the datanodes show two files to be equal. Otherwise only their bytes can decide.
+async fn has_equal_checksums(readers: &[Arc<FileReader>], ranges: &[ChangedRange]) -> bool {
+    for data in ranges {
         for start in data.range.clone().step_by(CHECKSUM_STEP as usize) {
             let step = start..data.range.end.min(start.saturating_add(CHECKSUM_STEP));
             let sums = tokio::try_join!(readers[0].crc32c(step.clone()), readers[1].crc32c(step));

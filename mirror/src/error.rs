@@ -12,7 +12,7 @@ pub enum MirrorError {
     /// A cluster has rejected a request, or is unreachable.
     #[error("{0}{remedy}", remedy = remedy_of(.0))]
     Client(ClientError),
-    /// The datanodes cannot serve the content of one file.
+    /// A cluster cannot serve the content of one file.
     #[error("{0}")]
     Unreadable(ClientError),
     /// An object of a store is missing, or fails its checksum.

@@ -4,6 +4,7 @@ mod bucket;
 mod command;
 mod compare;
 mod error;
+mod join;
 mod meter;
 mod protection;
 mod receiver;

@@ -6,11 +6,13 @@ use std::num::NonZeroU64;
 
 use futures::future::try_join_all;
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use ozone_client::proto::{EntryChange, InodeKind, InodeRow, TreeEntry};
+use ozone_client::proto::{EntryChange, InodeKind, InodeLock, InodeRow, TreeEntry};
+use ozone_client::wire::settings::RetentionMode;
 
 use crate::bucket::Bucket;
-use crate::compare::{self, Pair, Verdict, has_stamp_of};
+use crate::compare::{self, Verdict, has_stamp_of};
 use crate::error::{MirrorError, Result};
+use crate::join::Pair;
 use crate::source::{Round, detached, row_of};
 
 /// Entries that are compared at a time.
@@ -99,22 +101,58 @@ pub(crate) async fn find_newer(
     Ok(newer)
 }
 
-/// Refuses a target with a legal hold that the source lacks. Consent to discard changes does not cover its release.
-pub(crate) async fn check_holds(source: &Round<'_>, target: &Round<'_>) -> Result<()> {
+/// Refuses a round that would release a legal hold, or shorten a retention that lasts beyond `after_ms`. Consent to discard
+/// changes covers neither.
+pub(crate) async fn check_locks(
+    source: &Round<'_>,
+    target: &Round<'_>,
+    after_ms: u64,
+) -> Result<()> {
+    let check = |path: &[u8], own: InodeLock, wanted: InodeLock| -> Result<()> {
+        let end_ms = |lock: InodeLock| lock.until.map_or(0, |it| it.wall_ms);
+        // The OM never shortens a retention for compliance.
+        let lock = if own.legal_hold() && !wanted.legal_hold() {
+            "legal hold"
+        } else if own.mode() == RetentionMode::Governance
+            && end_ms(own) > end_ms(wanted).max(after_ms)
+        {
+            "retention"
+        } else {
+            return Ok(());
+        };
+        Err(MirrorError::Refused(format!(
+            "{} has a {lock} on {:?} that the source lacks. Set it at the source, bring it there with `ozone mirror failover` and `failback`, or add --waive locks",
+            target.source,
+            String::from_utf8_lossy(path)
+        )))
+    };
+    // A version that is current at only one end has two paths.
+    let mut versions: [HashMap<(Vec<u8>, String), InodeLock>; 2] = Default::default();
     let mut pairs = compare::pairs(source, target);
     while let Some(pair) = pairs.try_next().await? {
-        let holds = pair
-            .each_ref()
-            .map(|it| row_of(it.as_ref()).is_some_and(|row| row.object_lock().legal_hold()));
-        if let Some(copy) = &pair[1]
-            && holds == [false, true]
-            && !is_history(&pair)
-        {
-            return Err(MirrorError::Refused(format!(
-                "{} has a legal hold on {:?} that the source lacks. Set it at the source, bring it there with `ozone mirror failover` and `failback`, or add --waive locks",
-                target.source,
-                String::from_utf8_lossy(&copy.path)
-            )));
+        for (side, locks) in pair.iter().zip(&mut versions) {
+            if let Some(entry) = side.as_ref().filter(|it| is_object(it))
+                && let Some(row) = entry.row.as_ref().filter(|it| it.lock.is_some())
+            {
+                let key = row.noncurrent_key().unwrap_or(&entry.path).to_vec();
+                locks.insert((key, row.version_id().to_string()), row.object_lock());
+            }
+        }
+        // A replaced or removed object stays as a version, with its lock.
+        let is_same =
+            rows(&pair).is_some_and(|(a, b)| (a.size, a.mtime_ns) == (b.size, b.mtime_ns));
+        if let Some(copy) = pair[1].as_ref().filter(|it| is_same || !is_object(it)) {
+            let [wanted, own] = pair.each_ref().map(|it| {
+                row_of(it.as_ref())
+                    .map(InodeRow::object_lock)
+                    .unwrap_or_default()
+            });
+            check(&copy.path, own, wanted)?;
+        }
+    }
+    for (version, own) in &versions[1] {
+        if let Some(wanted) = versions[0].get(version) {
+            check(&version.0, *own, *wanted)?;
         }
     }
     Ok(())
@@ -219,12 +257,9 @@ async fn has_equal_content(source: &Bucket, target: &Round<'_>, pair: &Pair) -> 
         [(source, original), (target.source, entry)],
         has_stamp_of(copy, row),
     );
-    // Checksums alone prove too little: all pages of a database that end in their own CRC-32C have the same one.
-    if has_stamp && compare::has_equal_checksums(files).await {
-        return Ok(true);
-    }
     let meter = &target.meter;
-    Ok(match compare::content(files, meter).await? {
+    // Checksums alone prove too little: all pages of a database that end in their own CRC-32C have the same one.
+    Ok(match compare::content(files, has_stamp, meter).await? {
         Verdict::Equal => !is_incomplete(copy),
         Verdict::Unreadable(0, error) if has_stamp => {
             meter.name(

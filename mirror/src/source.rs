@@ -487,17 +487,41 @@ pub(crate) async fn read(
         .map_err(read_failure)?;
     if data.len() != length {
         let reason = format!("a file of the snapshot ends before byte {}", range.end);
-        return Err(ClientError::Input { reason }.into());
+        return Err(MirrorError::Unreadable(ClientError::Input { reason }));
     }
     Ok(Piece::Data(range.start, data))
 }
 
 /// Separates the failures that concern only the file that was read.
+///
+/// The client reports dead and silent datanodes as `Unavailable`. Only the OM causes a `Timeout`, which concerns all files.
+/// `Protocol` covers damaged inline data, and a block that is shorter than its extent.
 pub(crate) fn read_failure(error: ClientError) -> MirrorError {
     match error {
         ClientError::Lost { .. }
         | ClientError::Unavailable { .. }
+        | ClientError::Protocol { .. }
         | ClientError::Datanode { .. } => MirrorError::Unreadable(error),
         error => error.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damaged_inline_data_skips_a_file_but_a_silent_om_fails_the_round() {
+        let damaged = ClientError::Protocol {
+            from: "OM".into(),
+            what: "checksum mismatch in inline data".into(),
+        };
+        assert!(read_failure(damaged).concerns_one_file());
+        let silent = ClientError::Timeout {
+            what: "OM".into(),
+            after_ms: 1,
+            reason: String::new(),
+        };
+        assert!(!read_failure(silent).concerns_one_file());
     }
 }

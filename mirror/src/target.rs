@@ -60,7 +60,7 @@ pub(crate) fn id_of(mut ends: [&str; 2]) -> String {
 pub(crate) async fn catch_up(
     source: &Bucket,
     target: &mut dyn Target,
-    mut options: RoundOptions,
+    options: RoundOptions,
 ) -> Result<MirrorRound> {
     let (id, mut base) = (
         target.id(),
@@ -117,10 +117,7 @@ pub(crate) async fn catch_up(
             // Otherwise an entry that cannot be skipped would stop the mirror even after its deletion.
             eprintln!("ozone: a new round replaces {}: {error}", next.snapshot);
             source.discard(&next, &hold_of(&id)).await?;
-            if base.is_none() && target.pending().is_some() {
-                // The source has had the replaced snapshot, so it is the newer end.
-                (resyncs, options.discards_changes) = (true, true);
-            }
+            resyncs |= base.is_none() && target.pending().is_some();
             continue;
         }
         let complete = sent?;

@@ -8,8 +8,9 @@ use ozone_client::proto::MirrorRound;
 use serde_json::json;
 
 use crate::bucket::Bucket;
-use crate::compare::{self, Pair, Verdict};
+use crate::compare::{self, Verdict};
 use crate::error::{MirrorError, Result};
+use crate::join::Pair;
 use crate::meter::{Meter, print};
 use crate::receiver::Fence;
 use crate::recovery::release;
@@ -129,7 +130,7 @@ async fn judge(
 ) -> Result<(Pair, Verdict)> {
     let verdict = match &pair {
         [Some(original), Some(copy)] => {
-            compare::content([(source, original), (target, copy)], meter).await?
+            compare::content([(source, original), (target, copy)], false, meter).await?
         }
         _ => Verdict::Different,
     };

@@ -135,6 +135,20 @@ impl InodeRow {
             && (&self.acls, &self.xattrs) == (&other.acls, &other.xattrs)
     }
 
+    /// Whether a mirror has suspended the read grants of policies and prefixes, because the content is older than its path or rights.
+    pub fn is_closed(&self) -> bool {
+        self.receipt.as_ref().is_some_and(|it| it.is_closed)
+    }
+
+    /// Sets the result of [`is_closed`](Self::is_closed).
+    pub fn set_closed(&mut self, is_closed: bool) {
+        if is_closed != self.is_closed() {
+            let is_complete = self.receipt.as_ref().is_none_or(|it| it.is_complete);
+            let receipt = self.receipt.get_or_insert_default();
+            (receipt.is_closed, receipt.is_complete) = (is_closed, is_complete);
+        }
+    }
+
     /// Returns the id that stays the same when a key is overwritten or a file is restored.
     pub fn first_id(&self) -> u64 {
         match self.first_object_id {

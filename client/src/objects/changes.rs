@@ -32,23 +32,6 @@ pub struct ChangedRange {
     pub is_hole: bool,
 }
 
-fn measure_request(of: BucketName<'_>, name: &str, immediate: bool) -> MeasureSnapshotRequest {
-    MeasureSnapshotRequest {
-        volume: of.volume.to_owned(),
-        bucket: of.bucket.to_owned(),
-        name: name.to_owned(),
-        cursor: Bytes::new(),
-        immediate,
-    }
-}
-
-fn add_page(sum: &mut FreedSpace, page: FreedSpace) {
-    sum.bytes += page.bytes;
-    sum.blocks += page.blocks;
-    sum.trimmed_bytes += page.trimmed_bytes;
-    sum.replicated_bytes += page.replicated_bytes;
-}
-
 impl Objects {
     /// Returns a page of the entries that differ between two snapshots, or of all entries if `pair.from` is empty.
     /// `cursor` is the `next` of the previous page, and `limit` may be 0 for the OM's page size.
@@ -158,35 +141,50 @@ impl Objects {
     }
 
     /// Like [`measure_snapshot`](Self::measure_snapshot), but omits the files that await their purge. Returns `None` if
-    /// the count needs more than `max_pages` requests.
+    /// the count needs more than `max_pages` requests, or the caller does not own the bucket.
     pub async fn measure_snapshot_now(
         &self,
         of: BucketName<'_>,
         name: &str,
         max_pages: usize,
     ) -> Result<Option<FreedSpace>> {
-        let (mut request, mut sum) = (measure_request(of, name, true), FreedSpace::default());
-        for _ in 0..max_pages {
-            let page = call!(self, MeasureSnapshot, MeasureSnapshot, request.clone())?;
-            add_page(&mut sum, page.freed.unwrap_or_default());
-            if page.next.is_empty() {
-                return Ok(Some(sum));
-            }
-            request.cursor = page.next;
-        }
-        Ok(None)
+        let (sum, is_complete) = self.measure(of, name, true, max_pages).await?;
+        Ok(is_complete.then_some(sum))
     }
 
     /// Returns the space that the deletion of a snapshot would free. Waits for the purge of files that are deleted already.
     pub async fn measure_snapshot(&self, of: BucketName<'_>, name: &str) -> Result<FreedSpace> {
-        let mut request = measure_request(of, name, false);
+        Ok(self.measure(of, name, false, usize::MAX).await?.0)
+    }
+
+    /// Returns the sum of up to `max_pages` pages, and whether they include the last one.
+    async fn measure(
+        &self,
+        of: BucketName<'_>,
+        name: &str,
+        immediate: bool,
+        max_pages: usize,
+    ) -> Result<(FreedSpace, bool)> {
+        let mut request = MeasureSnapshotRequest {
+            volume: of.volume.to_owned(),
+            bucket: of.bucket.to_owned(),
+            name: name.to_owned(),
+            cursor: Bytes::new(),
+            immediate,
+        };
         let wait = Wait::begin(|| "the OM to measure the snapshot");
         let (mut sum, mut polls) = (FreedSpace::default(), 0);
-        loop {
+        for _ in 0..max_pages {
             let page = call!(self, MeasureSnapshot, MeasureSnapshot, request.clone())?;
-            add_page(&mut sum, page.freed.unwrap_or_default());
+            let Some(freed) = page.freed else {
+                break;
+            };
+            sum.bytes += freed.bytes;
+            sum.blocks += freed.blocks;
+            sum.trimmed_bytes += freed.trimmed_bytes;
+            sum.replicated_bytes += freed.replicated_bytes;
             if page.next.is_empty() {
-                return Ok(sum);
+                return Ok((sum, true));
             }
             if page.next == request.cursor {
                 if polls == PURGE_POLLS {
@@ -202,6 +200,7 @@ impl Objects {
             }
             request.cursor = page.next;
         }
+        Ok((sum, false))
     }
 }
 

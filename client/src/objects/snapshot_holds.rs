@@ -28,11 +28,24 @@ impl Objects {
         until_ms: Option<u64>,
     ) -> Result<()> {
         let request = HoldSnapshotRequest {
-            volume: of.volume.to_owned(),
-            bucket: of.bucket.to_owned(),
-            snapshot: snapshot.to_owned(),
-            hold: hold.to_owned(),
             until_ms,
+            ..undated(of, snapshot, hold)
+        };
+        call!(self, HoldSnapshot, HoldSnapshot, request).map(drop)
+    }
+
+    /// Records in the undated hold of a mirror how many files of the snapshot it has skipped. The OM ignores the count
+    /// until its upgrade from 0.4.0 is finalized.
+    pub async fn note_skipped_files(
+        &self,
+        of: BucketName<'_>,
+        snapshot: &str,
+        hold: &str,
+        skipped: u64,
+    ) -> Result<()> {
+        let request = HoldSnapshotRequest {
+            skipped,
+            ..undated(of, snapshot, hold)
         };
         call!(self, HoldSnapshot, HoldSnapshot, request).map(drop)
     }
@@ -60,6 +73,16 @@ impl Objects {
             ..release(of, snapshot, hold)
         };
         call!(self, ReleaseSnapshot, ReleaseSnapshot, request).map(drop)
+    }
+}
+
+fn undated(of: BucketName<'_>, snapshot: &str, hold: &str) -> HoldSnapshotRequest {
+    HoldSnapshotRequest {
+        volume: of.volume.to_owned(),
+        bucket: of.bucket.to_owned(),
+        snapshot: snapshot.to_owned(),
+        hold: hold.to_owned(),
+        ..Default::default()
     }
 }
 

@@ -41,6 +41,8 @@ pub struct State {
     pub index: Option<u64>,
     /// The backups that refer to freed data.
     pub losses: Losses,
+    /// Whether the database still has the layout of release 0.4.0, which frees data without a record.
+    pub frees_unrecorded: bool,
     /// The stored keys of encryption at rest. A backup with others may need a master key that has been retired.
     pub wrapped_keys: Vec<String>,
 }
@@ -119,6 +121,12 @@ impl Backups {
         members
     }
 
+    /// Whether a member may have left the service. The first entry of the log names the founders.
+    pub fn may_have_former_members(&self) -> bool {
+        let position = self.member.group.membership_position();
+        position.is_none_or(|it| it.index > 0)
+    }
+
     /// Describes the backups as of the last use of the store.
     pub fn report(&self) -> BackupReport {
         let status = self.status.lock();
@@ -150,6 +158,8 @@ impl Backups {
         self.catch_up().await?;
         let turn = self.turn.clone().lock_owned().await;
         let state = self.inspect(|member| (member.state)()).await?;
+        let mut members = vec![self.member.id.to_string()];
+        members.extend(self.peers().iter().map(|it| it.id.to_string()));
         let group = &self.member.group;
         // A checkpoint flushes the database, which must not take the last space of its log.
         let checkpoint = match group.is_disk_full() {
@@ -163,8 +173,13 @@ impl Backups {
                 epoch: state.epoch,
                 index: state.index.unwrap_or(index),
                 // Commands were applied while the checkpoint was taken.
-                end_index: (this.member.state)().index.unwrap_or(index) + 1,
+                end_index: if state.frees_unrecorded {
+                    0
+                } else {
+                    (this.member.state)().index.unwrap_or(index) + 1
+                },
                 losses: Some(state.losses),
+                members,
                 keys_digest: keys.digest(&state.wrapped_keys),
                 ..info
             };

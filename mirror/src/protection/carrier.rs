@@ -55,6 +55,24 @@ impl Carrier {
         Ok(())
     }
 
+    /// Must precede a resynchronisation: a restored source may have lost a restriction, or got a revoked grant back.
+    pub(crate) async fn check_as_strict(
+        &self,
+        bucket: &Bucket,
+        carried: &CarriedSettings,
+        had_grants: bool,
+    ) -> Result<()> {
+        let target = Protections::read(bucket).await?;
+        let merge = Merge {
+            source: &self.source,
+            target: &target,
+            carried,
+            waived: &bucket.waived,
+            step: Step::Relax,
+        };
+        target.check_kept(&merge.decide().0, had_grants, &bucket.waived, bucket)
+    }
+
     /// Must precede the data of a round. Sets all restrictions that the target can hold, and then refuses for the others.
     pub(crate) async fn tighten(&self, fence: &mut Fence<'_>) -> Result<()> {
         let (bucket, mut refusals) = (fence.bucket, self.carry(fence, Step::Tighten).await?);
@@ -131,12 +149,8 @@ impl Carrier {
         if !self.is_reversed
             && !waived.contains(&Protection::Volume)
             && let Some((own, original)) = target.volume.as_ref().zip(source.volume.as_ref())
-            && let Some(entry) = own.excess(original)
+            && let Some(reason) = own.excess(original, &bucket.client.caller().user)
         {
-            let reason = format!(
-                "its volume admits {}, unlike that of the source",
-                entry.name
-            );
             refusals.push((Protection::Volume, reason));
         }
         let mut carried = recorded.clone().unwrap_or_default();

@@ -127,6 +127,31 @@ impl Merge<'_> {
     }
 }
 
+/// Returns the protections that are weaker in `wanted`. New grants count only if the target `had_grants`, that is, if a
+/// round could have brought them.
+pub(super) fn weakened(
+    target: &Protections,
+    wanted: &Protections,
+    had_grants: bool,
+) -> Vec<Protection> {
+    let mut names = Vec::new();
+    for (kind, name) in SETTINGS {
+        if let Some(own) = target.setting(kind)
+            && wanted
+                .setting(kind)
+                .is_none_or(|it| stronger(it, own) != *it)
+        {
+            names.push(name);
+        }
+    }
+    let grants_more = wanted.grants.iter().any(|it| !target.grants.contains(it))
+        || (wanted.prefixes != target.prefixes && !wanted.prefixes.is_empty());
+    if (had_grants && grants_more) || target.denials.iter().any(|it| !wanted.denials.contains(it)) {
+        names.push(Protection::Policy);
+    }
+    names
+}
+
 /// Returns a setting that is as strong as both. Of two keys, it has that of `first`.
 fn stronger(first: &BucketSetting, second: &BucketSetting) -> BucketSetting {
     match first.setting.as_ref().zip(second.setting.as_ref()) {

@@ -32,7 +32,7 @@ pub enum Protection {
     Versions,
     /// Object lock, retentions and legal holds.
     Locks,
-    /// The check that the target's volume admits no further users.
+    /// The check that the target's volume admits no further users, and that it and the bucket have no other owners.
     Volume,
 }
 
@@ -117,6 +117,35 @@ impl Protections {
             |kind, protection| self.setting(kind).is_some() && !waived.contains(&protection);
         round.has_versions = travels(SettingKind::Versioning, Protection::Versions);
         round.has_locks = travels(SettingKind::ObjectLock, Protection::Locks);
+    }
+
+    /// Refuses to replace these protections of `target` by weaker ones.
+    pub(crate) fn check_kept(
+        &self,
+        wanted: &Self,
+        had_grants: bool,
+        waived: &[Protection],
+        target: impl fmt::Display,
+    ) -> Result<()> {
+        let mut weakened = merge::weakened(self, wanted, had_grants);
+        weakened.retain(|it| !waived.contains(it));
+        if weakened.is_empty() {
+            return Ok(());
+        }
+        let names = Vec::from_iter(weakened.iter().map(ToString::to_string)).join(",");
+        Err(MirrorError::Refused(format!(
+            "{target} has stricter settings than its source, which may have lost them: {names}. Set them at the source again, or run one round with --waive {names}"
+        )))
+    }
+
+    /// Closes the volume that the mirror has created for `target`, if it admits more users than that of this source.
+    pub(crate) async fn limit_new_volume(&self, target: &Bucket) -> Result<()> {
+        if let Some(source) = &self.volume
+            && let Some(own) = Self::read(target).await?.volume
+        {
+            own.limit(source, target).await?;
+        }
+        Ok(())
     }
 
     fn setting(&self, kind: SettingKind) -> Option<&BucketSetting> {

@@ -4,10 +4,12 @@
 //! Memory holds the changed directories, a reference to each staged file, and the ids of the new ones.
 //!
 //! A replaced file keeps its name until the draft of its successor is complete, unless it moves to another name.
+//! The marker of a directory in an object store protects the keys below it, so it arrives before them, and goes after them.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
+use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use ozone_client::acl;
@@ -15,7 +17,7 @@ use ozone_client::proto::{EntryChange, InodeKind, InodeRow, PlacedEntry, StagedE
 
 use super::writer::Writer;
 use crate::error::Result;
-use crate::source::{Base, Entry, Round, is_successor, row_of};
+use crate::source::{Base, Entry, Round, detached, is_successor, row_of};
 
 /// A replacement of a larger file may share most of its blocks, so the target patches its copy.
 const PATCHED_SIZE: u64 = 4 << 20;
@@ -29,6 +31,8 @@ pub(super) struct Plan {
     /// The directories that get their whole rights only after the data.
     openings: Vec<PlacedEntry>,
     staged: HashMap<u64, Base>,
+    markers: Vec<(TreeEntry, Option<Base>)>,
+    removed_markers: Vec<StagedEntry>,
 }
 
 impl Plan {
@@ -60,6 +64,10 @@ impl Plan {
                 named.extend(new_id.filter(|_| old_id != new_id));
                 match change.old.as_ref().zip(plan.staging(round, &change)) {
                     Some((old, staged)) if is_directory(old) => directories.push(staged),
+                    Some((old, staged)) if is_marker(old) => {
+                        plan.removed_markers
+                            .extend(change.new.is_none().then_some(staged));
+                    }
                     Some((old, staged)) => {
                         let base = Base::of(old).filter(|_| !round.is_stale(staged.source_id));
                         plan.staged
@@ -70,6 +78,14 @@ impl Plan {
                         }
                     }
                     None => {}
+                }
+                if let Some(marker) = change.new.as_ref().filter(|it| is_marker(it)) {
+                    let old = change
+                        .old
+                        .as_ref()
+                        .filter(|_| plan.keeps_inode(round, &change));
+                    plan.markers
+                        .push((detached(marker)?, old.and_then(Base::of)));
                 }
                 plan.directories.extend(change.new.filter(is_directory));
             }
@@ -89,6 +105,9 @@ impl Plan {
             writer.stage(directories).await?;
         }
         plan.directories.sort_by_key(|it| it.path.len());
+        plan.markers.sort_by_key(|it| it.0.path.len());
+        plan.removed_markers
+            .sort_by_key(|it| Reverse(it.path.len()));
         Ok(plan)
     }
 
@@ -105,6 +124,7 @@ impl Plan {
                 if !deferred.contains(&entry.path) {
                     self.openings.push(opening(&entry.path, row.clone()));
                 }
+                row.set_closed(true);
                 row.mode = 0;
                 row.acls.clear();
                 row.xattrs.retain(|it| it.name != acl::ACCESS);
@@ -117,10 +137,25 @@ impl Plan {
         std::mem::take(&mut self.openings)
     }
 
+    /// Returns the markers to stage after the data.
+    pub(super) fn take_removed_markers(&mut self) -> Vec<StagedEntry> {
+        std::mem::take(&mut self.removed_markers)
+    }
+
+    /// Returns the paths of the directories that protect their entries less after the round.
+    pub(super) fn opened(&self) -> Vec<Bytes> {
+        let removed = self.removed_markers.iter().map(|it| it.path.clone());
+        removed
+            .chain(self.openings.iter().map(|it| it.path.clone()))
+            .collect()
+    }
+
     /// Returns the new and changed entries.
     pub(super) fn entries<'a>(mut self, round: &'a Round<'_>) -> BoxStream<'a, Result<Entry>> {
         let directories = stream::iter(std::mem::take(&mut self.directories))
             .flat_map(move |entry| stream::iter(round.entries(vec![(entry, None)])));
+        let markers = stream::iter(std::mem::take(&mut self.markers))
+            .flat_map(move |marker| stream::iter(round.entries(vec![marker])));
         let files = round.selected(move |mut change| {
             defer_grants(&mut change);
             let base = match self.keeps_inode(round, &change) {
@@ -130,9 +165,9 @@ impl Plan {
                     .get(&row_of(change.new.as_ref())?.object_id)
                     .cloned(),
             };
-            Some((change.new.filter(|it| !is_directory(it))?, base))
+            Some((change.new.filter(|it| !guards_entries(it))?, base))
         });
-        directories.map(Ok).chain(files).boxed()
+        directories.chain(markers).map(Ok).chain(files).boxed()
     }
 
     fn staging(&self, round: &Round<'_>, change: &EntryChange) -> Option<StagedEntry> {
@@ -174,6 +209,8 @@ pub(super) fn defer_grants(change: &mut EntryChange) -> Option<PlacedEntry> {
     let row = entry.row.as_mut()?;
     let whole = row.clone();
     row.mode &= old.mode | !0o077;
+    // Otherwise a marker from S3 would end the protection at once.
+    row.kept |= old.kept && old.kind() == InodeKind::File;
     let posix_acl = |row: &InodeRow| row.xattrs.iter().find(|it| it.name == acl::ACCESS).cloned();
     if (row.gid, &row.acls) != (old.gid, &old.acls) || posix_acl(row) != posix_acl(old) {
         row.xattrs.retain(|it| it.name != acl::ACCESS);
@@ -194,8 +231,11 @@ fn opening(path: &[u8], row: InodeRow) -> PlacedEntry {
 
 /// Whether the entry is a directory, or the marker of one in an object store.
 fn guards_entries(entry: &TreeEntry) -> bool {
-    is_directory(entry)
-        || (entry.path.ends_with(b"/") && entry.row.as_ref().is_some_and(|it| it.size == 0))
+    is_directory(entry) || is_marker(entry)
+}
+
+fn is_marker(entry: &TreeEntry) -> bool {
+    entry.path.ends_with(b"/") && entry.row.as_ref().is_some_and(|it| it.size == 0)
 }
 
 /// Returns the object id of the new file, if the name has a file in both snapshots.

@@ -12,10 +12,11 @@ use std::future::ready;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures::StreamExt;
 use futures::TryStreamExt;
 use futures::stream::BoxStream;
-use ozone_client::proto::{DirRef, MirrorPhase, MirrorRound, MirrorState, PlacedEntry};
+use ozone_client::proto::{DirRef, MirrorPhase, MirrorRound, MirrorState};
 use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::om::{BucketInfo, Status, StorageTypeProto};
 use ozone_client::wire::settings::{ObjectLock, TypedSetting, Versioning};
@@ -111,7 +112,7 @@ impl<'a> Receiver<'a> {
         let objects = bucket.client.objects();
         let info = match if_found(objects.info_bucket(&bucket.volume, &bucket.name).await)? {
             Some(info) => info,
-            None => create(bucket, &origin.template).await?,
+            None => create(bucket, &origin).await?,
         };
         let identity = bucket.identity().await?;
         let itself =
@@ -221,13 +222,13 @@ impl<'a> Receiver<'a> {
     async fn write(
         &self,
         entries: BoxStream<'_, Result<Entry>>,
-        openings: &[PlacedEntry],
+        opened: &[Bytes],
         meter: &Arc<Meter>,
     ) -> Result<()> {
         let torn = self.torn.lock().len();
         let (writer, mut locked) = (
             self.writer(meter)
-                .before(openings)
+                .before(opened)
                 .repairing(self.damaged.clone()),
             Vec::new(),
         );
@@ -342,12 +343,16 @@ impl<'a> Receiver<'a> {
         );
         if round.base.is_some() && state.carried.is_some() {
             if keeps_versions {
-                let removals = versions::Removals::begin(round, &writer).await?;
-                let covers = versions::entries(round, |it| !versions::is_covered(it));
-                let writer = writer.repairing(self.damaged.clone());
-                writer.send(self.without_waived(covers)).await?;
-                let covered = versions::entries(round, versions::is_covered);
-                self.write(covered, &[], &round.meter).await?;
+                let mut removals = versions::Removals::begin(round, &writer).await?;
+                let writer = writer
+                    .before(&removals.opened())
+                    .repairing(self.damaged.clone());
+                for pass in removals.passes.clone() {
+                    removals.prepare(pass, &writer).await?;
+                    let entries = versions::entries(round, pass);
+                    writer.send(self.without_waived(entries)).await?;
+                }
+                writer.sweep().await?;
                 return removals.finish(&writer).await;
             }
             if !state.is_staged && ObjectLock::find(&settings).is_some() {
@@ -359,10 +364,16 @@ impl<'a> Receiver<'a> {
             return self.write(entries, &[], &round.meter).await;
         }
         let mut plan = self.stage(round, !keeps_versions).await?;
-        let openings = plan.take_openings();
-        self.write(plan.entries(round), &openings, &round.meter)
+        let opened = plan.opened();
+        let (openings, markers) = (plan.take_openings(), plan.take_removed_markers());
+        self.write(plan.entries(round), &opened, &round.meter)
             .await?;
-        self.writer(&round.meter).open(openings).await
+        let writer = self.writer(&round.meter);
+        if !markers.is_empty() {
+            writer.stage(markers).await?;
+            writer.sweep().await?;
+        }
+        writer.open(openings).await
     }
 
     async fn stage(&mut self, round: &Round<'_>, patches: bool) -> Result<Plan> {
@@ -433,15 +444,18 @@ impl Target for Receiver<'_> {
     }
 }
 
-async fn create(bucket: &Bucket, template: &BucketInfo) -> Result<BucketInfo> {
+async fn create(bucket: &Bucket, origin: &Origin) -> Result<BucketInfo> {
     Fence::probe(bucket).await?;
-    let objects = bucket.client.objects();
-    if if_found(objects.info_volume(&bucket.volume).await)?.is_none() {
+    let (objects, template) = (bucket.client.objects(), &origin.template);
+    let mut is_new_volume = if_found(objects.info_volume(&bucket.volume).await)?.is_none();
+    if is_new_volume {
         match objects
             .create_volume(&bucket.volume, template.owner.as_deref())
             .await
         {
-            Err(error) if error.om_status() == Some(Status::VolumeAlreadyExists) => {}
+            Err(error) if error.om_status() == Some(Status::VolumeAlreadyExists) => {
+                is_new_volume = false
+            }
             created => created?,
         }
     }
@@ -455,7 +469,12 @@ async fn create(bucket: &Bucket, template: &BucketInfo) -> Result<BucketInfo> {
         ..Default::default()
     };
     match objects.create_bucket_with(info).await {
-        Ok(()) => bucket.info().await,
+        Ok(()) => {
+            if is_new_volume {
+                origin.protections.limit_new_volume(bucket).await?;
+            }
+            bucket.info().await
+        }
         // The request of a killed command may have been faster. An unfinished clone has the name too, but stays hidden.
         Err(error) if error.om_status() == Some(Status::BucketAlreadyExists) => {
             let found = if_found(objects.info_bucket(&bucket.volume, &bucket.name).await)?;

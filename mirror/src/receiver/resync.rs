@@ -46,8 +46,22 @@ impl Receiver<'_> {
                 .await?
                 .check(bucket, REMEDY)?;
         }
-        if !resumes && options.discards_changes && next.has_locks && self.failback.is_none() {
-            resync::check_holds(whole, &own).await?;
+        // A failback lifts no restriction, and weakens no lock.
+        if !resumes && self.failback.is_none() {
+            let carried = self.fence.existing()?.carried.unwrap_or_default();
+            // A part of a round has no time, and precedes the grants.
+            let had_grants = base.created_ms > 0;
+            self.carrier
+                .check_as_strict(bucket, &carried, had_grants)
+                .await?;
+            if next.has_locks {
+                // With a default retention of the target's own, the OM shortens none.
+                let after_ms = match carried.has_own_retention {
+                    true => u64::MAX,
+                    false => next.created_ms,
+                };
+                resync::check_locks(whole, &own, after_ms).await?;
+            }
         }
         let changes = resync::changes(whole, &own).await?;
         if !resumes {

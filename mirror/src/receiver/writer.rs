@@ -50,7 +50,7 @@ pub(super) struct Writer {
     skips: bool,
     torn: Torn,
     waived: Vec<Protection>,
-    /// The directories that move, or get wider rights, in this round.
+    /// The directories that move, go, or get wider rights, in this round.
     opened: Arc<HashSet<Bytes>>,
 }
 
@@ -107,9 +107,9 @@ impl Writer {
     }
 
     /// Returns a writer that closes the old copies of the skipped files below these directories.
-    pub(super) fn before(self, openings: &[PlacedEntry]) -> Self {
+    pub(super) fn before(self, directories: &[Bytes]) -> Self {
         Self {
-            opened: Arc::new(openings.iter().map(|it| it.path.clone()).collect()),
+            opened: Arc::new(directories.iter().cloned().collect()),
             ..self
         }
     }
@@ -119,9 +119,12 @@ impl Writer {
         let path = &entry.path[..];
         let slashes = (0..path.len()).filter(|at| path[*at] == b'/');
         let mut ends = slashes.flat_map(|at| [at, at + 1]).chain([0]);
-        ends.find(|end| self.opened.contains(&path[..*end]))?;
-        let mut placed = self.placed(entry);
-        placed.row.as_mut()?.mode = 0;
+        let is_opened = ends.any(|end| self.opened.contains(&path[..end]));
+        let mut placed = (is_opened || self.root.is_object_store()).then(|| self.placed(entry))?;
+        placed.is_skipped = true;
+        if is_opened {
+            placed.row.as_mut()?.mode = 0;
+        }
         Some(placed)
     }
 
@@ -235,6 +238,11 @@ impl Writer {
     /// Like [`send`](Self::send), and then removes all entries that are still staged.
     pub(super) async fn write(&self, entries: BoxStream<'_, Result<Entry>>) -> Result<()> {
         self.send(entries).await?;
+        self.sweep().await
+    }
+
+    /// Removes all entries that are still staged.
+    pub(super) async fn sweep(&self) -> Result<()> {
         while !self
             .call(ReceiveRequest {
                 sweeps: true,
@@ -252,6 +260,7 @@ impl Writer {
             row: Some(entry.row.clone()),
             keeps_content: entry.keeps_content,
             replaces: self.replaces(entry),
+            is_skipped: false,
             repairs: self.damaged.contains(&entry.row.object_id),
         }
     }

@@ -44,7 +44,10 @@ pub(crate) async fn restore(
     }
     let latest = Protections::of_settings(manifest.bucket.settings.clone());
     let origin = Origin {
-        protections: latest,
+        protections: trees
+            .last()
+            .and_then(|it| it.protections.clone())
+            .unwrap_or_default(),
         identity: format!("store/{}", manifest.mirror),
         name: store.url.clone(),
         template: manifest.bucket,
@@ -59,9 +62,7 @@ pub(crate) async fn restore(
              `ozone mirror failover --force`"
         )));
     };
-    if let Some(protections) = &tree.protections {
-        receiver.carrier = Carrier::new(protections.clone());
-    }
+    receiver.carrier = Carrier::new(tree.protections.clone().unwrap_or(latest));
     meter.announce(tree.live_bytes);
     let entries = entries(store, &tree, meter).await?;
     receiver.copy(tree.round.clone(), entries, meter).await?;

@@ -1,13 +1,14 @@
 //! Protects the newer entries of an archive whose snapshot the source lacks (docs/adr/0083).
 
-use futures::{StreamExt, TryStreamExt};
-use ozone_client::proto::{EntryChange, InodeKind, InodeRow, TreeEntry};
+use futures::{StreamExt, TryFutureExt, TryStreamExt};
+use ozone_client::proto::{InodeKind, InodeRow, TreeEntry};
 
 use super::format::Tree;
 use super::head::Head;
 use super::restore::entries;
-use crate::compare::join;
+use crate::compare::listing;
 use crate::error::Result;
+use crate::join::join;
 use crate::meter::Meter;
 use crate::resync::NewerEntries;
 use crate::source::{Entry, Round, row_of};
@@ -23,8 +24,11 @@ pub(super) async fn check_older(head: &Head, round: &Round<'_>) -> Result<()> {
         has_skips: false,
         ..tree
     };
-    let stored = entries(head.store.clone(), &tree, &Meter::new(None)).await?;
-    let mut pairs = join([round.changes(), stored.map_ok(page_of).boxed()]);
+    let meter = Meter::new(None);
+    let mut pairs = join(|| {
+        let stored = entries(head.store.clone(), &tree, &meter).try_flatten_stream();
+        [listing(round), stored.map_ok(tree_entry).boxed()]
+    });
     // A source may have lost changes of a file and then changed it again. Only a kept round makes its replacement harmless.
     let mut newer = NewerEntries::after(if head.manifest.keep_ms > 0 {
         u64::MAX
@@ -43,14 +47,10 @@ fn content(row: &InodeRow) -> Option<[u64; 3]> {
     (row.kind() != InodeKind::Directory).then(|| [row.first_id(), row.data_version, row.size])
 }
 
-fn page_of(entry: Entry) -> Vec<EntryChange> {
-    let new = TreeEntry {
+fn tree_entry(entry: Entry) -> TreeEntry {
+    TreeEntry {
         path: entry.path,
         row: Some(entry.row),
         r#ref: None,
-    };
-    vec![EntryChange {
-        new: Some(new),
-        ..Default::default()
-    }]
+    }
 }

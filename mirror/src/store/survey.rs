@@ -37,20 +37,31 @@ pub(crate) async fn verify(url: &str, meter: &Arc<Meter>) -> Result<Findings> {
     if now.epoch != manifest.epoch || now.unrecorded_from != manifest.unrecorded_from {
         return Err(store.refusal("seems damaged, but a round may have freed its packs meanwhile: stop the mirror, and verify again"));
     }
+    name_files(store, &tree, &findings.damaged, meter).await?;
+    Ok(findings)
+}
+
+/// Prints each path of the `damaged` files. The index leads from no directory to its parent, so this walks the tree.
+async fn name_files(
+    store: Arc<Store>,
+    tree: &Tree,
+    damaged: &HashSet<u64>,
+    meter: &Arc<Meter>,
+) -> Result<()> {
     // Without the marks, the walk also lists the files that have no copy.
     let unmarked = Tree {
         has_skips: false,
-        ..tree
+        ..tree.clone()
     };
     let mut entries = entries(store, &unmarked, meter).await?;
-    while !findings.damaged.is_empty()
+    while !damaged.is_empty()
         && let Some(entry) = entries.try_next().await?
     {
-        if findings.damaged.contains(&entry.row.object_id) {
+        if damaged.contains(&entry.row.object_id) {
             meter.name(&entry.path, "is damaged or was skipped");
         }
     }
-    Ok(findings)
+    Ok(())
 }
 
 /// Checks the index, and that the `listed` packs have room for its chunks. With a meter, also reads the chunks.
@@ -148,12 +159,13 @@ fn is_damaged<T>(read: Result<T>) -> Result<bool> {
     }
 }
 
-/// Gives up any pending round, and marks the losses in the last complete one. Reads the index only if the packs have another
+/// Gives up any pending round, and names and marks the losses in the last complete one. Reads the index only if the packs have another
 /// weight than the manifest expects, or with `suspects`: the files that are known to be damaged, which may be none.
 pub(super) async fn mark_losses(
     head: &mut Head,
     packer: &mut Packer,
     suspects: Option<HashSet<u64>>,
+    meter: &Arc<Meter>,
 ) -> Result<()> {
     head.manifest.pending = None;
     let Some(mut tree) = head.manifest.complete.clone() else {
@@ -179,6 +191,7 @@ pub(super) async fn mark_losses(
             head.store.url,
             findings.damaged.len()
         );
+        name_files(head.store.clone(), &tree, &findings.damaged, meter).await?;
         let (index, mut updates) = (Index::new(head.store.clone()), Updates::new());
         for file in findings.damaged {
             let good = index.stored_row(&tree, file).await?;

@@ -134,11 +134,11 @@ impl StoreTarget {
             .pending()
             .is_some_and(|it| it.source_id == round.record().source_id);
         if !resumes || self.damaged.is_some() {
-            mark_losses(&mut self.head, packer, self.damaged.take()).await?;
+            mark_losses(&mut self.head, packer, self.damaged.take(), &round.meter).await?;
         }
         match self.attempt(round, packer).await {
             Err(MirrorError::Damaged(_)) => {
-                mark_losses(&mut self.head, packer, Some(HashSet::new())).await?;
+                mark_losses(&mut self.head, packer, Some(HashSet::new()), &round.meter).await?;
                 self.attempt(round, packer).await
             }
             outcome => outcome,
@@ -218,6 +218,20 @@ impl Target for StoreTarget {
         if !resumes && !options.discards_changes {
             check_older(&self.head, round).await?;
         }
+        if let Some(stored) = self
+            .head
+            .manifest
+            .complete
+            .as_ref()
+            .and_then(|it| it.protections.as_ref())
+        {
+            stored.check_kept(
+                &self.protections,
+                true,
+                &round.source.waived,
+                &self.head.store.url,
+            )?;
+        }
         if let Some(last) = self.complete().filter(|_| self.head.manifest.keep_ms > 0) {
             eprintln!(
                 "ozone: the round {} keeps the earlier state for the time of --keep-for",
@@ -233,6 +247,11 @@ impl Target for StoreTarget {
         let (head, mut record) = (&mut self.head, tree.round.clone());
         tree.protections = Some(self.protections.clone());
         tree.stored_ms = Some(round.source.client.config().clock.wall_ms());
+        // Before the manifest, so that no interruption leaves a complete round without its count.
+        round
+            .source
+            .note_skipped(&head.manifest.mirror, &record)
+            .await?;
         head.manifest.advance(tree.clone());
         let collects = collect::is_due(&head.manifest, &tree);
         if collects || head.manifest.sweepable().is_some() {
@@ -247,7 +266,11 @@ impl Target for StoreTarget {
                 if !damaged.is_empty() {
                     // The round may have skipped the same files.
                     record.skipped = record.skipped.max(damaged.len() as u64);
-                    mark_losses(head, &mut packer, Some(damaged)).await?;
+                    mark_losses(head, &mut packer, Some(damaged), &round.meter).await?;
+                    round
+                        .source
+                        .note_skipped(&head.manifest.mirror, &record)
+                        .await?;
                 }
             }
             collect::sweep(head).await?;

@@ -173,13 +173,8 @@ impl Place {
 
     /// Lets no policy or prefix open a file or a directory that a mirror has closed because of its old content.
     fn close_outdated(&mut self, right: Right) {
-        let is_closed = |row: &InodeRow| {
-            let is_outdated = row.receipt.as_ref().is_some_and(|it| !it.is_complete);
-            let is_moving = self.is_mirrored && namespace::is_dir(row) && row.mode == 0;
-            row.acls.is_empty() && (is_moving || (is_outdated && row.mode & 0o066 == 0))
-        };
         let mut path = self.above.iter().chain(&self.target).skip(BUCKET + 1);
-        if right == Right::Read && path.any(is_closed) {
+        if right == Right::Read && path.any(InodeRow::is_closed) {
             self.rules.prefixes.clear();
             if let Some(policy) = &mut self.rules.policy {
                 policy.statements.retain(|it| it.deny);

@@ -137,9 +137,7 @@ fn apply_request(
     let body = request.body.as_ref();
     let applied = match body.and_then(|body| body.apply_parts(command, rows)) {
         Some(applied) => applied,
-        None => command.apply(rows, |apply| {
-            apply_if_revoked(request, apply, &mut unrevoked)
-        }),
+        None => apply_if_revoked(request, command, rows, &mut unrevoked),
     };
     let (outcome, changes) = match applied {
         Ok((reply, changes)) => (Ok(reply), changes),
@@ -156,23 +154,26 @@ fn apply_request(
 /// Applies the request, unless it contradicts other leases than the leader has revoked: then `unrevoked` lists them.
 fn apply_if_revoked(
     request: &OmRequest,
-    apply: &mut Apply<'_>,
+    command: &CommandContext,
+    rows: &mut BatchOverlay,
     unrevoked: &mut Option<Vec<Change>>,
-) -> Result<Reply> {
+) -> Result<(Reply, Vec<Change>)> {
+    let operation = |apply: &mut Apply<'_>| ops::apply(request, apply);
     let Some(revoked) = request
         .leader_context
         .and_then(|decided| decided.revoked_digest)
     else {
-        return ops::apply(request, apply);
+        return command.apply(rows, operation);
     };
-    let first_new = first_unused_id(apply)?;
-    let reply = ops::apply(request, apply)?;
-    let contradicted = contradicted(&apply.changes, first_new);
-    if contradicted.is_empty() || digest(&contradicted) == revoked {
-        return Ok(reply);
-    }
-    *unrevoked = Some(contradicted);
-    Err(refuse::invalid("the command contradicts leases"))
+    let first_new = first_unused_id(&command.begin(rows))?;
+    command.apply_checked(rows, operation, |changes| {
+        let contradicted = contradicted(changes, first_new);
+        if contradicted.is_empty() || digest(&contradicted) == revoked {
+            return Ok(());
+        }
+        *unrevoked = Some(contradicted);
+        Err(refuse::invalid("the command contradicts leases"))
+    })
 }
 
 /// The leases that the request would contradict if it were applied now. Changes nothing.

@@ -106,20 +106,34 @@ impl CommandContext {
         rows: &mut BatchOverlay,
         operation: impl FnOnce(&mut Apply<'_>) -> Result<T>,
     ) -> Result<(T, Vec<Change>)> {
+        self.apply_checked(rows, operation, |_| Ok(()))
+    }
+
+    /// Like [`apply`](Self::apply), but `check` can refuse the operation. It gets the invalidations of the result.
+    pub(crate) fn apply_checked<T>(
+        &self,
+        rows: &mut BatchOverlay,
+        operation: impl FnOnce(&mut Apply<'_>) -> Result<T>,
+        check: impl FnOnce(&[Change]) -> Result<()>,
+    ) -> Result<(T, Vec<Change>)> {
         let mut apply = self.begin(rows);
         let response = operation(&mut apply)?;
         namespace::prefixes::notices::settle(&mut apply)?;
+        // Before the refusals below, because replicas of release 0.4.0 have that order.
+        check(&apply.changes)?;
+        let checked = apply.changes.len();
         mirror::guard(&apply)?;
         object_lock::guard::settle(&mut apply)?;
         usage::settle(&mut apply)?;
         usage::owners::settle(&mut apply)?;
         change_log::write(&mut apply, &self.begin(rows))?;
         let changes = apply.changes;
+        debug_assert_eq!(changes.len(), checked, "an invalidation follows the check");
         rows.apply(apply.rows.into_batch());
         Ok((response, changes))
     }
 
-    pub(super) fn begin<'a>(&'a self, rows: &'a BatchOverlay) -> Apply<'a> {
+    pub(crate) fn begin<'a>(&'a self, rows: &'a BatchOverlay) -> Apply<'a> {
         Apply {
             rows: Overlay::new(rows),
             index: self.index,

@@ -47,7 +47,7 @@ use crate::ops::operation::Proposer;
 use crate::ops::session;
 use crate::request::runner::Runner;
 use crate::state::content::block_refs;
-use crate::state::content::{block_usage, extents};
+use crate::state::content::{block_usage, extents, move_journal};
 use crate::state::message::internal_request;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -312,23 +312,25 @@ impl Reclaim {
                 deletable_blocks(rows, recent, horizon, MAX_BLOCKS)
             })
             .await?;
-        let keys: Vec<_> = due.entries.into_iter().map(|(key, _)| key).collect();
-        let blocks: Vec<_> = keys
-            .iter()
-            .map(|key| [key.block.container.0, key.block.local.0])
-            .collect();
-        if blocks.is_empty() {
+        let entries = due.entries;
+        if entries.is_empty() {
             return Ok(false);
         }
         self.runner.witness().confirm().await?;
         if !Box::pin(self.journal.admit(due.moved, &self.gate)).await? {
             return Ok(true);
         }
-        self.runner.leader.blocks.delete(&blocks).await?;
+        let sent_blocks = entries.iter().map(|(key, _)| key.encode().into()).collect();
+        let blocks = leader
+            .read(move |rows| blocks_for_scm(rows, &entries))
+            .await?;
+        if !blocks.is_empty() {
+            self.runner.leader.blocks.delete(&blocks).await?;
+        }
         let request = PurgeRequest {
             freed_move: due.moved,
             freed_deletion: due.deleted,
-            sent_blocks: keys.iter().map(|key| key.encode().into()).collect(),
+            sent_blocks,
             limit: MAX_ROWS,
             ..Default::default()
         };
@@ -354,6 +356,20 @@ impl Reclaim {
         }
         Ok(())
     }
+}
+
+/// Leaves out the blocks that may hold an unreadable file. They stay on the datanodes until `fsck --delete-leaked`.
+pub fn blocks_for_scm(
+    rows: &impl Rows,
+    entries: &[(FreedBlockKey, FreedBlockRow)],
+) -> Result<Vec<[u64; 2]>> {
+    let mut blocks = Vec::new();
+    for (key, row) in entries {
+        if !move_journal::may_hold_lost_file(rows, row.born)? {
+            blocks.push([key.block.container.0, key.block.local.0]);
+        }
+    }
+    Ok(blocks)
 }
 
 /// Returns up to `limit` blocks that were not freed at a `recent` time (ms since the epoch), oldest first. Skips those

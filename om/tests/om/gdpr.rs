@@ -1,7 +1,9 @@
 //! The secrets of GDPR buckets in the OM's tables.
 
 use ozone_om::state::namespace;
+use ozone_om::tables;
 use ozone_proto::bucket::gdpr_flag;
+use ozone_proto::encryption::Suite;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{DirRef, Extent, InodeKind, OpenHolders, Secret};
 use ozone_proto::om::om_request::Body;
@@ -77,4 +79,32 @@ fn extents_merge_only_under_one_secret_and_deletion_drops_it() {
     let removed = om.call(unlink(root, "file", false, Some(no_holders)));
     assert_eq!(removed.status(), Status::Ok);
     assert!(!holds_key(&om));
+}
+
+#[test]
+fn the_purge_of_a_file_with_authentication_tags_frees_its_block() {
+    const LENGTH: u64 = 200_000;
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (_, session) = om.bucket();
+    let root = create_gdpr_bucket(&mut om);
+    om.block(session, 1);
+    let file = om.create(root, "file", InodeKind::File);
+    let mut whole = extent(0, LENGTH, 1, 0);
+    if let Some(Source::Block(block)) = &mut whole.source {
+        let secret = Secret::generate(|| u64::from_le_bytes(KEY_BYTES));
+        block.secret = Some(secret.for_run(Suite::Authenticated, 0, 0, LENGTH));
+    }
+    assert_eq!(om.commit(&file, session, vec![whole]).status(), Status::Ok);
+    om.release(session, 1);
+    let no_holders = OpenHolders {
+        object_id: id(&file),
+        sessions: Vec::new(),
+    };
+    let removed = om.call(unlink(root, "file", false, Some(no_holders)));
+    assert_eq!(removed.status(), Status::Ok);
+    assert!(!holds_key(&om));
+    om.purge();
+    assert!(om.keys(tables::BLOCK_REF).is_empty());
+    assert_eq!(om.keys(tables::FREED_BLOCK).len(), 1);
 }

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
+use ozone_model::prefixes::directory_id;
 use ozone_om::state::usage::{owners, recount};
 use ozone_om::{ops, tables};
 use ozone_proto::namespace::DirRef;
@@ -234,4 +235,39 @@ fn reads_and_listings_touch_no_more_rows_for_a_longer_history() {
         })
     });
     assert_eq!(short, long);
+}
+
+#[test]
+fn a_change_of_a_key_needs_the_revocation_of_the_name_that_mounts_cache() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let root = object_store(&mut om);
+    set_versioning(&mut om, true);
+    let parent = directory_id(root.bucket_id, b"data/");
+    let write = Body::PutKey(PutKeyRequest {
+        key_args: args("data/a"),
+    });
+    let deletion = Body::DeleteKeyRequest(DeleteKeyRequest {
+        key_args: args("data/a"),
+        holders: None,
+        as_object: Some(true),
+    });
+    for body in [&write, &write, &deletion, &write] {
+        let unrevoked = OmRequest {
+            leader_context: Some(LeaderContext {
+                revoked_digest: Some(0),
+                ..Default::default()
+            }),
+            body: Some(body.clone()),
+            ..Default::default()
+        };
+        let response = om.log(unrevoked).unwrap();
+        assert!(response.mispredicted(), "{response:?}");
+        let mut needed = response.invalidations.iter();
+        assert!(
+            needed.any(|it| it.object_id == parent && it.name == "a"),
+            "{response:?}"
+        );
+        assert_eq!(om.call(body.clone()).status(), Status::Ok);
+    }
 }

@@ -93,6 +93,36 @@ fn only_deleted_data_of_the_newest_backup_awaits_the_next_one() {
 }
 
 #[test]
+fn deleted_data_awaits_a_backup_if_a_removed_om_has_the_only_one() {
+    let mut options = DaemonOptions::default();
+    options.properties.extend(EAGER);
+    let mut cluster = Daemons::with_oms(options, 3);
+    create_bucket(&cluster);
+    store_key(&cluster);
+    let saved = block_of_key(&cluster);
+    cluster.succeed(&["admin", "backup", "create"]);
+    cluster.succeed(&["admin", "om", "decommission", "--nodeid", "om3"]);
+    wait_for(TIMEOUT, || {
+        let status = cluster.ended(Daemon::OmNode(3));
+        status.ok_or_else(|| "om3 runs".to_owned())
+    });
+    // The next leader has not seen the removal.
+    for n in [1, 2] {
+        cluster.kill9(Daemon::OmNode(n));
+        fs::remove_dir_all(cluster.om_dir(n).join("backups")).unwrap();
+    }
+    for n in [1, 2] {
+        cluster.spawn(Daemon::OmNode(n));
+    }
+    cluster.wait_for_voters(2);
+    cluster.succeed(&["sh", "key", "delete", KEY]);
+    await_freed(&cluster, &saved);
+    let dir = cluster.om_dir(1).join("backups");
+    let listed = cluster.succeed(&["admin", "backup", "list", "--from", dir.to_str().unwrap()]);
+    assert!(listed.contains("compaction"), "{listed}");
+}
+
+#[test]
 fn an_unreadable_file_is_reported_until_it_is_whole_or_deleted() {
     let mut options = impatient(1);
     options.properties.extend(EAGER);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::statvfs;
 use ozone_tests::ageing::EAGER;
-use ozone_tests::blocks::used;
+use ozone_tests::blocks::{BlockLocation, used};
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::corrupt::find;
 use ozone_tests::power::PowerDisk;
@@ -199,5 +199,51 @@ fn full_disks_compact_stripes_and_postpone_a_conversion_that_takes_space() {
             .success()
             .then_some(())
             .ok_or(format!("{output:?}"))
+    });
+}
+
+#[test]
+fn a_single_copy_is_repaired_while_failing_backups_pause_other_conversions() {
+    const HELD: usize = 48 * MIB;
+    let disk = PowerDisk::sized(1 << 30);
+    let absent_store = [
+        ("ozone.backup.remote", "{dir}/remote"),
+        ("ozone.backup.key.file", "{dir}/key"),
+    ];
+    let cluster = Daemons::start(DaemonOptions {
+        properties: [&EAGER[..], &absent_store[..]].concat(),
+        datanodes_in: Some(disk.path()),
+        ..DaemonOptions::default()
+    });
+    let run = |line: &str| cluster.succeed(&Vec::from_iter(line.split(' ')));
+    let source = cluster.dir().join("source");
+    run("sh volume create vol");
+    for (bucket, copies, size) in [("moved", "THREE", HELD), ("single", "ONE", 2 * MIB)] {
+        fs::write(&source, bytes(1, size)).unwrap();
+        run(&format!(
+            "sh bucket create -t RATIS -r {copies} vol/{bucket}"
+        ));
+        run(&format!("sh key put vol/{bucket}/key {}", source.display()));
+    }
+    run("sh bucket set-replication-config -t RATIS -r ONE --wait vol/moved");
+    let ballast = fill(&disk);
+    let length = ballast.metadata().unwrap().len();
+    ballast.set_len(length - 112 * MIB as u64).unwrap();
+    // Conversions pause once the sources that await a backup exceed an eighth of the raw free space.
+    wait_for(TIMEOUT, || {
+        let stat = statvfs(&cluster.mountpoint().join("vol")).unwrap();
+        let free = 3 * stat.blocks_available() * stat.fragment_size();
+        let [held] = cluster.garbage_totals(["freed"]);
+        (held >= HELD as u64 && held > free / 8)
+            .then_some(())
+            .ok_or(format!("{held} bytes wait, and {free} are free"))
+    });
+
+    run("sh bucket set-replication-config -t RATIS -r THREE vol/single");
+    wait_for(TIMEOUT, || {
+        let info = run("sh key info vol/single/key");
+        let block = BlockLocation::parse_all(&info).remove(0);
+        let files = (1..=3).filter_map(|n| block.file(&disk.path().join(format!("datanode-{n}"))));
+        (files.count() == 3).then_some(()).ok_or(info)
     });
 }

@@ -66,6 +66,8 @@ pub(crate) struct NameCache {
     /// Inode number by name; 0 for a negative entry.
     entries: BTreeMap<Bytes, u64>,
     coverage: Coverage,
+    /// Number of pages of listings that were cached.
+    pages: u64,
     /// Number of queued changes by name. The OM's replies about these names are out of date.
     queued: HashMap<Bytes, u32>,
     /// The lease generation that covers the entries.
@@ -165,6 +167,7 @@ impl NameCache {
         if self.entries.len() >= MAX_NAMES {
             return false;
         }
+        self.pages += 1;
         let mut last = Bytes::new();
         for (name, id) in page {
             last = Bytes::copy_from_slice(name);
@@ -262,16 +265,24 @@ impl NameCache {
         self.generation = generation;
     }
 
-    /// Records that this mount removed `name` in `epoch`. A complete cache stays complete.
-    pub(crate) fn remove(&mut self, name: &[u8], epoch: u64) {
+    pub(crate) fn pages(&self) -> u64 {
+        self.pages
+    }
+
+    /// Records that this mount removed `name` in `epoch`. `pages` is [`Self::pages`] from before the request. A complete
+    /// cache stays complete, unless it has got a page since: that may show a newer file of this name.
+    pub(crate) fn remove(&mut self, name: &[u8], pages: u64, epoch: u64) {
+        if pages != self.pages {
+            self.coverage = Coverage::None;
+        }
         self.entries.remove(name);
         self.invalidated_at = epoch;
     }
 
     /// Invalidates `name` as of `epoch`.
     pub(crate) fn invalidate(&mut self, name: &[u8], epoch: u64) {
-        self.remove(name, epoch);
-        self.coverage = Coverage::None;
+        self.evict(name);
+        self.invalidated_at = epoch;
     }
 }
 

@@ -21,7 +21,7 @@ fn a_new_directory_is_cached_as_complete() {
     assert_eq!(names.find(b"a", &leases), CachedName::Absent);
     assert!(names.insert(b"a", 7, leases.request_epoch()));
     assert_eq!(names.find(b"a", &leases), CachedName::Inode(7));
-    names.remove(b"a", leases.next_epoch());
+    names.remove(b"a", names.pages(), leases.next_epoch());
     assert_eq!(names.find(b"a", &leases), CachedName::Absent);
 }
 
@@ -69,6 +69,17 @@ fn a_late_reply_does_not_hide_a_name_that_this_mount_added() {
     names.added(leases.next_epoch());
     assert!(names.insert(b"a", 7, issued) && !names.insert_negative(b"a", issued));
     assert_eq!(names.find(b"a", &leases), CachedName::Inode(7));
+}
+
+#[test]
+fn a_late_reply_to_an_unlink_does_not_hide_a_name_from_a_newer_listing() {
+    let (_, leases) = leases();
+    let mut names = NameCache::default();
+    let before_unlink = names.pages();
+    let page = std::iter::once((&b"a"[..], 8));
+    assert!(names.insert_page(b"", page, false, leases.request_epoch()));
+    names.remove(b"a", before_unlink, leases.next_epoch());
+    assert_eq!(names.find(b"a", &leases), CachedName::Unknown);
 }
 
 #[test]

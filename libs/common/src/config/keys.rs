@@ -182,7 +182,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.om.compaction.delay", "15s", Kind::Duration, "How long a sparse block or a fragmented file waits for compaction, unless space is short."),
     KeySpec::new("ozone.om.compaction.rate", "64MB", Kind::Size, "Bytes that compaction and conversion write to each datanode in a second, unless space is short.").above_zero(),
     KeySpec::new("ozone.om.conversion.delay", "10m", Kind::Duration, "The age at which replicated data of erasure-coded files is rewritten as stripes, unless space is short."),
-    KeySpec::new("ozone.backup.enabled", "true", Kind::Bool, "Whether each OM and SCM backs up its metadata without a request, and moved blocks are kept until then."),
+    KeySpec::new("ozone.backup.enabled", "true", Kind::Bool, "Whether each OM and SCM backs up its metadata without a request, deleted and moved data waits for a newer backup, and moves are recorded for older ones."),
     KeySpec::new("ozone.backup.interval", "1h", Kind::Duration, "Time between scheduled backups.").above_zero(),
     KeySpec::new("ozone.backup.keep", "6", Kind::Int, "How many scheduled backups each OM and SCM keeps, and how many manual ones.").above_zero(),
     KeySpec::unset("ozone.backup.dir", Kind::Dirs, "The directory on this host for backups, which are not encrypted. Default: backups, beside the database."),

@@ -338,7 +338,8 @@ impl<'a> Sender<'a> {
             self.inherit_chunks(file, predecessor, &changed).await?;
         }
         let mut chunks = BTreeMap::<u64, Vec<_>>::new();
-        for ChangedRange { range, is_hole } in client.objects().changed_ranges(None, &new).await? {
+        let map = client.objects().changed_ranges(None, &new).await;
+        for ChangedRange { range, is_hole } in map.map_err(read_failure)? {
             for number in chunks_of(&range) {
                 if !is_hole && Some(number) >= resumed && contains(&changed, number) {
                     let range = range.start.max(number * CHUNK_BYTES)

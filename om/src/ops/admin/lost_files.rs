@@ -1,6 +1,5 @@
 //! RecordLostFiles: stores the unreadable files that `ozone admin fsck` has found, for the doctor. Idempotent.
 
-use ozone_common::ids::BlockId;
 use ozone_proto::fsck::{
     LostFile, LostFilesRow, MAX_LOST_FILES, MAX_LOST_PATH, RecordLostFilesRequest,
     RecordLostFilesResponse,
@@ -11,26 +10,12 @@ use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
-use crate::state::content::block_refs;
+use crate::state::content::lost_files;
 use crate::store::layout_version::{Feature, LayoutVersion};
-use crate::store::rows::Rows;
 use crate::tables;
 
 /// The named entries, and one for the rest of each depth of check.
 const MAX_ENTRIES: usize = MAX_LOST_FILES + 2;
-
-/// Returns the recorded files, except those whose lost block no file or snapshot needs any more.
-pub(crate) fn list(rows: &impl Rows) -> Result<Vec<LostFile>> {
-    let row = tables::LOST_FILES.get(rows, &LostFilesKey)?;
-    let mut files = Vec::new();
-    for file in row.unwrap_or_default().files {
-        let block = file.block.map(|it| BlockId::new(it.container, it.local));
-        if block.map_or(Ok(true), |it| block_refs::is_referenced(rows, it))? {
-            files.push(file);
-        }
-    }
-    Ok(files)
-}
 
 impl Operation for RecordLostFilesRequest {
     type Reply = RecordLostFilesResponse;
@@ -68,7 +53,7 @@ impl WriteOperation for RecordLostFilesRequest {
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
-        let mut files = list(ctx)?;
+        let mut files = lost_files::list(ctx)?;
         files.retain(|it| !self.checked.contains(it));
         for found in &self.found {
             let entry = if files.len() < MAX_LOST_FILES || files.contains(found) {

@@ -4,7 +4,7 @@ pub(crate) mod checksum;
 pub(crate) mod clients;
 pub(crate) mod fsck;
 pub(crate) mod leaked_blocks_delete;
-pub(crate) mod lost_files;
+mod lost_files;
 pub(crate) mod members;
 pub(crate) mod open_files_list;
 pub(crate) mod secret_key;

@@ -150,6 +150,9 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
         matches!(&found.slot, Slot::Key { name, .. } if markers::is_directory(name, &row));
     if let Some(mode) = request.mode {
         row.chmod(caller.mode(&row, mode));
+        if !caller.ordinary || row.owner == caller.user {
+            row.set_closed(false);
+        }
         object_lock::on_chmod(apply, dir, &found.slot, &mut row)?;
     }
     if let Some(uid) = request.uid.filter(|_| !caller.ordinary) {

@@ -65,7 +65,7 @@ pub(super) fn write(
 }
 
 /// Closes a file with old bytes, if its rights or its path change with its content: the new ones may not fit those bytes.
-/// Returns whether it has done so. The incomplete receipt also suspends the grants of policies and prefixes.
+/// Returns whether it has done so.
 pub(super) fn close_outdated(
     apply: &Apply<'_>,
     row: &mut InodeRow,
@@ -81,7 +81,7 @@ pub(super) fn close_outdated(
         row.acls.clear();
         row.xattrs.retain(|it| it.name != acl::ACCESS);
         row.receipt.take_if(|it| it.is_complete);
-        row.receipt.get_or_insert_default();
+        row.receipt.get_or_insert_default().is_closed = true;
     }
     closes
 }
@@ -128,6 +128,7 @@ pub(super) fn with_attributes(apply: &Apply<'_>, row: InodeRow, source: &InodeRo
         preallocated: source.preallocated.min(limits::MAX_FILE),
         ..row
     };
+    row.set_closed(source.is_closed() && apply.command.layout.has(Feature::MirroredProtections));
     etag::bind(&mut row);
     row
 }

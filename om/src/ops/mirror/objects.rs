@@ -110,8 +110,10 @@ impl<'a> Objects<'a> {
                 self.insert_draft(apply, &name, row)?
             }
         };
-        // A version lives on with rights of its own.
-        if self.bucket.versioning.is_none() {
+        // A version lives on with rights of its own, unless it must stand in for its successor.
+        if self.bucket.versioning.is_none()
+            || (entry.is_skipped && source.noncurrent_key().is_none())
+        {
             let copy = namespace::child(apply, &self.root, key)?;
             close_old_copy(apply, copy, source, false)?;
         }
@@ -257,10 +259,13 @@ impl<'a> Objects<'a> {
 
     fn update(&self, apply: &mut Apply<'_>, found: StoredInode, source: &InodeRow) -> Result<()> {
         let StoredInode { slot, row: old } = found;
-        let (before, mut row) = (
-            old.content_usage(),
-            with_attributes(apply, old.clone(), source),
-        );
+        let (before, mut row) = (old.content_usage(), old.clone());
+        // A closed version gets its rights back once its successor covers it.
+        let stands_in = source.noncurrent_key().is_some() && matches!(slot, Slot::Key { .. });
+        if !(stands_in && old.is_closed()) {
+            row.receipt.take_if(|it| it.is_closed && !it.is_complete);
+            row = with_attributes(apply, row, source);
+        }
         if old.object_lock().is_active(apply.command.now()) {
             (row.mtime_ns, row.metadata) = (old.mtime_ns, old.metadata);
             (row.checksum, row.uploaded) = (old.checksum, old.uploaded);
@@ -287,6 +292,7 @@ impl<'a> Objects<'a> {
                 offset: 0,
                 is_new,
                 is_complete,
+                is_closed: true,
             }))
         };
         if self.bucket.versioning.is_none()

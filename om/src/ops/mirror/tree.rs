@@ -334,6 +334,7 @@ impl<'a> Tree<'a> {
             offset: 0,
             is_new,
             is_complete: is_new && source.size == 0,
+            is_closed: false,
         }
     }
 

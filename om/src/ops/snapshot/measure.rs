@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use ozone_proto::namespace::{MeasureSnapshotRequest, MeasureSnapshotResponse};
+use ozone_proto::om::Status;
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
@@ -15,7 +16,12 @@ impl Operation for MeasureSnapshotRequest {
     type Reply = MeasureSnapshotResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Right(Right::Own)
+        // Each listing asks, so a refusal would look like an attack in the audit log. Only owners get figures.
+        Access::Right(if self.immediate {
+            Right::Name
+        } else {
+            Right::Own
+        })
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -44,7 +50,16 @@ impl LeaderOperation for MeasureSnapshotRequest {
                 !request.immediate,
             )
         };
-        let page = Box::pin(ctx.read_checked(self.clone(), read)).await?;
+        let for_owners = Self {
+            immediate: false,
+            ..self.clone()
+        };
+        let page = match Box::pin(ctx.read_checked(for_owners, read)).await {
+            Err(error) if self.immediate && error.status() == Status::PermissionDenied => {
+                MeasureSnapshotResponse::default()
+            }
+            page => page?,
+        };
         if !page.next.is_empty() && page.next == self.cursor {
             ctx.leader.purge_due.store(true, Ordering::Relaxed);
         }

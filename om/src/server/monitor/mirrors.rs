@@ -27,14 +27,20 @@ pub(super) fn lagging(rows: &impl Rows, now_ms: u64, max_lag: Duration) -> Resul
     let mut mirrors = BTreeMap::<_, Vec<_>>::new();
     for (_, row) in tables::SNAPSHOT_INFO.scan(rows, &Keys::all(), MAX_ROWS)? {
         if let Some(hold) = hold_of(&row.name) {
-            let is_released = row.holds.iter().all(|it| it.name != hold);
+            let held = row.holds.iter().find(|it| it.name == hold);
+            let (is_released, skipped) = (held.is_none(), held.map_or(0, |it| it.skipped));
             let snapshots = mirrors.entry((row.volume, row.bucket, hold)).or_default();
-            snapshots.push((is_released, row.created_ms.unsigned_abs(), row.name));
+            snapshots.push((
+                is_released,
+                row.created_ms.unsigned_abs(),
+                row.name,
+                skipped,
+            ));
         }
     }
     let mut reports = Vec::new();
     for ((volume, bucket, hold), snapshots) in mirrors {
-        let Some((is_released, created_ms, snapshot)) = snapshots.into_iter().min() else {
+        let Some((is_released, created_ms, snapshot, skipped)) = snapshots.into_iter().min() else {
             continue;
         };
         let target = namespace::bucket_entry(rows, &volume, &bucket)?.mirror;
@@ -57,7 +63,7 @@ pub(super) fn lagging(rows: &impl Rows, now_ms: u64, max_lag: Duration) -> Resul
             is_target: target.is_some(),
             skipped: 0,
         };
-        let skipped = target.map_or(0, |(_, round)| round.skipped);
+        let skipped = target.map_or(skipped, |(_, round)| round.skipped);
         if skipped > 0 {
             reports.push(MirrorLag {
                 skipped,

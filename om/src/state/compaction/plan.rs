@@ -69,14 +69,9 @@ impl Piece {
     }
 
     /// Like [`new`](Self::new), for an extent of a snapshot.
-    pub(super) fn of_snapshot(
-        file: FileId,
-        extent: &Extent,
-        wanted: Option<Redundancy>,
-    ) -> Option<Self> {
+    pub(super) fn of_snapshot(file: FileId, extent: &Extent) -> Option<Self> {
         Some(Self {
             is_live: false,
-            wanted,
             ..Self::new(file, extent, &BlockRefRow::default())?
         })
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ozone_common::ids::BlockId;
 use ozone_model::Redundancy;
 use ozone_proto::ids::{BucketId, ObjectId};
-use ozone_proto::namespace::{BlockRefRow, BlockRow, Extent, SnapshotReference};
+use ozone_proto::namespace::{BlockRefRow, BlockRow, Extent, InodeRow, SnapshotReference};
 use ozone_tables::{BlockRefKey, FileId, NewestFirst, SnapshotBlockKey, SnapshotIndexKey};
 
 use super::plan::Piece;
@@ -33,6 +33,8 @@ pub(super) struct SnapshotUse {
     files: BTreeMap<FileId, FileUse>,
     /// The longest extent for each file, offset in the file and offset in the block.
     pieces: BTreeMap<(FileId, u64, u64), Piece>,
+    /// Whether a file refers to the block only in snapshots.
+    has_former_files: bool,
 }
 
 #[derive(Default)]
@@ -64,15 +66,28 @@ impl SnapshotUse {
         file.wanted.take_if(|it| *it == Redundancy::ONE);
         file.has_relocations |= reference.snapshot != 0;
         if !deciding.is_empty() {
+            self.has_former_files |= !file.is_live;
             self.references.push((key, reference, deciding));
         }
         Ok(())
     }
 
+    /// Whether `block` has one copy, and a file refers to it only in snapshots. No live reference asks for that repair.
+    pub(super) fn may_lack_copies(&self, block: &BlockRow) -> bool {
+        is_single_copy(block) && self.has_former_files
+    }
+
+    /// Asks for the repair of a single copy if the `row` of a file in a snapshot promises more.
+    pub(super) fn add_row(&mut self, block: &BlockRow, file: FileId, row: &InodeRow) {
+        let file = self.files.entry(file).or_default();
+        if is_single_copy(block) && !file.is_live && file.wanted.is_none() {
+            file.wanted = redundancy::named(row.replication).filter(|it| *it != Redundancy::ONE);
+        }
+    }
+
     pub(super) fn add_extent(&mut self, file: FileId, extent: &Extent) {
-        let wanted = self.files.get(&file).and_then(|it| it.wanted);
         if self.pieces.len() <= MAX_PIECES
-            && let Some(piece) = Piece::of_snapshot(file, extent, wanted)
+            && let Some(piece) = Piece::of_snapshot(file, extent)
         {
             let place = (file, extent.file_offset, extent.source_offset());
             let known = self.pieces.entry(place).or_insert(piece);
@@ -106,7 +121,10 @@ impl SnapshotUse {
     }
 
     pub(super) fn pieces(&self) -> impl Iterator<Item = Piece> {
-        self.pieces.values().copied()
+        self.pieces.values().copied().map(|mut piece| {
+            piece.wanted = self.files.get(&piece.file).and_then(|it| it.wanted);
+            piece
+        })
     }
 
     /// Removes and returns up to [`MAX_RELEASED`] references through which no snapshot reads.
@@ -131,6 +149,10 @@ impl SnapshotUse {
         }
         Ok(unread)
     }
+}
+
+fn is_single_copy(block: &BlockRow) -> bool {
+    redundancy::named(block.replication) == Some(Redundancy::ONE)
 }
 
 /// Returns the redundancy to which the bytes of a reference that only snapshots hold must be converted, if any.

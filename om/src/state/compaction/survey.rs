@@ -305,6 +305,7 @@ fn read_snapshot(
                     if finding.trimmed.overlaps(&range) {
                         finding.is_in_doubt = true;
                     } else {
+                        finding.snapshots.add_row(&finding.row, file, &found.row);
                         finding.snapshots.add_extent(file, extent);
                     }
                     finding.needed.insert(range);
@@ -355,7 +356,8 @@ impl Finding {
     /// Whether the extents of further snapshots can change the verdict.
     fn depends_on_snapshots(&self) -> bool {
         let is_all_live = self.live > 0 && self.live + self.row.trimmed >= self.length;
-        self.may_shrink() || (self.relocates && !self.is_in_doubt && !is_all_live)
+        let may_move = !is_all_live || self.snapshots.may_lack_copies(&self.row);
+        self.may_shrink() || (self.relocates && !self.is_in_doubt && may_move)
     }
 
     /// Whether the block has bytes that are neither known to be needed nor trimmed.
@@ -390,7 +392,10 @@ impl Finding {
 
     /// Returns the extents of snapshots that need another redundancy, unless the conversion of live data takes them along.
     fn unconverted(&self) -> Vec<Piece> {
-        if self.needed.bytes() == self.live || self.pieces.iter().any(|it| it.wanted.is_some()) {
+        // Only a repair is worth a second copy of bytes that live files keep here.
+        let stays_shared =
+            self.needed.bytes() == self.live && !self.snapshots.may_lack_copies(&self.row);
+        if stays_shared || self.pieces.iter().any(|it| it.wanted.is_some()) {
             return Vec::new();
         }
         self.snapshots

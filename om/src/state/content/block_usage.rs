@@ -12,7 +12,7 @@ use ozone_model::RangeSet;
 use ozone_model::{Redundancy, Scheme};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
-    BlockRow, BlockSource, GarbageTotals, SurveyedBlock, TrimRow, Urgency,
+    BlockRow, BlockSource, GarbageTotals, Replication, SurveyedBlock, TrimRow, Urgency,
 };
 use ozone_tables::{
     BlockKey, FreedRangesKey, GarbageKey, NewestFirst, PinnedBlockKey, SnapshotIndexKey,
@@ -21,6 +21,7 @@ use ozone_tables::{
 
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
+use crate::state::content::move_journal::{self, LOST_BIRTH};
 use crate::state::limits::MAX_BLOCK;
 use crate::state::namespace::ROW_VERSION;
 use crate::store::layout_version::Feature;
@@ -60,7 +61,7 @@ pub(crate) fn update_totals(
     if new.since == 0 {
         new.since = apply.index;
         new.resurveyed = apply.command.layout.has(Feature::Relocation);
-        new.copies_checked = apply.command.layout.has(Feature::MissingCopies);
+        new.copies_checked = old.backfilled && apply.command.layout.has(Feature::MissingCopies);
     }
     edit(&mut new);
     if new != old {
@@ -229,7 +230,7 @@ pub(super) fn reopen(apply: &mut Apply<'_>, block: BlockId, redundancy: Redundan
         shared: true,
         replication: Some(redundancy.into()),
         epoch: apply.index,
-        born: 0,
+        born: LOST_BIRTH,
         trimmed: 0,
         residue: 0,
         ..old
@@ -249,6 +250,10 @@ pub(super) fn seal(apply: &mut Apply<'_>, block: BlockId, length: Option<u64>) -
         unmeasured: length.is_none(),
         ..old
     };
+    // The block was open at the start of the epoch, so its writer may have completed a copy in the lost history.
+    if length.is_none() && old.born < move_journal::state(apply)?.began {
+        row.born = LOST_BIRTH;
+    }
     let urgency = if row.shared {
         Urgency::Soon
     } else {
@@ -344,6 +349,18 @@ pub(crate) fn fill(apply: &mut Apply<'_>, block: BlockId, length: u64) -> Result
     })
 }
 
+/// Records the redundancy of a block from before layout 13.
+pub(super) fn record_redundancy(
+    apply: &mut Apply<'_>,
+    block: BlockId,
+    replication: Option<Replication>,
+) -> Result<()> {
+    match find(apply, block)?.filter(|old| old.replication.is_none()) {
+        Some(old) => replace(apply, block, &old, Some(BlockRow { replication, ..old })),
+        None => Ok(()),
+    }
+}
+
 /// Records that this command moves data out of a block.
 pub(crate) fn mark_moved(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
     let moved = apply.index;
@@ -428,7 +445,10 @@ pub(crate) fn settle(apply: &mut Apply<'_>, survey: &SurveyedBlock) -> Result<()
     row.epoch = apply.index;
     row.length = old.length.max(survey.length.min(MAX_BLOCK));
     (row.pinned, row.shared, row.unmeasured) = (survey.pinned, survey.shared, survey.unmeasured);
-    trim(apply, block, &mut row, &RangeSet::from_proto(&survey.dead))?;
+    let is_kept = !survey.dead.is_empty() && move_journal::may_hold_lost_file(apply, row.born)?;
+    if !is_kept {
+        trim(apply, block, &mut row, &RangeSet::from_proto(&survey.dead))?;
+    }
     let change_since = old.needed.saturating_sub(seen.needed);
     row.needed = change_since.saturating_add_unsigned(survey.needed);
     row.residue = stored(&row).saturating_sub(survey.needed);
@@ -449,7 +469,7 @@ pub(crate) fn settle(apply: &mut Apply<'_>, survey: &SurveyedBlock) -> Result<()
             is_outdated = true;
         }
     }
-    let urgency = if survey.failed {
+    let urgency = if survey.failed || is_kept {
         Urgency::Retry
     } else if survey.retry || is_outdated {
         Urgency::Soon

@@ -8,6 +8,7 @@ pub mod extents;
 pub(crate) mod fencing;
 pub mod file_map;
 pub(crate) mod fragmented_files;
+pub(crate) mod lost_files;
 pub mod missing_copies;
 pub(crate) mod move_journal;
 pub mod packing_queue;

@@ -17,15 +17,16 @@ use ozone_proto::namespace::{
 };
 use ozone_proto::om::om_request::Body;
 use ozone_tables::{
-    FileId, FreedBlockKey, FreedRangesKey, JournalBlockKey, JournalKey, QueuedMovesKey,
+    FileId, FreedBlockKey, FreedRangesKey, JournalBlockKey, JournalKey, PartKey, QueuedMovesKey,
 };
 use prost::Message;
 
 use crate::error::Result;
 use crate::state::apply::Apply;
-use crate::state::content::{block_refs, block_usage, relocation};
+use crate::state::content::block_refs::{self, Referrer};
+use crate::state::content::{block_usage, conversion, file_map, lost_files, relocation};
 use crate::state::limits;
-use crate::state::namespace::{ROW_VERSION, locations};
+use crate::state::namespace::{ROW_VERSION, locations, unlink};
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -34,6 +35,8 @@ use crate::tables;
 pub(crate) const MAX_STEP: usize = 1024;
 /// A shorter block counts with this many bytes, so that a bound of the bytes also bounds the rows.
 const MIN_WEIGHT: u64 = 1024;
+/// The birth of a block to which the lost history may have moved data. It precedes all real births, and so all backups.
+pub(super) const LOST_BIRTH: u64 = 1;
 
 pub(crate) fn state(rows: &impl Rows) -> Result<JournalRow> {
     Ok(tables::JOURNAL.get(rows, &JournalKey)?.unwrap_or_default())
@@ -48,6 +51,14 @@ pub(crate) fn last_unrecorded(rows: &impl Rows) -> Result<u64> {
 
 pub(crate) fn is_following(rows: &impl Rows) -> Result<bool> {
     Ok(state(rows)?.following.is_some())
+}
+
+/// Whether the unreferenced bytes of a block with this birth may be the only copy of a file.
+///
+/// For example, files F and G have moved to block B since the backup, and the record of F is gone. The restored OM leads G
+/// to B, and takes the bytes of F for garbage.
+pub(crate) fn may_hold_lost_file(rows: &impl Rows, born: u64) -> Result<bool> {
+    Ok(born == LOST_BIRTH && (is_following(rows)? || !lost_files::list(rows)?.is_empty()))
 }
 
 pub(crate) fn has_block(rows: &impl Rows, block: BlockId) -> Result<bool> {
@@ -126,6 +137,7 @@ pub(crate) fn begin_following(apply: &mut Apply<'_>) -> Result<()> {
     let mut row = state(apply)?;
     // The tenure has already raised the index of this command above the lost ones. The last freed move precedes them.
     let since = block_usage::totals(apply)?.freed_move;
+    row.began = apply.index;
     row.following = Some(Following {
         since,
         requested: apply.index,
@@ -222,14 +234,41 @@ fn redirect(apply: &mut Apply<'_>, followed: &FollowedMove) -> Result<()> {
     let file_of = |it: &MovedRange| FileId::new(BucketId(it.bucket_id), ObjectId(it.object_id));
     for ranges in followed.ranges.chunk_by(|a, b| file_of(a) == file_of(b)) {
         let file = file_of(&ranges[0]);
-        let live = locations::find_file(apply, file)?;
-        relocation::move_file(apply, file, live, &target, ranges)?;
+        if followed.part.is_empty() {
+            let live = locations::find_file(apply, file)?;
+            relocation::move_file(apply, file, live, &target, ranges)?;
+        } else if let Ok(key) = PartKey::decode(&followed.part) {
+            redirect_part(apply, &key, file, &target, ranges)?;
+        }
     }
     // The backup has caught the copy in progress. The expiry of its session seals the block.
     if block_refs::is_open(apply, block)? {
         return Ok(());
     }
     block_refs::seal_block(apply, block, Some(followed.length))
+}
+
+/// Does nothing if the part has been replaced, or its upload has ended.
+fn redirect_part(
+    apply: &mut Apply<'_>,
+    key: &PartKey,
+    file: FileId,
+    target: &BlockSource,
+    ranges: &[MovedRange],
+) -> Result<()> {
+    let mut part = tables::MULTIPART_PARTS.get(apply, key)?.unwrap_or_default();
+    let Some(inode) = part
+        .inode
+        .as_mut()
+        .filter(|it| it.object_id == file.object.0)
+    else {
+        return Ok(());
+    };
+    let until = unlink::NEVER_LINKED;
+    file_map::redirect(apply, Referrer { file, until }, inode, target, ranges)?;
+    apply.put(tables::MULTIPART_PARTS, key, &part);
+    let block = BlockId::new(target.container, target.local);
+    conversion::exempt_part(apply, file, BTreeSet::from([block]))
 }
 
 /// Takes data that is in use again out of the queues of deletion.

@@ -101,6 +101,7 @@ pub(crate) fn place(
             name: name.to_owned(),
             until,
             created_ms: now.wall_ms,
+            skipped: 0,
         }),
     }
     if until.is_some() {
@@ -130,6 +131,7 @@ pub(crate) fn place_for_job(apply: &mut Apply<'_>, row: &mut SnapshotRow, job: u
         name: format!("{OF_JOB}{job}"),
         until: None,
         created_ms: apply.command.now().wall_ms,
+        skipped: 0,
     });
     snapshots::store(apply, row);
 }

@@ -181,8 +181,9 @@ impl BackupGate {
         (self.horizon.asked, self.horizon.unseen) = (applied, u64::MAX);
         if let Ok(Some(all)) = answers {
             self.watch_peers(leader);
-            // A new cluster, which has no backup, takes none merely because its leader has changed.
-            let unwatched = self.watched_from.filter(|_| all.end_index > 0).unwrap_or(0);
+            // A new cluster takes no backup merely because its leader has changed. But a former OM may have the only one.
+            let may_have_backup = all.end_index > 0 || self.backups.may_have_former_members();
+            let unwatched = self.watched_from.filter(|_| may_have_backup).unwrap_or(0);
             self.horizon.unseen = all.end_index.max(self.removed_before).max(unwatched);
             self.horizon.deletions = self.horizon.deletions.max(all.index.min(applied));
         }

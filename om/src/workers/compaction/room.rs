@@ -17,7 +17,6 @@ use crate::leader::Leader;
 use crate::state::compaction::survey::Verdict;
 use crate::state::content::block_usage;
 use crate::state::{redundancy, snapshots};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -30,95 +29,104 @@ const FREE_SHARE: u64 = 10;
 /// The references to one block on which an estimate rests.
 const MAX_REFERENCES: usize = 16_384;
 
-/// The space of the cluster before a step.
+/// The space of the cluster during a step.
 pub(super) struct Room {
+    space: StatFsResponse,
     /// A failure of SCM becomes that of the step, so that the bucket shows it.
-    space: Result<StatFsResponse>,
-    /// The bytes of one replica that are about to be deleted.
-    reclaimable: u64,
-    snapshots_follow: bool,
+    failure: Option<OmError>,
+    /// The bytes of data in the step.
+    step: u64,
+    /// The bytes of data whose copies may still count on the space of their sources. Only one step at a time has any.
+    credit: u64,
 }
 
 impl Room {
-    /// Without `has_surveys`, snapshots never release the blocks that their data has left.
-    pub(super) async fn measure(leader: &Leader, has_surveys: bool) -> Result<Self> {
-        let totals = leader.read_cached(|rows| block_usage::totals(rows)).await?;
-        Ok(Self {
-            space: leader.blocks.stat_fs().await,
-            reclaimable: leader.space_pressure.reclaimable(&totals, false),
-            snapshots_follow: has_surveys && leader.common_layout().has(Feature::Relocation),
-        })
+    /// `reclaimable` are the bytes of one replica that are about to be deleted.
+    pub(super) fn new(space: Result<StatFsResponse>, reclaimable: u64) -> Self {
+        let available = space.as_ref().map_or(u64::MAX, |it| it.available);
+        let step = MIN_STEP_BYTES.max(available / STEP_SHARE);
+        Self {
+            space: space.as_ref().copied().unwrap_or_default(),
+            failure: space.err(),
+            step,
+            credit: if reclaimable < step { step } else { 0 },
+        }
     }
 
-    /// Returns the bytes of data for the next step, or `None` while as many have yet to be deleted.
-    pub(super) fn step(&self) -> Option<u64> {
-        let available = self.space.as_ref().map_or(u64::MAX, |it| it.available);
-        let bytes = step_bytes(available);
-        (self.reclaimable < bytes).then_some(bytes)
+    pub(super) fn step(&self) -> u64 {
+        self.step
     }
 
-    /// Explains why there is no [`step`](Self::step).
-    pub(super) fn wait_reason(&self) -> String {
-        format!(
-            "the conversion waits until {} of moved and deleted data are freed: see `ozone admin compact --status` and `ozone admin backup list`",
-            rounded_size(self.reclaimable)
-        )
+    /// Whether the data of a whole step has yet to be deleted.
+    pub(super) fn awaits_deletions(&self) -> bool {
+        self.credit == 0
     }
 
-    /// Returns the purpose for which the copies of `blocks` are allocated. Fails if they would leave too little space.
+    /// Books the copies of `bytes` of data, and returns the purpose of their allocation. Fails if they would leave too
+    /// little space. Copies that collect garbage need no credit, because they must proceed on full disks too.
     pub(super) fn admit(
-        self,
-        rows: &impl Rows,
-        blocks: impl Iterator<Item = BlockId>,
+        &mut self,
+        mut estimate: Estimate,
+        bytes: u64,
+        collects_garbage: bool,
     ) -> Result<Purpose> {
-        Estimate::of(rows, blocks, self.snapshots_follow)?.admit(&self.space?)
+        if let Some(failure) = self.failure.take() {
+            self.credit = 0;
+            return Err(failure);
+        }
+        if self.awaits_deletions() && !collects_garbage {
+            estimate.freed = 0;
+        }
+        let purpose = match estimate.purpose(&self.space)? {
+            Purpose::Conversion if collects_garbage => Purpose::Rewrite,
+            other => other,
+        };
+        self.credit = self.credit.saturating_sub(bytes);
+        self.space.available = self.space.available.saturating_sub(estimate.taken);
+        self.space.used = self.space.used.saturating_add(estimate.taken);
+        Ok(purpose)
     }
 }
 
+/// Explains why a conversion [awaits deletions](Room::awaits_deletions).
+pub(super) fn wait_reason(reclaimable: u64) -> String {
+    format!(
+        "the conversion waits until {} of moved and deleted data are freed: see `ozone admin compact --status` and `ozone admin backup list`",
+        rounded_size(reclaimable)
+    )
+}
+
 /// Postpones the copies of surveyed blocks that convert data and lack the room. Returns the purpose of the others.
-pub(super) async fn admit_verdicts(leader: &Leader, verdicts: &mut [Verdict]) -> Result<Purpose> {
+pub(super) async fn postpone_excess(leader: &Leader, verdicts: &mut [Verdict]) -> Result<Purpose> {
     let converts = |it: &Verdict| it.pieces.iter().any(|piece| piece.wanted.is_some());
     if !verdicts.iter().any(converts) {
         return Ok(Purpose::Rewrite);
     }
-    let mut space = leader.blocks.stat_fs().await.unwrap_or_default();
-    let step = step_bytes(space.available);
-    // A source that only snapshots had stays until its next survey, which follows those of all queued blocks.
-    let is_settled = leader.read_cached(move |rows| {
-        Ok(block_usage::totals(rows)?.freed < step
-            && !tables::SPARSE_BLOCK.any(rows, &SparseBlockKey::in_queue(Urgency::Soon))?)
+    let reclaimable = leader.read_cached(|rows| {
+        // A source that only snapshots had is not counted until its next survey, which follows those of all queued blocks.
+        if tables::SPARSE_BLOCK.any(rows, &SparseBlockKey::in_queue(Urgency::Soon))? {
+            return Ok(u64::MAX);
+        }
+        Ok(block_usage::totals(rows)?.freed)
     });
-    let mut credit = if is_settled.await? { step } else { 0 };
+    let reclaimable = reclaimable.await?;
+    let mut room = Room::new(leader.blocks.stat_fs().await, reclaimable);
     let (mut purpose, mut refusal) = (Purpose::Rewrite, None);
     for verdict in verdicts.iter_mut().filter(|it| converts(it)) {
-        let mut estimate = Estimate::of_verdict(verdict);
-        // Only one step at a time may count on the space of its sources.
-        if credit == 0 && !verdict.is_rewritten {
-            estimate.freed = 0;
-        }
-        match estimate.admit(&space) {
-            // The garbage of a staged block must be collected on full disks too.
-            Ok(Purpose::Conversion) if verdict.is_rewritten => {}
+        let estimate = Estimate::of_verdict(verdict);
+        match room.admit(estimate, verdict.survey.needed, verdict.is_rewritten) {
             Ok(admitted) => purpose = purpose.min(admitted),
             Err(reason) => {
                 verdict.pieces.clear();
                 verdict.survey.failed = true;
-                refusal = Some(reason);
-                continue;
+                refusal.get_or_insert(reason);
             }
         }
-        credit = credit.saturating_sub(verdict.survey.needed);
-        space.available = space.available.saturating_sub(estimate.taken);
-        space.used = space.used.saturating_add(estimate.taken);
     }
     if let Some(reason) = refusal {
         tracing::warn!(%reason, "cannot convert the data of surveyed blocks: will retry");
     }
     Ok(purpose)
-}
-
-fn step_bytes(available: u64) -> u64 {
-    MIN_STEP_BYTES.max(available / STEP_SHARE)
 }
 
 /// The effect of a conversion, in bytes on all datanodes together.
@@ -201,7 +209,7 @@ impl Estimate {
         Ok(())
     }
 
-    fn admit(self, space: &StatFsResponse) -> Result<Purpose> {
+    fn purpose(self, space: &StatFsResponse) -> Result<Purpose> {
         if self.taken <= self.freed {
             return Ok(Purpose::Conversion);
         }
@@ -234,19 +242,38 @@ mod tests {
 
     #[test]
     fn a_step_waits_for_the_space_of_the_last_one() {
-        let room = |free, reclaimable| Room {
-            space: Ok(space(free)),
-            reclaimable,
-            snapshots_follow: true,
+        let step = |free, reclaimable| {
+            let room = Room::new(Ok(space(free)), reclaimable);
+            (!room.awaits_deletions()).then_some(room.step())
         };
-        assert_eq!(room(8 * GIB, GIB - 1).step(), Some(GIB));
-        assert_eq!(room(8 * GIB, GIB).step(), None);
-        assert_eq!(room(0, 0).step(), Some(MIN_STEP_BYTES));
+        assert_eq!(step(8 * GIB, GIB - 1), Some(GIB));
+        assert_eq!(step(8 * GIB, GIB), None);
+        assert_eq!(step(0, 0), Some(MIN_STEP_BYTES));
+    }
+
+    #[test]
+    fn beyond_one_step_only_the_collection_of_garbage_counts_on_its_sources() {
+        let (taken, freed) = (2 * GIB, 3 * GIB);
+        let mut room = Room::new(Ok(space(8 * GIB)), 0);
+        let admitted =
+            [false, false, true].map(|it| room.admit(Estimate { taken, freed }, GIB, it).ok());
+        assert_eq!(
+            admitted,
+            [Some(Purpose::Conversion), None, Some(Purpose::Rewrite)]
+        );
+    }
+
+    #[test]
+    fn repairs_whose_sources_stay_proceed_until_a_tenth_is_free() {
+        let (taken, freed) = (3 * GIB, GIB);
+        let mut room = Room::new(Ok(space(15 * GIB)), 50 * GIB);
+        let admitted = [(); 2].map(|()| room.admit(Estimate { taken, freed }, GIB, false).ok());
+        assert_eq!(admitted, [Some(Purpose::Growth), None]);
     }
 
     #[test]
     fn only_a_conversion_that_frees_space_uses_the_last_tenth() {
-        let admit = |taken, freed, free| Estimate { taken, freed }.admit(&space(free)).ok();
+        let admit = |taken, freed, free| Estimate { taken, freed }.purpose(&space(free)).ok();
         assert_eq!(admit(3 * GIB, GIB, 13 * GIB), Some(Purpose::Growth));
         assert_eq!(admit(3 * GIB, GIB, 13 * GIB - 1), None);
         assert_eq!(admit(2 * GIB, 3 * GIB, GIB), Some(Purpose::Conversion));

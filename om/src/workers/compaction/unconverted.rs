@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ozone_common::ids::BlockId;
 use ozone_kv::Keys;
-use ozone_model::Scheme;
+use ozone_model::{Redundancy, Scheme};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{BlockRefRow, BlockSource, ConversionAttempt, Urgency};
 use ozone_tables::{BlockRefKey, UnconvertedDueKey, UnconvertedKey};
@@ -15,6 +15,7 @@ use crate::state::compaction::plan::Piece;
 use crate::state::compaction::survey::{Referrers, snapshot_pieces, visit_extents};
 use crate::state::content::{block_usage, conversion};
 use crate::state::namespace::locations;
+use crate::state::redundancy;
 use crate::store::checkpoints::Checkpoints;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -78,14 +79,65 @@ pub fn due(
     (wait_ms, entries): (u64, usize),
     is_free: impl Fn(BlockId) -> bool,
 ) -> Result<Vec<BlockId>> {
-    // A file that is converted before the assignment reaches its copy would no longer share its bytes.
-    if urgency == Urgency::Soon && tables::ASSIGNMENT.any(rows, &Keys::all())? {
-        return Ok(Vec::new());
-    }
     let queue = UnconvertedDueKey::in_queue(urgency);
     let queued = first_entries(rows, tables::UNCONVERTED_DUE, queue, entries, |it| {
         is_free(it.block)
     })?;
+    due_among(rows, urgency, &queued, now_ms, wait_ms)
+}
+
+/// Searches a queue for repairs, which are the blocks with a single copy. Any number of other blocks may precede them.
+#[derive(Default)]
+pub struct RepairSearch {
+    /// The entries up to this one are no repairs.
+    passed: Option<UnconvertedDueKey>,
+}
+
+impl RepairSearch {
+    /// Like [`due`], for the repairs among `page` entries. If they have none, the next call reads the following ones.
+    pub fn due(
+        &mut self,
+        rows: &impl Rows,
+        urgency: Urgency,
+        now_ms: u64,
+        (wait_ms, entries): (u64, usize),
+        page: usize,
+        is_free: impl Fn(BlockId) -> bool,
+    ) -> Result<Vec<BlockId>> {
+        let mut queue = UnconvertedDueKey::in_queue(urgency);
+        if let Some(passed) = &self.passed {
+            queue.advance(passed);
+        }
+        let keys = tables::UNCONVERTED_DUE.scan_keys(rows, &queue, page)?;
+        let (is_last, mut repairs) = (keys.len() < page, Vec::new());
+        for key in keys {
+            if redundancy::named(conversion::stored_as(rows, key.block)?) == Some(Redundancy::ONE) {
+                repairs.push(key);
+            } else if repairs.is_empty() {
+                self.passed = Some(key);
+            }
+        }
+        // After a jump of the clock, new entries precede the passed ones.
+        if is_last && repairs.is_empty() {
+            self.passed = None;
+        }
+        repairs.retain(|it| is_free(it.block));
+        repairs.truncate(entries);
+        due_among(rows, urgency, &repairs, now_ms, wait_ms)
+    }
+}
+
+fn due_among(
+    rows: &impl Rows,
+    urgency: Urgency,
+    queued: &[UnconvertedDueKey],
+    now_ms: u64,
+    wait_ms: u64,
+) -> Result<Vec<BlockId>> {
+    // A file that is converted before the assignment reaches its copy would no longer share its bytes.
+    if urgency == Urgency::Soon && tables::ASSIGNMENT.any(rows, &Keys::all())? {
+        return Ok(Vec::new());
+    }
     let age = |key: &UnconvertedDueKey| now_ms.abs_diff(key.queued_ms);
     if queued.iter().all(|key| age(key) < wait_ms) {
         return Ok(Vec::new());

@@ -24,7 +24,8 @@ use super::claims::{Claims, Kind, Subject};
 use super::copier::Copier;
 use super::queue::{MAX_BLOCKS, due_blocks, first_entries};
 use super::rewriter::{Batch, Rewriter};
-use super::room::{self, Room};
+use super::room::{self, Estimate, Room};
+use super::unconverted::RepairSearch;
 use super::{fragments, unconverted};
 use crate::error::Result;
 use crate::request::runner::Runner;
@@ -47,6 +48,8 @@ const WAIT_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 const LATER_DELAYS: u32 = 240;
 /// Queue entries read at a time.
 const CANDIDATES: usize = 256;
+/// Queue entries that one round searches for repairs.
+const REPAIR_PAGE: usize = 8192;
 /// A survey takes no further block after this many needed bytes. Its blocks are freed only when all are copied.
 const BATCH_BYTES: u64 = 256 << 20;
 /// The same while space is short.
@@ -80,6 +83,7 @@ pub(crate) struct Compactor {
     written: Option<u64>,
     /// While conversions wait for deletions: the monotonic time of the next report of each queue.
     wait_reports: Mutex<BTreeMap<Urgency, Duration>>,
+    repair_searches: Mutex<BTreeMap<Urgency, RepairSearch>>,
     /// Ends the batches in flight with the tenure.
     _stop: DropGuard,
 }
@@ -113,6 +117,7 @@ impl Compactor {
             settings,
             written: None,
             wait_reports: Mutex::default(),
+            repair_searches: Mutex::default(),
             _stop: stop.drop_guard(),
         }
     }
@@ -224,19 +229,34 @@ impl Compactor {
         if due.is_empty() {
             return Ok(false);
         }
-        let room = Room::measure(leader, self.settings.enabled).await?;
-        let Some(step) = room.step() else {
-            let reason = room.wait_reason();
-            self.report_wait(urgency, due, reason).await?;
-            return Ok(false);
+        let totals = leader.read_cached(|rows| block_usage::totals(rows)).await?;
+        let reclaimable = leader.space_pressure.reclaimable(&totals, false);
+        let mut room = Room::new(leader.blocks.stat_fs().await, reclaimable);
+        let repairs = if room.awaits_deletions() {
+            // That lasts as long as backups fail, and one lost disk would destroy a single copy meanwhile.
+            let repairs = self.due_repairs(urgency, terms).await?;
+            if repairs.is_empty() {
+                self.report_wait(urgency, due, room::wait_reason(reclaimable))
+                    .await?;
+                return Ok(false);
+            }
+            Some(repairs)
+        } else {
+            self.wait_reports.lock().clear();
+            None
         };
-        self.wait_reports.lock().clear();
+        let step = room.step();
         let (budget, scale) = (step.min(self.budget()), self.scale(urgency).await);
         let (state, layout) = (leader.state.clone(), leader.common_layout());
+        // Without surveys, snapshots never release the blocks that their data has left.
+        let snapshots_follow = self.settings.enabled && layout.has(Feature::Relocation);
         let found = leader.read(move |store| {
             let (rows, (wait_ms, entries)) = (store.view(), terms);
-            let due =
-                unconverted::due(&rows, urgency, now_ms, (wait_ms, entries * scale), is_free)?;
+            let scaled = (wait_ms, entries * scale);
+            let due = match repairs {
+                Some(repairs) => repairs,
+                None => unconverted::due(&rows, urgency, now_ms, scaled, is_free)?,
+            };
             let mut batch = unconverted::collect(&rows, &due, step.min(budget * scale as u64))?;
             if batch.is_partial() && scale > 1 {
                 batch = unconverted::collect(&rows, &due[..entries.min(due.len())], budget)?;
@@ -244,11 +264,12 @@ impl Compactor {
             if layout.has(Feature::Relocation) {
                 batch.add_snapshots(&rows, &state.checkpoints)?;
             }
-            let admission = room.admit(&rows, batch.blocks());
-            Ok((batch, admission, log_index(&rows)?))
+            let estimate = Estimate::of(&rows, batch.blocks(), snapshots_follow);
+            Ok((batch, estimate, log_index(&rows)?))
         });
-        let (mut found, admission, read_at) = found.await?;
+        let (mut found, estimate, read_at) = found.await?;
         let bytes = plan::live_bytes(&found.pieces);
+        let admission = estimate.and_then(|it| room.admit(it, bytes, false));
         let batch = Batch {
             pieces: std::mem::take(&mut found.pieces),
             read_at: DESPITE_SNAPSHOTS,
@@ -270,6 +291,21 @@ impl Compactor {
             Err(reason) => self.rewriter.refuse(batch, reason).await?,
         }
         Ok(true)
+    }
+
+    async fn due_repairs(&self, urgency: Urgency, terms: (u64, usize)) -> Result<Vec<BlockId>> {
+        let leader = &self.runner.leader;
+        let (now_ms, claimed) = (leader.clock.wall_ms(), self.claims.current());
+        let search = self.repair_searches.lock().remove(&urgency);
+        let found = leader.read(move |store| {
+            let (rows, mut search) = (store.view(), search.unwrap_or_default());
+            let is_free = |block| !claimed.has_block(block);
+            let due = search.due(&rows, urgency, now_ms, terms, REPAIR_PAGE, is_free)?;
+            Ok((due, search))
+        });
+        let (due, search) = found.await?;
+        self.repair_searches.lock().insert(urgency, search);
+        Ok(due)
     }
 
     /// Shows a long wait as the failure of the buckets of the next batch. Its blocks keep their places in the queue.
@@ -515,7 +551,7 @@ impl Compactor {
         });
         let (mut verdicts, read_at) = found.await?;
         let survey_time = leader.now().saturating_sub(began);
-        let purpose = room::admit_verdicts(leader, &mut verdicts).await?;
+        let purpose = room::postpone_excess(leader, &mut verdicts).await?;
 
         let (mut trimmed, mut rewritten, mut pieces) = (Vec::new(), Vec::new(), Vec::new());
         for verdict in verdicts {

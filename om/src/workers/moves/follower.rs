@@ -15,14 +15,14 @@ use ozone_kv::{EncodeKey, Keys};
 use ozone_model::RangeSet;
 use ozone_proto::epoch::WitnessOmRequest;
 use ozone_proto::namespace::{Following, JournalStep};
-use ozone_tables::BlockRefKey;
+use ozone_tables::{BlockRefKey, UploadKey};
 use tokio_util::sync::CancellationToken;
 
 use super::inspector::{CONCURRENCY, Inspector};
 use super::propose;
 use crate::error::{OmError, Result};
 use crate::request::runner::Runner;
-use crate::state::compaction::follow::{self, Moves};
+use crate::state::compaction::follow::{self, Moves, Traces};
 use crate::state::content::move_journal::{self, MAX_STEP};
 use crate::state::content::{block_refs, block_usage};
 use crate::store::rows::Rows;
@@ -133,6 +133,11 @@ impl MoveFollower {
         }
         self.load(inspector).await?;
         let sources = Vec::from_iter(self.moves.sources());
+        // Parts come first, because an upload may become a file during the pass.
+        if !sources.is_empty() {
+            let outcome = self.follow_uploads(inspector, following.since).await;
+            inspector.tolerate(outcome);
+        }
         for some in sources.chunks(CONCURRENCY) {
             let calls = Vec::from_iter(
                 some.iter()
@@ -217,20 +222,43 @@ impl MoveFollower {
             let (traces, next, snapshots) = found.await?;
             inspector.tolerate(snapshots);
             cursor = next;
-            let holdings = inspector.holdings(traces.blocks()).await?;
-            if holdings.is_empty() {
-                continue;
+            self.redirect(inspector, traces).await?;
+        }
+        Ok(())
+    }
+
+    /// Redirects the parts of unfinished uploads, which have no index by id.
+    async fn follow_uploads(&self, inspector: &Inspector<'_>, since: u64) -> Result<()> {
+        let mut after = Vec::<u8>::new();
+        loop {
+            let moves = self.moves.clone();
+            let next = self.runner.leader.read(move |store| {
+                let (rows, keys) = (store.view(), Keys::<UploadKey>::all().after_cursor(after));
+                let upload = tables::MULTIPART_INFO.scan(&rows, &keys, 1)?.pop();
+                Ok(upload.map(|(key, it)| (key.encode(), moves.trace_parts(&rows, &it, since))))
+            });
+            let Some((key, parts)) = next.await? else {
+                return Ok(());
+            };
+            after = key;
+            for traces in inspector.tolerate(parts).unwrap_or_default() {
+                self.redirect(inspector, traces).await?;
             }
-            for followed in leader.read(move |_| Ok(traces.commands(&holdings))).await? {
-                propose(
-                    &self.runner,
-                    JournalStep {
-                        followed: Some(followed),
-                        ..Default::default()
-                    },
-                )
-                .await?;
-            }
+        }
+    }
+
+    async fn redirect(&self, inspector: &Inspector<'_>, traces: Traces) -> Result<()> {
+        let holdings = inspector.holdings(traces.blocks()).await?;
+        if holdings.is_empty() {
+            return Ok(());
+        }
+        let leader = &self.runner.leader;
+        for followed in leader.read(move |_| Ok(traces.commands(&holdings))).await? {
+            let step = JournalStep {
+                followed: Some(followed),
+                ..Default::default()
+            };
+            propose(&self.runner, step).await?;
         }
         Ok(())
     }

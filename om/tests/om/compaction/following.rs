@@ -1,16 +1,20 @@
 //! A restored OM repeats moves into blocks that it has already given up.
 
-use ozone_kv::Keys;
+use ozone_kv::{EncodeKey, Keys};
 use ozone_model::Redundancy;
 use ozone_om::state::content::{block_usage, extents};
 use ozone_om::tables;
-use ozone_om::workers::void_deletions;
+use ozone_om::workers::{blocks_for_scm, void_deletions};
 use ozone_proto::epoch::BeginEpochRequest;
+use ozone_proto::fsck::{Block, LostFile, RecordLostFilesRequest};
 use ozone_proto::namespace::*;
+use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
-use ozone_tables::JournalKey;
+use ozone_tables::{JournalKey, PartKey};
 
 use super::rig::{CELL, Rig};
+use crate::multipart;
+use crate::support::extent;
 
 fn apply(rig: &mut Rig, step: JournalStep) {
     rig.ok(Body::SettleCompaction(SettleCompactionRequest {
@@ -82,6 +86,7 @@ fn a_freed_or_trimmed_destination_leaves_the_queues_of_deletion() {
             length: 2 * CELL,
             replication: Some(Redundancy::THREE.into()),
             ranges: vec![range],
+            ..Default::default()
         });
         apply(
             &mut rig,
@@ -144,4 +149,123 @@ fn only_a_complete_pass_after_the_last_request_ends_the_following() {
         );
     }
     assert_eq!(following(), None);
+}
+
+/// Leads the first cell of a file, or of a `part`, to the first of two cells of a block that the database does not know.
+fn follow_cell(rig: &mut Rig, object_id: u64, part: Vec<u8>, source: u64) -> u64 {
+    let local = source + 1000;
+    let followed = Some(FollowedMove {
+        target: Some(BlockSource {
+            container: 1,
+            local,
+            ..Default::default()
+        }),
+        length: 2 * CELL,
+        replication: Some(Redundancy::THREE.into()),
+        ranges: vec![MovedRange {
+            bucket_id: rig.root.bucket_id,
+            object_id,
+            length: CELL,
+            container: 1,
+            local: source,
+            ..Default::default()
+        }],
+        part: part.into(),
+    });
+    apply(
+        rig,
+        JournalStep {
+            followed,
+            ..Default::default()
+        },
+    );
+    local
+}
+
+#[test]
+fn a_part_of_an_unfinished_upload_follows_a_move() {
+    let mut rig = Rig::new();
+    let store = rig.om.state.store().unwrap();
+    let (id, source) = (multipart::initiate(&mut rig.om, "key"), rig.block(1));
+    let map = vec![extent(0, CELL, source, 0)];
+    assert_eq!(
+        multipart::part(&mut rig.om, ("key", &id, 1), map),
+        Status::Ok
+    );
+    rig.om.release(rig.session, source);
+    rig.ok(Body::BeginEpoch(BeginEpochRequest::default()));
+    let key = PartKey::new(&id, 1);
+    let part = tables::MULTIPART_PARTS.get(&*store, &key).unwrap().unwrap();
+    let target = follow_cell(
+        &mut rig,
+        part.inode.unwrap().object_id,
+        key.encode(),
+        source,
+    );
+    assert_eq!(
+        multipart::complete(&mut rig.om, "key", &id, &[1]),
+        Status::Ok
+    );
+    let (block, _) = extents::in_block(&rig.map("key")[0]).unwrap();
+    assert_eq!(block.local.0, target);
+}
+
+#[test]
+fn a_possible_destination_is_neither_trimmed_nor_deleted_while_a_file_is_unreadable() {
+    let mut rig = Rig::new();
+    let store = rig.om.state.store().unwrap();
+    let [lost, found] = ["lost", "found"].map(|name| rig.create(name));
+    let (gone, source) = (rig.write(&lost, 0..1), rig.write(&found, 0..1));
+    let open = rig.block(1);
+    rig.ok(Body::BeginEpoch(BeginEpochRequest::default()));
+    rig.om.release(rig.session, open);
+    let object_id = rig.row("found").object_id;
+    let target = follow_cell(&mut rig, object_id, Vec::new(), source);
+    rig.ok(Body::RecordLostFiles(RecordLostFilesRequest {
+        found: vec![LostFile {
+            block: Some(Block {
+                container: 1,
+                local: gone,
+            }),
+            ..Default::default()
+        }],
+        ..Default::default()
+    }));
+    let row = tables::JOURNAL.get(&*store, &JournalKey).unwrap().unwrap();
+    let answer = row.following.map(|it| Following {
+        is_last: true,
+        ..it
+    });
+    apply(
+        &mut rig,
+        JournalStep {
+            answer,
+            ..Default::default()
+        },
+    );
+
+    let (block, _) = extents::in_block(&rig.map("found")[0]).unwrap();
+    for is_lost in [true, false] {
+        let survey = SurveyedBlock {
+            container: 1,
+            local: target,
+            seen: block_usage::find(&*store, block).unwrap(),
+            needed: CELL,
+            dead: vec![ByteRange {
+                offset: CELL,
+                length: CELL,
+            }],
+            ..Default::default()
+        };
+        rig.ok(Body::SettleCompaction(SettleCompactionRequest {
+            blocks: vec![survey],
+            ..Default::default()
+        }));
+        let is_trimmed = tables::FREED_RANGES.any(&*store, &Keys::all()).unwrap();
+        let freed = tables::FREED_BLOCK.scan(&*store, &Keys::all(), 9).unwrap();
+        let sent = blocks_for_scm(&*store, &freed).unwrap();
+        assert!(sent.contains(&[1, source]));
+        assert_eq!([is_trimmed, sent.contains(&[1, open])], [!is_lost; 2]);
+        rig.punch(&lost, [0]);
+    }
 }

@@ -123,6 +123,20 @@ fn a_snapshot_does_not_follow_to_a_single_copy() {
 }
 
 #[test]
+fn a_snapshot_does_not_follow_from_an_unknown_redundancy_to_a_single_copy() {
+    let mut rig = Rig::new();
+    rig.om.default_replication = Some(Redundancy::THREE.into());
+    let file = rig.create("a");
+    rig.records_redundancy = false;
+    rig.write(&file, 0..4);
+    rig.records_redundancy = true;
+    let (snapshot, map) = (rig.snapshot(), rig.map("a"));
+    convert(&mut rig, Redundancy::ONE);
+    assert!(rig.is_stored_as("a", Redundancy::ONE));
+    assert_eq!(rig.file_in(snapshot, "a").1, map);
+}
+
+#[test]
 fn a_snapshot_of_the_previous_release_moves_only_after_the_finalization() {
     let (mut rig, _, content) = with_sparse_file(LayoutVersion::FIRST);
     let snapshot = rig.snapshot();

@@ -30,6 +30,8 @@ pub(super) struct Rig {
     pub(super) om: Om,
     pub(super) root: DirRef,
     pub(super) session: u64,
+    /// Whether the rows of new blocks have their redundancy, as they do since layout 13.
+    pub(super) records_redundancy: bool,
     blocks: BTreeMap<u64, Cells>,
     redundancies: BTreeMap<u64, Redundancy>,
     _dir: tempfile::TempDir,
@@ -48,6 +50,7 @@ impl Rig {
             om,
             root,
             session,
+            records_redundancy: true,
             blocks: BTreeMap::new(),
             redundancies: BTreeMap::new(),
             _dir: dir,
@@ -70,7 +73,8 @@ impl Rig {
 
     pub(super) fn block_as(&mut self, cells: u64, redundancy: Redundancy) -> u64 {
         let local = self.om.log.len() as u64;
-        self.om.block_as(self.session, local, Some(redundancy));
+        let recorded = self.records_redundancy.then_some(redundancy);
+        self.om.block_as(self.session, local, recorded);
         self.redundancies.insert(local, redundancy);
         self.blocks
             .insert(local, (0..cells).map(|at| (at, local << 16 | at)).collect());
@@ -314,7 +318,7 @@ impl Rig {
         commands
     }
 
-    fn assignment_step(&self) -> Option<AssignmentStep> {
+    pub(super) fn assignment_step(&self) -> Option<AssignmentStep> {
         self.conversion().filter(|it| it.assigning)?;
         let (store, mut files) = (self.om.state.store().unwrap(), Vec::new());
         let complete = assignment::scan(&*store, &self.root, &mut |file| {

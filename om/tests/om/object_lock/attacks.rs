@@ -55,6 +55,7 @@ fn on_snapshots() -> Vec<Body> {
             snapshot: "first".into(),
             hold: "keep".into(),
             until_ms: None,
+            skipped: 0,
         }),
         Body::ReleaseSnapshot(ReleaseSnapshotRequest {
             volume: volume(),

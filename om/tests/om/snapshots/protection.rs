@@ -39,6 +39,7 @@ fn hold(name: &str, until_hour: Option<u64>) -> Body {
         snapshot: "first".into(),
         hold: name.into(),
         until_ms: until_hour.map(|hour| hour * HOUR_MS),
+        skipped: 0,
     })
 }
 

@@ -33,15 +33,30 @@ impl Loss {
     }
 
     /// Whether `witness`, a backup of the same cluster, shows this loss of `backup`.
-    fn is_shown(self, backup: &BackupInfo, witness: &BackupInfo) -> bool {
+    fn is_shown(self, backup: &BackupInfo, witness: &BackupInfo, known: &[BackupInfo]) -> bool {
         let losses = witness.losses.unwrap_or_default();
         match self {
-            // Release 0.4.0 has freed deleted data without a record.
+            // The layout of release 0.4.0 frees deleted data without a record.
             Self::Changed => backup.index < losses.changed || backup.end_index == 0,
-            Self::Moved => backup.index < losses.moved,
+            Self::Moved => {
+                backup.index < losses.moved
+                    || (backup.index < losses.changed && is_abandoned(backup, witness, known))
+            }
             Self::RolledBack => backup.epoch < witness.epoch.max(losses.epoch),
         }
     }
+}
+
+/// Whether `backup` is of a former OM, and older than all backups of the members that `witness` names. The journal keeps
+/// moves only for the latter.
+fn is_abandoned(backup: &BackupInfo, witness: &BackupInfo, known: &[BackupInfo]) -> bool {
+    let is_of_member = |it: &BackupInfo| it.members.first().map(|id| witness.members.contains(id));
+    !witness.members.is_empty()
+        && backup.index < witness.index
+        && is_of_member(backup) == Some(false)
+        && !known
+            .iter()
+            .any(|it| it.index <= backup.index && is_of_member(it) == Some(true))
 }
 
 pub(super) fn is_of_om(backup: &BackupInfo) -> bool {
@@ -53,7 +68,7 @@ pub(super) fn of(backup: &BackupInfo, known: &[BackupInfo]) -> Vec<Loss> {
     let is_shown = |loss: &Loss| {
         let mut witnesses = known.iter().chain([backup]);
         witnesses.any(|it| {
-            is_of_om(it) && it.cluster_id == backup.cluster_id && loss.is_shown(backup, it)
+            is_of_om(it) && it.cluster_id == backup.cluster_id && loss.is_shown(backup, it, known)
         })
     };
     Loss::ALL
@@ -65,7 +80,12 @@ pub(super) fn of(backup: &BackupInfo, known: &[BackupInfo]) -> Vec<Loss> {
 /// Completes a stored description. The OM frees data right after a backup that it has taken for that purpose.
 pub(super) fn anticipate(mut stored: BackupInfo) -> BackupInfo {
     if stored.reason() == Reason::Compaction {
-        stored.losses.get_or_insert_default().changed = stored.index;
+        let losses = stored.losses.get_or_insert_default();
+        losses.changed = stored.index;
+        // The layout of release 0.4.0 records no moves.
+        if stored.end_index == 0 {
+            losses.moved = stored.index;
+        }
     }
     stored
 }
@@ -75,6 +95,38 @@ mod tests {
     use ozone_proto::backup::Losses;
 
     use super::*;
+
+    #[test]
+    fn a_backup_of_a_removed_om_loses_moves_unless_a_member_has_one_as_old() {
+        let at = |index: u64, members: &str| {
+            anticipate(BackupInfo {
+                service: "om".into(),
+                reason: Reason::Compaction.into(),
+                index,
+                end_index: index + 1,
+                members: members.split(' ').map(str::to_owned).collect(),
+                ..BackupInfo::default()
+            })
+        };
+        let known = [at(10, "a b"), at(20, "b a"), at(30, "a")];
+        assert_eq!(of(&known[0], &known), [Loss::Changed]);
+        assert_eq!(of(&known[1], &known), [Loss::Changed]);
+        assert_eq!(of(&known[1], &known[1..]), [Loss::Changed, Loss::Moved]);
+    }
+
+    #[test]
+    fn a_stored_backup_from_before_the_finalization_loses_the_moves_before_the_next() {
+        let known = [10, 20].map(|index| {
+            anticipate(BackupInfo {
+                service: "om".into(),
+                reason: Reason::Compaction.into(),
+                index,
+                ..BackupInfo::default()
+            })
+        });
+        assert_eq!(of(&known[0], &known), [Loss::Changed, Loss::Moved]);
+        assert_eq!(of(&known[1], &known), [Loss::Changed]);
+    }
 
     #[test]
     fn a_backup_loses_only_the_data_that_its_own_cluster_has_freed_after_it() {

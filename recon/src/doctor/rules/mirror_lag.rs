@@ -21,17 +21,23 @@ fn finding(om: &LeaderReport, mirror: &MirrorLag) -> Finding {
         hold,
         ..
     } = mirror;
+    let side = if mirror.is_target { "into" } else { "of" };
     if mirror.skipped > 0 {
         let problem = format!(
-            "a mirror into {bucket} has skipped {} of its files",
+            "a mirror {side} {bucket} has skipped {} of its files",
             mirror.skipped
         );
-        return Finding::new(Warning, problem)
-            .cause("they are unreadable at the source, or exceed the target's quota")
-            .effect("the target has older copies or none. Each round names and retries them")
-            .command(format!("ozone mirror status {bucket}"));
+        let finding = Finding::new(Warning, problem)
+            .effect("the target has older copies or none. Each round names and retries them");
+        return match mirror.is_target {
+            true => finding
+                .cause("they are unreadable at the source, or exceed the target's quota")
+                .command(format!("ozone mirror status {bucket}")),
+            false => finding
+                .cause("they are unreadable in this cluster, or damaged in the S3 store")
+                .command("ozone admin fsck --deep"),
+        };
     }
-    let side = if mirror.is_target { "into" } else { "of" };
     let problem = format!("a mirror {side} {bucket} lags by {}", time(mirror.lag_ms));
     let finding = Finding::new(Warning, problem);
     if mirror.is_released {

@@ -190,7 +190,10 @@ fn verify_names_and_repairs_a_file_that_the_target_has_lost() {
     );
     let originals = places(&site.0, &content);
     mirror(&site, RUN);
+    let before = site.0.om_requests("GetExtents");
     assert_eq!(mirror(&site, VERIFY)["damaged"], 0);
+    let maps = site.0.om_requests("GetExtents") - before;
+    assert!(maps <= 8, "{maps} maps for four names at two ends");
     for place in places(&site.0, &content) {
         if !originals.contains(&place) {
             corrupt::flip(&place.0, place.1);
@@ -227,7 +230,11 @@ fn a_restore_goes_around_a_damaged_pack_and_a_round_replaces_it() {
     let partial = restore(3, &site, "partial");
     assert_eq!(run(&partial, "ls", &["-A"]), "second\n");
     assert_has(&partial, "second", &second);
-    assert_eq!(mirror(&site, ARCHIVE)["bytes"], MIB);
+    let output = command(&site, ARCHIVE).output().unwrap();
+    let names_file = String::from_utf8_lossy(&output.stderr).contains("\"first\" is damaged");
+    assert!(output.status.success() && names_file, "{output:?}");
+    let round: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(round["bytes"], MIB);
 
     let (mut content, pack) = oldest();
     content[100] ^= 1;
@@ -270,6 +277,9 @@ fn a_collection_goes_around_a_damaged_chunk_and_the_next_round_replaces_it() {
     mirror(&site, ARCHIVE);
     script(&source, "rm garbage");
     assert_eq!(exiting_with(3, &site, ARCHIVE)[0]["skipped"], 1);
+    let doctor = site.0.doctor();
+    doctor.finds("mirror_lag", &["of /vol/source", "skipped 1 of"]);
     assert_eq!(mirror(&site, ARCHIVE)["bytes"], 1000);
+    doctor.clears("mirror_lag");
     assert_equal(&source, &restore(0, &site, "copy"), "after the next round");
 }

@@ -81,9 +81,19 @@ fn set_policy(s3: &S3, bucket: &str, rules: &[(&str, &str)]) {
     );
 }
 
+fn lose_snapshots(cluster: &Cluster) {
+    for name in snapshots(&cluster.mountpoint().join("s3v/source")) {
+        let id = name.split('-').nth(1).unwrap();
+        cluster.sh(&format!(
+            "snapshot release s3v/source {name} --name mirror:{id}"
+        ));
+        cluster.sh(&format!("snapshot delete s3v/source {name}"));
+    }
+}
+
 #[test]
 fn a_target_follows_the_settings_of_its_source_and_keeps_its_own() {
-    let OwnStore(cluster, s3) = &start("obs");
+    let host @ OwnStore(cluster, s3) = &start("obs");
     let (guest, keys) = (S3::of(cluster, "guest"), ["open", "payroll", "local"]);
     let readable =
         || keys.map(|key| guest.call("GET", &format!("/target/{key}"), b"").status == 200);
@@ -107,6 +117,20 @@ fn a_target_follows_the_settings_of_its_source_and_keeps_its_own() {
     call(s3, "PUT", "/source?publicAccessBlock", block);
     mirror(cluster, RUN);
     assert_eq!(readable(), [false; 3]);
+
+    let archive = "run s3v/source s3://store/m --discard-changes";
+    mirror(host, archive);
+    lose_snapshots(cluster);
+    call(s3, "DELETE", "/source?publicAccessBlock", "");
+    set_policy(s3, "source", &[("Allow", "*")]);
+    let line = format!("{RUN} --discard-changes");
+    assert_refused(cluster, &line, "--waive public-access-block,policy");
+    assert_eq!(readable(), [false; 3], "without a common snapshot");
+    assert_refused(host, archive, "--waive public-access-block,policy");
+    mirror(
+        host,
+        &format!("{archive} --waive public-access-block,policy"),
+    );
 }
 
 #[test]
@@ -260,6 +284,19 @@ fn a_more_open_volume_needs_a_waiver() {
     let line = "run closed/source s3v/target";
     assert_refused(cluster, line, "--waive volume");
     mirror(cluster, &format!("{line} --waive volume"));
+
+    cluster.sh("volume setacl -a user:root:a closed");
+    mirror(cluster, "run closed/source missing/target");
+
+    cluster.sh("volume create --user games foreign");
+    cluster.sh("bucket create --user games closed/foreign");
+    for target in ["foreign/target", "closed/foreign"] {
+        assert_refused(
+            cluster,
+            &format!("run closed/source {target}"),
+            "belongs to games",
+        );
+    }
 }
 
 #[test]
@@ -271,6 +308,7 @@ fn old_bytes_and_the_stage_stay_closed_after_a_forced_failover() {
         &source,
         "mkdir secret-dir; for f in open replaced secret secret-gone secret-dir/a; do echo old >$f; chmod 644 $f; done",
     );
+    script(&source, "mkdir bare; echo old >bare/a; chmod 0 bare");
     set_policy(s3, "source", &[("Allow", "*"), ("Deny", "secret*")]);
     mirror(cluster, RUN);
     script(
@@ -282,6 +320,7 @@ fn old_bytes_and_the_stage_stay_closed_after_a_forced_failover() {
     mirror(cluster, "failover s3v/target --force");
     let guest = S3::of(cluster, "guest");
     assert_eq!(get(&guest, "/target/open"), "old\n");
+    assert_eq!(get(&guest, "/target/bare/a"), "old\n");
     let staged = run(&target, "sh", &["-ec", "ls -d .ozone-mirror-*/*"]);
     for key in staged.lines().chain(["replaced", "moved", "dir/a"]) {
         assert_eq!(
@@ -290,4 +329,75 @@ fn old_bytes_and_the_stage_stay_closed_after_a_forced_failover() {
             "{key}"
         );
     }
+}
+
+#[test]
+fn a_resynchronisation_shortens_no_retention() {
+    let OwnStore(cluster, s3) = &start("fso");
+    call(s3, "PUT", "/source?object-lock", OBJECT_LOCK);
+    call(s3, "PUT", "/source/key", "kept");
+    call(
+        s3,
+        "PUT",
+        "/source/key?retention",
+        COMPLIANCE.replace("COMPLIANCE", "GOVERNANCE"),
+    );
+    mirror(cluster, RUN);
+    lose_snapshots(cluster);
+    cluster.sh("key lock /s3v/source/key --no-retention --bypass-governance");
+    assert_refused(
+        cluster,
+        &format!("{RUN} --discard-changes"),
+        "has a retention",
+    );
+    assert!(get(s3, "/target/key?retention").contains("2100"));
+}
+
+#[test]
+fn the_marker_of_a_directory_goes_after_the_data_of_its_round() {
+    let OwnStore(cluster, s3) = &start("obs");
+    let volume = cluster.mountpoint().join("s3v");
+    for seed in [1, 2] {
+        call(s3, "PUT", "/source/dir/", "");
+        mirror(cluster, RUN);
+        call(s3, "DELETE", "/source/dir/", "");
+        call(s3, "PUT", &format!("/source/slow{seed}"), bytes(seed, 9000));
+        interrupt(cluster, RUN, &volume.join(format!("target/slow{seed}")));
+        assert_eq!(s3.call("GET", "/target/dir/", b"").status, 200);
+        mirror(cluster, RUN);
+        assert_eq!(s3.call("GET", "/target/dir/", b"").status, 404);
+        call(s3, "PUT", "/source?versioning", VERSIONING);
+    }
+
+    let [_, newest] = [(); 2].map(|()| call(s3, "PUT", "/source/other/", ""));
+    mirror(cluster, RUN);
+    call(
+        s3,
+        "DELETE",
+        &format!("/source/other/?versionId={newest}"),
+        "",
+    );
+    mirror(cluster, RUN);
+    assert_eq!(history(s3, "source"), history(s3, "target"));
+}
+
+#[test]
+fn a_version_is_closed_while_it_stands_in_for_a_skipped_one_with_other_rights() {
+    let OwnStore(cluster, s3) = &start("obs");
+    let (guest, volume) = (S3::of(cluster, "guest"), cluster.mountpoint().join("s3v"));
+    cluster.sh("bucket create --layout obs --space-quota 1MB s3v/target");
+    call(s3, "PUT", "/source?versioning", VERSIONING);
+    set_policy(s3, "source", &[("Allow", "*")]);
+    call(s3, "PUT", "/source/key", "old");
+    mirror(cluster, RUN);
+    call(s3, "PUT", "/source/key", bytes(1, 2 * MIB));
+    script(&volume, "chmod 400 source/key");
+    exiting_with(3, cluster, RUN);
+    assert_eq!(get(s3, "/target/key"), "old");
+    assert_eq!(guest.call("GET", "/target/key", b"").status, 403);
+
+    cluster.sh("bucket clrquota s3v/target --space-quota");
+    mirror(cluster, RUN);
+    assert_eq!(history(s3, "source"), history(s3, "target"));
+    mirror(cluster, "verify s3v/source s3v/target");
 }

@@ -110,6 +110,18 @@ fn a_first_round_continues_without_its_snapshot_and_its_part_is_no_complete_roun
 }
 
 #[test]
+fn the_replacement_of_a_failed_first_round_discards_nothing_without_consent() {
+    let (site, source, target) = start();
+    // The first batch fits.
+    site.0.sh("bucket create --namespace-quota 280 vol/target");
+    script(&source, "mkdir many; cd many; seq 300 | xargs mkdir");
+    assert_refused(&site, RUN, "Raise that quota");
+    script(&source, "rm -r many");
+    assert_refused(&site, RUN, "--discard-changes");
+    assert!(target.join("many").exists());
+}
+
+#[test]
 fn an_object_store_keeps_its_equal_objects() {
     let (site, source, _) = start();
     site.0.sh("volume create flat");

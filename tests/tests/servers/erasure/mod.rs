@@ -1,6 +1,7 @@
 //! Erasure-coded buckets on seven datanodes in separate processes.
 
 mod conversion;
+mod deletion;
 mod racks;
 mod reads;
 mod reconstruction;

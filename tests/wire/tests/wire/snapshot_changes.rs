@@ -80,4 +80,8 @@ async fn only_the_owner_lists_changes_and_their_ranges_are_the_writes_and_holes(
     for error in [listed.unwrap_err(), measured.unwrap_err()] {
         assert!(error.to_string().contains("reserved to owners"), "{error}");
     }
+    let withheld = frodo.objects().measure_snapshot_now(of, "old", 100).await;
+    assert_eq!(withheld.unwrap(), None);
+    let shown = objects.measure_snapshot_now(of, "old", 100).await;
+    assert!(shown.unwrap().is_some());
 }

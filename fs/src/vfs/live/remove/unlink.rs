@@ -43,6 +43,7 @@ impl Remover {
         let _removal = self.local_opens.begin_removal().await?;
         let change = self.own_changes.changing_name(&parent, name);
         let issued = parent.request_epoch();
+        let pages = parent.names().lock().pages();
         let reply = self
             .requests
             .drain_and_call(caller, |ns| {
@@ -53,7 +54,7 @@ impl Remover {
         change.record_outcome(&reply);
         let epoch = self.leases.next_epoch();
         match &reply {
-            Ok(_) => parent.names().lock().remove(name, epoch),
+            Ok(_) => parent.names().lock().remove(name, pages, epoch),
             // The unlink may have been applied although its reply was lost.
             Err(_) => parent.names().lock().invalidate(name, epoch),
         }

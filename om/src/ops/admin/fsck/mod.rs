@@ -13,7 +13,8 @@ use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::replica::Replica;
-use crate::state::content::move_journal;
+use crate::state::content::{lost_files, move_journal};
+use crate::state::history;
 use crate::store::rows::Rows;
 
 /// The local id in a token for a whole container.
@@ -58,14 +59,14 @@ impl LeaderOperation for FsckRequest {
 }
 
 fn answer(query: Query, rows: &impl Rows, replica: &Replica) -> Result<FsckResponse> {
+    let journal = move_journal::state(rows)?;
     let mut reply = FsckResponse {
         cluster_id: replica.blocks.cluster_id().to_owned(),
-        following: move_journal::state(rows)?
-            .following
-            .map(|it| FollowProgress {
-                is_running: it.answered < it.requested,
-                problem: it.problem,
-            }),
+        has_skipped_moves: journal.began == 0 && history::position(rows)?.epoch > 0,
+        following: journal.following.map(|it| FollowProgress {
+            is_running: it.answered < it.requested,
+            problem: it.problem,
+        }),
         ..FsckResponse::default()
     };
     match query {
@@ -82,7 +83,7 @@ fn answer(query: Query, rows: &impl Rows, replica: &Replica) -> Result<FsckRespo
                 reply.push_uses(blocks::use_of(rows, block)?);
             }
         }
-        Query::Lost(_) => reply.lost = super::lost_files::list(rows)?,
+        Query::Lost(_) => reply.lost = lost_files::list(rows)?,
         Query::Following(_) => {}
         Query::File(block) => reply.file = blocks::live_file(rows, block)?,
         Query::Tokens(list) => {

@@ -27,6 +27,7 @@ pub(super) fn restrict(row: &mut InodeRow, job: &RestoreJob, bucket: &BucketRow)
 pub(super) fn merged(live: &InodeRow, wanted: &InodeRow, bucket: &BucketRow) -> InodeRow {
     let (mut live, wanted) = (live.clone(), wanted.clone());
     live.mtime_ns = wanted.mtime_ns;
+    live.set_closed(wanted.is_closed());
     if live.object_id == bucket.id().0 && mirror::is_between_rounds(bucket) {
         let is_plain = |it: &XAttr| it.name.starts_with(b"user.");
         let plain: Vec<_> = wanted.xattrs.into_iter().filter(is_plain).collect();

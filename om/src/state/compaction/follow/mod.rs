@@ -11,13 +11,15 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ozone_common::ids::BlockId;
+use ozone_kv::EncodeKey;
 use ozone_model::RangeSet;
 use ozone_proto::ids::VolumeId;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
-    BlockRefRow, BlockSource, Extent, FollowedMove, MoveRecord, MovedRange, MovedRanges, Secret,
+    BlockRefRow, BlockSource, Extent, FollowedMove, MoveRecord, MovedRange, MovedRanges,
+    MultipartRow, Secret,
 };
-use ozone_tables::{BlockRefKey, FileId};
+use ozone_tables::{BlockRefKey, FileId, PartKey};
 use prost::Message;
 
 pub(crate) use self::holdings::Holdings;
@@ -27,11 +29,12 @@ use super::survey::visit_extents;
 use crate::error::{OmError, Result};
 use crate::state::content::move_journal::MAX_STEP;
 use crate::state::content::{block_usage, extents, file_map};
-use crate::state::namespace::locations;
+use crate::state::namespace::{self, locations};
 use crate::state::snapshots;
 use crate::store::checkpoints::Checkpoints;
 use crate::store::rows::Rows;
 use crate::store::secrets::framing_of;
+use crate::tables;
 
 /// Returns the extents that files and snapshots have through `references` to one block. One range of a command serves a
 /// file and all its snapshots, so the bytes that they have in common appear once. `rows` must be a consistent view.
@@ -148,6 +151,31 @@ impl Moves {
         traces
     }
 
+    /// Traces each part of an upload. The lost history may have completed it, and then moved its data.
+    pub(crate) fn trace_parts(
+        &self,
+        rows: &impl Rows,
+        upload: &MultipartRow,
+        since: u64,
+    ) -> Result<Vec<Traces>> {
+        let bucket = namespace::bucket(rows, &upload.volume, &upload.bucket)?;
+        let (root, mut found) = (namespace::bucket_root(&bucket), Vec::new());
+        // `MAX_PARTS` bounds their number, and the size of a request the extents of each.
+        let parts = PartKey::of_upload(&upload.upload_id);
+        for (key, part) in tables::MULTIPART_PARTS.scan(rows, &parts, usize::MAX)? {
+            let inode = part.inode.unwrap_or_default();
+            let file = FileId::of(&root, &inode);
+            let (mut map, _) = file_map::read(rows, file, &inode, 0, u64::MAX, usize::MAX)?;
+            map.retain(|it| self.0.contains_key(&block_of(&source_of(it))));
+            if !map.is_empty() {
+                let mut traces = self.trace(map.into_iter().map(|it| (file, it)).collect(), since);
+                traces.part = key.encode();
+                found.push(traces);
+            }
+        }
+        Ok(found)
+    }
+
     fn departures(&self, block: BlockId) -> Departures<'_> {
         let mut ranges = Vec::new();
         for record in self.0.get(&block).into_iter().flatten() {
@@ -231,6 +259,8 @@ pub(crate) struct Traces {
     extents: Vec<Trace>,
     /// The start and the length of each block with a copy.
     targets: BTreeMap<BlockId, (BlockSource, u64)>,
+    /// The key of the part of an upload that has the extents. Empty for files.
+    part: Vec<u8>,
 }
 
 impl Traces {
@@ -261,6 +291,7 @@ impl Traces {
                 length,
                 replication: Some(holdings[&block].redundancy().into()),
                 ranges: ranges.to_vec(),
+                part: self.part.clone().into(),
             }));
         }
         commands

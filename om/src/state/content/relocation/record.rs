@@ -195,10 +195,11 @@ impl Move<'_> {
     }
 
     /// The change of a bucket to one copy must not expose its snapshots, which may be held, to the loss of one disk.
+    /// A source without a recorded redundancy may have three copies.
     fn loses_redundancy(&self, apply: &Apply<'_>) -> Result<bool> {
         let of = |block| conversion::stored_as(apply, block).map(redundancy::named);
         Ok(of(block_of(self.target))? == Some(Redundancy::ONE)
-            && of(self.source)?.is_some_and(|it| it != Redundancy::ONE))
+            && of(self.source)? != Some(Redundancy::ONE))
     }
 
     /// Removes the parts of a row that `ranges` move, and returns them with their new target.
