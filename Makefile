@@ -15,7 +15,7 @@ TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --
 # Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
 BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
 
-.PHONY: help setup tools long-tools build test-binaries up demo dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance s3-clients one simulate soak bench bench-scm
+.PHONY: help setup tools long-tools build test-binaries up demo manual dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance s3-clients one simulate soak bench bench-scm
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
@@ -41,7 +41,8 @@ help:
 	@echo '             SEEDS=5000  runs of the simulation'
 	@echo '             SEED=       seed of a run to reproduce; by default, each test picks a new seed and prints it'
 	@echo 'make advisories   check the libraries against the RustSec database'
-	@echo 'make docs    regenerate docs/reference/metrics.md and recon/openapi.json'
+	@echo 'make docs    regenerate the references of metrics, commands and settings, and recon/openapi.json'
+	@echo 'make manual  build the manual in dist/out/manual'
 	@echo 'make dist    build a binary tarball and a Debian package in dist/out'
 	@echo 'make bench   benchmark the mount, Raft, snapshots and S3   (ARGS="--quick --minio FILE --older OZONE")'
 	@echo '             as root, first a cluster on a network   (ARGS="--only deployed"; "scripts/setup.sh peers" adds its peers)'
@@ -71,10 +72,14 @@ up: build
 demo: build
 	@scripts/failover-demo.sh "$(BIN)"
 
-dist: setup
+manual:
+	@scripts/setup.sh manual
+	mdbook build docs
+
+dist: setup manual
 	$(BUILD) --release -p ozone
 	@scripts/setup.sh dist
-	scripts/dist.sh "$(RELEASE)/ozone" dist/out
+	HTML_MANUAL=dist/out/manual scripts/dist.sh "$(RELEASE)/ozone" dist/out
 
 lint: setup
 	cargo fmt --all --check
@@ -83,6 +88,7 @@ lint: setup
 docs: setup
 	UPDATE_DOCS=1 cargo test -p ozone-common --lib metric::
 	UPDATE_DOCS=1 cargo test -p ozone-recon --lib web::
+	UPDATE_DOCS=1 cargo test -p ozone --bin ozone help::references::
 
 deny:
 	@scripts/setup.sh deny

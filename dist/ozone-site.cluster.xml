@@ -1,8 +1,8 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!--
   Template for a cluster with three or more datanodes. Copy it to ozone-site.xml on every machine, and substitute host
-  names for SCM, OM and THIS-MACHINE. /usr/share/doc/ozone/packaging.md has the commands that create the two
-  certificate files.
+  names for SCM, OM and THIS-MACHINE. /usr/share/doc/ozone/docs/operations/packaging.md has the commands that create
+  the two certificate files.
 -->
 <configuration>
   <property><name>ozone.metadata.dirs</name><value>/var/lib/ozone</value></property>

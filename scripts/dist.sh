@@ -2,6 +2,7 @@
 # Packages a built binary: `scripts/dist.sh BINARY OUTDIR` writes ozone-VERSION-linux-ARCH.tar.gz and
 # ozone_VERSION_ARCH.deb, replacing earlier packages. Does not need root. The output is reproducible for a given binary
 # and commit. A third argument, `tarball` or `debian`, selects one of them.
+# The packages have the manual as Markdown, and also as HTML if HTML_MANUAL names the output of `make manual`.
 set -euo pipefail
 umask 022
 
@@ -9,6 +10,7 @@ umask 022
 binary=$(realpath "$1")
 mkdir -p "$2"
 out=$(realpath "$2")
+html=${HTML_MANUAL:+$(realpath -e "$HTML_MANUAL")}
 cd "$(dirname "$0")/.."
 
 version=$("$binary" --version | cut -d' ' -f2)
@@ -35,7 +37,10 @@ fill() {
   install -D -m 644 "$work/docs/ozone.bash" "$prefix/share/bash-completion/completions/ozone"
   install -D -m 644 "$work/docs/ozone.fish" "$prefix/share/fish/vendor_completions.d/ozone.fish"
   install -D -m 644 -t "$prefix/share/ozone" deploy/*
-  install -D -m 644 -t "$prefix/share/doc/ozone" docs/operations/{installation,packaging}.md
+  # Messages name pages by their paths in the source tree.
+  install -d "$prefix/share/doc/ozone"
+  cp -r --no-preserve=mode docs "$prefix/share/doc/ozone"
+  [[ -z $html ]] || cp -r --no-preserve=mode "$html" "$prefix/share/doc/ozone/html"
 }
 
 tarball() {
@@ -46,6 +51,7 @@ tarball() {
   install -D -m 644 "$work/docs/_ozone" "$top/share/zsh/site-functions/_ozone"
   install -D -m 644 -t "$top/etc/ozone" dist/ozone-site.xml dist/ozone-site.cluster.xml
   install -m 644 README.md LICENSE "$top"
+  ln -s share/doc/ozone/docs "$top/docs" # For the links of README.md.
   tar --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner --format=gnu \
     -C "$work/tar" -c "$name" | gzip -n >"$out/$name.tar.gz"
   echo "$out/$name.tar.gz"

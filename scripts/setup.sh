@@ -2,6 +2,7 @@
 # Installs missing dependencies on Debian. Without an argument, it covers the build and `ozone up`. An argument adds:
 #
 #   dist         packaging tools
+#   manual       mdBook, without the tools of the build
 #   test         the tools of `make test`, from Debian, crates.io, PyPI and Maven Central
 #   long-test    also a browser, Node.js, MinIO and backup programs
 #   deny         cargo-deny
@@ -92,6 +93,10 @@ install_node() {
     fail "the console's tests need Node.js 20 or later, not $(node -v): install micromamba, or a newer Node.js"
 }
 
+if [[ ${1:-} == manual ]]; then
+  command -v mdbook >/dev/null || install_from_conda mdbook 0.5.2 || install_crates mdbook@0.5.2
+  exit 0
+fi
 command -v cargo >/dev/null || fail "a Rust toolchain is needed: install rustup, then run this again"
 [[ -e /dev/fuse ]] ||
   echo "setup: mounts need /dev/fuse: load the module (modprobe fuse), or run the container with --device /dev/fuse" >&2

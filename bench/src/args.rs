@@ -85,6 +85,8 @@ pub(crate) enum Part {
     Erasure,
     /// A mirror, a restore and a clone beside rsync and cp, with three copies. Runs only if it is named.
     Protection,
+    /// A light user beside the floods of another, and 1,000 idle sessions. Runs only if it is named.
+    Floods,
     /// Apache Ozone's Hadoop client, with three copies. Runs only if it is named.
     Hadoop,
     /// One OM with up to 50 million keys. Runs only if it is named.
@@ -141,7 +143,7 @@ pub(crate) struct RunArgs {
     /// Size of the overwritten file in MiB
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     aged_mib: Option<u32>,
-    /// An older ozone binary, for comparison as deployed and on aged data
+    /// An older ozone binary, for comparison as deployed, on aged data and under floods
     #[arg(long, value_name = "FILE")]
     pub(crate) older: Option<PathBuf>,
     /// Seconds for each row of the Raft table

@@ -10,6 +10,7 @@ mod commits;
 mod deployed;
 mod erasure;
 mod error;
+mod floods;
 mod hadoop;
 mod machine;
 mod measure;
@@ -87,7 +88,7 @@ fn bench(args: &RunArgs) -> Result<()> {
     }
     if !matches!(
         args.only[..],
-        [Part::Deployed | Part::Hadoop | Part::Erasure | Part::Protection]
+        [Part::Deployed | Part::Hadoop | Part::Erasure | Part::Protection | Part::Floods]
     ) {
         println!("{}\n", machine::conditions(args, &sizes));
     }
@@ -133,6 +134,9 @@ fn bench(args: &RunArgs) -> Result<()> {
     }
     if args.only.contains(&Part::Protection) {
         protection::run(&dir.path().join("protection"), &sizes)?;
+    }
+    if args.only.contains(&Part::Floods) {
+        floods::run(&dir.path().join("floods"), args)?;
     }
     if args.only.contains(&Part::Hadoop) {
         hadoop::run(&dir.path().join("hadoop"), &args.hadoop, &sizes)?;

@@ -8,7 +8,8 @@ use ozone_common::config::Config;
 use tokio::sync::OnceCell;
 
 use crate::args::address::Address;
-use crate::error::Result;
+use crate::error::{CliError, Result};
+use crate::mount_path::{MountPath, Syntax, cluster_path};
 
 /// How long to wait for an unreachable OM. Short, because the shell is interactive.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,10 +50,16 @@ pub async fn connect_to_bucket(
     address: &str,
     config: &Config,
 ) -> Result<(Client, String, String), Box<dyn std::error::Error + Send + Sync>> {
-    let address = Address::parse(address)?;
+    let shell = Shell::new(config);
+    let address = shell.address(address).await?;
     let (volume, bucket) = address.bucket()?;
-    let client = connect(&address.apply_to(config)?).await?;
+    let client = shell.client(&address).await?.clone();
     Ok((client, volume.to_owned(), bucket.to_owned()))
+}
+
+/// Returns the `/volume/bucket/key` of a path in a mount of the cluster of `client`. An address keeps its meaning.
+pub async fn resolve_path(text: &str, client: &Client) -> anyhow::Result<String> {
+    Ok(cluster_path(text, client).await?)
 }
 
 /// The context of one command. A command uses a single cluster.
@@ -72,6 +79,38 @@ impl<'a> Shell<'a> {
 
     pub(crate) fn config(&self) -> &Config {
         self.config
+    }
+
+    /// Parses an address, or resolves a path in a mount of the configured cluster.
+    pub(crate) async fn address(&self, text: &str) -> Result<Address> {
+        self.address_beside(text, &Address::default()).await
+    }
+
+    /// Like [`Self::address`], for a command that runs in the cluster of `other`.
+    pub(crate) async fn address_beside(&self, text: &str, other: &Address) -> Result<Address> {
+        let Some(path) = MountPath::find(text, Syntax::Shell).await else {
+            return Address::parse(text);
+        };
+        let client = Box::pin(self.client(other)).await?;
+        let mut address = Address::parse(&path.resolve(client).await?)?;
+        address.is_from_mount = true;
+        Ok(address)
+    }
+
+    /// Returns the key that `text` names in `bucket`. It can be a path only if the bucket was one, because `./a` is a
+    /// valid key.
+    pub(crate) async fn key_in(&self, bucket: &Address, text: &str) -> Result<String> {
+        if !bucket.is_from_mount || MountPath::find(text, Syntax::Shell).await.is_none() {
+            return Ok(text.to_owned());
+        }
+        let ((volume, name), address) = (bucket.bucket()?, self.address(text).await?);
+        let found = address.parts();
+        if (found.volume, found.bucket) != (volume, name) {
+            return Err(CliError::Argument(format!(
+                "{text} is outside {volume}/{name}: give a path in that bucket"
+            )));
+        }
+        Ok(found.key.to_owned())
     }
 
     /// Returns the client. The first call connects to the cluster in `address`.

@@ -85,6 +85,7 @@ pub fn of_status(status: Status) -> i32 {
         }
         S::AtomicWriteConflict
         | S::EtagMismatch
+        | S::Busy
         | S::NotLeader
         | S::ScmInSafeMode
         | S::OmNotInitialized => libc::EAGAIN,

@@ -137,6 +137,7 @@ impl ClientError {
             Self::Om { status, .. } => matches!(
                 status,
                 Status::NotLeader
+                    | Status::Busy
                     | Status::OmNotInitialized
                     | Status::RatisError
                     | Status::ScmInSafeMode

@@ -46,6 +46,7 @@ pub use session::Session;
 pub mod authentication {
     pub use ozone_security::kerberos::Acceptor;
     pub use ozone_security::networks::Networks;
+    pub use ozone_security::origin::{Origin, Proxies};
     pub use ozone_security::proxy_users::ProxyUsers;
 }
 

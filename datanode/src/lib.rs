@@ -37,5 +37,5 @@ mod volume;
 mod workers;
 
 pub use error::{OpError, OpResult, StartError};
-pub use options::{DatanodeOptions, Reserve, security_dir};
+pub use options::{DatanodeOptions, Reserve, check, security_dir};
 pub use server::{Addresses, DatanodeServer};

@@ -70,6 +70,8 @@ pub(crate) struct Grant {
     pub(crate) is_staged: bool,
     /// Encrypts the chunks of a Hadoop client.
     pub(crate) cipher: Option<Secret>,
+    /// The encoded `LoadOrigin` of a Hadoop client.
+    pub(crate) origin: Option<Vec<u8>>,
 }
 
 /// Verifies block tokens and signs peer tokens.
@@ -133,6 +135,7 @@ impl Tokens {
         let secret = BlockTokenSecret {
             virtual_block: None,
             cipher: None,
+            origin: None,
             units: None,
             is_staged: false,
             owner: own_id.to_owned(),
@@ -187,6 +190,7 @@ impl Tokens {
                     units: secret.units,
                     is_staged: secret.is_staged,
                     cipher: secret.cipher,
+                    origin: secret.origin,
                     is_copy: secret.modes.contains(&AccessMode::Copy),
                 })
             });

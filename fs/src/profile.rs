@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ozone_common::mount_table::mounted_at;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
 use crate::cache::inode::table::InodeTable;
-use crate::host::mount_table::mounted_at;
 use crate::kernel::NodeMask;
 
 /// Further files count only in the calls.

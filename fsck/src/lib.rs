@@ -33,7 +33,7 @@ pub use self::report::Report;
 pub struct FsckArgs {
     /// A volume, bucket, snapshot, directory or file, such as /vol/bucket/dir. Only / finds unreferenced blocks.
     #[arg(default_value = "/")]
-    path: String,
+    pub path: String,
     /// Makes the datanodes verify all checksums. They repair the damage that they find.
     #[arg(long)]
     deep: bool,

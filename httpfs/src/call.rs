@@ -7,7 +7,7 @@ use http::uri::Authority;
 use http::{HeaderValue, StatusCode, header};
 use ozone_client::Ofs;
 use ozone_client::ofs::OfsPath;
-use ozone_common::gateway::{Memory, RequestBody};
+use ozone_common::gateway::{Memory, RequestBody, Ticket};
 use ozone_common::http::HealthCheck;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use serde_json::{Value, json};
@@ -38,11 +38,17 @@ pub(crate) struct Call {
     pub(crate) query: Query,
     pub(crate) head: Parts,
     pub(crate) body: RequestBody,
+    pub(crate) ticket: Ticket,
 }
 
 impl Call {
     pub(crate) fn user(&self) -> &str {
         &self.ofs.client().caller().user
+    }
+
+    /// Returns the memory of the caller.
+    pub(crate) fn memory(&self) -> Memory {
+        self.gateway.memory.of(self.user())
     }
 
     /// Parses a path in the parameter `name`.

@@ -6,7 +6,7 @@ use http::StatusCode;
 use ozone_client::ClientError;
 use ozone_client::ofs::OfsError;
 use ozone_client::wire::om::Status;
-use ozone_common::gateway::NoMemory;
+use ozone_common::admission::Busy;
 use serde_json::{Value, json};
 
 /// The kinds of errors that clients tell apart.
@@ -145,8 +145,8 @@ impl From<ClientError> for RemoteError {
     }
 }
 
-impl From<NoMemory> for RemoteError {
-    fn from(error: NoMemory) -> Self {
+impl From<Busy> for RemoteError {
+    fn from(error: Busy) -> Self {
         Exception::Unavailable.with(error)
     }
 }

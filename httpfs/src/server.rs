@@ -12,7 +12,7 @@ use ozone_client::{Client, Ofs};
 use ozone_common::audit::{AuditLog, Event, shortened};
 use ozone_common::config::Config;
 use ozone_common::gateway::{
-    Listener, Memory, NoResponse, RequestBody, ResponsePending, Server, StartError,
+    Listener, Memory, NoResponse, RequestBody, ResponsePending, Server, StartError, Ticket,
 };
 use ozone_common::http::TLS_KEY;
 use ozone_common::net::Net;
@@ -187,6 +187,11 @@ impl Connection {
             .authenticator
             .client_for(login, &query, self.ip)
             .await?;
+        let ticket = head.extensions.get::<Ticket>().cloned();
+        let ticket = ticket.ok_or_else(|| Exception::Internal.with("The request has no ticket"))?;
+        ticket
+            .admit(&client.caller().user, operation.work())
+            .await?;
         let ofs = Ofs::new(client, gateway.shared_tmp);
         let call = Call {
             path: ofs.path(&path)?,
@@ -196,6 +201,7 @@ impl Connection {
             query,
             head,
             body,
+            ticket,
         };
         (operation.run)(call).await
     }

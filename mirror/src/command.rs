@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::bucket::Bucket;
 use crate::error::{MirrorError, Result};
-use crate::meter::{Meter, print};
+use crate::meter::{Meter, Render, print};
 use crate::protection::Protection;
 use crate::receiver::{Fence, Origin, Receiver};
 use crate::resync::RoundOptions;
@@ -108,10 +108,11 @@ pub struct Ends {
 }
 
 impl Ends {
-    fn round_options(&self, discards_changes: bool) -> RoundOptions {
+    fn round_options(&self, discards_changes: bool, render: Render) -> RoundOptions {
         RoundOptions {
             bandwidth: self.bandwidth,
             discards_changes,
+            render,
         }
     }
 }
@@ -128,6 +129,7 @@ fn is_store(address: &str) -> bool {
 /// Runs the command. `connect` opens the address of a bucket, with the configuration file of its cluster if it has one.
 pub async fn run<E: From<MirrorError>>(
     command: MirrorCommand,
+    render: Render,
     connect: impl AsyncFn(&str, Option<&Path>) -> Result<Bucket, E>,
 ) -> Result<ExitCode, E> {
     let mut clients = Vec::new();
@@ -139,12 +141,16 @@ pub async fn run<E: From<MirrorError>>(
         | MirrorCommand::Failback { ends, .. } => ends.waive.clone(),
         MirrorCommand::Failover { .. } | MirrorCommand::Status { .. } => Vec::new(),
     };
-    let outcome = dispatch(command, async |address: &str, conf: Option<&Path>| {
-        let mut bucket = connect(address, conf).await?;
-        bucket.waived.clone_from(&waived);
-        clients.push(bucket.client.clone());
-        Ok::<_, E>(bucket.resolved().await?)
-    })
+    let outcome = dispatch(
+        command,
+        render,
+        async |address: &str, conf: Option<&Path>| {
+            let mut bucket = connect(address, conf).await?;
+            bucket.waived.clone_from(&waived);
+            clients.push(bucket.client.clone());
+            Ok::<_, E>(bucket.resolved().await?)
+        },
+    )
     .await;
     for client in clients {
         client.close().await;
@@ -159,6 +165,7 @@ pub async fn run<E: From<MirrorError>>(
 /// Returns the number of omitted, skipped and damaged files.
 async fn dispatch<E: From<MirrorError>>(
     command: MirrorCommand,
+    render: Render,
     mut open: impl AsyncFnMut(&str, Option<&Path>) -> Result<Bucket, E>,
 ) -> Result<u64, E> {
     let earlier_round = match &command {
@@ -196,15 +203,23 @@ async fn dispatch<E: From<MirrorError>>(
                 true => None,
                 false => Some(open(&ends.to, ends.to_conf.as_deref()).await?),
             };
-            let (target, discards) = (target.as_ref(), *discard_changes);
-            let rounds = mirror(&source, target, ends, *every, *options, None, discards);
+            let choices = ends.round_options(*discard_changes, render);
+            let rounds = mirror(
+                &source,
+                target.as_ref(),
+                ends,
+                *every,
+                *options,
+                None,
+                choices,
+            );
             Box::pin(rounds).await?
         }
         MirrorCommand::Verify {
             ends,
             repair,
             options,
-        } => Box::pin(verify(ends, repair.then_some(*options), &mut open)).await?,
+        } => Box::pin(verify(ends, repair.then_some(*options), render, &mut open)).await?,
         MirrorCommand::Restore { ends, .. } | MirrorCommand::Import(ends) => {
             let (to, meter) = (
                 open(&ends.to, ends.to_conf.as_deref()).await?,
@@ -219,7 +234,7 @@ async fn dispatch<E: From<MirrorError>>(
                 take_over(|| recovery::restore(&target, &to, &meter)).await?
             };
             round.skipped += meter.skipped();
-            meter.report(&round)?;
+            meter.report(&round, render)?;
             round.omitted + round.skipped
         }
         MirrorCommand::Failback {
@@ -228,24 +243,22 @@ async fn dispatch<E: From<MirrorError>>(
         } => {
             let target = open(&ends.from, ends.from_conf.as_deref()).await?;
             let source = open(&ends.to, ends.to_conf.as_deref()).await?;
-            let options = ends.round_options(*discard_changes);
+            let options = ends.round_options(*discard_changes, render);
             take_over(|| recovery::fail_back(&target, &source, options)).await?
         }
         MirrorCommand::Failover { target, force } => {
             let target = open(target, None).await?;
             Box::pin(recovery::fail_over(&target, *force)).await?;
-            status(&target).await.map(|()| 0)?
+            status(&target, render).await.map(|()| 0)?
         }
         MirrorCommand::Status { target } if is_store(target) => {
             let (state, earlier) = Box::pin(store::state(target)).await?;
-            print_state(
-                &state,
-                &earlier,
-                jiff::Timestamp::now().as_millisecond().unsigned_abs(),
-            )
-            .map(|()| 0)?
+            let now_ms = jiff::Timestamp::now().as_millisecond().unsigned_abs();
+            print_state(&state, &earlier, now_ms, render).map(|()| 0)?
         }
-        MirrorCommand::Status { target } => status(&open(target, None).await?).await.map(|()| 0)?,
+        MirrorCommand::Status { target } => status(&open(target, None).await?, render)
+            .await
+            .map(|()| 0)?,
     })
 }
 
@@ -253,6 +266,7 @@ async fn dispatch<E: From<MirrorError>>(
 async fn verify<E: From<MirrorError>>(
     ends: &Ends,
     repair: Option<StoreOptions>,
+    render: Render,
     open: &mut impl AsyncFnMut(&str, Option<&Path>) -> Result<Bucket, E>,
 ) -> Result<u64, E> {
     let meter = Meter::new(ends.bandwidth);
@@ -267,7 +281,7 @@ async fn verify<E: From<MirrorError>>(
         )
     };
     drop(meter);
-    findings.report()?;
+    findings.report(render)?;
     let mut left = findings.repairable();
     if let Some(options) = repair.filter(|_| left > 0) {
         let source = open(&ends.from, ends.from_conf.as_deref()).await?;
@@ -278,9 +292,10 @@ async fn verify<E: From<MirrorError>>(
             None,
             options,
             Some(&findings),
-            false,
+            ends.round_options(false, render),
         )
         .await?;
+        left += findings.locked;
     }
     Ok(left + findings.unverified)
 }
@@ -307,10 +322,10 @@ async fn mirror(
     every: Option<Duration>,
     options: StoreOptions,
     repair: Option<&Findings>,
-    discards_changes: bool,
+    mut choices: RoundOptions,
 ) -> Result<u64> {
     warn_of_settings(source).await?;
-    let (mut follows_success, mut choices) = (false, ends.round_options(discards_changes));
+    let mut follows_success = false;
     loop {
         let round = || async {
             match target {
@@ -391,24 +406,32 @@ async fn warn_of_settings(source: &Bucket) -> Result<()> {
     Ok(())
 }
 
-async fn status(target: &Bucket) -> Result<()> {
+async fn status(target: &Bucket, render: Render) -> Result<()> {
     let state = Fence::read(target).await?.existing()?;
-    print_state(&state, &[], target.client.config().clock.wall_ms())
+    print_state(&state, &[], target.client.config().clock.wall_ms(), render)
 }
 
-fn print_state(state: &MirrorState, earlier: &[MirrorRound], now_ms: u64) -> Result<()> {
+fn print_state(
+    state: &MirrorState,
+    earlier: &[MirrorRound],
+    now_ms: u64,
+    render: Render,
+) -> Result<()> {
     let round = state.complete.as_ref().filter(|it| it.created_ms > 0);
     let earlier = earlier.iter().map(|it| {
         let time = jiff::Timestamp::from_millisecond(it.created_ms.cast_signed());
         json!({"snapshot": it.snapshot, "time": time.unwrap_or_default().to_string()})
     });
-    print(&json!({
-        "phase": state.phase().as_str_name().trim_start_matches("MIRROR_PHASE_"),
-        "source": state.source_name,
-        "snapshot": round.map(|it| &it.snapshot),
-        "lagSeconds": round.map(|it| now_ms.saturating_sub(it.created_ms) / 1000),
-        "omitted": round.map_or(0, |it| it.omitted),
-        "skipped": round.map_or(0, |it| it.skipped),
-        "earlier": Vec::from_iter(earlier),
-    }))
+    print(
+        render,
+        &json!({
+            "phase": state.phase().as_str_name().trim_start_matches("MIRROR_PHASE_"),
+            "source": state.source_name,
+            "snapshot": round.map(|it| &it.snapshot),
+            "lagSeconds": round.map(|it| now_ms.saturating_sub(it.created_ms) / 1000),
+            "omitted": round.map_or(0, |it| it.omitted),
+            "skipped": round.map_or(0, |it| it.skipped),
+            "earlier": Vec::from_iter(earlier),
+        }),
+    )
 }

@@ -18,5 +18,6 @@ mod verify;
 pub use bucket::Bucket;
 pub use command::{Ends, MirrorCommand, run};
 pub use error::MirrorError;
+pub use meter::Render;
 pub use protection::Protection;
 pub use store::StoreOptions;

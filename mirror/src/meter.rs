@@ -98,7 +98,7 @@ impl Meter {
     }
 
     /// Prints the figures of the complete round.
-    pub(crate) fn report(&self, round: &MirrorRound) -> Result<()> {
+    pub(crate) fn report(&self, round: &MirrorRound, render: Render) -> Result<()> {
         self.bar.finish_and_clear();
         if round.omitted > 0 {
             eprintln!(
@@ -113,15 +113,18 @@ impl Meter {
             );
         }
         let counts = self.counts.lock();
-        print(&json!({
-            "snapshot": round.snapshot,
-            "entries": counts.entries,
-            "removed": counts.removed,
-            "bytes": counts.bytes,
-            "omitted": round.omitted,
-            "skipped": round.skipped,
-            "seconds": self.began.elapsed().as_millis() as f64 / 1000.0,
-        }))
+        print(
+            render,
+            &json!({
+                "snapshot": round.snapshot,
+                "entries": counts.entries,
+                "removed": counts.removed,
+                "bytes": counts.bytes,
+                "omitted": round.omitted,
+                "skipped": round.skipped,
+                "seconds": self.began.elapsed().as_millis() as f64 / 1000.0,
+            }),
+        )
     }
 }
 
@@ -139,6 +142,9 @@ impl Counts {
     }
 }
 
-pub(crate) fn print(line: &Value) -> Result<()> {
-    writeln!(std::io::stdout(), "{line}").map_err(MirrorError::Output)
+/// Formats a result of the command for standard output.
+pub type Render = fn(&Value) -> String;
+
+pub(crate) fn print(render: Render, result: &Value) -> Result<()> {
+    writeln!(std::io::stdout(), "{}", render(result)).map_err(MirrorError::Output)
 }

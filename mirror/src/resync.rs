@@ -13,6 +13,7 @@ use crate::bucket::Bucket;
 use crate::compare::{self, Verdict, has_stamp_of};
 use crate::error::{MirrorError, Result};
 use crate::join::Pair;
+use crate::meter::Render;
 use crate::source::{Round, detached, row_of};
 
 /// Entries that are compared at a time.
@@ -27,6 +28,7 @@ pub(crate) struct RoundOptions {
     pub(crate) bandwidth: Option<NonZeroU64>,
     /// Whether a resynchronisation may remove and replace newer entries.
     pub(crate) discards_changes: bool,
+    pub(crate) render: Render,
 }
 
 /// Counts the entries of a target that may be newer than the source's.

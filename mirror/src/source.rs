@@ -130,8 +130,10 @@ impl<'a> Round<'a> {
         target: &Bucket,
         base: MirrorRound,
         changes: Vec<EntryChange>,
+        stale: HashSet<u64>,
     ) -> Self {
         Self {
+            stale,
             base: Some(base),
             omitted: self.record().omitted.into(),
             compared: Some((target.client.clone(), changes)),

@@ -125,7 +125,7 @@ pub(crate) async fn catch_up(
         if is_current && complete.skipped == 0 {
             target.relax().await?;
         }
-        meter.report(&complete)?;
+        meter.report(&complete, options.render)?;
         if is_current {
             return Ok(complete);
         }

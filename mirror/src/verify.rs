@@ -4,14 +4,14 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use ozone_client::proto::MirrorRound;
+use ozone_client::proto::{InodeRow, MirrorRound};
 use serde_json::json;
 
 use crate::bucket::Bucket;
 use crate::compare::{self, Verdict};
 use crate::error::{MirrorError, Result};
 use crate::join::Pair;
-use crate::meter::{Meter, print};
+use crate::meter::{Meter, Render, print};
 use crate::receiver::Fence;
 use crate::recovery::release;
 use crate::source::{Round, row_of};
@@ -19,6 +19,8 @@ use crate::target::id_of;
 
 /// Files that are compared at a time.
 const FILES: usize = 8;
+const LOCKED: &str = "is locked at the target: each repair only adds a copy with another version id. \
+    Repeat the repair once the lock has ended";
 
 /// The result of a verification.
 #[derive(Default)]
@@ -28,6 +30,8 @@ pub(crate) struct Findings {
     pub(crate) damaged: HashSet<u64>,
     /// Files that the source cannot serve, so that their copies were not compared.
     pub(crate) unverified: u64,
+    /// Damaged versions that a lock keeps. A repair can only add a copy with another id.
+    pub(crate) locked: u64,
     /// Pages of a store's index that have lost a copy.
     pub(crate) damaged_pages: u64,
     /// A page has lost all its copies, so `damaged` is incomplete.
@@ -40,13 +44,16 @@ impl Findings {
         self.damaged.len() as u64 + self.damaged_pages + u64::from(self.is_index_lost)
     }
 
-    pub(crate) fn report(&self) -> Result<()> {
-        print(&json!({
-            "snapshot": self.snapshot,
-            "damaged": self.damaged.len(),
-            "damagedPages": self.damaged_pages + u64::from(self.is_index_lost),
-            "unverified": self.unverified,
-        }))
+    pub(crate) fn report(&self, render: Render) -> Result<()> {
+        print(
+            render,
+            &json!({
+                "snapshot": self.snapshot,
+                "damaged": self.damaged.len(),
+                "damagedPages": self.damaged_pages + u64::from(self.is_index_lost),
+                "unverified": self.unverified,
+            }),
+        )
     }
 }
 
@@ -119,8 +126,21 @@ async fn hold_and_compare(
         };
         meter.name(&entry.path, problem);
         findings.damaged.insert(row.object_id);
+        if row_of(copy.as_ref()).is_some_and(|it| is_locked_version(it, row)) {
+            meter.name(&entry.path, LOCKED);
+            findings.locked += 1;
+        }
     }
     Ok(findings)
+}
+
+/// Whether `copy` is the version `row`, and the target's OM would refuse to replace it.
+fn is_locked_version(copy: &InodeRow, row: &InodeRow) -> bool {
+    let now_ms = jiff::Timestamp::now().as_millisecond().unsigned_abs();
+    let lock = copy.object_lock();
+    copy.object_version.is_some()
+        && copy.version_id() == row.version_id()
+        && (lock.legal_hold() || lock.until.is_some_and(|it| it.wall_ms > now_ms))
 }
 
 async fn judge(

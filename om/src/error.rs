@@ -38,6 +38,9 @@ pub enum OmError {
         /// `host:port` of the leader's client listener, where known.
         leader: Option<String>,
     },
+    /// Admission has turned the request away before it had an effect.
+    #[error(transparent)]
+    Busy(#[from] ozone_common::admission::Busy),
     /// A request to SCM failed.
     #[error("SCM: {0}")]
     Scm(String),
@@ -80,6 +83,7 @@ impl OmError {
             Self::Refused { status, .. } => *status,
             Self::Reserved(..) => Status::QuotaReserved,
             Self::NotLeader { .. } => Status::NotLeader,
+            Self::Busy(_) => Status::Busy,
             Self::Scm(_) | Self::Datanode(_) => Status::KeyAllocationError,
             Self::Raft(ozone_raft::RaftError::ReadOnly(_)) => Status::InternalError,
             Self::Raft(_) => Status::RatisError,

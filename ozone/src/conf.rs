@@ -1,5 +1,6 @@
 //! `ozone getconf` and `ozone genconf`.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
@@ -7,9 +8,10 @@ use std::process::ExitCode;
 
 use anyhow::{Error, Result, anyhow, bail};
 use clap::{Args, Subcommand};
-use ozone_common::config::{Config, ServiceNode, om_nodes, scm_nodes};
+use ozone_common::config::{Config, KEYS, ServiceNode, keys, om_nodes, scm_nodes};
+use serde_json::{Value, json};
 
-use crate::error::{FAILED, describe};
+use crate::error::{FAILED, describe, is_closed_output};
 use crate::output;
 
 const TEMPLATE: &str = "\
@@ -44,7 +46,14 @@ enum GetconfCommand {
     StorageContainerManagers,
     /// Prints all known keys and their values.
     #[command(name = "list")]
-    List,
+    List {
+        /// Adds the description of each key, and the keys without a value.
+        #[arg(long)]
+        describe: bool,
+        /// Prints all keys as JSON, with their descriptions.
+        #[arg(long)]
+        json: bool,
+    },
 }
 
 pub(crate) fn run(args: &GetconfArgs, config: &Config) -> ExitCode {
@@ -59,17 +68,40 @@ pub(crate) fn run(args: &GetconfArgs, config: &Config) -> ExitCode {
         GetconfCommand::StorageContainerManagers => {
             scm_nodes(config).map_err(Error::from).and_then(print_hosts)
         }
-        GetconfCommand::List => config
+        GetconfCommand::List { describe, json } if *describe || *json => {
+            let (value, text) = describe_keys(config);
+            output::either(*json, value, text)
+        }
+        GetconfCommand::List { .. } => config
             .iter()
             .try_for_each(|(key, value)| output::line(format_args!("{key}={value}"))),
     };
     match printed {
         Ok(()) => ExitCode::SUCCESS,
+        Err(error) if is_closed_output(&error) => ExitCode::from(FAILED),
         Err(error) => {
             eprintln!("{}", describe(&error));
             ExitCode::from(FAILED)
         }
     }
+}
+
+/// Returns all keys with their values and descriptions, as JSON and as text.
+fn describe_keys(config: &Config) -> (Value, String) {
+    let mut values = BTreeMap::<&str, Option<&str>>::new();
+    values.extend(KEYS.iter().map(|spec| (spec.name, None)));
+    values.extend(config.iter().map(|(key, value)| (key, Some(value))));
+    let (mut objects, mut paragraphs) = (Vec::new(), Vec::new());
+    for (key, value) in values {
+        let doc = keys::spec(key).map(|spec| spec.doc);
+        objects.push(json!({ "key": key, "value": value, "description": doc }));
+        let comment = doc.map(|doc| format!("# {doc}\n")).unwrap_or_default();
+        paragraphs.push(match value {
+            Some(value) => format!("{comment}{key}={value}"),
+            None => format!("{comment}# {key} is not set."),
+        });
+    }
+    (Value::Array(objects), paragraphs.join("\n\n"))
 }
 
 fn print_hosts(nodes: Vec<ServiceNode>) -> Result<()> {
@@ -87,5 +119,20 @@ pub(crate) fn generate(dir: &Path) -> Result<()> {
             "ozone-site.xml already exists at {dir} and will not be overwritten"
         )),
         Err(error) => bail!("cannot write {dir}/ozone-site.xml: {error}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_described_with_and_without_a_value() {
+        let config = Config::from_pairs([("ozone.rack", "/rack1")]).unwrap();
+        let (value, text) = describe_keys(&config);
+        assert_eq!(value.as_array().unwrap().len(), KEYS.len());
+        let doc = keys::spec("ozone.rack").unwrap().doc;
+        assert!(text.contains(&format!("# {doc}\nozone.rack=/rack1\n")));
+        assert!(text.contains("# ozone.backup.remote is not set."));
     }
 }

@@ -16,6 +16,7 @@ use ozone_scm::{ScmOptions, ScmServer};
 use ozone_security::https::web_net;
 use std::sync::Arc;
 
+use crate::host::Service;
 use crate::host::discovery::{self, Process};
 use crate::notices::Notices;
 use crate::{monitoring, output, recover, signals};
@@ -121,8 +122,10 @@ pub(crate) async fn scm(args: ScmArgs, config: Config) -> Result<()> {
     }
     // The start reports any fault of the directories.
     blocking(move || files().iter().for_each(recover::log_copies)).await?;
+    let config = options.config.clone();
     let server = ScmServer::start(options).await?;
     let result = tokio::select! {
+        () = discovery::report_scm(config, server.client_identity()) => Ok(()),
         result = signals::stop() => result,
         error = server.fatal_error() => Err(error.into()),
     };
@@ -173,7 +176,7 @@ pub(crate) async fn om(args: OmArgs, config: Config) -> Result<()> {
     };
     let server = server.await?;
     let result = tokio::select! {
-        () = discovery::follow(config, Process::Om, || server.led_members()) => Ok(()),
+        () = discovery::follow(config, Process::Om, Some(Service::Om), || server.led_members()) => Ok(()),
         result = signals::stop() => result,
         error = server.fatal_error() => Err(error.into()),
     };

@@ -3,6 +3,9 @@
 use std::process::ExitCode;
 
 use anyhow::Error;
+use ozone_mirror::MirrorError;
+
+use crate::output::OutputError;
 
 /// Exit code of a failed command, as in Apache Ozone.
 pub(crate) const FAILED: u8 = 255;
@@ -18,9 +21,25 @@ pub(crate) fn describe(error: &Error) -> String {
     text
 }
 
+/// Whether the reader of standard output has left.
+pub(crate) fn is_closed_output(error: &Error) -> bool {
+    let of_output = match error.downcast_ref::<MirrorError>() {
+        Some(MirrorError::Output(cause)) => Some(cause),
+        _ => error.downcast_ref::<OutputError>().map(|it| &it.0),
+    };
+    of_output.is_some_and(ozone_cli::is_closed_pipe)
+}
+
+/// Prints the error, unless the reader of standard output has left.
+pub(crate) fn report(error: &Error) {
+    if !is_closed_output(error) {
+        eprintln!("ozone: {}", describe(error));
+    }
+}
+
 /// Prints the error and returns [`FAILED`].
 pub(crate) fn fail(error: impl Into<Error>) -> ExitCode {
-    eprintln!("ozone: {}", describe(&error.into()));
+    report(&error.into());
     ExitCode::from(FAILED)
 }
 

@@ -62,12 +62,14 @@ mod tests {
     #[test]
     fn every_visible_command_has_a_man_page_and_completions() {
         let dir = tempfile::tempdir().unwrap();
-        run(crate::Args::command(), dir.path()).unwrap();
+        run(crate::help::command(), dir.path()).unwrap();
         let read = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap();
         for (name, words) in [
             ("ozone.1", "POSIX filesystem"),
             ("ozone-fs.1", "Hadoop"),
             ("ozone-sh-key-put.1", "ozone sh key put"),
+            ("ozone-mount.1", "Examples:"),
+            ("ozone-mount.1", "Mount options:"),
             ("mount.ozone.8", "/etc/fstab"),
             ("ozone.bash", "volume"),
             ("_ozone", "volume"),

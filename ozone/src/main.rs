@@ -8,6 +8,7 @@ mod deaths;
 mod doctor;
 mod error;
 mod generate_docs;
+mod help;
 mod host;
 mod mirror;
 mod monitoring;
@@ -21,8 +22,10 @@ mod profile;
 mod rebuild;
 mod recover;
 mod signals;
+mod status;
 mod top;
 mod up;
+mod user;
 mod version;
 mod warmup;
 
@@ -88,9 +91,17 @@ enum Command {
     Init(host::InitArgs),
     /// Adds this host to a cluster.
     Join(host::JoinArgs),
-    /// Controls the services of this host, and invites other hosts.
+    /// Controls the services of this host. Invites, lists, restarts and removes hosts.
     #[command(subcommand)]
     Host(host::HostCommand),
+    /// Shows and changes the settings of the cluster.
+    Config(host::settings::ConfigArgs),
+    /// Adds and replaces the data disks of this host.
+    #[command(subcommand)]
+    Disk(host::disk::DiskCommand),
+    /// Adds, lists and disables users.
+    #[command(subcommand)]
+    User(user::UserCommand),
     /// Mounts a cluster as a POSIX filesystem.
     Mount(mount::MountArgs),
     /// Fails the pending FUSE requests of a killed mount process, so that it can exit, and then closes its sessions.
@@ -117,6 +128,8 @@ enum Command {
     Httpfs,
     /// Runs Recon, which serves the console and a REST API.
     Recon,
+    /// Shows the health, the services and the space of a cluster on one screen. Has the exit codes of `doctor`.
+    Status(status::StatusArgs),
     /// Names the problems of a cluster, each with its cause, its effect and the next command.
     Doctor(doctor::DoctorArgs),
     /// Shows the throughput, latency, clients and tasks of a cluster.
@@ -139,8 +152,7 @@ enum Command {
     /// Manages the keys of S3 users, and bucket policies.
     S3(S3Args),
     /// Keeps a copy of a bucket in another cluster or in an S3 store.
-    #[command(subcommand)]
-    Mirror(ozone_mirror::MirrorCommand),
+    Mirror(mirror::MirrorArgs),
     /// Repairs the state of running servers.
     Repair(RepairArgs),
     /// Shows how data is stored.
@@ -193,7 +205,9 @@ fn main() -> ExitCode {
         .cloned()
         .unwrap_or_default();
     // The exit codes 1 and 2 of these commands describe the cluster.
-    let is_check = name == "doctor" || (name == "admin" && line.iter().any(|word| word == "fsck"));
+    let is_check = name == "doctor"
+        || name == "status"
+        || (name == "admin" && line.iter().any(|word| word == "fsck"));
     let line = ozone_cli::expand_options(escape_fs_args(line));
     let args = match parse_args(&line) {
         Ok(args) => args,
@@ -234,7 +248,7 @@ fn parse_args(words: &[OsString]) -> Result<Args, clap::Error> {
     fn add_below(command: clap::Command, option: &clap::Arg) -> clap::Command {
         command.mut_subcommands(|it| add_below(it.arg(option), option))
     }
-    let mut top = Args::command().mut_arg(ID, |it| it.global(false));
+    let mut top = help::command().mut_arg(ID, |it| it.global(false));
     let option = top.get_arguments().find(|it| it.get_id() == ID).cloned();
     if let Some(option) = option {
         top = add_below(top, &option);
@@ -309,7 +323,7 @@ async fn run(mut args: Args) -> Result<ExitCode> {
         exit_now(guarded.map_or(ExitCode::from(FAILED), |()| ExitCode::SUCCESS));
     }
     if let Command::GenerateDocs { dir } = &command {
-        let written = generate_docs::run(Args::command(), dir);
+        let written = generate_docs::run(help::command(), dir);
         return Ok(written.map_or_else(fail, |()| ExitCode::SUCCESS));
     }
     if let Command::Fs(fs) = &mut command {
@@ -319,10 +333,18 @@ async fn run(mut args: Args) -> Result<ExitCode> {
     }
     let mut sources = ConfigSources::of_process(args.conf, args.sets);
     sources.skips_package = matches!(command, Command::Up(_));
-    let loaded = Config::load(&sources).and_then(|config| Ok((otlp::start(&config)?, config)));
+    let loaded = match &command {
+        Command::Host(host::HostCommand::Status { .. } | host::HostCommand::Stop { .. }) => {
+            host::load_or_generated(&sources)
+        }
+        _ => Config::load(&sources),
+    };
+    let loaded = loaded.and_then(|config| Ok((otlp::start(&config)?, config)));
     let (exporter, config) = match loaded {
         Ok(loaded) => loaded,
-        Err(error) if matches!(command, Command::Doctor(_)) => return Ok(doctor::unknown(error)),
+        Err(error) if matches!(command, Command::Doctor(_) | Command::Status(_)) => {
+            return Ok(doctor::unknown(error));
+        }
         Err(error) if matches!(&command, Command::Admin(admin) if admin.is_check()) => {
             return Ok(doctor::unknown(error));
         }
@@ -379,7 +401,11 @@ async fn run(mut args: Args) -> Result<ExitCode> {
 fn adapt_to_host(command: &Command, mut config: Config) -> Result<Config> {
     use host::Tier::{Servers, Web};
     let (tier, holders, process): (_, &[Holder], _) = match command {
-        Command::Up(_) | Command::Init(_) | Command::Join(_) | Command::Host(_) => {
+        Command::Up(_)
+        | Command::Init(_)
+        | Command::Join(_)
+        | Command::Host(_)
+        | Command::Disk(_) => {
             return Ok(config);
         }
         Command::Scm(_) | Command::Om(_) => (Some(Servers), &[], None),
@@ -395,7 +421,13 @@ fn adapt_to_host(command: &Command, mut config: Config) -> Result<Config> {
     }
     let config = host::credentials::select(config, holders)?;
     if let Some(process) = process {
-        host::discovery::spawn(&config, process);
+        let service = match command {
+            Command::Datanode => Some(host::Service::Datanode),
+            Command::S3g => Some(host::Service::S3g),
+            Command::Recon => Some(host::Service::Recon),
+            _ => None,
+        };
+        host::discovery::spawn(&config, process, service);
     }
     Ok(config)
 }
@@ -420,8 +452,12 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
         }
         Command::Init(init) => daemon::blocking(move || host::init(&init, &config)).await?,
         Command::Join(join) => daemon::blocking(move || host::join(&join, &config)).await?,
+        Command::Config(args) => {
+            daemon::blocking(move || host::settings::run(&args, &config)).await?
+        }
+        Command::Disk(disk) => daemon::blocking(move || host::disk::run(&disk, config)).await?,
         Command::Host(host) if !matches!(host, host::HostCommand::Drain) => {
-            host::run(host, config).await
+            return host::run(host, config).await;
         }
         Command::Sh(sh) => return Ok(ozone_cli::run_sh(sh, &config).await),
         Command::Fs(fs) => return Ok(ozone_cli::run_fs(fs, &config).await),
@@ -432,9 +468,11 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
         Command::Client(client) => return Ok(ozone_cli::run_client(client, &config).await),
         Command::Debug(debug) => return Ok(ozone_cli::run_debug(debug, &config).await),
         Command::Admin(admin) => return Ok(admin::run(admin, config).await),
+        Command::Status(status) => return Ok(status::run(&status, config).await),
         Command::Doctor(doctor) => return Ok(doctor::run(&doctor, config).await),
         Command::Mirror(command) => return mirror::run(command, &config).await,
         Command::Top(top) => top::run(&top, config).await,
+        Command::User(command) => Box::pin(user::run(command, config)).await,
         Command::Warmup(warmup) => warmup::run(warmup).await,
         Command::Profile(profile) => profile::run(&profile).await,
         Command::Repair(repair) => return Ok(ozone_cli::run_repair(repair, &config).await),
@@ -447,7 +485,7 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
                 Command::Scm(scm) => daemon::scm(scm, config).await,
                 Command::Om(om) => daemon::om(om, config).await,
                 Command::Datanode => daemon::datanode(config).await,
-                Command::Host(drain) => host::run(drain, config).await,
+                Command::Host(drain) => host::run(drain, config).await.map(drop),
                 Command::S3g => daemon::s3g(config).await,
                 Command::Httpfs => daemon::httpfs(config).await,
                 Command::Recon => daemon::recon(config).await,
@@ -457,7 +495,7 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
             Err(error) => Err(error.into()),
         },
     };
-    outcome.map(|()| ExitCode::SUCCESS)
+    outcome.map(|()| signals::exit_code())
 }
 
 #[cfg(test)]

@@ -1,15 +1,33 @@
 //! `ozone mirror`: connects each end to its own cluster.
 
+use std::io::IsTerminal;
 use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Error, Result};
+use clap::Args;
 use ozone_common::config::{Config, ConfigSources};
-use ozone_mirror::{Bucket, MirrorCommand};
+use ozone_mirror::{Bucket, MirrorCommand, Render};
+use serde_json::Value;
 
 use crate::host::credentials::{self, Holder};
 
-pub(crate) async fn run(command: MirrorCommand, config: &Config) -> Result<ExitCode> {
+/// Arguments of `ozone mirror`.
+#[derive(Args)]
+pub(crate) struct MirrorArgs {
+    #[command(subcommand)]
+    command: MirrorCommand,
+    /// Prints each result as one line of JSON. This is the default unless the output is a terminal.
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+pub(crate) async fn run(args: MirrorArgs, config: &Config) -> Result<ExitCode> {
+    let render: Render = if !args.json && std::io::stdout().is_terminal() {
+        ozone_cli::table_of_json
+    } else {
+        Value::to_string
+    };
     let connect = async |address: &str, file: Option<&Path>| {
         let config = file.map_or_else(|| Ok(config.clone()), load)?;
         let connected = ozone_cli::connect_to_bucket(address, &config).await;
@@ -22,7 +40,7 @@ pub(crate) async fn run(command: MirrorCommand, config: &Config) -> Result<ExitC
             waived: Vec::new(),
         })
     };
-    Box::pin(ozone_mirror::run(command, connect)).await
+    Box::pin(ozone_mirror::run(args.command, render, connect)).await
 }
 
 /// The environment and `--set` describe the other cluster, so they do not apply.

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, bail};
 use clap::Args;
+use ozone_cli::MountOrigin;
 use ozone_client::{Client, ClientConfig};
 use ozone_common::config::{Config, HostPort, om_nodes};
-use ozone_fs::MountOptions;
+use ozone_fs::{MountOptions, MountedFs};
 use tokio::time::{Instant, timeout};
 
 use crate::deaths::{self, Records};
@@ -27,21 +28,16 @@ const OM_PORT: u16 = 9862;
 
 /// Arguments of `ozone mount`.
 #[derive(Args)]
+#[command(after_help = crate::help::describe_mount_options())]
 pub(crate) struct MountArgs {
     /// OM addresses as host[:port], separated by commas. The default port is 9862. Or the id of a configured OM service.
     /// May end in :/PATH, the volume, bucket or directory to mount.
     om: String,
     /// Empty directory to mount on.
     mountpoint: PathBuf,
-    #[arg(short = 'o', help = options_help(), value_name = "OPTIONS")]
+    /// Comma-separated mount options, as listed below. May be repeated.
+    #[arg(short = 'o', value_name = "OPTIONS")]
     options: Vec<String>,
-}
-
-pub(crate) fn options_help() -> String {
-    format!(
-        "Comma-separated mount options: {}. May be repeated",
-        ozone_fs::SUPPORTED_OPTIONS
-    )
 }
 
 /// Mounts the filesystem and serves it until a stop signal or an unmount.
@@ -78,6 +74,7 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
         }
         None => None,
     };
+    let origin = MountOrigin::of(&client, &options.subdir).await;
     // Install the handlers first: a signal may arrive as soon as the mount is visible.
     let mut signals = signals::StopSignals::watch()?;
     let mut mounting = pin!(ozone_fs::mount(client.clone(), &args.mountpoint, options));
@@ -89,6 +86,7 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
         },
     };
     let mounted = mounted?;
+    announce(origin, &mounted).await;
     let mounted = monitored.get_or_init(|| mounted);
     let stop_requested = stop_requested || !mount_helper::release();
     let stop = async {
@@ -99,6 +97,13 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
     tokio::select! {
         ended = mounted.wait() => ended.map_err(Error::from),
         () = stop => signals::unmount(mounted, &mut signals).await,
+    }
+}
+
+/// Lets commands accept paths in the mount. The mount itself works without that.
+pub(crate) async fn announce(origin: MountOrigin, mounted: &MountedFs) {
+    if let Err(error) = origin.announce(mounted.path()).await {
+        tracing::info!(%error, "commands will refuse paths in this mount: check that /sys is mounted, and mount again");
     }
 }
 

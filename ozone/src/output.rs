@@ -3,8 +3,13 @@
 use std::fmt::Display;
 use std::io::Write;
 
-use anyhow::{Context, Result};
-use comfy_table::{CellAlignment, Table, presets};
+use anyhow::Result;
+pub(crate) use ozone_cli::table;
+
+/// Standard output cannot be written.
+#[derive(Debug, thiserror::Error)]
+#[error("standard output: {0}")]
+pub(crate) struct OutputError(pub(crate) std::io::Error);
 
 /// Prints a line.
 pub(crate) fn line(text: impl Display) -> Result<()> {
@@ -19,33 +24,9 @@ pub(crate) fn either(as_json: bool, json: serde_json::Value, text: impl Display)
     }
 }
 
-/// Aligns the cells of `rows` under `header`: the first `numbers` columns to the right, the others to the left.
-/// Control characters are replaced.
-pub(crate) fn table<const N: usize>(
-    header: [&str; N],
-    numbers: usize,
-    rows: impl IntoIterator<Item = [String; N]>,
-) -> String {
-    let rows = rows
-        .into_iter()
-        .map(|row| row.map(|cell| ozone_common::names::printable(&cell)));
-    let mut table = Table::new();
-    table
-        .load_style(presets::NOTHING)
-        .set_header(header)
-        .add_rows(rows);
-    for column in table.column_iter_mut() {
-        column.set_padding((0, 2));
-        if column.index < numbers {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
-    }
-    table.trim_fmt()
-}
-
 fn write_line(out: &mut impl Write, text: impl Display) -> Result<()> {
     let written = writeln!(out, "{text}").and_then(|()| out.flush());
-    written.context("standard output")
+    Ok(written.map_err(OutputError)?)
 }
 
 #[cfg(test)]
@@ -53,15 +34,6 @@ mod tests {
     use std::fs::File;
 
     use super::*;
-
-    #[test]
-    fn numbers_align_to_the_right_and_names_to_the_left() {
-        let rows = [["7", "a"], ["1000", "longer"]].map(|row| row.map(str::to_owned));
-        assert_eq!(
-            table(["N", "NAME"], 1, rows),
-            "   N  NAME\n   7  a\n1000  longer"
-        );
-    }
 
     #[test]
     fn output_that_cannot_be_written_is_an_error() {

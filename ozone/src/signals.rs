@@ -1,10 +1,13 @@
 //! Stop signals and the shutdown of a mount.
 
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result};
 use ozone_fs::{MountError, MountedFs};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::Notify;
 use tokio::time::timeout;
 
 /// Timeout for committing buffered data during a forced unmount.
@@ -14,6 +17,27 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval between attempts to unmount a busy filesystem.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// `EX_TEMPFAIL`. Both systemd and the supervisor restart a service only after a failure.
+const RESTART_CODE: u8 = 75;
+
+static RESTART: Notify = Notify::const_new();
+static IS_RESTARTING: AtomicBool = AtomicBool::new(false);
+
+/// Stops this service like a signal, but lets it be started again.
+pub(crate) fn restart() {
+    IS_RESTARTING.store(true, Ordering::Release);
+    RESTART.notify_one();
+}
+
+/// Returns the exit code of a command that has ended without an error.
+pub(crate) fn exit_code() -> ExitCode {
+    if IS_RESTARTING.load(Ordering::Acquire) {
+        ExitCode::from(RESTART_CODE)
+    } else {
+        ExitCode::SUCCESS
+    }
+}
 
 /// Handlers for SIGINT and SIGTERM. Until they are installed, either signal kills the process.
 pub(crate) struct StopSignals {
@@ -30,11 +54,12 @@ impl StopSignals {
         })
     }
 
-    /// Waits for the next signal.
+    /// Waits for the next signal, or for [`restart`].
     pub(crate) async fn recv(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
+            () = RESTART.notified() => {}
         }
     }
 }

@@ -7,8 +7,9 @@ use anyhow::Result;
 use clap::Args;
 use ozone_common::config::Config;
 use ozone_common::units::{parse_duration_with_unit, rounded_duration, rounded_size};
-use ozone_recon::cluster::{Freshness, Meter, Observation, Rates, Task};
+use ozone_recon::cluster::{Freshness, Load, Meter, Observation, Rates, SourceRate, Task};
 use ozone_recon::doctor::Diagnosis;
+use serde_json::{Value, json};
 
 use crate::doctor::{observe, probe};
 use crate::output::{self, table};
@@ -17,6 +18,8 @@ use crate::output::{self, table};
 const CLEAR: &str = "\x1b[H\x1b[2J";
 /// Rows of each list.
 const ROWS: usize = 8;
+/// Rows of each of the four lists of the load, which share the screen.
+const SOURCE_ROWS: usize = 5;
 
 /// Arguments of `ozone top`.
 #[derive(Args)]
@@ -27,6 +30,9 @@ pub(crate) struct TopArgs {
     /// Time between frames, at least 1s.
     #[arg(short = 'd', long, value_name = "TIME", default_value = "2s", value_parser = parse_duration_with_unit)]
     delay: Duration,
+    /// Prints each frame as one line of JSON, with all rows.
+    #[arg(long)]
+    json: bool,
 }
 
 fn milliseconds(ms: f64) -> String {
@@ -49,19 +55,34 @@ fn interfaces(rates: &Rates) -> String {
     )
 }
 
+fn sources(kind: &str, rates: &[SourceRate]) -> Option<String> {
+    let rows = rates.iter().take(SOURCE_ROWS).map(|rate| {
+        [
+            format!("{:.1}", rate.requests_per_second),
+            rounded_size(rate.read_bytes_per_second as u64),
+            rounded_size(rate.written_bytes_per_second as u64),
+            match &rate.session {
+                Some(session) => format!("{}, session {session}", rate.name),
+                None => rate.name.clone(),
+            },
+        ]
+    });
+    (!rates.is_empty()).then(|| table(["REQUESTS/S", "READ/S", "WRITTEN/S", kind], 3, rows))
+}
+
+/// Counts the clients that wait for `session`.
+fn count_waiters(seen: &Observation, session: u64) -> usize {
+    let waits = seen.om().into_iter().flat_map(|om| &om.waits);
+    waits.filter(|wait| wait.holder == session).count()
+}
+
 /// The mounts that block others come first, then those with the most leases.
 fn clients(seen: &Observation) -> Option<String> {
     let om = seen.om().filter(|om| !om.mounts.is_empty())?;
-    let waiters = |session| {
-        om.waits
-            .iter()
-            .filter(|wait| wait.holder == session)
-            .count()
-    };
     let mut mounts: Vec<_> = om
         .mounts
         .iter()
-        .map(|mount| (waiters(mount.session), mount))
+        .map(|mount| (count_waiters(seen, mount.session), mount))
         .collect();
     mounts.sort_by_key(|(waiters, mount)| std::cmp::Reverse((*waiters, mount.leases)));
     let rows = mounts.iter().take(ROWS).map(|(waiters, mount)| {
@@ -119,7 +140,7 @@ fn task_row(task: &Task) -> [String; 5] {
     ]
 }
 
-fn frame(seen: &Observation, rates: &Rates) -> String {
+fn frame(seen: &Observation, rates: &Rates, load: &Load) -> String {
     let head = format!(
         "{}\nDatanodes read {}/s and write {}/s, copies included.",
         Diagnosis::of(seen).summary,
@@ -132,11 +153,47 @@ fn frame(seen: &Observation, rates: &Rates) -> String {
     let parts = [
         Some(head),
         Some(interfaces(rates)),
+        sources("CLIENT", &load.clients),
+        sources("USER", &load.users),
+        sources("BUCKET", &load.buckets),
+        sources("DISK", &load.disks),
+        (!load.missing.is_empty())
+            .then(|| format!("No load is known of: {}.", load.missing.join(", "))),
         clients(seen),
         slowest(seen),
         tasks,
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
+}
+
+fn json_frame(seen: &Observation, rates: &Rates, load: &Load) -> Value {
+    let mounts = seen.om().into_iter().flat_map(|om| &om.mounts);
+    let clients = mounts.map(|mount| {
+        json!({
+            "session": mount.session,
+            "description": mount.description,
+            "leases": mount.leases,
+            "locks": mount.locks,
+            "waiters": count_waiters(seen, mount.session),
+        })
+    });
+    let requests = seen.om().into_iter().flat_map(|om| &om.slowest);
+    let slowest = requests.map(|slow| {
+        json!({
+            "ms": slow.micros as f64 / 1000.0,
+            "op": slow.op,
+            "interface": slow.interface,
+            "user": slow.user,
+            "path": slow.path,
+        })
+    });
+    json!({
+        "summary": Diagnosis::of(seen).summary,
+        "rates": rates,
+        "load": load,
+        "clients": Vec::from_iter(clients),
+        "slowest": Vec::from_iter(slowest),
+    })
 }
 
 pub(crate) async fn run(args: &TopArgs, config: Config) -> Result<()> {
@@ -150,10 +207,13 @@ pub(crate) async fn run(args: &TopArgs, config: Config) -> Result<()> {
     for _ in 0..args.iterations.unwrap_or(u64::MAX) {
         tokio::time::sleep(args.delay.max(Duration::from_secs(1))).await;
         let seen = observe(&probe, Freshness::Recent).await?;
-        output::line(format_args!(
-            "{clear}{}\n",
-            frame(&seen, &meter.update(&seen))
-        ))?;
+        let rates = meter.update(&seen);
+        let load = Load::measure(&probe, &seen).await;
+        if args.json {
+            output::line(json_frame(&seen, &rates, &load))?;
+        } else {
+            output::line(format_args!("{clear}{}\n", frame(&seen, &rates, &load)))?;
+        }
     }
     Ok(())
 }

@@ -66,6 +66,7 @@ mod generated {
 pub mod acl_entry;
 pub mod address;
 pub mod bucket;
+mod cluster_settings;
 mod codec;
 mod commit;
 pub mod encryption;
@@ -106,6 +107,8 @@ pub use generated::ozone::scm;
 pub const CLIENT_VERSION: u32 = GRANTS_CLIENT_VERSION;
 /// The first version whose mounts return their delegations (docs/adr/0068). Older mounts and OMs refuse to work with it.
 pub const GRANTS_CLIENT_VERSION: u32 = 8;
+/// The first version whose clients know the status `BUSY` (docs/adr/0087).
+pub const ADMISSION_CLIENT_VERSION: u32 = 8;
 /// The first version whose clients know the authenticated formats of encryption (docs/adr/0072).
 pub const AUTHENTICATION_CLIENT_VERSION: u32 = 8;
 /// The first version whose clients encrypt the blocks of buckets with a default encryption. It is that of release 0.4.0,

@@ -192,7 +192,11 @@ impl EventLog {
         if let Some(om) = seen.om() {
             next.add_evictions(at_ms, &om.evictions);
         }
-        next.compare_findings(at_ms, &Diagnosis::of(seen).findings, is_complete);
+        // A muted notice has not ended.
+        let Diagnosis {
+            findings, muted, ..
+        } = Diagnosis::of(seen);
+        next.compare_findings(at_ms, &[findings, muted].concat(), is_complete);
         let last_id = next.last_id();
         if last_id != saved_id {
             if let Err(error) = self.file.save(next.clone()).await {

@@ -10,12 +10,14 @@ pub mod doctor;
 mod error;
 mod events;
 mod history;
+pub mod hosts;
 mod mirror;
 mod recon;
 mod server;
+pub mod settings;
 mod state_file;
 mod web;
 
-pub use action::Action;
+pub use action::{Action, BucketOptions, DefaultRetention, LifecycleOptions, Schedule};
 pub use error::ReconError;
 pub use server::ReconServer;

@@ -12,6 +12,7 @@ use ozone_common::http::{Health, HttpServer, Monitoring, TLS_KEY, health_check};
 use ozone_common::net::Net;
 use ozone_common::supervisor;
 use ozone_security::https::web_net;
+use ozone_security::origin::Proxies;
 use ozone_security::settings::tls_enabled;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -105,6 +106,7 @@ impl ReconServer {
                 recon: recon.clone(),
                 secure,
                 has_tls: config.get_bool(TLS_KEY)?,
+                proxies: Proxies::from_config(&config)?,
                 keys: keys.clone(),
                 shares: Default::default(),
                 sessions: Sessions::new(config.get_duration("ozone.recon.session.lifetime")?),

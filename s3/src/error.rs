@@ -6,7 +6,7 @@ use ozone_client::ClientError;
 use ozone_client::native_acl::{ACL_IN_USE, ACLS_DISABLED};
 use ozone_client::wire::om::Status;
 use ozone_client::wire::version::{MARKER_IN_REFUSAL, VersionId};
-use ozone_common::gateway::NoMemory;
+use ozone_common::admission::Busy;
 use s3s::header::{X_AMZ_DELETE_MARKER, X_AMZ_VERSION_ID};
 use s3s::{Body, S3Error, S3ErrorCode};
 
@@ -24,8 +24,8 @@ pub(crate) fn error_with_message(code: S3ErrorCode, message: impl Into<String>) 
     S3Error::with_message(code, message.replace(|c| !is_xml_char(c), "\u{fffd}"))
 }
 
-/// Builds the error of a request that has found no memory.
-pub(crate) fn slow_down(error: NoMemory) -> S3Error {
+/// Builds the error of a request that the gateway has not admitted.
+pub(crate) fn slow_down(error: Busy) -> S3Error {
     S3Error::with_message(S3ErrorCode::SlowDown, error.to_string())
 }
 
@@ -248,6 +248,7 @@ pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
         S::InvalidPart => C::InvalidPart,
         S::InvalidPartOrder => C::InvalidPartOrder,
         S::NotSupportedOperation => C::NotImplemented,
+        S::Busy => C::SlowDown,
         _ if error.is_transient() => C::ServiceUnavailable,
         _ => C::InternalError,
     };
@@ -289,6 +290,15 @@ mod tests {
         let reason = "lost".to_owned();
         assert!(of(ClientError::Unknown { reason }));
         assert!(!of(ClientError::SessionExpired));
+    }
+
+    #[test]
+    fn a_busy_om_asks_the_client_to_slow_down() {
+        let error = to_s3_error(ClientError::Om {
+            status: Status::Busy,
+            message: String::new(),
+        });
+        assert_eq!(*error.code(), S3ErrorCode::SlowDown);
     }
 
     #[test]

@@ -24,4 +24,4 @@ mod server;
 mod sts;
 mod subresource;
 
-pub use server::start;
+pub use server::{check, start};

@@ -87,9 +87,9 @@ impl DiscoveryClient {
     /// The leader of the OMs passes their hosts in `oms`.
     pub async fn members(
         &self,
-        oms: Vec<String>,
+        request: GetMembersRequest,
     ) -> Result<GetMembersResponse, FailoverError<StatusError>> {
-        let request = &GetMembersRequest { oms };
+        let request = &request;
         let call = self.0.call(|channel| async move {
             DiscoveryServiceClient::new(channel)
                 .get_members(request.clone())
@@ -129,6 +129,17 @@ impl AdminClient {
                 .map_err(ClientIdentityError::from)?,
         };
         let (identity, _) = client_identity(&options.config)?;
+        Ok(Self(Caller::new(options, servers, identity, deadline)))
+    }
+
+    /// Creates a client of all configured SCMs that has other credentials than the configured ones.
+    pub fn with_identity(
+        options: &ScmOptions,
+        identity: ClientIdentity,
+        deadline: Duration,
+    ) -> Result<Self, AdminError> {
+        let servers = scm_addresses(&options.config, "ozone.scm.client.address")
+            .map_err(ClientIdentityError::from)?;
         Ok(Self(Caller::new(options, servers, identity, deadline)))
     }
 

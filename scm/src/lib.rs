@@ -52,7 +52,7 @@ pub use error::{ScmError, StartError};
 #[doc(hidden)]
 pub use lock::enforce_lock_order;
 pub use server::backups::backed_up_dirs;
-pub use server::{Addresses, ScmServer};
+pub use server::{Addresses, ScmServer, check};
 pub use setup::issue::{CertificateFor, create_join_token, issue, renew_or_issue};
 pub use setup::rebuild::Rebuild;
 #[doc(hidden)]

@@ -16,8 +16,9 @@ use ozone_tests::minio::Minio;
 use ozone_tests::s3::S3;
 use ozone_tests::{Cluster, ClusterOptions};
 
+pub(crate) use self::connection::{Connection, Content};
 use self::raw::Raw;
-pub(crate) use self::store::Store;
+pub(crate) use self::store::{Store, request};
 use self::table::Table;
 use crate::args::{RunArgs, Sizes};
 use crate::error::{BenchError, Result};

@@ -31,7 +31,8 @@ pub(crate) struct Store {
     part: Content,
 }
 
-fn request(method: &'static str, path: &str, query: &[(&str, &str)]) -> Request {
+/// Returns an unsigned request without a body.
+pub(crate) fn request(method: &'static str, path: &str, query: &[(&str, &str)]) -> Request {
     let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
     Request {
         method,

@@ -13,10 +13,9 @@ use ozone_common::units::rounded_size;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::args::address::Address;
 use crate::error::{CliError, Result};
 use crate::output::{exit, print_json, print_line, print_stderr};
-use crate::shell::connect;
+use crate::shell::Shell;
 
 /// Names in one listing, and in one request.
 const PAGE_SIZE: u32 = 1000;
@@ -45,8 +44,9 @@ pub async fn run_admin_compact(args: AdminCompactArgs, config: &Config) -> ExitC
 }
 
 async fn run(args: AdminCompactArgs, config: &Config) -> Result<()> {
-    let address = Address::parse(args.path.as_deref().unwrap_or("/"))?;
-    let client = connect(&address.apply_to(config)?).await?;
+    let shell = Shell::new(config);
+    let address = shell.address(args.path.as_deref().unwrap_or("/")).await?;
+    let client = shell.client(&address).await?.clone();
     let before = totals(&client).await?;
     if args.status {
         return print_status(&before, args.json).await;

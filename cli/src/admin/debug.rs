@@ -14,10 +14,9 @@ use ozone_common::config::Config;
 use ozone_common::request;
 use serde_json::{Value, json};
 
-use crate::args::address::Address;
 use crate::error::Result;
 use crate::output::{exit, print_json, print_stderr};
-use crate::shell::connect;
+use crate::shell::Shell;
 
 /// Extents in one request.
 const EXTENT_PAGE: u32 = 1000;
@@ -52,9 +51,10 @@ pub fn run_debug(args: DebugArgs, config: &Config) -> LocalBoxFuture<'_, ExitCod
 }
 
 async fn chunk_info(uri: &str, config: &Config) -> Result<()> {
-    let address = Address::parse(uri)?;
+    let shell = Shell::new(config);
+    let address = shell.address(uri).await?;
     let key = address.key()?;
-    let client = connect(&address.apply_to(config)?).await?;
+    let client = shell.client(&address).await?.clone();
     let inode = client
         .objects()
         .key_info(key)

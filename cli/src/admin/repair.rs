@@ -13,6 +13,7 @@ use ozone_common::waiting::Wait;
 
 use crate::args::address::Address;
 use crate::error::Result;
+use crate::mount_path::cluster_path;
 use crate::output::{exit, print_line};
 use crate::shell::connect;
 
@@ -61,6 +62,9 @@ pub fn run_repair(args: RepairArgs, config: &Config) -> LocalBoxFuture<'_, ExitC
 async fn repair_quota(step: Option<Step>, mut paths: Vec<String>, config: &Config) -> Result<()> {
     let client = connect(config).await?;
     let objects = client.objects();
+    for path in &mut paths {
+        *path = cluster_path(path, &client).await?;
+    }
     if paths.is_empty() {
         paths = all_buckets(objects).await?;
     }

@@ -25,6 +25,8 @@ pub(crate) struct Address {
     volume: String,
     bucket: String,
     key: String,
+    /// Whether the user has given a path in a mount.
+    pub(crate) is_from_mount: bool,
 }
 
 impl Address {
@@ -38,6 +40,7 @@ impl Address {
             volume: part(),
             bucket: part(),
             key: part(),
+            is_from_mount: false,
         })
     }
 
@@ -75,6 +78,12 @@ impl Address {
 
     /// Returns the volume and bucket. Fails if either is missing or a key follows.
     pub(crate) fn bucket(&self) -> Result<(&str, &str)> {
+        if self.is_from_mount && !self.key.is_empty() {
+            return Err(CliError::Argument(format!(
+                "this command is for a whole bucket, not for {} in it: name {}/{}",
+                self.key, self.volume, self.bucket
+            )));
+        }
         if !self.key.is_empty() {
             return Err(CliError::Address(
                 "Invalid bucket name. Delimiters (/) not allowed in bucket name",

@@ -52,6 +52,10 @@ pub(super) async fn move_from_local(run: &mut Run<'_>, words: Vec<String>) -> Re
 async fn from_local(run: &mut Run<'_>, words: Vec<String>, moving: bool) -> Result<()> {
     let mut args = PUT.parse(words)?;
     let to = pop_destination(&mut args.arguments);
+    // The source could be the target itself, which the move would then remove.
+    if moving && args.has("f") && run.resolver.pattern_of(&to).await?.is_some() {
+        return Err(FsError::path(&to, "Is in a mount: use mv, or omit -f"));
+    }
     let copy = Copy {
         to: run.resolver.destination(&to).await?,
         overwrite: args.has("f"),

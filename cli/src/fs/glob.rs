@@ -143,6 +143,18 @@ pub(super) fn unescape(text: &str) -> String {
     plain
 }
 
+/// Returns the pattern that matches only `text`.
+pub(super) fn escape(text: &str) -> String {
+    let mut pattern = String::with_capacity(text.len());
+    for c in text.chars() {
+        if "\\*?[{}".contains(c) {
+            pattern.push('\\');
+        }
+        pattern.push(c);
+    }
+    pattern
+}
+
 /// Expands `{a,b}` into all alternatives. Braces may be nested.
 pub(super) fn expand_braces(text: &str) -> Result<Vec<String>> {
     let Some((start, end, commas)) = first_braces(text)? else {

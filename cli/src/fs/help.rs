@@ -25,6 +25,12 @@ pub(super) fn all() -> String {
     format!("{PREFIX}\n{}{GENERIC}", lines.collect::<String>())
 }
 
+/// Returns the usage and the descriptions of all commands.
+pub(super) fn all_described() -> String {
+    let parts = std::iter::once(all()).chain(COMMANDS.iter().map(described));
+    Vec::from_iter(parts).join("\n")
+}
+
 /// Formats the error for an invalid command line, followed by the usage.
 pub(super) fn usage_error(word: &str, error: &FsError) -> String {
     let mut text = String::new();
@@ -59,12 +65,7 @@ pub(super) async fn usage(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
 /// Prints the descriptions of the named commands, or of all commands.
 pub(super) async fn help(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     if words.is_empty() {
-        run.bytes(all().as_bytes()).await?;
-        for command in COMMANDS {
-            run.bytes(format!("\n{}", described(command)).as_bytes())
-                .await?;
-        }
-        return Ok(());
+        return run.bytes(all_described().as_bytes()).await;
     }
     for word in words {
         run.bytes(described(named(&word)?).as_bytes()).await?;

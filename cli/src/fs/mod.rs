@@ -40,7 +40,7 @@ use futures::future::LocalBoxFuture;
 use ozone_common::config::Config;
 use ozone_common::request;
 
-use crate::output::print_stderr;
+use crate::output::{is_closed_pipe, print_stderr};
 use error::{FsError, Result};
 use resolver::Resolver;
 use run::Run;
@@ -72,6 +72,11 @@ pub struct Generic {
 }
 
 impl FsArgs {
+    /// Returns the text of `ozone fs -help`.
+    pub fn help() -> String {
+        help::all_described()
+    }
+
     /// Removes and returns the generic options. An option without a value is left in place, and is later rejected as an
     /// unknown command.
     pub fn take_generic(&mut self) -> Generic {
@@ -100,6 +105,7 @@ pub fn run_fs(args: FsArgs, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
         let outcome = request::begin("fs", run(&word, words.collect(), config)).await;
         match outcome {
             Ok(code) => ExitCode::from(code),
+            Err(FsError::Output(error)) if is_closed_pipe(&error) => ExitCode::from(EXIT_FAILURE),
             Err(error @ FsError::Output(_)) => {
                 print_stderr(&format!("{}: {error}", word.trim_start_matches('-')));
                 ExitCode::from(EXIT_FAILURE)
@@ -118,7 +124,7 @@ async fn run(word: &str, words: Vec<String>, config: &Config) -> Result<u8> {
     let Some(command) = command else {
         return Err(FsError::Argument("Unknown command".to_owned()));
     };
-    let mut run = Run::new(command.name, Resolver::new(config)?);
+    let mut run = Run::new(command.name, Resolver::new(config, &words)?);
     let done = commands::run(command, &mut run, words).await;
     let reported = match done {
         Err(error) => run.report_error(error.of_argument()).await,

@@ -10,11 +10,12 @@ use tokio::sync::Mutex;
 
 use super::error::{FsError, Result};
 use super::filesystem::{Cluster, FileSystem};
-use super::glob::{Pattern, expand_braces, is_pattern, unescape};
+use super::glob::{Pattern, escape, expand_braces, is_pattern, unescape};
 use super::item::Item;
 use super::location::{Location, join, name_of, normalize, parent_of};
 use crate::args::address::config_for;
 use crate::error::CliError;
+use crate::mount_path::{MountPath, Syntax};
 use crate::shell::connect;
 
 const OFS: &str = "ofs";
@@ -25,18 +26,21 @@ const FILE: &str = "file";
 pub(super) struct Resolver<'a> {
     config: &'a Config,
     default: Location,
+    /// Whether the user has written `.`. For an omitted argument, it always stands for the home directory.
+    has_dot: bool,
     open: Mutex<HashMap<String, Arc<FileSystem>>>,
     clients: Mutex<HashMap<String, Client>>,
 }
 
 impl<'a> Resolver<'a> {
-    pub(super) fn new(config: &'a Config) -> Result<Self> {
+    pub(super) fn new(config: &'a Config, words: &[String]) -> Result<Self> {
         let default = config.get_str("fs.defaultFS").map_err(CliError::from)?;
         let mut default = Location::parse(default.trim_end_matches('/'));
         default.scheme.get_or_insert_with(|| OFS.to_owned());
         Ok(Self {
             config,
             default,
+            has_dot: words.iter().any(|word| word == "."),
             open: Mutex::default(),
             clients: Mutex::default(),
         })
@@ -53,9 +57,48 @@ impl<'a> Resolver<'a> {
         }
     }
 
+    /// Returns the address of a path in a mount, or `None` for any other text.
+    async fn address_of(&self, text: &str) -> Result<Option<String>> {
+        let is_ofs = self.default.scheme.as_deref() == Some(OFS);
+        if !is_ofs || text.starts_with("//") || (text == "." && !self.has_dot) {
+            return Ok(None);
+        }
+        let Some(path) = MountPath::find(text, Syntax::Hadoop).await else {
+            return Ok(None);
+        };
+        let system = Box::pin(self.system(&self.default)).await?;
+        let FileSystem::Cluster(cluster) = &*system else {
+            return Ok(None);
+        };
+        Ok(Some(path.resolve(cluster.ofs.client()).await?))
+    }
+
+    /// Applies [`Self::address_of`] to the names before the first pattern.
+    pub(super) async fn pattern_of(&self, text: &str) -> Result<Option<String>> {
+        let literal = text.split_inclusive('/').take_while(|it| !is_pattern(it));
+        let (head, tail) = text.split_at(literal.map(str::len).sum());
+        if head.is_empty() || tail.is_empty() {
+            let address = self.address_of(&unescape(head)).await?;
+            return Ok(address.as_deref().map(escape));
+        }
+        let Some(dir) = self.address_of(&format!("{}.", unescape(head))).await? else {
+            return Ok(None);
+        };
+        // The match could lie above the root of the mount.
+        let climbs = |it: &String| unescape(it).split('/').any(|name| name == "..");
+        if expand_braces(tail)?.iter().any(climbs) {
+            return Err(FsError::path(text, "In a mount, put .. before the pattern"));
+        }
+        Ok(Some(format!(
+            "{}/{tail}",
+            escape(dir.trim_end_matches('/'))
+        )))
+    }
+
     /// Looks up a path without glob expansion.
     pub(super) async fn item(&self, text: &str) -> Result<Item> {
-        let location = Location::parse(text);
+        let address = self.address_of(text).await?;
+        let location = Location::parse(address.as_deref().unwrap_or(text));
         let system = self.system(&location).await?;
         let mut item = item_at(text.to_owned(), system, &location);
         item.refresh().await?;
@@ -75,6 +118,8 @@ impl<'a> Resolver<'a> {
 
     /// Returns all matches of a glob. A literal path yields one item, even if it does not exist.
     pub(super) async fn expand(&self, text: &str) -> Result<Vec<Item>> {
+        let pattern = self.pattern_of(text).await?;
+        let text = pattern.as_deref().unwrap_or(text);
         let location = Location::parse(text);
         if is_pattern(&location.path) {
             return self.matches(&location).await;

@@ -3,8 +3,9 @@
 pub mod json;
 pub(crate) mod progress;
 pub(crate) mod size;
+pub(crate) mod table;
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use serde::Serialize;
@@ -30,11 +31,56 @@ pub(crate) async fn print_json(value: &impl Serialize) -> Result<()> {
     print(&text).await
 }
 
-/// Streams a JSON array to stdout. Output starts with the first element or the end of the array, so a listing that
+/// The choice between a table and JSON. A pipe gets JSON, which scripts have parsed since before the option existed.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub(crate) struct Format {
+    /// Print JSON instead of a table (default unless the output is a terminal)
+    #[arg(long)]
+    json: bool,
+}
+
+impl Format {
+    fn is_table(self) -> bool {
+        !self.json && std::io::stdout().is_terminal()
+    }
+
+    /// Prints an object, or an array of objects.
+    pub(crate) async fn print(self, value: &impl Serialize) -> Result<()> {
+        if self.is_table() {
+            return print_table(value).await;
+        }
+        print_json(value).await
+    }
+
+    /// Starts a listing in this format.
+    pub(crate) fn listing(self) -> Listing {
+        if self.is_table() {
+            return Listing::Tables { is_empty: true };
+        }
+        Listing::default()
+    }
+}
+
+async fn print_table(value: &impl Serialize) -> Result<()> {
+    let text = table::of_json(&serde_json::to_value(value)?);
+    print_line(&text).await
+}
+
+/// Streams an array to stdout. Output starts with the first element or the end of the array, so a listing that
 /// fails immediately prints only its error.
-#[derive(Debug, Default)]
-pub(crate) struct Listing {
-    array: Array,
+#[derive(Debug)]
+pub(crate) enum Listing {
+    Json(Array),
+    /// One table for each page, so that a long listing need not fit in memory.
+    Tables {
+        is_empty: bool,
+    },
+}
+
+impl Default for Listing {
+    fn default() -> Self {
+        Self::Json(Array::default())
+    }
 }
 
 impl Listing {
@@ -43,14 +89,32 @@ impl Listing {
         &mut self,
         elements: impl IntoIterator<Item = T>,
     ) -> Result<()> {
-        let text = self.array.more(elements)?;
-        print(&text).await
+        match self {
+            Self::Json(array) => print(&array.more(elements)?).await,
+            Self::Tables { is_empty } => {
+                let rows = Vec::from_iter(elements);
+                if rows.is_empty() {
+                    return Ok(());
+                }
+                *is_empty = false;
+                print_table(&rows).await
+            }
+        }
     }
 
     /// Closes the array.
     pub(crate) async fn end(self) -> Result<()> {
-        print(self.array.end()).await
+        match self {
+            Self::Json(array) => print(array.end()).await,
+            Self::Tables { is_empty: true } => print_line(table::EMPTY).await,
+            Self::Tables { is_empty: false } => Ok(()),
+        }
     }
+}
+
+/// Whether the reader of the output has left, as `head` does. The command then fails without a message.
+pub fn is_closed_pipe(error: &std::io::Error) -> bool {
+    error.kind() == std::io::ErrorKind::BrokenPipe
 }
 
 /// Prints the error, if any, to stderr and returns the exit code.
@@ -58,7 +122,9 @@ pub(crate) fn exit(outcome: Result<()>) -> ExitCode {
     let Err(error) = outcome else {
         return ExitCode::SUCCESS;
     };
-    print_stderr(&error.report());
+    if !matches!(&error, CliError::Output(cause) if is_closed_pipe(cause)) {
+        print_stderr(&error.report());
+    }
     ExitCode::from(error.exit_code())
 }
 

@@ -11,9 +11,11 @@ use ozone_client::wire::om::{CreateS3KeyRequest, S3Key};
 use ozone_common::units::parse_duration_with_unit;
 use serde::Serialize;
 
+use crate::args::address::Address;
 use crate::error::{CliError, Result};
+use crate::mount_path::{MountPath, Syntax};
 use crate::output::json::Instant;
-use crate::output::{print_json, print_line};
+use crate::output::{Format, print_line};
 use crate::s3::{OutputFormat, User, controls};
 
 #[derive(Debug, Clone, clap::Subcommand)]
@@ -35,11 +37,13 @@ pub(crate) enum AccessCommand {
         #[command(flatten)]
         output: OutputFormat,
     },
-    /// List the permanent keys of a user as JSON
+    /// List the permanent keys of a user
     #[command(name = "listkeys", visible_alias = "list-keys")]
     ListKeys {
         #[command(flatten)]
         user: User,
+        #[command(flatten)]
+        format: Format,
     },
     /// Delete a key, and the temporary keys that it has obtained
     #[command(name = "deletekey", visible_alias = "delete-key")]
@@ -100,6 +104,19 @@ struct KeyView {
 }
 
 impl Bucket {
+    /// Replaces a path in a mount, or `o3:///…`, by `VOLUME/BUCKET`.
+    async fn resolve(&mut self, client: &Client) -> Result<()> {
+        let address = match MountPath::find(&self.bucket, Syntax::Shell).await {
+            Some(path) => Address::parse(&path.resolve(client).await?)?,
+            None if self.bucket.starts_with("o3:///") => Address::parse(&self.bucket)?,
+            None => return Ok(()),
+        };
+        // A volume alone would pass for an S3 bucket.
+        let (volume, bucket) = address.bucket()?;
+        self.bucket = format!("{volume}/{bucket}");
+        Ok(())
+    }
+
     fn names<'a>(&'a self, s3_volume: &'a str) -> (&'a str, &'a str) {
         let path = self.bucket.trim_matches('/');
         path.split_once('/').unwrap_or((s3_volume, path))
@@ -156,7 +173,7 @@ impl AccessCommand {
     pub(crate) fn service(&self) -> Option<&str> {
         match self {
             Self::CreateKey { user, .. }
-            | Self::ListKeys { user }
+            | Self::ListKeys { user, .. }
             | Self::DeleteKey { user, .. } => user.service.as_deref(),
             Self::SetAcl { bucket, .. }
             | Self::SetPolicy { bucket, .. }
@@ -166,7 +183,15 @@ impl AccessCommand {
         }
     }
 
-    pub(crate) async fn run(self, client: &Client, s3_volume: &str) -> Result<()> {
+    pub(crate) async fn run(mut self, client: &Client, s3_volume: &str) -> Result<()> {
+        if let Self::SetAcl { bucket, .. }
+        | Self::SetPolicy { bucket, .. }
+        | Self::Access { bucket, .. }
+        | Self::GetPolicy(bucket)
+        | Self::DeletePolicy(bucket) = &mut self
+        {
+            bucket.resolve(client).await?;
+        }
         let objects = client.objects();
         match self {
             Self::CreateKey {
@@ -194,13 +219,15 @@ impl AccessCommand {
                     .print(&key.access_id, key.secret(), key.session_token.as_deref())
                     .await
             }
-            Self::ListKeys { user } => {
+            Self::ListKeys { user, format } => {
                 let view = |key: S3Key| KeyView {
                     creation_time: key.created_ms.map(|ms| Instant(ms.unsigned_abs())),
                     access_id: key.access_id,
                 };
                 let keys = objects.list_s3_keys(&user.name(client)).await?;
-                print_json(&keys.into_iter().map(view).collect::<Vec<_>>()).await
+                format
+                    .print(&keys.into_iter().map(view).collect::<Vec<_>>())
+                    .await
             }
             Self::DeleteKey { user, access_id } => Ok(objects
                 .delete_s3_key(&user.name(client), &access_id)

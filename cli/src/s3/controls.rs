@@ -5,7 +5,7 @@ use ozone_client::wire::settings::ownership::Rule;
 use ozone_client::wire::settings::{Ownership, PublicAccessBlock};
 
 use crate::error::Result;
-use crate::output::print_json;
+use crate::output::Format;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Changes {
@@ -15,6 +15,8 @@ pub(crate) struct Changes {
     /// ObjectWriter, BucketOwnerPreferred, or BucketOwnerEnforced, which disables ACLs
     #[arg(long, value_name = "RULE", value_parser = parse_rule)]
     ownership: Option<Rule>,
+    #[command(flatten)]
+    format: Format,
 }
 
 fn parse_rule(text: &str) -> std::result::Result<Rule, String> {
@@ -62,6 +64,6 @@ impl Changes {
             "restrictPublicBuckets": block.restrict_public_buckets,
             "ownership": format!("{:?}", ownership.rule()),
         });
-        print_json(&shown).await
+        self.format.print(&shown).await
     }
 }

@@ -3,6 +3,7 @@
 mod access;
 mod controls;
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, Write};
 use std::process::ExitCode;
 
@@ -15,7 +16,7 @@ use ozone_common::request;
 use crate::args::address::Address;
 use crate::args::usage::missing;
 use crate::error::{CliError, Result};
-use crate::output::{exit, print_line};
+use crate::output::{exit, print_json, print_line};
 use crate::s3::access::AccessCommand;
 use crate::shell::Shell;
 
@@ -80,6 +81,9 @@ pub(crate) struct OutputFormat {
     /// Print shell commands that export the credentials for AWS tools
     #[arg(short, long)]
     export: bool,
+    /// Print JSON
+    #[arg(long, conflicts_with = "export")]
+    json: bool,
 }
 
 /// Runs a command. Exit codes are the same as for `ozone sh`.
@@ -151,7 +155,12 @@ impl OutputFormat {
             ("AWS_SECRET_ACCESS_KEY", "awsSecret", secret),
         ];
         let token = token.map(|token| ("AWS_SESSION_TOKEN", "awsSessionToken", token));
-        for (variable, label, value) in parts.into_iter().chain(token) {
+        let parts = parts.into_iter().chain(token);
+        if self.json {
+            let fields = BTreeMap::from_iter(parts.map(|(_, label, value)| (label, value)));
+            return print_json(&fields).await;
+        }
+        for (variable, label, value) in parts {
             let line = match self.export {
                 true => format!("export {variable}={}", shell_quote(value)),
                 false => format!("{label}={value}"),

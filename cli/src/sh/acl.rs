@@ -7,7 +7,6 @@ use ozone_client::wire::om::OzoneAclInfo;
 use ozone_client::wire::om::ozone_obj::ObjectType;
 use serde::Serialize;
 
-use crate::args::address::Address;
 use crate::error::Result;
 use crate::output::{print_json, print_line};
 use crate::shell::Shell;
@@ -69,7 +68,7 @@ impl AclCommand {
         | Self::Addacl(Change { object, .. })
         | Self::Removeacl(Change { object, .. })
         | Self::Setacl(Change { object, .. })) = &self;
-        let address = Address::parse(&object.uri)?;
+        let address = shell.address(&object.uri).await?;
         match kind {
             ObjectType::Volume => address.volume().map(drop),
             ObjectType::Bucket => address.bucket().map(drop),

@@ -11,7 +11,6 @@ use ozone_client::wire::om::{BucketArgs, BucketInfo, BucketLayoutProto, StorageT
 use ozone_client::wire::settings::{Encryption, ObjectLock, TypedSetting, Versioning};
 use serde::Serialize;
 
-use crate::args::address::Address;
 use crate::args::replication::{ReplicationOptions, ReplicationView};
 use crate::args::usage::WithUsage;
 use crate::error::{CliError, Result};
@@ -214,7 +213,7 @@ impl BucketCommand {
 
 impl Create {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.target.uri)?;
+        let address = shell.address(&self.target.uri).await?;
         let (volume, bucket) = address.bucket()?;
         let replication = self.replication.explicit()?;
         let (space, namespace) = (self.quota.space()?, self.quota.namespace()?);
@@ -252,9 +251,9 @@ impl Create {
 
 impl Link {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let source = Address::parse(&self.source)?;
+        let target = shell.address(&self.target).await?;
+        let source = shell.address_beside(&self.source, &target).await?;
         let (source_volume, source_bucket) = source.bucket()?;
-        let target = Address::parse(&self.target)?;
         let (volume, bucket) = target.bucket()?;
         let client = shell.client(&target).await?;
         let info = BucketInfo {
@@ -273,7 +272,7 @@ impl Link {
 impl Target {
     /// Applies `args` to this bucket. Returns false if it has the requested owner already.
     async fn change(&self, mut args: BucketArgs, shell: &Shell<'_>) -> Result<bool> {
-        let address = Address::parse(&self.uri)?;
+        let address = shell.address(&self.uri).await?;
         let (volume, bucket) = address.bucket()?;
         (args.volume_name, args.bucket_name) = (volume.to_owned(), bucket.to_owned());
         Ok(shell
@@ -291,7 +290,7 @@ impl Target {
                 ..Default::default()
             };
             if !self.change(args, shell).await? {
-                let address = Address::parse(&self.uri)?;
+                let address = shell.address(&self.uri).await?;
                 let (volume, bucket) = address.bucket()?;
                 print_line(&format!(
                     "Bucket '{volume}/{bucket}' owner is already '{owner}'. Unchanged."
@@ -303,7 +302,7 @@ impl Target {
     }
 
     async fn set(self, setting: impl TypedSetting, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.uri)?;
+        let address = shell.address(&self.uri).await?;
         let (volume, bucket) = address.bucket()?;
         let objects = shell.client(&address).await?.objects();
         Ok(objects.set_bucket_setting(volume, bucket, setting).await?)
@@ -311,7 +310,7 @@ impl Target {
 
     /// Keeps a block of SSE-C, which is part of the same setting.
     async fn set_encryption_key(self, key: String, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.uri)?;
+        let address = shell.address(&self.uri).await?;
         let (volume, bucket) = address.bucket()?;
         let objects = shell.client(&address).await?.objects();
         let old: Option<Encryption> = objects.bucket_setting(volume, bucket).await?;
@@ -338,7 +337,7 @@ impl Target {
         };
         self.change(args, shell).await?;
         if wait {
-            let address = Address::parse(&self.uri)?;
+            let address = shell.address(&self.uri).await?;
             let (volume, bucket) = address.bucket()?;
             conversion::wait(shell.client(&address).await?.objects(), volume, bucket).await?;
         }
@@ -346,7 +345,7 @@ impl Target {
     }
 
     async fn info(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.uri)?;
+        let address = shell.address(&self.uri).await?;
         let (volume, bucket) = address.bucket()?;
         let objects = shell.client(&address).await?.objects();
         let info = objects.info_bucket(volume, bucket).await?;
@@ -356,7 +355,7 @@ impl Target {
 
 impl Delete {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.target.uri)?;
+        let address = shell.address(&self.target.uri).await?;
         let (volume, bucket) = address.bucket()?;
         let Some(recursive) = self.options.confirm("bucket").await? else {
             return Ok(());
@@ -373,7 +372,7 @@ impl Delete {
 
 impl List {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.uri)?;
+        let address = shell.address(&self.uri).await?;
         let volume = address.volume()?;
         let mut pages = self.options.pages()?;
         let objects = shell.client(&address).await?.objects();

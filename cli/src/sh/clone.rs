@@ -3,7 +3,6 @@
 use ozone_client::objects::BucketName;
 use ozone_client::wire::restore::{CloneBucketRequest, RestoreState};
 
-use crate::args::address::Address;
 use crate::error::{CliError, Result};
 use crate::sh::quota::QuotaOptions;
 use crate::sh::snapshot::restore::spinner;
@@ -33,7 +32,8 @@ impl CloneBucket {
             let message = "a clone stays in the cluster of its source: name it VOLUME/BUCKET, or use `ozone mirror`";
             return Err(CliError::Argument(message.to_owned()));
         }
-        let (source, target) = (Address::parse(&self.source)?, Address::parse(&self.target)?);
+        let source = shell.address(&self.source).await?;
+        let target = shell.address_beside(&self.target, &source).await?;
         let ((volume, bucket), (target_volume, target_bucket)) =
             (source.bucket()?, target.bucket()?);
         let request = CloneBucketRequest {

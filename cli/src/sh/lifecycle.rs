@@ -4,19 +4,20 @@ use clap::Subcommand;
 use ozone_client::wire::settings::{Due, Lifecycle, LifecycleFilter, LifecycleRule};
 use serde_json::{Value, json};
 
-use crate::args::address::Address;
 use crate::error::{CliError, Result};
+use crate::output::Format;
 use crate::output::json::{Instant, pairs};
-use crate::output::print_json;
 use crate::shell::Shell;
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum LifecycleCommand {
-    /// List the rules of a bucket as JSON
+    /// List the rules of a bucket
     #[command(visible_alias = "ls")]
     List {
         /// [o3://HOST[:PORT]/]VOLUME/BUCKET
         uri: String,
+        #[command(flatten)]
+        format: Format,
     },
     /// Add a rule, or replace the one with this id
     Set {
@@ -68,8 +69,8 @@ pub(crate) struct RuleOptions {
 
 impl LifecycleCommand {
     pub(crate) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let (Self::List { uri } | Self::Set { uri, .. } | Self::Delete { uri, .. }) = &self;
-        let address = Address::parse(uri)?;
+        let (Self::List { uri, .. } | Self::Set { uri, .. } | Self::Delete { uri, .. }) = &self;
+        let address = shell.address(uri).await?;
         let (volume, bucket) = address.bucket()?;
         let objects = shell.client(&address).await?.objects();
         let mut lifecycle = objects
@@ -77,8 +78,10 @@ impl LifecycleCommand {
             .await?
             .unwrap_or_default();
         match self {
-            Self::List { .. } => {
-                return print_json(&Vec::from_iter(lifecycle.rules.into_iter().map(view))).await;
+            Self::List { format, .. } => {
+                return format
+                    .print(&Vec::from_iter(lifecycle.rules.into_iter().map(view)))
+                    .await;
             }
             Self::Set { rule, .. } => {
                 lifecycle.rules.retain(|it| it.id != rule.id);

@@ -8,7 +8,6 @@ use ozone_client::wire::settings::{
 };
 use serde::Serialize;
 
-use crate::args::address::Address;
 use crate::error::Result;
 use crate::output::json::Instant;
 use crate::shell::Shell;
@@ -49,7 +48,7 @@ pub(crate) struct SetObjectLock {
 
 impl SetObjectLock {
     pub(crate) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.uri)?;
+        let address = shell.address(&self.uri).await?;
         let (volume, bucket) = address.bucket()?;
         let default_retention = self.mode.map(|mode| DefaultRetention {
             mode: mode.number(),

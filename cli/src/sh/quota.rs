@@ -85,7 +85,7 @@ impl QuotaCommand {
                 namespace_quota.then_some(-1),
             ),
         };
-        let address = Address::parse(&uri)?;
+        let address = shell.address(&uri).await?;
         check(&address)?;
         if space.or(names).is_none() {
             return Err(CliError::Argument(format!(

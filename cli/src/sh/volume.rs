@@ -5,7 +5,6 @@ use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{SetVolumePropertyRequest, VolumeInfo};
 use serde::Serialize;
 
-use crate::args::address::Address;
 use crate::error::Result;
 use crate::output::json::{Instant, Pairs, pairs};
 use crate::output::{Listing, print_json, print_line};
@@ -101,7 +100,10 @@ impl VolumeCommand {
 
 impl Create {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.target.uri)?;
+        // `/data` names a new volume even if it is a mount point, whose root exists already.
+        let uri = &self.target.uri;
+        let name = uri.strip_prefix('/').filter(|it| !it.contains(['/', ':']));
+        let address = shell.address(name.unwrap_or(uri)).await?;
         let volume = address.volume()?;
         let (space, namespace) = (self.quota.space()?, self.quota.namespace()?);
         let client = shell.client(&address).await?;
@@ -124,7 +126,7 @@ impl Create {
 
 impl Update {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.target.uri)?;
+        let address = shell.address(&self.target.uri).await?;
         let volume = address.volume()?;
         if let Some(owner) = self.user {
             let request = SetVolumePropertyRequest {
@@ -146,7 +148,7 @@ impl Update {
 
 impl Target {
     async fn info(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.uri)?;
+        let address = shell.address(&self.uri).await?;
         let volume = address.volume()?;
         let objects = shell.client(&address).await?.objects();
         let info = objects.info_volume(volume).await?;
@@ -156,7 +158,7 @@ impl Target {
 
 impl Delete {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.target.uri)?;
+        let address = shell.address(&self.target.uri).await?;
         let volume = address.volume()?;
         let Some(recursive) = self.options.confirm("volume").await? else {
             return Ok(());
@@ -172,7 +174,7 @@ impl Delete {
 
 impl List {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.uri)?;
+        let address = shell.address(&self.uri).await?;
         address.check_root()?;
         let mut pages = self.options.pages()?;
         let client = shell.client(&address).await?;

@@ -77,7 +77,8 @@ impl Data {
                 }
             }
         }
-        let (extents, datanodes) = (extents.into_iter(), &self.env.datanodes);
+        let dir = files.first().and_then(|it| it.location().ok()?.dir);
+        let (extents, datanodes) = (extents.into_iter(), &self.datanodes(dir));
         let reads = match self.env.pages.as_ref().filter(|store| store.is_open()) {
             Some(store) => {
                 let pages = extents.map(|(range, at, file)| Pages::new(range, at, file.birth_ns()));

@@ -21,6 +21,7 @@ use std::time::Duration;
 use ozone_blockio::{Datanodes, block_replicas};
 use ozone_model::Redundancy;
 use ozone_proto::hdds::DatanodeDetailsProto;
+use ozone_proto::monitor::LoadOrigin;
 use ozone_proto::namespace::{BlockLocation, DirRef, GetExtentsResponse, Inode, Secret};
 use ozone_rpc::channel::Channels;
 use parking_lot::Mutex;
@@ -66,6 +67,8 @@ pub(crate) struct DataEnv {
 pub struct Data {
     namespace: Namespace,
     env: Arc<DataEnv>,
+    /// See [`Data::of_mount`].
+    mount: (u64, Option<Arc<str>>),
 }
 
 impl Data {
@@ -79,14 +82,42 @@ impl Data {
             config,
         };
         let env = Arc::new(env);
-        Self { namespace, env }
+        Self {
+            namespace,
+            env,
+            mount: (0, None),
+        }
     }
 
     /// Returns a handle for another caller that shares the connections.
     #[must_use]
     pub fn with(&self, namespace: Namespace) -> Self {
-        let env = self.env.clone();
-        Self { namespace, env }
+        let (env, mount) = (self.env.clone(), self.mount.clone());
+        Self {
+            namespace,
+            env,
+            mount,
+        }
+    }
+
+    /// Returns a handle whose load counts for the mount of `session`, and for `user` instead of the caller.
+    #[must_use]
+    pub fn of_mount(&self, session: u64, user: Option<Arc<str>>) -> Self {
+        Self {
+            mount: (session, user),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the datanodes for a file in the directory `bucket`, so that they can attribute the load.
+    fn datanodes(&self, bucket: Option<DirRef>) -> Arc<Datanodes> {
+        let (caller, (session, user)) = (self.namespace.om().caller(), &self.mount);
+        self.env.datanodes.with_origin(&LoadOrigin {
+            user: user.as_deref().unwrap_or(&caller.user).to_owned(),
+            address: caller.remote.map(|it| it.to_string()).unwrap_or_default(),
+            session: *session,
+            bucket,
+        })
     }
 
     /// Returns a handle whose readers use `store`.
@@ -96,8 +127,8 @@ impl Data {
             ..DataEnv::clone(&self.env)
         });
         Self {
-            namespace: self.namespace.clone(),
             env,
+            ..self.clone()
         }
     }
 
@@ -150,7 +181,7 @@ impl Data {
         let secret = (encrypts || bucket.bucket().is_gdpr()).then(|| self.new_secret());
         let session = session.clone();
         FileWriter::new(
-            self.env.datanodes.clone(),
+            self.datanodes(Some(bucket)),
             SessionAllocator {
                 session,
                 pool,
@@ -187,7 +218,7 @@ impl Data {
         session: &OwnSession,
     ) -> Result<FileReader> {
         let pin = KeyPin::start(session, &self.namespace, &inode);
-        let reader = FileReader::new(&self.env, self.pinned(), inode, Purpose::Download(pin));
+        let reader = FileReader::new(self, inode, Purpose::Download(pin));
         if let Some(map) = map {
             reader.add_page(map)?;
         }
@@ -196,7 +227,7 @@ impl Data {
 
     /// Creates a reader for one file.
     pub fn reader(&self, inode: Inode) -> FileReader {
-        FileReader::new(&self.env, self.pinned(), inode, Purpose::File)
+        FileReader::new(self, inode, Purpose::File)
     }
 
     /// A reader must not continue with the extents of a restored namespace.

@@ -36,7 +36,7 @@ impl Data {
         });
         let reader = &Self {
             env,
-            namespace: self.namespace.clone(),
+            ..self.clone()
         }
         .reader(file);
         while !bytes.is_empty() {

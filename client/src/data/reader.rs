@@ -23,7 +23,7 @@ use super::cache::{self, PageStore, Pages};
 use super::extent_map::{ExtentMap, Piece};
 use super::key_pin::KeyPin;
 use super::read_ahead::{self, Budget, Part, ReadAhead};
-use super::{DataEnv, Retries};
+use super::{Data, Retries};
 use crate::namespace::{Namespace, location_of};
 use crate::{ClientError, Result};
 
@@ -139,7 +139,9 @@ impl MapQuery {
 }
 
 impl FileReader {
-    pub(super) fn new(env: &DataEnv, namespace: Namespace, inode: Inode, purpose: Purpose) -> Self {
+    pub(super) fn new(data: &Data, inode: Inode, purpose: Purpose) -> Self {
+        let (env, namespace) = (&data.env, data.pinned());
+        let datanodes = data.datanodes(inode.r#ref.as_ref().and_then(|it| it.dir));
         let read_ahead = env.read_ahead_budget.open(env.config.read_ahead);
         let state = State {
             inode,
@@ -150,7 +152,7 @@ impl FileReader {
             refresh_error: None,
         };
         let shared = Shared {
-            blocks: BlockReader::new(env.datanodes.clone()),
+            blocks: BlockReader::new(datanodes),
             pages: env.pages.clone(),
             namespace,
             purpose,

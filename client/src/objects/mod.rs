@@ -19,6 +19,7 @@ mod settings;
 mod snapshot_holds;
 mod snapshots;
 mod upload;
+mod users;
 mod versions;
 mod volumes;
 
@@ -44,6 +45,7 @@ pub use rights::{AclTarget, bucket_owner_grants, canned_acl};
 pub use s3::{ListRequest, ListedPage, S3Key};
 pub use snapshots::{BucketName, DiffPage, NewSnapshot, SnapshotPair};
 pub use upload::Upload;
+pub use users::certificates_by_user;
 pub use versions::VersionsRequest;
 
 /// The object interface for one caller. Cheap to clone.

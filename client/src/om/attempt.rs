@@ -3,7 +3,8 @@
 use std::error::Error as _;
 use std::{fmt, io};
 
-use ozone_proto::om::{OmResponse, Status};
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_rpc::failover::{Classify, Verdict};
 use ozone_rpc::trust::describe;
 
@@ -22,10 +23,18 @@ impl AttemptError {
             Self::Transport(status) => is_connect_error(status),
             Self::Deferred(response) => matches!(
                 response.status(),
-                Status::NotLeader | Status::OmNotInitialized | Status::ScmInSafeMode
+                Status::Busy | Status::NotLeader | Status::OmNotInitialized | Status::ScmInSafeMode
             ),
         }
     }
+}
+
+/// Whether the caller gets `BUSY` instead of waiting. Only S3 can ask its client to slow down. It does so at once for a
+/// lookup or a listing. Other calls may be a part of a transfer, and fail only when the call `is_overdue`.
+pub(super) fn reports_busy(request: &OmRequest, is_overdue: bool) -> bool {
+    let interface = request.context.as_ref().map(|it| it.interface());
+    interface == Some("s3")
+        && (is_overdue || request.body.as_ref().is_some_and(Body::is_follower_read))
 }
 
 /// Whether a call failed because there was no connection to send it on.

@@ -68,7 +68,7 @@ impl Shared {
                 ) => {}
             Some(Ok(response)) => return Some(response),
             Some(Err(AttemptError::Deferred(response)))
-                if response.status() == Status::NotLeader =>
+                if matches!(response.status(), Status::NotLeader | Status::Busy) =>
             {
                 return None;
             }

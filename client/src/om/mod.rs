@@ -310,7 +310,8 @@ impl OmClient {
         })
     }
 
-    /// Sends a call until there is a reply or the deadline passes. `received` counts the attempts that may have had an effect.
+    /// Sends a call until there is a reply or the deadline passes, which a busy OM renews. `received` counts the
+    /// attempts that may have had an effect.
     async fn send(
         &self,
         call: &Call,
@@ -319,7 +320,9 @@ impl OmClient {
     ) -> Result<Option<Response>> {
         let wait =
             &Wait::begin(|| format!("an OM at {}", self.shared.failover.servers().join(", ")));
-        let response = self.shared.failover.call(|server| {
+        let (was_busy, is_overdue) = (&AtomicBool::new(false), &AtomicBool::new(false));
+        let try_server = |server: String| {
+            let reports_busy = attempt::reports_busy(request, is_overdue.load(Ordering::Relaxed));
             let mut request = request.clone();
             if let Some(context) = &mut request.context {
                 context.lowest_pending_call = Some(call.lowest_pending().get());
@@ -331,9 +334,28 @@ impl OmClient {
                 if response.as_ref().is_err_and(AttemptError::had_no_effect) {
                     received.fetch_sub(1, Ordering::Relaxed);
                 }
-                response.inspect_err(|error| wait.because(error))
+                match response.inspect_err(|error| wait.because(error)) {
+                    Err(AttemptError::Deferred(busy)) if busy.status() == Status::Busy => {
+                        was_busy.store(true, Ordering::Relaxed);
+                        match reports_busy && received.load(Ordering::Relaxed) == 0 {
+                            true => Ok(*busy),
+                            false => Err(AttemptError::Deferred(busy)),
+                        }
+                    }
+                    response => response,
+                }
             }
-        });
+        };
+        let response = async {
+            loop {
+                let response = self.shared.failover.call(try_server).await;
+                let is_late = matches!(response, Err(FailoverError::DeadlineExceeded { .. }));
+                if !is_late || !was_busy.swap(false, Ordering::Relaxed) {
+                    break response;
+                }
+                is_overdue.store(true, Ordering::Relaxed);
+            }
+        };
         let response = tokio::select! {
             response = response => response.map_err(|error| self.shared.client_error(error))?,
             reason = self.shared.first_contact_timeout() => {
@@ -438,6 +460,7 @@ impl Shared {
         self.reached.store(true, Ordering::Relaxed);
         match response.status() {
             Status::NotLeader
+            | Status::Busy
             | Status::OmNotInitialized
             | Status::RatisError
             | Status::Timeout

@@ -194,6 +194,9 @@ impl FakeOm {
             response.leader_om_node_id = leader;
             return Some(response);
         }
+        if response.status() == Status::Busy {
+            return Some(response);
+        }
         let lost = |n: u64| n.checked_sub(1);
         let lose = || self.lose_replies.fetch_update(SeqCst, SeqCst, lost).is_ok();
         if let Some(reply) = self.replies.lock().get(&context.call_id()) {

@@ -66,6 +66,28 @@ async fn a_put_with_unknown_outcome_is_retried_past_the_deadline() {
 }
 
 #[tokio::test]
+async fn a_busy_om_fails_an_s3_request_and_makes_a_command_wait_past_the_deadline() {
+    let om = FakeOm::start().await;
+    let mut config = ClientConfig::new(vec![om.address.clone()]);
+    config.om_deadline = Duration::from_millis(500);
+    let client = Client::connect(config).await.unwrap();
+    *om.status.lock() = Some(Status::Busy.into());
+    let lookup = Box::pin(client.objects().bucket_properties("vol", "bucket"));
+    let error = ozone_common::request::begin("s3", lookup)
+        .await
+        .unwrap_err();
+    assert_eq!(error.om_status(), Some(Status::Busy), "{error}");
+    let recovery = async {
+        // Two attempts share a pause of at least 10 ms.
+        let mut seen = om.seen.subscribe();
+        seen.wait_for(|seen| seen.len() > 110).await.unwrap();
+        *om.status.lock() = None;
+        Ok::<(), ClientError>(())
+    };
+    tokio::try_join!(client.objects().service_list(), recovery).unwrap();
+}
+
+#[tokio::test]
 async fn different_calls_have_different_ids() {
     let cluster = Cluster::start(&[]).await;
     for _ in 0..3 {

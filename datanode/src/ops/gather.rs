@@ -11,6 +11,7 @@ use ozone_blockio::{BlockError, BlockRange, BlockReader, LocatedBlock, join};
 use ozone_proto::hdds::Pipeline;
 use ozone_proto::hdds::datanode::{CopyRange, CopySource, DatanodeBlockId, Result as Code};
 use ozone_proto::namespace::{BlockLocation, Secret};
+use ozone_rpc::load::Work;
 
 use crate::container::on_container;
 use crate::error::{OpError, OpResult};
@@ -145,6 +146,10 @@ impl Gatherer {
     ) -> OpResult<Bytes> {
         let container = self.storage.containers().holder_of(&block)?;
         let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
+        let bytes = Work::Read(ranges.iter().map(|it| it.end - it.start).sum());
+        self.storage
+            .traffic()
+            .count_on_disk(container.volume(), bytes);
         let gap = container.missing_from(local);
         let read = on_container(&container, Lane::Read, move |c| {
             c.read_ranges(local, bcsid, &ranges)

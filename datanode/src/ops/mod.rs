@@ -15,6 +15,7 @@ mod hadoop;
 mod list_block;
 mod list_stored;
 mod measure_block;
+mod origin;
 mod progress;
 mod put_block;
 mod read_block;
@@ -24,9 +25,10 @@ mod read_ranges;
 mod sequence;
 mod write_chunk;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use ozone_blockio::Datanodes;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
@@ -37,12 +39,15 @@ use ozone_proto::hdds::datanode::{
     ContainerCommandRequestProto, ContainerCommandResponseProto, DatanodeBlockId,
     GetCommittedBlockLengthResponseProto, Result as Code, Type,
 };
+use ozone_proto::monitor::LoadOrigin;
 use ozone_rpc::channel::Channels;
+use ozone_rpc::load::Work;
 use tokio::sync::{Semaphore, mpsc};
 
 use self::gather::Gatherer;
 use self::hadoop::read::VirtualBlocks;
 use self::hadoop::write::PendingChunks;
+pub(crate) use self::origin::Caller;
 pub(crate) use self::sequence::{Sequencer, Turn};
 use crate::container::ContainerSet;
 use crate::error::{OpError, OpResult};
@@ -62,6 +67,10 @@ pub(crate) struct Call {
     container: i64,
     pipeline: String,
     token: Option<String>,
+    caller: Caller,
+    claimed_origin: Option<Bytes>,
+    /// Set by the first authorization of a block.
+    origin: OnceLock<Option<LoadOrigin>>,
     /// The UUID of the datanode that the client has tried first.
     addressee: String,
     /// The response template, without result and body.
@@ -93,9 +102,29 @@ impl Call {
             return Err(OpError::new(Code::ContainerIdMismatch, text));
         }
         let token = self.token.as_deref();
-        self.dispatcher
-            .tokens
-            .check_block(token, block.container_id, block.local_id, access)
+        let tokens = &self.dispatcher.tokens;
+        let grant = tokens.check_block(token, block.container_id, block.local_id, access)?;
+        if self.origin.get().is_none() {
+            let (signed, claimed) = (grant.origin.as_deref(), self.claimed_origin.as_deref());
+            self.origin
+                .get_or_init(|| self.caller.origin(signed, claimed));
+            self.count(Work::Request);
+        }
+        Ok(grant)
+    }
+
+    /// Counts `work` in the totals of the datanode, and for the origin of the command.
+    fn count(&self, work: Work) {
+        let traffic = self.dispatcher.storage.traffic();
+        match work {
+            Work::Request => {}
+            Work::Read(bytes) => traffic.count_read(bytes),
+            Work::Written(bytes) => traffic.count_written(bytes),
+        }
+        if let Some(Some(origin)) = self.origin.get() {
+            let sources = self.caller.sources(origin);
+            traffic.load.count(sources.into_iter().flatten(), work);
+        }
     }
 
     /// Fails unless the token grants `access` to the container.
@@ -123,6 +152,9 @@ impl Call {
             container: self.container,
             pipeline,
             token: Some(token),
+            caller: self.caller.clone(),
+            claimed_origin: self.claimed_origin.clone(),
+            origin: OnceLock::new(),
             addressee: String::new(),
             head: ContainerCommandResponseProto::default(),
             // A write in the background must not keep the client's stream open.
@@ -205,13 +237,14 @@ impl Dispatcher {
     /// Executes one command and sends its response.
     pub(crate) async fn handle(
         self: Arc<Self>,
+        caller: Caller,
         request: ContainerCommandRequestProto,
         turn: Turn,
         responses: ResponseSender,
     ) {
         let name = name(request.cmd_type);
         let id = request.trace_id.clone();
-        let work = execute(name, self, request, (turn, responses));
+        let work = execute(name, self, caller, request, (turn, responses));
         proceed(("datanode", name), id.as_deref(), work).await;
     }
 }
@@ -219,6 +252,7 @@ impl Dispatcher {
 async fn execute(
     name: &'static str,
     dispatcher: Arc<Dispatcher>,
+    caller: Caller,
     mut request: ContainerCommandRequestProto,
     (turn, responses): (Turn, ResponseSender),
 ) {
@@ -229,6 +263,10 @@ async fn execute(
         container: request.container_id,
         pipeline: request.pipeline_id.unwrap_or_default(),
         token: request.encoded_token,
+        caller,
+        // A slice would keep the whole message in memory.
+        claimed_origin: request.origin.take().as_deref().map(Bytes::copy_from_slice),
+        origin: OnceLock::new(),
         addressee: request.datanode_uuid,
         head,
         responses,

@@ -10,6 +10,7 @@ use ozone_proto::hdds::datanode::container_command_response_proto::Body as Respo
 use ozone_proto::hdds::datanode::{
     ChecksumData, ChecksumType, ReadBlockRequestProto, ReadBlockResponseProto, Result as Code,
 };
+use ozone_rpc::load::Work;
 
 use super::Call;
 use crate::container::{Container, Piece, ReadPlan, on_container};
@@ -171,7 +172,9 @@ impl Reader<'_> {
         } else {
             metrics::counter!(metric::DATANODE_READ_BYTES).increment(length);
         }
-        self.call.dispatcher.storage.traffic().count_read(length);
+        self.call.count(Work::Read(length));
+        let traffic = self.call.dispatcher.storage.traffic();
+        traffic.count_on_disk(self.container.volume(), Work::Read(length));
         Ok(response(
             piece,
             index + 1 == self.plan.len(),

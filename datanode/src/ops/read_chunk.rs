@@ -4,6 +4,7 @@ use bytes::Bytes;
 use ozone_common::metric;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{DatanodeBlockId, ReadChunkRequestProto, ReadChunkResponseProto};
+use ozone_rpc::load::Work;
 
 use super::Call;
 use super::hadoop::read;
@@ -27,10 +28,7 @@ pub(super) async fn run(call: &Call, request: ReadChunkRequestProto) -> OpResult
         read_stored(call, block, (offset, len)).await?
     };
     metrics::counter!(metric::DATANODE_READ_BYTES).increment(data.len() as u64);
-    call.dispatcher
-        .storage
-        .traffic()
-        .count_read(data.len() as u64);
+    call.count(Work::Read(data.len() as u64));
     Ok(Response::ReadChunk(ReadChunkResponseProto {
         block_id: block,
         chunk_data: request.chunk_data,
@@ -42,6 +40,8 @@ async fn read_stored(call: &Call, block: DatanodeBlockId, range: (u64, u64)) -> 
     call.authorize_block(&block, Access::Read)?;
     let container = call.containers().holder_of(&block)?;
     let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
+    let traffic = call.dispatcher.storage.traffic();
+    traffic.count_on_disk(container.volume(), Work::Read(range.1));
     let work = move |container: &Container| container.read_range(local, bcsid, range);
     on_container(&container, Lane::Read, work).await
 }

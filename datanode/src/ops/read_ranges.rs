@@ -13,6 +13,7 @@ use ozone_proto::hdds::datanode::{
     CopySource, DatanodeBlockId, ReadRangesRequest, ReadRangesResponse, Result as Code,
 };
 use ozone_proto::ranges::from_bounds;
+use ozone_rpc::load::Work;
 
 use super::Call;
 use crate::error::{OpError, OpResult};
@@ -41,10 +42,7 @@ pub(super) async fn run(call: &Call, request: ReadRangesRequest) -> OpResult<Res
         call.dispatcher.gatherer.read_local(block, ranges).await?
     };
     metrics::counter!(metric::DATANODE_READ_BYTES).increment(data.len() as u64);
-    call.dispatcher
-        .storage
-        .traffic()
-        .count_read(data.len() as u64);
+    call.count(Work::Read(data.len() as u64));
     Ok(Response::ReadRanges(ReadRangesResponse {
         crc32c: crc32c(&data),
         data,

@@ -22,6 +22,7 @@ use ozone_proto::hdds::datanode::{
     CommitRefusal, DatanodeBlockId, Result as Code, Type, WriteChunkRequestProto,
     WriteChunkResponseProto,
 };
+use ozone_rpc::load::Work;
 
 use super::{Call, count_failure, put_block, record_duration};
 use crate::chunk::Chunk;
@@ -283,10 +284,10 @@ async fn write(
         }
     };
     container.check_index(block.replica_index())?;
-    call.dispatcher
-        .storage
-        .traffic()
-        .count_written(data.len() as u64);
+    let written = Work::Written(data.len() as u64);
+    call.count(written);
+    let traffic = call.dispatcher.storage.traffic();
+    traffic.count_on_disk(container.volume(), written);
     let work = move |container: &Container| {
         if grant.is_copy {
             container.write_copied_chunk(block.local_id, &chunk, &data)

@@ -14,6 +14,7 @@ use ozone_common::disk::{Disk, RealDisk};
 use ozone_common::net::{Net, TcpNet};
 use ozone_common::rng::{OsRng, Rng};
 use ozone_common::topology::{reader_rack, stated_rack};
+use ozone_security::networks::Networks;
 use ozone_security::settings::{SecuritySettings, local_hostname};
 
 use crate::error::StartError;
@@ -121,6 +122,13 @@ pub(crate) struct ScanSettings {
 impl Settings {
     /// Reads and validates the settings, and creates the metadata directories. Blocking (DNS and disk).
     pub(crate) fn read(options: &DatanodeOptions) -> Result<Self, StartError> {
+        let settings = Self::parse(options)?;
+        // Create directories last, so that an invalid configuration leaves nothing behind.
+        settings.create_dirs(&options.config)?;
+        Ok(settings)
+    }
+
+    fn parse(options: &DatanodeOptions) -> Result<Self, StartError> {
         let config = &options.config;
         let own_dirs = METADATA_DIR_KEYS.map(|key| config.get_dir(key));
         let [id_dir, log_dir] = own_dirs;
@@ -141,7 +149,7 @@ impl Settings {
         };
         let data_dirs = config.get_dirs("hdds.datanode.dir")?;
         let all_but_one = data_dirs.len().saturating_sub(1) as u64;
-        let settings = Self {
+        Ok(Self {
             data_dirs,
             id_dir,
             log_dir,
@@ -179,10 +187,7 @@ impl Settings {
             scan: config
                 .get_bool("hdds.container.scrub.enabled")?
                 .then_some(scan),
-        };
-        // Create directories last, so that an invalid configuration leaves nothing behind.
-        settings.create_dirs(config)?;
-        Ok(settings)
+        })
     }
 
     fn create_dirs(&self, config: &Config) -> Result<(), StartError> {
@@ -193,6 +198,12 @@ impl Settings {
         }
         Ok(())
     }
+}
+
+/// Reads `config` as a start would, and changes nothing. Blocking.
+pub fn check(config: &Config) -> Result<(), StartError> {
+    Networks::simple(config)?;
+    Settings::parse(&DatanodeOptions::new(config.clone())).map(drop)
 }
 
 /// Returns the configured host name. A wildcard listener has no address to advertise, so it defaults to the machine's

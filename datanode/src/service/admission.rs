@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dashmap::DashMap;
-use ozone_common::gateway::counted;
+use ozone_common::admission::counted;
 use ozone_proto::hdds::datanode::Result as Code;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore, oneshot};
 

@@ -5,6 +5,7 @@
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -14,6 +15,7 @@ use ozone_proto::hdds::datanode::xceiver_client_protocol_service_server::SERVICE
 use ozone_rpc::messages::{self, COMMANDS_PATH, Incoming};
 use ozone_rpc::server::PeerInfo;
 use ozone_security::guard::Guard;
+use ozone_security::identity::{Role, SUPERUSER};
 use prost::Message;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -25,7 +27,7 @@ use tonic::server::NamedService;
 
 use super::admission::{Admission, ChunkMemory};
 use super::anonymous::Authorizer;
-use crate::ops::{Dispatcher, ResponseSender, Sequencer, Turn, is_read, refusal};
+use crate::ops::{Caller, Dispatcher, ResponseSender, Sequencer, Turn, is_read, refusal};
 use crate::tokens::Tokens;
 
 /// Responses buffered for a slow client before its commands pause.
@@ -68,15 +70,21 @@ impl ClientService {
         let request = tonic::Request::from_http(request);
         let peer = request.extensions().get::<PeerInfo>();
         let probation = peer.and_then(|peer| peer.probation.clone());
-        if let Some(probation) = &probation {
+        let address = peer.map_or(Ipv4Addr::LOCALHOST.into(), |peer| peer.address.ip());
+        let only_user = if let Some(probation) = &probation {
             probation
                 .admit_call()
                 .map_err(|error| Status::unavailable(error.to_string()))?;
+            Some(Arc::<str>::from(""))
         } else {
-            self.guard.admit(&request)?;
-        }
+            let subject = self.guard.admit(&request)?;
+            subject
+                .filter(|it| matches!(it.role, Role::Client | Role::Token) && it.id != SUPERUSER)
+                .map(|it| Arc::from(it.id))
+        };
         let (responses, queue) = mpsc::channel(RESPONSE_QUEUE_CAPACITY);
         let commands = Commands {
+            caller: Caller { address, only_user },
             messages: Incoming::new(request.into_inner()),
             authorizer: probation.map(|probation| Authorizer {
                 tokens: self.tokens.clone(),
@@ -109,6 +117,7 @@ impl Service<http::Request<Body>> for ClientService {
 
 /// The commands of one stream.
 struct Commands {
+    caller: Caller,
     messages: Incoming,
     /// Present if the caller has no certificate.
     authorizer: Option<Authorizer>,
@@ -169,6 +178,7 @@ async fn serve(streams: Streams, mut commands: Commands, responses: ResponseSend
             sequencer.prune();
         }
         let (dispatcher, responses) = (streams.dispatcher.clone(), responses.clone());
+        let caller = commands.caller.clone();
         tokio::spawn(async move {
             let _running = tokio::select! {
                 biased;
@@ -176,7 +186,7 @@ async fn serve(streams: Streams, mut commands: Commands, responses: ResponseSend
                 () = responses.closed() => return,
             };
             // Allocates the large future only now, because many commands may wait.
-            Box::pin(dispatcher.handle(request, turn, responses)).await;
+            Box::pin(dispatcher.handle(caller, request, turn, responses)).await;
         });
     }
 }

@@ -4,6 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ozone_common::metric;
 use ozone_proto::monitor::DatanodeReport;
+use ozone_rpc::load::{LoadCounter, Source, Work};
+
+use crate::volume::Volume;
 
 /// The figures in the report of a datanode, in bytes.
 #[derive(Debug, Default)]
@@ -11,6 +14,7 @@ pub(crate) struct Traffic {
     read: AtomicU64,
     written: AtomicU64,
     log_bytes: AtomicU64,
+    pub(crate) load: LoadCounter,
 }
 
 impl Traffic {
@@ -23,6 +27,14 @@ impl Traffic {
         self.written.fetch_add(bytes, Ordering::Relaxed);
     }
 
+    /// Counts one read or write on `volume`.
+    pub(crate) fn count_on_disk(&self, volume: &Volume, bytes: Work) {
+        let dir = volume.dir().to_string_lossy();
+        for work in [Work::Request, bytes] {
+            self.load.count([Source::Disk(&dir)], work);
+        }
+    }
+
     pub(crate) fn set_log_bytes(&self, bytes: u64) {
         self.log_bytes.store(bytes, Ordering::Relaxed);
     }
@@ -33,6 +45,7 @@ impl Traffic {
             read_bytes: self.read.load(Ordering::Relaxed),
             written_bytes: self.written.load(Ordering::Relaxed),
             log_bytes: self.log_bytes.load(Ordering::Relaxed),
+            load: self.load.report(),
             ..DatanodeReport::default()
         }
     }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use ozone_client::FileReader;
+use ozone_client::data::Data;
 use ozone_common::metric;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -213,6 +214,7 @@ impl Neighbours {
         let own = (fetched.is_none() && is_settled(inode)).then_some(inode);
         self.start(
             &mut state,
+            self.sessions.data_of(inode),
             own.into_iter().chain(others.iter().map(|it| &**it)),
             depth,
         );
@@ -238,7 +240,13 @@ impl Neighbours {
     }
 
     /// Starts one batch with the first of `inodes`.
-    fn start<'a>(&self, state: &mut State, inodes: impl Iterator<Item = &'a Inode>, depth: Depth) {
+    fn start<'a>(
+        &self,
+        state: &mut State,
+        data: Data,
+        inodes: impl Iterator<Item = &'a Inode>,
+        depth: Depth,
+    ) {
         let (mut files, mut deliveries, mut total) = (Vec::new(), Vec::new(), 0);
         for inode in inodes.take(BATCH_FILES) {
             let (file, version) = inode.to_wire();
@@ -253,19 +261,12 @@ impl Neighbours {
             files.push(file);
             deliveries.push(Delivery { version, result });
         }
-        self.runtime
-            .spawn(fetch(self.sessions.clone(), files, deliveries, depth));
+        self.runtime.spawn(fetch(data, files, deliveries, depth));
     }
 }
 
 /// Fetches a batch. A file that is not delivered is left to its own read, which also reports errors.
-async fn fetch(
-    sessions: Arc<Sessions>,
-    files: Vec<wire::Inode>,
-    deliveries: Vec<Delivery>,
-    depth: Depth,
-) {
-    let data = sessions.client().data().with(sessions.namespace().clone());
+async fn fetch(data: Data, files: Vec<wire::Inode>, deliveries: Vec<Delivery>, depth: Depth) {
     let found = data.readers(files).await.unwrap_or_default();
     let (mut readers, mut waiting) = (Vec::new(), Vec::new());
     for (reader, delivery) in found.into_iter().zip(deliveries) {

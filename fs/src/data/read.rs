@@ -146,13 +146,7 @@ impl DataReader {
                 cached.reader.clone()
             }
             None => {
-                // Without the session, the OM would take the reader for another client.
-                let data = self
-                    .sessions
-                    .client()
-                    .data()
-                    .with(self.sessions.namespace().clone());
-                let reader = Arc::new(data.reader(found));
+                let reader = Arc::new(self.sessions.data_of(inode).reader(found));
                 *slot = Some(Reader {
                     reader: reader.clone(),
                     version,

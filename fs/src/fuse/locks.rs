@@ -131,7 +131,8 @@ impl Fuse {
             return self.run(request, ("unlock", self.node_of(open)), reply, work, done);
         }
         let interrupted = self.interrupted(request, blocking);
-        let work = async move { vfs.lock(open, lock, blocking, interrupted).await };
+        let uid = caller_of(request).uid;
+        let work = async move { vfs.lock(open, lock, uid, blocking, interrupted).await };
         self.run(request, ("setlk", self.node_of(open)), reply, work, done);
     }
 

@@ -84,7 +84,7 @@ impl LockManager {
         })
     }
 
-    /// Takes or converts a lock. `interrupted` is polled while the request waits for another holder.
+    /// Takes or converts a lock for the user `uid`. `interrupted` is polled while the request waits for another holder.
     ///
     /// Fails with EAGAIN on a conflict unless `blocking`, EINTR once `interrupted` completes, EDEADLK, ENOLCK above
     /// the limits of [`FileLock`], and EIO for an evicted handle or while a process relies on a lost lock on the file.
@@ -94,6 +94,7 @@ impl LockManager {
         open: OpenFile,
         bucket: Option<u64>,
         lock: FileLock,
+        uid: u32,
         blocking: bool,
         interrupted: impl Future<Output = ()>,
     ) -> Result<()> {
@@ -108,7 +109,7 @@ impl LockManager {
                 () = &mut interrupted => return Err(Errno::EINTR.into()),
             }
         }
-        while !self.try_lock(&file, open.handle, lock).await? {
+        while !self.try_lock(&file, open.handle, lock, uid).await? {
             let converts = lock.flock && file.with(|state| state.handles.contains_key(&lock.owner));
             if !blocking || converts {
                 let conflict = tokio::select! {
@@ -180,10 +181,13 @@ impl LockManager {
         file: &LockedFile<'_>,
         handle: u64,
         lock: FileLock,
+        uid: u32,
     ) -> Result<bool> {
         let _turn = file.gate.turn.lock().await;
+        let uid = file.with(|state| state.uid_of(lock.owner)).unwrap_or(uid);
         let grant = |table: &mut Table, locks| {
             table.file(file.id).handles.insert(lock.owner, handle);
+            table.file(file.id).uids.insert(lock.owner, uid);
             file.replace(table, locks);
         };
         self.check_not_evicted(handle)?;
@@ -200,7 +204,7 @@ impl LockManager {
             }
             self.locks.check(file.id)?;
             let locks = ranges::with(table.file(file.id).locks(), lock);
-            table.check_limits(file.id, locks.len())?;
+            table.check_limits(file.id, locks.len(), uid)?;
             if !is_stale && self.can_decide_locally(&mut table, file) {
                 grant(&mut table, locks);
                 return Ok(true);

@@ -80,7 +80,7 @@ impl LockManager {
             };
             state.locks().iter().filter(stays).copied().collect()
         };
-        Box::pin(self.reduce_locks(file, rest)).await
+        Box::pin(self.reduce_locks(file, None, rest)).await
     }
 
     pub(super) async fn remove_range(
@@ -88,13 +88,17 @@ impl LockManager {
         file: &LockedFile<'_>,
         range: FileLock,
     ) -> Result<()> {
-        Box::pin(self.reduce_locks(file, |state| ranges::without(state.locks(), &range))).await
+        Box::pin(self.reduce_locks(file, Some(range.owner), |state| {
+            ranges::without(state.locks(), &range)
+        }))
+        .await
     }
 
-    /// Replaces the file's locks with the part that `rest` returns.
+    /// Replaces the file's locks with the part that `rest` returns. It may split a lock of the owner `splitting`.
     async fn reduce_locks(
         self: &Arc<Self>,
         file: &LockedFile<'_>,
+        splitting: Option<u64>,
         rest: impl FnOnce(&mut FileState) -> Vec<FileLock>,
     ) -> Result<()> {
         let _turn = file.gate.turn.lock().await;
@@ -104,7 +108,9 @@ impl LockManager {
             if locks == table.file(file.id).locks() {
                 return Ok(());
             }
-            table.check_limits(file.id, locks.len())?;
+            if let Some(uid) = splitting.and_then(|owner| table.file(file.id).uid_of(owner)) {
+                table.check_limits(file.id, locks.len(), uid)?;
+            }
             if self.can_decide_locally(&mut table, file) && !self.locks.is_lost(file.id) {
                 file.replace(&mut table, locks);
                 return Ok(());

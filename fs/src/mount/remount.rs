@@ -6,8 +6,8 @@ use std::path::Path;
 
 use nix::mount::MsFlags;
 use nix::sys::statvfs::{FsFlags, statvfs};
+use ozone_common::mount_table::mounted_at;
 
-use crate::host::mount_table::mounted_at;
 use crate::mount::MountError;
 use crate::mount::options::MountOptions;
 

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
+use ozone_common::mount_table::{mounted_at, stacked_at};
 
-use crate::host::mount_table::{mounted_at, stacked_at};
 use crate::mount::MountError;
 
 /// Unmounts the filesystem with the number `device`. Succeeds if it is not at `path` any more. Blocks.

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::hash::Hash;
+use std::sync::Arc;
 
 use dashmap::DashMap;
 use nix::errno::Errno;
@@ -76,6 +77,15 @@ impl Callers {
         let name = name.unwrap_or_else(|_| uid.to_string());
         remember(&self.names, uid, name.clone());
         name
+    }
+
+    /// Returns the name of the caller, unless the mount acts for it as its own user.
+    pub(crate) async fn other_user(&self, caller: &Caller) -> Option<Arc<str>> {
+        let config = self.client.config();
+        if config.is_single_user || caller.uid == config.caller.uid {
+            return None;
+        }
+        Some(self.name(caller.uid).await.into())
     }
 
     /// Returns a namespace client for the caller's user and primary group.

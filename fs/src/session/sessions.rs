@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use ozone_client::data::Data;
 use ozone_client::{Client, ClientError, Namespace, Session};
 use parking_lot::RwLock;
 
@@ -59,6 +60,19 @@ impl Sessions {
     /// Returns the client for the mount's own requests. Their replies grant leases to the current session.
     pub(crate) fn namespace(&self) -> &Namespace {
         &self.namespace
+    }
+
+    /// Returns the access to blocks whose load counts for this mount and `user`.
+    pub(crate) fn data_for(&self, user: Option<Arc<str>>) -> Data {
+        let session = self.number.load(Ordering::Relaxed);
+        self.client.data().of_mount(session, user)
+    }
+
+    /// Returns the access to the blocks of `file`.
+    pub(crate) fn data_of(&self, file: &Inode) -> Data {
+        let user = file.data_if_any().and_then(|it| it.user.lock().clone());
+        // Without the session, the OM would take a reader for another client.
+        self.data_for(user).with(self.namespace.clone())
     }
 
     pub(crate) fn number(&self) -> Arc<AtomicU64> {

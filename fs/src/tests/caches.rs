@@ -248,7 +248,14 @@ async fn a_lock_on_fenced_pages_times_out_like_other_calls() {
         ino: FILE_ID,
         handle: 1,
     };
-    let mut locked = pin!(locks.lock(open, None, Default::default(), true, std::future::pending()));
+    let mut locked = pin!(locks.lock(
+        open,
+        None,
+        Default::default(),
+        0,
+        true,
+        std::future::pending()
+    ));
     it.base.timeouts.begin_shutdown();
     assert!(poll!(&mut locked).is_pending());
     it.clock.advance(LEASE);

@@ -28,7 +28,7 @@ fn lock(it: &Fixture) -> JoinHandle<()> {
     tokio::spawn(async move {
         let (bucket, lock) = (Some(BUCKET.bucket_id), FileLock::default());
         manager
-            .lock(open, bucket, lock, false, pending())
+            .lock(open, bucket, lock, 0, false, pending())
             .await
             .unwrap();
     })

@@ -13,12 +13,13 @@ impl Vfs {
         &self,
         open: OpenFile,
         lock: FileLock,
+        uid: u32,
         blocking: bool,
         interrupted: impl Future<Output = ()>,
     ) -> Result<()> {
         let bucket = self.lock_bucket(open.handle)?;
         self.lock_manager
-            .lock(open, bucket, lock, blocking, interrupted)
+            .lock(open, bucket, lock, uid, blocking, interrupted)
             .await
     }
 

@@ -220,6 +220,12 @@ impl Authenticator {
                 .proxy_users
                 .check(&login.user, ip, &caller.user, &groups);
             allowed.map_err(|error| Exception::AccessControl.with(error))?;
+            // Later requests name only the other user, so this one lets the OM refuse a disabled proxy.
+            let proxy = self.client.as_caller(Caller {
+                user: login.user.clone(),
+                ..Caller::anonymous()
+            });
+            Box::pin(proxy.objects().service_list()).await?;
         }
         caller.remote = Some(ip.to_canonical());
         let claims = Claims {

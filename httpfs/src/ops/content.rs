@@ -43,7 +43,7 @@ pub(super) async fn open(call: Call) -> Result<Reply> {
         let reader = reader.clone();
         async move { reader.read(offset, length).await }
     };
-    let body = match Download::start(read, range.clone(), call.gateway.memory.clone()).await {
+    let body = match Download::start(read, range.clone(), call.memory()).await {
         Ok(Download::Whole(data)) => Body::from(data),
         Ok(Download::Streamed(pieces)) => Body::from_stream(ReceiverStream::new(pieces)),
         Err(DownloadError::Read(error)) => return Err(error.into()),
@@ -112,9 +112,15 @@ pub(super) async fn append(mut call: Call) -> Result<Reply> {
 
 /// Commits the body if all of it arrives. When memory is exhausted, it flushes the buffered data and waits.
 async fn receive(call: &mut Call, mut stream: OutputStream) -> Result<()> {
-    let (upload, mut reservation) = (stream.upload(), call.gateway.memory.upload_reservation());
+    let (upload, mut reservation) = (stream.upload(), call.memory().upload_reservation());
     loop {
-        let data = match tokio::time::timeout(BODY_TIMEOUT, call.body.frame()).await {
+        let next = tokio::time::timeout(BODY_TIMEOUT, call.body.frame());
+        let Some(next) = reservation.unless_recalled(next).await else {
+            upload.drain().await?;
+            reservation.flushed(upload.pending());
+            continue;
+        };
+        let data = match next {
             Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
             Ok(None) => break,
             Ok(Some(Err(error))) => {
@@ -173,7 +179,7 @@ pub(super) async fn locations(call: Call) -> Result<Reply> {
     let blocks: Vec<_> = ranges.into_iter().map(block_location).collect();
     reply::counted(
         json!({ "BlockLocations": { "BlockLocation": blocks } }),
-        &call.gateway.memory,
+        &call.memory(),
     )
     .await
 }

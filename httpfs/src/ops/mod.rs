@@ -10,6 +10,7 @@ mod usage;
 
 use futures::future::BoxFuture;
 use http::Method;
+use ozone_common::gateway::Work;
 
 pub(crate) use self::names::NoEffect;
 pub(crate) use self::usage::defaults_of;
@@ -85,6 +86,15 @@ operations! {
 }
 
 impl Operation {
+    pub(crate) fn work(&self) -> Work {
+        match self.name {
+            "LISTSTATUS" | "LISTSTATUS_BATCH" | "GETSNAPSHOTLIST" | "GETSNAPSHOTDIFF" => {
+                Work::Listing
+            }
+            _ => Work::Plain,
+        }
+    }
+
     pub(crate) fn changes_files(&self) -> bool {
         self.method != "GET" && !self.name.ends_with("DELEGATIONTOKEN")
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::stream::{self, Stream, TryStreamExt};
 use ozone_client::ofs::{FileStatus, Kind, Level, Listing, OfsError, Trash};
+use ozone_common::gateway::Ticket;
 use ozone_common::metric;
 use serde_json::{Value, json};
 
@@ -31,10 +32,13 @@ pub(super) async fn link_target(call: Call) -> Result<Reply> {
     Ok(reply::path(String::from_utf8_lossy(&link.symlink_target)))
 }
 
-pub(super) fn pages(listing: Listing) -> impl Stream<Item = Result<Vec<FileStatus>>> + Send {
-    stream::try_unfold(listing, |mut listing| async move {
-        let page = listing.next_page().await?;
-        Ok::<_, RemoteError>((!page.is_empty()).then_some((page, listing)))
+pub(super) fn pages(
+    listing: Listing,
+    ticket: Ticket,
+) -> impl Stream<Item = Result<Vec<FileStatus>>> + Send {
+    stream::try_unfold((listing, ticket), |(mut listing, ticket)| async move {
+        let page = ticket.page(listing.next_page()).await??;
+        Ok::<_, RemoteError>((!page.is_empty()).then_some((page, (listing, ticket))))
     })
 }
 
@@ -62,8 +66,8 @@ pub(super) async fn list(call: Call) -> Result<Reply> {
         listing => {
             reply::paged(
                 statuses(&[]),
-                pages(listing?).map_ok(entries),
-                call.gateway.memory.clone(),
+                pages(listing?, call.ticket.clone()).map_ok(entries),
+                call.memory(),
             )
             .await
         }
@@ -78,7 +82,7 @@ pub(super) async fn list_batch(call: Call) -> Result<Reply> {
     };
     let mut batch = json!({ "DirectoryListing": { "remainingEntries": u8::from(more) } });
     batch["DirectoryListing"]["partialListing"] = page;
-    reply::counted(batch, &call.gateway.memory).await
+    reply::counted(batch, &call.memory()).await
 }
 
 async fn next_batch(mut listing: Listing, after: &str) -> Result<(Value, bool)> {

@@ -52,8 +52,8 @@ pub(super) async fn list(call: Call) -> Result<Reply> {
     };
     reply::paged(
         json!({ "SnapshotList": [] }),
-        pages(listing).map_ok(describe),
-        call.gateway.memory.clone(),
+        pages(listing, call.ticket.clone()).map_ok(describe),
+        call.memory(),
     )
     .await
 }
@@ -73,7 +73,7 @@ fn compared(call: &Call) -> [&str; 2] {
 }
 
 pub(super) async fn diff(call: Call) -> Result<Reply> {
-    let ([from, to], memory) = (compared(&call), call.gateway.memory.clone());
+    let ([from, to], memory) = (compared(&call), call.memory());
     let frame = json!({ "SnapshotDiffReport": {
         "snapshotRoot": call.path.to_string(),
         "fromSnapshot": from,

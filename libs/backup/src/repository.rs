@@ -59,6 +59,19 @@ impl Location {
         Ok(Self::new(Place::Local(dir), config))
     }
 
+    /// Fails if a server could not open its location. Writes nothing, and needs a blocking thread of a runtime.
+    pub fn check(config: &Config, dirs: &ServerDirs) -> Result<()> {
+        let location = Self::configured(config, dirs)?;
+        match &location.place {
+            // The credentials are in the environment of the server.
+            Place::S3(_) if !config.is_set("ozone.backup.s3.credentials.file") => location
+                .key_file
+                .iter()
+                .try_for_each(|path| Cipher::from_file(path).map(drop)),
+            _ => location.open().map(drop),
+        }
+    }
+
     /// Parses an absolute path or the URL of an S3 store. `config` has the key and the credentials.
     pub fn parse(text: &str, config: &Config) -> Result<Self> {
         let place = match text.split_once("://") {

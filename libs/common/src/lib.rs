@@ -1,6 +1,7 @@
 //! Foundations for all crates: names and ids, configuration, checksums, telemetry, and the injectable interfaces
 //! (clock, disk, network, randomness) that simulations and fault tests replace.
 
+pub mod admission;
 pub mod audit;
 pub mod backoff;
 pub mod cache;
@@ -17,6 +18,7 @@ pub mod json;
 pub mod latency;
 pub mod machine;
 pub mod metric;
+pub mod mount_table;
 pub mod names;
 pub mod net;
 pub mod preemption;

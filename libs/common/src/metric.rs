@@ -39,6 +39,10 @@ macro_rules! table {
 }
 
 table! {
+    ADMISSION_REFUSALS = Counter("admission_refusals_total", "requests", [pool]):
+        "Requests that got no permit, because their user had too many or they had waited too long.";
+    ADMISSION_WAIT_SECONDS = Summary("admission_wait_seconds", "seconds", [pool]):
+        "Time in the queue, of the requests that had to wait for their turn.";
     AUDIT_LOST_LINES = Counter("audit_lost_lines_total", "lines", []):
         "Lines that are missing in the audit log, because its disk was slow or failed.";
     DATANODE_BLOCKS_REPAIRED = Counter("datanode_blocks_repaired_total", "blocks", []):

@@ -29,7 +29,7 @@ pub struct Limits {
     pub connections_per_host: usize,
     /// Open connections that have not authenticated. A further one evicts the oldest.
     pub handshakes: usize,
-    /// Calls that the service executes at once. Further calls wait.
+    /// Calls that the service executes at once, divided among users. Further calls wait.
     pub calls: usize,
     /// Calls of one connection whose replies are not sent yet. Further calls wait.
     pub calls_per_connection: usize,

@@ -9,10 +9,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use ozone_common::admission::{self, Admission};
 use ozone_common::audit::shortened;
 use ozone_common::net::BoxStream;
 use ozone_rpc::server::Protocol;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -53,6 +54,11 @@ pub trait Service: Send + Sync + 'static {
     /// Completes the handshake, up to its [`context`](Handshake::context). An error ends the connection.
     async fn authenticate(&self, handshake: &mut Handshake) -> Result<Self::Peer, RpcError>;
 
+    /// Returns the user against which the peer's calls count. By default, all peers are one user.
+    fn user(_peer: &Self::Peer) -> &str {
+        ""
+    }
+
     /// Whether the credentials of the handshake have ended. The connection then closes before its next call, so that
     /// the client authenticates with its newest ones.
     async fn has_expired(&self, _peer: &Self::Peer) -> bool {
@@ -76,7 +82,7 @@ pub struct Server<S> {
     service: S,
     limits: Limits,
     connections: Connections,
-    calls: Arc<Semaphore>,
+    calls: Admission,
     budgets: Budgets,
 }
 
@@ -109,7 +115,14 @@ impl<S: Service> Server<S> {
             service,
             limits,
             connections: Connections::default(),
-            calls: Arc::new(Semaphore::new(limits.calls)),
+            calls: Admission::new(
+                "hadoop_calls",
+                admission::Limits {
+                    capacity: limits.calls,
+                    queue: limits.connections,
+                    wait: limits.transfer,
+                },
+            ),
             budgets: Budgets::new(&limits),
         })
     }
@@ -196,10 +209,17 @@ impl<S: Service> Server<S> {
                     "the credentials of the connection have ended: connect again",
                 ));
             }
-            let running = self.calls.clone().acquire_owned().await;
+            let number = call.id.number.cast_signed();
+            let running = match self.calls.acquire(S::user(&peer), 1).await {
+                Ok(running) => running,
+                Err(busy) => {
+                    let error = RpcError::retriable(busy.to_string());
+                    place.send(frame::reply(number, Err(error)).into());
+                    continue;
+                }
+            };
             let (server, peer, budgets) = (self.clone(), peer.clone(), budgets.clone());
             tokio::spawn(async move {
-                let number = call.id.number.cast_signed();
                 let reply = frame::reply(number, server.execute(&peer, call).await);
                 place.send(budgets.replies.adopt(reply).unwrap_or_else(|| {
                     let error = RpcError::retriable(

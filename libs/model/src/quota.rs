@@ -43,6 +43,12 @@ impl ContentUsage for InodeShare {
 
 /// The state of quota enforcement in a bucket.
 pub trait BucketQuota {
+    /// Whether the bucket counts against a quota of its owner.
+    fn charges_owner(&self) -> bool;
+
+    /// Whether the bucket or its owner has a quota.
+    fn is_limited(&self) -> bool;
+
     /// Returns the mode that mounts must follow. A quota from an older layout has none stored.
     fn quota_mode(&self) -> QuotaMode;
 
@@ -62,10 +68,18 @@ pub trait BucketQuota {
 }
 
 impl BucketQuota for BucketRow {
+    fn charges_owner(&self) -> bool {
+        self.accounting.as_ref().is_some_and(|it| it.charges_owner)
+    }
+
+    fn is_limited(&self) -> bool {
+        self.quota() != Quota::default() || self.charges_owner()
+    }
+
     fn quota_mode(&self) -> QuotaMode {
-        let own = match self.quota() == Quota::default() {
-            true => QuotaMode::Unlimited,
-            false => QuotaMode::Bucket,
+        let own = match self.is_limited() {
+            false => QuotaMode::Unlimited,
+            true => QuotaMode::Bucket,
         };
         own.max(self.accounting.as_ref().map_or(own, |state| state.mode()))
     }

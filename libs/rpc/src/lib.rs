@@ -9,6 +9,7 @@
 //! - [`tls`] ends the connections of revoked peers.
 //! - [`trust`] turns TLS failures into readable errors.
 //! - [`local`] passes file descriptors to clients on the same host.
+//! - [`load`] counts requests and bytes by their source.
 //! - [`own_user`] closes listeners to the other users of the host.
 //! - [`call`] assigns call ids, which distinguish a retry from a new call.
 
@@ -18,6 +19,7 @@ pub mod channel;
 pub mod discovery;
 pub mod failover;
 pub mod liveness;
+pub mod load;
 pub mod local;
 pub mod messages;
 pub mod own_user;

@@ -33,6 +33,7 @@ pub mod kms;
 pub mod live;
 pub mod login;
 pub mod networks;
+pub mod origin;
 pub mod proxy_users;
 pub mod sasl;
 pub mod secret_keys;

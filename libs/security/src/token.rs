@@ -135,6 +135,8 @@ pub enum Forgery {
 /// The claims of a block token.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BlockTokenSecret {
+    /// The encoded `LoadOrigin` of a Hadoop client.
+    pub origin: Option<Vec<u8>>,
     /// Short name of the user.
     pub owner: String,
     pub block: BlockId,
@@ -172,6 +174,7 @@ impl BlockTokenSecret {
         let service = block_text(self.block);
         let secret = BlockTokenSecretProto {
             owner_id: self.owner.clone(),
+            origin: self.origin.clone().map(Into::into),
             block_id: service.clone(),
             expiry_date: self.expires_ms,
             pipeline: self.pipeline.clone(),
@@ -302,6 +305,7 @@ impl TokenVerifier {
             return Err(TokenError::ModeNotAllowed { owner, block, mode });
         }
         Ok(BlockTokenSecret {
+            origin: proto.origin.as_deref().map(<[u8]>::to_vec),
             owner,
             block,
             expires_ms: proto.expiry_date,
@@ -395,6 +399,7 @@ mod tests {
 
     fn secret() -> BlockTokenSecret {
         BlockTokenSecret {
+            origin: None,
             virtual_block: None,
             cipher: None,
             units: None,

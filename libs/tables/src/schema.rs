@@ -8,10 +8,11 @@ use ozone_proto::fsck::LostFilesRow;
 use ozone_proto::namespace::{
     AssignmentRow, BackfillRow, BlockRefRow, BlockRow, BucketLocksRow, BucketRow, BucketRules,
     ClockRow, ConversionRow, DelegationToken, DeletedRow, DraftRow, ExtentSegment, FileLocksRow,
-    FragmentedRow, FreedBlockRow, GarbageTotals, InodeRef, InodeRow, JournalBlock, JournalRow,
-    LocationRow, MoveRecords, MultipartRow, OpenBlockRow, OpenKeyRow, OrphanRow, OwnerUsage,
-    PackQueueRow, PartRow, RelocationRow, RetryCacheClientRow, RetryCacheRow, S3SecretRow,
-    SessionRow, SnapshotRow, TrimRow, UnconvertedRow, VolumeRow, WriteLeaseRow,
+    FragmentedRow, FreedBlockRow, GarbageTotals, HeldRow, InodeRef, InodeRow, JournalBlock,
+    JournalRow, LocationRow, MoveRecords, MultipartRow, OpenBlockRow, OpenKeyRow, OrphanRow,
+    OwnerUsage, PackQueueRow, PartRow, RelocationRow, RetryCacheClientRow, RetryCacheRow,
+    S3SecretRow, SessionRow, SnapshotRow, TrimRow, UnconvertedRow, UserRow, VolumeRow,
+    WriteLeaseRow, WrittenRow,
 };
 use ozone_proto::restore::RestoreJob;
 use ozone_proto::settings::BucketSetting;
@@ -42,10 +43,18 @@ pub const RULES: Table<RulesKey, BucketRules> = Table::new(META.name);
 pub const BUCKET_SETTING: Table<BucketSettingKey, BucketSetting> = Table::new(META.name);
 /// The usage of each owner in each bucket.
 pub const OWNER_USAGE: Table<OwnerKey, OwnerUsage> = Table::new(META.name);
+/// The space of the snapshots with dated holds in each bucket that has had a quota.
+pub const HELD: Table<HeldKey, HeldRow> = Table::new(META.name);
+/// The new content of the files in those buckets.
+pub const WRITTEN: Table<WrittenKey, WrittenRow> = Table::new(META.name);
+/// The space of each version for which a newer one is charged.
+pub const VERSION_CREDIT: Table<VersionCreditKey, Counter> = Table::new(META.name);
 /// The wrapped keys of encryption at rest.
 pub const NAMED_KEY: Table<NamedKeyId, NamedKey> = Table::new(META.name);
 /// Delegation tokens.
 pub const TOKEN: Table<TokenKey, DelegationToken> = Table::new(META.name);
+/// The records of users.
+pub const USER: Table<UserKey, UserRow> = Table::new(META.name);
 /// The further S3 keys of each user.
 pub const S3_USER: Table<S3UserKey, AccessId> = Table::new(META.name);
 /// Temporary S3 keys, in the order of their expiry.

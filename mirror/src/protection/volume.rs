@@ -50,7 +50,7 @@ impl VolumeAccess {
         for (level, owner) in [("volume", &self.owner), ("bucket", &self.bucket_owner)] {
             if !known.contains(&owner.as_str()) {
                 return Some(format!(
-                    "the {level} belongs to {owner}, who does not own the source"
+                    "the {level} belongs to {owner}, and not to the owner of the source"
                 ));
             }
         }

@@ -427,6 +427,10 @@ impl Target for Receiver<'_> {
     }
 
     async fn send(&mut self, round: &Round<'_>) -> Result<MirrorRound> {
+        if self.root.is_object_store() {
+            let ids = versions::later_ids(round, &self.damaged).await?;
+            self.damaged.extend(ids);
+        }
         let mut round = round.with_stale(self.stale(round).await?);
         if self.failback.is_none() {
             round.retry_stale().await?;

@@ -5,7 +5,7 @@ use ozone_client::objects::NewSnapshot;
 use ozone_client::proto::{MirrorPhase, MirrorRound};
 use ozone_client::wire::om::Status;
 
-use super::Receiver;
+use super::{Receiver, versions};
 use crate::bucket::{hold_of, snapshot_name};
 use crate::error::{MirrorError, Result};
 use crate::meter::Meter;
@@ -69,7 +69,9 @@ impl Receiver<'_> {
         }
         // The target keeps its history, in which the source may have lost versions.
         base.has_versions = false;
-        Ok(whole.with_changes(bucket, base, changes))
+        self.damaged
+            .extend(changes.iter().filter_map(versions::damaged_id));
+        Ok(whole.with_changes(bucket, base, changes, self.damaged.clone()))
     }
 
     /// Gives a bucket without the snapshot of a complete round one to compare, and to roll back to.

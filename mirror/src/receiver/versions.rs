@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::stream::BoxStream;
 use ozone_client::proto::{
-    InodeRow, ObjectVersion, PlacedEntry, RemovedVersion, StagedEntry, TreeEntry,
+    EntryChange, InodeRow, ObjectVersion, PlacedEntry, RemovedVersion, StagedEntry, TreeEntry,
 };
 
 use super::changes::defer_grants;
@@ -64,6 +64,46 @@ pub(super) fn entries<'a>(round: &'a Round<'_>, pass: Pass) -> BoxStream<'a, Res
             .and_then(Base::of);
         Some((change.new?, base))
     })
+}
+
+/// Returns the object ids that the `damaged` versions have after the round.
+///
+/// If a mount edits or renames `report`, its id goes to the new version, and the old version gets another one.
+pub(super) async fn later_ids(round: &Round<'_>, damaged: &HashSet<u64>) -> Result<Vec<u64>> {
+    let (mut pages, mut versions, mut ids) = (round.changes(), HashSet::new(), Vec::new());
+    while !damaged.is_empty()
+        && let Some(page) = pages.try_next().await?
+    {
+        for change in page {
+            if let Some((key, row)) = version_of(change.old.as_ref())
+                && damaged.contains(&row.object_id)
+            {
+                versions.insert((key, row.version_id().to_string()));
+            }
+        }
+    }
+    let mut pages = round.changes();
+    while !versions.is_empty()
+        && let Some(page) = pages.try_next().await?
+    {
+        for change in page {
+            if let Some((key, row)) = version_of(change.new.as_ref())
+                && versions.remove(&(key, row.version_id().to_string()))
+            {
+                ids.push(row.object_id);
+            }
+        }
+    }
+    Ok(ids)
+}
+
+/// Returns the source's object id if a comparison has found other content in the same version. A version never changes, so
+/// its copy is damaged.
+pub(super) fn damaged_id(change: &EntryChange) -> Option<u64> {
+    let (old, new) = row_of(change.old.as_ref()).zip(row_of(change.new.as_ref()))?;
+    let is_same = old.object_version.is_some()
+        && (old.object_id, old.version_id()) == (new.object_id, new.version_id());
+    (is_same && old.data_version != new.data_version).then_some(new.object_id)
 }
 
 /// The removals that follow the entries of a round.

@@ -9,6 +9,7 @@ pub mod admins;
 mod any_user;
 pub(crate) mod controls;
 mod decision;
+pub(crate) mod disabled;
 mod guards;
 mod moves;
 pub(crate) mod new_objects;

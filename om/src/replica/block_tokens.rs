@@ -12,6 +12,7 @@ use ozone_common::clock::Clock;
 use ozone_common::ids::BlockId;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_proto::hdds::Pipeline;
+use ozone_proto::monitor::LoadOrigin;
 use ozone_proto::namespace::Secret;
 use ozone_proto::om::Status;
 use ozone_proto::scm::scm_security_service_client::ScmSecurityServiceClient;
@@ -20,6 +21,7 @@ use ozone_proto::virtual_block::VirtualBlock;
 use ozone_rpc::channel::Channels;
 use ozone_security::secret_keys::{KeyStore, SecretKey, SecretKeys};
 use ozone_security::token::{AccessMode, BlockTokenSecret, Token, TokenVerifier};
+use prost::Message;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::AsciiMetadataValue;
 use uuid::Uuid;
@@ -135,10 +137,12 @@ impl Tokens {
         id: BlockId,
         block: VirtualBlock,
         nonce: u64,
+        origin: &LoadOrigin,
     ) -> Result<Token> {
         self.signed(&BlockTokenSecret {
             owner: format!("reader-{nonce:x}"),
             virtual_block: Some(Box::new(block)),
+            origin: Some(origin.encode_to_vec()),
             ..self.claims(id)
         })
     }
@@ -192,18 +196,20 @@ impl Tokens {
         })
     }
 
-    /// Adds the secret of the block to a token of [`Self::hadoop_write`].
-    pub(crate) fn with_cipher(
+    /// Adds the writer, and the secret of an encrypted block, to a token of [`Self::hadoop_write`].
+    pub(crate) fn for_writer(
         &self,
         token: &[u8],
         block: BlockId,
-        cipher: Secret,
+        origin: &LoadOrigin,
+        cipher: Option<Secret>,
     ) -> Result<Token> {
         let claims = TokenVerifier::new(self.keys.clone())
             .verify(token, block, AccessMode::Read, self.clock.wall_ms())
             .map_err(|error| OmError::Scm(error.to_string()))?;
         self.signed(&BlockTokenSecret {
-            cipher: Some(cipher),
+            cipher,
+            origin: Some(origin.encode_to_vec()),
             ..claims
         })
     }
@@ -246,6 +252,7 @@ impl Tokens {
             pipeline: None,
             virtual_block: None,
             cipher: None,
+            origin: None,
             units: None,
             is_staged: false,
             modes: vec![AccessMode::Read],

@@ -1,5 +1,6 @@
 //! The parts of an OM that every member has, whether it leads or not.
 
+pub(crate) mod admission;
 pub(crate) mod block_pool;
 pub mod block_tokens;
 pub mod cluster_id;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_blockio::Datanodes;
+use ozone_common::admission::Permit;
 use ozone_common::cache::Cache;
 use ozone_common::clock::Clock;
 use ozone_common::ids::BlockId;
@@ -85,8 +87,32 @@ impl Replica {
         F: FnOnce(&Store) -> Result<T> + Send + 'static,
         T: Send + 'static,
     {
+        let turn = admission::read_turn().await;
+        self.read_in_turn(turn, query).await
+    }
+
+    /// Like [`read`](Self::read), for a page of rows. May fail with `BUSY`, so the request must have had no effect yet.
+    pub(crate) async fn scan<T, F>(&self, query: F) -> Result<T>
+    where
+        F: FnOnce(&Store) -> Result<T> + Send + 'static,
+        T: Send + 'static,
+    {
+        let turn = admission::scan_turn().await?;
+        self.read_in_turn(turn, query).await
+    }
+
+    async fn read_in_turn<T, F>(&self, turn: Option<Permit>, query: F) -> Result<T>
+    where
+        F: FnOnce(&Store) -> Result<T> + Send + 'static,
+        T: Send + 'static,
+    {
         let store = self.state.store()?;
-        ozone_kv::blocking(move || query(&store))
+        let work = move || {
+            // The thread goes on if the request is cancelled.
+            let _turn = turn;
+            query(&store)
+        };
+        ozone_kv::blocking(work)
             .await
             .map_err(|e| OmError::Storage(e.to_string()))?
     }

@@ -1,5 +1,6 @@
-//! Request counters by interface, and the slowest recent requests.
+//! Request counters by interface and by source, and the slowest recent requests.
 
+use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -7,11 +8,15 @@ use ozone_common::audit::shortened;
 use ozone_proto::latency;
 use ozone_proto::monitor::{InterfaceCount, SlowRequest};
 use ozone_proto::om::{OmRequest, Status};
+use ozone_rpc::load::{LoadCounter, Source, Work};
 use parking_lot::Mutex;
 
 use crate::ops;
 use crate::ops::operation::{Kind, Operation};
+use crate::request::peer::Peer;
+use crate::state::message::session_of;
 use crate::state::reads::paths::Place;
+use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 /// The last one stands for all others.
@@ -28,6 +33,7 @@ const LISTED_FOR: Duration = Duration::from_secs(60);
 pub(crate) struct Activity {
     counters: [Counters; INTERFACES.len()],
     slowest: Mutex<Vec<Slow>>,
+    pub(crate) load: LoadCounter,
 }
 
 #[derive(Default)]
@@ -69,7 +75,41 @@ fn interface_of(request: &OmRequest) -> usize {
         .unwrap_or(INTERFACES.len() - 1)
 }
 
+fn bucket_of(target: Target<'_>) -> Option<Source<'_>> {
+    match target {
+        Target::Bucket(volume, bucket)
+        | Target::BucketMetadata(volume, bucket)
+        | Target::Key(volume, bucket, _)
+        | Target::Upload(volume, bucket, _) => Some(Source::BucketPath(volume, bucket)),
+        Target::Entry(dir, _) | Target::EntryInBucket(dir, _) | Target::Blocks(dir) => {
+            Source::bucket(dir)
+        }
+        Target::Listing(page) => Source::bucket(page.dir.as_ref()),
+        Target::Inode(inode) => Source::bucket(inode?.dir.as_ref()),
+        _ => None,
+    }
+}
+
 impl Activity {
+    /// Counts an authenticated request for its user, its client and its first bucket, even if the OM then refuses it.
+    pub(super) fn attribute(&self, request: &OmRequest, peer: &Peer) {
+        let body = request.body.as_ref().filter(|body| !body.is_heartbeat());
+        let (Some(body), Some(user)) = (body, &request.user_info) else {
+            return;
+        };
+        let mut has_bucket = false;
+        body.targets(&mut |target| {
+            if !has_bucket && let Some(bucket) = bucket_of(target) {
+                self.load.count([bucket], Work::Request);
+                has_bucket = true;
+            }
+        });
+        let peer = peer.address().unwrap_or(Ipv4Addr::LOCALHOST.into());
+        let client = Source::client(session_of(request), user.remote_address(), peer);
+        let sources = [Source::User(user.user_name()), client];
+        self.load.count(sources, Work::Request);
+    }
+
     /// Counts a request that has ended at `now`. Requests for soft state do not count: many of them wait by design.
     pub(crate) fn record(
         &self,

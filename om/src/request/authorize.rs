@@ -1,11 +1,16 @@
-//! Enforces the requests that are reserved to administrators or owners. [`crate::access`] checks all others.
+//! Refuses disabled users, and enforces the requests that are reserved to administrators or owners.
+//! [`crate::access`] checks all others.
 
 use ozone_model::KeyKind;
 use ozone_proto::om::{OmRequest, Status};
+use ozone_security::identity::SUPERUSER;
 
 use crate::access::admins::ADMINS_KEY;
+use crate::access::disabled;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result};
+use crate::ops;
+use crate::ops::operation::{Kind, WriteOperation};
 use crate::replica::Replica;
 use crate::state::{limits, namespace};
 
@@ -16,6 +21,9 @@ pub(crate) async fn authorize(
     replica: &Replica,
 ) -> Result<()> {
     let user = user_of(request);
+    if user != SUPERUSER && !is_for_all_users(request) {
+        Box::pin(check_enabled(user, replica)).await?;
+    }
     let context = request.context.as_ref();
     let groups = context.map_or(&[][..], |context| &context.groups);
     match access {
@@ -40,6 +48,24 @@ pub(crate) async fn authorize(
             Err(OmError::refused(Status::PermissionDenied, message))
         }
     }
+}
+
+/// Refuses a disabled user with `PERMISSION_DENIED`.
+pub(crate) async fn check_enabled(user: &str, replica: &Replica) -> Result<()> {
+    let user = user.to_owned();
+    replica
+        .read_cached(move |rows| disabled::check(rows, &user))
+        .await
+}
+
+/// Whether the request is the OM's own, or fills or flushes the caches that the users of a trusted mount share. Such a
+/// mount stops a disabled user when it asks for that user's guards.
+fn is_for_all_users(request: &OmRequest) -> bool {
+    let (Some(context), Some(body)) = (&request.context, &request.body) else {
+        return true;
+    };
+    (context.kernel_checked() || request.leader_context.is_some_and(|it| it.for_any_user()))
+        && (ops::kind(body) != Kind::Write || body.lease_effects().write_back)
 }
 
 fn user_of(request: &OmRequest) -> &str {

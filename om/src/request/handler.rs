@@ -13,21 +13,25 @@ use tokio::task::{JoinError, JoinHandle};
 use crate::ops::credentials::delegation_tokens;
 use crate::ops::operation::Operation;
 use crate::replica::Replica;
+use crate::replica::admission::{Pools, Ticket};
 use crate::request::activity::Activity;
 use crate::request::audit::Entry;
+use crate::request::authorize::check_enabled;
 use crate::request::callers::authenticate;
+use crate::request::cost;
 use crate::request::follower::Follower;
 use crate::request::peer::Peer;
 use crate::request::runner::{Runner, observed};
 use crate::request::serving::Serving;
 use crate::state::message::build_response;
 
-/// Authenticates and audits requests, and passes them to the leader's runner or to the follower.
+/// Authenticates, audits and admits requests, and passes them to the leader's runner or to the follower.
 pub(crate) struct Handler {
     replica: Arc<Replica>,
     serving: Serving,
     activity: Arc<Activity>,
     follower: Follower,
+    pub(crate) pools: Arc<Pools>,
     audit: Option<AuditLog>,
 }
 
@@ -42,6 +46,7 @@ impl Handler {
     ) -> Self {
         Self {
             follower: Follower::start(replica.clone(), Arc::new(channels.to(Role::Om))),
+            pools: Pools::new(tokio::runtime::Handle::current().metrics().num_workers()),
             replica: replica.clone(),
             serving: serving.clone(),
             activity: activity.clone(),
@@ -92,12 +97,26 @@ impl Handler {
         if let Err(error) = checked.await {
             return Ok(entry.finish(build_response(&request, Err(error))));
         }
+        self.activity.attribute(&request, peer);
+        let ticket = match self.admit(&request).await {
+            Ok(ticket) => ticket,
+            Err(busy) => return Ok(entry.finish(build_response(&request, Err(busy)))),
+        };
         if let Some(decided) = &mut request.leader_context {
             // The check of a read needs these too.
             decided.time_ns = Some(self.replica.clock.wall_ns());
             decided.layout_version = Some(self.replica.common_layout().0);
         }
         let runner = self.serving.runner_soon(&self.replica).await;
+        if let Peer::Hadoop {
+            real_user: Some(proxy),
+            ..
+        } = peer
+            && runner.is_some()
+            && let Err(error) = Box::pin(check_enabled(proxy, &self.replica)).await
+        {
+            return Ok(entry.finish(build_response(&request, Err(error))));
+        }
         if let Some(holder) = peer.token() {
             let admitted = match &runner {
                 Some(runner) => {
@@ -116,7 +135,7 @@ impl Handler {
                 &request,
                 self.follower.execute(&request),
             ));
-            let response = response.await;
+            let response = ticket.scope(response).await;
             // The read has waited for the leader's position. Only the leader may call a client diverged.
             return Ok(entry.finish(
                 match self.replica.has_passed(seen.unwrap_or_default()).await {
@@ -137,8 +156,17 @@ impl Handler {
                 Err(error) => return Ok(entry.finish(build_response(&request, Err(error)))),
             }
         }
-        let response = run_until_interrupted(&runner, request, entry).await?;
+        let response = run_until_interrupted(&runner, request, entry, ticket).await?;
         Ok(self.with_position(response, seen))
+    }
+
+    /// Charges an authenticated request to its user.
+    async fn admit(&self, request: &OmRequest) -> crate::error::Result<Ticket> {
+        let Some(cost) = cost::of(request) else {
+            return Ok(Ticket::default());
+        };
+        let user = request.user_info.as_ref().map_or("", |it| it.user_name());
+        Ok(self.pools.admit(user, cost).await?)
     }
 
     /// Adds this member's position, if the client tracks positions.
@@ -154,14 +182,15 @@ async fn run_until_interrupted(
     runner: &Arc<Runner>,
     request: Box<OmRequest>,
     entry: Entry,
+    ticket: Ticket,
 ) -> Result<OmResponse, JoinError> {
     let (cmd_type, trace_id) = (request.cmd_type, request.trace_id.clone());
     let run = async {
         if request.body.as_ref().is_some_and(Body::is_cancellable) {
-            return Ok(entry.finish(Box::pin(runner.run(request)).await));
+            return Ok(entry.finish(ticket.scope(Box::pin(runner.run(request))).await));
         }
         // Use a separate task, so that a disconnecting client cannot cancel a write halfway.
-        spawn_run(runner.clone(), request, entry).await
+        spawn_run(runner.clone(), request, entry, ticket).await
     };
     tokio::select! {
         biased;
@@ -178,8 +207,13 @@ async fn run_until_interrupted(
 }
 
 /// A function of its own, so that the large future is no part of its caller's state.
-fn spawn_run(runner: Arc<Runner>, request: Box<OmRequest>, entry: Entry) -> JoinHandle<OmResponse> {
+fn spawn_run(
+    runner: Arc<Runner>,
+    request: Box<OmRequest>,
+    entry: Entry,
+    ticket: Ticket,
+) -> JoinHandle<OmResponse> {
     let work = async move { entry.finish(runner.run(request).await) };
     // The runtime moves a task several times before it runs.
-    tokio::spawn(Box::pin(work))
+    tokio::spawn(ticket.scope(Box::pin(work)))
 }

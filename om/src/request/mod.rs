@@ -2,9 +2,10 @@
 
 pub(crate) mod activity;
 pub(crate) mod audit;
-mod authorize;
+pub(crate) mod authorize;
 pub mod callers;
 pub mod checks;
+mod cost;
 pub mod disk_space;
 mod encryption;
 pub(crate) mod follower;

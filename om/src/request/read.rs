@@ -20,9 +20,9 @@ use crate::state::principal::Principal;
 use crate::state::snapshots;
 use crate::state::snapshots::reads::split;
 use crate::state::target::Target;
-use crate::store::View;
 use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
+use crate::store::{Store, View};
 
 /// Serves a read from the live tables, if `principal` may make it. The caller has passed a read barrier.
 pub(crate) async fn read_live(
@@ -85,6 +85,7 @@ pub(crate) async fn on_view<T: Send + 'static>(
 ) -> Result<T> {
     match bound {
         RowBound::Few => replica.read_cached(read).await,
+        RowBound::Limited => replica.scan(move |store| read(&store.view())).await,
         _ => replica.read(move |store| read(&store.view())).await,
     }
 }
@@ -144,37 +145,37 @@ async fn read_checkpoint(
 ) -> Result<Reply> {
     let layout = replica.common_layout();
     let (mut original, state) = (body.clone(), replica.state.clone());
-    replica
-        .read(move |store| {
-            let live = store.view();
-            let check = |rows: &dyn Rows| {
-                principal
-                    .as_ref()
-                    .map(|principal| check_rights(principal, &original, rows))
-                    .transpose()
-            };
-            let row = match snapshot {
-                SnapshotTarget::List => {
-                    return check(&live).and_then(|_| original.read_snapshot_dir(&live));
-                }
-                SnapshotTarget::Ids(bucket, index) => {
-                    snapshots::at(&live, BucketId(bucket), index)?
-                }
-                SnapshotTarget::Names(volume, bucket, name) => {
-                    snapshots::find(&live, &volume, &bucket, &name)?
-                }
-            };
-            let checkpoint = state.checkpoints.open(&row, &live)?;
-            // The snapshot's own bucket: a link may have pointed elsewhere at that time.
-            let names = (&*row.volume, &*row.bucket);
-            let filter = check(&AsOf {
-                snapshot: &checkpoint,
-                live: &live,
-            })?;
-            original.read_snapshot(
-                names,
-                &Visible::new(&checkpoint, principal.as_deref().zip(filter), layout),
-            )
-        })
-        .await
+    let query = move |store: &Store| -> Result<Reply> {
+        let live = store.view();
+        let check = |rows: &dyn Rows| {
+            principal
+                .as_ref()
+                .map(|principal| check_rights(principal, &original, rows))
+                .transpose()
+        };
+        let row = match snapshot {
+            SnapshotTarget::List => {
+                return check(&live).and_then(|_| original.read_snapshot_dir(&live));
+            }
+            SnapshotTarget::Ids(bucket, index) => snapshots::at(&live, BucketId(bucket), index)?,
+            SnapshotTarget::Names(volume, bucket, name) => {
+                snapshots::find(&live, &volume, &bucket, &name)?
+            }
+        };
+        let checkpoint = state.checkpoints.open(&row, &live)?;
+        // The snapshot's own bucket: a link may have pointed elsewhere at that time.
+        let names = (&*row.volume, &*row.bucket);
+        let filter = check(&AsOf {
+            snapshot: &checkpoint,
+            live: &live,
+        })?;
+        original.read_snapshot(
+            names,
+            &Visible::new(&checkpoint, principal.as_deref().zip(filter), layout),
+        )
+    };
+    match body.row_bound() {
+        RowBound::Limited => replica.scan(query).await,
+        _ => replica.read(query).await,
+    }
 }

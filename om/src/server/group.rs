@@ -97,14 +97,8 @@ impl GroupOptions<'_> {
             .options
             .config
             .get_duration("ozone.om.checksum.interval");
-        let layout = LayoutConfig::from_config(
-            &self.options.config,
-            "ozone.om.init.default.layout.version",
-            LayoutVersion::FIRST.0..=LayoutVersion::CURRENT.0,
-            self.dirs.current(),
-        );
         Ok(ServiceConfig {
-            layout: layout.map_err(start)?,
+            layout: layout_config(&self.options.config, self.dirs)?,
             own: MemberInfo {
                 name: if own.id.is_empty() {
                     DEFAULT_NODE_ID
@@ -140,6 +134,16 @@ impl GroupOptions<'_> {
             ..RaftOptions::service(gap)
         })
     }
+}
+
+pub(crate) fn layout_config(config: &Config, dirs: &StorageDirs) -> Result<LayoutConfig> {
+    LayoutConfig::from_config(
+        config,
+        "ozone.om.init.default.layout.version",
+        LayoutVersion::FIRST.0..=LayoutVersion::CURRENT.0,
+        dirs.current(),
+    )
+    .map_err(start)
 }
 
 /// Opens the group of the cluster. A single OM is its only member; with several, it founds or joins it later.

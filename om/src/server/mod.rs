@@ -63,6 +63,7 @@ use crate::server::group::{GroupOptions, Nodes};
 use crate::server::listeners::{listen, serve_clients, serve_http, serve_raft};
 use crate::server::monitor::MonitorService;
 use crate::server::security::{enrol, enrolment};
+pub use crate::server::settings::check;
 use crate::server::settings::{
     default_bucket_layout, default_replication, namespace_cache, number, snapshot_settings,
 };

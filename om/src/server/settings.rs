@@ -1,18 +1,43 @@
 //! Settings that the OM validates or derives from its configuration.
 
+use ozone_backup::Location;
 use ozone_common::config::Config;
+use ozone_common::trash;
 use ozone_kv::Machine;
 use ozone_model::Redundancy;
 use ozone_proto::om::BucketLayoutProto;
 
 use crate::error::{OmError, Result};
-use crate::server::start;
+use crate::replica::keyring::Keyring;
+use crate::replica::token_periods::Periods;
+use crate::server::transport::hadoop::Methods;
+use crate::server::{group, start};
 use crate::state::snapshots;
+use crate::store::storage_dirs::StorageDirs;
 
 /// The default cache size is the process's memory limit divided by this number.
 const CACHE_SHARE: u64 = 8;
 /// Lower limit of the default cache size, in bytes.
 const MIN_CACHE_BYTES: u64 = 64 << 20;
+
+/// Reads `config` as a start would, and changes nothing. Needs a blocking thread of a runtime.
+pub fn check(config: &Config) -> Result<()> {
+    let dirs = StorageDirs::from_config(config)?;
+    group::split_nodes(config)?;
+    group::layout_config(config, &dirs)?;
+    Location::check(config, &dirs.backed_up()).map_err(start)?;
+    Methods::from_config(config)?;
+    tokio::runtime::Handle::current().block_on(Keyring::from_config(config)?.check_file())?;
+    Periods::from_config(config).map_err(start)?;
+    default_replication(config)?;
+    default_bucket_layout(config)?;
+    namespace_cache(config)?;
+    snapshot_settings(config)?;
+    if let Some(keep) = trash::retention(config).map_err(start)? {
+        trash::checkpoint_interval(config, keep).map_err(start)?;
+    }
+    Ok(())
+}
 
 /// Returns the replication to use if neither the bucket nor the key sets one.
 pub(crate) fn default_replication(config: &Config) -> Result<Redundancy> {

@@ -20,6 +20,7 @@ use crate::state::content::{conversion, extents, file_map, resurvey};
 use crate::state::namespace::{self, ROW_VERSION, Slot, StoredInode, flat, locations};
 use crate::state::object_lock;
 use crate::state::redundancy;
+use crate::state::usage::limits;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -31,7 +32,7 @@ pub(crate) fn begin(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
     let Some(to) = redundancy::named(bucket.replication) else {
         return Ok(());
     };
-    check_quota(bucket, to)?;
+    check_quota(apply, bucket, to)?;
     let change = RedundancyChange {
         to: Some(to.into()),
         next_id: first_unused_id(apply)?,
@@ -56,19 +57,27 @@ pub(crate) fn begin(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
     })
 }
 
-fn check_quota(bucket: &BucketRow, to: Redundancy) -> Result<()> {
+fn check_quota(rows: &impl Rows, bucket: &BucketRow, to: Redundancy) -> Result<()> {
     // Both bound the data: the sizes include holes, and the used bytes include copies.
     let needed = to.stored_bytes(bucket.usage().size.cast_unsigned().min(bucket.used_bytes));
-    match bucket.quota().space {
-        Some(limit) if needed > limit.max(bucket.used_bytes) => Err(OmError::refused(
-            Status::QuotaExceeded,
-            format!(
-                "With {to}, bucket {} needs up to {needed} bytes, but its space quota is {limit}: raise the quota first.",
-                bucket.name
-            ),
-        )),
-        _ => Ok(()),
+    for limit in limits::of_bucket(rows, bucket)? {
+        let room = limit.quota.free(limit.beside()).space;
+        if needed > room.max(bucket.used_bytes) {
+            let whose = if limit.kind == "user" {
+                "its owner's"
+            } else {
+                "its"
+            };
+            return Err(OmError::refused(
+                Status::QuotaExceeded,
+                format!(
+                    "With {to}, bucket {} needs up to {needed} bytes, but {whose} space quota leaves {room}: raise the quota first.",
+                    bucket.name
+                ),
+            ));
+        }
     }
+    Ok(())
 }
 
 /// Removes the rows of a deleted bucket.

@@ -88,6 +88,10 @@ pub enum Feature {
     LostFiles,
     /// The target of a mirror publishes objects whole, and receives versions and locks.
     MirroredProtections,
+    /// Users have records, and can be disabled.
+    Users,
+    /// Quotas count held snapshots, and the shared blocks of versions once. Each bucket has its own limit of snapshots.
+    Charges,
 }
 
 impl Feature {
@@ -97,6 +101,7 @@ impl Feature {
             Self::Arrivals
             | Self::AuthenticatedEncryption
             | Self::BlockedCustomerKeys
+            | Self::Charges
             | Self::Drafts
             | Self::Eviction
             | Self::ExpectedOwner
@@ -114,6 +119,7 @@ impl Feature {
             | Self::ReferenceChecks
             | Self::SkippedFiles
             | Self::Relocation
+            | Self::Users
             | Self::RootSquash => 17,
         })
     }

@@ -190,7 +190,7 @@ fn with_remedy(error: &OmError, job: &RestoreJob) -> String {
     let remedy = match (error.status(), job.is_in_place()) {
         (Status::QuotaExceeded, true) => "Raise that quota, and restore again",
         (Status::QuotaExceeded, false) => {
-            "Give the clone a larger --space-quota or --namespace-quota"
+            "Give the clone a larger --space-quota or --namespace-quota, or raise the quota of its owner"
         }
         (Status::CrossDevice, true) => "Or clear those quotas, and restore again",
         (Status::QuotaError, true) => "A further restore does that",

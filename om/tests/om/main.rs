@@ -5,6 +5,7 @@ mod batch;
 mod bounds;
 mod bucket_ids;
 mod bucket_links;
+mod charges;
 mod compaction;
 mod copies;
 mod extreme_numbers;

@@ -24,7 +24,7 @@ const KEYS: [&str; 5] = ["data", "data\u{1}", "data.csv", "data/a", "data/b"];
 /// The size of each entry, 0 for a marker, and whether it is the null version. The newest is first.
 type Model = BTreeMap<String, Vec<(u64, bool)>>;
 
-fn set_versioning(om: &mut Om, enabled: bool) {
+pub(crate) fn set_versioning(om: &mut Om, enabled: bool) {
     let request = SetBucketSettingRequest {
         volume: "vol".into(),
         bucket: "bucket".into(),
@@ -54,13 +54,13 @@ fn put_bytes(om: &mut Om, key: &str, size: u64) {
     assert_eq!(om.log(request).unwrap().status(), Status::Ok);
 }
 
-fn remove(om: &mut Om, entry: &ListedObject) {
+pub(crate) fn remove(om: &mut Om, entry: &ListedObject) {
     let address = version::address(entry.key(), entry.version_id().parse().unwrap());
     assert_eq!(delete(om, &address), Status::Ok);
 }
 
 /// Lists all pages. `visit` may change the bucket between them.
-fn list(
+pub(crate) fn list(
     om: &mut Om,
     limit: u32,
     delimiter: &str,

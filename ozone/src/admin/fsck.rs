@@ -4,21 +4,22 @@ use std::process::ExitCode;
 
 use ozone_client::{Client, ClientConfig};
 use ozone_common::config::Config;
-pub(super) use ozone_fsck::FsckArgs;
-use ozone_fsck::Report;
+use ozone_fsck::{FsckArgs, Report};
 
 use crate::admin::target::{self, DEADLINE};
 use crate::daemon::blocking;
 use crate::error::describe;
 use crate::{doctor, output};
 
-pub(super) async fn run(args: FsckArgs, config: Config) -> ExitCode {
+pub(super) async fn run(mut args: FsckArgs, config: Config) -> ExitCode {
     let mut report = Report::new(&args);
     let checked = async {
         let scm = target::connect(&config, None, DEADLINE).await?;
         let mut config = blocking(move || ClientConfig::from_config(&config)).await??;
         config.first_deadline = DEADLINE;
         let client = Client::connect(config).await?;
+        args.path = ozone_cli::resolve_path(&args.path, &client).await?;
+        report = Report::new(&args);
         ozone_fsck::check(&args, &client, scm, &mut report).await
     };
     if let Err(error) = checked.await {

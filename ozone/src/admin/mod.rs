@@ -62,7 +62,7 @@ enum AdminCommand {
     #[command(subcommand)]
     Encryption(ozone_cli::AdminEncryptionCommand),
     /// Checks that the datanodes have all data of files and snapshots, and finds unreferenced blocks.
-    Fsck(fsck::FsckArgs),
+    Fsck(ozone_fsck::FsckArgs),
     /// Lists, creates and closes pipelines.
     Pipeline(OnScm<pipeline::Command>),
     /// Lists the datanodes by health or by location.

@@ -5,17 +5,16 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Args;
 use ozone_common::config::Config;
-use ozone_proto::scm::{Survey, SurveyRequest};
+use ozone_proto::scm::SurveyRequest;
+use ozone_recon::hosts::data_obstacles;
 use serde_json::json;
 
 use super::target::{Admin, Target, call};
 
-/// Containers and datanodes that the text names at most.
-const LISTED: usize = 10;
-
 #[derive(Args)]
 #[command(
-    after_help = "Exit code: 0 they may stop, 1 they must not, 3 the check itself has failed."
+    after_help = "Checks only the data: `ozone host ok-to-stop` also checks the OMs and SCMs.\n\
+                  Exit code: 0 they may stop, 1 they must not, 3 the check itself has failed."
 )]
 pub(super) struct OkToStopArgs {
     /// UUIDs, or hosts with an optional port.
@@ -39,12 +38,13 @@ async fn check(stopping: Vec<String>, admin: &Admin) -> Result<ExitCode> {
         allow_recent: false,
         stopping
     }))?;
-    let is_ok = survey.blocking_containers.is_none() && survey.blocking_pipelines.is_empty();
+    let obstacles = data_obstacles(&survey);
+    let is_ok = obstacles.is_empty();
     let (code, verdict, reasons) = if is_ok {
         let reason = "Each affected container and pipeline keeps a majority of its replicas, or a unit to spare.";
         (ExitCode::SUCCESS, "ok", vec![reason.to_owned()])
     } else {
-        (ExitCode::FAILURE, "not ok", obstacles(&survey))
+        (ExitCode::FAILURE, "not ok", obstacles)
     };
     let containers = survey.blocking_containers.unwrap_or_default();
     let json = json!({
@@ -57,33 +57,4 @@ async fn check(stopping: Vec<String>, admin: &Admin) -> Result<ExitCode> {
     let headline = format!("It is {verdict} to stop {names}.");
     admin.print(json, std::iter::once(headline).chain(reasons))?;
     Ok(code)
-}
-
-fn obstacles(survey: &Survey) -> Vec<String> {
-    let containers = survey.blocking_containers.iter().map(|sample| {
-        let ids: Vec<_> = sample
-            .ids
-            .iter()
-            .take(LISTED)
-            .map(|id| format!("#{id}"))
-            .collect();
-        format!(
-            "Containers that would lack a majority of their copies, or a unit to spare: {} ({}).",
-            sample.count,
-            ids.join(", ")
-        )
-    });
-    let pipelines = survey
-        .blocking_pipelines
-        .iter()
-        .map(|id| format!("Pipeline {id} would have no quorum."));
-    let unreachable = survey.unreachable.iter().take(LISTED);
-    let unreachable =
-        unreachable.map(|(id, cause)| format!("Datanode {id} does not count: {cause}."));
-    let remedy = "Wait until `ozone doctor` finds no problem, stop fewer datanodes, or run `ozone admin datanode maintenance`.";
-    containers
-        .chain(pipelines)
-        .chain(unreachable)
-        .chain([remedy.to_owned()])
-        .collect()
 }

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ozone_common::config::HostPort;
 use ozone_common::http::fetch;
 use ozone_common::waiting::Wait;
+use serde_json::{Value, json};
 
 use super::service::Service;
 use super::site::Host;
@@ -15,7 +16,7 @@ use crate::error::describe;
 use crate::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 const WAIT_LIMIT: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -85,20 +86,26 @@ fn wait_for(
     check: impl Fn() -> Result<()>,
 ) -> Result<()> {
     poll(&service.to_string(), || {
-        for &other in started {
-            if state(host, other)? != State::Running && host.runs(other) {
-                let log = match systemd::manages(host) {
-                    true => systemd::log_tail(other),
-                    false => supervisor::log_tail(host, other),
-                };
-                bail!(
-                    "{other} has exited: correct the cause, and repeat this command. {}",
-                    log?
-                );
-            }
-        }
+        check_running(host, started)?;
         Ok((check().is_ok() || !host.runs(service)).then_some(()))
     })
+}
+
+/// Fails with the end of its log if one of `started` has exited.
+pub(super) fn check_running(host: &Host, started: &[Service]) -> Result<()> {
+    for &service in started {
+        if state(host, service)? != State::Running && host.runs(service) {
+            let log = match systemd::manages(host) {
+                true => systemd::log_tail(service),
+                false => supervisor::log_tail(host, service),
+            };
+            bail!(
+                "{service} has exited: correct the cause, and repeat this command. {}",
+                log?
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Repeats `attempt` until it returns a value, and shows that it waits for `subject`.
@@ -117,14 +124,14 @@ pub(super) fn poll<T>(subject: &str, mut attempt: impl FnMut() -> Result<Option<
     }
 }
 
-fn health_address(host: &Host, service: Service) -> Result<HostPort> {
+pub(super) fn health_address(host: &Host, service: Service) -> Result<HostPort> {
     Ok(match service.http_keys().first() {
         Some(key) => host.config.get_address(key)?,
         None => growth::health_address(host, 1),
     })
 }
 
-fn check_ready(host: &Host, service: Service) -> Result<()> {
+pub(super) fn check_ready(host: &Host, service: Service) -> Result<()> {
     for key in service.http_keys() {
         preflight::connect(&host.config.get_address(key)?)?;
     }
@@ -136,7 +143,7 @@ fn check_ready(host: &Host, service: Service) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn print_status(host: &Host) -> Result<()> {
+pub(super) fn print_status(host: &Host, as_json: bool) -> Result<()> {
     const READY: &str = "ready";
     let mut rows = Vec::new();
     for service in host.services() {
@@ -151,7 +158,15 @@ pub(super) fn print_status(host: &Host) -> Result<()> {
         rows.push([service.to_string(), text]);
     }
     let is_ready = rows.iter().all(|row| row[1] == READY);
-    output::line(output::table(["SERVICE", "STATE"], 0, rows))?;
+    let services: Value = rows
+        .iter()
+        .map(|[service, state]| json!({ "service": service, "state": state }))
+        .collect();
+    output::either(
+        as_json,
+        services,
+        output::table(["SERVICE", "STATE"], 0, rows),
+    )?;
     ensure!(
         is_ready,
         "not all services are ready: see `ozone host start` and `ozone doctor`"

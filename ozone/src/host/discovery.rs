@@ -11,6 +11,7 @@ use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, HostPort, scm_addresses};
 use ozone_common::supervisor;
 use ozone_om::store::storage_dirs::StorageDirs;
+use ozone_proto::scm::GetMembersRequest;
 use ozone_rpc::channel::ClientIdentity;
 use ozone_rpc::discovery::{Scms, publish};
 use ozone_scm::{DiscoveryClient, ScmOptions};
@@ -21,17 +22,22 @@ use ozone_security::signer::Signer;
 use ozone_security::tls::client_config;
 use ozone_security::{client_file, trust};
 
-use super::credentials::{Holder, keep_current, publish_roots};
-use super::members;
+use super::agent::Agent;
+use super::credentials::{Holder, keep_current, publish_roots, select};
 use super::service::{Service, port};
 use super::site::{Host, load};
+use super::{block_on, members, settings};
 use crate::daemon::blocking;
 use crate::error::describe;
 
 /// Interval between the calls of a server, and of any process until the cluster has all its managers.
 const SHORT_INTERVAL: Duration = Duration::from_secs(1);
+/// For a gateway, Recon and SCM. The leader of SCM misses them after five intervals.
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 const LONG_INTERVAL: Duration = Duration::from_secs(30);
 const DEADLINE: Duration = Duration::from_secs(10);
+/// A start waits this long for the settings.
+const FETCH_DEADLINE: Duration = Duration::from_secs(3);
 /// The number of failed calls between two warnings.
 const WARNING_PERIOD: u64 = 60;
 /// The number of managers that survives the loss of one.
@@ -46,13 +52,21 @@ pub(crate) enum Process {
 }
 
 /// Follows the members in the background.
-pub(crate) fn spawn(config: &Config, process: Process) {
-    supervisor::spawn("discovery", follow(config.clone(), process, Vec::new));
+pub(crate) fn spawn(config: &Config, process: Process, service: Option<Service>) {
+    supervisor::spawn(
+        "discovery",
+        follow(config.clone(), process, service, Vec::new),
+    );
 }
 
 /// Follows the members, and never completes. `led` returns the addresses of the OMs if this process leads them. Has no
-/// effect on a host that was configured by hand.
-pub(crate) async fn follow(config: Config, process: Process, led: impl Fn() -> Vec<String>) {
+/// effect on a host that was configured by hand. Reports this process to SCM as `service`.
+pub(crate) async fn follow(
+    config: Config,
+    process: Process,
+    service: Option<Service>,
+    led: impl Fn() -> Vec<String>,
+) {
     let Ok(host) = Host::of(config) else {
         return pending().await;
     };
@@ -61,9 +75,10 @@ pub(crate) async fn follow(config: Config, process: Process, led: impl Fn() -> V
             supervisor::spawn("idle-certificates", renew_idle(host.clone(), holder));
         }
     }
+    let mut agent = service.and_then(|it| Agent::new(&host, it));
     let (mut client, mut failures, mut managers) = (None, 0_u64, 0);
     loop {
-        let outcome = refresh(&host, process, &mut client, led()).await;
+        let outcome = refresh(&host, process, &mut client, &mut agent, led()).await;
         failures = if outcome.is_ok() { 0 } else { failures + 1 };
         // The first calls of a new datanode precede its certificate.
         if let (Err(error), 10) = (&outcome, failures % WARNING_PERIOD) {
@@ -76,11 +91,54 @@ pub(crate) async fn follow(config: Config, process: Process, led: impl Fn() -> V
         let is_urgent = managers < MANAGERS || process != Process::Client;
         tokio::time::sleep(if is_urgent {
             SHORT_INTERVAL
+        } else if agent.is_some() {
+            REPORT_INTERVAL
         } else {
             LONG_INTERVAL
         })
         .await;
     }
+}
+
+/// Reports this SCM to its leader, and never completes. The other servers of its host write the members.
+pub(crate) async fn report_scm(config: Config, identity: ClientIdentity) {
+    let servers = scm_addresses(&config, "ozone.scm.client.address").ok();
+    let agent = Host::of(config.clone())
+        .ok()
+        .and_then(|host| Agent::new(&host, Service::Scm));
+    let Some((servers, mut agent)) = servers.zip(agent) else {
+        return pending().await;
+    };
+    // This SCM is among `servers`, and names any later leader.
+    let client = DiscoveryClient::new(
+        &ScmOptions::new(config.clone()),
+        servers,
+        identity,
+        DEADLINE,
+    );
+    loop {
+        let request = GetMembersRequest {
+            report: Some(agent.report().await),
+            ..Default::default()
+        };
+        if let Ok(reply) = settings::ask(&client, &config, request).await {
+            agent.obey(reply.order).await;
+        }
+        tokio::time::sleep(REPORT_INTERVAL).await;
+    }
+}
+
+/// `ozone host fetch`. Blocking.
+pub(super) fn refresh_once(host: Host) -> Result<()> {
+    let process = if host.runs(Service::Datanode) {
+        Process::Datanode
+    } else {
+        Process::Client
+    };
+    let host = Host::of(select(host.config, &[Holder::Gateway])?)?;
+    let once = async { refresh(&host, process, &mut None, &mut None, Vec::new()).await };
+    block_on(tokio::time::timeout(FETCH_DEADLINE, once))??;
+    Ok(())
 }
 
 /// Renews a file of a manager that no process may be using. It would expire, and hold up each rotation of the root.
@@ -100,6 +158,7 @@ async fn refresh(
     host: &Host,
     process: Process,
     cached: &mut Option<(Arc<LiveCredentials>, DiscoveryClient)>,
+    agent: &mut Option<Agent>,
     led: Vec<String>,
 ) -> Result<usize> {
     let host = host.clone();
@@ -124,7 +183,15 @@ async fn refresh(
         .into_iter()
         .filter_map(|it| Some(it.parse::<HostPort>().ok()?.host))
         .collect();
-    let reply = client.members(led).await?;
+    let mut request = GetMembersRequest {
+        oms: led,
+        ..Default::default()
+    };
+    if let Some(agent) = agent.as_mut() {
+        request.report = Some(agent.report().await);
+    }
+    let mut reply = settings::ask(client, &host.config, request).await?;
+    let order = reply.order.take();
     anyhow::ensure!(
         !reply.scms.is_empty(),
         "SCM has not recorded its address yet"
@@ -134,7 +201,7 @@ async fn refresh(
         ports: scm_ports(&host.config)?.into_iter().collect(),
     });
     let managers = reply.scms.len().min(reply.oms.len());
-    blocking(move || {
+    let written = blocking(move || {
         // Beside servers, a gateway leaves the files to them.
         let dir = host.members_file()?.with_file_name("");
         if process == Process::Client && access(&dir, AccessFlags::W_OK).is_err() {
@@ -146,7 +213,12 @@ async fn refresh(
         members::write(&host, reply.scms, reply.oms)?;
         publish_roots(&host, &own?)
     })
-    .await??;
+    .await?;
+    // An invalid site file fails the write, and the check must report that.
+    if let Some(agent) = agent {
+        agent.obey(order).await;
+    }
+    written?;
     Ok(managers)
 }
 
@@ -188,6 +260,17 @@ fn credentials(config: &Config, process: Process) -> Result<Credentials> {
         ))?);
     };
     Credentials::load(&dir)?.with_context(|| format!("{} has no certificate", dir.display()))
+}
+
+/// Returns the credentials and the UUID of this host's datanode. Blocking.
+pub(super) fn datanode_identity(config: &Config) -> Result<(ClientIdentity, String)> {
+    let (live, dir) = (
+        open(config, Process::Datanode)?,
+        ozone_datanode::security_dir(config)?,
+    );
+    block_on(trust::load_copy(&live, &dir, SystemClock::new().wall_ms()))?;
+    let uuid = live.credentials().summary()?.subject.id;
+    Ok((ClientIdentity::Tls(client_config(&live)?), uuid))
 }
 
 pub(super) fn connect(

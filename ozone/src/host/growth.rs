@@ -73,7 +73,7 @@ pub(super) fn drain(host: &Host) -> Result<()> {
     if is_drained(&host.dir) {
         return Ok(());
     }
-    discovery::spawn(&host.config, Process::Datanode);
+    discovery::spawn(&host.config, Process::Datanode, None);
     let file = Holder::Administrator.file(&host.dir);
     let options = ScmOptions::new(
         host.config

@@ -1,33 +1,39 @@
-//! Hosts that configure themselves: `ozone init`, `ozone join` and `ozone host`.
+//! Hosts that configure themselves: `ozone init`, `ozone join`, `ozone host` and `ozone disk`.
 //!
 //! The commands work on files and processes, so they run on a thread that may block.
 
 mod account;
+mod agent;
 mod control;
 pub(crate) mod credentials;
 pub(crate) mod discovery;
+pub(crate) mod disk;
 mod files;
+mod fleet;
 mod fstab;
 mod growth;
 mod members;
 mod preflight;
 mod restore;
 mod service;
+pub(crate) mod settings;
 mod setup;
 mod site;
 mod supervisor;
 mod systemd;
 mod token;
 
+use std::process::ExitCode;
+
 use anyhow::Result;
 use clap::Subcommand;
 use ozone_common::config::Config;
 
 pub(crate) use self::account::{Tier, become_service_user};
-use self::service::Service;
+pub(crate) use self::service::Service;
 pub(crate) use self::setup::{InitArgs, JoinArgs, init, join};
 use self::site::Host;
-pub(crate) use self::site::with_audit_dir;
+pub(crate) use self::site::{load_or_generated, with_audit_dir};
 use crate::daemon::blocking;
 
 /// The subcommands of `ozone host`.
@@ -35,14 +41,50 @@ use crate::daemon::blocking;
 pub(crate) enum HostCommand {
     /// Prints the command with which another host joins. Run this on a manager.
     Token(token::TokenArgs),
+    /// Lists the hosts of the cluster, and their services. Run this on a manager.
+    List {
+        /// Prints JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Tells whether the OMs, the SCMs and all data stay available while a host is off.
+    OkToStop(fleet::stop::OkToStopArgs),
+    /// Removes a dead host from the cluster, or drains and removes a running one. Run this on another manager.
+    Remove(fleet::remove::RemoveArgs),
     /// Starts services of this host, by default all.
     Start { services: Vec<Service> },
-    /// Stops services of this host, by default all.
+    /// Stops services of this host, by default all. Warns if the cluster needs them.
     Stop { services: Vec<Service> },
-    /// Stops and starts services of this host, by default all, and waits until they are ready.
-    Restart { services: Vec<Service> },
+    /// Checks the settings, then stops and starts services of this host, by default all, and waits until they are ready.
+    Restart {
+        services: Vec<Service>,
+        /// Restarts them on all hosts, one host at a time, while the cluster serves. Run this on a manager.
+        #[arg(long)]
+        all: bool,
+        /// Also restarts a host that the cluster needs, such as its only manager. Clients wait meanwhile.
+        #[arg(long, requires = "all")]
+        force: bool,
+        /// Prints the result as JSON.
+        #[arg(long, requires = "all")]
+        json: bool,
+    },
     /// Lists the services of this host. Fails unless all are ready.
-    Status,
+    Status {
+        /// Prints JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Checks the settings of a service.
+    #[command(hide = true)]
+    Check {
+        service: Service,
+        /// Assumes the default of this key.
+        #[arg(long, value_name = "KEY")]
+        without: Vec<String>,
+    },
+    /// Updates this host's copy of the cluster's members and settings.
+    #[command(hide = true)]
+    Fetch,
     /// Runs a service, and restarts it after a failure.
     #[command(hide = true)]
     Supervise { service: Service },
@@ -52,22 +94,49 @@ pub(crate) enum HostCommand {
 }
 
 /// `ozone host`.
-pub(crate) async fn run(command: HostCommand, config: Config) -> Result<()> {
+pub(crate) async fn run(command: HostCommand, config: Config) -> Result<ExitCode> {
     blocking(move || {
-        let host = Host::of(config)?;
-        match command {
-            HostCommand::Token(args) => token::run(&args, &host),
-            HostCommand::Start { services } => control::start(&host, &host.select(&services)?),
-            HostCommand::Stop { services } => control::stop(&host, &host.select(&services)?),
-            HostCommand::Restart { services } => {
+        let host = Host::of(config.clone());
+        let outcome = match command {
+            HostCommand::List { json } => fleet::list(config, json),
+            HostCommand::OkToStop(args) => {
+                return Ok(fleet::stop::run(args, config).unwrap_or_else(crate::doctor::unknown));
+            }
+            HostCommand::Remove(args) => fleet::remove::run(&args, config),
+            HostCommand::Token(args) => token::run(&args, &host?),
+            HostCommand::Start { services } => {
+                let host = settings::fetch(&host?)?;
+                control::start(&host, &host.select(&services)?)
+            }
+            HostCommand::Stop { services } => {
+                let host = host?;
                 let services = host.select(&services)?;
+                fleet::stop::warn(&host, &services);
+                control::stop(&host, &services)
+            }
+            HostCommand::Restart {
+                services,
+                all: true,
+                force,
+                json,
+            } => fleet::restart::run(config, &services, force, json),
+            HostCommand::Restart { services, .. } => {
+                let host = settings::fetch(&host?)?;
+                let services = host.select(&services)?;
+                settings::check_all(&host, &services)?;
+                fleet::stop::warn(&host, &services);
                 control::stop(&host, &services)?;
                 control::bring_up(&host, &services)
             }
-            HostCommand::Status => control::print_status(&host),
-            HostCommand::Supervise { service } => supervisor::run(&host, service),
-            HostCommand::Drain => growth::drain(&host),
-        }
+            HostCommand::Status { json } => control::print_status(&host?, json),
+            HostCommand::Check { service, without } => {
+                settings::check(&host?.config.without(&without), service)
+            }
+            HostCommand::Fetch => discovery::refresh_once(host?),
+            HostCommand::Supervise { service } => supervisor::run(&host?, service),
+            HostCommand::Drain => growth::drain(&host?),
+        };
+        outcome.map(|()| ExitCode::SUCCESS)
     })
     .await?
 }

@@ -103,7 +103,7 @@ fn separate_web(host: &Host) -> Result<()> {
 }
 
 /// Gives a new or empty directory to `account`.
-fn create_dir(dir: &Path, account: Account) -> Result<()> {
+pub(super) fn create_dir(dir: &Path, account: Account) -> Result<()> {
     files::create_dir(dir, 0o750)?;
     match other_entry(dir, &FRESH) {
         None => account.take(&dir.canonicalize()?),
@@ -117,7 +117,7 @@ fn other_entry(dir: &Path, expected: &[&str]) -> Option<String> {
     names.find(|name| !expected.contains(&name.as_str()))
 }
 
-fn existing(dir: &Path) -> &Path {
+pub(super) fn existing(dir: &Path) -> &Path {
     dir.ancestors().find(|it| it.exists()).unwrap_or(dir)
 }
 
@@ -145,7 +145,7 @@ fn check_port(host: &Host, key: &str) -> Result<()> {
     })
 }
 
-fn check_writable(dir: &Path) -> Result<()> {
+pub(super) fn check_writable(dir: &Path) -> Result<()> {
     let found = existing(dir);
     ensure!(
         found.is_dir(),
@@ -179,6 +179,11 @@ fn check_disk(disk: &Path) -> Result<()> {
     if disk.join("hdds").is_dir() {
         return Ok(());
     }
+    check_empty(disk)
+}
+
+/// Checks that a new disk has no data, and enough space.
+pub(super) fn check_empty(disk: &Path) -> Result<()> {
     if let Some(name) = other_entry(disk, &FRESH) {
         anyhow::bail!(
             "{} holds other data, such as {name}: name an empty directory",
@@ -188,7 +193,7 @@ fn check_disk(disk: &Path) -> Result<()> {
     check_space(disk)
 }
 
-fn check_usable(dir: &Path, account: Account) -> Result<()> {
+pub(super) fn check_usable(dir: &Path, account: Account) -> Result<()> {
     ensure!(
         account
             .command("test")

@@ -138,7 +138,7 @@ impl RestoreArgs {
 }
 
 /// Returns the cluster id of this host's SCM, if it is formatted.
-fn own_cluster(host: &Host) -> Result<Option<String>> {
+pub(super) fn own_cluster(host: &Host) -> Result<Option<String>> {
     let dir = ozone_scm::backed_up_dirs(&host.config)?.version;
     Ok(VersionFile::read(&RealDisk, &dir)?.map(|it| it.cluster_id))
 }

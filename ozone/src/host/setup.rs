@@ -9,7 +9,7 @@ use clap::Args;
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, HostPort, scm_nodes, source_of_route};
 use ozone_common::http::TLS_KEY;
-use ozone_proto::scm::GetMembersResponse;
+use ozone_proto::scm::{GetMembersResponse, Setting};
 use ozone_security::join::{JoinRole, JoinToken, token_name};
 use ozone_security::live::LiveCredentials;
 
@@ -21,7 +21,7 @@ use super::restore::RestoreArgs;
 use super::service::{Service, port};
 use super::site::{Host, HostArgs, Plan};
 use super::token::{self, Kind};
-use super::{block_on, fstab, members, preflight, systemd};
+use super::{block_on, fstab, members, preflight, settings, systemd};
 use crate::{output, up};
 
 const JOIN_PORT_KEY: &str = "ozone.scm.security.service.address";
@@ -66,7 +66,7 @@ pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
         .iter()
         .filter_map(Service::of_role)
         .collect();
-    let plan = Plan::new(&args.host, given, services, || {
+    let plan = Plan::new(&args.host, given, services, !restore.is_requested(), || {
         source_of_route(SocketAddr::from(ELSEWHERE))
             .context("this host has no default route: name it with --address")
     })?;
@@ -85,12 +85,16 @@ pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
     if plan.earlier.is_none() {
         members::write(&plan.host, Vec::new(), vec![plan.host.address.clone()])?;
     }
+    if let Some(shared) = &plan.shared {
+        // SCM stores the copy with which it first starts.
+        settings::write(&plan.host, &Setting::list(shared.clone()))?;
+    }
     let host = install(&plan)?;
     match credentials::completed(&host) {
         Some(_) => control::bring_up(&host, &host.services())?,
         None => found(&host, restore)?,
     }
-    finish(&host, args.mount.as_deref())?;
+    finish(&host.reloaded()?, args.mount.as_deref())?;
     print_invitations(&host)?;
     if restore.is_requested() {
         output::line(
@@ -104,8 +108,12 @@ pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
 /// Formats or restores, and starts the servers of the first host.
 fn found(host: &Host, restore: &RestoreArgs) -> Result<()> {
     credentials::prepare(host)?;
+    check_servers(host)?;
     restore.run(host)?;
     start_scm(host, "--init")?;
+    if restore.is_requested() {
+        apply_restored_settings(host)?;
+    }
     // The first host has the authority, so it needs no token.
     let issue = ["admin", "cert", "join", "--as=om,datanode", "--valid", "1h"];
     capture(
@@ -126,6 +134,24 @@ fn found(host: &Host, restore: &RestoreArgs) -> Result<()> {
     credentials::complete(host, &restore.setup_name())
 }
 
+/// The gateway and the console of the first host have no certificates yet, which their check needs.
+fn check_servers(host: &Host) -> Result<()> {
+    let mut servers = host.services();
+    servers.retain(|it| it.tier() == Tier::Servers);
+    settings::check_setup(host, &servers)
+}
+
+/// Restarts SCM if its backup has other settings than it has started with.
+fn apply_restored_settings(host: &Host) -> Result<()> {
+    settings::write(host, &settings::of_restored_scm(host)?)?;
+    if host.reloaded()?.config.cluster_values() == host.config.cluster_values() {
+        return Ok(());
+    }
+    control::stop(host, &[Service::Scm])?;
+    check_servers(host)?;
+    control::start_scm(host)
+}
+
 /// `ozone join`. Blocks.
 pub(crate) fn join(args: &JoinArgs, given: &Config) -> Result<()> {
     let token: JoinToken = match args.token.as_str() {
@@ -138,7 +164,7 @@ pub(crate) fn join(args: &JoinArgs, given: &Config) -> Result<()> {
     );
     let manager = HostPort::parse_with(&args.manager, port(given, JOIN_PORT_KEY)?)?;
     let services = token.roles().iter().filter_map(Service::of_role).collect();
-    let plan = Plan::new(&args.own.host, given, services, || {
+    let plan = Plan::new(&args.own.host, given, services, false, || {
         manager
             .resolve()
             .and_then(source_of_route)
@@ -174,12 +200,21 @@ fn enrol(plan: &Plan, manager: &HostPort, token: &JoinToken) -> Result<Host> {
     preflight::connect(manager)
         .context("no manager answers: check its address and the firewall")?;
     credentials::prepare(&plan.host)?;
-    let GetMembersResponse { scms, oms, .. } = meet(&plan.host, manager, token)?;
+    let GetMembersResponse {
+        scms,
+        oms,
+        settings: stored,
+        ..
+    } = meet(&plan.host, manager, token)?;
+    if let Some(stored) = stored {
+        settings::write(&plan.host, &stored.values)?;
+    }
     let write_members = || members::write(&plan.host, scms.clone(), oms.clone());
     write_members()?;
     let host = install(plan)?;
     // Until now, a running service could replace the file with one that lacks the new servers.
     write_members()?;
+    settings::check_setup(&host, &host.services())?;
     if host.runs(Service::Scm) {
         start_scm(&host, "--bootstrap")?;
     }
@@ -200,7 +235,7 @@ fn meet(host: &Host, manager: &HostPort, token: &JoinToken) -> Result<GetMembers
     let clock = SystemClock::new();
     let members = control::poll("a leader of the OMs", || {
         let before = clock.wall_ms();
-        let members = block_on(client.members(Vec::new()))?;
+        let members = block_on(client.members(Default::default()))?;
         preflight::check_clock(before..=clock.wall_ms(), members.now_ms)?;
         Ok(Some(members).filter(|it| !it.oms.is_empty()))
     })?;
@@ -213,10 +248,7 @@ fn meet(host: &Host, manager: &HostPort, token: &JoinToken) -> Result<GetMembers
 fn prepare(plan: &Plan, args: &SetupArgs) -> Result<File> {
     args.mount.as_deref().map(fstab::check).transpose()?;
     preflight::run(plan)?;
-    let lock = File::open(&plan.host.dir)?;
-    lock.try_lock()
-        .context("another `ozone init` or `ozone join` runs on this host: wait for it")?;
-    Ok(lock)
+    plan.host.lock()
 }
 
 fn install(plan: &Plan) -> Result<Host> {

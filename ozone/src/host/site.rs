@@ -1,6 +1,7 @@
 //! The configuration of a host. `ozone-site.xml` belongs to the operator, and includes two generated files.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf, absolute};
 use std::process::Command;
@@ -8,7 +9,8 @@ use std::process::Command;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
 use ozone_common::clock::{Clock, SystemClock};
-use ozone_common::config::{Config, ConfigSources, HostPort, Source};
+use ozone_common::config::cluster::{self, HOST_FILE, Values};
+use ozone_common::config::{Config, ConfigError, ConfigSources, HostPort, Source};
 use ozone_common::disk::kept_path;
 use ozone_common::topology::{RACK_KEY, parse_rack};
 use ozone_security::settings::JOIN_FILE;
@@ -16,7 +18,7 @@ use ozone_security::settings::JOIN_FILE;
 use super::account::{Account, Tier};
 use super::members::node_id;
 use super::service::Service;
-use super::{credentials, files, growth};
+use super::{credentials, files, growth, restore};
 
 pub(super) const DIR_KEY: &str = "ozone.host.dir";
 pub(super) const WEB_DIR_KEY: &str = "ozone.host.web.dir";
@@ -35,8 +37,15 @@ const PACKAGE_SITE: [(&str, &str); 3] = [
     (DISKS_KEY, "/var/lib/ozone/hdds"),
     ("ozone.server.default.replication", "ONE"),
 ];
+/// The generated values that are the same on all hosts.
+pub(super) const SETUP_DEFAULTS: [(&str, &str); 5] = [
+    ("ozone.security.enabled", "true"),
+    ("ozone.web.tls.enabled", "true"),
+    ("ozone.server.default.replication", "THREE"),
+    ("ozone.scm.min.replication", "THREE"),
+    ("ozone.audit.file.count", "10"),
+];
 const SITE_FILE: &str = "ozone-site.xml";
-const HOST_FILE: &str = "host.xml";
 /// In a directory of its own, because the services replace it.
 const MEMBERS_FILE: &str = "cluster/members.xml";
 
@@ -89,6 +98,11 @@ impl Host {
         })
     }
 
+    /// Returns this host as its files describe it now.
+    pub(super) fn reloaded(&self) -> Result<Self> {
+        Self::of(load(&self.site_file())?)
+    }
+
     pub(super) fn runs(&self, service: Service) -> bool {
         self.services.contains(&service)
             && (service != Service::Drain || !growth::is_drained(&self.dir))
@@ -122,6 +136,19 @@ impl Host {
 
     pub(super) fn site_file(&self) -> PathBuf {
         self.conf_dir.join(SITE_FILE)
+    }
+
+    pub(super) fn host_file(&self) -> PathBuf {
+        self.conf_dir.join(HOST_FILE)
+    }
+
+    /// Returns a lock against the other commands that write [`Self::host_file`].
+    pub(super) fn lock(&self) -> Result<File> {
+        let lock = File::open(&self.dir).with_context(|| self.dir.display().to_string())?;
+        lock.try_lock().context(
+            "another `ozone init`, `ozone join` or `ozone disk` runs on this host: wait for it",
+        )?;
+        Ok(lock)
     }
 
     pub(super) fn members_file(&self) -> Result<&Path> {
@@ -173,13 +200,53 @@ pub(super) fn load(file: &Path) -> Result<Config> {
     Ok(Config::load(&sources)?)
 }
 
+/// Loads the configuration, or only its generated part if the rest is invalid. That part suffices to find the services.
+pub(crate) fn load_or_generated(sources: &ConfigSources) -> Result<Config, ConfigError> {
+    Config::load(sources).or_else(|error| {
+        let file = match &sources.conf {
+            Some(site) => site.with_file_name(HOST_FILE),
+            None => conf_dir().join(HOST_FILE),
+        };
+        let Ok(generated) = load(&file) else {
+            return Err(error);
+        };
+        eprintln!(
+            "ozone: warning: {error}: this command uses only {}",
+            file.display()
+        );
+        Ok(generated)
+    })
+}
+
+fn conf_dir() -> PathBuf {
+    let named = std::env::var_os("OZONE_CONF_DIR").filter(|dir| !dir.is_empty());
+    PathBuf::from(named.unwrap_or_else(|| PACKAGE_CONF_DIR.into()))
+}
+
+/// Returns a directory of the command line as the value of a key.
+pub(super) fn dir_setting(path: &Path) -> Result<String> {
+    ensure!(
+        path.as_os_str() != "DIR",
+        "replace DIR with a directory on this host"
+    );
+    let full: PathBuf = absolute(path)?.components().collect();
+    let text = full.display().to_string();
+    ensure!(
+        !text.contains(','),
+        "{text}: a directory's name must have no comma: name each disk separately"
+    );
+    Ok(text)
+}
+
 /// A configuration that is not written yet.
 pub(super) struct Plan {
     pub(super) host: Host,
     /// The result of an earlier run.
     pub(super) earlier: Option<Host>,
     generated: Config,
-    /// The values of `--set`.
+    /// The values of `--set` that become the settings of a new cluster.
+    pub(super) shared: Option<Values>,
+    /// The other values of `--set`.
     sets: Config,
 }
 
@@ -189,20 +256,27 @@ impl Plan {
         args: &HostArgs,
         given: &Config,
         mut services: BTreeSet<Service>,
+        founds_cluster: bool,
         default_address: impl FnOnce() -> Result<IpAddr>,
     ) -> Result<Self> {
-        let named = std::env::var_os("OZONE_CONF_DIR").filter(|dir| !dir.is_empty());
-        let conf_dir = absolute(named.unwrap_or_else(|| PACKAGE_CONF_DIR.into()))?;
+        let conf_dir = absolute(conf_dir())?;
         let earlier = read_earlier(&conf_dir.join(SITE_FILE))?;
         services.extend(earlier.iter().flat_map(Host::services));
         ensure!(
             args.disks.is_empty() || services.contains(&Service::Datanode),
             "this token starts no datanode: omit --disk, or use `ozone host token datanode`"
         );
-        let (sets, options) = (
+        let (mut sets, options) = (
             own_settings(given, &conf_dir.join(SITE_FILE))?,
             args.settings()?,
         );
+        let is_new = match &earlier {
+            Some(host) if founds_cluster => {
+                host.runs(Service::Scm) && restore::own_cluster(host)?.is_none()
+            }
+            _ => founds_cluster,
+        };
+        let shared = is_new.then(|| take_shared(&mut sets)).transpose()?;
         let base = match &earlier {
             Some(earlier) => {
                 check_unchanged(earlier, sets.iter().chain(&options))?;
@@ -230,6 +304,7 @@ impl Plan {
             host,
             earlier,
             generated,
+            shared,
             sets: Config::from_pairs(sets)?,
         })
     }
@@ -249,10 +324,7 @@ impl Plan {
                 }
             }
         }
-        files::publish(
-            &host.conf_dir.join(HOST_FILE),
-            &self.generated.to_site_file(),
-        )?;
+        files::publish(&host.host_file(), &self.generated.to_site_file())?;
         if self.earlier.is_none() {
             if site.exists() {
                 std::fs::copy(&site, kept_path(&site, SystemClock::new().wall_ms()))?;
@@ -261,7 +333,7 @@ impl Plan {
             let head = format!(
                 "<configuration xmlns:xi=\"http://www.w3.org/2001/XInclude\">\n  \
                  <xi:include href=\"{MEMBERS_FILE}\"/>\n  <xi:include href=\"{HOST_FILE}\"/>\n  \
-                 <!-- Properties below override those generated files. `ozone host restart` applies them. -->"
+                 <!-- Properties below override those generated files and `ozone config`. `ozone host restart` applies them. -->"
             );
             files::publish(
                 &site,
@@ -280,22 +352,7 @@ type Settings = Vec<(String, String)>;
 impl HostArgs {
     /// Returns the keys of the options that were given.
     fn settings(&self) -> Result<Settings> {
-        let text = |path: &PathBuf| -> Result<String> {
-            ensure!(
-                path.as_os_str() != "DIR",
-                "replace DIR with a directory on this host"
-            );
-            let text = absolute(path)?
-                .components()
-                .collect::<PathBuf>()
-                .display()
-                .to_string();
-            ensure!(
-                !text.contains(','),
-                "{text}: a directory's name must have no comma: repeat --disk for each disk"
-            );
-            Ok(text)
-        };
+        let text = |path: &PathBuf| dir_setting(path);
         let disks = self.disks.iter().map(text).collect::<Result<Vec<_>>>()?;
         let all = [
             (ADDRESS_KEY, self.address.clone()),
@@ -327,7 +384,7 @@ fn own_settings(given: &Config, site: &Path) -> Result<Settings> {
     let mut settings = Vec::new();
     for (key, value) in given.iter() {
         match given.source(key) {
-            Source::Default => {}
+            Source::Default | Source::Setup | Source::Cluster => {}
             Source::File(file) => ensure!(
                 absolute(file)? == site,
                 "commands read {}, but this one writes {}: name the directory in OZONE_CONF_DIR, and omit --conf",
@@ -344,6 +401,14 @@ fn own_settings(given: &Config, site: &Path) -> Result<Settings> {
         }
     }
     Ok(settings)
+}
+
+/// Removes the values that a cluster can store from `sets`, and checks them.
+fn take_shared(sets: &mut Settings) -> Result<Values> {
+    let mut shared = Values::from_iter(sets.iter().cloned());
+    shared.retain(|key, value| cluster::is_cluster_wide(key) && !cluster::has_credentials(value));
+    sets.retain(|(key, _)| !shared.contains_key(key));
+    Ok(cluster::changed(&Values::new(), &shared, &[])?)
 }
 
 /// Fails on a site file that an operator has written.
@@ -373,7 +438,7 @@ fn check_unchanged<'a>(
         let old = earlier.config.get(key).unwrap_or_default();
         ensure!(
             old == value,
-            "this host is already set up with {key}={old}, not {value}: repeat the earlier options, or edit {}",
+            "this host is already set up with {key}={old}, not {value}: repeat the earlier options, and then use `ozone config set` or edit {}",
             earlier.site_file().display()
         );
     }
@@ -385,13 +450,6 @@ fn generate(address: &str, dir: &Path, conf_dir: &Path) -> Result<Config> {
         HostPort::parse_with(address, 0).is_ok_and(|parsed| parsed.host == address),
         "--address is {address:?}: expected a host name or an IP address, without a port"
     );
-    let fixed = [
-        ("ozone.security.enabled", "true"),
-        ("ozone.web.tls.enabled", "true"),
-        ("ozone.server.default.replication", "THREE"),
-        ("ozone.scm.min.replication", "THREE"),
-        ("ozone.audit.file.count", "10"),
-    ];
     let paths = [
         (DIR_KEY, dir.to_owned()),
         ("ozone.metadata.dirs", dir.to_owned()),
@@ -411,7 +469,7 @@ fn generate(address: &str, dir: &Path, conf_dir: &Path) -> Result<Config> {
     ]);
     let ids = [Service::Scm, Service::Om]
         .map(|kind| (format!("ozone.{kind}.node.id"), node_id(kind, address)));
-    Ok(Config::from_pairs(fixed)?
+    Ok(Config::from_pairs(SETUP_DEFAULTS)?
         .with(paths.map(|(key, path)| (key, path.display().to_string())))?
         .with(addresses.map(|key| (*key, address)))?
         .with(ids)?)

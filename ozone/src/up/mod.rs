@@ -15,12 +15,13 @@ use std::time::Instant;
 
 use anyhow::{Error, Result, anyhow, bail};
 use clap::Args;
+use ozone_cli::MountOrigin;
 use ozone_client::Client;
 use ozone_common::config::Config;
 use ozone_common::gateway::Server;
 use ozone_common::telemetry::TelemetryError;
 use ozone_datanode::DatanodeServer;
-use ozone_fs::{MountOptions, MountedFs};
+use ozone_fs::{MountError, MountOptions, MountedFs};
 use ozone_model::Redundancy;
 use ozone_recon::ReconServer;
 
@@ -38,12 +39,13 @@ use crate::{output, signals};
 #[derive(Args, Clone)]
 pub(crate) struct UpArgs {
     /// Directory for the cluster's data, metadata and log. Created if missing.
-    #[arg(long)]
+    #[arg(long, default_value = "ozone-data")]
     pub(crate) dir: PathBuf,
-    /// Mounts the cluster on this empty directory.
+    /// Mounts the cluster on this empty directory. Created if missing.
     #[arg(long)]
     mount: Option<PathBuf>,
-    #[arg(short = 'o', help = crate::mount::options_help(), value_name = "OPTIONS", requires = "mount")]
+    /// Comma-separated mount options: see `ozone mount --help`. May be repeated.
+    #[arg(short = 'o', value_name = "OPTIONS", requires = "mount")]
     options: Vec<String>,
     /// Number of datanodes, which cannot be reduced later. Default: 3 for a new cluster, otherwise unchanged.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=50))]
@@ -262,7 +264,16 @@ async fn check_mount(args: &UpArgs) -> Result<Option<(PathBuf, MountOptions)>> {
     let Some(path) = args.mount.clone() else {
         return Ok(None);
     };
-    let checked = ozone_fs::check(&path, &options).await;
+    let mut checked = ozone_fs::check(&path, &options).await;
+    if matches!(checked, Err(MountError::Missing(_))) {
+        tokio::fs::create_dir_all(&path).await.map_err(|error| {
+            let path = path.display();
+            anyhow!(
+                "mount point {path} does not exist, and cannot be created: {error}: correct --mount"
+            )
+        })?;
+        checked = ozone_fs::check(&path, &options).await;
+    }
     checked?;
     Ok(Some((path, options)))
 }
@@ -288,7 +299,10 @@ async fn bring_up(
             let config = options.client_config(cluster.client.config().clone());
             let client = Client::connect(config).await?;
             records.add(&client).await;
-            Some(ozone_fs::mount(client, &path, options).await?)
+            let origin = MountOrigin::of(&client, &options.subdir).await;
+            let mounted = ozone_fs::mount(client, &path, options).await?;
+            crate::mount::announce(origin, &mounted).await;
+            Some(mounted)
         }
         None => None,
     };

@@ -207,7 +207,7 @@ async fn start_gateways(
     }
 }
 
-/// Starts Recon, with a client of its own.
+/// Starts Recon, with a client and a certificate of its own. That of root would let the console change critical settings.
 pub(super) async fn start_recon(
     dir: &Path,
     config: &Config,
@@ -218,8 +218,14 @@ pub(super) async fn start_recon(
         ("ozone.recon.db.dir", "data"),
         ("ozone.metadata.dirs", "ozone-metadata"),
     ];
-    let config = with_dirs(config, &dir.join("recon"), &keys)?;
-    Ok(ReconServer::start(config, net).await?)
+    let mut own = with_dirs(config, &dir.join("recon"), &keys)?;
+    if tls_enabled(config)? {
+        let scm = ScmOptions::new(scm_config(dir, config, 0)?);
+        let file = dir.join("recon.pem");
+        ozone_scm::renew_or_issue(&scm, CertificateFor::Recon(Vec::new()), &file).await?;
+        own = own.with([(CLIENT_FILE, file.display().to_string())])?;
+    }
+    Ok(ReconServer::start(own, net).await?)
 }
 
 /// Returns the configuration of the OM or SCM with this zero-based index: its node id and its directories.

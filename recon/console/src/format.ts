@@ -40,6 +40,12 @@ export const quoted = (word: string) => (/^[\w@%+=:,./-]+$/.test(word) ? word : 
 /** A template tag that quotes each value. */
 export const shell = (parts: TemplateStringsArray, ...values: unknown[]) => parts.reduce((line, part, at) => line + quoted(String(values[at - 1])) + part);
 
+/** `{ objectLock: true, days: 3, mode: '' }` becomes ` --object-lock --days 3`. */
+export function flags(options: Record<string, string | number | boolean | null | undefined>) {
+  const given = Object.entries(options).filter(([, value]) => value || value === 0);
+  return given.map(([name, value]) => ` --${name.replace(/[A-Z]/g, '-$&').toLowerCase()}${value === true ? '' : shell` ${value}`}`).join('');
+}
+
 /** Units are powers of 1024, as in the commands. */
 export function parseSize(text: string) {
   const [, amount, prefix] = text.trim().match(/^(\d+(?:\.\d+)?)\s*(?:([kmgtp])i?)?b?$/i) ?? [];

@@ -6,11 +6,15 @@ import { isReachable, session, signOut, usePoll } from './api.ts';
 import { sentence } from './format.ts';
 import { Browse } from './pages/browse/index.tsx';
 import { Uploads } from './pages/browse/uploads.tsx';
+import { Clients } from './pages/clients.tsx';
 import { Cluster } from './pages/cluster.tsx';
 import { Events } from './pages/events.tsx';
 import { Home } from './pages/home.tsx';
+import { Hosts } from './pages/hosts.tsx';
 import { Live } from './pages/live.tsx';
 import { People } from './pages/people.tsx';
+import { Settings } from './pages/settings.tsx';
+import { Users } from './pages/users.tsx';
 import { link, route } from './route.ts';
 import type { Reply } from './types.ts';
 import { Dialogs, Form, SIGN_IN, show } from './ui/dialogs.tsx';
@@ -19,7 +23,8 @@ import { Notices, notify } from './ui/notices.tsx';
 import { Button, Failure } from './ui/parts.tsx';
 
 type View = ComponentType<Record<string, string>>;
-type Destination = { name: string; title: string; icon: IconName; View: View; isAboutCluster?: boolean };
+/** A page has either an `icon` in the header, or a tab on its `parent`. */
+type Destination = { name: string; title: string; icon?: IconName; parent?: string; View: View; isAboutCluster?: boolean };
 
 const SESSION_POLL_MS = 5000;
 const PAGES: Destination[] = [
@@ -29,6 +34,10 @@ const PAGES: Destination[] = [
   { name: 'people', title: 'People', icon: 'people', View: People },
   { name: 'live', title: 'Live', icon: 'pulse', View: Live, isAboutCluster: true },
   { name: 'events', title: 'Events', icon: 'restore', View: Events, isAboutCluster: true },
+  { name: 'hosts', title: 'Hosts', parent: 'cluster', View: Hosts, isAboutCluster: true },
+  { name: 'settings', title: 'Settings', parent: 'cluster', View: Settings, isAboutCluster: true },
+  { name: 'users', title: 'Users', parent: 'people', View: Users, isAboutCluster: true },
+  { name: 'clients', title: 'Clients', parent: 'live', View: Clients, isAboutCluster: true },
 ];
 
 function Account({ visitor }: { visitor: Reply<'session'> }) {
@@ -42,8 +51,8 @@ function Account({ visitor }: { visitor: Reply<'session'> }) {
 }
 
 function Header({ visitor, pages, current }: { visitor: Reply<'session'> | null; pages: Destination[]; current?: Destination }) {
-  const entry = (page: Destination) => (
-    <a href={link(page.name)} aria-current={page === current ? 'page' : undefined}><Icon name={page.icon} />{page.title}</a>
+  const entry = (page: Destination) => page.icon && (
+    <a href={link(page.name)} aria-current={page === current ? 'page' : page.name === current?.parent || undefined}><Icon name={page.icon} />{page.title}</a>
   );
   return (
     <header class="top">
@@ -55,6 +64,12 @@ function Header({ visitor, pages, current }: { visitor: Reply<'session'> | null;
       </div>
     </header>
   );
+}
+
+function Tabs({ pages, current }: { pages: Destination[]; current: Destination }) {
+  const group = pages.filter((it) => (it.parent ?? it.name) === (current.parent ?? current.name));
+  const entry = (page: Destination) => <a href={link(page.name)} aria-current={page === current ? 'page' : undefined}>{page.parent ? page.title : 'Overview'}</a>;
+  return group.length > 1 && <nav class="tabs" aria-label={group[0].title}>{group.map(entry)}</nav>;
 }
 
 function Page({ View, parameters }: { View: View; parameters: Record<string, string> }) {
@@ -94,6 +109,7 @@ function App() {
         {!isReachable.use() && <Outage />}
         {!visitor && error && error.status > 0 && <Failure error={error} />}
         {visitor && !current && <div class="card gate"><h1>Sign in</h1><Form {...SIGN_IN} /></div>}
+        {current && <Tabs pages={pages} current={current} />}
         {current && <Page key={`${current.name} ${visitor?.user}`} View={current.View} parameters={parameters} />}
         {current && <Uploads />}
       </main>

@@ -69,15 +69,41 @@ class Tab {
     return within.getByText(text).first().waitFor();
   }
 
-  /** Fills in the open dialog by the labels of its fields, and waits until it has made its change. */
+  /** Fills in the open dialog by the labels of its fields. A checkbox takes a boolean, and a list the text of an option. */
+  async fill(fields) {
+    for (const [label, value] of Object.entries(fields)) {
+      const field = this.dialog.getByLabel(label, { exact: true });
+      if (typeof value === 'boolean') await field.setChecked(value);
+      else if (await field.evaluate((element) => element.matches('select'))) await field.selectOption({ label: value });
+      else await field.fill(value);
+    }
+  }
+
+  /** Returns a new share link, and leaves its dialog open. */
+  async share(name) {
+    await this.button(`Share ${name}`).click();
+    await this.submit('Create link');
+    return this.dialog.getByText(/^http/).innerText();
+  }
+
+  /** Fills in the open dialog, and waits until it has made its change. */
   async submit(button, fields = {}) {
-    for (const [label, value] of Object.entries(fields)) await this.dialog.getByLabel(label, { exact: true }).fill(value);
+    await this.fill(fields);
     const pressed = await this.button(button, this.dialog).elementHandle();
     await pressed.click();
     await eventually(async () => {
       const isOpen = await pressed.evaluate((element) => element.isConnected);
       assert(!isOpen, `the dialog stays open: ${await this.dialog.allInnerTexts()}`);
     });
+  }
+
+  /** Calls the API in the session of the tab, as a visitor can without a button. With a `body`, it is a POST. */
+  request(path, body) {
+    return this.page.evaluate(async ([path, body]) => {
+      const { token } = await (await fetch('api/v1/session')).json();
+      const response = await fetch(`api/v1/${path}`, body && { method: 'POST', headers: { 'x-csrf-token': token }, body });
+      return { status: response.status, body: await response.json() };
+    }, [path, JSON.stringify(body)]);
   }
 
   /** Uses only the keyboard. */

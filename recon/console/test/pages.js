@@ -106,6 +106,11 @@ await runSteps({
     await eventually(async () => assert.equal(await tab.page.getByRole('button', { name: /^Drain: / }).count(), 3));
   },
 
+  async 'Settings names the remedy on a cluster that stores none'(tab) {
+    await tab.link('Settings').click();
+    await tab.see('Only a cluster from ozone init stores settings');
+  },
+
   async 'Events has the election of the OM'(tab) {
     await goTo(tab, 'Events');
     await tab.see(/^OM .* leads/);

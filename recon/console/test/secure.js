@@ -1,12 +1,20 @@
 // A cluster with security on, and the key of a user that is no administrator.
 
 import assert from 'node:assert/strict';
-import { readFile } from 'node:fs/promises';
+import { readFile, rm, writeFile } from 'node:fs/promises';
 import { inMount, runSteps } from './browser.js';
 
 async function expectOnlySignIn(tab) {
   await tab.page.getByRole('heading', { name: 'Sign in' }).waitFor();
   assert.equal(await tab.page.getByRole('link').count(), 0);
+}
+
+async function expectRefusal(tab, opener, confirm, fields = {}) {
+  await tab.button(opener).click();
+  await tab.fill(fields);
+  await tab.button(confirm, tab.dialog).click();
+  await tab.see(/permission|denied|owner/i, tab.dialog.getByRole('alert'));
+  await tab.submit('Cancel');
 }
 
 await runSteps({
@@ -20,6 +28,29 @@ await runSteps({
     await tab.enterKey();
     await tab.see('All volumes');
     assert.deepEqual(await tab.page.getByRole('navigation', { name: 'Pages' }).getByRole('link').allInnerTexts(), ['Browse', 'People']);
+  },
+
+  async 'a user neither sees nor changes hosts, load, users, settings or muting'(tab) {
+    for (const page of ['hosts', 'clients', 'users', 'settings']) {
+      await tab.open('people');
+      await tab.card('S3 keys').waitFor();
+      assert.equal(await tab.link('Users').count(), 0);
+      await tab.open(page);
+      await tab.see('All volumes');
+    }
+    const actions = [
+      { action: 'addUser', user: 'ada' },
+      { action: 'setUser', user: 'ada', disabled: true },
+      { action: 'setUser', user: 'daemon', space: -1 },
+      { action: 'changeSetting', revision: 0, key: 'ozone.scm.dead.node.interval', value: '47m' },
+      { action: 'mute', rule: 'single_copy' },
+      { action: 'unmute', rule: 'single_copy' },
+    ];
+    for (const request of [['hosts'], ['load'], ['users'], ['settings'], ...actions.map((action) => ['actions', action])]) {
+      const { status, body } = await tab.request(...request);
+      assert.match(`${status} ${body.message}`, /^403 only administrators/, JSON.stringify(request));
+    }
+    await tab.open('browse');
   },
 
   async 'a change without the right shows the refusal'(tab) {
@@ -40,6 +71,42 @@ await runSteps({
     await tab.button('Restore this bucket').click();
     await tab.see('Only bucket owners', tab.dialog.getByRole('alert'));
     await tab.submit('Done');
+  },
+
+  async 'a user sees the settings of the bucket of another, and changes none'(tab) {
+    await tab.open('browse?path=/shared/readable&view=settings');
+    await tab.see('Object store', tab.card('Settings'));
+    await tab.see('You may not see the rules', tab.card('Lifecycle'));
+    await expectRefusal(tab, 'Change the redundancy', 'Save', { Redundancy: 'One copy' });
+    await expectRefusal(tab, 'Change the encryption', 'Encrypt new files');
+    await expectRefusal(tab, 'Change the versioning', 'Enable');
+    await expectRefusal(tab, 'Change the object lock', 'Enable for good');
+    await expectRefusal(tab, 'Change the snapshot schedule', 'Save', { 'Daily snapshots': '1' });
+    await expectRefusal(tab, 'Add a rule', 'Save', { Name: 'all', 'Delete files after': '1' });
+    await tab.button('Change the policy').click();
+    await tab.see(/permission|denied|owner/i, tab.page.locator('.notices'));
+    await tab.inspect('bucket-settings-refused');
+    await tab.open('browse?path=/shared');
+    await expectRefusal(tab, 'New bucket', 'Create', { Name: 'mine', Versioning: true });
+  },
+
+  async 'a user neither shares nor deletes the file of another'(tab) {
+    await tab.open('browse?path=/shared/readable');
+    await expectRefusal(tab, 'Share private.txt', 'Create link');
+    await tab.page.getByLabel('Select this page').check();
+    await expectRefusal(tab, 'Delete 1 item', 'Delete for good');
+    assert.equal(await readFile(inMount('shared/readable/private.txt'), 'utf8'), 'private');
+  },
+
+  async 'a link needs no sign-in, and has only the current rights of its user'(tab) {
+    await tab.open('browse?path=/shared/encrypted');
+    const url = await tab.share('encrypted.txt');
+    await tab.submit('Done');
+    assert.equal(await (await fetch(url)).text(), 'mine');
+    const file = inMount('shared/encrypted/encrypted.txt');
+    await rm(file);
+    await writeFile(file, 'private', { mode: 0o600, flush: true });
+    assert.equal((await fetch(url)).status, 403);
   },
 
   async 'nothing is shown after the sign-out'(tab) {

@@ -17,20 +17,30 @@ use ozone_proto::scm::{
 use serde_json::json;
 
 use super::replies::Empty;
-use super::replies::actions::{CreatedKey, Outcome, Trashed};
+use super::replies::actions::{Outcome, Trashed};
 use super::{
-    ApiError, Call, Json, Result, key_name, parse_body, restore, versions, within_deadline,
+    ApiError, Call, Json, Result, bucket, key_name, parse_body, restore, settings, share, users,
+    versions, within_deadline,
 };
 use crate::Action;
+use crate::doctor::set_muted;
 
 const HOUR_MS: f64 = 3_600_000.0;
+
+/// Omits the value of a setting, because a refused one may hold a password. SCM's history has the accepted ones.
+fn audit_text(action: &Action) -> String {
+    match action {
+        Action::ChangeSetting { key, .. } => format!("ChangeSetting {{ key: {key:?} }}"),
+        _ => format!("{action:?}"),
+    }
+}
 
 pub(super) async fn run(call: Call, body: Bytes) -> Result<Json<Outcome>> {
     let action: Action = parse_body(&body)?;
     let line = call.app.audit.as_ref().map(|log| {
         let (user, params) = (
             call.visitor.name().unwrap_or_default().to_owned(),
-            json!({ "request": shortened(&format!("{action:?}")) }),
+            json!({ "request": shortened(&audit_text(&action)) }),
         );
         log.begin(Event {
             user,
@@ -76,6 +86,23 @@ async fn perform(call: &Call, action: Action) -> Result<Outcome> {
             set_state(datanode, EnteringMaintenance, hours).await?
         }
         Action::Recommission { datanode } => set_state(datanode, InService, None).await?,
+        Action::Mute { rule } => mute(call, &rule, true).await?,
+        Action::Unmute { rule } => mute(call, &rule, false).await?,
+        Action::ChangeSetting {
+            revision,
+            key,
+            value,
+        } => settings::change(call, revision, key, value).await?,
+        Action::AddUser { user, bucket } => {
+            let added = Box::pin(users::add(call, &user, bucket.as_deref())).await?;
+            return Ok(Outcome::User(added));
+        }
+        Action::SetUser {
+            user,
+            disabled,
+            space,
+            names,
+        } => Box::pin(users::change(call, user, disabled, [space, names])).await?,
         Action::LeaveSafeMode {} => {
             within_deadline(scm()?.set_safe_mode(SetSafeModeRequest { on: false }))
                 .await
@@ -89,9 +116,24 @@ async fn perform(call: &Call, action: Action) -> Result<Outcome> {
         Action::StopBalancer {} => within_deadline(scm()?.stop_balancer(StopBalancerRequest {}))
             .await
             .map(drop)?,
+        Action::Share {
+            path,
+            snapshot,
+            seconds,
+        } => {
+            let link = share::create(call, path, snapshot, seconds).await?;
+            return Ok(Outcome::Link(link));
+        }
         action => return at_om(&call.client().await?, action).await,
     }
     Ok(Outcome::Done(Empty {}))
+}
+
+async fn mute(call: &Call, rule: &str, is_muted: bool) -> Result<()> {
+    call.visitor.check_administrator()?;
+    let user = call.visitor.name().unwrap_or_default();
+    set_muted(&call.app.recon.probe, &call.seen(), rule, is_muted, user).await?;
+    Ok(())
 }
 
 fn bucket_of(path: &str) -> BucketName<'_> {
@@ -152,11 +194,6 @@ async fn at_om(client: &Client, action: Action) -> Result<Outcome> {
                 .set_quota(key_name(&path), QuotaChange { space, names })
                 .await?
         }
-        Action::SetPolicy { path, document } => {
-            objects
-                .set_bucket_policy(bucket_of(&path).volume, bucket_of(&path).bucket, &document)
-                .await?
-        }
         Action::CreateKey { user } => {
             let key = objects
                 .create_s3_key(CreateS3KeyRequest {
@@ -164,13 +201,10 @@ async fn at_om(client: &Client, action: Action) -> Result<Outcome> {
                     ..Default::default()
                 })
                 .await?;
-            return Ok(Outcome::Key(CreatedKey {
-                access_key: key.access_id,
-                secret: key.secret,
-            }));
+            return Ok(Outcome::Key(key.into()));
         }
         Action::DeleteKey { user, key } => objects.delete_s3_key(&user, &key).await?,
-        other => debug_assert!(false, "{other:?} is for SCM"),
+        other => Box::pin(bucket::change(objects, other)).await?,
     }
     Ok(Outcome::Done(Empty {}))
 }

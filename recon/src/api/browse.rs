@@ -52,11 +52,16 @@ pub(super) async fn list(call: Call) -> Result<Listing> {
     let (objects, page) = (
         client.objects(),
         Page {
+            prefix: call.text("prefix").to_owned(),
             start: call.text("after").to_owned(),
             limit: LISTED,
-            ..Page::default()
         },
     );
+    if page.prefix.contains('/') {
+        return Err(ApiError::invalid(
+            "the prefix has a slash: put its directories into the path",
+        ));
+    }
     let entries: Vec<_> = match (name.volume, name.bucket) {
         ("", _) => objects
             .list_volumes(None, &page)
@@ -71,7 +76,7 @@ pub(super) async fn list(call: Call) -> Result<Listing> {
                 .map(|it| container(&it.bucket_name, it.owner(), it.modification_time()))
                 .collect()
         }
-        _ => return in_bucket(objects, name, call.text("snapshot"), page.start).await,
+        _ => return in_bucket(objects, name, call.text("snapshot"), page).await,
     };
     let next = entries
         .last()
@@ -90,7 +95,7 @@ async fn in_bucket(
     objects: &Objects,
     name: KeyName<'_>,
     snapshot: &str,
-    after: String,
+    wanted: Page,
 ) -> Result<Listing> {
     let KeyName {
         volume,
@@ -102,10 +107,10 @@ async fn in_bucket(
         in_snapshot(snapshot, &directory_prefix(key)),
     );
     let request = ListRequest {
-        prefix: full.clone(),
+        prefix: format!("{full}{}", wanted.prefix),
         delimiter: "/".to_owned(),
-        after,
-        limit: LISTED,
+        after: wanted.start,
+        limit: wanted.limit,
     };
     let page = objects.list_objects(volume, bucket, &request).await?;
     let is_flat = objects

@@ -90,37 +90,43 @@ pub(super) async fn download(call: Call) -> Result<Response> {
             call.text("snapshot"),
         )
         .await?;
-        let image = IMAGES
-            .iter()
-            .find(|(suffix, _)| name.key.to_ascii_lowercase().ends_with(suffix));
-        let (kind, disposition, length) = match (call.parsed("preview", false)?, image) {
-            (true, Some((_, kind))) => (*kind, "inline", reader.size()),
-            (true, None) => (
-                "text/plain; charset=utf-8",
-                "inline",
-                reader.size().min(PREVIEW_BYTES),
-            ),
-            (false, _) => ("application/octet-stream", "attachment", reader.size()),
-        };
-        // The first piece is read now, so that an unreadable file gets an error and not a broken download.
-        let first = carry(reader.read(0, PIECE_BYTES.min(length) as usize)).await?;
-        let rest = content(reader, first.len() as u64, length);
-        let headers = [
-            (header::CONTENT_TYPE, kind.to_owned()),
-            (header::CONTENT_LENGTH, length.to_string()),
-            (header::CONTENT_DISPOSITION, disposition.to_owned()),
-            (
-                HeaderName::from_static("content-security-policy"),
-                "sandbox; default-src 'none'".to_owned(),
-            ),
-        ];
-        Ok((
-            headers,
-            Body::from_stream(futures::stream::iter([Ok(first)]).chain(rest)),
-        )
-            .into_response())
+        let is_preview = call.parsed("preview", false)?;
+        send(reader, name.key, is_preview).await
     };
     begin_traced("console", "download", work).await
+}
+
+/// Replies with the content of the file `key`.
+pub(super) async fn send(reader: FileReader, key: &str, is_preview: bool) -> Result<Response> {
+    let image = IMAGES
+        .iter()
+        .find(|(suffix, _)| key.to_ascii_lowercase().ends_with(suffix));
+    let (kind, disposition, length) = match (is_preview, image) {
+        (true, Some((_, kind))) => (*kind, "inline", reader.size()),
+        (true, None) => (
+            "text/plain; charset=utf-8",
+            "inline",
+            reader.size().min(PREVIEW_BYTES),
+        ),
+        (false, _) => ("application/octet-stream", "attachment", reader.size()),
+    };
+    // The first piece is read now, so that an unreadable file gets an error and not a broken download.
+    let first = carry(reader.read(0, PIECE_BYTES.min(length) as usize)).await?;
+    let rest = content(reader, first.len() as u64, length);
+    let headers = [
+        (header::CONTENT_TYPE, kind.to_owned()),
+        (header::CONTENT_LENGTH, length.to_string()),
+        (header::CONTENT_DISPOSITION, disposition.to_owned()),
+        (
+            HeaderName::from_static("content-security-policy"),
+            "sandbox; default-src 'none'".to_owned(),
+        ),
+    ];
+    Ok((
+        headers,
+        Body::from_stream(futures::stream::iter([Ok(first)]).chain(rest)),
+    )
+        .into_response())
 }
 
 /// Fails with 409 if the file exists, unless `replace` is true. An interrupted upload changes nothing.

@@ -11,7 +11,7 @@ use ozone_proto::address::HTTP_PORT;
 
 use super::replies::live::{Activity, Mount, Role, Server, SlowRequest, Traces, Waiter};
 use super::{ApiError, Call, Result};
-use crate::cluster::{Member, Observation};
+use crate::cluster::{Load, Member, Observation};
 use crate::doctor::{Diagnosis, Report};
 use crate::events::Event;
 use crate::history::Point;
@@ -99,6 +99,11 @@ pub(super) async fn activity(call: Call) -> Result<Activity> {
         slowest: slow.collect(),
         mounts: mounts.collect(),
     })
+}
+
+pub(super) async fn load(call: Call) -> Result<Load> {
+    let seen = call.seen();
+    Ok(Load::measure(&call.app.recon.probe, &seen).await)
 }
 
 /// Returns the HTTP addresses of the servers. The OMs and SCMs are at the hosts of their client addresses.

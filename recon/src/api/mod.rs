@@ -3,10 +3,12 @@
 mod accounting;
 mod actions;
 mod browse;
+mod bucket;
 mod cluster;
 mod containers;
 mod error;
 mod files;
+mod hosts;
 mod keys;
 mod live;
 mod namespace;
@@ -16,6 +18,9 @@ mod protection;
 pub(crate) mod replies;
 mod restore;
 mod routes;
+mod settings;
+mod share;
+mod users;
 mod versions;
 
 use std::collections::HashMap;

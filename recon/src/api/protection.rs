@@ -63,13 +63,17 @@ fn certificate(info: CertificateInfo) -> Certificate {
 }
 
 /// With security off, no certificate is in use.
+pub(super) async fn certificate_list(call: &Call) -> Result<CertificateList> {
+    if !call.app.secure {
+        return Ok(CertificateList::default());
+    }
+    let mut scm = call.scm()?;
+    within_deadline(scm.list_certificates(ListCertificatesRequest::default())).await
+}
+
 pub(super) async fn certificates(call: Call) -> Result<Certificates> {
     let (offset, limit) = (call.parsed("offset", 0)?, call.limit()?);
-    let request = ListCertificatesRequest::default();
-    let mut list = match call.app.secure {
-        true => within_deadline(call.scm()?.list_certificates(request)).await?,
-        false => CertificateList::default(),
-    };
+    let mut list = certificate_list(&call).await?;
     list.certificates.sort_by_key(|it| it.expires_ms);
     let all = list.certificates.into_iter();
     Ok(Certificates {

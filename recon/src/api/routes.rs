@@ -10,8 +10,8 @@ use super::openapi::{self, Verb};
 use super::replies::actions::Outcome;
 use super::replies::files::Uploaded;
 use super::{
-    Call, Json, Result, accounting, actions, browse, cluster, containers, files, keys, live,
-    namespace, people, protection, restore, versions,
+    Call, Json, Result, accounting, actions, browse, bucket, cluster, containers, files, hosts,
+    keys, live, namespace, people, protection, restore, settings, share, users, versions,
 };
 use crate::Action;
 use crate::web::App;
@@ -180,6 +180,13 @@ fn of_monitoring() -> Vec<Route> {
             .about("Capacity, throughput and latency over time")
             .with::<String>("span", "`week`; by default half an hour"),
         for_operators("/live", live::activity).about("The current load, servers and mounts"),
+        for_operators("/load", live::load).about("The busiest users, clients, buckets and disks"),
+        for_operators("/hosts", hosts::list).about("The hosts and their services"),
+        for_operators("/settings", settings::show)
+            .about("The settings of the cluster, their history, and the pending restarts"),
+        for_operators("/users", users::list)
+            .about("The users, with their states and quotas")
+            .with::<String>("after", "The `next` of the previous page"),
         for_operators("/traces", live::traces).about("The newest sampled requests"),
         for_operators("/backups", protection::backups).about("The backups of each OM and SCM"),
         for_operators("/certificates", protection::certificates)
@@ -199,6 +206,7 @@ fn of_users() -> Vec<Route> {
             .about("The entries of a path")
             .with::<String>("path", PATH)
             .with::<String>("snapshot", SNAPSHOT)
+            .with::<String>("prefix", "Only the names that begin with this")
             .with::<String>("after", "The `next` of the previous page"),
         for_users("/browse/versions", versions::list)
             .about("The versions and delete markers in a directory")
@@ -213,6 +221,9 @@ fn of_users() -> Vec<Route> {
             .with::<String>("path", "`/VOLUME/BUCKET`")
             .with::<String>("from", "The first snapshot")
             .with::<String>("to", "The second snapshot"),
+        for_users("/bucket", bucket::show)
+            .about("The settings and mirrors of a bucket")
+            .with::<String>("path", "`/VOLUME/BUCKET`"),
         for_users("/restore", restore::status)
             .about("The current or last restore of a bucket")
             .with::<String>("path", "`/VOLUME/BUCKET`"),
@@ -234,6 +245,10 @@ fn of_users() -> Vec<Route> {
             .with::<String>("snapshot", SNAPSHOT)
             .with::<String>("version", "The id of a version")
             .with::<bool>("preview", "Gives an image, or the first 64 KiB as text")
+            .replies_bytes(),
+        Route::new(Verb::Get, "/share", share::download)
+            .about("Downloads the file of a share link, without a sign-in")
+            .with::<String>("token", "The result of the action `share`")
             .replies_bytes(),
         Route::new(Verb::Put, "/file", files::upload)
             .about("Uploads a file")

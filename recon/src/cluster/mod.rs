@@ -1,11 +1,13 @@
 //! The state of a cluster at one moment, as its servers report it.
 
+mod load;
 mod meter;
 mod probe;
+mod roster;
 mod tasks;
 mod upgrade;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -15,18 +17,22 @@ use ozone_proto::hdds::NodeOperationalState;
 use ozone_proto::monitor::{InterfaceCount, LeaderReport, MountReport, ReplicaReport};
 use ozone_proto::namespace::Conversion;
 use ozone_proto::scm::{
-    ContainerSample, DatanodeUsage, ScmReport, StatusResponse, StorageReport, Survey,
+    ClusterSettings, ContainerSample, DatanodeUsage, ScmReport, StatusResponse, StorageReport,
+    Survey,
 };
 use ozone_proto::space::Space;
 use ozone_security::https::Expiring;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+pub use self::load::{Load, SourceRate};
 pub use self::meter::{InterfaceRate, Meter, Rates};
 pub use self::probe::{Freshness, Probe};
 pub use self::tasks::Task;
 pub use self::upgrade::{ServerRelease, ServiceLayout, Upgrade, UpgradeState};
 
+/// The setting with the rules whose notices are muted.
+pub(crate) const MUTED_KEY: &str = "ozone.doctor.muted";
 /// A datanode counts as silent this long after a heartbeat was due.
 const HEARTBEAT_GRACE_MS: u64 = 1500;
 /// Stands for the interval of a datanode that has not reported its own.
@@ -128,6 +134,8 @@ pub struct Scms {
     pub at_ms: u64,
     pub members: Vec<Member>,
     pub leader: Option<ScmReport>,
+    /// The rules of the doctor whose notices are muted.
+    pub muted_rules: BTreeSet<String>,
 }
 
 /// Cheap to clone.
@@ -380,6 +388,19 @@ impl Observation {
         let mount = self.mount(session);
         mount.map_or("a client of S3 or the shell", |mount| &mount.description)
     }
+}
+
+/// Returns the muted rules. The `configured` list of this host counts only without `settings` of the cluster.
+pub(crate) fn muted_rules(
+    settings: Option<&ClusterSettings>,
+    configured: &str,
+) -> BTreeSet<String> {
+    let list = settings.map_or(configured, |settings| {
+        let stored = settings.values.iter().find(|it| it.key == MUTED_KEY);
+        stored.map_or("", |it| it.value.as_str())
+    });
+    let names = list.split(',').map(str::trim).filter(|it| !it.is_empty());
+    names.map(str::to_owned).collect()
 }
 
 /// Whether a host name or an IP address is that of loopback.

@@ -26,11 +26,12 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use super::{Failure, Member, Observation, Oms, Scms, Service};
+use super::roster::{Node, Roster, is_same};
+use super::{Failure, MUTED_KEY, Member, Observation, Oms, Scms, Service, muted_rules};
 use crate::ReconError;
 
 /// A server that takes longer counts as silent.
-const TIMEOUT: Duration = Duration::from_millis(2500);
+pub(super) const TIMEOUT: Duration = Duration::from_millis(2500);
 /// How long a server that was silent may delay the answer of the leader.
 const GRACE: Duration = Duration::from_millis(300);
 
@@ -46,16 +47,15 @@ pub enum Freshness {
     Recent,
 }
 
-/// The node id and the address of a server.
-type Node = (String, String);
-
 /// Connections to the OMs and SCMs of a cluster.
 pub struct Probe {
     channels: Channels,
     clock: Arc<dyn Clock>,
-    oms: Vec<Node>,
-    scms: Vec<Node>,
+    oms: Roster,
+    scms: Roster,
     https_certificate: Option<PathBuf>,
+    /// This host's value of [`MUTED_KEY`].
+    muted: String,
     /// The addresses that did not answer the last time.
     silent: Mutex<HashSet<String>>,
 }
@@ -100,7 +100,7 @@ impl Report for ScmReport {
     }
 }
 
-fn om_client(channel: Channel) -> OmMonitorServiceClient<Channel> {
+pub(super) fn om_client(channel: Channel) -> OmMonitorServiceClient<Channel> {
     OmMonitorServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE)
 }
 
@@ -120,6 +120,16 @@ fn failure(status: &Status) -> Failure {
 /// A member, and its report without the part that every member has.
 type Answer<R> = (Member, Option<R>);
 
+/// Returns the members according to the leader, or else to another server.
+fn listed_members<R>(answers: &[Answer<R>]) -> Vec<MemberReport> {
+    answers
+        .iter()
+        .filter_map(|(member, _)| Some((member.leads, member.report.as_ref().ok()?)))
+        .max_by_key(|(leads, _)| *leads)
+        .map(|(_, report)| report.members.clone())
+        .unwrap_or_default()
+}
+
 impl Probe {
     /// `client` supplies the network and the credentials, which must be those of an administrator.
     pub fn new(config: &Config, client: &ClientConfig) -> Result<Self, ReconError> {
@@ -131,9 +141,10 @@ impl Probe {
         Ok(Self {
             channels: Channels::new(client.net.clone(), client.identity.clone()),
             clock: client.clock.clone(),
-            oms: nodes(om_nodes(config)?),
-            scms: nodes(scm_nodes(config)?),
+            oms: Roster::new(nodes(om_nodes(config)?)),
+            scms: Roster::new(nodes(scm_nodes(config)?)),
             https_certificate: https::certificate_file(config),
+            muted: config.get(MUTED_KEY).unwrap_or_default().to_owned(),
             silent: Mutex::default(),
         })
     }
@@ -215,35 +226,52 @@ impl Probe {
             scms.leader = scms.leader.or(report.filter(|_| member.leads));
             scms.members.push(member);
         }
+        let settings = scms.leader.as_ref().and_then(|it| it.settings.as_ref());
+        scms.muted_rules = muted_rules(settings, &self.muted);
         scms
     }
 
-    /// Asks the configured servers, and then the members that these name besides.
-    async fn ask_all<R: Report>(&self, configured: &[Node]) -> Vec<Answer<R>> {
+    /// Asks the known members, and then the members that these name besides. Omits those that the leader has removed.
+    async fn ask_all<R: Report>(&self, roster: &Roster) -> Vec<Answer<R>> {
         let has_leader = CancellationToken::new();
-        let mut answers = join_all(
-            configured
+        let (members, former) = roster.members_and_former();
+        let mut answers = self.ask_each::<R>(&members, &has_leader).await;
+        if !has_leader.is_cancelled() {
+            // A recovery may have moved the service back to a former member.
+            let others = self.ask_each::<R>(&former, &has_leader).await;
+            answers.extend(others.into_iter().filter(|(member, _)| member.leads));
+        }
+        let mut further: Vec<Node> = Vec::new();
+        for known in listed_members(&answers) {
+            if !answers
                 .iter()
-                .map(|node| self.ask::<R>(node, &has_leader)),
-        )
-        .await;
-        let answered = answers
-            .iter()
-            .filter_map(|(member, ..)| Some((member.leads, member.report.as_ref().ok()?)));
-        let known = answered
-            .max_by_key(|(leads, _)| *leads)
-            .map(|(_, report)| report.members.clone());
-        let is_asked = |known: &MemberReport| {
-            answers.iter().any(|(member, ..)| {
-                member.name == known.name || member.address == known.client_address
-            })
-        };
-        let further = known.into_iter().flatten().filter(|known| !is_asked(known));
-        let further: Vec<Node> = further
-            .map(|known| (known.name, known.client_address))
-            .collect();
-        answers.extend(join_all(further.iter().map(|node| self.ask::<R>(node, &has_leader))).await);
+                .any(|(it, _)| is_same(&known, &it.name, &it.address))
+            {
+                further.push((known.name, known.client_address));
+            }
+        }
+        answers.extend(self.ask_each::<R>(&further, &has_leader).await);
+        let listed = listed_members(&answers);
+        if has_leader.is_cancelled() && !listed.is_empty() {
+            let answered = answers.iter().filter(|(it, _)| it.report.is_ok());
+            let reached = answered.map(|(it, _)| (it.name.clone(), it.address.clone()));
+            roster.follow(&listed, &Vec::from_iter(reached));
+            answers.retain(|(it, _)| {
+                it.leads
+                    || listed
+                        .iter()
+                        .any(|known| is_same(known, &it.name, &it.address))
+            });
+        }
         answers
+    }
+
+    async fn ask_each<R: Report>(
+        &self,
+        nodes: &[Node],
+        has_leader: &CancellationToken,
+    ) -> Vec<Answer<R>> {
+        join_all(nodes.iter().map(|node| self.ask::<R>(node, has_leader))).await
     }
 
     async fn ask<R: Report>(

@@ -2,7 +2,10 @@
 //!
 //! A rule also needs a test in `tests/tests/doctor/` that injects its fault, and a line in docs/operations/monitoring.md.
 
+mod mute;
 mod rules;
+#[cfg(test)]
+mod tests;
 mod tolerance;
 
 use ozone_common::names::printable;
@@ -10,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
+pub use self::mute::set_muted;
 pub use self::tolerance::Tolerance;
 use crate::Action;
 use crate::cluster::Observation;
@@ -122,6 +126,9 @@ pub fn rule_names() -> impl Iterator<Item = &'static str> {
 pub struct Diagnosis {
     /// The most severe first, and among equals the causes before their consequences.
     pub findings: Vec<Finding>,
+    /// The notices of `muted_rules`, which are not among `findings`.
+    pub muted: Vec<Finding>,
+    pub muted_rules: Vec<String>,
     /// One sentence on the state of the cluster.
     pub summary: String,
     pub tolerance: Tolerance,
@@ -141,6 +148,9 @@ pub(crate) struct Report {
     /// All data committed before this time was counted.
     surveyed_at: Option<u64>,
     findings: Vec<Finding>,
+    /// The notices of `mutedRules`, which are not among `findings`.
+    muted: Vec<Finding>,
+    muted_rules: Vec<String>,
 }
 
 impl Diagnosis {
@@ -150,7 +160,11 @@ impl Diagnosis {
                 .into_iter()
                 .map(move |finding| Finding { rule, ..finding })
         };
-        let mut findings: Vec<_> = rules::ALL.iter().flat_map(of_rule).collect();
+        let muted_rules = &seen.scms.muted_rules;
+        let (muted, mut findings): (Vec<Finding>, Vec<Finding>) = rules::ALL
+            .iter()
+            .flat_map(of_rule)
+            .partition(|it| it.severity == Severity::Notice && muted_rules.contains(it.rule));
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
         let urgent = findings
             .iter()
@@ -161,8 +175,14 @@ impl Diagnosis {
             (Some(worst), 2..) => format!("{urgent} problems need attention. {}", worst.problem),
             _ => healthy(seen),
         };
+        let summary = match muted.len() as u64 {
+            0 => summary,
+            count => format!("{summary} Muted: {}.", rules::counted(count, "notice")),
+        };
         Self {
             findings,
+            muted,
+            muted_rules: muted_rules.iter().cloned().collect(),
             summary,
             tolerance: Tolerance::of(seen),
             surveyed_ms: seen.survey().map(|survey| survey.began_ms),
@@ -187,6 +207,8 @@ impl Diagnosis {
             survives_summary: self.tolerance.to_string(),
             surveyed_at: self.surveyed_ms,
             findings: self.findings.clone(),
+            muted: self.muted.clone(),
+            muted_rules: self.muted_rules.clone(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod key_cache;
 mod session;
+mod share;
 #[cfg(test)]
 mod tests;
 mod visitor;
@@ -9,16 +10,19 @@ mod visitor;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use ozone_common::audit::AuditLog;
 use ozone_common::config::{Config, HostPort};
+use ozone_common::http::Peer;
+use ozone_security::origin::Proxies;
 
 pub(crate) use self::key_cache::KeyCache;
 pub(crate) use self::session::Sessions;
+pub(crate) use self::share::SharedFile;
 pub(crate) use self::visitor::Visitor;
 use crate::api::openapi::{self, Route, Verb};
 use crate::api::replies::Json;
@@ -68,6 +72,7 @@ pub(crate) struct App {
     /// Whether security is on.
     pub(crate) secure: bool,
     pub(crate) has_tls: bool,
+    pub(crate) proxies: Proxies,
     pub(crate) keys: Arc<KeyCache>,
     pub(crate) sessions: Sessions,
     pub(crate) shares: api::RecentShares,
@@ -163,7 +168,10 @@ async fn admit(app: &App, head: &axum::http::request::Parts) -> Result<Visitor, 
         app.recon.wake().await;
     }
     let is_change = ![Method::GET, Method::HEAD].contains(&head.method);
-    let visitor = app.sessions.identify(app, &head.headers, is_change).await?;
+    let mut visitor = app.sessions.identify(app, &head.headers, is_change).await?;
+    if let Some(ConnectInfo(Peer(peer))) = head.extensions.get::<ConnectInfo<Peer>>() {
+        visitor.origin = app.proxies.origin(*peer, &head.headers);
+    }
     if let Some(path) = head.uri.path().strip_prefix(openapi::ROOT) {
         visitor.check_may_request(path, head.uri.query().is_some())?;
     }

@@ -20,7 +20,7 @@ use ozone_model::KeyKind;
 use ozone_proto::monitor::{StandingRequest, StandingResponse};
 use parking_lot::Mutex;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
@@ -44,9 +44,9 @@ const MAX_SESSIONS_PER_USER: usize = 32;
 /// A permanent S3 key.
 #[derive(Clone, PartialEq, Eq, Hash, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-struct Key {
-    access_key: String,
-    secret: String,
+pub(super) struct Key {
+    pub(super) access_key: String,
+    pub(super) secret: String,
 }
 
 impl Key {
@@ -65,7 +65,6 @@ enum SessionId {
 #[derive(Clone)]
 struct Session {
     user: User,
-    key: Key,
     token: String,
     began: Instant,
     checked: Instant,
@@ -77,12 +76,22 @@ fn random_text() -> String {
 
 /// Returns `None` if the key is wrong, and an error if the OM cannot tell.
 async fn verify(app: &App, key: &Key) -> Result<Option<User>> {
+    let fits = |secret: &str| equal(secret, &key.secret);
+    verify_by(app, &key.access_key, &fits).await
+}
+
+/// Like [`verify`], for any proof of the secret.
+pub(super) async fn verify_by(
+    app: &App,
+    access_key: &str,
+    fits: &(dyn Fn(&str) -> bool + Sync),
+) -> Result<Option<User>> {
     let found = match app
         .recon
         .client()
         .await?
         .objects()
-        .lookup_s3_secret(&key.access_key)
+        .lookup_s3_secret(access_key)
         .await
     {
         Err(error) if error.om_status() == Some(ozone_proto::om::Status::InvalidRequest) => {
@@ -90,14 +99,17 @@ async fn verify(app: &App, key: &Key) -> Result<Option<User>> {
         }
         found => found?,
     };
-    let is_valid = found
-        .secret_key
-        .as_ref()
-        .is_some_and(|secret| equal(secret, &key.secret));
+    let Some(secret) = found.secret_key else {
+        return Ok(None);
+    };
     // A temporary key is valid only with its token, and within its policy.
-    if !is_valid || found.expires_ms.is_some() || found.policy.is_some() {
+    if !fits(&secret) || found.expires_ms.is_some() || found.policy.is_some() {
         return Ok(None);
     }
+    let key = Key {
+        access_key: access_key.to_owned(),
+        secret,
+    };
     let user = found.user.unwrap_or_else(|| key.access_key.clone());
     let request = StandingRequest { user: user.clone() };
     let standing = within_deadline(
@@ -113,6 +125,7 @@ async fn verify(app: &App, key: &Key) -> Result<Option<User>> {
         standing,
         is_cached: false,
         is_limited: key.is_limited(app),
+        key,
     }))
 }
 
@@ -138,28 +151,38 @@ async fn verify_or_use_cache(app: &App, key: &Key) -> Result<Option<User>> {
         },
         is_cached: true,
         is_limited: key.is_limited(app),
+        key: key.clone(),
     }))
 }
 
 /// Like [`verify_or_use_cache`], with a line in the audit log, and a wrong key is an error.
 async fn require(app: &App, key: &Key) -> Result<User> {
-    let user = ozone_common::audit::shortened(&key.access_key);
+    let wrong =
+        "the key is wrong or temporary: `ozone s3 createkey --console` makes a permanent one";
+    let (action, check) = (("SIGN_IN", json!({})), verify_or_use_cache(app, key));
+    audited(app, action, &key.access_key, wrong, check).await
+}
+
+/// Runs the check of a key with a line in the audit log. A wrong key gets the message `wrong`, after a delay.
+pub(super) async fn audited(
+    app: &App,
+    (op, params): (&str, Value),
+    access_key: &str,
+    wrong: &str,
+    check: impl Future<Output = Result<Option<User>>>,
+) -> Result<User> {
+    let user = ozone_common::audit::shortened(access_key);
     let event = Event {
         user,
         ip: None,
-        op: "SIGN_IN".to_owned(),
-        params: json!({}),
+        op: op.to_owned(),
+        params,
         failure: None,
     };
     let line = app.audit.as_ref().map(|log| log.begin(event));
-    let wrong = || {
-        unauthorized(
-            "the key is wrong or temporary: `ozone s3 createkey --console` makes a permanent one",
-        )
-    };
-    let user = verify_or_use_cache(app, key)
+    let user = check
         .await
-        .and_then(|user| user.ok_or_else(wrong));
+        .and_then(|user| user.ok_or_else(|| unauthorized(wrong)));
     if let Some(line) = line {
         line.finish(user.as_ref().err().map(ToString::to_string));
     }
@@ -236,7 +259,7 @@ impl Sessions {
             });
         }
         let user = require(app, &key).await?;
-        self.begin(id, user.clone(), key);
+        self.begin(id, user.clone());
         Ok(Visitor {
             is_unconfirmed: user.is_cached,
             user: Some(user),
@@ -253,7 +276,8 @@ impl Sessions {
         if is_due && !has_leader(app) {
             is_unconfirmed = true;
         } else if is_due {
-            match tokio::time::timeout(timeout, verify(app, &session.key)).await {
+            let verdict = tokio::time::timeout(timeout, verify(app, &session.user.key)).await;
+            match verdict {
                 Ok(Ok(Some(user))) => {
                     (session.user, session.checked) = (user, asked);
                     self.open.lock().get_mut(id)?.clone_from(&session);
@@ -271,7 +295,7 @@ impl Sessions {
     }
 
     /// Returns the token of the new session.
-    fn begin(&self, id: SessionId, user: User, key: Key) -> String {
+    fn begin(&self, id: SessionId, user: User) -> String {
         let token = random_text();
         let mut open = self.open.lock();
         open.retain(|_, session| session.began.elapsed() < self.lifetime);
@@ -290,7 +314,6 @@ impl Sessions {
             id,
             Session {
                 user,
-                key,
                 token: token.clone(),
                 began: now,
                 checked: now,
@@ -324,7 +347,7 @@ async fn sign_in(
     let (user, id) = (require(&app, &key).await?, random_text());
     let token = app
         .sessions
-        .begin(SessionId::Browser(id.clone()), user.clone(), key);
+        .begin(SessionId::Browser(id.clone()), user.clone());
     let is_encrypted = app.has_tls
         || headers
             .get("x-forwarded-proto")

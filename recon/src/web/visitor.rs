@@ -5,9 +5,11 @@ use ozone_client::proto::RequestFacts;
 use ozone_client::{Claims, Client};
 use ozone_common::caller::Caller;
 use ozone_proto::monitor::StandingResponse;
+use ozone_security::origin::Origin;
 use subtle::ConstantTimeEq;
 
 use super::App;
+use super::session::Key;
 use crate::api::replies::SessionInfo;
 use crate::api::{ApiError, Result};
 
@@ -15,13 +17,14 @@ use crate::api::{ApiError, Result};
 const TOKEN_HEADER: &str = "x-csrf-token";
 
 /// The part of the API for a key that no OM has confirmed yet. It lists no files.
-const DIAGNOSIS_PATHS: [&str; 12] = [
+const DIAGNOSIS_PATHS: [&str; 13] = [
     "/session",
     "/findings",
     "/events",
     "/history",
     "/live",
     "/clusterState",
+    "/hosts",
     "/datanodes",
     "/pipelines",
     "/containers",
@@ -34,6 +37,7 @@ const DIAGNOSIS_PATHS: [&str; 12] = [
 #[derive(Clone)]
 pub(super) struct User {
     pub(super) caller: Caller,
+    pub(super) key: Key,
     pub(super) standing: StandingResponse,
     /// Whether only the key cache has confirmed the key.
     pub(super) is_cached: bool,
@@ -51,6 +55,8 @@ pub(crate) struct Visitor {
     pub(super) is_open: bool,
     /// Whether the OM has failed to confirm that the key still exists.
     pub(super) is_unconfirmed: bool,
+    /// That of this request, because a session or a link can move to another host.
+    pub(super) origin: Origin,
 }
 
 pub(super) fn unauthorized(message: &str) -> ApiError {
@@ -166,14 +172,20 @@ impl Visitor {
     pub(crate) async fn client(&self, app: &App) -> Result<Client> {
         self.check_sees_anything()?;
         let own = app.recon.client().await?;
+        let Some(user) = &self.user else {
+            return Ok(own.clone());
+        };
+        // Without an address, the OM would take that of Recon, which a policy may trust.
+        let Some(address) = self.origin.address else {
+            return Err(ApiError::invalid("X-Forwarded-For must list IP addresses"));
+        };
+        let mut caller = user.caller.clone();
+        caller.remote = Some(address);
         let claims = Claims {
-            facts: Some(RequestFacts::of_transport(app.has_tls).to_bytes()),
+            facts: Some(RequestFacts::of_transport(self.origin.is_secure).to_bytes()),
             ..Claims::default()
         };
-        Ok(self
-            .user
-            .as_ref()
-            .map_or_else(|| own.clone(), |user| own.with_claims(&user.caller, claims)))
+        Ok(own.with_claims(&caller, claims))
     }
 
     pub(super) fn session(&self) -> SessionInfo {

@@ -2,7 +2,6 @@
 
 pub(crate) mod facts;
 pub(crate) mod grants;
-pub(crate) mod origin;
 pub(crate) mod region;
 pub(crate) mod signature;
 pub(crate) mod unsigned;

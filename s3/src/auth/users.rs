@@ -8,28 +8,36 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use http::HeaderMap;
+use ozone_client::authentication::Origin;
 use ozone_client::model::KeyKind;
 use ozone_client::wire::om::LookupS3SecretResponse;
 use ozone_client::{Claims, Client, Objects};
+use ozone_common::admission::{self, Limits};
 use ozone_common::caller::Caller;
 use parking_lot::Mutex;
-use s3s::auth::{S3Auth, SecretKey};
+use s3s::auth::{Credentials, S3Auth, SecretKey};
 use s3s::{S3Request, S3Result, s3_error};
 
 use crate::auth::facts;
-use crate::auth::origin::Origin;
 use crate::auth::unsigned::Admission;
-use crate::error::to_s3_error;
+use crate::error::{slow_down, to_s3_error};
 use crate::http::uri::parameters;
 
 const SECRET_TTL: Duration = Duration::from_secs(2);
 const MAX_CACHED_USERS: usize = 10_000;
+/// Anyone can invent access ids. Their lookups must not fill the OM's queue, in which those of known users wait.
+const FIRST_LOOKUPS: Limits = Limits {
+    capacity: 16,
+    queue: 4096,
+    wait: Duration::from_secs(300),
+};
 
 /// A cache of secrets and per-user clients. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Users {
     gateway_client: Client,
     cached: Arc<Mutex<HashMap<String, Arc<User>>>>,
+    first_lookups: admission::Admission,
 }
 
 struct User {
@@ -45,6 +53,7 @@ impl Users {
         Self {
             gateway_client,
             cached: Arc::default(),
+            first_lookups: admission::Admission::new("gateway_keys", FIRST_LOOKUPS),
         }
     }
 
@@ -63,7 +72,7 @@ impl Users {
             .filter(|it| it.address.is_some());
         let origin = *origin
             .ok_or_else(|| s3_error!(InvalidArgument, "X-Forwarded-For must list IP addresses"))?;
-        origin.check_customer_keys(&request.headers)?;
+        check_customer_keys(origin, &request.headers)?;
         let mut claims = Claims {
             bypass_governance: request
                 .headers
@@ -93,6 +102,17 @@ impl Users {
             .clone())
     }
 
+    /// Returns the user behind a signature that has just been verified. All keys of a user share one queue.
+    pub(crate) fn name(&self, signed: Option<&Credentials>) -> String {
+        let Some(signed) = signed else {
+            return Caller::anonymous().user;
+        };
+        let cached = self.cached.lock();
+        let user = cached.get(&signed.access_key);
+        user.map_or(&signed.access_key, |it| &it.caller.user)
+            .clone()
+    }
+
     /// Returns whether the key neither expires nor has a policy.
     pub(crate) async fn is_unrestricted(&self, access_id: &str) -> S3Result<bool> {
         let user = self.find(access_id).await?;
@@ -100,6 +120,16 @@ impl Users {
     }
 
     async fn find(&self, access_id: &str) -> S3Result<Arc<User>> {
+        let is_known = self.cached.lock().contains_key(access_id);
+        let _turn = match is_known {
+            true => None,
+            false => Some(
+                self.first_lookups
+                    .acquire(access_id, 1)
+                    .await
+                    .map_err(slow_down)?,
+            ),
+        };
         let cached = self.cached.lock().get(access_id).cloned();
         if let Some(user) = cached.filter(|user| user.fetched_at.elapsed() < SECRET_TTL) {
             return Ok(user);
@@ -121,7 +151,7 @@ impl Users {
             self.cached.lock().remove(access_id);
             return Err(s3_error!(
                 InvalidAccessKeyId,
-                "The AWS Access Key Id you provided does not exist in our records: create one with `ozone s3 getsecret`"
+                "The AWS Access Key Id you provided does not exist in our records: create one with `ozone s3 getsecret`, or see in `ozone user list` whether its user is disabled"
             ));
         };
         let user = Arc::new(User {
@@ -137,6 +167,25 @@ impl Users {
         cached.insert(access_id.to_owned(), user.clone());
         Ok(user)
     }
+}
+
+/// Refuses a key of SSE-C that has crossed a network in the clear.
+fn check_customer_keys(origin: Origin, headers: &HeaderMap) -> S3Result<()> {
+    let is_private = origin.is_secure
+        || origin
+            .address
+            .is_some_and(|it| it.to_canonical().is_loopback());
+    if !is_private
+        && headers
+            .keys()
+            .any(|name| name.as_str().ends_with("-encryption-customer-key"))
+    {
+        return Err(s3_error!(
+            InvalidArgument,
+            "a customer's key needs HTTPS: consider this one disclosed"
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses a temporary key that has expired, or that comes without its session token.

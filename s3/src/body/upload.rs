@@ -260,7 +260,13 @@ pub(crate) async fn receive(
     let mut digests = ConcurrentDigests::new(HashState::Idle(Box::new(Digests::new(declared))));
     let mut body = body.unwrap_or_else(empty);
     loop {
-        let next = tokio::time::timeout(BODY_TIMEOUT, body.next()).await;
+        let next = tokio::time::timeout(BODY_TIMEOUT, body.next());
+        let Some(next) = reservation.unless_recalled(next).await else {
+            digests = ConcurrentDigests::new(HashState::Idle(digests.drain().await?));
+            upload.drain().await.map_err(to_s3_error)?;
+            reservation.flushed(upload.pending());
+            continue;
+        };
         let next =
             next.map_err(|_| s3_error!(RequestTimeout, "timed out reading the request body"))?;
         let Some(data) = next else { break };

@@ -5,10 +5,8 @@ pub(crate) mod list;
 mod tagging;
 pub(crate) mod versions;
 
-use ozone_client::native_acl::{CREATE, LIST, READ};
 use ozone_client::objects::{NewBucket, Page};
-use ozone_client::proto::{AclEntry, AclType};
-use ozone_client::wire::om::{Status, VolumeInfo};
+use ozone_client::wire::om::Status;
 use ozone_client::wire::settings::{BucketSetting, ObjectLock};
 use ozone_client::{ClientError, Objects};
 use s3s::dto::*;
@@ -125,20 +123,7 @@ impl Gateway {
             created => return created,
         }
         let own = self.users.gateway_client().objects();
-        // As in S3, everyone with a key may create buckets.
-        let everyone = AclEntry::new(AclType::World, "", READ | LIST | CREATE);
-        let volume = VolumeInfo {
-            admin_name: own.user().to_owned(),
-            owner_name: own.user().to_owned(),
-            volume: self.volume.clone(),
-            volume_acls: vec![everyone.into()],
-            ..Default::default()
-        };
-        match own.create_volume_with(volume).await {
-            // A concurrent request created the volume.
-            Err(error) if has_status(&error, Status::VolumeAlreadyExists) => {}
-            created => created?,
-        }
+        own.ensure_s3_volume(&self.volume).await?;
         objects.create_bucket(&self.volume, bucket, new).await
     }
 

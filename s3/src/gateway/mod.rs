@@ -28,6 +28,11 @@ pub(crate) struct Gateway {
 pub(crate) type HandlerResult<T> = S3Result<S3Response<T>>;
 
 impl Gateway {
+    /// Returns the memory of the caller of `objects`.
+    pub(crate) fn memory_of(&self, objects: &Objects) -> Memory {
+        self.memory.of(&objects.identity().0)
+    }
+
     /// Returns a client that acts as the signing user.
     pub(crate) async fn objects<T>(&self, request: &S3Request<T>) -> S3Result<Objects> {
         self.users.objects(request).await

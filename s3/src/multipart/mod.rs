@@ -156,7 +156,7 @@ impl Gateway {
         let mut upload = objects.upload(name, Redundancy::of_upload_id(&input.upload_id));
         let earlier_parts = u64::from(number).saturating_sub(1);
         upload.set_stream_offset(earlier_parts.saturating_mul(declared.length.unwrap_or(0)));
-        let mut reservation = self.memory.upload_reservation();
+        let mut reservation = self.memory_of(&objects).upload_reservation();
         let mut received =
             upload::receive(input.body.take(), declared, &mut upload, &mut reservation).await?;
         let digests = S3Key {

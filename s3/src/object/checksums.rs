@@ -86,7 +86,7 @@ impl Gateway {
                     "the source changed during the copy"
                 ));
             }
-            let mut body = content(reader, range, self.memory.clone()).await?;
+            let mut body = content(reader, range, self.memory_of(objects)).await?;
             while let Some(data) = body.next().await {
                 hasher.update(&data.map_err(|error| {
                     S3Error::with_source(S3ErrorCode::ServiceUnavailable, error)

@@ -210,7 +210,7 @@ impl Gateway {
             // The response must describe the content that this reader has opened.
             (info, reader) = objects.read_object(name).await.map_err(to_s3_error)?;
             if needs_md5(&info) {
-                s3cmd::add_md5(&mut info, reader.take(), self.memory.clone()).await?;
+                s3cmd::add_md5(&mut info, reader.take(), self.memory_of(&objects)).await?;
             }
         }
         let key = Key::new(info, &requested.key)?;
@@ -260,7 +260,7 @@ impl Gateway {
             true => Body::empty(),
             false => {
                 let range = range.unwrap_or(0..key.size());
-                content(reader, range, self.memory.clone()).await?
+                content(reader, range, self.memory_of(&objects)).await?
             }
         };
         let mut response = S3Response::with_status(body, status);

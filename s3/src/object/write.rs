@@ -60,7 +60,7 @@ impl Gateway {
             // Otherwise only the commit checks the rights to a small object, which saves a request.
             upload.check().await.map_err(to_s3_error)?;
         }
-        let mut reservation = self.memory.upload_reservation();
+        let mut reservation = self.memory_of(&objects).upload_reservation();
         let mut received =
             upload::receive(input.body.take(), declared, &mut upload, &mut reservation).await?;
         let key = S3Key {

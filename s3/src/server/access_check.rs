@@ -1,6 +1,7 @@
 //! The checks between the verification of the signature and the parsing of the request.
 
-use ozone_common::gateway::Memory;
+use http::{Extensions, Uri};
+use ozone_common::gateway::{Ticket, Work};
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::dto::{PutObjectInput, UploadPartInput};
 use s3s::{S3Request, S3Result};
@@ -9,6 +10,8 @@ use crate::auth::unsigned::unsigned;
 use crate::body::{detached, xml_digests};
 use crate::error::slow_down;
 use crate::form::Signer;
+use crate::gateway::Gateway;
+use crate::http::uri::parameters;
 use crate::http::{address, allowed_headers};
 use crate::server::operations;
 
@@ -33,27 +36,62 @@ const PUBLIC_OPERATIONS: [&str; 14] = [
 /// Maximum bytes that the gateway buffers for a caller before the OM has checked its rights.
 const MAX_UNSIGNED_DOCUMENT: usize = 1 << 20;
 
-/// Checks a request before its body is read, and reserves memory for an XML body.
-pub(crate) struct AccessCheck(pub(crate) Memory);
+/// A listing of so few keys costs no more than other requests. Hadoop's clients probe directories with them.
+const SHORT_LISTING: u32 = 100;
+
+/// Waits for the turn of `user`, whose signature has been verified.
+pub(super) async fn admit(
+    extensions: &Extensions,
+    user: &str,
+    uri: &Uri,
+    is_listing: bool,
+) -> S3Result<()> {
+    let is_short = || {
+        let query = parameters(uri.query().unwrap_or_default());
+        let limits = query.iter().filter(|(name, _)| name == "max-keys");
+        let most = limits
+            .map(|(_, it)| it.parse::<u32>().unwrap_or(u32::MAX))
+            .max();
+        most.is_some_and(|keys| keys <= SHORT_LISTING)
+    };
+    let work = match is_listing && !is_short() {
+        true => Work::Listing,
+        false => Work::Plain,
+    };
+    match extensions.get::<Ticket>() {
+        Some(ticket) => ticket.admit(user, work).await.map_err(slow_down),
+        None => Err(s3s::s3_error!(InternalError, "the request has no ticket")),
+    }
+}
+
+/// Checks and admits a request before its body is read, and reserves memory for an XML body.
+pub(crate) struct AccessCheck(pub(crate) Gateway);
 
 #[async_trait::async_trait]
 impl S3Access for AccessCheck {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let signed = request.uri().clone();
         let uri = address::path_style(&signed, request.extensions_mut());
-        let has_signer = request.extensions_mut().get::<Signer>().is_some();
+        let signer = request
+            .extensions_mut()
+            .get::<Signer>()
+            .map(|it| it.0.clone());
         let operation = request.s3_op().name();
         let bytes = xml_digests::size(request.method(), &uri, request.headers());
         if request.credentials().is_none()
-            && !has_signer
+            && signer.is_none()
             && (!PUBLIC_OPERATIONS.contains(&operation) || bytes > MAX_UNSIGNED_DOCUMENT)
         {
             return Err(unsigned());
         }
         operations::check(operation, request.uri())?;
         allowed_headers::check(operation, request.method(), request.headers())?;
+        let is_listing = operation.starts_with("List");
+        let user = self.0.users.name(signer.as_ref().or(request.credentials()));
+        admit(request.extensions_mut(), &user, &uri, is_listing).await?;
         if bytes > 0 {
-            let reservation = self.0.reservation(bytes).await.map_err(slow_down)?;
+            let memory = self.0.memory.of(&user);
+            let reservation = memory.reservation(bytes).await.map_err(slow_down)?;
             request.extensions_mut().insert(reservation);
         }
         Ok(())

@@ -37,7 +37,7 @@ impl Dispatcher {
     pub(super) fn new(gateway: Gateway, domains: Domains) -> Self {
         let mut builder = S3ServiceBuilder::new(gateway.clone());
         builder.set_auth(gateway.users.clone());
-        builder.set_access(AccessCheck(gateway.memory.clone()));
+        builder.set_access(AccessCheck(gateway.clone()));
         builder.set_route(CustomRoute(gateway.clone()));
         builder.set_host(domains.clone());
         builder.set_validation(AnyBucketName);

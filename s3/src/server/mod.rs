@@ -16,6 +16,7 @@ use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
 use hyper::body::{Body as _, Incoming};
 use ozone_client::Client;
+use ozone_client::authentication::{Origin, Proxies};
 use ozone_client::wire::om::BucketLayoutProto;
 use ozone_common::audit::AuditLog;
 use ozone_common::config::Config;
@@ -27,7 +28,6 @@ use ozone_common::net::Net;
 use ozone_common::request;
 use s3s::{Body, S3Error};
 
-use crate::auth::origin::{Origin, Proxies};
 use crate::auth::signature;
 use crate::auth::users::Users;
 use crate::error::{add_error_details, is_outcome_unknown};
@@ -39,6 +39,12 @@ use crate::server::audit::Audit;
 use crate::server::dispatch::Dispatcher;
 
 const ADDRESS_KEY: &str = "ozone.s3g.http-address";
+
+/// Refuses the values that have the right type, but with which [`start`] would fail.
+pub fn check(config: &Config) -> Result<(), StartError> {
+    Proxies::from_config(config)?;
+    Ok(())
+}
 
 /// Listens on `ozone.s3g.http-address` and serves requests through `client`, whose user must be an S3
 /// administrator. Fails if the configuration is invalid or the address cannot be bound.

@@ -22,7 +22,7 @@ use crate::container::id_map::IdSet;
 use crate::container::replicas::Replicas;
 use crate::epoch::Epochs;
 use crate::log::Log;
-use crate::node::Nodes;
+use crate::node::{Health, Nodes};
 use crate::replication::{Triage, health_of};
 use crate::safemode::SafeMode;
 use crate::state::machine::Store;
@@ -139,10 +139,12 @@ impl Reporter {
         };
         let replication_stopped = self.store.model().services().replication_stopped;
         let committed = self.committed_space();
+        let removed = self.cluster.removed_datanodes();
         let datanodes = self
             .nodes
             .status()
             .into_iter()
+            .filter(|(id, node)| node.health != Health::Dead || !removed.contains(id))
             .map(|(id, node)| DatanodeUsage {
                 datanode: Some(
                     self.cluster
@@ -199,9 +201,11 @@ impl Reporter {
             };
         }
         let scanned = self.scans.get(self.clone().scan()).await;
+        let settings = super::settings::current(&self.settings, &self.store);
         ScmReport {
             replica,
             status: Some(self.status_without_containers()),
+            settings,
             balancer: Some(self.balancer.balancer_status()),
             dead_interval_ms: millis(self.settings.health_timeouts.dead),
             open_containers: self.open_containers_by_pipeline().collect(),

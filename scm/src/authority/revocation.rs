@@ -146,7 +146,7 @@ impl Revocations {
         })
     }
 
-    pub(super) fn check_not_revoked(&self, certificate: &Summary) -> Result<(), ScmError> {
+    pub(crate) fn check_not_revoked(&self, certificate: &Summary) -> Result<(), ScmError> {
         let model = self.store.model();
         match model
             .trust()
@@ -248,6 +248,40 @@ impl Revocations {
             revocations,
             ..self.records.describe_certificates(&records)
         })
+    }
+
+    /// Revokes the certificates of a host, if it has any. Spares those that it has issued to users and to other hosts.
+    pub(crate) async fn revoke_removed_host(&self, host: &str) -> Result<(), ScmError> {
+        if matches!(
+            self.authorities.secure_authority(),
+            Err(ScmError::Refused(_))
+        ) {
+            return Ok(());
+        }
+        let _joining = self.lock_joins().await;
+        let records = self.records.certificate_records().await?;
+        let mut targets = match self.targets_of_host(host, &records).await {
+            Err(ScmError::NotFound(_)) => return Ok(()),
+            found => found?,
+        };
+        let is_own = |record: &Record| {
+            let subject = &record.summary.subject;
+            !record.origin.token.is_empty()
+                || subject.role.is_server()
+                || (subject.role.listens() && record.hosts.iter().any(|it| it == host))
+                || (subject.role == Role::Client && subject.id == "root")
+        };
+        targets.retain(|(serial, _)| {
+            *serial == 0
+                || records
+                    .iter()
+                    .any(|it| it.summary.lineage.serial == *serial && is_own(it))
+        });
+        let revocations = targets
+            .into_iter()
+            .map(|it| self.revocation(it, &records))
+            .collect::<Result<Vec<_>, _>>()?;
+        self.revoke(revocations).await
     }
 
     pub(super) async fn revoke(&self, revoke: Vec<Revocation>) -> Result<(), ScmError> {

@@ -110,6 +110,15 @@ impl ClusterMap {
             .is_none_or(|silence| silence > limit)
     }
 
+    /// Returns the datanodes of removed hosts.
+    pub(crate) fn removed_datanodes(&self) -> BTreeSet<DatanodeId> {
+        let model = self.store.model();
+        let removed = model
+            .datanodes()
+            .filter(|node| node.absence.is_some_and(|it| it.removed));
+        removed.map(|node| node.id).collect()
+    }
+
     /// Returns the least time between two passes of the coordinator.
     pub(crate) fn round_spacing(&self) -> Duration {
         ROUND_SPACING * (self.store.model().datanodes().len() / 100) as u32

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ozone_common::config::cluster::Values;
 use ozone_common::config::{Config, ConfigError};
 use ozone_common::topology::RackMapping;
 use ozone_model::Redundancy;
@@ -52,6 +53,8 @@ pub(crate) struct Settings {
     pub(crate) keys: RotationPolicy,
     /// Users that may run mutating admin commands.
     pub(crate) administrators: Vec<String>,
+    /// This host's copy of the cluster's settings. `None` if the host was configured by hand.
+    pub(crate) cluster_copy: Option<Values>,
 }
 
 impl Settings {
@@ -101,6 +104,7 @@ impl Settings {
                 expire_after: config.get_duration("hdds.secret.key.expiry.duration")?,
             },
             administrators: administrators(config),
+            cluster_copy: config.cluster_copy().map(|_| config.cluster_values()),
         })
     }
 }

@@ -213,6 +213,11 @@ impl Coordinator {
 
     /// Updates datanode health and discards the reports of dead datanodes.
     fn refresh_health(&self, now: Duration) {
+        for node in self.cluster.removed_datanodes() {
+            if self.cluster.is_silent(node) {
+                self.nodes.give_up(node);
+            }
+        }
         let changes = self.nodes.refresh(now);
         for (node, health) in &changes {
             tracing::warn!(%node, %health, "datanode missed its heartbeats");

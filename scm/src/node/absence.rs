@@ -14,6 +14,9 @@ pub(crate) struct Absence {
     /// When a maintenance ends by itself, in ms since the epoch.
     #[prost(uint64, optional, tag = "3")]
     pub(crate) until_ms: Option<u64>,
+    /// Whether its host was removed. It then counts as dead as soon as it is silent.
+    #[prost(bool, tag = "4")]
+    pub(crate) removed: bool,
 }
 
 impl Absence {

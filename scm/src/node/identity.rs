@@ -10,8 +10,8 @@ use super::OperationalState;
 /// Heartbeat intervals of silence after which a UUID may move to another address.
 const SILENT_INTERVALS: u32 = 2;
 
-/// Whether another datanode has taken this one's address. The mark is part of the stored details, so it survives
-/// restarts of SCM, and the datanode's next registration removes it.
+/// Whether another datanode has taken this one's address, or its host was removed. The mark is part of the stored details,
+/// so it survives restarts of SCM, and the datanode's next registration removes it.
 pub(crate) fn is_replaced(details: &DatanodeDetailsProto) -> bool {
     details.persisted_op_state() == OperationalState::Decommissioned
 }

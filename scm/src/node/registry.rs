@@ -298,6 +298,13 @@ impl Nodes {
         }
     }
 
+    /// Lets a datanode count as dead until it registers again.
+    pub(crate) fn give_up(&self, id: DatanodeId) {
+        if let Some(node) = self.state.write().nodes.get_mut(&id) {
+            mark_replaced(Arc::make_mut(&mut node.details));
+        }
+    }
+
     /// Recomputes the health of all datanodes and returns the changes.
     pub(crate) fn refresh(&self, now: Duration) -> Vec<(DatanodeId, Health)> {
         let mut changed = Vec::new();

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use ozone_common::config::{Config, ConfigError};
 use ozone_raft::{
     Group, GroupConfig, LayoutConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions,
     ScrubConfig, ServiceConfig,
@@ -10,6 +11,7 @@ use ozone_raft::{
 
 use super::StartupState;
 use crate::config::options::{ScmOptions, blocking};
+use crate::config::storage_dirs::Layout;
 use crate::error::StartError;
 use crate::state::ops::{COMMAND_VERSION, FIRST_VERSION};
 
@@ -64,12 +66,7 @@ pub(super) async fn open(
         blocking(move || layout.mark_member(disk.as_ref())).await?;
     }
     group.maintain(ServiceConfig {
-        layout: LayoutConfig::from_config(
-            &options.config,
-            "hdds.scm.init.default.layout.version",
-            FIRST_VERSION..=COMMAND_VERSION,
-            layout.version.clone(),
-        )?,
+        layout: layout_config(&options.config, layout)?,
         own: MemberInfo {
             name: members.name().to_owned(),
             address,
@@ -83,4 +80,13 @@ pub(super) async fn open(
         scrub: Some(ScrubConfig::from_config(&options.config)?),
     });
     Ok(group)
+}
+
+pub(super) fn layout_config(config: &Config, layout: &Layout) -> Result<LayoutConfig, ConfigError> {
+    LayoutConfig::from_config(
+        config,
+        "hdds.scm.init.default.layout.version",
+        FIRST_VERSION..=COMMAND_VERSION,
+        layout.version.clone(),
+    )
 }

@@ -12,8 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use ozone_backup::EpochRequest;
+use ozone_backup::{EpochRequest, Location};
 use ozone_common::audit::AuditLog;
+use ozone_common::config::Config;
 use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
 use ozone_common::supervisor;
 use ozone_raft::{ChannelConnect, Directories, HostConfig, MemberRole, RaftError, RaftHost};
@@ -85,6 +86,17 @@ struct StartupState {
     /// With TLS: the parameters for renewing this SCM's certificate, and its current credentials.
     own: Option<(OwnCertificate, Arc<LiveCredentials>)>,
     ratis: SocketAddr,
+}
+
+/// Reads `config` as a start would, and changes nothing. Needs a blocking thread of a runtime.
+pub fn check(config: &Config) -> Result<(), StartError> {
+    let members = Members::find(config)?;
+    configured(config, &members)?;
+    Settings::from_config(config)?;
+    CertificatePolicy::from_config(config)?;
+    group::layout_config(config, &Layout::new(config, &members)?)?;
+    Location::check(config, &backups::backed_up_dirs(config)?)?;
+    login::check(config)
 }
 
 fn open(options: &ScmOptions) -> Result<StartupState, StartError> {
@@ -214,6 +226,11 @@ impl ScmServer {
     /// Returns the SCM id and the cluster id.
     pub fn identity(&self) -> &Identity {
         &self.base.identity
+    }
+
+    /// Returns the credentials with which this SCM calls the others.
+    pub fn client_identity(&self) -> ozone_rpc::channel::ClientIdentity {
+        self.base.transport.client.clone()
     }
 
     /// Returns the bound addresses.

@@ -14,7 +14,9 @@ use ozone_rpc::MAX_MESSAGE;
 use tonic::service::Routes;
 
 use super::assembly::{Base, Ca, Storage};
-use crate::admin::{Catalog, ContainerAdmin, DatanodeAdmin, Membership, Reporter};
+use crate::admin::{
+    Catalog, ContainerAdmin, DatanodeAdmin, Hosts, Membership, Reporter, SettingsAdmin,
+};
 use crate::heartbeat::Heartbeats;
 use crate::service::admin::AdminService;
 use crate::service::block::BlockService;
@@ -78,8 +80,21 @@ pub(super) fn routes(
         &ca.tokens,
         audit.clone(),
     ));
-    let discovery = Discovery::new(&base.identity, &base.clock, &base.log);
-    let admin = Arc::new(admin_service(base, ca, storage, directories, audit));
+    let hosts = Hosts::new(
+        &base.clock,
+        &base.store,
+        &base.log,
+        &base.work_queue,
+        &ca.revocations,
+    );
+    let discovery = Discovery::new(
+        &base.identity,
+        &base.clock,
+        &base.log,
+        &hosts,
+        settings_admin(base),
+    );
+    let admin = Arc::new(admin_service(base, ca, storage, &hosts, directories, audit));
     let routes = Routes::new(block.max_decoding_message_size(MAX_MESSAGE));
     ozone_backup::serve(routes, base.backups.clone(), admin.clone())
         .add_service(DiscoveryServiceServer::new(discovery))
@@ -89,10 +104,15 @@ pub(super) fn routes(
         .add_service(ScmSecurityServiceServer::from_arc(security))
 }
 
+fn settings_admin(base: &Base) -> SettingsAdmin {
+    SettingsAdmin::new(&base.settings, &base.clock, &base.store, &base.log)
+}
+
 fn admin_service(
     base: &Base,
     ca: &Ca,
     storage: &Storage,
+    hosts: &Arc<Hosts>,
     directories: Directories,
     audit: Option<AuditLog>,
 ) -> AdminService {
@@ -166,7 +186,9 @@ fn admin_service(
         &containers,
         &datanodes,
         &membership,
+        hosts,
         &reporter,
+        settings_admin(base),
         audit,
     )
 }

@@ -22,7 +22,9 @@ use ozone_security::identity::Role;
 use tonic::{Request, Response, Status};
 
 use super::{require, status};
-use crate::admin::{Catalog, ContainerAdmin, DatanodeAdmin, Membership, Reporter};
+use crate::admin::{
+    Catalog, ContainerAdmin, DatanodeAdmin, Hosts, Membership, Reporter, SettingsAdmin,
+};
 use crate::authority::{CertificateRecords, Revocations, RootRotation};
 use crate::balancer::Balancer;
 use crate::config::settings::Settings;
@@ -50,7 +52,9 @@ pub(crate) struct AdminService {
     containers: Arc<ContainerAdmin>,
     datanodes: Arc<DatanodeAdmin>,
     membership: Arc<Membership>,
+    hosts: Arc<Hosts>,
     reporter: Arc<Reporter>,
+    cluster_settings: SettingsAdmin,
     audit: Option<AuditLog>,
 }
 
@@ -85,14 +89,48 @@ impl ScmAdminService for AdminService {
         request: Request<InspectRequest>,
     ) -> Result<Response<wire::ScmReport>, Status> {
         self.admit_administrator(&request)?;
-        self.reply(Ok(self.reporter.report().await))
+        let mut report = self.reporter.report().await;
+        if report.status.is_some() {
+            report.hosts = self.hosts.list();
+        }
+        self.reply(Ok(report))
+    }
+
+    async fn order_service(
+        &self,
+        request: Request<wire::ServiceOrder>,
+    ) -> Result<Response<wire::AdminDone>, Status> {
+        let work = async { self.hosts.order(request.get_ref()) };
+        self.change("ORDER_SERVICE", &request, work).await
+    }
+
+    async fn remove_host(
+        &self,
+        request: Request<wire::RemoveHostRequest>,
+    ) -> Result<Response<wire::AdminDone>, Status> {
+        let work = self.hosts.remove(request.get_ref());
+        self.change("REMOVE_HOST", &request, work).await
     }
 
     async fn run_survey(
         &self,
         request: Request<wire::SurveyRequest>,
     ) -> Result<Response<wire::Survey>, Status> {
-        self.admit_as_leader(&request)?;
+        // One check for all roles, because each refusal is logged and counted.
+        let roles = &[
+            Role::Client,
+            Role::Recon,
+            Role::Om,
+            Role::Scm,
+            Role::Datanode,
+        ];
+        let caller = require(&request, &self.identity, roles)?;
+        match caller.filter(|it| it.role == Role::Datanode) {
+            Some(own) if request.get_ref().stopping == [own.id.as_str()] => {
+                self.reply(self.log.require_leader())?;
+            }
+            _ => self.admit_as_leader(&request)?,
+        }
         self.reply(self.surveys.survey(request.get_ref()).await)
     }
 
@@ -115,7 +153,16 @@ impl ScmAdminService for AdminService {
         if request.get_ref().leader_only {
             self.reply(self.log.require_leader())?;
         }
-        Ok(Response::new(self.reporter.status().await))
+        let mut status = self.reporter.status().await;
+        // Every user may ask for the status, and the load names other users.
+        for report in status
+            .datanodes
+            .iter_mut()
+            .filter_map(|it| it.report.as_mut())
+        {
+            report.load = None;
+        }
+        Ok(Response::new(status))
     }
 
     async fn list_containers(
@@ -383,6 +430,24 @@ impl ScmAdminService for AdminService {
             .await
     }
 
+    async fn get_settings(
+        &self,
+        request: Request<wire::GetSettingsRequest>,
+    ) -> Result<Response<wire::ClusterSettings>, Status> {
+        self.admit_as_leader(&request)?;
+        self.reply(self.cluster_settings.describe().await)
+    }
+
+    async fn change_settings(
+        &self,
+        request: Request<wire::ChangeSettingsRequest>,
+    ) -> Result<Response<wire::ClusterSettings>, Status> {
+        // `change` refuses and audits a caller with another role.
+        let caller = require(&request, &self.identity, ROLES).ok().flatten();
+        let work = self.cluster_settings.change(request.get_ref(), caller);
+        self.change("CHANGE_SETTINGS", &request, work).await
+    }
+
     async fn get_balancer(
         &self,
         request: Request<wire::GetBalancerRequest>,
@@ -396,6 +461,7 @@ impl ScmAdminService for AdminService {
 const ROLES: &[Role] = &[Role::Client, Role::Recon, Role::Om, Role::Scm];
 /// The changes that the console offers. Recon may make no others.
 const CONSOLE_CHANGES: &[&str] = &[
+    "CHANGE_SETTINGS",
     "SET_OPERATIONAL_STATE",
     "SET_REPLICATION_MANAGER",
     "SET_SAFE_MODE",
@@ -431,7 +497,9 @@ impl AdminService {
         containers: &Arc<ContainerAdmin>,
         datanodes: &Arc<DatanodeAdmin>,
         membership: &Arc<Membership>,
+        hosts: &Arc<Hosts>,
         reporter: &Arc<Reporter>,
+        cluster_settings: SettingsAdmin,
         audit: Option<AuditLog>,
     ) -> Self {
         Self {
@@ -449,7 +517,9 @@ impl AdminService {
             containers: containers.clone(),
             datanodes: datanodes.clone(),
             membership: membership.clone(),
+            hosts: hosts.clone(),
             reporter: reporter.clone(),
+            cluster_settings,
             audit,
         }
     }

@@ -32,6 +32,19 @@ struct LoginService {
     acceptor: Acceptor,
 }
 
+/// Reads the keytab, if Kerberos is on. Blocking.
+pub(crate) fn check(config: &Config) -> Result<(), StartError> {
+    if login::is_enabled(config) && tls_enabled(config)? {
+        acceptor(config)?;
+    }
+    Ok(())
+}
+
+fn acceptor(config: &Config) -> Result<Acceptor, StartError> {
+    Acceptor::from_config(config, login::PRINCIPAL, KEYTAB)
+        .map_err(|error| StartError::Keytab(error.to_string()))
+}
+
 /// Reads the keytab and binds the listener, if Kerberos is on.
 pub(crate) async fn bind(
     net: &dyn Net,
@@ -43,8 +56,7 @@ pub(crate) async fn bind(
     }
     let (address, config) = (members.listener(config, ADDRESS)?, config.clone());
     let prepare = move || {
-        let acceptor = Acceptor::from_config(&config, login::PRINCIPAL, KEYTAB)
-            .map_err(|error| StartError::Keytab(error.to_string()))?;
+        let acceptor = acceptor(&config)?;
         resolve(ADDRESS, &address).map(|address| (address, acceptor))
     };
     let (address, acceptor) = blocking(prepare).await?;

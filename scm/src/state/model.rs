@@ -18,6 +18,7 @@ use crate::container::table::ContainerTable;
 use crate::container::{Container, LifeCycleState};
 use crate::pipeline::{Pipeline, PipelineState};
 use crate::state::ops::sequence;
+use crate::state::ops::set_settings::SettingsRow;
 use crate::state::rows::{
     CertificateRow, DataKeysRow, Datanode, DeletedBlocksRow, DeletedBlocksSummary, EpochRow,
     JoinTokensRow, OmWitnessRow, SafeModeRow, SequenceRow, ServicesRow, SuspensionRow, TrustRow,
@@ -51,6 +52,7 @@ pub(crate) enum Change {
     Suspension(SuspensionRow),
     SafeMode(SafeModeRow),
     Services(ServicesRow),
+    Settings(SettingsRow),
     Trust(TrustRow),
     /// Removes the certificate with this serial number.
     CertificateRemoved(u64),
@@ -83,6 +85,7 @@ pub(crate) struct Model {
     suspension: SuspensionRow,
     safe_mode: SafeModeRow,
     services: ServicesRow,
+    settings: SettingsRow,
     /// Derived: ids of open containers by pipeline.
     open_containers: HashMap<PipelineId, BTreeSet<ContainerId>>,
     /// Derived: ids of open pipelines by replication.
@@ -228,6 +231,10 @@ impl Model {
         &self.safe_mode
     }
 
+    pub(crate) fn settings(&self) -> &SettingsRow {
+        &self.settings
+    }
+
     pub(crate) fn services(&self) -> &ServicesRow {
         &self.services
     }
@@ -307,6 +314,7 @@ impl Model {
             Change::Epoch(row) => self.epoch = row.clone(),
             Change::Suspension(row) => self.suspension = row.clone(),
             Change::SafeMode(row) => self.safe_mode = row.clone(),
+            Change::Settings(row) => self.settings = row.clone(),
             Change::Services(row) => self.services = row.clone(),
             Change::DeletedBlocks(..)
             | Change::DeletedBlocksRemoved(_)

@@ -17,6 +17,7 @@ use uuid::Uuid;
 use crate::container::Container;
 use crate::node::{Absence, OperationalState};
 use crate::pipeline::Pipeline;
+use crate::state::ops::set_settings::SettingsRow;
 
 /// The version of the rows that this software writes.
 pub(crate) const ROW_VERSION: u32 = 1;
@@ -309,7 +310,7 @@ pub(crate) struct SuspensionRow {
     pub(crate) void_through: u64,
 }
 
-/// Row of `statefulServiceConfig`: the services that administrators start and stop.
+/// Row of `statefulServiceConfig`: the services that administrators start and stop, and those of each host.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ServicesRow {
     #[prost(uint32, tag = "1")]
@@ -318,6 +319,8 @@ pub(crate) struct ServicesRow {
     pub(crate) replication_stopped: bool,
     #[prost(message, optional, tag = "3")]
     pub(crate) balancer: Option<BalancerRun>,
+    #[prost(btree_map = "string, message", tag = "85")]
+    pub(crate) hosts: std::collections::BTreeMap<String, super::ops::hosts::HostRecord>,
 }
 
 impl ServicesRow {
@@ -605,6 +608,7 @@ macro_rules! plain_rows {
 plain_rows!(
     DeletedBlocksRow in "deletedBlocks",
     ServicesRow in "statefulServiceConfig",
+    SettingsRow in "statefulServiceConfig",
     SequenceRow in "sequenceId",
     TrustRow in "statefulServiceConfig",
     EpochRow in "statefulServiceConfig",

@@ -54,6 +54,8 @@ const SUSPENSION_KEY: &[u8] = b"DeletionSuspension";
 const SAFE_MODE_KEY: &[u8] = b"SafeMode";
 /// Key of the replication manager's and the balancer's state in [`STATEFUL_SERVICE_CONFIG`].
 const SERVICES_KEY: &[u8] = b"Services";
+/// Key of the cluster's settings in [`STATEFUL_SERVICE_CONFIG`].
+const SETTINGS_KEY: &[u8] = b"Settings";
 
 pub(crate) const ALL: &[TableSpec] = &[
     TableSpec::lookup(PIPELINES),
@@ -139,6 +141,11 @@ pub(crate) fn write(target: &mut impl WriteTarget, change: &Change) {
                 row.encode_row(),
             );
         }
+        Change::Settings(row) => target.put(
+            STATEFUL_SERVICE_CONFIG,
+            SETTINGS_KEY.to_vec(),
+            row.encode_row(),
+        ),
         Change::Trust(row) => target.put(
             STATEFUL_SERVICE_CONFIG,
             TRUST_KEY.to_vec(),
@@ -197,6 +204,9 @@ pub(crate) fn load(db: &Db) -> Result<Model, TableError> {
     }
     if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, SERVICES_KEY)? {
         model.apply(&Change::Services(Row::decode_row(&value)?));
+    }
+    if let Some(value) = db.get(STATEFUL_SERVICE_CONFIG, SETTINGS_KEY)? {
+        model.apply(&Change::Settings(Row::decode_row(&value)?));
     }
     Ok(model)
 }

@@ -14,6 +14,7 @@ mod freon;
 mod gdpr;
 mod key_commands;
 mod mirrors;
+mod mount_paths;
 mod om_checksum;
 mod owner_usage;
 mod ozone_fs;

@@ -426,7 +426,7 @@ fn text_decompresses_files() {
 }
 
 #[test]
-fn a_closed_stdout_gives_a_single_error_line() {
+fn a_closed_stdout_gives_no_error_line_and_a_full_one_a_single_line() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     fs::write(bucket.join("large"), vec![7; 8 << 20]).unwrap();
@@ -438,6 +438,15 @@ fn a_closed_stdout_gives_a_single_error_line() {
         .unwrap();
     drop(child.stdout.take());
     let output = without_notices(child.wait_with_output().unwrap());
+    assert_eq!(output.status.code(), Some(1));
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
+
+    let output = ozone_tests::ozone_fs::command(&cluster)
+        .args(["-cat", "/vol/bucket/large"])
+        .stdout(fs::File::options().write(true).open("/dev/full").unwrap())
+        .output()
+        .map(without_notices)
+        .unwrap();
     let stderr = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{stderr}");
     assert!(

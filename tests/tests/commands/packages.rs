@@ -54,12 +54,15 @@ fn packages_contain_a_working_binary_and_man_pages() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/dist.sh");
     let out = temp.path().join("out");
     let paths = [&binary, &out].map(|path| path.to_str().expect("UTF-8"));
+    fs::create_dir(temp.path().join("book")).unwrap();
+    fs::write(temp.path().join("book/index.html"), "manual").unwrap();
     // Compressing the binary with xz would take most of the test's time.
     let command = [
         "DPKG_DEB_COMPRESSOR_TYPE=gzip",
+        "HTML_MANUAL=book",
         script.to_str().expect("UTF-8"),
     ];
-    run(temp.path(), "env", &[command, paths].concat());
+    run(temp.path(), "env", &[&command[..], &paths[..]].concat());
     let files: Vec<_> = fs::read_dir(&out)
         .unwrap()
         .map(|e| e.unwrap().path())
@@ -94,10 +97,13 @@ fn packages_contain_a_working_binary_and_man_pages() {
     ] {
         assert!(temp.path().join("share/man").join(page).exists(), "{page}");
     }
+    assert!(temp.path().join("docs/guide/mount.md").exists());
     let listed = run(temp.path(), "dpkg-deb", &["-c", &of(".deb")]);
     for file in [
         "./usr/bin/ozone",
         "./usr/sbin/mount.ozone",
+        "./usr/share/doc/ozone/docs/operations/disaster-recovery.md",
+        "./usr/share/doc/ozone/html/index.html",
         "ozone-om.service",
         template,
     ] {

@@ -162,7 +162,9 @@ fn the_snapshot_limit_is_enforced() {
     cluster.bucket("vol", "one");
     cluster.bucket("vol", "two");
     cluster.sh("snapshot create vol/one first");
-    cluster.sh("snapshot create vol/two second");
+    cluster.sh("snapshot create vol/one second");
+    // Each bucket has its own limit.
+    cluster.sh("snapshot create vol/two first");
     cluster.kill9();
     cluster.restart();
     let stderr = cluster.sh_refused("snapshot create vol/one third");
@@ -171,7 +173,7 @@ fn the_snapshot_limit_is_enforced() {
             && stderr.contains("ozone.om.fs.snapshot.max.limit"),
         "{stderr}"
     );
-    cluster.sh("snapshot delete vol/two second");
+    cluster.sh("snapshot delete vol/one second");
     cluster.sh("snapshot create vol/one third");
     cluster.sh_refused("snapshot create vol/one fourth");
 }

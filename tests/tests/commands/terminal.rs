@@ -96,3 +96,20 @@ fn the_prompt_of_a_recursive_delete_has_line_breaks_on_a_terminal() {
     let shown = on_terminal(&cluster, "bucket delete -r vol/bucket", "no\n");
     assert!(shown.contains("recursively.\r\nThere is"), "{shown:?}");
 }
+
+#[test]
+fn a_listing_is_a_table_on_a_terminal_and_json_for_scripts() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    cluster.bucket("vol", "bucket");
+    cluster.sh("bucket lifecycle set vol/bucket --id logs --expire 365");
+    let list = "bucket lifecycle list vol/bucket";
+    let shown = on_terminal(&cluster, list, "");
+    assert!(
+        shown.contains("EXPIRE") && shown.contains("days=365"),
+        "{shown}"
+    );
+    let asked = on_terminal(&cluster, &format!("{list} --json"), "");
+    for json in [asked, cluster.sh(list)] {
+        assert!(json.contains("\"logs\""), "{json}");
+    }
+}

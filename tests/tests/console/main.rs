@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -88,10 +89,23 @@ fn lose_files_of(cluster: &Cluster, user: &str) {
     }
 }
 
+/// Makes a bucket of root that `user` may list, with a file that `user` may not read.
+fn hide_file_from(cluster: &Cluster, user: &str) {
+    cluster.sh("bucket create --layout obs shared/readable");
+    cluster.sh(&format!("bucket addacl -a user:{user}:rl shared/readable"));
+    let file = cluster.mountpoint().join("shared/readable/private.txt");
+    fs::write(&file, "private").unwrap();
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
+}
+
 /// Runs a script of `recon/console/test` against a new cluster. With a `user`, security is on and the key is that user's.
-fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) {
+fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) -> Cluster {
     let copy = install();
-    let sets = user.iter().map(|_| SECURITY.to_owned()).collect();
+    let mut sets: Vec<_> = user.iter().map(|_| SECURITY.to_owned()).collect();
+    if script == "operator.js" {
+        // SCM then stores settings. Without a directory, the name starts no other part of `ozone init`.
+        sets.push("ozone.host.members.file=members.xml".to_owned());
+    }
     let cluster = Cluster::start(ClusterOptions {
         datanodes,
         sets,
@@ -102,8 +116,19 @@ fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) {
         cluster.sh("volume create archive");
         cluster.sh("bucket create --layout obs --versioning archive/versioned");
     }
-    if let Some(user) = user {
+    if script == "buckets.js" {
+        cluster.succeed(&["admin", "encryption", "create", "secret"]);
+        cluster.sh("volume create team");
+        cluster.sh("bucket create --layout obs --replication ONE team/plain");
+        cluster.sh("bucket create team/origin");
+        cluster.succeed(&["mirror", "run", "/team/origin", "/team/standby"]);
+    }
+    if script == "operator.js" {
+        // Causes a notice.
+        cluster.succeed(&["admin", "encryption", "create", "secret"]);
+    } else if let Some(user) = user {
         lose_files_of(&cluster, user);
+        hide_file_from(&cluster, user);
     }
     let [access_key, secret] = cluster.create_key(user.unwrap_or("root"));
     let printed = output(
@@ -122,6 +147,7 @@ fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) {
             ),
     );
     print!("{}", String::from_utf8_lossy(&printed));
+    cluster
 }
 
 #[test]
@@ -135,8 +161,28 @@ fn an_uploaded_file_is_found_in_the_mount_deleted_and_restored_by_the_slider() {
 }
 
 #[test]
+fn a_bucket_is_configured_and_its_files_are_searched_selected_and_shared() {
+    let cluster = run_in_browser("buckets.js", 3, None);
+    for (command, wanted) in [
+        ("bucket info", r#""replicationFactor" : "THREE""#),
+        ("bucket info", r#""encryptionKeyName" : "secret""#),
+        ("bucket info", r#""mode" : "GOVERNANCE""#),
+        ("bucket lifecycle list", r#""days" : 90"#),
+        ("snapshot schedule get", r#""daily" : 7"#),
+    ] {
+        let printed = cluster.sh(&format!("{command} team/plain"));
+        assert!(printed.contains(wanted), "{command}: {printed}");
+    }
+}
+
+#[test]
 fn with_security_a_guest_sees_only_the_sign_in_and_a_user_no_cluster_pages() {
     run_in_browser("secure.js", 1, Some("daemon"));
+}
+
+#[test]
+fn an_administrator_sees_hosts_and_load_and_changes_users_settings_and_muting() {
+    run_in_browser("operator.js", 1, Some("root"));
 }
 
 #[test]

@@ -15,13 +15,14 @@ use crate::fixture::{Api, TIMEOUT, json, with_recon};
 
 /// Exists on every Debian system.
 pub(crate) const USER: &str = "daemon";
-const CLUSTER_PATHS: [&str; 11] = [
+const CLUSTER_PATHS: [&str; 12] = [
     "events",
     "backups",
     "certificates",
     "clusterState",
     "findings",
     "live",
+    "load",
     "traces",
     "accounting",
     "keys/open",
@@ -257,4 +258,68 @@ fn while_the_om_hangs_a_known_key_still_reads_the_findings_but_changes_nothing()
     assert_eq!(act(&root, &start), 503);
     tool.until("findings", |reply| reply["state"] == "critical");
     assert_eq!(tool.status("/prom"), 200);
+}
+
+#[test]
+fn policies_see_the_address_of_a_visitor_and_of_the_recipient_of_a_link() {
+    let cluster = with_recon(
+        1,
+        &[
+            "ozone.acl.enabled=true",
+            "ozone.s3g.trusted.proxies=127.0.0.1",
+        ],
+    );
+    let (guest, bucket) = (Api::of(&cluster), cluster.bucket("s3v", "bucket"));
+    fs::write(bucket.join("file"), "text").unwrap();
+    let [root, user] = ["root", USER].map(|name| sign_in(&guest, &cluster.create_key(name)));
+    let statement = |effect: &str, test: &str| {
+        json!({
+            "Effect": effect, "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bucket/*",
+            "Condition": { test: { "aws:SourceIp": "127.0.0.1/32" } },
+        })
+    };
+    let statements = [
+        statement("Allow", "IpAddress"),
+        statement("Deny", "NotIpAddress"),
+    ];
+    let document = json!({ "Version": "2012-10-17", "Statement": statements }).to_string();
+    let policy = json!({ "action": "setPolicy", "path": "/s3v/bucket", "document": document });
+    assert_eq!(act(&root, &policy), 200);
+
+    let outside = |api: &Api| api.with("x-forwarded-for", "192.0.2.1");
+    let share = json!({ "action": "share", "path": "/s3v/bucket/file", "seconds": 3600 });
+    assert_eq!(act(&outside(&user), &share), 403);
+    let reply = json(&user.send("POST", "actions", share.to_string()));
+    let link = format!("share?token={}", reply["token"].as_str().unwrap());
+    assert_eq!(guest.send("GET", &link, "").body, b"text");
+    assert_eq!(outside(&guest).status(&link), 403);
+}
+
+#[test]
+fn a_share_link_opens_one_file_until_it_expires_or_its_key_is_deleted() {
+    let cluster = with_recon(1, &[]);
+    let (guest, bucket) = (Api::of(&cluster), cluster.bucket("vol", "bucket"));
+    for name in ["one", "two"] {
+        fs::write(bucket.join(name), name).unwrap();
+    }
+    let key = cluster.create_key("root");
+    let root = sign_in(&guest, &key);
+    let action = |name: &str, seconds: u64| {
+        let path = format!("/vol/bucket/{name}");
+        json!({ "action": "share", "path": path, "seconds": seconds })
+    };
+    let link = |name: &str, seconds: u64| {
+        let reply = json(&root.send("POST", "actions", action(name, seconds).to_string()));
+        format!("share?token={}", reply["token"].as_str().unwrap())
+    };
+    assert_eq!(act(&root, &action("one", 604_801)), 400);
+    let (one, two) = (link("one", 604_800), link("two", 604_800));
+    assert_eq!(guest.send("GET", &one, "").body, b"one");
+
+    let (payload, _) = two.split_once('.').unwrap();
+    let (_, signature) = one.split_once('.').unwrap();
+    assert_eq!(guest.status(&format!("{payload}.{signature}")), 401);
+    await_status(&guest, &link("one", 1), 401);
+    cluster.succeed(&["s3", "deletekey", "-u", "root", &key[0]]);
+    assert_eq!(guest.status(&one), 401);
 }

@@ -121,6 +121,11 @@ fn clients_receive_errors_with_and_without_expect_continue() {
     assert!(s3.call("GET", "/bucket/key", b"").body == body);
 }
 
+/// Announces a document that is larger than the gateway's memory, and pauses once the gateway asks for it.
+fn paused_document(s3: &S3) -> Put {
+    Put::begin(s3, "/unborn", &[], &vec![b' '; 2 << 20])
+}
+
 #[test]
 fn concurrent_requests_share_a_small_memory_budget() {
     let cluster = Cluster::start(ClusterOptions {
@@ -140,4 +145,7 @@ fn concurrent_requests_share_a_small_memory_budget() {
             });
         }
     });
+    let _paused = paused_document(&S3::of(&cluster, "frodo"));
+    let light = s3.call("PUT", "/bucket/light", &bytes(9, 64 << 10));
+    assert_eq!(light.status, 200, "{}", light.text);
 }

@@ -64,10 +64,9 @@ fn invalid_mount_arguments_are_refused_before_formatting() {
     let (data, busy) = (dir.path().join("data"), dir.path().join("busy"));
     fs::create_dir_all(busy.join("precious")).unwrap();
     let (data, busy) = (data.to_str().unwrap(), busy.to_str().unwrap());
-    let missing = format!("{busy}/missing");
     for (mount, option, words) in [
         (busy, "allow_other", "precious"),
-        (missing.as_str(), "allow_other", "does not exist"),
+        ("/proc/missing", "allow_other", "does not exist"),
         (busy, "nonsense", "nonsense"),
     ] {
         let up = ["up", "--auto-ports", "--dir", data, "--mount", mount];
@@ -80,6 +79,23 @@ fn invalid_mount_arguments_are_refused_before_formatting() {
         for created in ["scm", "om", "datanode-1"] {
             assert!(!Path::new(data).join(created).exists(), "{created}");
         }
+    }
+}
+
+#[test]
+fn up_creates_a_default_directory_and_its_mount_point() {
+    let dir = tempfile::tempdir().unwrap();
+    // The setting ends the start before it mounts.
+    let output = Command::new(binary())
+        .args(["up", "--auto-ports", "--mount", "new/mount"])
+        .args(["--set", "ozone.scm.http-address=0.0.0.0:0"])
+        .env_remove("OZONE_CONF_DIR")
+        .current_dir(dir.path())
+        .output()
+        .unwrap();
+    assert_refused(&Refused::from(&output), &["ozone.scm.http-address"]);
+    for created in ["ozone-data", "new/mount"] {
+        assert!(dir.path().join(created).is_dir(), "{created}");
     }
 }
 

@@ -21,7 +21,17 @@ const ORDERS: &[(&str, &[&str])] = &[
 ];
 
 const CLI: &[&str] = &[
-    "admin", "freon", "fs", "s3", "sh", "content", "shell", "args", "output", "error",
+    "admin",
+    "freon",
+    "fs",
+    "s3",
+    "sh",
+    "content",
+    "shell",
+    "mount_path",
+    "args",
+    "output",
+    "error",
 ];
 
 const DATANODE: &[&str] = &[

@@ -10,7 +10,9 @@ fn the_code_records_exactly_the_metrics_of_the_table() {
     let table = fs::read_to_string(root().join("libs/common/src/metric.rs")).unwrap();
     // The unit tests of `common` record metrics of their own.
     let sources = product_sources(&|path| {
-        !path.starts_with("libs/common/") || path == "libs/common/src/audit.rs"
+        !path.starts_with("libs/common/")
+            || path == "libs/common/src/audit.rs"
+            || path == "libs/common/src/admission/mod.rs"
     });
     for (kind, call) in [
         ("Counter", "counter!("),

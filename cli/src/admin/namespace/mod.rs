@@ -17,7 +17,6 @@ use ozone_common::request;
 use serde_json::json;
 
 use self::owners::Owner;
-use crate::args::address::Address;
 use crate::error::{CliError, Result};
 use crate::output::size::size as hadoop_size;
 use crate::output::{exit, print_json, print_line};
@@ -100,7 +99,7 @@ async fn run(command: AdminNamespaceCommand, shell: &Shell<'_>) -> Result<()> {
     | Du { target, .. }
     | Users(OwnerTarget { target, .. })
     | Groups(OwnerTarget { target, .. })) = &command;
-    let address = Address::parse(target.path.trim_end_matches('/'))?;
+    let address = shell.address(target.path.trim_end_matches('/')).await?;
     let (client, path) = (shell.client(&address).await?, address.parts());
     let totals = totals(client, path);
     match command {

@@ -8,6 +8,7 @@ use ozone_common::config::Config;
 
 use crate::args::address::config_for;
 use crate::error::{CliError, Result};
+use crate::mount_path::{MountPath, Syntax};
 use crate::output::print_line;
 use crate::shell::connect;
 
@@ -40,18 +41,23 @@ impl LeaseCommand {
                 "invalid --path {path}: use ofs://OM/VOLUME/BUCKET/KEY"
             ))
         };
+        let local = MountPath::find(&path, Syntax::Hadoop).await;
         let (server, rest) = match path.strip_prefix("ofs://") {
             Some(rest) => rest.split_at(rest.find('/').ok_or_else(invalid)?),
-            None if path.starts_with('/') => ("", path.as_str()),
+            None if local.is_some() || path.starts_with('/') => ("", path.as_str()),
             None => return Err(invalid()),
         };
         let client = connect(&config_for(server, config)?).await?;
+        let rest = match local {
+            Some(local) => local.resolve(&client).await?,
+            None => rest.to_owned(),
+        };
         let ofs = Ofs::new(
             client,
             config.get_bool("ozone.om.enable.ofs.shared.tmp.dir")?,
         );
         let file = ofs
-            .path(rest)
+            .path(&rest)
             .ok()
             .filter(|file| !file.key().is_empty())
             .ok_or_else(invalid)?;

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::NamedOm;
 use crate::error::Result;
+use crate::mount_path::cluster_path;
 use crate::output::json::Instant;
 
 /// The arguments of `ozone admin om list-open-files`.
@@ -28,12 +29,12 @@ pub struct ListOpenFiles {
 
 impl ListOpenFiles {
     pub(super) async fn run(self, config: &Config) -> Result<()> {
+        let client = self.om.connect(config).await?;
         let request = Request::ListOpenFiles(ListOpenFilesRequest {
-            path: Some(self.prefix.clone()),
+            path: Some(cluster_path(&self.prefix, &client).await?),
             count: Some(self.length),
             token: self.start.clone(),
         });
-        let client = self.om.connect(config).await?;
         let call = client.call_om(request, |reply| match reply {
             Reply::ListOpenFiles(page) => Some(page),
             _ => None,

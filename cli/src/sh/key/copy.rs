@@ -9,7 +9,6 @@ use ozone_client::objects::{KeyName, NewCopy, NewKey};
 use tokio_util::io::StreamReader;
 
 use super::Target;
-use crate::args::address::Address;
 use crate::args::replication::ReplicationOptions;
 use crate::content::Content;
 use crate::error::{CliError, Result};
@@ -59,8 +58,10 @@ async fn store(client: &Client, content: Content, to: KeyName<'_>, new: NewKey) 
 }
 
 impl Cp {
-    pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.uri)?;
+    pub(super) async fn run(mut self, shell: &Shell<'_>) -> Result<()> {
+        let address = shell.address(&self.uri).await?;
+        self.from = shell.key_in(&address, &self.from).await?;
+        self.to = shell.key_in(&address, &self.to).await?;
         let (from, to) = (
             address.key_in_bucket(&self.from)?,
             address.key_in_bucket(&self.to)?,

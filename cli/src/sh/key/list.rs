@@ -4,7 +4,6 @@ use ozone_client::Objects;
 use ozone_client::objects::Page;
 
 use super::view::KeyView;
-use crate::args::address::Address;
 use crate::error::{CliError, Result};
 use crate::output::{Listing, print_stderr};
 use crate::sh::page::{ListOptions, PAGE_SIZE, Pages};
@@ -36,7 +35,7 @@ struct Walk<'a> {
 
 impl List {
     pub(crate) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.uri)?;
+        let address = shell.address(&self.uri).await?;
         let (volume, bucket, snapshot_prefix) = address.listable()?;
         let limit = self.options.limit()?;
         let mut walk = Walk {

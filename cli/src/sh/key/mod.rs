@@ -152,7 +152,7 @@ impl KeyCommand {
 impl Target {
     /// Parses the address. `.` and `..` are resolved in a tree, and are ordinary characters in an object store.
     async fn address(&self, shell: &Shell<'_>) -> Result<Address> {
-        let address = Address::parse(&self.uri)?;
+        let address = shell.address(&self.uri).await?;
         let key = address.key()?;
         if !key.key.split('/').any(|name| name == "." || name == "..") {
             return Ok(address);
@@ -180,8 +180,10 @@ impl VersionTarget {
 }
 
 impl Rename {
-    async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.uri)?;
+    async fn run(mut self, shell: &Shell<'_>) -> Result<()> {
+        let address = shell.address(&self.uri).await?;
+        self.from = shell.key_in(&address, &self.from).await?;
+        self.to = shell.key_in(&address, &self.to).await?;
         let from = address.key_in_bucket(&self.from)?;
         let objects = shell.client(&address).await?.objects();
         if self.to.is_empty()

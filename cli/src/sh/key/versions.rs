@@ -9,7 +9,7 @@ use super::Target;
 use crate::args::address::Address;
 use crate::error::{CliError, Result};
 use crate::output::json::Instant;
-use crate::output::{Listing, print_line, print_stderr};
+use crate::output::{Format, print_line, print_stderr};
 use crate::sh::page::{ListOptions, PAGE_SIZE};
 use crate::shell::Shell;
 
@@ -30,6 +30,8 @@ pub(crate) struct Versions {
     uri: String,
     #[command(flatten)]
     options: ListOptions,
+    #[command(flatten)]
+    format: Format,
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -75,7 +77,7 @@ impl VersionTarget {
 
 impl Versions {
     pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.uri)?;
+        let address = shell.address(&self.uri).await?;
         let (name, mut left) = (address.parts(), self.options.limit()?);
         let prefix = match (name.key, self.options.prefix) {
             ("", prefix) => address.bucket().map(|_| prefix)?,
@@ -96,7 +98,7 @@ impl Versions {
             after_version: None,
         };
         let objects = shell.client(&address).await?.objects();
-        let mut listing = Listing::default();
+        let mut listing = self.format.listing();
         while left > 0 {
             request.keys.limit = left.min(PAGE_SIZE) as u32;
             let mut page = objects

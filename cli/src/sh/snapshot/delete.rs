@@ -34,7 +34,10 @@ struct DryRunView {
 
 impl Delete {
     pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let (address, name) = (self.snapshot.target.address()?, &self.snapshot.name);
+        let (address, name) = (
+            self.snapshot.target.address(shell).await?,
+            &self.snapshot.name,
+        );
         let bucket = bucket_of(&address)?;
         let objects = shell.client(&address).await?.objects();
         if !self.dry_run {

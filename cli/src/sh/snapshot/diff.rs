@@ -94,7 +94,7 @@ impl JobStatus {
 
 impl Diff {
     pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = self.target.address()?;
+        let address = self.target.address(shell).await?;
         let pair = SnapshotPair {
             of: bucket_of(&address)?,
             from: &self.from,
@@ -192,7 +192,7 @@ fn select_jobs(
 
 impl ListDiff {
     pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = self.target.address()?;
+        let address = self.target.address(shell).await?;
         let bucket = bucket_of(&address)?;
         let limit = usize::try_from(self.options.limit()?).unwrap_or(usize::MAX);
         let objects = shell.client(&address).await?.objects();

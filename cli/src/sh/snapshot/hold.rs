@@ -39,7 +39,7 @@ impl Hold {
             snapshot,
             name,
         } = self.hold;
-        let address = target.address()?;
+        let address = target.address(shell).await?;
         let bucket = bucket_of(&address)?;
         let objects = shell.client(&address).await?.objects();
         let until = self
@@ -59,7 +59,7 @@ impl HoldName {
             snapshot,
             name,
         } = self;
-        let address = target.address()?;
+        let address = target.address(shell).await?;
         let bucket = bucket_of(&address)?;
         let objects = shell.client(&address).await?.objects();
         if objects.release_snapshot(bucket, &snapshot, &name).await? {

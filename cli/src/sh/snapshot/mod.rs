@@ -47,7 +47,7 @@ pub(crate) enum SnapshotCommand {
     /// Take and delete the snapshots of a bucket automatically
     #[command(subcommand)]
     Schedule(ScheduleCommand),
-    /// List the distinct versions of a file in the snapshots as JSON
+    /// List the distinct versions of a file in the snapshots
     Versions(versions::Versions),
     /// Show the changes between two snapshots, or since a snapshot
     #[command(visible_alias = "snapshotDiff")]
@@ -129,8 +129,8 @@ impl SnapshotCommand {
 }
 
 impl Target {
-    fn address(&self) -> Result<Address> {
-        Address::parse(&self.uri)
+    async fn address(&self, shell: &Shell<'_>) -> Result<Address> {
+        shell.address(&self.uri).await
     }
 }
 
@@ -141,7 +141,7 @@ fn bucket_of(address: &Address) -> Result<BucketName<'_>> {
 
 impl Create {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = self.target.address()?;
+        let address = self.target.address(shell).await?;
         let bucket = bucket_of(&address)?;
         let objects = shell.client(&address).await?.objects();
         let new = NewSnapshot {
@@ -159,7 +159,7 @@ impl Create {
 
 impl List {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = self.target.address()?;
+        let address = self.target.address(shell).await?;
         let bucket = bucket_of(&address)?;
         let mut pages = self.options.pages()?;
         let objects = shell.client(&address).await?.objects();
@@ -180,7 +180,7 @@ impl List {
 
 impl Named {
     async fn info(self, shell: &Shell<'_>) -> Result<()> {
-        let address = self.target.address()?;
+        let address = self.target.address(shell).await?;
         let bucket = bucket_of(&address)?;
         let objects = shell.client(&address).await?.objects();
         let info = objects.info_snapshot(bucket, &self.name).await?;
@@ -190,7 +190,7 @@ impl Named {
 
 impl Rename {
     async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = self.target.address()?;
+        let address = self.target.address(shell).await?;
         let bucket = bucket_of(&address)?;
         let objects = shell.client(&address).await?.objects();
         Ok(objects

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::{Target, bucket_of};
 use crate::error::{CliError, Result};
-use crate::output::{print, print_json};
+use crate::output::{Format, print};
 use crate::shell::Shell;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -28,7 +28,7 @@ pub(crate) struct Restore {
     #[arg(value_name = "PATH")]
     path: Option<OsString>,
     /// List the changes without making them: + create, - remove, M replace, R move, ! skip
-    #[arg(long, conflicts_with_all = ["status", "cancel", "no_wait"])]
+    #[arg(long, conflicts_with_all = ["status", "cancel", "no_wait", "json"])]
     dry_run: bool,
     /// Keep no snapshot of the state before the restore
     #[arg(long, conflicts_with_all = ["status", "cancel"])]
@@ -42,6 +42,8 @@ pub(crate) struct Restore {
     /// Stop the current restore; the entries that it has restored stay
     #[arg(long)]
     cancel: bool,
+    #[command(flatten)]
+    format: Format,
 }
 
 #[derive(Serialize)]
@@ -82,18 +84,26 @@ impl<'a> From<&'a RestoreJob> for JobView<'a> {
 
 impl Restore {
     pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = self.target.address()?;
+        let address = self.target.address(shell).await?;
         let BucketName { volume, bucket } = bucket_of(&address)?;
         let objects = shell.client(&address).await?.objects();
         if self.status {
             let job = objects.restore_status(volume, bucket).await?;
-            return print_json(&job.as_ref().map(JobView::from)).await;
+            return self.format.print(&job.as_ref().map(JobView::from)).await;
         }
+        let path = match self.path.unwrap_or_default().into_string() {
+            Ok(text) => shell.key_in(&address, &text).await?.into_bytes(),
+            Err(bytes) if !address.is_from_mount => bytes.into_vec(),
+            Err(_) => {
+                let remedy = format!("the path is not UTF-8: name the bucket as {volume}/{bucket}");
+                return Err(CliError::Argument(remedy));
+            }
+        };
         let request = RestoreSnapshotRequest {
             volume: volume.to_owned(),
             bucket: bucket.to_owned(),
             snapshot: self.snapshot.unwrap_or_default(),
-            path: self.path.unwrap_or_default().into_vec().into(),
+            path: path.into(),
             no_undo: self.no_undo,
             ..Default::default()
         };
@@ -107,7 +117,7 @@ impl Restore {
         if !self.no_wait {
             job = objects.await_restore(job, spinner()).await?;
         }
-        print_json(&JobView::from(&job)).await?;
+        self.format.print(&JobView::from(&job)).await?;
         match job.state() {
             RestoreState::Failed => Err(incomplete(&job, &job.error)),
             RestoreState::Cancelled if !self.cancel => Err(incomplete(&job, "it was cancelled")),

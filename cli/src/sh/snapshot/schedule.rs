@@ -10,15 +10,20 @@ use serde::Serialize;
 
 use super::{Target, bucket_of};
 use crate::error::Result;
-use crate::output::print_json;
+use crate::output::Format;
 use crate::shell::Shell;
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum ScheduleCommand {
     /// Replace the schedule of a bucket; its snapshots beyond the new counts are deleted unless they are held
     Set(Set),
-    /// Show the schedule as JSON, or null
-    Get(Target),
+    /// Show the schedule of a bucket
+    Get {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        format: Format,
+    },
     /// Remove the schedule, and keep its snapshots
     Remove(Target),
 }
@@ -88,8 +93,9 @@ impl Set {
 
 impl ScheduleCommand {
     pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let (Self::Set(Set { target, .. }) | Self::Get(target) | Self::Remove(target)) = &self;
-        let address = target.address()?;
+        let (Self::Set(Set { target, .. }) | Self::Get { target, .. } | Self::Remove(target)) =
+            &self;
+        let address = target.address(shell).await?;
         let BucketName { volume, bucket } = bucket_of(&address)?;
         let objects = shell.client(&address).await?.objects();
         match &self {
@@ -98,9 +104,9 @@ impl ScheduleCommand {
                     .set_bucket_setting(volume, bucket, set.schedule())
                     .await?
             }
-            Self::Get(_) => {
+            Self::Get { format, .. } => {
                 let found = objects.bucket_setting::<SnapshotSchedule>(volume, bucket);
-                print_json(&found.await?.map(ScheduleView::from)).await?;
+                format.print(&found.await?.map(ScheduleView::from)).await?;
             }
             Self::Remove(_) => {
                 objects

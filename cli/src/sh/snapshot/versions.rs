@@ -3,10 +3,9 @@
 use ozone_client::history::FileVersion;
 use serde::Serialize;
 
-use crate::args::address::Address;
 use crate::error::{CliError, Result};
+use crate::output::Format;
 use crate::output::json::Instant;
-use crate::output::print_json;
 use crate::shell::Shell;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -14,6 +13,8 @@ pub(crate) struct Versions {
     /// [o3://HOST[:PORT]/]VOLUME/BUCKET/KEY
     #[arg(value_name = "URI")]
     uri: String,
+    #[command(flatten)]
+    format: Format,
 }
 
 #[derive(Serialize)]
@@ -41,7 +42,7 @@ impl From<FileVersion> for VersionView {
 
 impl Versions {
     pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
-        let address = Address::parse(&self.uri)?;
+        let address = shell.address(&self.uri).await?;
         let key = address.key()?;
         let client = shell.client(&address).await?;
         let versions = client.namespace().file_versions(key).await?;
@@ -52,6 +53,6 @@ impl Versions {
             )));
         }
         let views: Vec<_> = versions.into_iter().map(VersionView::from).collect();
-        print_json(&views).await
+        self.format.print(&views).await
     }
 }

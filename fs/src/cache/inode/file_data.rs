@@ -18,6 +18,8 @@ use crate::cache::write_buffer::WriteBuffer;
 
 #[derive(Default)]
 pub(crate) struct FileData {
+    /// The load of the file counts for the user of its last open. `None` for the mount's own user.
+    pub(crate) user: Mutex<Option<Arc<str>>>,
     /// The data version when the OM last granted a lock; the kernel has no older pages.
     pub(crate) version_at_last_lock: Mutex<Option<u64>>,
     pub(crate) buffer: Mutex<WriteBuffer>,

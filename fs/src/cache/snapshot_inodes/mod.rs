@@ -133,6 +133,8 @@ pub(crate) struct Handle {
     /// The views of the listed entries of an inner `.snapshot` directory, by snapshot index.
     pub(crate) views: Mutex<HashMap<u64, View>>,
     reader: OnceLock<Arc<FileReader>>,
+    /// The user that has opened the file, unless it is the mount's own.
+    pub(crate) user: OnceLock<Arc<str>>,
 }
 
 impl Handle {
@@ -317,6 +319,7 @@ impl SnapshotInodes {
                 cursor,
                 views: Mutex::default(),
                 reader: OnceLock::new(),
+                user: OnceLock::new(),
             }),
         );
         number

@@ -388,7 +388,7 @@ impl Flusher {
             return Ok(writer);
         }
         let session = self.sessions.ensure_open().await?;
-        Ok(writer.insert(client.data().writer_with(
+        Ok(writer.insert(self.sessions.data_of(inode).writer_with(
             inode.parent(),
             &session,
             inode.erasure_coding(),

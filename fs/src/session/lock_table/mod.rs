@@ -17,6 +17,9 @@ use tokio::sync::Notify;
 use crate::errno::Result;
 use crate::wire::FileLock;
 
+/// A user may hold this many locks for each one that stays free, so that several users that leak locks leave some too.
+const HELD_PER_FREE: usize = 4;
+
 #[derive(Default)]
 pub(crate) struct Locks {
     pub(crate) table: Mutex<Table>,
@@ -30,6 +33,8 @@ pub(crate) struct Table {
     files: HashMap<u64, FileState>,
     /// Number of locks on all files.
     count: usize,
+    /// The same by uid.
+    count_by_user: HashMap<u32, usize>,
     /// By lock owner: the files and `fcntl` locks that it waits for.
     waiters: HashMap<u64, Vec<(u64, FileLock)>>,
     /// By bucket; an entry belongs to the task that requests and returns the delegation.
@@ -56,6 +61,8 @@ pub(crate) struct FileState {
     pub(crate) uncertain: bool,
     /// By lock owner: the handle of its last request.
     pub(crate) handles: HashMap<u64, u64>,
+    /// By lock owner: the uid of its first request, for which its locks count.
+    pub(crate) uids: HashMap<u64, u32>,
     /// Until this time, the release of a closed handle with locks may be in flight.
     pub(crate) closing_until: Duration,
     gate: Arc<Gate>,
@@ -162,10 +169,24 @@ impl Table {
         })
     }
 
-    /// Fails with ENOLCK if the file cannot have `count` locks.
-    pub(crate) fn check_limits(&mut self, id: u64, count: usize) -> Result<()> {
+    /// Applies `change` to the count of each user, with the number of its locks on the file.
+    fn recount(&mut self, id: u64, change: fn(usize, usize) -> usize) {
+        let file = self.files.entry(id).or_default();
+        for own in file.locks.chunk_by(|a, b| a.owner == b.owner) {
+            let uid = file.uid_of(own[0].owner).unwrap_or(0);
+            let count = change(self.count_by_user.remove(&uid).unwrap_or(0), own.len());
+            if count > 0 {
+                self.count_by_user.insert(uid, count);
+            }
+        }
+    }
+
+    /// Fails with ENOLCK if the file cannot have `count` locks, of which the new ones count for `uid`.
+    pub(crate) fn check_limits(&mut self, id: u64, count: usize, uid: u32) -> Result<()> {
         let added = count.saturating_sub(self.file(id).locks.len());
-        let full = count > FileLock::MAX_PER_FILE || self.count + added > FileLock::MAX_PER_MOUNT;
+        let held = self.count_by_user.get(&uid).copied().unwrap_or(0) + added;
+        let free = FileLock::MAX_PER_MOUNT.saturating_sub(self.count + added);
+        let full = count > FileLock::MAX_PER_FILE || held > free * HELD_PER_FREE;
         match added > 0 && full {
             true => Err(Errno::ENOLCK.into()),
             false => Ok(()),
@@ -177,6 +198,11 @@ impl FileState {
     /// The locks that processes of this mount hold.
     pub(crate) fn locks(&self) -> &[FileLock] {
         &self.locks
+    }
+
+    /// Returns the user for which the locks of `owner` count, if it has any.
+    pub(crate) fn uid_of(&self, owner: u64) -> Option<u32> {
+        self.uids.get(&owner).copied()
     }
 
     /// Returns the first local lock that conflicts with `wanted`.
@@ -214,12 +240,13 @@ impl LockedFile<'_> {
             self.locks.lost.remove(&self.id);
         }
         let owners: HashSet<_> = locks.iter().map(|lock| lock.owner).collect();
-        table
-            .file(self.id)
-            .handles
-            .retain(|owner, _| owners.contains(owner));
+        table.recount(self.id, usize::saturating_sub);
+        let state = table.file(self.id);
+        state.handles.retain(|owner, _| owners.contains(owner));
+        state.uids.retain(|owner, _| owners.contains(owner));
         table.count += locks.len();
         table.count -= std::mem::replace(&mut table.file(self.id).locks, locks).len();
+        table.recount(self.id, usize::saturating_add);
         self.gate.changed.notify_waiters();
     }
 }
@@ -232,5 +259,42 @@ impl Drop for LockedFile<'_> {
         if state.is_unused() {
             table.files.remove(&self.id);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Gives `uid` so many locks on the file `id`, if the limits allow it.
+    fn hold(locks: &Locks, id: u64, uid: u32, count: u64) -> bool {
+        let file = locks.file(id, None);
+        let _turn = file.gate.turn.try_lock().unwrap();
+        let mut table = locks.table.lock();
+        let fits = table.check_limits(id, count as usize, uid).is_ok();
+        if fits {
+            let byte = |at: u64| FileLock {
+                start: 2 * at,
+                end: 2 * at,
+                ..FileLock::default()
+            };
+            table.file(id).uids.insert(0, uid);
+            file.replace(&mut table, (0..count).map(byte).collect());
+        }
+        fits
+    }
+
+    #[test]
+    fn users_that_leak_locks_leave_some_to_the_others() {
+        let locks = Locks::default();
+        let leak = |uid: u32| {
+            let files = (0..1000).map(|at| u64::from(uid) * 1000 + at);
+            files.take_while(|id| hold(&locks, *id, uid, 100)).count()
+        };
+        assert_eq!([1, 2, 3].map(leak), [400, 80, 16]);
+        for id in 1000..1400 {
+            assert!(hold(&locks, id, 1, 0));
+        }
+        assert!(!locks.table.lock().count_by_user.contains_key(&1));
     }
 }

@@ -153,6 +153,7 @@ impl Tree for LiveTree {
         self.attributes.record_access(caller, ino, flags).await;
         let opened = self.opener.open(caller, ino, flags).await?;
         self.editors.opened(caller, opened.handle, false).await?;
+        self.opener.note_user(caller, opened.handle).await;
         Ok(opened)
     }
 
@@ -280,6 +281,7 @@ impl Tree for LiveTree {
     ) -> Result<(AttrReply, Opened)> {
         let (attrs, opened) = self.creator.create(caller, dir, name, node, flags).await?;
         self.editors.opened(caller, opened.handle, true).await?;
+        self.opener.note_user(caller, opened.handle).await;
         Ok((attrs, opened))
     }
 
@@ -290,7 +292,12 @@ impl Tree for LiveTree {
         node: NewNode,
         flags: i32,
     ) -> Result<(AttrReply, Opened)> {
-        self.creator.create_tmpfile(caller, dir, node, flags).await
+        let (attrs, opened) = self
+            .creator
+            .create_tmpfile(caller, dir, node, flags)
+            .await?;
+        self.opener.note_user(caller, opened.handle).await;
+        Ok((attrs, opened))
     }
 
     async fn link(

@@ -61,6 +61,16 @@ impl Opener {
         })
     }
 
+    /// Attributes the load of a file to the caller that has opened `handle`. Read-ahead and write-back have no caller.
+    pub(super) async fn note_user(&self, caller: &Caller, handle: u64) {
+        let user = self.callers.other_user(caller).await;
+        if let Ok(file) = self.handles.file(handle)
+            && (user.is_some() || file.inode.data_if_any().is_some())
+        {
+            *file.inode.data().user.lock() = user;
+        }
+    }
+
     /// Opens an existing file with the `flags` of open(2).
     pub(super) async fn open(&self, caller: &Caller, ino: u64, flags: i32) -> Result<Opened> {
         let inode = self.inodes.get(ino)?;

@@ -243,12 +243,17 @@ impl Tree for SnapshotTree {
         Ok(file.and_then(|it| it.dir).unwrap_or(node.children))
     }
 
-    async fn open(&self, _: &Caller, ino: u64, flags: i32) -> Result<Opened> {
+    async fn open(&self, caller: &Caller, ino: u64, flags: i32) -> Result<Opened> {
         if flags & libc::O_ACCMODE != libc::O_RDONLY || flags & libc::O_TRUNC != 0 {
             return Err(Errno::EROFS.into());
         }
+        let user = self.callers.other_user(caller).await;
+        let handle = self.snapshots.open(self.snapshots.get(ino)?);
+        if let Some(user) = user {
+            self.snapshots.handle(handle)?.user.get_or_init(|| user);
+        }
         Ok(Opened {
-            handle: self.snapshots.open(self.snapshots.get(ino)?),
+            handle,
             keep_cache: true,
             direct: false,
         })
@@ -262,7 +267,11 @@ impl Tree for SnapshotTree {
         if len == 0 {
             return Ok(Bytes::new());
         }
-        let reader = handle.reader(|| self.sessions.client().data().reader(node.found()));
+        let reader = handle.reader(|| {
+            self.sessions
+                .data_for(handle.user.get().cloned())
+                .reader(node.found())
+        });
         let data = reader.read(offset, len).await?;
         // The kernel would pad a short read with zeros.
         match data.len() == len {

@@ -202,8 +202,7 @@ impl ContentWriteBack {
         let encrypts = inode.encrypts(self.sessions.client().namespace());
         let writer = || {
             self.sessions
-                .client()
-                .data()
+                .data_of(inode)
                 .writer_with(dir, &session, redundancy, encrypts)
         };
         self.uploader

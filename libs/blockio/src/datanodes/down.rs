@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ozone_common::supervisor;
+use ozone_proto::namespace::BlockLocation;
 use ozone_rpc::liveness::PROBE_AFTER;
 use tokio::time::{sleep, timeout};
 
 use super::Datanodes;
 use crate::error::BlockError;
-use crate::location::Member;
+use crate::location::{LocatedBlock, Member};
 
 /// Interval between probes of a datanode that refuses connections.
 const RETURN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,6 +34,14 @@ impl Datanodes {
         let probes = Vec::from_iter(members.iter().map(|member| self.responds(member)));
         let is_up = join_all(probes).await;
         Vec::from_iter((0..members.len()).filter(|index| !is_up[*index]))
+    }
+
+    /// Probes the members of a block once, and returns whether all answer.
+    pub async fn all_respond(&self, location: &BlockLocation) -> bool {
+        let Ok(block) = LocatedBlock::new(location) else {
+            return false;
+        };
+        self.find_down(&block.members).await.is_empty()
     }
 
     async fn responds(&self, member: &Member) -> bool {

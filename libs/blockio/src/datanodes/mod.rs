@@ -10,10 +10,13 @@ pub(crate) mod read_load;
 mod recent_cells;
 
 use std::collections::HashMap;
+use std::ops::Deref;
 use std::sync::Arc;
 
+use ozone_proto::monitor::LoadOrigin;
 use ozone_rpc::channel::Channels;
 use parking_lot::Mutex;
+use prost::Message;
 use tokio::sync::Semaphore;
 
 use crate::config::BlockConfig;
@@ -30,11 +33,25 @@ pub use exclude_list::ExcludeList;
 /// Maximum block files that are open for short-circuit reads.
 const OPEN_FILES: usize = 128;
 
-/// The datanodes as one client or server sees them. All its readers and writers share this state.
+/// The datanodes as one client or server sees them.
 #[derive(Debug)]
 pub struct Datanodes {
-    pub(crate) config: BlockConfig,
     pub(crate) streams: Streams,
+    shared: Arc<SharedState>,
+}
+
+impl Deref for Datanodes {
+    type Target = SharedState;
+
+    fn deref(&self) -> &SharedState {
+        &self.shared
+    }
+}
+
+/// The state that all readers and writers of a client or server share, whatever their origin.
+#[derive(Debug)]
+pub struct SharedState {
+    pub(crate) config: BlockConfig,
     pub(crate) hedge_budget: HedgeBudget,
     pub(crate) local: LocalDatanodes,
     pub(crate) read_load: ReadLoad,
@@ -50,8 +67,7 @@ pub struct Datanodes {
 impl Datanodes {
     /// Creates the shared state. Connections open on first use.
     pub fn new(config: BlockConfig, channels: Arc<Channels>) -> Arc<Self> {
-        Arc::new(Self {
-            streams: Streams::new(channels),
+        let shared = Arc::new(SharedState {
             hedge_budget: HedgeBudget::new(),
             local: LocalDatanodes::default(),
             read_load: ReadLoad::default(),
@@ -61,6 +77,16 @@ impl Datanodes {
             probed: Mutex::default(),
             files: Arc::new(Semaphore::new(OPEN_FILES)),
             config,
+        });
+        let streams = Streams::new(channels);
+        Arc::new(Self { streams, shared })
+    }
+
+    /// Returns a handle with the same connections, whose requests count as the load of `origin`.
+    pub fn with_origin(&self, origin: &LoadOrigin) -> Arc<Self> {
+        Arc::new(Self {
+            streams: self.streams.with_origin(origin.encode_to_vec().into()),
+            shared: self.shared.clone(),
         })
     }
 

@@ -33,10 +33,14 @@ use queue::Position;
 /// Pacing: the interval between probes for a live quorum.
 const QUORUM_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
+type Links = DashMap<(Arc<str>, Kind), Arc<Link>>;
+
 /// The streams to all datanodes that a client, or a forwarding datanode, has used.
 #[derive(Debug)]
 pub struct Streams {
-    links: DashMap<(Arc<str>, Kind), Arc<Link>>,
+    links: Arc<Links>,
+    /// The encoded `LoadOrigin` of all requests. Empty for the cluster's own work.
+    origin: Bytes,
     client_id: Bytes,
     channels: Arc<Channels>,
 }
@@ -61,9 +65,19 @@ impl Streams {
     /// Creates the streams. Connections open on first use.
     pub fn new(channels: Arc<Channels>) -> Self {
         Self {
-            links: DashMap::new(),
+            links: Arc::default(),
+            origin: Bytes::new(),
             client_id: Bytes::copy_from_slice(uuid::Uuid::new_v4().as_bytes()),
             channels,
+        }
+    }
+
+    pub(crate) fn with_origin(&self, origin: Bytes) -> Self {
+        Self {
+            links: self.links.clone(),
+            origin,
+            client_id: self.client_id.clone(),
+            channels: self.channels.clone(),
         }
     }
 
@@ -73,6 +87,7 @@ impl Streams {
         request.trace_id = current_context();
         request.client_id = Some(self.client_id.clone());
         request.report_progress = Some(true);
+        request.origin = Some(self.origin.clone());
         let link = self.link(&address, Kind::of(&request));
         let (sender, responses) = unbounded_channel();
         let started = Instant::now();

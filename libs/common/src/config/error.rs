@@ -11,6 +11,10 @@ use crate::units::UnitError;
 pub enum Source {
     /// Built in.
     Default,
+    /// A default of `ozone init` and `ozone join` for a cluster-wide key.
+    Setup,
+    /// The settings of the cluster.
+    Cluster,
     /// A site file.
     File(PathBuf),
     /// An environment variable `OZONE-SITE.XML_<key>`.
@@ -23,6 +27,8 @@ impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => f.write_str("built-in default"),
+            Self::Setup => f.write_str("default of `ozone init`"),
+            Self::Cluster => f.write_str("setting of the cluster"),
             Self::File(path) => path.display().fmt(f),
             Self::Environment => f.write_str("environment"),
             Self::CommandLine => f.write_str("command line"),
@@ -59,6 +65,9 @@ pub enum ConfigError {
         from: Source,
         remedy: &'static str,
     },
+    /// A cluster cannot store the key or its value.
+    #[error("{key} {reason}")]
+    NotForCluster { key: String, reason: String },
     /// A required key is not set.
     #[error("{}: {example}", missing(.keys))]
     Missing {

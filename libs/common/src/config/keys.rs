@@ -167,7 +167,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.lifecycle.service.interval", "1h", Kind::Duration, "Pause between passes over the buckets that have lifecycle rules.").above_zero(),
     KeySpec::new("ozone.lifecycle.day", "24h", Kind::Duration, "The length of a day in lifecycle rules. Shorten it only to try rules on a test cluster.").above_zero(),
     KeySpec::new("ozone.om.save.metrics.interval", "5m", Kind::Duration, "How often the OM writes omMetrics, which records the number of keys.").above_zero(),
-    KeySpec::new("ozone.om.fs.snapshot.max.limit", "10000", Kind::Int, "Maximum number of snapshots in a cluster."),
+    KeySpec::new("ozone.om.fs.snapshot.max.limit", "10000", Kind::Int, "Maximum number of snapshots of each bucket."),
     KeySpec::new("ozone.om.snapshot.cache.max.size", "10", Kind::Int, "Maximum number of snapshot databases kept open at a time.").above_zero(),
     KeySpec::new("ozone.om.snapshot.hold.max", "31d", Kind::Duration, "The longest dated hold on a snapshot, unless an administrator places it."),
     KeySpec::new("ozone.om.mirror.max.lag", "1h", Kind::Duration, "The lag of a mirror above which `ozone doctor` warns.").above_zero(),
@@ -312,6 +312,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::address("ozone.recon.http-address", "127.0.0.1:9888", 9888, "Address of Recon's API and console."),
     KeySpec::dirs("ozone.recon.db.dir", "ozone.metadata.dirs", "recon", "Recon's copy of the namespace, and its event history. It can be deleted while Recon is stopped."),
     KeySpec::new("ozone.recon.session.lifetime", "8h", Kind::Duration, "How long a sign-in to the console lasts.").above_zero(),
+    KeySpec::new("ozone.doctor.muted", "", Kind::List, "The rules whose notices `ozone doctor mute` has muted. The cluster's value needs no restart, and no host overrides it."),
     KeySpec::new("ozone.tracing.enabled", "false", Kind::Bool, "Whether sampled traces are exported.").alias(&["hdds.tracing.enabled"]),
     KeySpec::new("ozone.tracing.endpoint", "http://127.0.0.1:4318", Kind::Text, "Receiver of OTLP over HTTP. Unless it is set, OTEL_EXPORTER_OTLP_ENDPOINT takes precedence."),
     KeySpec::new("ozone.tracing.sampler", "0.001", Kind::Fraction, "Share of requests that are traced."),
@@ -323,7 +324,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.s3.administrators", "", Kind::List, "Users allowed to manage the S3 secrets of others, except those of administrators."),
     KeySpec::new("ozone.s3g.default.bucket.layout", "OBJECT_STORE", Kind::Choice(&["FILE_SYSTEM_OPTIMIZED", "OBJECT_STORE"]), "Layout of buckets created through S3."),
     KeySpec::new("ozone.s3g.memory", "512MB", Kind::Size, "Total memory for request and response bodies: uploads, downloads and XML documents."),
-    KeySpec::new("ozone.s3g.trusted.proxies", "", Kind::List, "Addresses or networks of trusted proxies. The S3 gateway uses X-Forwarded-For and X-Forwarded-Proto only from them."),
+    KeySpec::new("ozone.s3g.trusted.proxies", "", Kind::List, "Addresses or networks of trusted proxies. The S3 gateway and the console use X-Forwarded-For and X-Forwarded-Proto only from them."),
     KeySpec::new("ozone.s3g.volume.name", "s3v", Kind::Text, "The volume that holds the S3 buckets."),
 
     // Racks and disks.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::error::{ConfigError, Source};
-use super::{Config, Entry, canonical, ignored, keys, nearest, restrictions, values, xml};
+use super::{Config, Entry, canonical, cluster, ignored, keys, nearest, restrictions, values, xml};
 
 /// Prefix of environment variables that set a key.
 const ENV_PREFIX: &str = "OZONE-SITE.XML_";
@@ -71,7 +71,8 @@ pub(super) fn load(sources: &ConfigSources) -> Result<Config, ConfigError> {
     let mut raw = BTreeMap::new();
     if let Some(path) = sources.site_file()? {
         let properties = xml::read_file(&path)?;
-        merge(&mut raw, properties, &Source::File(path))?;
+        merge(&mut raw, properties.clone(), &Source::File(path.clone()))?;
+        cluster::add_copy(&mut raw, &path, &properties);
     }
     let env = sources
         .env

@@ -1,10 +1,11 @@
 //! Configuration from `ozone-site.xml`, the environment and `--set`, on top of built-in defaults.
 //!
-//! Later sources win: defaults, the site file, `OZONE-SITE.XML_<key>=value` in the environment, `--set key=value`.
+//! Later sources win: defaults, the [cluster's settings](cluster), the site file, `OZONE-SITE.XML_<key>=value` in the environment, `--set key=value`.
 //! Loading validates everything: unknown keys, invalid values and undefined variables are errors that name their
 //! source. One warning lists all keys that are set but have no effect.
 
 mod address;
+pub mod cluster;
 mod error;
 mod ha;
 pub mod ignored;

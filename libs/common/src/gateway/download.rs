@@ -7,13 +7,12 @@ use std::ops::Range;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use super::memory::{Memory, NoMemory, counted};
+use super::memory::{Memory, SMALL_PIECE_SIZE};
+use crate::admission::{Busy, counted};
 use crate::request;
 
 /// Bytes per read.
 const PIECE_SIZE: u64 = 1 << 20;
-/// Bytes per read when memory is short.
-const SMALL_PIECE_SIZE: usize = 64 << 10;
 /// Maximum number of pieces prefetched for the client.
 const MAX_QUEUED_PIECES: usize = 2;
 
@@ -33,7 +32,7 @@ pub enum DownloadError<E> {
     Read(E),
     /// Other requests hold all memory.
     #[error(transparent)]
-    Memory(#[from] NoMemory),
+    Memory(#[from] Busy),
     /// The file was truncated during the read.
     #[error("the key changed while it was read")]
     Truncated,

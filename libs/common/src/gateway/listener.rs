@@ -3,28 +3,30 @@
 use std::error::Error;
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::body::{Body, Incoming};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::memory::Memory;
 use super::request_body::ResponsePending;
+use super::slots::{Slot, Slots};
 use super::stalled::StallGuard;
+use super::turns::{Ticket, Turns};
 use crate::config::{Config, ConfigError, check_listener, listener_hint};
 use crate::net::{BoxStream, Net, NetListener};
 use crate::supervisor;
 
-const MAX_CONNECTIONS: usize = 4096;
 /// Time allowed for a request's headers, including idle time between requests.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause after a failed accept, for example at the file descriptor limit.
@@ -61,7 +63,7 @@ pub struct NoResponse;
 pub struct Listener {
     socket: Box<dyn NetListener>,
     address: SocketAddr,
-    slots: Arc<Semaphore>,
+    turns: Arc<Turns>,
 }
 
 /// A running gateway.
@@ -104,7 +106,7 @@ impl Listener {
         Ok(Self {
             address: socket.local_addr().map_err(fail)?,
             socket,
-            slots: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            turns: Turns::new(tokio::runtime::Handle::current().metrics().num_workers()),
         })
     }
 
@@ -114,25 +116,29 @@ impl Listener {
     }
 
     /// Passes each request to `handle`, with the client's address. A client that stops reading is disconnected when
-    /// `memory` is exhausted.
+    /// its user's part of `memory` is exhausted. `handle` must [admit](Ticket::admit) each request that it authenticates.
     pub fn serve<H, F, B>(self, memory: Memory, handle: H) -> Server
     where
         H: Fn(Request<Incoming>, IpAddr, ResponsePending) -> F + Clone + Send + 'static,
         F: Future<Output = Result<Response<B>, NoResponse>> + Send + 'static,
-        B: Body<Data = Bytes> + Send + 'static,
+        B: Body<Data = Bytes> + Unpin + Send + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
         let (address, connections) = (self.address, Connections::default());
         let shared = connections.clone();
         let accepting = supervisor::spawn("gateway-listener", async move {
-            while let Some(Some((stream, ip, slot))) =
-                shared.stop.run_until_cancelled(self.accept()).await
-            {
-                let stream = StallGuard::new(stream, memory.clone());
-                let serving = shared.clone().serve(stream, ip, handle.clone());
+            let slots = Slots::default();
+            while let Some((stream, ip)) = shared.stop.run_until_cancelled(self.accept()).await {
+                let slot = slots.open(ip);
+                let evicted = slot.evicted.clone();
+                let stream = StallGuard::new(stream, memory.clone(), slot.clone());
+                let serving =
+                    shared
+                        .clone()
+                        .serve(stream, slot, self.turns.clone(), handle.clone());
+                let serving = Box::pin(serving);
                 shared.tasks.spawn(async move {
-                    let _slot = slot;
-                    serving.await;
+                    evicted.run_until_cancelled(serving).await;
                 });
             }
         });
@@ -143,11 +149,10 @@ impl Listener {
         }
     }
 
-    async fn accept(&self) -> Option<(BoxStream, IpAddr, OwnedSemaphorePermit)> {
-        let slot = self.slots.clone().acquire_owned().await.ok()?;
+    async fn accept(&self) -> (BoxStream, IpAddr) {
         loop {
             match self.socket.accept().await {
-                Ok((stream, peer)) => return Some((stream, peer.ip(), slot)),
+                Ok((stream, peer)) => return (stream, peer.ip()),
                 Err(error) => {
                     tracing::warn!(%error, address = %self.address, "the gateway cannot accept a connection")
                 }
@@ -158,17 +163,29 @@ impl Listener {
 }
 
 impl Connections {
-    async fn serve<H, F, B>(self, stream: StallGuard<BoxStream>, ip: IpAddr, handle: H)
-    where
+    async fn serve<H, F, B>(
+        self,
+        stream: StallGuard<BoxStream>,
+        slot: Arc<Slot>,
+        turns: Arc<Turns>,
+        handle: H,
+    ) where
         H: Fn(Request<Incoming>, IpAddr, ResponsePending) -> F,
         F: Future<Output = Result<Response<B>, NoResponse>>,
-        B: Body<Data = Bytes> + 'static,
+        B: Body<Data = Bytes> + Unpin + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
         let response_pending = ResponsePending::default();
         let pending = response_pending.clone();
-        let service =
-            service_fn(move |request: Request<Incoming>| handle(request, ip, pending.clone()));
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            let ticket = turns.ticket(slot.clone());
+            request.extensions_mut().insert(ticket.clone());
+            // Boxed, because each future around it would hold a copy.
+            respond(
+                ticket,
+                Box::pin(handle(request, slot.host, pending.clone())),
+            )
+        });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(HEADER_TIMEOUT)
@@ -193,6 +210,43 @@ impl Connections {
         if let Err(error) = served {
             tracing::debug!(%error, "a connection to the gateway has ended");
         }
+    }
+}
+
+async fn respond<F, B>(ticket: Ticket, handler: F) -> Result<Response<Admitted<B>>, NoResponse>
+where
+    F: Future<Output = Result<Response<B>, NoResponse>>,
+{
+    let response = ticket.attend(handler).await?;
+    Ok(response.map(|body| Admitted {
+        body,
+        _ticket: ticket,
+    }))
+}
+
+/// The body of a response, whose request stays admitted until it ends.
+struct Admitted<B> {
+    body: B,
+    _ticket: Ticket,
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Body for Admitted<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        Pin::new(&mut self.body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
     }
 }
 

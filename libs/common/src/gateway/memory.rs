@@ -1,93 +1,71 @@
-//! One memory limit for the buffered data of all requests: uploads, downloads and documents.
+//! One memory limit for the buffered data of all requests: uploads, downloads and documents. Users share it fairly.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// How long a request waits for memory.
-const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Bytes per semaphore permit.
-const UNIT: usize = 1024;
+use super::slots::MAX_CONNECTIONS;
+use crate::admission::{Admission, Busy, Limits, Permit, counted};
 
-/// A request has waited too long for memory.
-#[derive(Debug, thiserror::Error)]
-#[error("Please reduce your request rate: the gateway has no memory for this request")]
-pub struct NoMemory;
+/// How long a request waits for memory or for its turn.
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(60);
+/// Bytes per read of a download when memory is short.
+pub(super) const SMALL_PIECE_SIZE: usize = 64 << 10;
+/// How long an upload may pause with full buffers when memory is short.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The memory that requests share. Cheap to clone.
 #[derive(Clone)]
 pub struct Memory {
-    free: Arc<Semaphore>,
-    total: usize,
+    pool: Admission,
     /// An eighth of the limit, reserved for small pieces of downloads. This prevents a deadlock: an upload that holds
     /// memory may be waiting for data that its client is downloading.
-    reserve: Arc<Semaphore>,
-    reserved: usize,
+    reserve: Admission,
+    user: Arc<str>,
 }
 
 /// A fixed-size memory reservation, released when the last clone is dropped.
 #[derive(Clone)]
 pub struct Reservation {
-    _permit: Arc<OwnedSemaphorePermit>,
+    _permit: Arc<Permit>,
 }
 
 /// The resizable memory reservation of an upload.
 pub struct UploadReservation {
     memory: Memory,
-    permit: Option<OwnedSemaphorePermit>,
-}
-
-/// A buffer that counts against the limit until it is dropped.
-struct Counted {
-    data: Bytes,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl AsRef<[u8]> for Counted {
-    fn as_ref(&self) -> &[u8] {
-        &self.data
-    }
+    permit: Permit,
+    /// Whether another flush would free nothing.
+    is_flushed: bool,
 }
 
 impl Memory {
+    /// Returns the memory of a gateway. Requests use it through [`of`](Self::of).
     pub fn new(bytes: u64) -> Self {
-        let units = usize::try_from(bytes).unwrap_or(usize::MAX) / UNIT;
-        let units = units.clamp(2, u32::MAX as usize >> 1);
-        let reserved = (units / 8).max(1);
-        let total = units - reserved;
-        debug_assert!(
-            total > 0,
-            "the download reserve must leave memory for uploads"
-        );
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        let limits = |capacity| Limits {
+            capacity,
+            queue: MAX_CONNECTIONS,
+            wait: MAX_WAIT,
+        };
         Self {
-            reserve: Arc::new(Semaphore::new(reserved)),
-            reserved,
-            free: Arc::new(Semaphore::new(total)),
-            total,
+            pool: Admission::new("gateway_memory", limits(bytes - bytes / 8)),
+            reserve: Admission::new("gateway_downloads", limits(bytes / 8)),
+            user: "".into(),
         }
     }
 
-    fn units(&self, bytes: usize) -> u32 {
-        u32::try_from(bytes.div_ceil(UNIT).min(self.total)).unwrap_or(u32::MAX)
-    }
-
-    fn try_take(&self, units: u32) -> Option<OwnedSemaphorePermit> {
-        self.free.clone().try_acquire_many_owned(units).ok()
-    }
-
-    async fn take(pool: &Arc<Semaphore>, units: u32) -> Result<OwnedSemaphorePermit, NoMemory> {
-        let taking = pool.clone().acquire_many_owned(units);
-        match tokio::time::timeout(ACQUIRE_TIMEOUT, taking).await {
-            Ok(Ok(permit)) => Ok(permit),
-            _ => Err(NoMemory),
+    /// Returns the same memory, charged to `user`.
+    pub fn of(&self, user: &str) -> Self {
+        Self {
+            user: user.into(),
+            ..self.clone()
         }
     }
 
     /// Waits for `bytes` of memory. Fails after a minute.
-    pub async fn reservation(&self, bytes: usize) -> Result<Reservation, NoMemory> {
-        let permit = Self::take(&self.free, self.units(bytes)).await?;
+    pub async fn reservation(&self, bytes: usize) -> Result<Reservation, Busy> {
+        let permit = self.pool.acquire(&self.user, bytes).await?;
         Ok(Reservation {
             _permit: Arc::new(permit),
         })
@@ -97,26 +75,26 @@ impl Memory {
     pub fn upload_reservation(&self) -> UploadReservation {
         UploadReservation {
             memory: self.clone(),
-            permit: None,
+            permit: self.pool.empty(&self.user),
+            is_flushed: true,
         }
     }
 
     /// Reserves memory for a piece of a download, without waiting. Leaves half of the pool to uploads, because a slow
     /// client holds its pieces for a long time.
-    pub(super) fn piece(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let units = self.units(bytes);
-        let left = self.free.available_permits().checked_sub(units as usize);
-        left.filter(|left| *left >= self.total / 2)
-            .and_then(|_| self.try_take(units))
+    pub(super) fn piece(&self, bytes: usize) -> Option<Permit> {
+        let left = self.pool.free().checked_sub(bytes);
+        left.filter(|left| *left >= self.pool.capacity() / 2)
+            .and_then(|_| self.pool.try_acquire(&self.user, bytes))
     }
 
     /// Waits for memory for a small piece of a download. Fails after a minute.
-    pub(super) async fn small_piece(&self, bytes: usize) -> Result<OwnedSemaphorePermit, NoMemory> {
-        Self::take(&self.reserve, self.units(bytes.min(self.reserved * UNIT))).await
+    pub(super) async fn small_piece(&self, bytes: usize) -> Result<Permit, Busy> {
+        self.reserve.acquire(&self.user, bytes).await
     }
 
     /// Waits until a part of a generated response fits the limit, and counts it until it is sent.
-    pub async fn count(&self, data: Bytes) -> Result<Bytes, NoMemory> {
+    pub async fn count(&self, data: Bytes) -> Result<Bytes, Busy> {
         let permit = match self.piece(data.len()) {
             Some(permit) => permit,
             None => self.small_piece(data.len()).await?,
@@ -124,51 +102,48 @@ impl Memory {
         Ok(counted(data, permit))
     }
 
-    /// Whether downloads have to wait for memory.
-    pub(super) fn is_exhausted(&self) -> bool {
-        self.reserve.available_permits() == 0
+    /// Whether the downloads of `user` have to wait for memory.
+    pub(super) fn is_exhausted_for(&self, user: &str) -> bool {
+        self.reserve.try_acquire(user, SMALL_PIECE_SIZE).is_none()
     }
-}
 
-/// Attaches `permit` to `data`, so that the memory is released with the last reference.
-pub fn counted(data: Bytes, permit: OwnedSemaphorePermit) -> Bytes {
-    Bytes::from_owner(Counted {
-        data,
-        _permit: permit,
-    })
+    fn is_short(&self) -> bool {
+        self.pool.free() < self.pool.capacity() / 2 || self.pool.waiting() > 0
+    }
 }
 
 impl UploadReservation {
-    /// Resizes the reservation without waiting. Returns `false` if too little memory is free.
+    /// Resizes the reservation without waiting. Returns `false` if the user may not take more now.
     pub fn resize(&mut self, bytes: usize) -> bool {
-        let wanted = self.memory.units(bytes) as usize;
-        let have = self.permit.as_ref().map_or(0, |p| p.num_permits());
-        debug_assert!(
-            have <= self.memory.total,
-            "a reservation exceeds the memory limit"
-        );
-        if wanted <= have {
-            let rest = self.permit.as_mut().and_then(|p| p.split(have - wanted));
-            drop(rest);
-            return true;
-        }
-        let more = u32::try_from(wanted - have).unwrap_or(u32::MAX);
-        let Some(more) = self.memory.try_take(more) else {
-            return false;
-        };
-        match &mut self.permit {
-            Some(permit) => permit.merge(more),
-            None => self.permit = Some(more),
-        }
-        true
+        self.is_flushed = false;
+        self.permit.resize(bytes)
     }
 
     /// Releases the reservation, then waits for `bytes`. Waiting uploads hold no memory, so they cannot deadlock.
-    pub async fn wait(&mut self, bytes: usize) -> Result<(), NoMemory> {
-        self.permit = None;
-        let units = self.memory.units(bytes);
-        self.permit = Some(Memory::take(&self.memory.free, units).await?);
+    pub async fn wait(&mut self, bytes: usize) -> Result<(), Busy> {
+        self.permit.resize(0);
+        self.permit = self.memory.pool.acquire(&self.memory.user, bytes).await?;
         Ok(())
+    }
+
+    /// Waits for the client's `next` data. Returns `None` if the client pauses while memory is short. The upload must
+    /// then store its buffers, and call [`flushed`](Self::flushed).
+    pub async fn unless_recalled<F: Future>(&self, next: F) -> Option<F::Output> {
+        let mut next = std::pin::pin!(next);
+        loop {
+            if let Ok(data) = tokio::time::timeout(MAX_PAUSE, &mut next).await {
+                return Some(data);
+            }
+            if !self.is_flushed && self.memory.is_short() {
+                return None;
+            }
+        }
+    }
+
+    /// Shrinks the reservation to the `bytes` that a flush has left.
+    pub fn flushed(&mut self, bytes: usize) {
+        self.permit.resize(bytes);
+        self.is_flushed = true;
     }
 }
 
@@ -178,19 +153,36 @@ mod tests {
 
     #[tokio::test]
     async fn uploads_share_one_limit() {
-        let memory = Memory::new(11 << 10);
+        // The pool has 56 KiB, and one user gets 49.
+        let memory = Memory::new(64 << 10);
         let (mut first, mut second) = (memory.upload_reservation(), memory.upload_reservation());
-        assert!(first.resize(6 << 10) && second.resize(4 << 10));
+        assert!(first.resize(45 << 10) && second.resize(4 << 10));
         assert!(!second.resize(5 << 10));
         assert!(first.resize(1));
-        assert!(second.resize(9 << 10));
+        assert!(second.resize(48 << 10));
         drop(second);
-        first.wait(10 << 10).await.unwrap();
-        assert_eq!(memory.free.available_permits(), 0);
+        first.wait(49 << 10).await.unwrap();
+        assert_eq!(memory.pool.free(), 7 << 10);
         // A request above the limit is clamped to the limit.
         first.wait(1 << 30).await.unwrap();
         drop(first);
-        assert_eq!(memory.free.available_permits(), 10);
+        assert_eq!(memory.pool.free(), 56 << 10);
+    }
+
+    #[tokio::test]
+    async fn paused_transfers_leave_memory_to_another_user() {
+        let memory = Memory::new(64 << 20);
+        let (ann, bob) = (memory.of("ann"), memory.of("bob"));
+        let mut upload = bob.upload_reservation();
+        assert!(upload.resize(usize::MAX) && !bob.upload_reservation().resize(1));
+        let _unread = bob.small_piece(usize::MAX).await.unwrap();
+        assert!(memory.is_exhausted_for("bob") && !memory.is_exhausted_for("ann"));
+        assert!(ann.upload_reservation().resize(1 << 20));
+
+        let next = upload.unless_recalled(std::future::pending::<()>());
+        assert_eq!(next.await, None);
+        upload.flushed(0);
+        assert!(ann.upload_reservation().resize(40 << 20));
     }
 
     #[tokio::test]
@@ -211,7 +203,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_piece_of_a_download_counts_until_it_is_sent() {
-        let memory = Memory::new(11 << 10);
+        let memory = Memory::new(12 << 10);
         let permit = memory.piece(5 << 10).unwrap();
         let data = counted(Bytes::from_static(b"hello"), permit);
         let rest = data.slice(1..);

@@ -1,7 +1,8 @@
-//! Disconnects clients that have stopped reading while other downloads wait for their memory.
+//! Disconnects clients that have stopped reading while their user has no memory left for downloads.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 use super::memory::Memory;
+use super::slots::Slot;
 
 /// How long a write may be blocked. Well below the time for which a request waits for memory.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -17,15 +19,17 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct StallGuard<S> {
     stream: S,
     memory: Memory,
+    slot: Arc<Slot>,
     limit: Duration,
     blocked: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> StallGuard<S> {
-    pub(super) fn new(stream: S, memory: Memory) -> Self {
+    pub(super) fn new(stream: S, memory: Memory, slot: Arc<Slot>) -> Self {
         Self {
             stream,
             memory,
+            slot,
             limit: STALL_TIMEOUT,
             blocked: None,
         }
@@ -45,7 +49,7 @@ impl<S> StallGuard<S> {
                 .blocked
                 .get_or_insert_with(|| Box::pin(sleep(self.limit)));
             ready!(timer.as_mut().poll(cx));
-            if self.memory.is_exhausted() {
+            if self.memory.is_exhausted_for(&self.slot.user()) {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
             self.blocked = None;
@@ -102,12 +106,14 @@ mod tests {
     use tokio::io::AsyncWriteExt;
 
     use super::*;
+    use crate::gateway::slots::Slots;
 
     #[tokio::test]
     async fn a_stalled_reader_is_disconnected_only_when_memory_is_exhausted() {
         let memory = Memory::new(8 << 10);
         let (stream, _reader) = tokio::io::duplex(1);
-        let mut guard = StallGuard::new(stream, memory.clone());
+        let slot = Slots::default().open(std::net::Ipv4Addr::LOCALHOST.into());
+        let mut guard = StallGuard::new(stream, memory.clone(), slot);
         guard.limit = Duration::from_millis(5);
         let write = tokio::time::timeout(10 * guard.limit, guard.write_all(b"ab"));
         assert!(write.await.is_err());

@@ -5,13 +5,15 @@ mod monitoring;
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::extract::connect_info::Connected;
 use axum::http::StatusCode;
+use axum::serve::IncomingStream;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -99,6 +101,7 @@ impl HttpError {
 
 impl HttpServer {
     /// Binds the address and serves `router` until shutdown. Unless `secure` is set, the address must be loopback.
+    /// Each request has the address of its peer in the extension `ConnectInfo<Peer>`.
     pub async fn start(
         net: &dyn Net,
         (address, secure): (SocketAddr, bool),
@@ -111,7 +114,8 @@ impl HttpServer {
         let gate = CancellationToken::new();
         let stop = gate.clone().cancelled_owned();
         let task = supervisor::spawn("http-listener", async move {
-            let served = axum::serve(AxumListener(listener), router).with_graceful_shutdown(stop);
+            let service = router.into_make_service_with_connect_info::<Peer>();
+            let served = axum::serve(AxumListener(listener), service).with_graceful_shutdown(stop);
             if let Err(error) = served.await {
                 tracing::error!(%error, "HTTP server stopped");
             }
@@ -150,6 +154,16 @@ impl HttpServer {
 impl Drop for HttpServer {
     fn drop(&mut self) {
         self.gate.cancel();
+    }
+}
+
+/// The address from which a connection has come.
+#[derive(Debug, Clone, Copy)]
+pub struct Peer(pub IpAddr);
+
+impl Connected<IncomingStream<'_, AxumListener>> for Peer {
+    fn connect_info(stream: IncomingStream<'_, AxumListener>) -> Self {
+        Self(stream.remote_addr().ip().to_canonical())
     }
 }
 

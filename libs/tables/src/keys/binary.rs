@@ -85,6 +85,15 @@ binary_keys! {
     /// A block that is open or referenced.
     struct BlockKey tag(b"#BLOCK/") { block: BlockId }
 
+    /// A bucket whose held snapshots count against a quota.
+    struct HeldKey tag(b"#HELD/") { bucket: BucketId }
+
+    /// A file that was written after a snapshot of such a bucket.
+    struct WrittenKey tag(b"#WRITTEN/") { file: FileId }
+
+    /// A noncurrent version that shares blocks with the next newer one.
+    struct VersionCreditKey tag(b"#VERSIONCREDIT/") { file: FileId }
+
     /// A file with a write lease.
     struct WriteLeaseKey tag(b"#WRITELEASE/") { file: FileId }
 

@@ -69,6 +69,8 @@ named_keys! {
     struct AccessId;
     /// `#S3KEY/<user>/<access id>`. A user name has no slash.
     struct S3UserKey tag(b"#S3KEY/");
+    /// `#USER/<user>`
+    struct UserKey tag(b"#USER/");
     /// `#OWNER/`, bucket id (8 bytes, big endian), user, 0xff, gid (4 bytes, big endian). No UTF-8 text has 0xff.
     struct OwnerKey tag(b"#OWNER/");
 }
@@ -204,6 +206,18 @@ impl S3UserKey {
     /// Selects the further S3 keys of a user.
     pub fn of_user(user: &str) -> Keys<Self> {
         Keys::with_prefix(Self::new(user, "").0)
+    }
+}
+
+impl UserKey {
+    /// The user `name`.
+    pub fn new(name: &str) -> Self {
+        Self([Self::TAG, name.as_bytes()].concat())
+    }
+
+    /// The name of the user.
+    pub fn name(&self) -> String {
+        String::from_utf8_lossy(after_slashes(&self.0, 1)).into_owned()
     }
 }
 

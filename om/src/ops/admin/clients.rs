@@ -146,6 +146,10 @@ impl Operation for EvictClientRequest {
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
     }
+
+    fn unblocks_others(&self) -> bool {
+        true
+    }
 }
 
 impl LeaderOperation for EvictClientRequest {
@@ -179,6 +183,10 @@ impl Operation for ReportDeathRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
+    }
+
+    fn unblocks_others(&self) -> bool {
+        true
     }
 }
 

@@ -26,7 +26,7 @@ use crate::state::limits;
 use crate::state::namespace::{self, ROW_VERSION, Slot};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
-use crate::state::usage::limits as quotas;
+use crate::state::usage::{limits as quotas, users};
 use crate::store::layout_version::LayoutVersion;
 use crate::tables;
 
@@ -200,7 +200,7 @@ pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Resul
         row.object_id = BucketId(row.object_id).with_gdpr().0;
     }
     let volume_id = volume.inode.as_ref().map_or(0, |i| i.object_id);
-    let bucket = BucketRow {
+    let mut bucket = BucketRow {
         version: ROW_VERSION,
         inode: Some(row.clone()),
         name: new.name,
@@ -222,6 +222,7 @@ pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Resul
         }),
         ..Default::default()
     };
+    users::add(apply, &mut bucket)?;
     insert(apply, volume.clone(), &bucket)?;
     let unlimited =
         "Bucket space quota in this volume should be set as volume space quota is already set.";

@@ -2,7 +2,7 @@
 
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::om::{DeleteBucketRequest, DeleteBucketResponse, Status};
-use ozone_tables::{BucketIdKey, BucketKey, RestoreKey, RulesKey};
+use ozone_tables::{BucketIdKey, BucketKey, HeldKey, RestoreKey, RulesKey};
 
 use super::create::adjust_bucket_count;
 use crate::access::rights::{Access, Right};
@@ -15,6 +15,7 @@ use crate::state::namespace::cursor::{Order, TreeCursor};
 use crate::state::namespace::{self, implied};
 use crate::state::snapshots;
 use crate::state::target::Target;
+use crate::state::usage::users;
 use crate::state::{assignment, bucket_settings};
 use crate::tables;
 
@@ -105,6 +106,10 @@ pub(crate) fn remove(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
     bucket_settings::forget(apply, bucket);
     if tables::RESTORE.contains(apply, &RestoreKey::new(id))? {
         apply.delete(tables::RESTORE, &RestoreKey::new(id));
+    }
+    users::remove(apply, bucket)?;
+    if tables::HELD.contains(apply, &HeldKey::new(id))? {
+        apply.delete(tables::HELD, &HeldKey::new(id));
     }
     if bucket.has_rules {
         apply.delete(tables::RULES, &RulesKey(id));

@@ -32,6 +32,7 @@ use crate::state::content::packing_queue;
 use crate::state::namespace::unlink::NEVER_LINKED;
 use crate::state::namespace::{ROW_VERSION, key_path};
 use crate::state::redundancy::RequestedRedundancy;
+use crate::state::usage;
 use crate::tables;
 
 impl Operation for CopyKeyPageRequest {
@@ -262,5 +263,6 @@ fn resume(
     new.extents = staged.extents;
     new.extents_in_table = staged.extents_in_table;
     new.allocated = staged.allocated;
-    Ok(())
+    // No snapshot has had the earlier pages.
+    usage::held::on_write(apply, FileId::of(root, new), new, new.allocated)
 }

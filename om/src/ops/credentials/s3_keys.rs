@@ -169,7 +169,7 @@ fn remove_expired(apply: &mut Apply<'_>) -> Result<()> {
     Ok(())
 }
 
-fn access_ids(rows: &impl Rows, user: &str) -> Result<Vec<String>> {
+pub(super) fn access_ids(rows: &impl Rows, user: &str) -> Result<Vec<String>> {
     let found = tables::S3_USER.scan(rows, &S3UserKey::of_user(user), MAX_KEYS)?;
     Ok(found.iter().map(|(_, id)| id.to_string()).collect())
 }

@@ -12,6 +12,7 @@ use ozone_security::data_keys::is_encrypted;
 use ozone_security::identity::Role;
 use ozone_tables::AccessId;
 
+use crate::access::disabled::is_disabled;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{
@@ -246,12 +247,20 @@ pub fn revoke(
     Ok(RevokeS3SecretResponse {})
 }
 
-/// The secret of an access id, if it has one.
+/// The secret of an access id, if it has one and its user is enabled.
 pub fn lookup(request: &LookupS3SecretRequest, rows: &impl Rows) -> Result<LookupS3SecretResponse> {
     let row = match find(rows, &request.access_id)? {
         Some(row) if has_valid_parent(rows, &row)? => row,
         _ => return Ok(LookupS3SecretResponse::default()),
     };
+    let user = if row.user.is_empty() {
+        &request.access_id
+    } else {
+        &row.user
+    };
+    if is_disabled(rows, user)? {
+        return Ok(LookupS3SecretResponse::default());
+    }
     let parent = find(rows, &row.parent)?;
     Ok(LookupS3SecretResponse {
         parent_secrets: parent

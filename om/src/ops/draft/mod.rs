@@ -139,10 +139,12 @@ fn stand_in(
     source: &InodeRow,
 ) -> Result<InodeRow> {
     let object_id = apply.next_id()?;
+    let row = copy(apply, root, (name, object_id), source)?;
+    usage::held::on_stand_in(apply, FileId::of(root, source), FileId::of(root, &row))?;
     Ok(InodeRow {
         origin_id: source.public_id(),
         first_object_id: source.first_id(),
-        ..copy(apply, root, (name, object_id), source)?
+        ..row
     })
 }
 

@@ -42,6 +42,10 @@ impl Operation for PublishRequest {
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
         Some(Leasable::inodes(&mut reply.inode))
     }
+
+    fn unblocks_others(&self) -> bool {
+        true
+    }
 }
 
 impl WriteOperation for PublishRequest {

@@ -75,6 +75,10 @@ impl Operation for CommitRequest {
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
         Some(Leasable::inodes(&mut reply.inode))
     }
+
+    fn unblocks_others(&self) -> bool {
+        true
+    }
 }
 
 impl WriteOperation for CommitRequest {

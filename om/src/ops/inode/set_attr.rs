@@ -24,6 +24,7 @@ use crate::state::limits;
 use crate::state::namespace::{self, Slot, implied, markers, prefixes, unlink};
 use crate::state::object_lock;
 use crate::state::target::Target;
+use crate::state::usage::users;
 use crate::store::layout_version::Feature;
 
 /// Maximum bytes of an inode's extended attribute names and values: 16 times the limit of ext4 with 4 KiB blocks.
@@ -259,7 +260,7 @@ fn set_owner_name(
         }
         Slot::Bucket { volume, bucket } => {
             let mut bucket = namespace::bucket_entry(apply, volume, bucket)?;
-            bucket.owner = owner;
+            users::set_owner(apply, &mut bucket, &owner)?;
             apply.put_bucket(&bucket);
         }
         _ => row.owner = owner,

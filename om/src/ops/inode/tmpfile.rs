@@ -13,6 +13,7 @@ use crate::state::apply::{Apply, without_location};
 use crate::state::content::packing_queue;
 use crate::state::namespace::unlink::NEVER_LINKED;
 use crate::state::namespace::{self, ROW_VERSION};
+use crate::state::usage::held;
 use crate::tables;
 
 /// Creates the file. It inherits group and ACL from `dir`, which does not change.
@@ -69,6 +70,8 @@ pub(super) fn link(
             &SessionOrphanKey::of(SessionId(session), FileId::of(dir, &row)),
         );
     }
+    // No snapshot has had its content.
+    held::on_write(apply, FileId::of(dir, &row), &row, row.allocated)?;
     row.nlink = 1;
     row.ctime_ns = apply.time_ns;
     row.update_id = apply.index;

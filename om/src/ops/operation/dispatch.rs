@@ -112,6 +112,12 @@ macro_rules! registry {
                 }
             }
 
+            fn unblocks_others(&self) -> bool {
+                match self {
+                    $(Body::$verb(op) => op.unblocks_others(),)*
+                }
+            }
+
             fn is_heartbeat(&self) -> bool {
                 match self {
                     $(Body::$verb(op) => op.is_heartbeat(),)*

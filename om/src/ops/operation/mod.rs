@@ -113,6 +113,12 @@ pub(crate) trait Operation {
         false
     }
 
+    /// Whether a mount needs the request to answer a recall, or it releases something that other clients wait for.
+    /// Admission keeps it apart from ordinary requests.
+    fn unblocks_others(&self) -> bool {
+        false
+    }
+
     /// Returns the bytes of its files that the request reads or changes. Without any, it recalls no buffered writes.
     fn content_access(&self) -> Option<ContentAccess> {
         None

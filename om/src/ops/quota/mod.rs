@@ -6,3 +6,4 @@ pub(crate) mod reserve_upload;
 pub(crate) mod set_property;
 pub(crate) mod stat_fs;
 pub(crate) mod usage;
+pub(crate) mod user;

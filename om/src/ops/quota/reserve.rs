@@ -70,6 +70,10 @@ impl Operation for ReserveQuotaRequest {
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
     }
+
+    fn unblocks_others(&self) -> bool {
+        true
+    }
 }
 
 impl WriteOperation for ReserveQuotaRequest {
@@ -119,7 +123,7 @@ impl WriteOperation for ReserveQuotaRequest {
         let reserved = own.and_then(|own| own.amount).unwrap_or_default();
         let kept = reserved.zip(self.keep.unwrap_or_default(), u64::min);
         let share = if self.wants_more && has_room {
-            share_below(&bucket, &path)
+            share_below(apply, &bucket, &path)?
         } else {
             Amount::default()
         };
@@ -148,15 +152,16 @@ impl WriteOperation for ReserveQuotaRequest {
     }
 }
 
-/// Returns the most that one session may reserve of the bucket's quota, beyond the `growth` that it needs now.
-pub(super) fn share(bucket: &BucketRow, growth: Amount) -> Amount {
-    let taken = bucket.usage().amount() + bucket.reserved() + growth;
-    share_of(bucket.quota().free(taken))
+/// Returns the most that one session may reserve of the quotas of the bucket and its owner, beyond the `growth` that it needs now.
+pub(super) fn share(apply: &Apply<'_>, bucket: &BucketRow, growth: Amount) -> Result<Amount> {
+    let all = limits::of_bucket(apply, bucket)?;
+    let shares = all.iter().map(|it| share_of(it.free(bucket, growth)));
+    Ok(shares.reduce(|a, b| a.zip(b, u64::min)).unwrap_or_default())
 }
 
 /// Returns the smallest share of the bucket's quota and of those on `path`.
-fn share_below(bucket: &BucketRow, path: &QuotaPath) -> Amount {
-    let mut least = share(bucket, Amount::default());
+fn share_below(apply: &Apply<'_>, bucket: &BucketRow, path: &QuotaPath) -> Result<Amount> {
+    let mut least = share(apply, bucket, Amount::default())?;
     for (id, row) in &path.directories {
         let free = row
             .quota
@@ -164,7 +169,7 @@ fn share_below(bucket: &BucketRow, path: &QuotaPath) -> Amount {
             .free(limits::taken(bucket, (*id, row)));
         least = least.zip(share_of(free), u64::min);
     }
-    least
+    Ok(least)
 }
 
 fn share_of(free: Amount) -> Amount {

@@ -52,6 +52,10 @@ impl Operation for ReserveUploadRequest {
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
     }
+
+    fn unblocks_others(&self) -> bool {
+        true
+    }
 }
 
 impl WriteOperation for ReserveUploadRequest {
@@ -130,7 +134,7 @@ fn reserve(
     if bucket.uploads().count() >= MAX_UPLOADS {
         return Ok(size);
     }
-    let spare = redundancy.usable_bytes(super::reserve::share(bucket, growth(size)).space);
+    let spare = redundancy.usable_bytes(super::reserve::share(apply, bucket, growth(size))?.space);
     let room = size + size.clamp(MIN_ADVANCE, MAX_ADVANCE).min(spare);
     let amount = growth(room);
     if amount != Amount::default() {

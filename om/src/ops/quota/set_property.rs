@@ -30,7 +30,7 @@ use crate::state::limits;
 use crate::state::namespace::{self, implied, key_path};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
-use crate::state::usage::{boundaries, limits as quotas, scopes};
+use crate::state::usage::{boundaries, held, limits as quotas, scopes, users};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -169,13 +169,18 @@ impl WriteOperation for SetBucketPropertyRequest {
         let wanted = requested(args.quota_in_bytes, args.quota_in_namespace);
         // A request that will be refused must not slow down the bucket's mounts.
         let (volume, name) = (args.volume_name.clone(), args.bucket_name.clone());
+        let (owner, is_admin) = (args.owner_name.clone(), ctx.is_admin());
         let check = move |rows: &crate::store::Store| {
             let bucket = not_a_link(rows, &volume, &name)?;
-            quotas::changed("bucket", bucket.quota(), bucket.usage(), wanted)
+            quotas::changed("bucket", bucket.quota(), bucket.usage(), wanted)?;
+            match owner.as_deref().filter(|it| *it != bucket.owner) {
+                Some(owner) => check_transfer(rows, &bucket, owner, is_admin),
+                None => Ok(false),
+            }
         };
-        ctx.leader.read(check).await?;
+        let adds_limit = ctx.leader.read(check).await? || sets_limit(wanted);
         let names = (&*args.volume_name, &*args.bucket_name);
-        limit_bucket(ctx, names, sets_limit(wanted), QuotaMode::Bucket).await
+        limit_bucket(ctx, names, adds_limit, QuotaMode::Bucket).await
     }
 
     fn lease_effects(&self) -> LeaseEffects {
@@ -198,12 +203,15 @@ impl WriteOperation for SetBucketPropertyRequest {
         )?;
         check_mode(&bucket, sets_limit(wanted), QuotaMode::Bucket)?;
         (bucket.quota_bytes, bucket.quota_namespace) = quota.to_signed();
-        quotas::update_mode(&mut bucket, 0);
         let is_new_owner = args
             .owner_name
             .as_ref()
             .is_none_or(|it| *it != bucket.owner);
-        bucket.owner = args.owner_name.clone().unwrap_or(bucket.owner);
+        if let Some(owner) = &args.owner_name {
+            users::set_owner(apply, &mut bucket, owner)?;
+        }
+        quotas::update_mode(&mut bucket, 0);
+        held::recount(apply, &bucket)?;
         if let Some(requested) = self.requested_redundancy() {
             bucket.replication = Some(requested.to_row()?);
             assignment::begin(apply, &bucket)?;
@@ -223,6 +231,23 @@ impl WriteOperation for SetBucketPropertyRequest {
             response: Some(is_new_owner),
         })
     }
+}
+
+/// Returns whether the new `owner` has a quota. A volume's owner must not shed usage, or fill the quota of another user.
+fn check_transfer(
+    rows: &impl Rows,
+    bucket: &BucketRow,
+    owner: &str,
+    is_admin: bool,
+) -> Result<bool> {
+    let is_limited = users::limited(rows, owner)?.is_some();
+    if (is_limited || bucket.charges_owner()) && !is_admin {
+        return Err(OmError::refused(
+            Status::PermissionDenied,
+            "The old or the new owner has a quota: ask an administrator to change the owner.",
+        ));
+    }
+    Ok(is_limited)
 }
 
 fn set_owner_uid(apply: &mut Apply<'_>, mut found: namespace::StoredInode) -> Result<()> {
@@ -343,14 +368,14 @@ pub(crate) fn store_directory_quota(
     Ok(())
 }
 
-fn sets_limit(wanted: [Option<i64>; 2]) -> bool {
+pub(super) fn sets_limit(wanted: [Option<i64>; 2]) -> bool {
     wanted
         .iter()
         .any(|limit| limit.is_some_and(|limit| limit > 0))
 }
 
 /// Refuses a limit if another change has undone [`limit_bucket`], so that mounts may buffer freely again.
-fn check_mode(bucket: &BucketRow, is_limited: bool, needed: QuotaMode) -> Result<()> {
+pub(super) fn check_mode(bucket: &BucketRow, is_limited: bool, needed: QuotaMode) -> Result<()> {
     match is_limited && bucket.quota_mode() < needed {
         true => Err(OmError::refused(
             Status::QuotaError,

@@ -166,6 +166,7 @@ impl WriteOperation for CorrectUsageRequest {
             (state.counted, state.recount_due, state.corrected) = (true, false, corrected);
             (state.owners_counted, state.links_counted) = (true, true);
             apply.put_bucket(&bucket);
+            usage::held::recount(apply, &bucket)?;
         }
         Ok(CorrectUsageResponse {})
     }

@@ -20,12 +20,17 @@ use crate::store::rows::Rows;
 /// Waits until no mount uses the guards that it has cached.
 pub(crate) async fn revoke_guards(leader: &Leader) {
     if leader.admins.enforces_acls {
-        let notice = Change {
-            rules: true,
-            ..Default::default()
-        };
-        Box::pin(leader.grants.broadcast(notice)).await;
+        revoke_all_guards(leader).await;
     }
+}
+
+/// Like [`revoke_guards`], also while ACLs are off.
+pub(crate) async fn revoke_all_guards(leader: &Leader) {
+    let notice = Change {
+        rules: true,
+        ..Default::default()
+    };
+    Box::pin(leader.grants.broadcast(notice)).await;
 }
 
 impl Operation for CheckAccessRequest {

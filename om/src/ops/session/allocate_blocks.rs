@@ -37,6 +37,10 @@ impl Operation for AllocateBlocksRequest {
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
     }
+
+    fn unblocks_others(&self) -> bool {
+        true
+    }
 }
 
 impl WriteOperation for AllocateBlocksRequest {

@@ -111,6 +111,10 @@ impl Operation for ReturnDelegationRequest {
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
     }
+
+    fn unblocks_others(&self) -> bool {
+        true
+    }
 }
 
 impl LeaderOperation for ReturnDelegationRequest {

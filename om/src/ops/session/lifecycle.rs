@@ -119,6 +119,10 @@ impl Operation for CloseSessionRequest {
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
     }
+
+    fn unblocks_others(&self) -> bool {
+        true
+    }
 }
 
 impl WriteOperation for CloseSessionRequest {
@@ -162,6 +166,10 @@ impl Operation for ReserveIdsRequest {
 
     fn row_bound(&self) -> RowBound {
         RowBound::Few
+    }
+
+    fn unblocks_others(&self) -> bool {
+        true
     }
 }
 

@@ -70,6 +70,10 @@ impl Operation for SetLocksRequest {
     fn row_bound(&self) -> RowBound {
         RowBound::PerItem(self.locks.len())
     }
+
+    fn unblocks_others(&self) -> bool {
+        true
+    }
 }
 
 impl WriteOperation for SetLocksRequest {

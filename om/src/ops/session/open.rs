@@ -105,6 +105,10 @@ impl Operation for ReleaseRequest {
     fn row_bound(&self) -> RowBound {
         RowBound::Limited
     }
+
+    fn unblocks_others(&self) -> bool {
+        true
+    }
 }
 
 impl LeaderOperation for ReleaseRequest {

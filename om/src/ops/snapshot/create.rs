@@ -20,6 +20,7 @@ use crate::state::mirror;
 use crate::state::namespace::{self, ROW_VERSION};
 use crate::state::snapshots;
 use crate::state::target::Target;
+use crate::state::usage::held;
 use crate::store::layout_version::Feature;
 use crate::tables;
 
@@ -154,7 +155,7 @@ pub(crate) fn insert(
     let key = SnapshotKey::new(&bucket.volume, &bucket.name, &name);
     snapshots::check_free(apply, &key, &name)?;
     let count = snapshots::count(apply)?;
-    check_limit(limit, count)?;
+    check_limit(apply, bucket.id(), limit)?;
     let mut row = SnapshotRow {
         version: ROW_VERSION,
         id: id.as_bytes().to_vec().into(),
@@ -168,6 +169,7 @@ pub(crate) fn insert(
         deleted_ms: 0,
         logs_versions: apply.command.layout.has(Feature::MirroredProtections),
         referenced_bytes: bucket.used_bytes,
+        written: held::on_snapshot(apply, bucket)?,
         inode: bucket.inode.clone(),
         ..Default::default()
     };
@@ -184,10 +186,10 @@ pub(crate) fn insert(
     Ok(row)
 }
 
-fn check_limit(limit: u64, count: u64) -> Result<()> {
-    if count < limit {
+fn check_limit(apply: &Apply<'_>, bucket: BucketId, limit: u64) -> Result<()> {
+    let Some(count) = snapshots::count_at_limit(apply, bucket, limit)? else {
         return Ok(());
-    }
+    };
     let message = format!(
         "there are {count} snapshots, and ozone.om.fs.snapshot.max.limit allows no more: delete some, \
          or raise it"

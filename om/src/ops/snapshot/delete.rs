@@ -78,6 +78,9 @@ pub(crate) fn remove(apply: &mut Apply<'_>, row: SnapshotRow) -> Result<()> {
         tables::SNAPSHOT,
         &SnapshotIndexKey::new(BucketId(row.bucket_id), NewestFirst(row.index)),
     );
+    if !row.holds.is_empty() {
+        snapshots::holds::recount(apply, &row)?;
+    }
     let deleted = SnapshotRow {
         deleted_ms: apply.time_ms(),
         ..row

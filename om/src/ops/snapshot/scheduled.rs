@@ -20,6 +20,7 @@ use crate::state::mirror;
 use crate::state::namespace;
 use crate::state::snapshots::{self, holds, schedule};
 use crate::state::target::Target;
+use crate::state::usage::held;
 use crate::tables;
 
 impl Operation for TakeScheduledSnapshotsRequest {
@@ -108,6 +109,9 @@ fn serve(apply: &mut Apply<'_>, due: &DueBucket, limit: u64) -> Result<Option<Sn
         }
     }
     mirror::check_between_rounds(&bucket)?;
+    if plan.hold_ms > 0 {
+        held::check(apply, &bucket, None)?;
+    }
     let format = format_description!("[year][month][day]-[hour][minute][second]");
     let name = schedule::PREFIX.to_owned() + &create::format_time(apply.time_ns, format)?;
     let id = Uuid::from_slice(&due.id).unwrap_or_default();

@@ -107,6 +107,13 @@ impl MasterKeys {
         Ok(DataKeys::new([digest(&key)]))
     }
 
+    pub(super) async fn check_file(&self) -> Result<()> {
+        match self.read_file().await {
+            Ok(_) | Err(MasterError::Unset(_)) => Ok(()),
+            Err(error) => Err(OmError::Start(error.to_string())),
+        }
+    }
+
     async fn read_file(&self) -> Result<DataKeys, MasterError> {
         let path = self.file.as_ref().ok_or(MasterError::Unset(KEY_FILE))?;
         let unusable = |reason: String| MasterError::File(format!("{}: {reason}", path.display()));

@@ -76,6 +76,11 @@ impl Keyring {
         })
     }
 
+    /// Fails if a file of master keys is configured but unusable.
+    pub(crate) async fn check_file(&self) -> Result<()> {
+        self.master.check_file().await
+    }
+
     pub(crate) fn name_or_default<'a>(&'a self, name: &'a str) -> &'a str {
         if name.is_empty() {
             &self.default_name

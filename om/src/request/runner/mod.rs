@@ -1,7 +1,7 @@
 //! The request pipeline that all verbs share: leader check, authorization, recall of delegations, retry cache, prepare,
 //! Raft log and leases.
 
-mod admission;
+mod cover;
 mod epoch;
 mod observe;
 mod propose;

@@ -12,6 +12,7 @@ use crate::error::Result;
 use crate::leader::grants::Notice;
 use crate::ops::operation::{Proposer, WriteOperation};
 use crate::ops::session::orphans::Orphans;
+use crate::replica::admission;
 use crate::replica::members::check_layout;
 use crate::request::runner::Runner;
 use crate::request::runner::revoke::Applied;
@@ -62,6 +63,7 @@ impl Runner {
     /// Proposes the request without revoking leases. Returns the encoded reply, which still contains the invalidations
     /// for [`send_invalidations`](Self::send_invalidations).
     pub(super) async fn propose_raw(&self, request: &mut OmRequest) -> Result<Bytes> {
+        let _turn = admission::log_turn().await;
         let layout = self.decide(request);
         if let Some(body) = &request.body {
             check_layout(layout, body.since_layout())?;

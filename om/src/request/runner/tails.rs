@@ -11,7 +11,7 @@ use super::Runner;
 use crate::error::Result;
 use crate::leader::grants::AccessGuard;
 use crate::ops;
-use crate::ops::operation::{Kind, Operation, WriteOperation};
+use crate::ops::operation::{Kind, Operation, RowBound, WriteOperation};
 use crate::ops::write_lease::Tails;
 use crate::request::read::on_view;
 use crate::request::targets::write_leases;
@@ -49,7 +49,13 @@ impl Runner {
         }
         let request = Box::new(body.clone());
         let find = move |rows: &View<'_>| write_leases::of(&request, principal.as_deref(), rows);
-        let leases = on_view(&self.leader, body.row_bound(), find).await?;
+        let leases = match (ops::kind(body), body.row_bound()) {
+            (Kind::Read, bound) | (_, bound @ RowBound::Few) => {
+                on_view(&self.leader, bound, find).await?
+            }
+            // No scan, which may fail with `BUSY`: an earlier round of a write may have had an effect.
+            _ => self.leader.read(move |store| find(&store.view())).await?,
+        };
         self.recall_each(leases).await
     }
 

@@ -5,6 +5,7 @@ mod keys;
 mod mirrors;
 mod space;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,15 +15,17 @@ use ozone_common::audit::{AuditLog, Event, Pending};
 use ozone_common::sampler::Sampler;
 use ozone_common::version_file::VersionFile;
 use ozone_proto::backup::CreateRequest;
+use ozone_proto::monitor::load_row::Source;
 use ozone_proto::monitor::om_monitor_service_server::{OmMonitorService, OmMonitorServiceServer};
 use ozone_proto::monitor::{
-    AdministratorKeys, FollowRequest, FollowResponse, InspectRequest, LeaderReport, OmReport,
-    ReplicaReport, StandingRequest, StandingResponse,
+    AdministratorKeys, FollowRequest, FollowResponse, GetLoadRequest, GetLoadResponse,
+    InspectRequest, LeaderReport, OmReport, ReplicaReport, StandingRequest, StandingResponse,
 };
+use ozone_proto::namespace::DirRef;
 use ozone_raft::Directories;
 use ozone_rpc::server::PeerInfo;
 use ozone_security::guard::Guard;
-use ozone_security::identity::Role;
+use ozone_security::identity::{Role, SUPERUSER};
 use ozone_security::networks::Networks;
 use ozone_security::settings::tls_enabled;
 use ozone_security::tls::Transport;
@@ -34,15 +37,19 @@ use crate::leader::Leader;
 use crate::ops::admin::clients::mount_reports;
 use crate::replica::Replica;
 use crate::request::activity::Activity;
+use crate::request::authorize::check_enabled;
 use crate::request::serving::Serving;
 use crate::server::OmOptions;
 use crate::state::content::{block_usage, lost_files};
 use crate::state::limits;
+use crate::state::reads::paths;
 use crate::store::storage_dirs::StorageDirs;
 use crate::store::{Store, feed};
 
 /// Bounds the reply that lists the keys of administrators.
 const MAX_LISTED_KEYS: usize = 1000;
+/// Bounds the buckets whose paths one caller asks for.
+const MAX_NAMED_BUCKETS: usize = 4096;
 const BACKUP_ROLES: &[Role] = &[Role::Client, Role::Om];
 
 /// The gRPC service for observers.
@@ -123,6 +130,28 @@ impl OmMonitorService for MonitorService {
         }
         keys.truncate(MAX_LISTED_KEYS);
         Ok(Response::new(AdministratorKeys { keys }))
+    }
+
+    async fn get_load(
+        &self,
+        request: Request<GetLoadRequest>,
+    ) -> Result<Response<GetLoadResponse>, Status> {
+        self.admit(&request).await?;
+        let (load, mut roots) = (self.activity.load.report(), request.into_inner().buckets);
+        roots.truncate(MAX_NAMED_BUCKETS);
+        for row in load.as_ref().map_or(&[][..], |it| &it.rows) {
+            if let Some(Source::BucketRoot(root)) = &row.source {
+                roots.push(*root);
+            }
+        }
+        let named = self.replica.read(move |store| {
+            let rows = &store.view();
+            let path = |root: &DirRef| Some((root.bucket_id, paths::directory(rows, root)?));
+            let found: HashMap<u64, String> = roots.iter().filter_map(path).collect();
+            Ok(found)
+        });
+        let bucket_paths = named.await.map_err(unavailable)?;
+        Ok(Response::new(GetLoadResponse { load, bucket_paths }))
     }
 
     async fn get_standing(
@@ -210,7 +239,7 @@ impl MonitorService {
         ozone_backup::serve(routes, this.backups.clone(), this)
     }
 
-    /// Admits administrators, and all callers on this host while security is off.
+    /// Admits enabled administrators, and all callers on this host while security is off.
     async fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
         match self.guard.admit(request)? {
             Some(caller) if !self.standing(caller.user()).await?.administrator => {
@@ -218,6 +247,13 @@ impl MonitorService {
                     "user '{}' is not an administrator: see ozone.administrators",
                     caller.id
                 )))
+            }
+            Some(caller) if caller.user() != SUPERUSER => {
+                let checked = check_enabled(caller.user(), &self.replica).await;
+                checked.map_err(|error| match error.is_refusal() {
+                    true => Status::permission_denied(error.message()),
+                    false => unavailable(error),
+                })
             }
             _ => Ok(()),
         }

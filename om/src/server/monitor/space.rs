@@ -14,6 +14,7 @@ use crate::error::Result;
 use crate::state::clock;
 use crate::state::namespace;
 use crate::state::snapshots::holds;
+use crate::state::usage::held;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -28,8 +29,12 @@ pub(super) fn quotas(rows: &impl Rows) -> Result<Vec<QuotaReport>> {
     for (key, value) in tables::BUCKET.scan_encoded(rows, &Keys::all(), MAX_ROWS)? {
         let bucket = tables::BUCKET.decode(&value)?;
         let quota = bucket.quota();
+        let held = match quota.space {
+            Some(_) => held::beyond_usage(rows, &bucket)?.space,
+            None => 0,
+        };
         for (of_names, used, limit) in [
-            (false, bucket.used_bytes, quota.space),
+            (false, bucket.used_bytes + held, quota.space),
             (true, bucket.used_namespace, quota.names),
         ] {
             let limit = limit.filter(|limit| {

@@ -2,24 +2,32 @@
 
 use std::sync::Arc;
 
+use ozone_common::admission::{Admission, Busy};
+use ozone_proto::ADMISSION_CLIENT_VERSION;
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerService;
 use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
-use ozone_proto::om::{OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse};
+use ozone_proto::om::{self, OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse};
 use ozone_rpc::server::PeerInfo;
 use ozone_rpc::{CLUSTER_ID_HEADER, MEMBERS_HEADER};
 use ozone_security::guard::Guard;
 use ozone_security::identity::Role;
+use prost::Message;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::metadata::errors::InvalidMetadataValue;
 use tonic::{Request, Response, Status};
 
+use crate::ops;
+use crate::ops::operation::Kind;
 use crate::replica::Replica;
 use crate::replica::members::ClientAddresses;
 use crate::request::checks::check_release;
 use crate::request::handler::Handler;
 use crate::request::peer::Peer;
 use crate::request::serving::Serving;
-use crate::state::message::build_response;
+use crate::state::message::{build_response, client_predates};
+
+/// A smaller reply needs no permit, so a client that has stopped reading blocks only the large reads of its user.
+const LARGE_REPLY: usize = 16 << 10;
 
 /// The gRPC service for clients.
 pub(crate) struct OmService {
@@ -89,10 +97,22 @@ impl OmService {
         request: Box<OmRequest>,
     ) -> Result<Response<OmResponse>, Status> {
         let failed = |e| Status::internal(format!("the request handler failed: {e}"));
+        let is_older = client_predates(&request, ADMISSION_CLIENT_VERSION);
+        let is_remote_read = !matches!(peer, Peer::InProcess)
+            && request.body.as_ref().map(ops::kind) == Some(Kind::Read);
+        let reader = request.user_info.as_ref().filter(|_| is_remote_read);
+        let reader = reader.map(|it| it.user_name().to_owned());
         let mut response = Response::new(match check_release(&request) {
             Ok(()) => self.handler.handle(peer, request).await.map_err(failed)?,
             Err(refusal) => build_response(&request, Err(refusal)),
         });
+        if let Some(user) = reader {
+            charge_reply(&self.handler.pools.replies, &user, &mut response).await;
+        }
+        if is_older && response.get_ref().status() == om::Status::Busy {
+            // For release 0.4.0, this status also means that the attempt had no effect and is to be repeated.
+            response.get_mut().set_status(om::Status::OmNotInitialized);
+        }
         let metadata = response.metadata_mut();
         metadata.insert(CLUSTER_ID_HEADER, self.cluster_id.clone());
         if let Some(members) = self.members.get(&self.replica) {
@@ -117,6 +137,22 @@ impl OmService {
         let metadata = status.metadata_mut();
         metadata.insert(CLUSTER_ID_HEADER, self.cluster_id.clone());
         status
+    }
+}
+
+/// Counts a large reply to a read until it is sent, or replaces it by `BUSY`.
+async fn charge_reply(replies: &Admission, user: &str, response: &mut Response<OmResponse>) {
+    let size = response.get_ref().encoded_len();
+    // A refusal may be that of a false user name.
+    if size < LARGE_REPLY || response.get_ref().status() != om::Status::Ok {
+        return;
+    }
+    if let Ok(permit) = replies.acquire(user, size).await {
+        ozone_rpc::server::hold_until_sent(response, permit);
+    } else {
+        let reply = response.get_mut();
+        reply.set_status(om::Status::Busy);
+        (reply.body, reply.success, reply.message) = (None, Some(false), Some(Busy.to_string()));
     }
 }
 
@@ -155,6 +191,24 @@ impl OzoneManagerPeerService for PeerService {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn unsent_replies_make_the_om_busy_only_for_their_user() {
+        let replies = crate::replica::admission::Pools::new(1).replies.clone();
+        let _unsent = replies.try_acquire("bob", replies.share() - LARGE_REPLY * 3 / 2);
+        let mut kept = Vec::new();
+        for user in ["bob", "bob", "ann"] {
+            let mut response = Response::new(OmResponse {
+                status: om::Status::Ok.into(),
+                message: Some("x".repeat(LARGE_REPLY)),
+                ..Default::default()
+            });
+            charge_reply(&replies, user, &mut response).await;
+            kept.push(response);
+        }
+        let statuses: Vec<_> = kept.iter().map(|it| it.get_ref().status()).collect();
+        assert_eq!(statuses, [om::Status::Ok, om::Status::Busy, om::Status::Ok]);
+    }
 
     #[test]
     fn only_a_plaintext_connection_needs_no_certificate() {

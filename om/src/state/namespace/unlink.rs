@@ -101,6 +101,7 @@ pub(crate) fn dispose(
     let file = FileId::of(dir, &row);
     namespace::locations::remove(apply, row.id(), dir);
     namespace::locations::remove_key(apply, file)?;
+    usage::held::on_removal(apply, file)?;
     let mut death = apply.removal_index;
     if let Slot::Inode(key) = &found.slot {
         apply.delete(tables::INODE, key);

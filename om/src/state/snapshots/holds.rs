@@ -8,6 +8,7 @@ use ozone_proto::om::Status;
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
+use crate::state::usage::held;
 use crate::state::{clock, snapshots};
 
 /// The hold that a schedule places. [`MAX_HOLDS`] never refuses it.
@@ -68,7 +69,7 @@ pub(crate) fn check_holdable(row: &SnapshotRow, now: Moment) -> Result<()> {
     found.map_or(Ok(()), |hold| Err(refusal(row, hold, now)))
 }
 
-/// Adds or extends a hold, and stores the row. Refuses to shorten or remove its date.
+/// Adds or extends a hold, and stores the row. Refuses to shorten or remove its date, and a date that a quota has no room for.
 pub(crate) fn place(
     apply: &mut Apply<'_>,
     row: &mut SnapshotRow,
@@ -105,10 +106,17 @@ pub(crate) fn place(
         }),
     }
     if until.is_some() {
+        held::check(apply, &held::bucket_of(apply, row)?, Some(&*row))?;
         clock::advance(apply, until)?;
     }
     snapshots::store(apply, row);
-    Ok(())
+    recount(apply, row)
+}
+
+/// Updates the space that counts against quotas, after a change of the snapshot's holds.
+pub(crate) fn recount(apply: &mut Apply<'_>, row: &SnapshotRow) -> Result<()> {
+    let bucket = held::bucket_of(apply, row)?;
+    held::recount(apply, &bucket)
 }
 
 /// Removes a hold, and stores the row. Returns whether the hold existed. Refuses one whose date is ahead.
@@ -122,6 +130,7 @@ pub(crate) fn release(apply: &mut Apply<'_>, row: &mut SnapshotRow, name: &str) 
     }
     row.holds.remove(at);
     snapshots::store(apply, row);
+    recount(apply, row)?;
     Ok(true)
 }
 

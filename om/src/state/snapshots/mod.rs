@@ -26,6 +26,7 @@ use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::namespace;
 use crate::store::checkpoints::id;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -34,7 +35,7 @@ use crate::tables;
 pub struct Settings {
     /// Whether snapshots may be created.
     pub enabled: bool,
-    /// Maximum number of snapshots in the cluster.
+    /// Maximum number of snapshots of each bucket.
     pub limit: u64,
     /// The longest dated hold of a caller that is no administrator.
     pub max_hold: Duration,
@@ -112,6 +113,36 @@ pub fn count(rows: &impl Rows) -> Result<u64> {
     }
 }
 
+/// Returns the most snapshots of one bucket while the cluster has `total`. The second half of the cluster's room is for
+/// buckets with few, so that the buckets of a user with a quota cannot fill it.
+fn allowance(limit: u64, total: u64) -> u64 {
+    /// The default limit. A lower one does not shrink the cluster's room.
+    const USUAL: u64 = 10_000;
+    const FEW: u64 = 100;
+    match total / limit.max(USUAL) {
+        0..2 => limit,
+        2..4 => limit.min(FEW),
+        _ => 0,
+    }
+}
+
+/// Returns the number of snapshots that forbids a further one in the bucket: its own, or that of the cluster. Older layouts
+/// apply `limit` to the cluster.
+pub(crate) fn count_at_limit(
+    apply: &Apply<'_>,
+    bucket: BucketId,
+    limit: u64,
+) -> Result<Option<u64>> {
+    let total = count(apply)?;
+    if total < limit || !apply.command.layout.has(Feature::Charges) {
+        return Ok((total >= limit).then_some(total));
+    }
+    let keys = SnapshotIndexKey::in_bucket(bucket);
+    let own = tables::SNAPSHOT.scan_keys(apply, &keys, usize::MAX)?.len() as u64;
+    let shown = if own < limit { total } else { own };
+    Ok((own >= allowance(limit, total)).then_some(shown))
+}
+
 /// Stores the row of a snapshot under its name.
 pub(crate) fn store(apply: &mut Apply<'_>, row: &SnapshotRow) {
     let key = SnapshotKey::new(&row.volume, &row.bucket, &row.name);
@@ -174,5 +205,21 @@ pub fn info(row: &SnapshotRow) -> SnapshotInfo {
         exclusive_replicated_size: Some(0),
         holds: row.holds.clone(),
         scheduled: row.scheduled.then_some(true),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::allowance;
+
+    #[test]
+    fn the_last_room_of_a_cluster_is_for_buckets_with_few_snapshots() {
+        let totals = [19_999, 20_000, 39_999, 40_000];
+        assert_eq!(
+            totals.map(|it| allowance(10_000, it)),
+            [10_000, 100, 100, 0]
+        );
+        assert_eq!(totals.map(|it| allowance(8, it)), [8, 8, 8, 0]);
+        assert_eq!(allowance(30_000, 40_000), 30_000);
     }
 }

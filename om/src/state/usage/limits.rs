@@ -1,4 +1,4 @@
-//! Enforces the quotas of volumes, buckets and directories. The messages begin as Apache Ozone's do.
+//! Enforces the quotas of users, volumes, buckets and directories. The messages begin as Apache Ozone's do.
 
 use ozone_common::ids::SessionId;
 use ozone_model::BucketQuota;
@@ -11,6 +11,7 @@ use ozone_proto::om::Status;
 use ozone_tables::{BucketKey, InodeKey};
 
 use super::scopes::QuotaPath;
+use super::{held, users};
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::namespace;
@@ -28,8 +29,14 @@ pub(crate) fn invalid(message: impl Into<String>) -> OmError {
     OmError::refused(Status::QuotaError, message)
 }
 
-/// Refuses `growth` if it takes `used` beyond `quota`. `kind` is `bucket` or `directory`.
-fn check(kind: &str, name: &str, quota: Quota, used: Usage, growth: Amount) -> Result<()> {
+/// Refuses `growth` if it takes `used` beyond `quota`. `kind` is `user`, `bucket` or `directory`.
+pub(super) fn check(
+    kind: &str,
+    name: &str,
+    quota: Quota,
+    used: Usage,
+    growth: Amount,
+) -> Result<()> {
     let after = used.amount() + growth;
     if let Some(limit) = quota
         .space
@@ -52,6 +59,76 @@ fn check(kind: &str, name: &str, quota: Quota, used: Usage, growth: Amount) -> R
             after.names
         ))),
     }
+}
+
+/// A quota that a whole bucket counts against: its own, or that of its owner.
+pub(crate) struct Limit {
+    pub(crate) kind: &'static str,
+    pub(crate) name: String,
+    pub(crate) quota: Quota,
+    /// The space that only the bucket's held snapshots take.
+    held: Amount,
+    /// The usage of the other buckets under this quota.
+    pub(super) elsewhere: Amount,
+    /// The reservations for buffered changes in those buckets.
+    reservations: Vec<Reservation>,
+}
+
+impl Limit {
+    /// Returns the usage beside that of the bucket's files.
+    pub(crate) fn beside(&self) -> Amount {
+        self.held + self.elsewhere
+    }
+
+    /// Returns the quota that is neither used nor reserved after `growth` of the bucket.
+    pub(crate) fn free(&self, bucket: &BucketRow, growth: Amount) -> Amount {
+        let taken = bucket.usage().amount() + bucket.reserved() + self.beside() + growth;
+        let reserved = self.reservations.iter().filter_map(|it| it.amount);
+        self.quota.free(reserved.fold(taken, |sum, it| sum + it))
+    }
+
+    fn check(&self, used: Usage, growth: Amount) -> Result<()> {
+        let used = used + Usage::from(self.beside());
+        check(self.kind, &self.name, self.quota, used, growth).map_err(|error| match self.held.space {
+            0 => error,
+            held => exceeded(format!(
+                "{} Snapshots with dated holds take {held} bytes: release or delete them after their dates, or raise the quota.",
+                error.message()
+            )),
+        })
+    }
+}
+
+/// Returns the bucket's own limit, which may be empty, and then that of its owner, if there is one.
+pub(crate) fn of_bucket(rows: &impl Rows, bucket: &BucketRow) -> Result<Vec<Limit>> {
+    let held = held::beyond_usage(rows, bucket)?;
+    let mut found = vec![Limit {
+        kind: "bucket",
+        name: bucket.name.clone(),
+        quota: bucket.quota(),
+        held,
+        elsewhere: Amount::default(),
+        reservations: Vec::new(),
+    }];
+    if bucket.charges_owner()
+        && let Some(user) = users::limited(rows, &bucket.owner)?
+    {
+        let mut others = users::charged(rows, &user)?;
+        others.retain(|it| it.id() != bucket.id());
+        for other in &mut others {
+            drop_ended_reservations(rows, other)?;
+        }
+        let reservations = others.iter().flat_map(BucketRow::reservations);
+        found.push(Limit {
+            kind: "user",
+            name: bucket.owner.clone(),
+            quota: user.quota.unwrap_or_default(),
+            held,
+            elsewhere: users::used(rows, &others)?,
+            reservations: reservations.filter(|it| it.upload == 0).cloned().collect(),
+        });
+    }
+    Ok(found)
 }
 
 fn is_enforced(apply: &Apply<'_>, bucket: &BucketRow) -> bool {
@@ -148,31 +225,37 @@ pub(super) fn check_directory(
 /// Pays for an upload or a buffered change from its reservation, and checks the rest against the free quota. Fails with
 /// `QUOTA_RESERVED` if the change would fit after mounts have returned their reservations for buffered changes.
 pub(crate) fn check_bucket(apply: &Apply<'_>, bucket: &mut BucketRow, change: Usage) -> Result<()> {
-    let (quota, used) = (bucket.quota(), bucket.usage());
-    if quota == Quota::default() || !is_enforced(apply, bucket) {
+    if !bucket.is_limited() || !is_enforced(apply, bucket) {
         return Ok(());
     }
     let mut unpaid = change.amount() - apply.usage.prepaid;
     if apply.usage.is_buffered {
         unpaid = unpaid - pay(bucket, apply.command.session, &[], unpaid);
     }
-    let quota = limits_of_unpaid(quota, unpaid);
-    check("bucket", &bucket.name, quota, used, change.amount())?;
-    let fits = |bucket: &BucketRow| {
-        quota
-            .free(used.amount() + bucket.reserved())
-            .covers(change.amount())
-    };
-    if !fits(bucket) {
-        drop_ended_reservations(apply, bucket)?;
-        let taken = bucket.usage_with_uploads();
-        check("bucket", &bucket.name, quota, taken, change.amount())?;
+    if unpaid == Amount::default() {
+        return Ok(());
     }
-    if fits(bucket) {
-        Ok(())
-    } else {
-        Err(reserved("bucket", &bucket.name, bucket.reservations()))
+    // Like the counters of the bucket, these rows lack the change.
+    let before = apply.command.begin(apply.rows.base());
+    let growth = change.amount();
+    for mut limit in of_bucket(&before, bucket)? {
+        limit.quota = limits_of_unpaid(limit.quota, unpaid);
+        if apply.command.is_internal {
+            // A snapshot must not stand in the way of its own restore.
+            limit.held = Amount::default();
+        }
+        limit.check(bucket.usage(), growth)?;
+        let fits = |bucket: &BucketRow| limit.free(bucket, Amount::default()).covers(growth);
+        if !fits(bucket) {
+            drop_ended_reservations(apply, bucket)?;
+            limit.check(bucket.usage_with_uploads(), growth)?;
+        }
+        if !fits(bucket) {
+            let holders = bucket.reservations().chain(&limit.reservations);
+            return Err(reserved(limit.kind, &limit.name, holders));
+        }
     }
+    Ok(())
 }
 
 /// Removes the reservations of sessions that have ended.
@@ -189,7 +272,7 @@ pub(crate) fn drop_ended_reservations(rows: &impl Rows, bucket: &mut BucketRow) 
 
 /// Adds `directories` to the bucket's number of directories with a quota, and derives its mode.
 pub(crate) fn update_mode(bucket: &mut BucketRow, directories: i64) {
-    let is_limited = bucket.quota() != Quota::default();
+    let is_limited = bucket.is_limited();
     let state = bucket.accounting.get_or_insert_default();
     state.directory_quotas = state.directory_quotas.saturating_add_signed(directories);
     state.set_mode(match (state.directory_quotas, is_limited) {
@@ -213,7 +296,7 @@ pub(crate) fn remove_directory(apply: &mut Apply<'_>, dir: &DirRef, id: ObjectId
     Ok(row.usage.unwrap_or_default())
 }
 
-/// Returns the quota and the usage of `dir` and of each ancestor that has a quota, up to the bucket.
+/// Returns the quota and the usage of `dir` and of each ancestor that has a quota, up to the bucket and its owner.
 pub(crate) fn above(rows: &impl Rows, dir: &DirRef) -> Result<Vec<(Quota, Usage)>> {
     let Some(bucket) = namespace::bucket_by_id(rows, dir.volume(), dir.bucket())? else {
         return Ok(Vec::new());
@@ -223,7 +306,9 @@ pub(crate) fn above(rows: &impl Rows, dir: &DirRef) -> Result<Vec<(Quota, Usage)
         .into_iter();
     let found =
         directories.map(|(_, row)| (row.quota.unwrap_or_default(), row.usage.unwrap_or_default()));
-    Ok(found.chain([(bucket.quota(), bucket.usage())]).collect())
+    let whole = of_bucket(rows, &bucket)?.into_iter();
+    let whole = whole.map(|it| (it.quota, bucket.usage() + Usage::from(it.beside())));
+    Ok(found.chain(whole).collect())
 }
 
 /// Returns the buckets of a volume, without links.

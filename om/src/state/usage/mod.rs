@@ -4,10 +4,13 @@
 //! checks their quotas, so only the net effect counts: replacing a key in a full bucket is allowed.
 
 pub(crate) mod boundaries;
+pub(crate) mod held;
 pub(crate) mod limits;
 pub mod owners;
 pub mod recount;
 pub(crate) mod scopes;
+mod shared;
+pub(crate) mod users;
 
 use std::collections::BTreeMap;
 
@@ -100,7 +103,8 @@ pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
         let Some(mut bucket) = namespace::bucket_by_id(apply, volume, id)? else {
             continue;
         };
-        let total = settle_directories(apply, &mut bucket, changes)?;
+        let total =
+            settle_directories(apply, &mut bucket, changes)? + shared::settle(apply, &bucket)?;
         if total == Usage::default() {
             continue;
         }

@@ -105,7 +105,8 @@ fn sum_of_versions(rows: &impl Rows, root: &DirRef, report: Report<'_>) -> Resul
             },
         )?;
         tables::INODE.for_each(rows, BucketIdKey::of(root).inodes(), |_, row| {
-            sum += usage::of_name(false) + row.content_usage();
+            let credit = super::shared::credit(rows, FileId::of(root, &row))?;
+            sum += usage::of_name(false) + row.content_usage() - credit;
             if sum.names % PAGE as i64 == 0 {
                 report(None)?;
             }

@@ -194,11 +194,20 @@ impl Copier {
                     excluded,
                 )
             };
-            // A copy that finds a disk full excludes a datanode, without which a small cluster has no stripe.
-            let may_insist = excluded.is_some() && self.is_space_short();
+            // A full disk or an unreadable source excludes a running datanode, without which a small cluster has no stripe.
+            let may_insist = excluded.is_some();
             let mut offered = allocate(excluded).await;
             if offered.is_err() && may_insist {
-                offered = allocate(None).await;
+                if self.is_space_short() {
+                    offered = allocate(None).await;
+                } else if job.redundancy.scheme().is_some() {
+                    let first = allocate(None).await.unwrap_or_default().into_iter().next();
+                    if let Some(block) = first
+                        && self.datanodes.all_respond(&block).await
+                    {
+                        offered = Ok(vec![block]);
+                    }
+                }
             }
             let blocks = offered?;
             *offers = Offers {

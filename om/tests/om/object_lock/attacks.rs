@@ -17,7 +17,7 @@ pub(super) const EXEMPT: &[&str] = &[
     // They name no stored file.
     "AbortMultiPartUploadRequest AllocateBlockRequest AllocateBlocks CommitMultiPartUploadRequest InitiateMultiPartUploadRequest",
     "CancelDelegationToken GetDelegationToken RenewDelegationToken VerifyDelegationToken RefetchSecretKey ManageKeys StoreNamedKey",
-    "CreateS3Key DeleteS3Key EncryptS3Secrets GetS3SecretRequest RevokeS3SecretRequest SetS3SecretRequest",
+    "CreateS3Key DeleteS3Key EncryptS3Secrets GetS3SecretRequest RevokeS3SecretRequest SetS3SecretRequest SetUser",
     "BeginEpoch FinalizeLayout RecordLostFiles RemoveOm TransferLeadership OpenSession UpdateSession ReserveIds",
     "DeleteSnapshotRequest ReclaimSnapshot RenameSnapshotRequest",
     // They change only rights, quotas or advisory locks.

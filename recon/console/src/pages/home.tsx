@@ -2,12 +2,12 @@
 
 import { useState } from 'preact/hooks';
 import { type Poll, act, usePoll } from '../api.ts';
-import { capitalized, counted, latency, size, throughput } from '../format.ts';
+import { capitalized, counted, latency, shell, size, throughput } from '../format.ts';
 import type { Reply, Schema } from '../types.ts';
 import { Chart, type ChartSpec } from '../ui/chart.tsx';
 import { ask } from '../ui/dialogs.tsx';
 import { Icon } from '../ui/icons.tsx';
-import { Badge, Button, Card, Choice, Command, Failure, Loaded, type Option, Prose } from '../ui/parts.tsx';
+import { Badge, Button, Card, Choice, type Column, Command, Failure, Loaded, type Option, Prose, Table } from '../ui/parts.tsx';
 
 type Share = [field: keyof Schema<'UsedSpace'>, label: string, tone: string];
 
@@ -65,7 +65,28 @@ function State({ findings: { data, error }, totals }: { findings: Poll<Reply<'fi
   );
 }
 
-function Finding({ severity, problem, cause, effect, command, action }: Schema<'Finding'>) {
+function MuteButton({ action, rule }: { action: 'mute' | 'unmute'; rule: string }) {
+  const verb = capitalized(action);
+  const confirm = () => ask({
+    title: `${verb} ${rule}`,
+    text: 'This applies to all notices of the rule, and to all operators. Warnings and critical findings always appear.',
+    command: () => shell`ozone doctor ${action} ${rule}`,
+    confirm: verb,
+    run: () => act({ action, rule }).then(() => `${verb}d ${rule}.`),
+  });
+  return <div class="buttons"><Button kind="small" aria-label={`${verb} ${rule}`} onClick={confirm}>{verb}</Button></div>;
+}
+
+function Muted({ muted, mutedRules }: Reply<'findings'>) {
+  const columns: Column<string>[] = [
+    ['Rule', (rule) => <strong>{rule}</strong>],
+    ['Notices', (rule) => muted.filter((it) => it.rule === rule).map((it) => it.problem).join(' ') || 'None now'],
+    ['Actions', (rule) => <MuteButton action="unmute" rule={rule} />, 'actions'],
+  ];
+  return mutedRules.length > 0 && <Card title="Muted notices"><Table columns={columns} rows={mutedRules} rowKey={(rule) => rule} /></Card>;
+}
+
+function Finding({ rule, severity, problem, cause, effect, command, action }: Schema<'Finding'>) {
   const confirm = () => action && ask({
     title: action.label,
     text: `${problem} ${cause}`,
@@ -76,7 +97,11 @@ function Finding({ severity, problem, cause, effect, command, action }: Schema<'
   });
   return (
     <article class={`card finding ${severity}`}>
-      <div class="card-head"><Badge tone={severity}>{capitalized(severity)}</Badge><h2>{problem}</h2></div>
+      <div class="card-head">
+        <Badge tone={severity}>{capitalized(severity)}</Badge>
+        <h2>{problem}</h2>
+        {severity === 'notice' && <MuteButton action="mute" rule={rule} />}
+      </div>
       <dl>
         <dt>Cause</dt><dd><Prose text={cause} /></dd>
         <dt>Effect</dt><dd><Prose text={effect} /></dd>
@@ -126,6 +151,7 @@ export function Home() {
       {findings.data?.findings.map((finding, at) => <Finding key={`${finding.rule} ${at}`} {...finding} />)}
       <History />
       <Card title="Use of space"><Loaded of={space}>{(report) => 'used' in report && <Space {...report} />}</Loaded></Card>
+      {findings.data && <Muted {...findings.data} />}
     </>
   );
 }

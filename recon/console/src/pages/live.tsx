@@ -1,7 +1,7 @@
 // The current load, the mounts, and single requests on their way through the servers.
 
 import { useState } from 'preact/hooks';
-import { usePoll } from '../api.ts';
+import { type Poll, usePoll } from '../api.ts';
 import { capitalized, clock, duration, latency, number, throughput } from '../format.ts';
 import type { Reply, Schema } from '../types.ts';
 import { Badge, Button, Card, type Column, Empty, Figures, FromLeader, Loaded, Meter, PageHead, Table } from '../ui/parts.tsx';
@@ -45,6 +45,12 @@ const MOUNTS: Column<Schema<'Mount'>>[] = [
   ['Delegated buckets', (mount) => mount.buckets.join(', ') || 'None'],
   ['Waiting for it', (mount) => (mount.waiters.length ? <div>{mount.waiters.map(waiter)}</div> : 'None')],
 ];
+
+export const Mounts = ({ live }: { live: Poll<Reply<'live'>> }) => (
+  <Card title="Mounts">
+    <FromLeader service="OM" live={live}>{({ mounts }) => <Table columns={MOUNTS} rows={mounts} empty="Nothing is mounted." />}</FromLeader>
+  </Card>
+);
 
 const endOf = (spans: Span[]) => Math.max(...spans.map((span) => span.startUs + span.durationUs));
 const lengthOf = (spans: Span[]) => endOf(spans) - spans[0].startUs;
@@ -119,9 +125,7 @@ export function Live() {
         <Loaded of={live}>{(data) => <Interfaces {...data.rates} />}</Loaded>
       </Card>
       <Traces isPaused={isPaused} />
-      <Card title="Mounts">
-        <FromLeader service="OM" live={live}>{({ mounts }) => <Table columns={MOUNTS} rows={mounts} empty="Nothing is mounted." />}</FromLeader>
-      </Card>
+      <Mounts live={live} />
       <Card title="Slowest paths">
         <FromLeader service="OM" live={live}>{({ slowest }) => <Table columns={SLOWEST} rows={slowest} empty="No recent request was slow." />}</FromLeader>
       </Card>

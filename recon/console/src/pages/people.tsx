@@ -1,17 +1,17 @@
 // Users, groups, S3 keys, and the quotas and policies of buckets.
 
 import { useState } from 'preact/hooks';
-import { act, read, session, usePoll } from '../api.ts';
-import { type Format, exactSize, moment, number, parseSize, quoted, sentence, shell, size } from '../format.ts';
+import { act, session, usePoll } from '../api.ts';
+import { type Format, exactSize, moment, number, parseSize, quoted, shell, size } from '../format.ts';
 import { link } from '../route.ts';
 import type { Reply, Schema } from '../types.ts';
-import { ask, show, whenSignedIn } from '../ui/dialogs.tsx';
-import { notify } from '../ui/notices.tsx';
+import { type FieldProps, ask, show } from '../ui/dialogs.tsx';
 import { Button, Card, type Column, Command, Empty, Loaded, Meter, PageHead, Table } from '../ui/parts.tsx';
+import { editPolicy } from './browse/settings/actions.tsx';
 
 type Limits = Reply<'people/buckets'>[number];
 
-const NO_LIMIT = -1;
+export const NO_LIMIT = -1;
 const isBucket = (path: string) => path.lastIndexOf('/') > 0;
 
 const showSecret = (user: string, { accessKey, secret }: Schema<'CreatedKey'>) => show({
@@ -47,7 +47,7 @@ const deleteKey = (user: string, key: string) => ask({
 });
 
 /** The commands take only whole numbers. */
-function asArgument(space: string) {
+export function asArgument(space: string) {
   try {
     return exactSize(parseSize(space)).replace(/[ i]/g, '');
   } catch {
@@ -62,34 +62,24 @@ function quotaCommands(path: string, { space, names }: Record<string, string>) {
   return `${line('--space-quota', asArgument(space))}\n${line('--namespace-quota', names)}`;
 }
 
-const editQuota = ({ path, spaceQuota, namesQuota }: Limits) => ask({
+export const spaceLimit = (text: string) => (text.trim() ? parseSize(text) : NO_LIMIT);
+export const quotaFields = ({ spaceQuota, namesQuota }: Pick<Limits, 'spaceQuota' | 'namesQuota'>, namesLabel: string): FieldProps[] => [
+  { name: 'space', label: 'Space', value: spaceQuota ? exactSize(spaceQuota) : '', optional: true, hint: 'Such as 500 GiB. Every copy counts. Empty for no limit.' },
+  { name: 'names', label: namesLabel, value: namesQuota?.toString(), type: 'number', min: 1, optional: true, hint: 'Empty for no limit.' },
+];
+
+const editQuota = ({ path, ...limits }: Limits) => ask({
   title: `Quota of ${path}`,
-  fields: [
-    { name: 'space', label: 'Space', value: spaceQuota ? exactSize(spaceQuota) : '', optional: true, hint: 'Such as 500 GiB. Every copy counts. Empty for no limit.' },
-    { name: 'names', label: isBucket(path) ? 'Files and directories' : 'Buckets', value: namesQuota?.toString(), type: 'number', min: 1, optional: true, hint: 'Empty for no limit.' },
-  ],
+  fields: quotaFields(limits, isBucket(path) ? 'Files and directories' : 'Buckets'),
   command: (values) => quotaCommands(path, values),
   confirm: 'Save',
   run: async ({ space, names }) => {
-    await act({ action: 'setQuota', path, space: space.trim() ? parseSize(space) : NO_LIMIT, names: Number(names) || NO_LIMIT });
+    await act({ action: 'setQuota', path, space: spaceLimit(space), names: Number(names) || NO_LIMIT });
     return `Saved the quota of ${path}.`;
   },
 });
 
-async function editPolicy({ path }: Limits) {
-  const policy = await read('people/policy', { path }).catch((error) => notify(sentence(error.message)));
-  if (!policy) return;
-  show({
-    title: `Policy of ${path}`,
-    wide: true,
-    text: policy.isPublic ? <p class="obstacle">This bucket is public: its policy admits requests without a key.</p> : null,
-    fields: [{ name: 'document', label: 'Policy', value: policy.document, rows: 12, optional: true, hint: 'An S3 bucket policy in JSON. Empty for none.' }],
-    confirm: 'Save',
-    run: ({ document }) => act({ action: 'setPolicy', path, document: document.trim() }).then(() => `Saved the policy of ${path}.`),
-  });
-}
-
-function Limit({ used, limit, format }: { used: number; limit?: number | null; format: Format }) {
+export function Limit({ used, limit, format }: { used: number; limit?: number | null; format: Format }) {
   if (limit == null) return <span>{format(used)} <span class="muted">· no limit</span></span>;
   return <div class="limit">{format(used)} of {format(limit)}<Meter value={used} most={limit} warns /></div>;
 }
@@ -101,7 +91,7 @@ const BUCKETS: Column<Limits>[] = [
   ['Names', (row) => <Limit used={row.names} limit={row.namesQuota} format={number} />],
   ['Actions', (row) => (
     <div class="buttons">
-      {isBucket(row.path) && <Button kind="small" aria-label={`Policy of ${row.path}`} onClick={() => whenSignedIn(() => editPolicy(row))}>Policy</Button>}
+      {isBucket(row.path) && <Button kind="small" aria-label={`Policy of ${row.path}`} onClick={() => editPolicy(row.path)}>Policy</Button>}
       <Button kind="small" aria-label={`Quota of ${row.path}`} onClick={() => editQuota(row)}>Quota</Button>
     </div>
   ), 'actions'],

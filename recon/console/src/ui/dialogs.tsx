@@ -5,18 +5,24 @@ import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { session, signIn } from '../api.ts';
 import { createStore } from '../store.ts';
 import { notify } from './notices.tsx';
-import { Button, Command, Failure, IconButton, type Parent } from './parts.tsx';
+import { Button, Command, Failure, IconButton, type Option, type Parent } from './parts.tsx';
 
-type Values = Record<string, string>;
-type Edit = TargetedEvent<HTMLInputElement | HTMLTextAreaElement>;
-type FieldProps = {
+export type Values = Record<string, string>;
+type Edit = TargetedEvent<HTMLInputElement | HTMLTextAreaElement | HTMLSelectElement>;
+export type FieldProps = {
   name: string;
   label: string;
   value?: string;
   hint?: string;
   optional?: boolean;
   rows?: number;
-  type?: 'number' | 'password';
+  options?: Option[];
+  /** Shares its line with another field. */
+  half?: boolean;
+  /** While this is false, the field is hidden and its value is empty. */
+  when?: (values: Values) => unknown;
+  /** The value of a checkbox is `on` or empty. */
+  type?: 'number' | 'password' | 'checkbox';
   min?: number;
   autocomplete?: string;
 };
@@ -28,7 +34,7 @@ type FormProps = {
   danger?: boolean;
   run?: (values: Values) => Promise<string | void>;
 };
-type Dialog = FormProps & { title: string; wide?: boolean };
+export type Dialog = FormProps & { title: string; wide?: boolean };
 
 /** The open form, or `null`. */
 const current = createStore<(Dialog & { id: number }) | null>(null);
@@ -39,7 +45,7 @@ export function Modal({ title, wide, onClose, children }: Parent & { title: stri
   useLayoutEffect(() => {
     const [element, opener] = [dialog.current!, document.activeElement as HTMLElement | null];
     element.showModal();
-    element.querySelector<HTMLElement>('input, textarea, [type=submit]')?.focus();
+    element.querySelector<HTMLElement>('input, select, textarea, [type=submit]')?.focus();
     return () => {
       element.close();
       opener?.focus();
@@ -60,15 +66,19 @@ export function Modal({ title, wide, onClose, children }: Parent & { title: stri
   );
 }
 
-function Field({ label, hint, optional, rows, ...input }: FieldProps & { onInput: (event: Edit) => void }) {
+function Field({ label, hint, optional, rows, options, half, when: _, ...input }: FieldProps & { onInput: (event: Edit) => void }) {
   const id = useId();
   // Preact's types of `input` do not accept a variable `type`.
   const Tag = (rows ? 'textarea' : 'input') as 'textarea';
   const plain = { autocomplete: 'off', autocapitalize: 'off', spellcheck: false } as const;
+  const [{ name, value, onInput }, isCheckbox] = [input, input.type === 'checkbox'];
+  const common = { id, name, onInput, 'aria-describedby': hint && `${id}-hint` };
   return (
-    <div class="field">
+    <div class={`field ${half ? 'half' : ''} ${isCheckbox ? 'check' : ''}`}>
+      {isCheckbox && <input type="checkbox" checked={Boolean(value)} {...common} />}
       <label for={id}>{label}</label>
-      <Tag id={id} rows={rows} required={!optional} aria-describedby={hint && `${id}-hint`} {...plain} {...input} />
+      {options && <select value={value} {...common}>{options.map(([own, text]) => <option value={own}>{text}</option>)}</select>}
+      {!options && !isCheckbox && <Tag rows={rows} required={!optional} {...common} {...plain} {...input} />}
       {hint && <small id={`${id}-hint`} class="muted">{hint}</small>}
     </div>
   );
@@ -79,7 +89,9 @@ function Field({ label, hint, optional, rows, ...input }: FieldProps & { onInput
  * `command(values)` is the same change for a shell. A form without `run` only informs.
  */
 export function Form({ text, fields = [], command, confirm, danger, run, onClose }: FormProps & { onClose?: () => void }) {
-  const [values, setValues] = useState(Object.fromEntries(fields.map(({ name, value = '' }) => [name, value])));
+  const [entered, setEntered] = useState(Object.fromEntries(fields.map(({ name, value = '' }) => [name, value])));
+  const shown = fields.filter(({ when }) => !when || when(entered));
+  const values = Object.fromEntries(fields.map((field) => [field.name, shown.includes(field) ? entered[field.name] : '']));
   const [{ isBusy, error }, setState] = useState<{ isBusy?: boolean; error?: Error }>({});
   const submit = async (event: Event) => {
     event.preventDefault();
@@ -93,11 +105,14 @@ export function Form({ text, fields = [], command, confirm, danger, run, onClose
       setState({ error: failure as Error });
     }
   };
-  const edit = ({ currentTarget: target }: Edit) => setValues((old) => ({ ...old, [target.name]: target.value }));
+  const edit = ({ currentTarget: target }: Edit) => {
+    const value = target.matches('[type=checkbox]:not(:checked)') ? '' : target.value;
+    setEntered((old) => ({ ...old, [target.name]: value }));
+  };
   return (
     <form onSubmit={submit}>
       {typeof text === 'string' ? <p>{text}</p> : text}
-      {fields.map((field) => <Field {...field} value={values[field.name]} onInput={edit} />)}
+      {shown.map((field) => <Field key={field.name} {...field} value={values[field.name]} onInput={edit} />)}
       {command && <div class="field"><small class="muted">In a terminal</small><Command text={command(values)} /></div>}
       {error && <Failure error={error} />}
       <div class="buttons">

@@ -17,6 +17,8 @@ const PATHS = {
   trash: 'M4 7h16M9 7V4h6v3M6 7l1 13h10l1-13M10 11v5M14 11v5',
   restore: 'M4 5v5h5M4.5 10a8 8 0 1 1 .3 5M12 8v4.5l3 1.5',
   camera: 'M3 8h4l2-3h6l2 3h4v11H3zM12 16a3 3 0 1 0 0-6 3 3 0 0 0 0 6z',
+  share: 'M9 15l6-6M11 6l1-1a5 5 0 0 1 7 7l-1 1M13 18l-1 1a5 5 0 0 1-7-7l1-1',
+  settings: 'M4 7h16M4 17h16M9 4v6M15 14v6',
   copy: 'M9 9h11v11H9zM5 15H4V4h11v1',
 };
 

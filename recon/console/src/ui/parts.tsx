@@ -108,6 +108,10 @@ export function Command({ text, label = 'Copy the command' }: { text: string; la
   );
 }
 
+export const TitledCommand = ({ title, text }: { title: string; text: string }) => (
+  <div class="field"><small class="muted">{title}</small><Command text={text} label={`Copy: ${title}`} /></div>
+);
+
 /** A bar that repeats a figure next to it. With `warns`, it changes colour when nearly full. */
 export function Meter({ value, most, warns }: { value: number; most: number; warns?: boolean }) {
   const share = most > 0 ? Math.min(value / most, 1) : 0;
@@ -120,7 +124,7 @@ export function Figures({ items }: { items: [label: string, value: string][] }) 
 }
 
 /**
- * The classes in `kind`: `number` aligns right, `actions` hides the title, and
+ * The classes in `kind`: `number` aligns right, `actions` and `mark` hide the title, and
  * `minor` hides the column of a `compact` table on a phone. Other tables become a list of blocks there.
  */
 export type Column<Row> = [title: string, cell: Render<Row>, kind?: string];
@@ -128,7 +132,7 @@ type TableProps<Row> = { columns: Column<Row>[]; rows: Row[]; rowKey?: (row: Row
 
 export function Table<Row>({ columns, rows, rowKey, empty, compact }: TableProps<Row>) {
   if (!rows.length) return <Empty>{empty}</Empty>;
-  const head = ([title, , kind]: Column<Row>) => <th scope="col" class={kind}><span class={kind === 'actions' ? 'unseen' : ''}>{title}</span></th>;
+  const head = ([title, , kind]: Column<Row>) => <th scope="col" class={kind}><span class={kind === 'actions' || kind === 'mark' ? 'unseen' : ''}>{title}</span></th>;
   const cells = (row: Row) => columns.map(([title, cell, kind]) => <td class={kind} data-title={title}>{cell(row)}</td>);
   return (
     <table class={compact ? 'compact' : 'stacks'}>
@@ -147,7 +151,7 @@ export function Choice({ label, options, value, onChange }: ChoiceProps) {
 }
 
 /** `starts` has the cursor of each page after the first, up to the current one. */
-export function Pager({ starts, next, onChange }: { starts: number[]; next: number | Absent; onChange: (starts: number[]) => void }) {
+export function Pager<Cursor>({ starts, next, onChange }: { starts: Cursor[]; next: NoInfer<Cursor> | Absent; onChange: (starts: Cursor[]) => void }) {
   return (
     <div class="buttons pages">
       {starts.length > 0 && <Button kind="small" onClick={() => onChange(starts.slice(0, -1))}>Previous page</Button>}

@@ -5,15 +5,19 @@
 pub(super) mod accounting;
 pub(super) mod actions;
 pub(super) mod browse;
+pub(super) mod bucket;
 pub(super) mod cluster;
 pub(super) mod containers;
 pub(super) mod files;
+pub(super) mod hosts;
 pub(super) mod keys;
 pub(super) mod live;
 pub(super) mod namespace;
 pub(super) mod people;
 pub(super) mod protection;
 pub(crate) mod restore;
+pub(super) mod settings;
+pub(super) mod users;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};

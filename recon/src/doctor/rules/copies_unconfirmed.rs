@@ -2,6 +2,7 @@
 
 use ozone_proto::scm::Survey;
 
+use super::host_down::DownHosts;
 use super::{containers, lost_copies};
 use crate::cluster::Observation;
 use crate::doctor::Finding;
@@ -21,6 +22,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                     .command("ozone admin datanode list"),
             ];
         }
+        Some(Ok(_)) if DownHosts::of(seen).explain_copies(seen) => return Vec::new(),
         Some(Ok(survey)) => match &survey.unconfirmed {
             Some(sample) => (containers(sample), lost_copies(seen)),
             None => return Vec::new(),

@@ -1,5 +1,6 @@
 //! SCM has given up on a datanode.
 
+use super::host_down::DownHosts;
 use super::time;
 use crate::Action;
 use crate::cluster::Observation;
@@ -7,7 +8,10 @@ use crate::doctor::Finding;
 use crate::doctor::Severity::Warning;
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
-    let dead = seen.expected_datanodes().filter(|node| node.is_dead());
+    let down = DownHosts::of(seen);
+    let dead = seen
+        .expected_datanodes()
+        .filter(|node| node.is_dead() && !down.has_datanode(*node));
     dead.map(|node| {
         Finding::new(Warning, format!("{node} is dead"))
             .cause(format!("it has sent no heartbeat for {}, which is more than ozone.scm.dead.node.interval", time(node.0.silent_ms)))

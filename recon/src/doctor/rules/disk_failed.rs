@@ -17,7 +17,8 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             .cause(format!("the datanode reports: {}", disk.failure))
             .effect("its copies count as lost, and SCM replaces them where it can. The datanode uses a new or remounted disk there without a restart")
             .command(format!(
-                "dmesg --level=err | tail   # on the host of {node}"
+                "ozone disk replace {}   # on the host of {node}, after mounting a new disk there",
+                super::quoted(&disk.location)
             ))
         })
         .collect()

@@ -18,11 +18,11 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let (severity, effect) = match with_room.len() < copies {
         true => (
             Critical,
-            "writes fail with ENOSPC. Reading and deleting work",
+            "writes fail with ENOSPC. Reading and deleting work. `ozone disk add` adds a disk",
         ),
         false => (
             Warning,
-            "it takes no new data, and the other disks fill faster",
+            "it takes no new data, and the other disks fill faster. `ozone disk add` adds a disk",
         ),
     };
     working()

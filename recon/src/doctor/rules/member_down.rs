@@ -1,13 +1,16 @@
 //! An OM or SCM gives no report, while another leads.
 
+use super::host_down::DownHosts;
 use crate::cluster::{Failure, Member, Observation};
 use crate::doctor::Finding;
 use crate::doctor::Severity::Warning;
+use crate::hosts::host_of;
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
-    let led = seen
-        .members()
-        .filter(|member| seen.leader(member.service).is_some());
+    let down = DownHosts::of(seen);
+    let led = seen.members().filter(|member| {
+        seen.leader(member.service).is_some() && !down.has(&host_of(&member.address))
+    });
     led.filter_map(|member| of_member(seen, member)).collect()
 }
 

@@ -26,6 +26,7 @@ mod drain_blocked;
 mod few_members;
 mod files_unreadable;
 mod garbage;
+mod host_down;
 mod job_postponed;
 mod leader_changes;
 mod lease_wait;
@@ -56,6 +57,8 @@ mod revocation_missed;
 mod root_rotation;
 mod safe_mode;
 mod schedule_overdue;
+mod service_down;
+mod settings_differ;
 mod shared_host;
 mod simple_authentication;
 mod single_copy;
@@ -84,7 +87,9 @@ macro_rules! rules {
 /// Causes come before their consequences.
 pub(super) const ALL: &[Rule] = rules![
     no_leader,
+    host_down,
     member_down,
+    service_down,
     disk_slow,
     link_slow,
     leader_changes,
@@ -99,6 +104,7 @@ pub(super) const ALL: &[Rule] = rules![
     revocation_missed,
     root_rotation,
     simple_authentication,
+    settings_differ,
     master_key,
     master_key_local,
     datanode_silent,

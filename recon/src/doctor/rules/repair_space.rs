@@ -52,7 +52,7 @@ fn finding(seen: &Observation) -> Option<Finding> {
     );
     let finding = Finding::new(Warning, problem)
         .cause(cause)
-        .effect("a repair would fill the disks, and still lack copies. Add disks, or delete data")
+        .effect("a repair would fill the disks, and still lack copies. Add disks with `ozone disk add`, or delete data")
         .command("ozone admin namespace du --replica /");
     (free < lost.used).then_some(finding)
 }

@@ -115,6 +115,7 @@ impl DatanodeAdmin {
             state: request.state,
             since_ms,
             until_ms,
+            removed: false,
         }))
     }
 

@@ -16,6 +16,7 @@ pub(crate) mod close_pipeline;
 pub(crate) mod condemn_replica;
 pub(crate) mod container_state;
 pub(crate) mod deactivate_pipeline;
+pub(crate) mod hosts;
 pub(crate) mod join_tokens;
 pub(crate) mod open_pipeline;
 pub(crate) mod raise_replication;
@@ -28,6 +29,7 @@ pub(crate) mod sequence_range;
 pub(crate) mod services;
 pub(crate) mod set_operational_state;
 pub(crate) mod set_safe_mode;
+pub(crate) mod set_settings;
 pub(crate) mod start_epoch;
 pub(crate) mod store_certificate;
 pub(crate) mod suspension;
@@ -48,6 +50,7 @@ pub(crate) use close_pipeline::ClosePipeline;
 pub(crate) use condemn_replica::CondemnReplica;
 pub(crate) use container_state::MoveContainer;
 pub(crate) use deactivate_pipeline::DeactivatePipeline;
+pub(crate) use hosts::SetHost;
 pub(crate) use join_tokens::{AddJoinToken, UseJoinToken};
 pub(crate) use open_pipeline::OpenPipeline;
 pub(crate) use raise_replication::RaiseReplication;
@@ -60,6 +63,7 @@ pub(crate) use sequence_range::SequenceRange;
 pub(crate) use services::{SetBalancer, SetReplicationManager};
 pub(crate) use set_operational_state::SetOperationalState;
 pub(crate) use set_safe_mode::SetSafeMode;
+pub(crate) use set_settings::SetSettings;
 pub(crate) use start_epoch::StartEpoch;
 pub(crate) use store_certificate::StoreCertificate;
 pub(crate) use suspension::{ResumeDeletion, SuspendDeletion};
@@ -102,7 +106,7 @@ pub(crate) struct Entry {
     pub(crate) version: u32,
     #[prost(
         oneof = "Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 30, 31, 32, 33, 35, 46, 47, 50, 51, 52"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 30, 31, 32, 33, 35, 46, 47, 50, 51, 52, 84, 85"
     )]
     pub(crate) command: Option<Command>,
     /// When the proposer started, in ms since 1970. Tells two histories apart that begin a term with the same command.
@@ -177,6 +181,10 @@ pub(crate) enum Command {
     ResumeDeletion(ResumeDeletion),
     #[prost(message, tag = "47")]
     SuspendDeletion(SuspendDeletion),
+    #[prost(message, tag = "84")]
+    SetSettings(SetSettings),
+    #[prost(message, tag = "85")]
+    SetHost(SetHost),
 }
 
 impl Command {
@@ -215,6 +223,8 @@ impl Command {
             Self::AdoptContainer(op) => op,
             Self::ResumeDeletion(op) => op,
             Self::SuspendDeletion(op) => op,
+            Self::SetSettings(op) => op,
+            Self::SetHost(op) => op,
         }
     }
 }

@@ -93,6 +93,7 @@ mod tests {
                 state: state.into(),
                 since_ms,
                 until_ms: None,
+                removed: false,
             }),
             expected,
         }

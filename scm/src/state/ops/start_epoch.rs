@@ -56,6 +56,12 @@ impl Op for StartEpoch {
         }
         // A token may have been used in the lost time.
         out.push(Change::JoinTokens(JoinTokensRow::default()));
+        // The recorded hosts may be lost or removed. Those that run report again.
+        if !view.model.services().hosts.is_empty() {
+            let mut row = view.model.services().clone();
+            row.hosts.clear();
+            out.push(Change::Services(row));
+        }
         suspend(view.model, &self.reason, at_ms, out);
         self.key.apply(view, out)
     }

@@ -148,6 +148,27 @@ fn a_mirror_a_restore_and_a_clone_are_measured_beside_rsync_and_cp() {
 }
 
 #[test]
+fn a_light_user_is_measured_beside_floods() {
+    let dir = tempfile::tempdir().unwrap();
+    let output = Command::new(binary().with_file_name("ozone-bench"))
+        .arg("--dir")
+        .arg(dir.path())
+        .args(["--only", "floods", "--quick"])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let text = String::from_utf8_lossy(&output.stdout);
+    for row in [
+        "PUT of 4 KiB",
+        "paused uploads: PUT",
+        "paused freon: GET",
+        "40 of this build",
+    ] {
+        assert!(text.contains(row), "no row {row:?} in\n{text}");
+    }
+}
+
+#[test]
 fn raft_oms_and_snapshots_are_measured() {
     let dir = tempfile::tempdir().unwrap();
     let output = Command::new(binary().with_file_name("ozone-bench"))

@@ -212,6 +212,46 @@ fn verify_names_and_repairs_a_file_that_the_target_has_lost() {
 }
 
 #[test]
+fn a_damaged_version_is_replaced_unless_it_is_locked() {
+    let (mut site, ..) = start();
+    site.0.sh("bucket create --object-lock vol/history");
+    let source = site.0.mountpoint().join("vol/history");
+    let [send, verify, repair] =
+        ["run", "verify", "verify --repair"].map(|it| format!("{it} vol/history vol/copy"));
+    let blocks = || {
+        corrupt::find(site.0.dir(), &|it| {
+            it.extension().is_some_and(|it| it == "block")
+        })
+    };
+    let damage = |name: &str| {
+        // A resynchronisation reads so small a file, and thus finds its damage.
+        write(&source, name, 1, 200_000);
+        let before = blocks();
+        let round = mirror(&site, &send);
+        for block in blocks().iter().filter(|it| !before.contains(it)) {
+            corrupt::flip(block, 5000);
+        }
+        exiting_with(3, &site, &verify);
+        round["snapshot"].as_str().unwrap().to_owned()
+    };
+
+    damage("renamed");
+    script(&source, "mv renamed other");
+    mirror(&site, &repair);
+    mirror(&site, &verify);
+
+    super::rounds::delete_held(&site.0, "history", &damage("compared"));
+    mirror(&site, &send);
+    mirror(&site, &verify);
+
+    site.0
+        .sh("bucket set-object-lock vol/history --mode governance --days 1");
+    damage("locked");
+    assert_refused(&site, &repair, "is locked at the target");
+    site.0.kill9();
+}
+
+#[test]
 fn a_restore_goes_around_a_damaged_pack_and_a_round_replaces_it() {
     let (site, source, _) = start();
     write(&source, "first", 1, MIB);

@@ -18,6 +18,7 @@ mod tokens;
 mod trash;
 mod two_interfaces;
 mod user_mount;
+mod users;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -1,9 +1,12 @@
 //! `ozone init` and `ozone join`, with the commands of the installation page.
 
+mod findings;
 mod hosts;
 mod restore;
 mod revocation;
 mod systemd;
+mod upkeep;
+mod week;
 
 use std::net::TcpListener;
 use std::process::Command;
@@ -49,6 +52,20 @@ fn wait_until_managers_are_known(hosts: &Hosts, host: usize) {
         host,
         "test $(grep -c 'm.address.' /etc/ozone/cluster/members.xml) = 6",
     );
+}
+
+/// Returns a healthy cluster without data, and a script that sets a key of the console. The hosts 1 to 3 are managers. A
+/// fourth has only a datanode.
+fn installed(count: usize) -> (Hosts, String) {
+    let hosts = Hosts::new(count);
+    let printed = hosts.run(1, &page("The first host"));
+    for host in 2..=count {
+        hosts.run(host, &join(SERVER, &printed, host - 2));
+    }
+    (1..=count).for_each(|host| wait_until_managers_are_known(&hosts, host));
+    let key = hosts.run(2, &page("First steps"));
+    hosts.eventually(1, "ozone doctor");
+    (hosts, key)
 }
 
 /// Tries the servers' files with the user of the running gateway, and with that of the console.

@@ -20,13 +20,14 @@ fn backups_and_data_disks_restore_the_cluster_on_empty_hosts() {
         hosts.copy("backups", 1, host);
         hosts.copy("backup.key", 1, host);
     }
-    let manager = |printed: &str, index| format!("{} {SETTINGS}", join(SERVER, printed, index));
+    let manager = |printed: &str, index| join(SERVER, printed, index);
     let printed = hosts.run(1, &format!("{} {SETTINGS}", page("The first host")));
     hosts.run(2, &manager(&printed, 0));
     hosts.run(3, &manager(&printed, 1));
     hosts.run(4, &join(SERVER, &printed, 2));
     hosts.run(5, &join("A client", &printed, 3));
     hosts.run(1, &page("First steps"));
+    hosts.run(1, "ozone config set ozone.backup.keep=7");
     let each = |command: &str| {
         format!("cd /mnt/ozone/s3v/work; for n in $(seq 8); do {CONTENT} | {command}; done")
     };
@@ -81,6 +82,10 @@ fn backups_and_data_disks_restore_the_cluster_on_empty_hosts() {
         }
     });
     assert_three_managers(&hosts, 8);
+    assert_eq!(
+        hosts.run(8, "ozone getconf confKey ozone.backup.keep"),
+        "7\n"
+    );
     hosts.run(5, &each("cmp - old$n"));
     hosts.run(5, &each("dd of=new$n conv=fsync"));
     hosts.eventually(6, "ozone admin fsck --accept-losses");
@@ -95,10 +100,11 @@ fn backups_and_data_disks_restore_the_cluster_on_empty_hosts() {
     // Host 6 has the keys of host 3.
     hosts.erase(6);
     hosts.boot(6);
-    hosts.run(
-        6,
-        &join(SERVER, &hosts.run(7, "ozone host token manager"), 0),
-    );
+    let command = join(SERVER, &hosts.run(7, "ozone host token manager"), 0);
+    hosts.refuses(6, &command, "cannot read /srv/backup.key");
+    hosts.copy("backups", 3, 6);
+    hosts.copy("backup.key", 3, 6);
+    hosts.run(6, &command);
     for host in 1..=3 {
         let address = Subnet::Private.address(host);
         hosts.run(7, &format!("ozone admin cert revoke --host {address}"));

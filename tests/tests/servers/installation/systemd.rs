@@ -40,6 +40,7 @@ fn services_and_mounts_return_after_a_kill_a_reboot_and_a_power_cut() {
         hosts.eventually(host, "ozone host status");
     }
     hosts.eventually(2, "ozone doctor; ozone admin fsck");
+    upkeep::assert_one_command_restarts_all(&hosts, 4);
     assert_web_is_separate(&hosts, 1, "/var/lib/ozone /srv/disk?");
     hosts.run(3, "dpkg --no-triggers -r ozone; ! pgrep -x ozone");
 }

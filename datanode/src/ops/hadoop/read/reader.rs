@@ -15,6 +15,7 @@ use ozone_proto::namespace::BlockSource;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::virtual_block::virtual_block_service_client::VirtualBlockServiceClient;
 use ozone_proto::virtual_block::{GetMapRequest, MapPage, VirtualBlock};
+use ozone_rpc::load::Work;
 use tokio::time::Instant;
 
 use super::VirtualBlocks;
@@ -186,6 +187,8 @@ impl<'a> Reader<'a> {
             .storage
             .containers()
             .get_part(source.container.cast_signed(), 0)?;
+        let traffic = self.shared.storage.traffic();
+        traffic.count_on_disk(container.volume(), Work::Read(length));
         on_container(&container, Lane::Read, move |container| {
             container.read_range(
                 source.local.cast_signed(),

@@ -130,6 +130,10 @@ impl Operation for BatchRequest {
             }
         }
     }
+
+    fn unblocks_others(&self) -> bool {
+        true
+    }
 }
 
 impl WriteOperation for BatchRequest {

@@ -93,7 +93,12 @@ impl WriteOperation for RestoreSnapshotRequest {
             last => {
                 let options = RestoreJob {
                     path: self.path.clone(),
-                    overdrafts: overdrafts(self, apply, last.map_or(0, |it| it.overdrafts))?,
+                    overdrafts: overdrafts(
+                        self,
+                        apply,
+                        &bucket,
+                        last.map_or(0, |it| it.overdrafts),
+                    )?,
                     undo_snapshot: Some(take_snapshot(self, apply, &bucket)?)
                         .filter(|_| !self.no_undo)
                         .unwrap_or_default(),
@@ -137,9 +142,14 @@ fn attach(
     )))
 }
 
-/// Any user can use up the limit of snapshots, which must not prevent a recovery.
-fn overdrafts(request: &RestoreSnapshotRequest, apply: &Apply<'_>, before: u32) -> Result<u32> {
-    if snapshots::count(apply)? < request.snapshot_limit {
+/// Held snapshots can use up the limit of snapshots, which must not prevent a recovery.
+fn overdrafts(
+    request: &RestoreSnapshotRequest,
+    apply: &Apply<'_>,
+    bucket: &BucketRow,
+    before: u32,
+) -> Result<u32> {
+    if snapshots::count_at_limit(apply, bucket.id(), request.snapshot_limit)?.is_none() {
         return Ok(0);
     }
     let after = before + u32::from(!request.no_undo);

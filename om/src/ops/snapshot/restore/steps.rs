@@ -67,7 +67,12 @@ fn take_staged(apply: &mut Apply<'_>, root: &DirRef, object: u64) -> Result<Opti
     let key = InodeKey::of(root, ObjectId(object));
     let found = tables::ORPHAN.get(apply, &key)?;
     apply.delete(tables::ORPHAN, &key);
-    Ok(found.and_then(|orphan| orphan.inode))
+    let staged = found.and_then(|orphan| orphan.inode);
+    if let Some(row) = &staged {
+        // No snapshot has had its content.
+        usage::held::on_write(apply, FileId::of(root, row), row, row.allocated)?;
+    }
+    Ok(staged)
 }
 
 /// The live entry that a step changes.

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_hadoop::CallId;
+use ozone_proto::monitor::LoadOrigin;
+use ozone_proto::namespace::DirRef;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{CallContext, OmRequest, OmResponse, Status, UserInfo};
@@ -80,6 +82,15 @@ impl<'a> Call<'a> {
 
     pub(super) fn address(&self) -> IpAddr {
         self.address
+    }
+
+    /// Describes the caller in a block token: the Java client does not name itself to datanodes.
+    pub(super) fn origin(&self, bucket: Option<DirRef>) -> LoadOrigin {
+        LoadOrigin {
+            user: self.user.to_owned(),
+            bucket,
+            ..LoadOrigin::default()
+        }
     }
 
     pub(super) fn peer(&self) -> &Peer {

@@ -16,6 +16,7 @@ const FIRST_EXTENSION: i32 = 2000;
 pub(super) fn exception_of(error: &OmError) -> Option<RpcError> {
     let class = match error.status() {
         Status::NotLeader | Status::RatisError | Status::Timeout => NOT_LEADER,
+        Status::Busy => NOT_READY,
         _ if awaits_scm(error) => NOT_READY,
         _ => return None,
     };

@@ -108,6 +108,13 @@ impl Service for HadoopService {
         self.authenticator.authenticate(handshake).await
     }
 
+    fn user(peer: &Peer) -> &str {
+        match peer {
+            Peer::Hadoop { user, .. } => user,
+            _ => "",
+        }
+    }
+
     async fn has_expired(&self, peer: &Peer) -> bool {
         self.authenticator.has_expired(peer).await
     }

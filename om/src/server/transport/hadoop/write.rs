@@ -71,7 +71,7 @@ async fn open(call: &Call<'_>, args: KeyArgs, options: FileOptions) -> Result<Cr
             .key_location_list
             .first_mut()
             .and_then(|list| list.key_locations.first_mut());
-        add_cipher(call, name, created.id.unwrap_or_default(), first).await?;
+        complete_token(call, name, created.id.unwrap_or_default(), first).await?;
     }
     Ok(created)
 }
@@ -86,35 +86,37 @@ pub(super) async fn allocate_block(
         call.write(Body::AllocateBlockRequest(request)).await?,
         AllocateBlockResponse
     )?;
-    add_cipher(call, name, client, reply.key_location.as_mut()).await?;
+    complete_token(call, name, client, reply.key_location.as_mut()).await?;
     Ok(reply)
 }
 
-/// Makes the datanode encrypt a new block of an encrypted file. The token in the log must not have the secret.
-async fn add_cipher(
+/// Names the writer of a new block, and makes the datanode encrypt that of an encrypted file.
+/// The token in the log must not have the secret.
+async fn complete_token(
     call: &Call<'_>,
     name: KeyArgs,
     client: u64,
     location: Option<&mut KeyLocation>,
 ) -> Result<()> {
     let (replica, block) = (call.replica(), allocated(location.as_deref())?);
-    let secret = replica.read_cached(move |rows| {
+    let found = replica.read_cached(move |rows| {
         let opened = OpenedKey::find(rows, &name, client)?;
-        Ok(hadoop_secret(&opened.row, block))
+        Ok((opened.root, hadoop_secret(&opened.row, block)))
     });
-    if let Some(secret) = Box::pin(secret).await?
-        && let Some(token) = location.and_then(|it| it.token.as_mut())
-    {
-        let cipher = replica
-            .wrapping_key(secret.wrapped_by)
-            .await?
-            .reveal(secret)
-            .ok_or_else(not_authentic)?;
-        *token = replica
-            .blocks
-            .tokens
-            .with_cipher(&token.encode_to_vec(), block, cipher)?
-            .to_proto();
+    let (root, secret) = Box::pin(found).await?;
+    let Some(token) = location.and_then(|it| it.token.as_mut()) else {
+        return Ok(());
+    };
+    let mut cipher = None;
+    if let Some(secret) = secret {
+        let key = replica.wrapping_key(secret.wrapped_by).await?;
+        cipher = Some(key.reveal(secret).ok_or_else(not_authentic)?);
+    }
+    let (tokens, origin) = (&replica.blocks.tokens, call.origin(Some(root)));
+    match tokens.for_writer(&token.encode_to_vec(), block, &origin, cipher) {
+        Ok(completed) => *token = completed.to_proto(),
+        Err(error) if cipher.is_some() => return Err(error),
+        Err(error) => tracing::debug!(%error, "the load of a block will lack its user"),
     }
     Ok(())
 }

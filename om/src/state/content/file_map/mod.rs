@@ -25,6 +25,7 @@ use crate::state::content::block_refs::{RefChange, Referrer};
 use crate::state::content::{extents, fragmented_files, relocation};
 use crate::state::encryption;
 use crate::state::namespace::ROW_VERSION;
+use crate::state::usage::held;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -163,6 +164,8 @@ pub fn change(
         "{:?} has extents both in its row and in extentTable",
         referrer.file
     );
+    let lengths = change.extents.iter().map(|extent| extent.length);
+    let written = lengths.fold(0, u64::saturating_add);
     let mut refs = RefChange::default();
     change.extents.iter().for_each(|extent| refs.gain(extent));
     if row.extents_in_table {
@@ -178,6 +181,7 @@ pub fn change(
         edit_row(apply, referrer.file, row, change, &mut refs)?;
     }
     row.data_version = apply.index;
+    held::on_write(apply, referrer.file, row, written)?;
     refs.write(apply, referrer, row)
 }
 
@@ -471,6 +475,7 @@ pub fn release(
     let mut refs = RefChange::default();
     refs.remove(&row.extents);
     row.extents.clear();
+    held::on_removal(apply, referrer.file)?;
     let mut done = true;
     if row.extents_in_table {
         let page = tables::EXTENT.scan_encoded(apply, &referrer.file.segments(), limit)?;

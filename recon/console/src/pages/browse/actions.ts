@@ -9,11 +9,17 @@ import type { Place } from './place.ts';
 
 const CONFLICT = 409;
 const NO_SPACE = 507;
-const nameField = (value: string) => ({ name: 'name', label: 'Name', value, pattern: '[^\\/]+', title: 'A name without a slash' });
+export const VERSIONS_STAY = 'The versions stay. While versioning is suspended, a version that was written without versioning is lost.';
+
+/** `parent` is the place of a new entry. */
+export const nameField = (value: string, parent?: Place) => ({
+  name: 'name', label: 'Name', value, pattern: '[^\\/]+', title: 'A name without a slash',
+  hint: parent && !parent.isInBucket ? '3 to 63 lower-case letters, digits, dots and hyphens.' : undefined,
+});
 
 export const create = (place: Place) => ask({
   title: `New ${place.childKind}`,
-  fields: [{ ...nameField(''), hint: place.isInBucket ? undefined : '3 to 63 lower-case letters, digits, dots and hyphens.' }],
+  fields: [nameField('', place)],
   command: ({ name }) => (place.isInBucket ? shell`ozone fs -mkdir ${place.child(name)}` : shell`ozone sh ${place.childKind} create ${place.child(name)}`),
   confirm: 'Create',
   run: ({ name }) => act({ action: 'create', path: place.child(name) }).then(() => `Created ${name}.`),
@@ -48,7 +54,7 @@ export const deleteForGood = (place: Place, { name, isDirectory }: Schema<'Entry
 
 export const hide = (place: Place, { name }: Schema<'Entry'>) => ask({
   title: `Delete ${name}`,
-  text: 'Its versions stay. While versioning is suspended, the one that was written without versioning is lost.',
+  text: VERSIONS_STAY,
   confirm: 'Delete',
   danger: true,
   run: () => act({ action: 'delete', path: place.child(name) }).then(() => `Deleted ${name}.`),

@@ -1,15 +1,18 @@
 // Volumes, buckets, directories and files, now or in a snapshot.
 
 import type { TargetedEvent } from 'preact';
-import { useRef } from 'preact/hooks';
+import { useLayoutEffect, useRef } from 'preact/hooks';
 import { usePoll } from '../../api.ts';
 import { counted, size } from '../../format.ts';
 import { amend, link } from '../../route.ts';
-import { Button, Card, Choice, Loaded } from '../../ui/parts.tsx';
+import { Icon } from '../../ui/icons.tsx';
+import { Button, Card, Choice, Loaded, type Parent } from '../../ui/parts.tsx';
 import { create } from './actions.ts';
 import { Listing } from './listing.tsx';
 import { Place } from './place.ts';
 import { Preview } from './preview.tsx';
+import { createBucket } from './settings/actions.tsx';
+import { Settings, Traits } from './settings/index.tsx';
 import { Timeline } from './timeline.tsx';
 import { Treemap } from './treemap.tsx';
 import { DropTarget, enqueue } from './uploads.tsx';
@@ -17,7 +20,7 @@ import { Versions } from './versions.tsx';
 
 const POLL_MS = 3000;
 
-function Trail({ place: { parts, snapshot } }: { place: Place }) {
+function Trail({ place: { parts, snapshot }, children }: Parent & { place: Place }) {
   const names = ['All volumes', ...parts];
   const step = (name: string, depth: number) => {
     const target = { path: `/${parts.slice(0, depth).join('/')}`, snapshot: depth >= 2 && snapshot };
@@ -26,7 +29,7 @@ function Trail({ place: { parts, snapshot } }: { place: Place }) {
   return (
     <div>
       {parts.length > 0 && <nav class="trail" aria-label="Parents"><ol>{names.slice(0, -1).map(step)}</ol></nav>}
-      <h1>{names.at(-1)}</h1>
+      <div class="buttons"><h1>{names.at(-1)}</h1>{children}</div>
     </div>
   );
 }
@@ -39,7 +42,8 @@ function Tools({ place, isObjectStore }: { place: Place; isObjectStore?: boolean
   };
   return (
     <div class="buttons">
-      {!isObjectStore && <Button icon="plus" kind={place.isInBucket ? '' : 'primary'} onClick={() => create(place)}>New {place.childKind}</Button>}
+      {place.isInBucket && <a class="button" href={link('browse', { path: place.bucket, view: 'settings' })}><Icon name="settings" />Bucket settings</a>}
+      {!isObjectStore && <Button icon="plus" kind={place.isInBucket ? '' : 'primary'} onClick={() => (place.childKind === 'bucket' ? createBucket : create)(place)}>New {place.childKind}</Button>}
       {place.isInBucket && (
         <>
           <Button icon="upload" kind="primary" onClick={() => picker.current?.click()}>Upload</Button>
@@ -51,10 +55,46 @@ function Tools({ place, isObjectStore }: { place: Place; isObjectStore?: boolean
   );
 }
 
-export function Browse({ path = '/', snapshot = '', compare, file, after, view, prefix }: Partial<Record<string, string>>) {
+/** A text with slashes opens its directory, and searches there. */
+function Search({ place, prefix = '', view }: { place: Place; prefix?: string; view?: string }) {
+  const field = useRef<HTMLInputElement>(null);
+  useLayoutEffect(() => void (field.current!.value = prefix), [place.path, prefix]);
+  const search = (event: Event) => {
+    event.preventDefault();
+    const parts = field.current!.value.split('/');
+    const start = parts.pop();
+    location.hash = link('browse', { path: parts.length ? place.child(parts.join('/')) : place.path, snapshot: place.snapshot, view, prefix: start });
+  };
+  return (
+    <form class="search" role="search" onSubmit={search}>
+      <input ref={field} type="search" aria-label="Search by prefix" placeholder="Search by prefix" autocapitalize="off" onInput={(event) => event.currentTarget.value || search(event)} />
+    </form>
+  );
+}
+
+function SettingsPage({ place }: { place: Place }) {
+  const bucket = usePoll('bucket', { path: place.path }, POLL_MS);
+  return (
+    <>
+      <div class="page-head">
+        <Trail place={place} />
+        <a class="button" href={link('browse', { path: place.path })}><Icon name="folder" />Files</a>
+      </div>
+      <Loaded of={bucket}>{(data) => <Settings path={place.path} bucket={data} />}</Loaded>
+    </>
+  );
+}
+
+export function Browse(parameters: Partial<Record<string, string>>) {
+  const { bucket } = new Place(parameters.path ?? '/', '');
+  return bucket && parameters.view === 'settings' ? <SettingsPage place={new Place(bucket, '')} /> : <FilesPage {...parameters} />;
+}
+
+function FilesPage({ path = '/', snapshot = '', compare, file, after, view, prefix }: Partial<Record<string, string>>) {
   const place = new Place(path, snapshot);
+  const bucket = usePoll(place.path === place.bucket && 'bucket', { path: place.bucket }, 10_000).data;
   const showsVersions = view === 'versions' && !place.snapshot;
-  const page = usePoll('browse', { path: place.path, snapshot: place.snapshot, after: !showsVersions && after }, POLL_MS);
+  const page = usePoll('browse', { path: place.path, snapshot: place.snapshot, prefix, after: !showsVersions && after }, POLL_MS);
   // A poll of its own keeps the slider in place while the listing of another moment loads, or fails.
   const snapshots = usePoll(place.bucket && 'browse', { path: place.bucket }, 10_000).data?.snapshots;
   const sizes = usePoll(!place.snapshot && 'browse/sizes', { path: place.path }, POLL_MS).data;
@@ -66,21 +106,27 @@ export function Browse({ path = '/', snapshot = '', compare, file, after, view, 
   return (
     <>
       <div class="page-head">
-        <Trail place={place} />
+        <Trail place={place}>{bucket && <Traits bucket={bucket} />}</Trail>
         {!place.snapshot && <Tools place={place} isObjectStore={page.data?.isObjectStore} />}
       </div>
-      {snapshots && <Timeline place={place} snapshots={snapshots} compare={compare} />}
-      {sizes && sizes.size > 0 && (
-        <Card title="Sizes" note={`${size(sizes.size)} in ${counted(sizes.files, 'file')} · ${size(sizes.withCopies)} with copies`}>
-          <Treemap place={place} tiles={sizes.tiles} total={sizes.size} />
-          {!sizes.complete && <p class="muted">This directory is very large: the tiles are the largest of its first entries.</p>}
+      <div class="browser">
+        <Card title={place.snapshot ? `Content in ${place.snapshot}` : 'Content'} note={place.snapshot && 'Read-only'} tools={<><Search place={place} prefix={prefix} view={view} />{views}</>}>
+          {showsVersions ? <Versions place={place} prefix={prefix} after={after} /> : (
+            <Loaded of={isAbsent ? { data: { entries: [], snapshots: [], hasVersions: false } } : page}>
+              {(data) => <Listing key={`${place.path} ${place.snapshot}`} place={place} page={data} position={{ prefix, after }} tiles={sizes?.tiles} />}
+            </Loaded>
+          )}
         </Card>
-      )}
-      <Card title={place.snapshot ? `Content in ${place.snapshot}` : 'Content'} note={place.snapshot && 'Read-only'} tools={views}>
-        {showsVersions ? <Versions place={place} prefix={prefix} after={after} /> : (
-          <Loaded of={isAbsent ? { data: { entries: [], snapshots: [], hasVersions: false } } : page}>{(data) => <Listing place={place} page={data} after={after} tiles={sizes?.tiles} />}</Loaded>
-        )}
-      </Card>
+        <div class="side">
+          {snapshots && <Timeline place={place} snapshots={snapshots} compare={compare} />}
+          {sizes && sizes.size > 0 && (
+            <Card title="Sizes" note={`${size(sizes.size)} in ${counted(sizes.files, 'file')} · ${size(sizes.withCopies)} with copies`}>
+              <Treemap place={place} tiles={sizes.tiles} total={sizes.size} />
+              {!sizes.complete && <p class="muted">This directory is very large: the tiles are the largest of its first entries.</p>}
+            </Card>
+          )}
+        </div>
+      </div>
       {file && <Preview key={`${place.child(file)} ${place.snapshot}`} place={place} name={file} entry={entry} />}
     </>
   );

@@ -5,12 +5,14 @@ import type { Reply, Schema } from '../../types.ts';
 import { Icon } from '../../ui/icons.tsx';
 import { Badge, Button, type Column, IconButton, Table } from '../../ui/parts.tsx';
 import { deleteForGood, hide, rename, trash } from './actions.ts';
-import type { Place } from './place.ts';
+import type { Place, Position } from './place.ts';
 import { restore, restoreFromTrash } from './restore.tsx';
+import { useSelection } from './selection.tsx';
+import { share } from './share.tsx';
 
 type Entry = Schema<'Entry'>;
 type Row = { place: Place; entry: Entry; fate: ReturnType<typeof fateOf> };
-type ListingProps = { place: Place; page: Reply<'browse'>; after?: string; tiles?: Schema<'Tile'>[] };
+type ListingProps = { place: Place; page: Reply<'browse'>; position: Position; tiles?: Schema<'Tile'>[] };
 
 /** Compares an entry of a snapshot with the current listing. A partial listing cannot prove a deletion. */
 function fateOf(entry: Entry, now: Poll<Reply<'browse'>>) {
@@ -20,11 +22,11 @@ function fateOf(entry: Entry, now: Poll<Reply<'browse'>>) {
   return current.size !== entry.size || current.modified !== entry.modified ? 'changed' : null;
 }
 
-function Name({ place, entry, after, fate }: Row & { after?: string }) {
+function Name({ place, entry, position, fate }: Row & { position: Position }) {
   const icon = entry.isDirectory ? (place.childKind === 'directory' ? 'folder' : place.childKind) : 'file';
   return (
     <div class="entry">
-      <a href={place.linkTo(entry, after)}><Icon name={icon} />{entry.name}</a>
+      <a href={place.linkTo(entry, position)}><Icon name={icon} />{entry.name}</a>
       {fate === 'deleted' && <Badge tone="critical">Deleted since</Badge>}
       {fate === 'changed' && <Badge tone="warning">Changed since</Badge>}
     </div>
@@ -43,23 +45,27 @@ function Actions({ place, entry, fate, isObjectStore, hasVersions }: Row & { isO
       {isChangeable && !isObjectStore && place.formerKey(name) && <IconButton icon="restore" label={`Restore ${name}`} onClick={() => restoreFromTrash(place, name)} />}
       {hasVersions && isChangeable && <IconButton icon="restore" label={`Versions of ${name}`} onClick={() => amend({ view: 'versions', prefix: name, after: '' })} />}
       {!isDirectory && <IconButton icon="download" label={`Download ${name}`} href={download} download={name} />}
+      {!isDirectory && <IconButton icon="share" label={`Share ${name}`} onClick={() => share(place, name)} />}
       {isChangeable && place.isInBucket && <IconButton icon="rename" label={`Rename ${name}`} onClick={() => rename(place, name)} />}
       {isChangeable && <IconButton icon="trash" label={`Delete ${name}`} onClick={() => (hasTrash ? trash(place, name) : (hasVersions ? hide : deleteForGood)(place, entry))} />}
     </div>
   );
 }
 
-function emptyText(place: Place) {
+function emptyText(place: Place, { prefix }: Position) {
+  if (prefix) return `No name here begins with ${prefix}.`;
   if (place.snapshot) return 'Nothing was here at that moment.';
   return place.isInBucket ? 'Nothing is here yet. Drop files on this page to upload them.' : `There is no ${place.childKind} yet.`;
 }
 
 /** `tiles` have the sizes of the largest directories. */
-export function Listing({ place, page: { entries, next, isObjectStore, hasVersions }, after, tiles = [] }: ListingProps) {
-  const now = usePoll(place.snapshot && 'browse', { path: place.path, after }, 5000);
+export function Listing({ place, page, position, tiles = [] }: ListingProps) {
+  const { entries, next, isObjectStore, hasVersions } = page;
+  const { checkbox, bar } = useSelection(place, page);
+  const now = usePoll(place.snapshot && 'browse', { path: place.path, ...position }, 5000);
   const sizeOf = (entry: Entry) => entry.size ?? tiles.find((tile) => tile.isDirectory && tile.name === entry.name)?.size;
   const columns: Column<Entry>[] = [
-    ['Name', (entry) => <Name place={place} entry={entry} after={after} fate={fateOf(entry, now)} />],
+    ['Name', (entry) => <Name place={place} entry={entry} position={position} fate={fateOf(entry, now)} />],
     ['Size', (entry) => size(sizeOf(entry)), 'number'],
     ['Owner', (entry) => entry.owner || '–', 'minor'],
     ['Modified', (entry) => moment(entry.modified), 'minor'],
@@ -67,8 +73,9 @@ export function Listing({ place, page: { entries, next, isObjectStore, hasVersio
   ];
   return (
     <>
-      <Table compact columns={columns} rows={entries} rowKey={(entry) => `${entry.isDirectory} ${entry.name}`} empty={emptyText(place)} />
-      <Pages after={after} next={next} />
+      {bar}
+      <Table compact columns={bar ? [['Selected', checkbox, 'mark'], ...columns] : columns} rows={entries} rowKey={(entry) => `${entry.isDirectory} ${entry.name}`} empty={emptyText(place, position)} />
+      <Pages after={position.after} next={next} />
     </>
   );
 }

@@ -4,6 +4,9 @@ const TRASH = '.Trash';
 /** The names before the former path of an entry in the trash: `.Trash`, the user and the checkpoint. */
 const TRASH_DEPTH = 3;
 
+/** Selects one page of a listing. */
+export type Position = { prefix?: string; after?: string };
+
 /** A position in the namespace: the root, a volume, a bucket or a directory, now or in a snapshot. */
 export class Place {
   readonly parts: string[];
@@ -43,8 +46,8 @@ export class Place {
   }
 
   /** The address that opens a directory, or the preview of a file. */
-  linkTo({ name, isDirectory }: { name: string; isDirectory?: boolean }, after?: string) {
-    const target = isDirectory ? { path: this.child(name) } : { path: this.path, file: name, after };
+  linkTo({ name, isDirectory }: { name: string; isDirectory?: boolean }, position?: Position) {
+    const target = isDirectory ? { path: this.child(name) } : { path: this.path, file: name, ...position };
     return link('browse', { ...target, snapshot: this.snapshot });
   }
 }

@@ -79,8 +79,10 @@ export function Timeline({ place, snapshots, compare }: { place: Place; snapshot
   const hint = snapshots.length ? 'Move the slider to see the past.' : 'Take a snapshot, and you can return to this moment later.';
   return (
     <>
-      <Card title="Time" note={shown ? description : hint} tools={tools}>
+      <Card title="Time">
         {snapshots.length > 0 && <Slider snapshots={snapshots} at={shown ? snapshots.indexOf(shown) : snapshots.length} description={description} />}
+        <p class="muted">{shown ? description : hint}</p>
+        <div class="buttons footnote">{tools}</div>
       </Card>
       {pair?.length === 2 && <Changes bucket={place.bucket} from={pair[0].name} to={pair[1].name} />}
     </>

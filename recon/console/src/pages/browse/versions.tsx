@@ -49,7 +49,6 @@ export function Versions({ place, prefix, after }: { place: Place; prefix?: stri
         const rows: Row[] = [...directories.map((name) => ({ name })), ...versions.map((version) => ({ name: version.name, version }))];
         return (
           <>
-            {prefix && <p class="muted">Names that begin with {prefix}</p>}
             <Table compact columns={columns} rows={rows} rowKey={(row) => `${row.version?.id} ${row.name}`} empty="There are no versions here." />
             <Pages after={after} next={next} />
           </>

@@ -168,6 +168,8 @@ impl Rights {
             | Body::ListOpenFiles(_)
             | Body::ListClients(_)
             | Body::EvictClient(_)
+            | Body::SetUser(_)
+            | Body::ListUsers(_)
             | Body::RefetchSecretKey(_)
             | Body::RemoveOm(_)
             | Body::UpdateMirror(_)

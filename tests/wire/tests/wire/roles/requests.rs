@@ -35,6 +35,7 @@ const FOR_DATANODES: &[&str] = &["ScmDatanodeService", "ScmSecurityService.GetSe
 const FOR_RECON: &[&str] = &[
     OM,
     "OmMonitorService",
+    "ScmAdminService.ChangeSettings",
     "ScmAdminService.CompareReplicas",
     "ScmAdminService.DescribeContainers",
     "ScmAdminService.Get",
@@ -137,8 +138,8 @@ async fn mounts_and_datanodes_fail_at_every_administrative_request() {
     assert!(names(&administrative).is_superset(&["removeOm", "purge", "createS3Key"].into()));
 
     let for_gateways = "lookupS3Secret setVolumePropertyRequest";
-    let for_recon = "createS3Key deleteS3Key getS3SecretRequest listS3Keys lookupS3Secret revokeS3SecretRequest \
-                     setS3SecretRequest setVolumePropertyRequest";
+    let for_recon = "createS3Key deleteS3Key getS3SecretRequest listS3Keys listUsers lookupS3Secret revokeS3SecretRequest \
+                     setS3SecretRequest setUser setVolumePropertyRequest";
     for (role, calls, exceptions) in [
         ("mount", &[OM][..], ""),
         ("gateway", &[OM][..], for_gateways),

@@ -5,6 +5,7 @@ mod sasl;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ozone_common::config::Config;
 use ozone_common::metric;
 use ozone_hadoop::ipc::UserInformationProto;
 use ozone_hadoop::{Handshake, RpcError};
@@ -38,23 +39,24 @@ pub(crate) struct Methods {
 impl Methods {
     pub(crate) async fn read(options: &OmOptions) -> Result<Self> {
         let config = options.config.clone();
-        blocking(move || {
-            let is_secure = tls_enabled(&config).map_err(start)?;
-            Ok(Self {
-                is_secure,
-                kerberos: if is_secure {
-                    Kerberos::from_config(&config)?
-                } else {
-                    None
-                },
-                protection: Qop::offered(&config).map_err(start)?,
-                simple_networks: Networks::simple(&config).map_err(start)?,
-                proxy_users: ProxyUsers::from_config(&config, "hadoop.proxyuser.")
-                    .map_err(start)?,
-                om_service: group::service_id(&config)?,
-            })
+        blocking(move || Self::from_config(&config)).await
+    }
+
+    /// Blocking.
+    pub(crate) fn from_config(config: &Config) -> Result<Self> {
+        let is_secure = tls_enabled(config).map_err(start)?;
+        Ok(Self {
+            is_secure,
+            kerberos: if is_secure {
+                Kerberos::from_config(config)?
+            } else {
+                None
+            },
+            protection: Qop::offered(config).map_err(start)?,
+            simple_networks: Networks::simple(config).map_err(start)?,
+            proxy_users: ProxyUsers::from_config(config, "hadoop.proxyuser.").map_err(start)?,
+            om_service: group::service_id(config)?,
         })
-        .await
     }
 
     fn allows_simple(&self, address: IpAddr) -> bool {

@@ -153,6 +153,7 @@ async fn locate(
     hosts.probe(&replica.blocks).await;
     hosts.locate_client(&replica.blocks).await;
     let (oms, nonce) = (om_addresses(replica), replica.rng.u64());
+    let origin = call.origin(file.as_ref().and_then(|it| it.dir));
     let sign = |(range, page): (Range<u64>, MapPage)| {
         let (id, length) = (
             block_id(row, row.data_version, &range),
@@ -184,7 +185,10 @@ async fn locate(
             let weight = page.weight();
             replica.opened_maps.insert(id, Arc::new(page), weight);
         }
-        let token = replica.blocks.tokens.read_virtual(id, block, nonce)?;
+        let token = replica
+            .blocks
+            .tokens
+            .read_virtual(id, block, nonce, &origin)?;
         Ok(KeyLocation {
             token: Some(token.to_proto()),
             ..location(id, length, pipeline)

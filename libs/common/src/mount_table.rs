@@ -6,36 +6,50 @@ use std::{fs, io};
 
 use procfs::process::MountInfo;
 
-/// A line of `/proc/self/mountinfo`.
+/// The table of this process. Reading it touches none of the mounts.
+pub const FILE: &str = "/proc/self/mountinfo";
+
+/// A line of [`FILE`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Mounted {
+pub struct Mounted {
     /// `major:minor` of the filesystem.
-    pub(crate) device: String,
-    pub(crate) path: PathBuf,
+    pub device: String,
+    /// The mount point.
+    pub path: PathBuf,
+    /// False for a bind mount of an inner directory.
+    pub is_whole: bool,
+    /// The uid of the process of a FUSE filesystem.
+    pub owner: Option<u32>,
     /// Filesystem type, such as `fuse.ozone` or `ext4`.
-    pub(crate) kind: String,
+    pub kind: String,
     /// Whether the kernel checks permissions for a FUSE filesystem.
-    pub(crate) default_permissions: bool,
+    pub default_permissions: bool,
     /// Whether all users may access a FUSE filesystem.
-    pub(crate) allow_other: bool,
+    pub allow_other: bool,
 }
 
 impl Mounted {
-    pub(crate) fn is_ozone(&self) -> bool {
+    /// Whether `ozone mount` serves it.
+    pub fn is_ozone(&self) -> bool {
         self.kind == "fuse.ozone"
     }
 }
 
 /// Returns the topmost mount at `path`, if any.
-pub(crate) fn mounted_at(path: &Path) -> io::Result<Option<Mounted>> {
+pub fn mounted_at(path: &Path) -> io::Result<Option<Mounted>> {
     Ok(stacked_at(path)?.pop())
 }
 
 /// Returns the mounts at `path`, the topmost last.
-pub(crate) fn stacked_at(path: &Path) -> io::Result<Vec<Mounted>> {
-    let table = fs::read("/proc/self/mountinfo")?;
-    let mounts = table.split(|b| *b == b'\n').filter_map(parse);
-    Ok(mounts.filter(|mount| mount.path == path).collect())
+pub fn stacked_at(path: &Path) -> io::Result<Vec<Mounted>> {
+    let mut mounts = parse_table(&fs::read(FILE)?);
+    mounts.retain(|mount| mount.path == path);
+    Ok(mounts)
+}
+
+/// Returns the mounts in the content of [`FILE`].
+pub fn parse_table(table: &[u8]) -> Vec<Mounted> {
+    table.split(|b| *b == b'\n').filter_map(parse).collect()
 }
 
 fn parse(line: &[u8]) -> Option<Mounted> {
@@ -43,7 +57,10 @@ fn parse(line: &[u8]) -> Option<Mounted> {
     let line: String = line.iter().copied().map(char::from).collect();
     let mount = MountInfo::from_line(&line).ok()?;
     let bytes = |text: &str| Vec::from_iter(text.chars().map(|c| c as u8));
+    let owner = mount.super_options.get("user_id");
     Some(Mounted {
+        owner: owner.and_then(|it| it.as_ref()?.parse().ok()),
+        is_whole: mount.root == "/",
         default_permissions: mount.super_options.contains_key("default_permissions"),
         allow_other: mount.super_options.contains_key("allow_other"),
         device: mount.majmin,

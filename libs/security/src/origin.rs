@@ -1,45 +1,25 @@
-//! The address and the transport of a client, also behind trusted proxies.
+//! The address and the transport of an HTTP client, also behind trusted proxies.
 
 use std::net::{IpAddr, SocketAddr};
 
 use http::HeaderMap;
-use ozone_client::authentication::Networks;
 use ozone_common::config::{Config, ConfigError};
 use ozone_common::http::TLS_KEY;
-use s3s::{S3Result, s3_error};
 
-/// A request extension that says where the request has come from.
+use crate::networks::Networks;
+
+/// Where a request has come from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Origin {
+pub struct Origin {
     /// `None` if a trusted proxy has sent an invalid one.
-    pub(crate) address: Option<IpAddr>,
+    pub address: Option<IpAddr>,
     /// Whether the client speaks TLS.
-    pub(crate) is_secure: bool,
+    pub is_secure: bool,
 }
 
-impl Origin {
-    /// Refuses a key of SSE-C that has crossed a network in the clear.
-    pub(crate) fn check_customer_keys(&self, headers: &HeaderMap) -> S3Result<()> {
-        let is_private = self.is_secure
-            || self
-                .address
-                .is_some_and(|it| it.to_canonical().is_loopback());
-        if !is_private
-            && headers
-                .keys()
-                .any(|name| name.as_str().ends_with("-encryption-customer-key"))
-        {
-            return Err(s3_error!(
-                InvalidArgument,
-                "a customer's key needs HTTPS: consider this one disclosed"
-            ));
-        }
-        Ok(())
-    }
-}
-
+/// The proxies whose `X-Forwarded-*` headers count.
 #[derive(Clone)]
-pub(crate) struct Proxies {
+pub struct Proxies {
     trusted: Networks,
     has_tls: bool,
 }
@@ -61,7 +41,8 @@ fn parse_address(item: &[u8]) -> Option<IpAddr> {
 }
 
 impl Proxies {
-    pub(crate) fn from_config(config: &Config) -> Result<Self, ConfigError> {
+    /// Fails if the list of proxies is invalid.
+    pub fn from_config(config: &Config) -> Result<Self, ConfigError> {
         Ok(Self {
             trusted: Networks::from_config(config, "ozone.s3g.trusted.proxies")?,
             has_tls: config.get_bool(TLS_KEY)?,
@@ -69,7 +50,7 @@ impl Proxies {
     }
 
     /// Each proxy appends the address of its peer. The client may have forged all before the last untrusted one.
-    pub(crate) fn origin(&self, peer: IpAddr, headers: &HeaderMap) -> Origin {
+    pub fn origin(&self, peer: IpAddr, headers: &HeaderMap) -> Origin {
         let mut address = Some(peer);
         let mut forwarded = backwards(headers, "x-forwarded-for");
         while address.is_some_and(|it| self.trusted.contains(it))

@@ -1,0 +1,231 @@
+//! A light user beside the floods of another, the rate of a sole user, and the cost of idle sessions.
+//!
+//! This build and the older one take turns in each row, so background load affects both.
+
+mod heavy;
+mod light;
+mod sessions;
+mod site;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
+use std::time::Instant;
+
+use nix::unistd::Uid;
+use ozone_common::descriptors;
+use ozone_tests::memory;
+
+use self::heavy::{Flood, Sent, Verb};
+use self::light::{Latency, Probe};
+use self::site::{Scale, Site};
+use crate::args::RunArgs;
+use crate::error::{Result, system_error};
+use crate::measure::median;
+use crate::table::align;
+
+const BUILDS: [&str; 2] = ["this build", "older"];
+const FLOODS: [(usize, &str, Flood, Probe); 13] = [
+    (
+        64,
+        "paused uploads",
+        Flood::Silent(Sent::Upload),
+        Probe::Put,
+    ),
+    (
+        4100,
+        "idle connections",
+        Flood::Silent(Sent::Nothing),
+        Probe::Get,
+    ),
+    (
+        200,
+        "unread downloads",
+        Flood::Silent(Sent::Download),
+        Probe::Get,
+    ),
+    (
+        1000,
+        "unread downloads",
+        Flood::Silent(Sent::Download),
+        Probe::Get,
+    ),
+    (32, "clients list", Flood::Clients(Verb::List), Probe::Get),
+    (500, "clients list", Flood::Clients(Verb::List), Probe::Get),
+    (
+        300,
+        "listings at once",
+        Flood::Silent(Sent::Listing),
+        Probe::Get,
+    ),
+    (1000, "clients put", Flood::Clients(Verb::Put), Probe::Put),
+    (
+        3000,
+        "listings of a paused freon",
+        Flood::PausedFreon,
+        Probe::Get,
+    ),
+    (
+        64,
+        "clients begin uploads",
+        Flood::Clients(Verb::BeginUpload),
+        Probe::Put,
+    ),
+    (50_000, "locks", Flood::Locks, Probe::Lock),
+    (5000, "files removed", Flood::Removals, Probe::Fsync),
+    (47, "snapshots", Flood::Snapshots, Probe::Fsync),
+];
+
+/// Prints three tables, with all data in `dir`.
+pub(crate) fn run(dir: &Path, args: &RunArgs) -> Result<()> {
+    descriptors::raise_limit().map_err(system_error("raise the limit of open files"))?;
+    let scale = Scale { quick: args.quick };
+    let mut binaries = vec![None];
+    binaries.extend(args.older.clone().map(Some));
+    let mut sites = Vec::new();
+    for (n, binary) in binaries.iter().enumerate() {
+        sites.push(Site::start(
+            &dir.join(format!("site-{n}")),
+            binary.clone(),
+            scale,
+        )?);
+    }
+    sole_user(&sites, args.sizes().rounds)?;
+    light_user(&sites, scale)?;
+    drop(sites);
+    let mut rows = Vec::new();
+    for (n, binary) in binaries.into_iter().enumerate() {
+        rows.push(sessions::measure(
+            BUILDS[n],
+            &dir.join(format!("sessions-{n}")),
+            binary,
+            scale,
+        )?);
+    }
+    println!("{}", align(sessions::HEADER, rows));
+    Ok(())
+}
+
+fn sole_user(sites: &[Site], rounds: usize) -> Result<()> {
+    let mut rows = Vec::new();
+    for (name, verb) in [
+        ("GET of 4 KiB", Verb::Get),
+        ("listing", Verb::List),
+        ("PUT of 4 KiB", Verb::Put),
+    ] {
+        eprintln!("a sole user: {name}");
+        let mut rates = vec![Vec::new(); sites.len()];
+        for _ in 0..rounds {
+            for (site, rates) in sites.iter().zip(&mut rates) {
+                rates.push(Flood::Clients(verb).beside(site, 16, |progress| {
+                    let (began, before) = (Instant::now(), progress.done.load(Relaxed));
+                    thread::sleep(site.scale.millis(2000));
+                    (progress.done.load(Relaxed) - before) as f64 / began.elapsed().as_secs_f64()
+                })?);
+            }
+        }
+        let mut row = vec![name.to_owned()];
+        row.extend(rates.iter().map(|it| format!("{:.0}", median(it))));
+        row.extend(
+            rates
+                .get(1)
+                .map(|older| format!("{:.2}", median(&rates[0]) / median(older))),
+        );
+        rows.push(row);
+    }
+    let header = [
+        "a sole user, 16 clients, requests/s",
+        BUILDS[0],
+        BUILDS[1],
+        "of older (goal 0.9)",
+    ];
+    println!("{}\n", align(header, rows));
+    Ok(())
+}
+
+fn light_user(sites: &[Site], scale: Scale) -> Result<()> {
+    let (mut idle, mut rows) = (BTreeMap::new(), Vec::new());
+    let mut floods = FLOODS.to_vec();
+    if !Uid::effective().is_root() {
+        eprintln!("skipped: the floods of a mount need root");
+        floods.retain(|(.., probe)| !probe.needs_mount());
+    }
+    // All idle values come first, because the remains of a flood would raise them.
+    for &(.., probe) in &floods {
+        let measure = |site: &Site| thread::scope(|scope| probe.measure(site, scope)).p99;
+        idle.entry(probe)
+            .or_insert_with(|| Vec::from_iter(sites.iter().map(measure)));
+    }
+    for (size, name, flood, probe) in floods {
+        let (size, idle) = (scale.count(size), &idle[&probe]);
+        let label = format!("{size} {name}: {}", probe.name());
+        let (first, mut latencies) = (rows.len(), Vec::new());
+        for (n, site) in sites.iter().enumerate() {
+            let (latency, cells) = flooded(site, flood, size, probe)?;
+            let failure = latency
+                .failures
+                .first()
+                .map_or("no failure", String::as_str);
+            eprintln!("{label}, {}: {:.1} ms, {failure}", BUILDS[n], latency.p99);
+            let mut row = vec![
+                label.clone(),
+                BUILDS[n].to_owned(),
+                latency.failures.len().to_string(),
+            ];
+            row.extend([idle[n], latency.p99].map(|ms| format!("{ms:.1}")));
+            row.extend(cells);
+            rows.push(row);
+            latencies.push(latency);
+        }
+        let met = verdict(&latencies[0], idle[0], latencies.get(1));
+        rows[first].push(met.to_owned());
+    }
+    let header = [
+        "flood: light request",
+        "",
+        "failures",
+        "idle p99 ms",
+        "p99 ms",
+        "flood done",
+        "flood failed",
+        "gateway MiB",
+        "OM MiB",
+        "met",
+    ];
+    println!("{}", align(header, rows));
+    println!(
+        "goal: none of {} requests fails, and p99 is within 5 times the idle one or 20 times below the older one\n",
+        scale.count(light::REQUESTS)
+    );
+    Ok(())
+}
+
+/// Also returns the cells with the counts of the flood and the peak memory of the servers.
+fn flooded(site: &Site, flood: Flood, size: usize, probe: Probe) -> Result<(Latency, Vec<String>)> {
+    site.pids().into_iter().for_each(memory::reset_peak);
+    thread::scope(|scope| {
+        flood.beside(site, size, |progress| {
+            let latency = probe.measure(site, scope);
+            let counts = [&progress.done, &progress.failed].map(|it| it.load(Relaxed).to_string());
+            let peaks = site
+                .pids()
+                .map(|pid| (memory::peak_kib(pid) >> 10).to_string());
+            (latency, [counts, peaks].concat())
+        })
+    })
+}
+
+/// The verdict stays open if the older percentile is missing, or may be only a lower bound.
+fn verdict(own: &Latency, idle: f64, older: Option<&Latency>) -> &'static str {
+    if !own.failures.is_empty() {
+        return "no";
+    }
+    if own.p99 <= 5.0 * idle || older.is_some_and(|it| it.p99 >= 20.0 * own.p99) {
+        "yes"
+    } else if older.is_some_and(|it| it.failures.is_empty()) {
+        "no"
+    } else {
+        "open"
+    }
+}

@@ -1,0 +1,213 @@
+//! Admits authenticated requests by user, so that a flood waits in its own queue (ADR 87).
+
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::memory::MAX_WAIT;
+use super::slots::{Claim, MAX_CONNECTIONS, Slot};
+use crate::admission::{Admission, Busy, Limits, Permit};
+
+/// Below the number of connections, so that a new connection always finds an idle one to replace.
+const MAX_REQUESTS: usize = MAX_CONNECTIONS / 8 * 7;
+const MAX_WAITING: usize = 2048;
+/// High enough to fill the groups in which small uploads and deletions are committed.
+const TURNS_PER_CORE: usize = 128;
+const LISTING_COST: usize = 32;
+/// A longer request continues without its turn. It mostly waits for its client or a lease, and must not hold up others.
+const MAX_TURN: Duration = Duration::from_millis(500);
+/// Running requests delay each other. So a user's parallel requests cost this many times more beside another user.
+const SHARED_FACTOR: usize = 4;
+/// How long the gateway counts as shared after requests of two users.
+const SHARED_PERIOD: Duration = Duration::from_secs(5);
+
+/// The kind of a request, which decides its cost.
+#[derive(Debug, Clone, Copy)]
+pub enum Work {
+    /// Handles few rows.
+    Plain,
+    /// May return a full page of rows.
+    Listing,
+}
+
+/// The requests of all connections.
+pub(super) struct Turns {
+    /// The admitted requests, until the end of their responses.
+    requests: Admission,
+    running: Admission,
+    /// The latest user, and when that user has followed another.
+    latest: Mutex<(String, Option<Instant>)>,
+}
+
+/// The admission of one request. The listener puts it into the request's extensions. Cheap to clone.
+#[derive(Clone)]
+pub struct Ticket(Arc<State>);
+
+struct State {
+    turns: Arc<Turns>,
+    slot: Arc<Slot>,
+    admitted: OnceLock<(Permit, Claim)>,
+    turn: Mutex<Option<Permit>>,
+    turn_began: Notify,
+}
+
+impl Turns {
+    pub(super) fn new(cores: usize) -> Arc<Self> {
+        let limits = |capacity, queue| Limits {
+            capacity,
+            queue,
+            wait: MAX_WAIT,
+        };
+        let turns = cores.max(2) * TURNS_PER_CORE;
+        Arc::new(Self {
+            requests: Admission::new("gateway_requests", limits(MAX_REQUESTS, 0)),
+            running: Admission::new("gateway_turns", limits(turns, MAX_WAITING)),
+            latest: Mutex::default(),
+        })
+    }
+
+    pub(super) fn ticket(self: &Arc<Self>, slot: Arc<Slot>) -> Ticket {
+        Ticket(Arc::new(State {
+            turns: self.clone(),
+            slot,
+            admitted: OnceLock::new(),
+            turn: Mutex::default(),
+            turn_began: Notify::new(),
+        }))
+    }
+
+    /// Records a request, and returns its cost.
+    fn charge(&self, user: &str, work: Work) -> usize {
+        let cost = match work {
+            Work::Plain => 1,
+            Work::Listing => LISTING_COST,
+        };
+        let mut latest = self.latest.lock();
+        if latest.0 != user {
+            let changed = (!latest.0.is_empty()).then(Instant::now);
+            *latest = (user.to_owned(), changed);
+        }
+        let is_shared = latest.1.is_some_and(|it| it.elapsed() < SHARED_PERIOD);
+        match is_shared && self.running.held_by(user) > 0 {
+            true => cost * SHARED_FACTOR,
+            false => cost,
+        }
+    }
+}
+
+impl Ticket {
+    /// Waits for the turn of the authenticated `user`. Fails at once if that user has too many requests. A request must
+    /// change nothing before, because its connection may still be closed for another.
+    pub async fn admit(&self, user: &str, work: Work) -> Result<(), Busy> {
+        if self.0.admitted.get().is_some() {
+            return Ok(());
+        }
+        let permit = self.0.turns.requests.acquire(user, 1).await?;
+        let claim = self.0.slot.claim(user).ok_or(Busy)?;
+        self.0.admitted.get_or_init(|| (permit, claim));
+        self.take_turn(user, work).await
+    }
+
+    /// Fetches a page of a streamed listing, in a new turn if the request's first has ended.
+    pub async fn page<F: Future>(&self, fetch: F) -> Result<F::Output, Busy> {
+        let has_turn = self.0.turn.lock().is_some();
+        if has_turn {
+            return Ok(fetch.await);
+        }
+        self.take_turn(&self.0.slot.user(), Work::Listing).await?;
+        Ok(self.attend(fetch).await)
+    }
+
+    async fn take_turn(&self, user: &str, work: Work) -> Result<(), Busy> {
+        let cost = self.0.turns.charge(user, work);
+        let turn = self.0.turns.running.acquire(user, cost).await?;
+        *self.0.turn.lock() = Some(turn);
+        self.0.turn_began.notify_one();
+        Ok(())
+    }
+
+    /// Runs `handler`, and ends the request's turn with it or after [`MAX_TURN`].
+    pub(super) async fn attend<F: Future>(&self, handler: F) -> F::Output {
+        let mut handler = pin!(handler);
+        let expiry = async {
+            self.0.turn_began.notified().await;
+            tokio::time::sleep(MAX_TURN).await;
+        };
+        let finished = tokio::select! {
+            biased;
+            output = &mut handler => Some(output),
+            () = expiry => None,
+        };
+        *self.0.turn.lock() = None;
+        match finished {
+            Some(output) => output,
+            None => handler.await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+    use crate::gateway::slots::Slots;
+
+    fn ticket(turns: &Arc<Turns>) -> Ticket {
+        turns.ticket(Slots::default().open(Ipv4Addr::LOCALHOST.into()))
+    }
+
+    /// Returns how many of `count` requests run, wait and are refused, and a value that keeps them.
+    fn send(
+        turns: &Arc<Turns>,
+        user: &'static str,
+        work: Work,
+        count: usize,
+    ) -> ([usize; 3], impl Sized + use<>) {
+        let (mut counts, mut kept) = ([0; 3], Vec::new());
+        for _ in 0..count {
+            let ticket = ticket(turns);
+            let own = ticket.clone();
+            let mut request = Box::pin(async move { own.admit(user, work).await });
+            match request
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+            {
+                Poll::Ready(Ok(())) => counts[0] += 1,
+                Poll::Pending => counts[1] += 1,
+                Poll::Ready(Err(Busy)) => counts[2] += 1,
+            }
+            kept.push((ticket, request));
+        }
+        (counts, kept)
+    }
+
+    #[tokio::test]
+    async fn a_light_user_passes_a_flood_whose_excess_is_refused_at_once() {
+        for (work, alone, shared) in [(Work::Plain, 224, 56), (Work::Listing, 7, 2)] {
+            let turns = Turns::new(2);
+            let (counts, flood) = send(&turns, "bob", work, alone + 1800);
+            assert_eq!(counts, [alone, 1792, 8]);
+            assert_eq!(send(&turns, "ann", work, 1).0, [1, 0, 0]);
+            drop(flood);
+            assert_eq!(send(&turns, "bob", work, 100).0, [shared, 100 - shared, 0]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_blocked_request_gives_up_its_turn() {
+        let turns = Turns::new(2);
+        let _others = send(&turns, "bob", Work::Listing, 6);
+        let (blocked, next) = (ticket(&turns), ticket(&turns));
+        let handler = async {
+            blocked.admit("bob", Work::Listing).await?;
+            next.admit("bob", Work::Listing).await
+        };
+        assert_eq!(blocked.attend(handler).await, Ok(()));
+    }
+}

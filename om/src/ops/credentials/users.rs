@@ -1,0 +1,315 @@
+//! SetUser and ListUsers: the record of a user (docs/adr/0086). A user needs no record to work.
+
+use std::collections::BTreeSet;
+
+use ozone_common::caller::{Caller, NOBODY};
+use ozone_kv::Keys;
+use ozone_model::KeyKind;
+use ozone_proto::namespace::UserRow;
+use ozone_proto::om::{
+    ListUsersRequest, ListUsersResponse, SetUserRequest, SetUserResponse, UserSummary,
+};
+use ozone_security::identity::Role;
+use ozone_tables::UserKey;
+
+use super::s3_keys::access_ids;
+use super::s3_secret::{check_id, find};
+use crate::access::admins::ADMINS_KEY;
+use crate::access::rights::Access;
+use crate::error::{Result, refuse};
+use crate::leader::Leader;
+use crate::ops::operation::{
+    Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
+};
+use crate::ops::quota;
+use crate::ops::rights::check_access::revoke_all_guards;
+use crate::replica::Replica;
+use crate::state::apply::Apply;
+use crate::state::limits;
+use crate::state::namespace::ROW_VERSION;
+use crate::state::principal::Principal;
+use crate::state::target::Target;
+use crate::state::usage;
+use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// Maximum number of users in one reply.
+const MAX_PAGE: usize = 1000;
+
+fn check_name(user: &str) -> Result<()> {
+    limits::check_label(user)?;
+    if check_id(user).is_err() || KeyKind::of(user).is_some() {
+        return Err(refuse::invalid(format!(
+            "{user:?} is not a user name: expected a name without spaces and slashes, and no id of a key"
+        )));
+    }
+    Ok(())
+}
+
+fn is_administrator(replica: &Replica, user: &str, account: Option<&Caller>) -> bool {
+    let groups = account.map_or(&[][..], |it| &it.groups);
+    replica.admins.is_admin_with(user, groups)
+}
+
+impl Operation for SetUserRequest {
+    type Reply = SetUserResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Admin
+    }
+
+    fn admits(&self, role: Role) -> bool {
+        role == Role::Recon
+    }
+
+    fn targets(&self, visit: Visitor<'_>) {
+        visit(Target::Secret(&self.user));
+    }
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+
+    fn audit_name(&self) -> Option<String> {
+        let name = if self.disabled? {
+            "DISABLE_USER"
+        } else {
+            "ENABLE_USER"
+        };
+        Some(name.to_owned())
+    }
+}
+
+impl WriteOperation for SetUserRequest {
+    /// The user that fills the disk can still be disabled or limited.
+    fn space(&self) -> Space {
+        Space::takes_if(self.disabled.is_none() && self.max_space.or(self.max_names).is_none())
+    }
+
+    fn since_layout(&self) -> LayoutVersion {
+        Feature::Users.layout()
+    }
+
+    fn validate(&self) -> Result<()> {
+        check_name(&self.user)?;
+        limits::check_label(self.bucket())
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        Box::pin(quota::user::prepare(self, ctx)).await?;
+        if !self.disabled() {
+            return Ok(());
+        }
+        let user = &self.user;
+        let account = ctx.leader.users.find(user).await?;
+        if account
+            .as_ref()
+            .is_some_and(|it| [0, NOBODY].contains(&it.uid))
+        {
+            return Err(refuse::invalid(format!(
+                "mounts act as '{user}' for all their users: delete its keys and revoke its certificates instead"
+            )));
+        }
+        // SCM would still obey a disabled administrator.
+        if is_administrator(ctx.leader, user, account.as_deref()) {
+            return Err(refuse::invalid(format!(
+                "'{user}' is an administrator: first remove it from {ADMINS_KEY} and {ADMINS_KEY}.groups. The user \
+                 that runs the OM always stays one"
+            )));
+        }
+        Ok(())
+    }
+
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        let (key, now) = (UserKey::new(&self.user), apply.time_ms().max(1));
+        let empty = UserRow {
+            version: ROW_VERSION,
+            ..Default::default()
+        };
+        let mut row = tables::USER
+            .get(apply, &key)?
+            .unwrap_or_else(|| empty.clone());
+        match self.disabled {
+            Some(true) if row.disabled_ms == 0 => row.disabled_ms = now,
+            Some(false) => row.disabled_ms = 0,
+            _ => {}
+        }
+        if let Some(bucket) = &self.bucket {
+            row.bucket.clone_from(bucket);
+            if row.added_ms == 0 {
+                row.added_ms = now;
+            }
+        }
+        quota::user::apply(self, apply, &mut row)?;
+        match row == empty {
+            true => apply.delete(tables::USER, &key),
+            false => apply.put(tables::USER, &key, &row),
+        }
+        Ok(SetUserResponse {})
+    }
+
+    async fn after_apply(
+        &self,
+        reply: Option<&Self::Reply>,
+        _client: &[u8],
+        leader: &Leader,
+    ) -> Result<()> {
+        // A mount then asks for the user's guards again, and the OM refuses.
+        if reply.is_some() && self.disabled() {
+            revoke_all_guards(leader).await;
+        }
+        Ok(())
+    }
+}
+
+impl Operation for ListUsersRequest {
+    type Reply = ListUsersResponse;
+
+    fn access(&self) -> Access<'_> {
+        Access::Admin
+    }
+
+    fn admits(&self, role: Role) -> bool {
+        role == Role::Recon
+    }
+
+    fn targets(&self, _visit: Visitor<'_>) {}
+
+    fn row_bound(&self) -> RowBound {
+        RowBound::Limited
+    }
+}
+
+impl ReadOperation for ListUsersRequest {
+    fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
+        let limit = match self.limit() {
+            0 => MAX_PAGE,
+            limit => MAX_PAGE.min(limit as usize),
+        };
+        let mut names = BTreeSet::new();
+        let mut add = |name: String| {
+            if name.as_str() > self.start() {
+                names.insert(name);
+            }
+            if names.len() > limit + 1 {
+                names.pop_last();
+            }
+        };
+        for name in &self.include {
+            limits::check_label(name)?;
+            add(name.clone());
+        }
+        if !self.only_included() {
+            let recorded = Keys::<UserKey>::all().after_name(self.start().as_bytes());
+            for key in tables::USER.scan_keys(rows, &recorded, limit + 1)? {
+                add(key.name());
+            }
+            // No table has the keys in the order of their users' names.
+            tables::S3_SECRET.for_each(rows, Keys::all(), |id, row| {
+                match (row.expires_ms, row.user.is_empty()) {
+                    (0, true) => add(id.to_string()),
+                    (0, false) => add(row.user),
+                    _ => {}
+                }
+                Ok(())
+            })?;
+        }
+        let more = Some(names.len() > limit);
+        let users = names
+            .into_iter()
+            .take(limit)
+            .map(|name| summary(rows, name));
+        Ok(ListUsersResponse {
+            users: users.collect::<Result<_>>()?,
+            more,
+        })
+    }
+
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
+        for user in &mut reply.users {
+            let account = replica.users.find(&user.name).await?;
+            user.administrator = is_administrator(replica, &user.name, account.as_deref());
+            if let Some(account) = account {
+                user.uid = Some(account.uid);
+                user.groups.clone_from(&account.groups);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn summary(rows: &impl Rows, name: String) -> Result<UserSummary> {
+    let mut user = UserSummary {
+        row: tables::USER
+            .get(rows, &UserKey::new(&name))?
+            .unwrap_or_default(),
+        s3_keys: u32::from(find(rows, &name)?.is_some()),
+        name,
+        ..Default::default()
+    };
+    if user.row.quota.is_some() {
+        let buckets = usage::users::charged(rows, &user.row)?;
+        user.used = Some(usage::users::used(rows, &buckets)?);
+        // They would make a page too large.
+        user.row.charged_buckets.clear();
+    }
+    for id in access_ids(rows, &user.name)? {
+        match KeyKind::of(&id) {
+            Some(KeyKind::Console) => user.console_keys += 1,
+            _ => user.s3_keys += 1,
+        }
+    }
+    Ok(user)
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_kv::EncodeKey;
+    use ozone_proto::namespace::S3SecretRow;
+    use prost::Message;
+
+    use super::*;
+    use crate::store::memory_rows::MemoryRows;
+
+    #[test]
+    fn pages_merge_the_users_with_records_keys_and_certificates() {
+        let mut rows = MemoryRows::default();
+        for (id, user, expires_ms) in [("ann", "", 0), ("K1", "ann-x", 0), ("K2", "gone", 1)] {
+            let row = S3SecretRow {
+                user: user.to_owned(),
+                expires_ms,
+                ..Default::default()
+            };
+            rows.0
+                .insert((tables::S3_SECRET.name(), id.into()), row.encode_to_vec());
+        }
+        for name in ["ann", "cy"] {
+            rows.0.insert(
+                (tables::USER.name(), UserKey::new(name).encode()),
+                Vec::new(),
+            );
+        }
+        for (start, expected, more) in
+            [("", ["ann", "ann-x"], true), ("ann-x", ["bo", "cy"], false)]
+        {
+            let request = ListUsersRequest {
+                start: Some(start.to_owned()),
+                limit: Some(2),
+                include: vec!["bo".to_owned()],
+                ..Default::default()
+            };
+            let page = request.read(&rows).unwrap();
+            assert_eq!(page.more(), more);
+            assert_eq!(
+                Vec::from_iter(page.users.into_iter().map(|it| it.name)),
+                expected
+            );
+        }
+    }
+}

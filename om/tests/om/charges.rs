@@ -1,0 +1,238 @@
+//! The quotas of users, and the charges for held snapshots and for versions.
+
+use ozone_model::Redundancy;
+use ozone_om::state::namespace;
+use ozone_om::state::usage::recount;
+use ozone_om::store::layout_version::LayoutVersion;
+use ozone_om::tables;
+use ozone_proto::namespace::{
+    Extent, HoldSnapshotRequest, QuotaMode, ReleaseSnapshotRequest, ReserveQuotaRequest,
+};
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::*;
+
+use crate::fixture::{MIB, snapshot};
+use crate::object_store::object_store;
+use crate::objects::{args, delete};
+use crate::quotas::{raise_mode, set_quota};
+use crate::support::{Om, extent};
+use crate::versions::{list, remove, set_versioning};
+
+/// The space of one MiB.
+const UNIT: i64 = 3 << 20;
+
+struct Rig {
+    om: Om,
+    session: u64,
+    _dir: tempfile::TempDir,
+}
+
+impl Rig {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let mut om = Om::open(dir.path());
+        om.default_replication = Some(Redundancy::THREE.into());
+        object_store(&mut om);
+        let session = om.open_session();
+        Self {
+            om,
+            session,
+            _dir: dir,
+        }
+    }
+
+    /// Returns an extent in a new block. The numbers are MiB.
+    fn write(&mut self, offset: u64, length: u64) -> Extent {
+        let block = self.om.log.len() as u64;
+        self.om.block(self.session, block);
+        extent(offset * MIB, length * MIB, block, 0)
+    }
+
+    fn put_map(&mut self, bucket: &str, key: &str, extents: Vec<Extent>) -> Status {
+        let key_args = KeyArgs {
+            bucket_name: bucket.into(),
+            data_size: Some(extents.iter().map(|it| it.length).sum()),
+            session: Some(self.session),
+            extents,
+            ..args(key)
+        };
+        let body = Body::PutKey(PutKeyRequest { key_args });
+        self.om.call_as(self.session, body).status()
+    }
+
+    fn put(&mut self, bucket: &str, key: &str, mib: u64) -> Status {
+        let extents = vec![self.write(0, mib)];
+        self.put_map(bucket, key, extents)
+    }
+
+    fn limit_ann(&mut self, space: i64) -> Status {
+        let request = SetUserRequest {
+            user: "ann".into(),
+            max_space: Some(space),
+            ..Default::default()
+        };
+        self.om.call(Body::SetUser(request)).status()
+    }
+
+    fn give_to(&mut self, owner: &str) -> Status {
+        let bucket_args = Some(BucketArgs {
+            volume_name: "vol".into(),
+            bucket_name: "bucket".into(),
+            owner_name: Some(owner.into()),
+            ..Default::default()
+        });
+        let body = Body::SetBucketPropertyRequest(SetBucketPropertyRequest { bucket_args });
+        self.om.call(body).status()
+    }
+
+    /// Takes a snapshot, and gives it a dated hold.
+    fn hold(&mut self, name: &str) -> Status {
+        let (mut body, now) = (snapshot(name), self.om.log.len() as u64);
+        if let Body::CreateSnapshotRequest(request) = &mut body {
+            request.snapshot_id.as_mut().unwrap().most_sig_bits = now.cast_signed();
+        }
+        assert!(self.om.call(body).success());
+        let request = HoldSnapshotRequest {
+            volume: "vol".into(),
+            bucket: "bucket".into(),
+            snapshot: name.into(),
+            hold: "keep".into(),
+            until_ms: Some((now + 50) * 1000),
+            skipped: 0,
+        };
+        self.om.call(Body::HoldSnapshot(request)).status()
+    }
+
+    /// Returns the bucket's usage in MiB, with which a recount must agree.
+    fn used(&self) -> i64 {
+        let store = self.om.state.store().unwrap();
+        let bucket = namespace::bucket(&*store, "vol", "bucket").unwrap();
+        recount::compare(&*store, &namespace::bucket_root(&bucket), &mut |found| {
+            assert_eq!(found, None);
+            Ok(())
+        })
+        .unwrap();
+        bucket.usage().space / UNIT
+    }
+}
+
+#[test]
+fn a_users_quota_covers_old_new_and_received_buckets_and_their_reservations() {
+    let mut rig = Rig::new();
+    assert_eq!(rig.put("bucket", "a", 20), Status::Ok);
+    assert_eq!(rig.give_to("ann"), Status::Ok);
+    // Mounts may still buffer freely.
+    assert_eq!(rig.limit_ann(100 * UNIT), Status::QuotaError);
+    raise_mode(&mut rig.om, QuotaMode::Bucket);
+    assert_eq!(rig.limit_ann(19 * UNIT), Status::QuotaError);
+    assert_eq!(rig.limit_ann(100 * UNIT), Status::Ok);
+    let bucket_info = BucketInfo {
+        volume_name: "vol".into(),
+        bucket_name: "other".into(),
+        owner: Some("ann".into()),
+        quota_in_bytes: Some(1 << 40),
+        ..Default::default()
+    };
+    let create = Body::CreateBucketRequest(CreateBucketRequest { bucket_info });
+    assert!(rig.om.call(create).success());
+    assert_eq!(rig.put("other", "a", 81), Status::QuotaExceeded);
+
+    let first = namespace::bucket(&*rig.om.state.store().unwrap(), "vol", "bucket").unwrap();
+    let reserve = ReserveQuotaRequest {
+        session: rig.session,
+        root: Some(namespace::bucket_root(&first)),
+        wants_more: true,
+        ..Default::default()
+    };
+    assert!(rig.om.call(Body::ReserveQuota(reserve)).success());
+    assert_eq!(rig.put("other", "a", 71), Status::QuotaReserved);
+    assert_eq!(rig.put("other", "a", 70), Status::Ok);
+
+    assert_eq!(rig.give_to("bob"), Status::Ok);
+    assert_eq!(rig.put("other", "b", 30), Status::Ok);
+    raise_mode(&mut rig.om, QuotaMode::Bucket);
+    assert_eq!(rig.give_to("ann"), Status::QuotaExceeded);
+    assert_eq!(rig.limit_ann(-1), Status::Ok);
+    assert_eq!(rig.put("other", "c", 30), Status::Ok);
+}
+
+#[test]
+fn held_snapshots_count_with_the_data_that_only_they_have() {
+    let mut rig = Rig::new();
+    assert_eq!(
+        set_quota(&mut rig.om, "", Some(10 * UNIT), None),
+        Status::Ok
+    );
+    assert_eq!(rig.put("bucket", "a", 6), Status::Ok);
+    for name in ["one", "two"] {
+        assert_eq!(rig.hold(name), Status::Ok);
+        assert_eq!(rig.put("bucket", "temporary", 4), Status::Ok);
+        assert_eq!(delete(&mut rig.om, "temporary"), Status::Ok);
+    }
+    assert_eq!(rig.put("bucket", "a", 6), Status::Ok);
+    assert_eq!(rig.hold("three"), Status::QuotaExceeded);
+    assert_eq!(delete(&mut rig.om, "a"), Status::Ok);
+    assert_eq!(rig.put("bucket", "b", 5), Status::QuotaExceeded);
+
+    let release = OmRequest {
+        leader_context: Some(LeaderContext {
+            time_ns: Some(1 << 50),
+            uptime_ms: Some(1 << 30),
+            ..Default::default()
+        }),
+        body: Some(Body::ReleaseSnapshot(ReleaseSnapshotRequest {
+            volume: "vol".into(),
+            bucket: "bucket".into(),
+            snapshot: "one".into(),
+            hold: "keep".into(),
+            discards: false,
+        })),
+        ..Default::default()
+    };
+    assert!(rig.om.log(release).unwrap().success());
+    assert_eq!(rig.om.keys(tables::WRITTEN).len(), 0);
+    assert_eq!(rig.put("bucket", "b", 10), Status::Ok);
+    assert_eq!(rig.used(), 10);
+}
+
+#[test]
+fn versions_pay_once_for_shared_blocks_whichever_is_removed() {
+    // The position of each removed version, counted from the newest, and the usage after it.
+    for removals in [
+        [(0, 11), (0, 10), (0, 0)],
+        [(1, 12), (0, 10), (0, 0)],
+        [(2, 12), (1, 12), (0, 0)],
+    ] {
+        let mut rig = Rig::new();
+        set_versioning(&mut rig.om, true);
+        assert_eq!(
+            set_quota(&mut rig.om, "", Some(12 * UNIT), None),
+            Status::Ok
+        );
+        let mut map = Vec::new();
+        for (offset, length) in [(0, 10), (10, 1), (11, 1)] {
+            map.push(rig.write(offset, length));
+            assert_eq!(rig.put_map("bucket", "log", map.clone()), Status::Ok);
+        }
+        assert_eq!(rig.put("bucket", "log", 1), Status::QuotaExceeded);
+        for (at, left) in removals {
+            let all = list(&mut rig.om, 10, "", |_, _| {}).objects;
+            remove(&mut rig.om, &all[at]);
+            assert_eq!(rig.used(), left);
+        }
+        assert_eq!(rig.om.keys(tables::VERSION_CREDIT).len(), 0);
+    }
+}
+
+#[test]
+fn versions_of_an_older_layout_count_in_full_until_a_neighbour_changes() {
+    let mut rig = Rig::new();
+    set_versioning(&mut rig.om, true);
+    let map = vec![rig.write(0, 10)];
+    let old = Some(LayoutVersion::FIRST.0);
+    for (layout, used) in [(old, 10), (old, 20), (None, 10)] {
+        rig.om.layout = layout;
+        assert_eq!(rig.put_map("bucket", "log", map.clone()), Status::Ok);
+        assert_eq!(rig.used(), used);
+    }
+}

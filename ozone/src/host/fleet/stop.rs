@@ -1,0 +1,140 @@
+//! Decides whether the cluster keeps serving while services of a host are stopped.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use clap::{Args, ValueEnum};
+use ozone_common::config::Config;
+use ozone_recon::cluster::{Observation, Service as Group};
+use ozone_recon::hosts::{data_obstacles, quorum_obstacle};
+use ozone_scm::{AdminClient, ScmOptions};
+use serde_json::json;
+
+use super::{DEADLINE, Fleet, Progress, find, survey, wait};
+use crate::error::describe;
+use crate::host::control::{self, State};
+use crate::host::service::Service;
+use crate::host::site::Host;
+use crate::host::{block_on, discovery};
+use crate::output;
+
+/// The longest delay of a stop by its warning. The rest of the cluster may be off already.
+const WARNING_TIMEOUT: Duration = Duration::from_secs(8);
+/// For replicas that still catch up after the restart of another host.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// Arguments of `ozone host ok-to-stop`.
+#[derive(Args)]
+#[command(after_help = "Exit code: 0 it may stop, 1 it must not, 3 the check itself has failed.")]
+pub(crate) struct OkToStopArgs {
+    /// An address from `ozone host list`. Default: this host. Only a manager can ask about others.
+    host: Option<String>,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// `ozone host ok-to-stop`.
+pub(in crate::host) fn run(args: OkToStopArgs, config: Config) -> Result<ExitCode> {
+    let own = Host::of(config.clone()).ok();
+    let address = args.host.or_else(|| Some(own.as_ref()?.address.clone()));
+    let address = address.context("name a host of `ozone host list`")?;
+    let reasons = match own.filter(|it| it.address == address) {
+        Some(own) => of_own(&own, &own.services(), DEADLINE)?,
+        None => {
+            let fleet = Fleet::connect(config)?;
+            let seen = block_on(fleet.observe())?;
+            block_on(obstacles(
+                &fleet,
+                &seen,
+                &address,
+                Service::value_variants(),
+            ))?
+        }
+    };
+    let (code, verdict) = if reasons.is_empty() {
+        (ExitCode::SUCCESS, "ok")
+    } else {
+        (ExitCode::FAILURE, "not ok")
+    };
+    let json = json!({ "host": address, "okToStop": reasons.is_empty(), "reasons": reasons });
+    let lines = [vec![format!("It is {verdict} to stop {address}.")], reasons].concat();
+    output::either(args.json, json, lines.join("\n"))?;
+    Ok(code)
+}
+
+/// Returns the reasons against a stop of `services` on the host `address`.
+pub(super) async fn obstacles(
+    fleet: &Fleet,
+    seen: &Observation,
+    address: &str,
+    services: &[Service],
+) -> Result<Vec<String>> {
+    let mut reasons = Vec::new();
+    for (service, group) in [(Service::Om, Group::Om), (Service::Scm, Group::Scm)] {
+        if services.contains(&service) {
+            reasons.extend(quorum_obstacle(seen, group, address, false));
+        }
+    }
+    if seen.scm().is_none() {
+        ensure!(!reasons.is_empty(), "no SCM leads: see `ozone doctor`");
+    } else if services.contains(&Service::Datanode) {
+        let datanodes = find(seen, address)?.datanodes;
+        if !datanodes.is_empty() {
+            reasons.extend(data_obstacles(&survey(&fleet.scm, &datanodes).await?));
+        }
+    }
+    Ok(reasons)
+}
+
+/// Like [`obstacles`], for this host. Only a manager has an administrator's certificate, so a datanode asks with its own.
+fn of_own(host: &Host, services: &[Service], limit: Duration) -> Result<Vec<String>> {
+    let answer = if services
+        .iter()
+        .any(|it| matches!(it, Service::Om | Service::Scm))
+    {
+        let fleet = Fleet::connect(host.config.clone())?;
+        let asked =
+            async { obstacles(&fleet, &fleet.observe().await?, &host.address, services).await };
+        block_on(tokio::time::timeout(limit, asked))
+    } else if services.contains(&Service::Datanode) {
+        let (identity, uuid) =
+            discovery::datanode_identity(&host.config).context("run this as root")?;
+        let scm =
+            AdminClient::with_identity(&ScmOptions::new(host.config.clone()), identity, limit)?;
+        Ok(block_on(survey(&scm, &[uuid])).map(|it| data_obstacles(&it)))
+    } else {
+        return Ok(Vec::new());
+    };
+    answer.context("the managers have not answered in time")?
+}
+
+fn running(host: &Host, services: &[Service]) -> Vec<Service> {
+    let is_running = |it: &Service| matches!(control::state(host, *it), Ok(State::Running));
+    services.iter().copied().filter(is_running).collect()
+}
+
+/// Warns if the cluster needs `services` of this host.
+pub(in crate::host) fn warn(host: &Host, services: &[Service]) {
+    match of_own(host, &running(host, services), WARNING_TIMEOUT) {
+        Ok(reasons) if reasons.is_empty() => {}
+        Ok(reasons) => eprintln!(
+            "ozone: warning: stopping although the cluster needs this host:\n  {}",
+            reasons.join("\n  ")
+        ),
+        Err(error) => eprintln!(
+            "ozone: warning: cannot tell whether the cluster needs this host: {}",
+            describe(&error)
+        ),
+    }
+}
+
+/// Fails if the cluster needs `services` of this host, or may need them.
+pub(in crate::host) fn check(host: &Host, services: &[Service]) -> Result<()> {
+    let running = running(host, services);
+    wait(PATIENCE, || {
+        Ok(Progress::unless(&of_own(host, &running, DEADLINE)?))
+    })
+    .context("nothing was stopped, because clients might have to wait (--force accepts that)")
+}

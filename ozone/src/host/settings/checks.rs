@@ -1,0 +1,110 @@
+//! Checks the settings of services while they still run with the previous ones.
+
+use std::fs::File;
+use std::process::Output;
+
+use anyhow::{Context, Result, ensure};
+use ozone_common::config::{Config, cluster, om_nodes, scm_nodes};
+use ozone_common::net::TcpNet;
+use ozone_common::topology::reader_rack;
+use ozone_security::https::web_net;
+use ozone_security::settings::{SecuritySettings, local_hostname};
+
+use crate::host::block_on;
+use crate::host::credentials::{self, Holder};
+use crate::host::service::{Service, port};
+use crate::host::site::Host;
+
+/// Checks `services` before their restart.
+pub(in crate::host) fn check_all(host: &Host, services: &[Service]) -> Result<()> {
+    let remedy = format!(
+        "nothing was stopped: correct {} or `ozone config`, and repeat this command",
+        host.site_file().display()
+    );
+    check_with(host, services, &[], &remedy)
+}
+
+/// Checks `services` before their first start.
+pub(in crate::host) fn check_setup(host: &Host, services: &[Service]) -> Result<()> {
+    let remedy = format!(
+        "this host cannot use the settings: give it the files that they name, or override the keys in {}, and repeat this command",
+        host.site_file().display()
+    );
+    check_with(host, services, &[], &remedy)
+}
+
+/// Runs `ozone host check` with `options` as the user of each service, because root can read files that a service cannot.
+pub(super) fn check_with(
+    host: &Host,
+    services: &[Service],
+    options: &[String],
+    remedy: &str,
+) -> Result<()> {
+    let mut faults = Vec::new();
+    for service in services {
+        let output = host
+            .ozone_as(service.tier())?
+            .args(["host", "check", &service.to_string()])
+            .args(options)
+            .output()
+            .context("cannot run `ozone` as the user of the services: run this as root")?;
+        faults.extend(fault_in(&output).map(|fault| format!("{service}: {fault}")));
+    }
+    ensure!(faults.is_empty(), "{remedy}:\n  {}", faults.join("\n  "));
+    Ok(())
+}
+
+/// Returns the error of an `ozone host check`.
+pub(in crate::host) fn fault_in(output: &Output) -> Option<String> {
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let error = errors.lines().last().unwrap_or("the check was killed");
+    (!output.status.success()).then(|| error.trim_start_matches("ozone: ").to_owned())
+}
+
+/// Reads the settings with the functions that `service` calls at its start. Changes nothing.
+pub(in crate::host) fn check(config: &Config, service: Service) -> Result<()> {
+    config.check_for_server()?;
+    SecuritySettings::from_config(config)?;
+    scm_nodes(config)?;
+    for key in service.rpc_keys().iter().chain(service.http_keys()) {
+        port(config, key)?;
+    }
+    check_files(config, service)?;
+    match service {
+        Service::Scm => ozone_scm::check(config)?,
+        Service::Om => ozone_om::server::check(config)?,
+        Service::Datanode | Service::Drain => ozone_datanode::check(config)?,
+        Service::S3g => check_web(config, Holder::Gateway)?,
+        Service::Recon => check_web(config, Holder::Recon)?,
+    }
+    Ok(())
+}
+
+/// The cluster stores only the names of files, and a server may open one long after its start.
+fn check_files(config: &Config, service: Service) -> Result<()> {
+    for (key, value) in config.iter() {
+        if key.ends_with(".file")
+            && value.starts_with('/')
+            && cluster::is_cluster_wide(key)
+            && reads(service, key)
+        {
+            File::open(value)
+                .with_context(|| format!("cannot read {value} ({key}, {})", config.source(key)))?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn reads(service: Service, key: &str) -> bool {
+    cluster::readers(key).contains(&service.to_string().as_str())
+}
+
+fn check_web(config: &Config, holder: Holder) -> Result<()> {
+    let config = credentials::select(config.clone(), &[holder])?;
+    // The console has the trusted proxies of the gateway.
+    ozone_s3::check(&config)?;
+    om_nodes(&config)?;
+    reader_rack(&config, &local_hostname())?;
+    block_on(web_net(&config, TcpNet::shared()))?;
+    Ok(())
+}

@@ -1,0 +1,9 @@
+//! The settings of the cluster on a host (ADR 84): their copy, their check, and `ozone config`.
+
+mod checks;
+mod command;
+mod copy;
+
+pub(super) use self::checks::{check, check_all, check_setup, fault_in};
+pub(crate) use self::command::{ConfigArgs, run};
+pub(super) use self::copy::{ask, fetch, of_restored_scm, running, write};

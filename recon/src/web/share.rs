@@ -1,0 +1,76 @@
+//! Share links (docs/guide/console.md).
+//!
+//! The key of a session signs a link, so Recon stores nothing, and the link ends with that key. A presigned URL cannot
+//! serve: a console key signs no S3 request, and gateways reach only the S3 volumes.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hmac::{Hmac, KeyInit, Mac};
+use ozone_common::audit::shortened;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use sha2::Sha256;
+
+use super::visitor::{Visitor, equal, unauthorized};
+use super::{App, session};
+use crate::api::{ApiError, Result};
+
+/// Keeps the signature apart from other uses of the secret.
+const PURPOSE: &[u8] = b"ozone share link 1\n";
+const INVALID: &str = "the link is incomplete, or its key has been deleted: ask for a new link";
+
+/// The file that a link opens.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SharedFile {
+    pub(crate) path: String,
+    /// Empty for the current file.
+    pub(crate) snapshot: String,
+    pub(crate) expires_ms: u64,
+}
+
+fn sign(secret: &str, payload: &str) -> Result<String> {
+    let mut mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).map_err(ApiError::invalid)?;
+    mac.update(PURPOSE);
+    mac.update(payload.as_bytes());
+    Ok(URL_SAFE_NO_PAD.encode(mac.finalize().into_bytes()))
+}
+
+fn decode(payload: &str) -> Option<(String, SharedFile)> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).ok()?).ok()
+}
+
+impl SharedFile {
+    /// Returns the token of a link that has the rights of `visitor`.
+    pub(crate) fn token(&self, visitor: &Visitor) -> Result<String> {
+        let Some(user) = &visitor.user else {
+            return Err(unauthorized("sign in to share a file"));
+        };
+        let text = serde_json::to_vec(&(&user.key.access_key, self)).map_err(ApiError::invalid)?;
+        let payload = URL_SAFE_NO_PAD.encode(text);
+        Ok(format!("{payload}.{}", sign(&user.key.secret, &payload)?))
+    }
+
+    /// Returns the file of a valid token, and the visitor that has signed it, at the address of the `recipient`.
+    pub(crate) async fn redeem(
+        app: &App,
+        token: &str,
+        recipient: &Visitor,
+    ) -> Result<(Self, Visitor)> {
+        let (payload, signature) = token.split_once('.').unwrap_or_default();
+        let (access_key, file) = decode(payload).ok_or_else(|| unauthorized(INVALID))?;
+        if app.recon.now_ms() >= file.expires_ms {
+            return Err(unauthorized("the link has expired: ask for a new link"));
+        }
+        let fits = |secret: &str| sign(secret, payload).is_ok_and(|own| equal(&own, signature));
+        let check = session::verify_by(app, &access_key, &fits);
+        let params = json!({ "path": shortened(&file.path) });
+        let user =
+            session::audited(app, ("SHARE_LINK", params), &access_key, INVALID, check).await?;
+        let visitor = Visitor {
+            user: Some(user),
+            origin: recipient.origin,
+            ..Visitor::guest(app)
+        };
+        Ok((file, visitor))
+    }
+}

@@ -1,0 +1,103 @@
+//! Commands take paths in a mount, and end quietly in a pipeline.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use ozone_tests::cluster::binary;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions};
+
+fn command(cluster: &Cluster, here: &Path, line: &str) -> Command {
+    let mut command = Command::new(binary());
+    let site = cluster.dir().join("conf/ozone-site.xml");
+    command.arg("--conf").arg(site).current_dir(here);
+    command.args(line.split(' '));
+    command
+}
+
+/// Returns the output, or else the error.
+fn run(cluster: &Cluster, here: &Path, line: &str) -> Result<String, String> {
+    let output = command(cluster, here, line).output().unwrap();
+    if output.status.success() {
+        Ok(String::from_utf8(output.stdout).unwrap())
+    } else {
+        Err(format!(
+            "{line}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        ))
+    }
+}
+
+fn assert_refused(outcome: Result<String, String>, reason: &str) {
+    let error = outcome.unwrap_err();
+    assert!(error.contains(reason), "{error}");
+}
+
+#[test]
+fn commands_take_paths_in_a_mount_and_end_quietly_in_a_pipeline() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let dir = cluster.bucket("vol", "bucket").join("d[1]");
+    fs::create_dir(&dir).unwrap();
+    fs::write(dir.join("file"), "old").unwrap();
+    let ozone = |line: &str| run(&cluster, &dir, line);
+    assert_refused(ozone("sh snapshot create . monday"), "name vol/bucket");
+    ozone("sh snapshot create .. monday").unwrap();
+    fs::write(dir.join("file"), "new").unwrap();
+    let absolute = format!("sh key cat {}/file", dir.display());
+    for (line, expected) in [
+        (absolute.as_str(), "new"),
+        ("sh key cat vol/bucket/d[1]/file", "new"),
+        ("sh key cat ./.snapshot/monday/file", "old"),
+        ("sh key cat ../.snapshot/monday/d[1]/file", "old"),
+        ("fs -cat ./f*", "new"),
+        ("sh key cp .. ./file ./copy", ""),
+        ("fs -cat ./copy", "new"),
+        ("sh key setquota . --namespace-quota 100", ""),
+        ("admin namespace summary .", ""),
+        ("admin fsck --json .", "\"/vol/bucket/d[1]"),
+        ("sh snapshot restore .. monday .", ""),
+        ("sh key cat ./file", "old"),
+    ] {
+        let output = ozone(line).unwrap();
+        assert!(output.contains(expected), "{line}: {output}");
+    }
+    assert_refused(ozone("fs -moveFromLocal -f ./file ."), "use mv");
+    assert_refused(ozone("s3 getpolicy .."), "vol/bucket has no policy");
+    assert_refused(ozone("mirror status ."), "name vol/bucket");
+
+    for line in ["sh key cat ./file", "fs -ls /", "getconf list", "doctor"] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let output = command(&cluster, &dir, line)
+            .stdout(writer)
+            .output()
+            .unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!error.contains("Broken pipe"), "{line}: {error}");
+    }
+}
+
+#[test]
+fn a_path_that_could_name_another_object_is_refused() {
+    let [cluster, other] = [(); 2].map(|()| Cluster::start(ClusterOptions::single_replica()));
+    let dir = cluster.bucket("vol", "bucket").join("dir");
+    fs::create_dir(&dir).unwrap();
+    fs::write(dir.join("file"), "data").unwrap();
+    let mount = cluster.mount_again_with("subdir=vol/bucket/dir");
+    let ozone = |line: &str| run(&cluster, mount.path(), line);
+    let cat = "sh key cat ./file";
+    assert_eq!(wait_for(Duration::from_secs(90), || ozone(cat)), "data");
+    assert_refused(run(&other, mount.path(), cat), "another cluster");
+    assert_refused(ozone("sh bucket info .."), "not in a mount");
+
+    cluster.bucket("user", "root");
+    assert_refused(ozone("fs -cat ./file"), "ambiguous");
+    assert_eq!(ozone("fs -ls").unwrap(), "");
+
+    fs::rename(&dir, dir.with_file_name("moved")).unwrap();
+    fs::create_dir(&dir).unwrap();
+    fs::write(dir.join("file"), "other").unwrap();
+    assert_refused(ozone(cat), "renamed or replaced");
+}
