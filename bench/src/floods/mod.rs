@@ -94,16 +94,8 @@ pub(crate) fn run(dir: &Path, args: &RunArgs) -> Result<()> {
     sole_user(&sites, args.sizes().rounds)?;
     light_user(&sites, scale)?;
     drop(sites);
-    let mut rows = Vec::new();
-    for (n, binary) in binaries.into_iter().enumerate() {
-        rows.push(sessions::measure(
-            BUILDS[n],
-            &dir.join(format!("sessions-{n}")),
-            binary,
-            scale,
-        )?);
-    }
-    println!("{}", align(sessions::HEADER, rows));
+    let row = sessions::measure(&dir.join("sessions"), scale)?;
+    println!("{}", align(sessions::HEADER, vec![row]));
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! The cost of idle sessions at the OM. Like a mount, each has its own connection and polls for invalidations.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
@@ -21,13 +21,9 @@ pub(super) const HEADER: [&str; 6] = [
 ];
 
 /// Returns a row of the table. The cluster is new, because an OM keeps memory after a flood.
-pub(super) fn measure(
-    name: &str,
-    dir: &Path,
-    older: Option<PathBuf>,
-    scale: Scale,
-) -> Result<Vec<String>> {
-    let mut cluster = start_servers(dir, older);
+/// Only this build is measured: its client takes no leases from an OM of release 0.4.0.
+pub(super) fn measure(dir: &Path, scale: Scale) -> Result<Vec<String>> {
+    let mut cluster = start_servers(dir, None);
     let om = cluster.pid(Daemon::Om);
     let usage = |millis: usize| -> Result<[String; 2]> {
         thread::sleep(scale.millis(2000));
@@ -49,7 +45,7 @@ pub(super) fn measure(
     // Without SCM, the harness skips its final fsck.
     cluster.kill9(Daemon::Scm);
     Ok(vec![
-        format!("{} of {name}", polls.len()),
+        format!("{} of this build", polls.len()),
         lost.to_string(),
         mib_before,
         mib,
