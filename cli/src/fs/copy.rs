@@ -3,7 +3,10 @@
 //! A file appears in the cluster atomically once it is complete. No temporary name is needed, so Hadoop's `-d` (direct
 //! write) has no effect.
 
+use std::path::Path;
+
 use ozone_client::ofs::Times;
+use tokio::fs;
 
 use super::error::{BackendError, FsError, Result};
 use super::filesystem::Source;
@@ -52,8 +55,9 @@ pub(super) async fn move_from_local(run: &mut Run<'_>, words: Vec<String>) -> Re
 async fn from_local(run: &mut Run<'_>, words: Vec<String>, moving: bool) -> Result<()> {
     let mut args = PUT.parse(words)?;
     let to = pop_destination(&mut args.arguments);
+    let is_in_mount = run.resolver.pattern_of(&to).await?.is_some();
     // The source could be the target itself, which the move would then remove.
-    if moving && args.has("f") && run.resolver.pattern_of(&to).await?.is_some() {
+    if moving && args.has("f") && is_in_mount {
         return Err(FsError::path(&to, "Is in a mount: use mv, or omit -f"));
     }
     let copy = Copy {
@@ -71,7 +75,11 @@ async fn from_local(run: &mut Run<'_>, words: Vec<String>, moving: bool) -> Resu
     }
     let mut items = Vec::new();
     for text in &args.arguments {
-        items.push(run.resolver.local(text).await?);
+        let item = run.resolver.local(text).await?;
+        if is_in_mount && item.is_directory() && is_below(&to, &item.path).await {
+            return Err(into_itself(text, &to));
+        }
+        items.push(item);
     }
     copy.all(run, items).await
 }
@@ -86,6 +94,13 @@ pub(super) async fn get(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
         preserve: args.has("p"),
         moving: false,
     };
+    for text in &args.arguments {
+        // The expansion reports a path that is refused.
+        let is_in_mount = matches!(run.resolver.pattern_of(text).await, Ok(Some(_)));
+        if is_in_mount && is_below(&copy.to.path, text).await {
+            return Err(into_itself(text, &to));
+        }
+    }
     let items = run.expand(&args.arguments).await?;
     copy.all(run, items).await
 }
@@ -339,6 +354,24 @@ fn write_error(error: BackendError, target: &Item) -> FsError {
     } else {
         error.at(&target.text)
     }
+}
+
+/// Whether the local `path`, of which the end may be missing, is the local directory `dir` or lies in it.
+/// [`check_not_nested`] cannot tell that a local directory and one of the cluster are the same.
+async fn is_below(path: &str, dir: &str) -> bool {
+    let Ok(dir) = fs::canonicalize(format!("{dir}/.")).await else {
+        return false;
+    };
+    for known in Path::new(path).ancestors() {
+        if let Ok(known) = fs::canonicalize(known).await {
+            return known.starts_with(&dir);
+        }
+    }
+    false
+}
+
+fn into_itself(from: &str, to: &str) -> FsError {
+    FsError::Other(format!("`{from}' to `{to}': is a subdirectory of itself"))
 }
 
 /// Rejects copying or moving a directory into itself.

@@ -64,6 +64,13 @@ fn commands_take_paths_in_a_mount_and_end_quietly_in_a_pipeline() {
         assert!(output.contains(expected), "{line}: {output}");
     }
     assert_refused(ozone("fs -moveFromLocal -f ./file ."), "use mv");
+    fs::create_dir(dir.join("sub")).unwrap();
+    for verb in ["moveFromLocal", "put", "get"] {
+        let line = format!("fs -{verb} ./sub ./sub/inner");
+        assert_refused(ozone(&line), "is a subdirectory of itself");
+    }
+    assert_eq!(fs::read_dir(dir.join("sub")).unwrap().count(), 0);
+    ozone("fs -put ./sub ./beside").unwrap();
     assert_refused(ozone("s3 getpolicy .."), "vol/bucket has no policy");
     assert_refused(ozone("mirror status ."), "name vol/bucket");
 
