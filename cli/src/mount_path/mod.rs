@@ -155,18 +155,14 @@ impl<'a> MountPath<'a> {
         {
             return Ok(());
         }
-        let found = match names {
-            [volume] => client.objects().info_volume(volume).await.map(drop),
-            [volume, bucket] => client
-                .objects()
-                .bucket_properties(volume, bucket)
-                .await
-                .map(drop),
-            _ => return Ok(()),
+        // The certificate of a mount allows no InfoVolume. The reply for any bucket tells whether its volume exists.
+        let (Some(volume), Some(bucket)) = (names.first(), names.last()) else {
+            return Ok(());
         };
-        let verb = match found {
-            Ok(()) => "has",
+        let verb = match client.objects().bucket_properties(volume, bucket).await {
+            Ok(_) => "has",
             Err(error) => match error.om_status() {
+                Some(Status::BucketNotFound) if names.len() == 1 => "has",
                 Some(Status::VolumeNotFound | Status::BucketNotFound) => return Ok(()),
                 Some(Status::PermissionDenied) => "may have",
                 _ => return Err(error.into()),

@@ -1,6 +1,9 @@
 //! The certificate of a mount host, and its limits.
 
+use std::time::Duration;
+
 use ozone_tests::cluster::SecondMount;
+use ozone_tests::wait::wait_for;
 
 use super::{ADMIN, OTHER, OWNER, Secure, allowed, script_as};
 
@@ -79,6 +82,32 @@ fn a_mount_host_serves_files_and_snapshots_but_lifts_no_protection() {
         assert!(!secure.may(HOST, line), "{line}");
     }
     secure.ok(HOST, "sh key info vol/safe/base");
+}
+
+/// For `ozone fs`, all of `/tmp` is one volume, as a mount point such as `/data` is for all commands.
+#[test]
+fn a_mount_host_can_use_paths_unless_its_mount_point_names_a_volume() {
+    let secure = Secure::start();
+    secure.ok(ADMIN, "sh volume create vol");
+    secure.ok(ADMIN, &format!("admin cert mount {HOST}.pem"));
+    let dir = tempfile::tempdir_in("/tmp").unwrap();
+    let (om, point) = (secure.cluster.om_address(), dir.path().display());
+    let (mount, stat) = (
+        format!("mount {om} {point}"),
+        format!("fs -stat {point}/vol"),
+    );
+    let _mount = SecondMount::spawn(secure.command(HOST, &mount), dir);
+    let errors = || {
+        let output = secure.command(HOST, &stat).output().unwrap();
+        String::from_utf8(output.stderr).unwrap()
+    };
+    wait_for(Duration::from_secs(90), || match errors() {
+        text if text.contains("cannot use the path") => Err(text),
+        _ => Ok(()),
+    });
+    secure.ok(ADMIN, "sh volume create tmp");
+    let text = errors();
+    assert!(text.contains("ambiguous"), "{text}");
 }
 
 #[test]
