@@ -49,7 +49,7 @@ pub(crate) enum KeyCommand {
         #[arg(long)]
         bypass_governance: bool,
     },
-    /// List the versions and delete markers of a key or a bucket as a JSON array, the newest first
+    /// List the versions and delete markers of a key or a bucket, the newest first
     Versions(versions::Versions),
     /// Make a copy of an older version the current one
     Restore(versions::Restore),
