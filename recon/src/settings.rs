@@ -7,6 +7,9 @@ use ozone_proto::scm::{ScmReport, ServiceState, Setting};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::cluster::Observation;
+use crate::hosts;
+
 /// Why services do not use the cluster's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -87,14 +90,64 @@ pub fn differences(report: &ScmReport) -> Vec<Difference> {
 }
 
 /// Returns the services that may run, but have not reported their settings, each as `SERVICE on HOST`.
-pub fn unreported(report: &ScmReport) -> Vec<String> {
-    let mut names = Vec::new();
-    for host in &report.hosts {
+///
+/// SCM's record alone would lack the servers of release 0.4.0, and name those that have left.
+pub fn unreported(seen: &Observation) -> Vec<String> {
+    let mut reported = BTreeSet::new();
+    for host in seen.scm().into_iter().flat_map(|it| &it.hosts) {
         for service in &host.services {
-            if service.state() == ServiceState::Down || service.report.is_none() {
+            if service.state() != ServiceState::Down && service.report.is_some() {
+                reported.insert((host.address.clone(), service.name.clone()));
+            }
+        }
+    }
+    let mut names = Vec::new();
+    for host in hosts::list(seen) {
+        for service in &host.services {
+            let may_be_off =
+                service.name == hosts::DATANODE && service.state() == ServiceState::Unknown;
+            if !may_be_off && !reported.contains(&(host.address.clone(), service.name.clone())) {
                 names.push(format!("{} on {}", service.name, host.address));
             }
         }
     }
     names
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use ozone_proto::monitor::ReplicaReport;
+    use ozone_proto::scm::{HostInfo, HostedService};
+
+    use super::*;
+    use crate::cluster::{Member, Service};
+
+    #[test]
+    fn an_unrecorded_server_lacks_a_report_and_a_former_one_does_not() {
+        let mut seen = Observation::default();
+        Arc::make_mut(&mut seen.oms).members.push(Member {
+            service: Service::Om,
+            name: String::new(),
+            address: "a:9862".to_owned(),
+            leads: true,
+            report: Ok(ReplicaReport::default()),
+            clock_offset_ms: 0,
+        });
+        let services = ["om", "s3g"].map(|name| HostedService {
+            name: name.to_owned(),
+            state: ServiceState::Down.into(),
+            ..HostedService::default()
+        });
+        Arc::make_mut(&mut seen.scms).leader = Some(ScmReport {
+            hosts: vec![HostInfo {
+                address: "b".to_owned(),
+                services: services.into(),
+                ..HostInfo::default()
+            }],
+            ..ScmReport::default()
+        });
+        assert_eq!(unreported(&seen), ["om on a", "s3g on b"]);
+    }
 }

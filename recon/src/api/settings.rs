@@ -45,7 +45,7 @@ pub(super) async fn show(call: Call) -> Result<Settings> {
         revision: Some(stored.revision),
         keys: describe(&Setting::map(&stored.values)),
         differences: differences(report),
-        unreported: unreported(report),
+        unreported: unreported(&seen),
         history: history.collect(),
     })
 }

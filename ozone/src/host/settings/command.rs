@@ -210,7 +210,7 @@ fn diff(config: &Config) -> Result<Printed> {
         .leader
         .as_ref()
         .context("the SCMs have no leader: see `ozone doctor`")?;
-    let (found, unknown) = (differences(report), unreported(report));
+    let (found, unknown) = (differences(report), unreported(&seen));
     let rows = found.iter().map(|it| {
         let reason = match it.reason {
             Reason::Restart => "needs a restart",
