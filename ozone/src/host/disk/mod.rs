@@ -99,6 +99,7 @@ fn admit_in_place(host: &Host, dir: &Path, health: &Health) -> Result<()> {
     // The datanode may be formatting a directory that it owns.
     if Account::owner_of(dir).ok().map(|it| it.uid) != Some(own.uid) {
         prepare(host, dir, health)?;
+        warn_if_shared(host, dir, health)?;
     }
     control::start(host, DATANODE)?;
     await_service(host, dir)
@@ -197,13 +198,9 @@ fn check_place(host: &Host, dir: &Path, health: &Health) -> Result<()> {
         "the parent of {name} does not exist: mount the disk first"
     );
     let real = found.canonicalize()?.join(dir.strip_prefix(found)?);
-    let device = found.metadata()?.dev();
-    let shares = |other: &Path| other.metadata().is_ok_and(|it| it.dev() == device);
-    let mut is_shared = shares(Path::new("/"));
     for mut disk in host.disks()? {
         // An access to a failed disk may hang.
         if !health.failed.contains_key(&disk) {
-            is_shared |= shares(&disk);
             disk = disk.canonicalize().unwrap_or(disk);
         }
         ensure!(
@@ -212,9 +209,19 @@ fn check_place(host: &Host, dir: &Path, health: &Health) -> Result<()> {
             disk.display()
         );
     }
-    if is_shared {
+    warn_if_shared(host, dir, health)
+}
+
+/// Warns if `dir` seems to have no disk of its own.
+fn warn_if_shared(host: &Host, dir: &Path, health: &Health) -> Result<()> {
+    let device = preflight::existing(dir).metadata()?.dev();
+    let shares = |other: &Path| other.metadata().is_ok_and(|it| it.dev() == device);
+    let mut others = host.disks()?;
+    others.retain(|it| it != dir && !health.failed.contains_key(it));
+    if shares(Path::new("/")) || others.iter().any(|it| shares(it)) {
         eprintln!(
-            "ozone: warning: {name} is on the filesystem of / or of another disk: is the new disk mounted?"
+            "ozone: warning: {} is on the filesystem of / or of another disk: is the new disk mounted?",
+            dir.display()
         );
     }
     Ok(())

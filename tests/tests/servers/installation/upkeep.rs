@@ -145,10 +145,9 @@ fn one_command_adds_or_replaces_a_disk() {
     assert_eq!(hosts.run(host, "stat -c %U /srv/foreign"), "root\n");
 
     hosts.run(host, "mv /srv/disk3 /srv/failed; mkdir /srv/disk3");
-    hosts.run(
-        host,
-        &page("Replacing a failed disk").replace("disk2", "disk3"),
-    );
+    let replace = page("Replacing a failed disk").replace("disk2", "disk3");
+    let printed = hosts.run(host, &format!("{replace} 2>&1"));
+    assert!(printed.contains("is the new disk mounted?"), "{printed}");
     hosts.run(host, "test -f /srv/disk3/hdds/VERSION");
     assert_eq!(hosts.run(host, SERVERS), running);
 
