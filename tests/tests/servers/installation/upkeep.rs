@@ -202,6 +202,22 @@ fn a_dead_manager_is_one_finding_and_one_command_removes_it() {
     let dead = Subnet::Private.address(1);
     hosts.eventually(2, &format!("ozone host list | grep '^{dead}  *down .*s3g'"));
     hosts.run(2, &format!("ozone host remove {dead}"));
+    assert_first_host_is_removed(&hosts);
+}
+
+#[test]
+fn one_command_drains_and_removes_a_running_manager() {
+    let (mut hosts, _) = installed(4);
+    write_file(&hosts);
+    let remove = format!("ozone host remove {}", Subnet::Private.address(1));
+    hosts.refuses(1, &remove, "cannot remove itself");
+    hosts.run(2, &remove);
+    hosts.crash(1);
+    assert_first_host_is_removed(&hosts);
+}
+
+fn assert_first_host_is_removed(hosts: &Hosts) {
+    let dead = Subnet::Private.address(1);
     for list in [
         "host list",
         "admin om roles",
@@ -220,5 +236,5 @@ fn a_dead_manager_is_one_finding_and_one_command_removes_it() {
     // This wait is shorter than SCM's dead interval.
     hosts.eventually(2, "ozone admin fsck");
     hosts.run(2, COMPARE_FILE);
-    findings::assert_removed_host_has_no_finding(&hosts);
+    findings::assert_removed_host_has_no_finding(hosts);
 }

@@ -12,6 +12,8 @@ use super::hosts::Hosts;
 use super::{SERVER, assert_three_managers, join, page, wait_until_managers_are_known};
 
 const CLIENT: usize = 5;
+/// Is set for the cluster at its installation.
+const KEY: &str = "ozone.backup.keep";
 const WRITERS: [&str; 2] = ["mount", "s3"];
 const ACCOUNT: &str = "id ann || useradd -M -u 4321 ann";
 const AS_ANN: &str = "setpriv --reuid=ann --regid=$(id -g ann) --clear-groups";
@@ -72,7 +74,7 @@ fn install() -> Hosts {
     for host in 1..=CLIENT {
         hosts.run(host, ACCOUNT);
     }
-    let printed = hosts.run(1, &page("The first host"));
+    let printed = hosts.run(1, &format!("{} --set {KEY}=7", page("The first host")));
     thread::scope(|scope| {
         for host in 2..CLIENT {
             let (hosts, command) = (&hosts, join(SERVER, &printed, host - 2));
@@ -200,6 +202,9 @@ fn replace_manager(hosts: &mut Hosts) {
         2,
         &format!("{list}; test $(grep -c '^[0-9.]*  *up ' /srv/list) = 4"),
     );
+    // No manager has restarted since its join, so each has had the settings at its first start.
+    assert_eq!(hosts.run(1, &format!("ozone config get {KEY}")), "7\n");
+    hosts.eventually(1, "ozone config diff; ozone config diff | grep '^All'");
 }
 
 /// The task includes the restart of all services.
