@@ -6,7 +6,8 @@ use ozone_om::state::usage::recount;
 use ozone_om::store::layout_version::LayoutVersion;
 use ozone_om::tables;
 use ozone_proto::namespace::{
-    Extent, HoldSnapshotRequest, QuotaMode, ReleaseSnapshotRequest, ReserveQuotaRequest,
+    CommitRequest, Extent, HoldSnapshotRequest, InodeRef, PublishRequest, QuotaMode,
+    ReleaseSnapshotRequest, ReserveQuotaRequest,
 };
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::*;
@@ -63,6 +64,29 @@ impl Rig {
     fn put(&mut self, bucket: &str, key: &str, mib: u64) -> Status {
         let extents = vec![self.write(0, mib)];
         self.put_map(bucket, key, extents)
+    }
+
+    /// Returns the reference of a mount that has opened the key.
+    fn open(&self, key: &'static str) -> InodeRef {
+        let store = self.om.state.store().unwrap();
+        let root = namespace::bucket_root(&namespace::bucket(&*store, "vol", "bucket").unwrap());
+        let found = namespace::child(&*store, &root, key.as_bytes()).unwrap();
+        InodeRef {
+            dir: Some(root),
+            name: key.into(),
+            object_id: found.unwrap().row.object_id,
+        }
+    }
+
+    fn commit(&mut self, file: &InodeRef, extent: Extent) -> Status {
+        let request = CommitRequest {
+            r#ref: Some(file.clone()),
+            extents: vec![extent],
+            session: self.session,
+            ..Default::default()
+        };
+        let response = self.om.call_as(self.session, Body::Commit(request));
+        response.status()
     }
 
     fn limit_ann(&mut self, space: i64) -> Status {
@@ -222,6 +246,36 @@ fn versions_pay_once_for_shared_blocks_whichever_is_removed() {
         }
         assert_eq!(rig.om.keys(tables::VERSION_CREDIT).len(), 0);
     }
+}
+
+#[test]
+fn a_mount_pays_once_for_an_append_and_keeps_no_credit_of_a_version_that_it_writes_to() {
+    let mut rig = Rig::new();
+    set_versioning(&mut rig.om, true);
+    let mut map = vec![rig.write(0, 10)];
+    assert_eq!(rig.put_map("bucket", "log", map.clone()), Status::Ok);
+    let file = rig.open("log");
+    map.push(rig.write(10, 1));
+    assert_eq!(rig.commit(&file, map[1].clone()), Status::Ok);
+    let publish = Body::Publish(PublishRequest {
+        r#ref: Some(file.clone()),
+        session: rig.session,
+        ..Default::default()
+    });
+    assert_eq!(rig.om.call_as(rig.session, publish).status(), Status::Ok);
+    assert_eq!(rig.used(), 11);
+
+    // The open file becomes noncurrent, so the next write leaves a copy in its place.
+    map.push(rig.write(11, 1));
+    assert_eq!(rig.put_map("bucket", "log", map), Status::Ok);
+    let late = rig.write(0, 1);
+    assert_eq!(rig.commit(&file, late), Status::Ok);
+    assert_eq!(rig.used(), 12);
+    for entry in list(&mut rig.om, 10, "", |_, _| {}).objects {
+        remove(&mut rig.om, &entry);
+    }
+    assert_eq!(rig.used(), 0);
+    assert_eq!(rig.om.keys(tables::VERSION_CREDIT).len(), 0);
 }
 
 #[test]

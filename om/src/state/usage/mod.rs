@@ -9,7 +9,7 @@ pub(crate) mod limits;
 pub mod owners;
 pub mod recount;
 pub(crate) mod scopes;
-mod shared;
+pub(crate) mod shared;
 pub(crate) mod users;
 
 use std::collections::BTreeMap;

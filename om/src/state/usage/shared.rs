@@ -27,6 +27,17 @@ pub(super) fn credit(rows: &impl Rows, file: FileId) -> Result<Usage> {
     Ok(Amount { space, names: 0 }.into())
 }
 
+/// Gives the credit of `version` to the `copy` that takes its place. That changes no usage, so [`settle`] may not run.
+pub(crate) fn hand_over(apply: &mut Apply<'_>, version: FileId, copy: FileId) -> Result<()> {
+    let key = VersionCreditKey::new(version);
+    if let Some(credit) = tables::VERSION_CREDIT.get(apply, &key)? {
+        apply.delete(tables::VERSION_CREDIT, &key);
+        let key = VersionCreditKey::new(copy);
+        apply.put(tables::VERSION_CREDIT, &key, &credit);
+    }
+    Ok(())
+}
+
 /// Renews the credits around the versions that the operation has changed. Returns the change of the bucket's usage.
 pub(super) fn settle(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<Usage> {
     let mut change = Usage::default();

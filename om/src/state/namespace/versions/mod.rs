@@ -10,7 +10,7 @@ use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, ObjectVersion, OpenHolders};
 use ozone_proto::settings::Versioning;
 use ozone_proto::version::VersionId;
-use ozone_tables::{BucketVersioning, Counter, InodeKey, NullVersionKey, VersionKey};
+use ozone_tables::{BucketVersioning, Counter, FileId, InodeKey, NullVersionKey, VersionKey};
 
 pub use self::entries::{Entries, Entry};
 use super::{ROW_VERSION, Slot, StoredInode, flat, locations, unlink};
@@ -229,6 +229,7 @@ pub(crate) fn detach(
     let name = found.row.noncurrent_key().unwrap_or_default().to_vec();
     take(apply, root, &name, &mut found.row);
     insert(apply, root, &name, &mut copy);
+    usage::shared::hand_over(apply, FileId::of(root, &found.row), FileId::of(root, &copy))?;
     (found.row.nlink, found.row.lock) = (0, None);
     unlink::dispose(apply, root, &name, found, None).map(drop)
 }
