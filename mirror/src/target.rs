@@ -35,9 +35,7 @@ pub(crate) trait Target: Send {
     async fn prepare(&mut self, source: &Bucket, next: &mut MirrorRound) -> Result<()>;
 
     /// Lifts the restrictions that the source has lifted. It follows a whole round of a new snapshot.
-    async fn relax(&mut self) -> Result<()> {
-        Ok(())
-    }
+    async fn relax(&mut self) -> Result<()>;
 
     /// Stores the changes of the round, and then its record.
     async fn send(&mut self, round: &Round<'_>) -> Result<MirrorRound>;

@@ -152,6 +152,27 @@ pub(super) fn weakened(
     names
 }
 
+/// Returns `now` with the restrictions of `earlier` too, and with only the grants that both have.
+pub(super) fn strictest(mut now: Protections, earlier: &Protections) -> Protections {
+    for (kind, _) in SETTINGS {
+        if let Some(old) = earlier.setting(kind) {
+            match now.settings.iter().position(|it| it.kind() == kind) {
+                Some(at) => now.settings[at] = stronger(&now.settings[at], old),
+                None => now.settings.push(old.clone()),
+            }
+        }
+    }
+    now.denials.extend_from_slice(&earlier.denials);
+    now.denials.sort_unstable();
+    now.denials.dedup();
+    now.grants.retain(|it| earlier.grants.contains(it));
+    // A prefix can narrow the grant of a shorter one, so they count only together.
+    if now.prefixes != earlier.prefixes {
+        now.prefixes.clear();
+    }
+    now
+}
+
 /// Returns a setting that is as strong as both. Of two keys, it has that of `first`.
 fn stronger(first: &BucketSetting, second: &BucketSetting) -> BucketSetting {
     match first.setting.as_ref().zip(second.setting.as_ref()) {
@@ -235,6 +256,20 @@ mod tests {
         let state = after(Step::Tighten, &second, &state);
         assert_eq!(state.0, protections(true, &["a", "b"], &[]));
         assert_eq!(after(Step::Relax, &second, &state).0, second);
+    }
+
+    #[test]
+    fn the_strictest_protections_have_all_restrictions_and_the_common_grants() {
+        let earlier = protections(true, &["a"], &["x", "y"]);
+        assert_eq!(strictest(earlier.clone(), &earlier), earlier);
+        assert_eq!(
+            strictest(protections(false, &["b"], &["y", "z"]), &earlier),
+            protections(true, &["a", "b"], &["y"])
+        );
+        assert_eq!(
+            strictest(Protections::default(), &earlier),
+            protections(true, &["a"], &[])
+        );
     }
 
     #[test]

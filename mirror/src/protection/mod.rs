@@ -119,6 +119,11 @@ impl Protections {
         round.has_locks = travels(SettingKind::ObjectLock, Protection::Locks);
     }
 
+    /// Returns protections that are as strict as these and as `earlier`.
+    pub(crate) fn restricted_by(self, earlier: &Self) -> Self {
+        merge::strictest(self, earlier)
+    }
+
     /// Refuses to replace these protections of `target` by weaker ones.
     pub(crate) fn check_kept(
         &self,

@@ -42,7 +42,13 @@ pub struct StoreOptions {
 pub(crate) struct StoreTarget {
     head: Head,
     decrypts: bool,
+    /// The last reading of the source.
     protections: Protections,
+    /// Whether the last two readings were equal.
+    is_settled: bool,
+    /// Those of a round until it [relaxes](Target::relax) them. Its snapshot, or the old copy of a skipped file, can have an
+    /// object that the owner has deleted before lifting a restriction.
+    strictest: Protections,
     /// Set if the next round is a repair: the damaged files.
     damaged: Option<HashSet<u64>>,
 }
@@ -78,7 +84,9 @@ pub(crate) async fn open(url: &str, source: &Bucket, options: StoreOptions) -> R
         head.manifest.keep_ms = time.as_millis() as u64;
     }
     Ok(StoreTarget {
-        protections: Protections::default(),
+        protections: Protections::read(source).await?,
+        is_settled: true,
+        strictest: Protections::default(),
         head,
         decrypts,
         damaged: None,
@@ -158,6 +166,7 @@ impl StoreTarget {
             packer,
             whole.as_ref().unwrap_or(round),
             self.decrypts,
+            &self.strictest,
         );
         Box::pin(sender.send()).await
     }
@@ -189,7 +198,13 @@ impl Target for StoreTarget {
     }
 
     async fn prepare(&mut self, source: &Bucket, next: &mut MirrorRound) -> Result<()> {
-        self.protections = Protections::read(source).await?;
+        let (now, manifest) = (Protections::read(source).await?, &self.head.manifest);
+        let trees = manifest.complete.iter().chain(&manifest.pending);
+        self.strictest = trees
+            .filter_map(|it| it.protections.as_ref())
+            .chain([&self.protections])
+            .fold(now.clone(), Protections::restricted_by);
+        (self.is_settled, self.protections) = (now == self.protections, now);
         // The cursor of a pending round belongs to its flags.
         if self
             .pending()
@@ -201,6 +216,16 @@ impl Target for StoreTarget {
             next.has_versions |= self.complete().is_some_and(|it| it.has_versions);
         }
         Ok(())
+    }
+
+    async fn relax(&mut self) -> Result<()> {
+        if !self.is_settled || self.strictest == self.protections {
+            return Ok(());
+        }
+        if let Some(tree) = &mut self.head.manifest.complete {
+            tree.protections = Some(self.protections.clone());
+        }
+        self.head.write().await
     }
 
     fn is_resyncing(&self) -> bool {
@@ -245,7 +270,7 @@ impl Target for StoreTarget {
         let mut packer = self.head.claim().await?;
         let mut tree = self.build(round, &mut packer).await?;
         let (head, mut record) = (&mut self.head, tree.round.clone());
-        tree.protections = Some(self.protections.clone());
+        tree.protections = Some(self.strictest.clone());
         tree.stored_ms = Some(round.source.client.config().clock.wall_ms());
         // Before the manifest, so that no interruption leaves a complete round without its count.
         round

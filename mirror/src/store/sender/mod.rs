@@ -26,6 +26,7 @@ use super::index::{Index, Updates};
 use super::packs::{Kind, Packer};
 use crate::bucket::hold_of;
 use crate::error::{MirrorError, Result};
+use crate::protection::Protections;
 use crate::source::{Entry, Piece, Round, Wanted, inode_of, is_successor, read, read_failure};
 
 /// Between these limits, an interruption loses a tenth of the time that the round has taken.
@@ -119,6 +120,7 @@ impl<'a> Sender<'a> {
         packer: &'a mut Packer,
         round: &'a Round<'a>,
         decrypts: bool,
+        protections: &Protections,
     ) -> Self {
         let (base, record) = (
             head.manifest
@@ -142,6 +144,7 @@ impl<'a> Sender<'a> {
             tree: pending.unwrap_or_else(|| Tree {
                 round: record,
                 is_whole: round.base.is_none(),
+                protections: Some(protections.clone()),
                 ..round
                     .base
                     .as_ref()

@@ -134,6 +134,37 @@ fn a_target_follows_the_settings_of_its_source_and_keeps_its_own() {
 }
 
 #[test]
+fn a_resumed_round_of_a_store_keeps_a_restriction_that_was_lifted_after_its_snapshot() {
+    let host @ OwnStore(cluster, s3) = &start("obs");
+    let archive = "run s3v/source s3://store/m --keep-for 1d";
+    let block = "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>";
+    call(s3, "PUT", "/source?publicAccessBlock", block);
+    mirror(host, archive);
+    call(s3, "PUT", "/source/payroll", bytes(1, 9000));
+    let slow = format!("{archive} --bandwidth 1");
+    let running = Running(command(host, &slow).spawn().unwrap());
+    let source = cluster.mountpoint().join("s3v/source");
+    wait_for(PATIENCE, || match snapshots(&source).len() {
+        2 => Ok(()),
+        count => Err(format!("{count} snapshots")),
+    });
+    drop(running);
+    call(s3, "DELETE", "/source/payroll", "");
+    call(s3, "DELETE", "/source?publicAccessBlock", "");
+
+    let rounds = exiting_with(0, host, archive);
+    assert_eq!(rounds.len(), 2, "{rounds:?}");
+    for (round, (bucket, is_blocked)) in rounds.iter().zip([("resumed", true), ("last", false)]) {
+        let name = round["snapshot"].as_str().unwrap();
+        let line = format!("restore s3://store/m s3v/{bucket} --round {name}");
+        mirror(host, &line);
+        let found = get(s3, &format!("/{bucket}?publicAccessBlock"));
+        let has_block = found.contains("<RestrictPublicBuckets>true");
+        assert_eq!(has_block, is_blocked, "{bucket}: {found}");
+    }
+}
+
+#[test]
 fn a_key_that_the_source_gets_later_encrypts_the_appends_at_the_target() {
     let OwnStore(cluster, s3) = &start("fso");
     let source = cluster.mountpoint().join("s3v/source");
