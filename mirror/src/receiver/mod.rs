@@ -100,6 +100,8 @@ pub(crate) struct Receiver<'a> {
     root: DirRef,
     /// The source's object ids of the files that the next round repairs.
     damaged: HashSet<u64>,
+    /// The part of `damaged` that only a verification can find.
+    unmarked: HashSet<u64>,
     torn: Torn,
     /// In a failback, the number of files that the mirror had skipped before the failover.
     failback: Option<u64>,
@@ -125,6 +127,7 @@ impl<'a> Receiver<'a> {
             root: objects.bucket_dir(&bucket.volume, &bucket.name).await?,
             carrier: Carrier::new(origin.protections.clone()),
             damaged: HashSet::new(),
+            unmarked: HashSet::new(),
             torn: Torn::default(),
             failback: None,
             fence: Fence::new(bucket, info.mirror),
@@ -229,7 +232,8 @@ impl<'a> Receiver<'a> {
         let (writer, mut locked) = (
             self.writer(meter)
                 .before(opened)
-                .repairing(self.damaged.clone()),
+                .repairing(self.damaged.clone())
+                .marking(self.unmarked.clone()),
             Vec::new(),
         );
         let entries = self.without_waived(entries).map_ok(|entry| {
@@ -263,8 +267,9 @@ impl<'a> Receiver<'a> {
     }
 
     /// Returns the source's object ids of the entries that this bucket does not have as the base of the round has them.
+    /// It does not find damaged copies.
     async fn stale(&self, round: &Round<'_>) -> Result<HashSet<u64>> {
-        let (bucket, mut stale) = (self.fence.bucket, self.damaged.clone());
+        let (bucket, mut stale) = (self.fence.bucket, HashSet::new());
         let Some(base) = self
             .complete()
             .filter(|it| round.base.is_some() && (it.skipped > 0 || self.failback > Some(0)))
@@ -306,6 +311,7 @@ impl<'a> Receiver<'a> {
         };
         self.fence.finish(record.clone(), hold_of(&self.id)).await?;
         self.damaged.clear();
+        self.unmarked.clear();
         self.fence.bucket.prune(&self.id, &record).await?;
         Ok(record)
     }
@@ -431,7 +437,9 @@ impl Target for Receiver<'_> {
             let ids = versions::later_ids(round, &self.damaged).await?;
             self.damaged.extend(ids);
         }
-        let mut round = round.with_stale(self.stale(round).await?);
+        let stale = self.stale(round).await?;
+        self.unmarked = &self.damaged - &stale;
+        let mut round = round.with_stale(&stale | &self.damaged);
         if self.failback.is_none() {
             round.retry_stale().await?;
         }

@@ -47,6 +47,8 @@ pub(super) struct Writer {
     has_drafts: bool,
     /// The source's object ids of the files that the target has, but cannot serve.
     damaged: Arc<HashSet<u64>>,
+    /// The damaged files whose copies have the size and the times of the source.
+    unmarked: Arc<HashSet<u64>>,
     skips: bool,
     torn: Torn,
     waived: Vec<Protection>,
@@ -91,6 +93,7 @@ impl Writer {
             turns: Semaphore::new(LARGE_FILES).into(),
             has_drafts,
             damaged: Arc::default(),
+            unmarked: Arc::default(),
             skips: has_drafts && torn.is_some(),
             torn: torn.unwrap_or_default(),
             waived: fence.bucket.waived.clone(),
@@ -102,6 +105,14 @@ impl Writer {
     pub(super) fn repairing(self, damaged: HashSet<u64>) -> Self {
         Self {
             damaged: damaged.into(),
+            ..self
+        }
+    }
+
+    /// Returns a writer that closes the copies of these files if it skips them. Later rounds then see that they are outdated.
+    pub(super) fn marking(self, unmarked: HashSet<u64>) -> Self {
+        Self {
+            unmarked: unmarked.into(),
             ..self
         }
     }
@@ -119,10 +130,11 @@ impl Writer {
         let path = &entry.path[..];
         let slashes = (0..path.len()).filter(|at| path[*at] == b'/');
         let mut ends = slashes.flat_map(|at| [at, at + 1]).chain([0]);
-        let is_opened = ends.any(|end| self.opened.contains(&path[..end]));
-        let mut placed = (is_opened || self.root.is_object_store()).then(|| self.placed(entry))?;
+        let closes = self.unmarked.contains(&entry.row.object_id)
+            || ends.any(|end| self.opened.contains(&path[..end]));
+        let mut placed = (closes || self.root.is_object_store()).then(|| self.placed(entry))?;
         placed.is_skipped = true;
-        if is_opened {
+        if closes {
             placed.row.as_mut()?.mode = 0;
         }
         Some(placed)
