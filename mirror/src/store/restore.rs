@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
+use ozone_client::acl;
 use ozone_client::proto::{InodeKind, InodeRow, MirrorRound};
 
 use super::connection::Store;
@@ -145,12 +146,7 @@ impl Walk {
                     }
                     self.meter
                         .name(&path, "is an older copy: the mirror has skipped it");
-                    row = InodeRow {
-                        object_id: row.object_id,
-                        origin_id: good.public_id(),
-                        nlink: row.nlink,
-                        ..good
-                    };
+                    row = older_copy(good, &row);
                 }
             }
             if row.kind() == InodeKind::Directory {
@@ -182,6 +178,21 @@ impl Walk {
             let reads = chunks.map_ok(move |chunk| pieces(index.store.clone(), chunk));
             reads.try_buffered(READ_AHEAD_CHUNKS).try_flatten().boxed()
         })
+    }
+}
+
+/// Returns `good` as it stands in for `row`. As in a bucket, a change of the rights closes it to all but its owner.
+fn older_copy(mut good: InodeRow, row: &InodeRow) -> InodeRow {
+    if !good.has_rights_of(row) {
+        good.mode &= if good.uid == row.uid { 0o700 } else { 0 };
+        good.acls.clear();
+        good.xattrs.retain(|it| it.name != acl::ACCESS);
+    }
+    InodeRow {
+        object_id: row.object_id,
+        origin_id: good.public_id(),
+        nlink: row.nlink,
+        ..good
     }
 }
 

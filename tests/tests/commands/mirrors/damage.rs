@@ -144,7 +144,7 @@ fn a_round_with_too_many_names_is_replaced_after_their_deletion() {
 fn unreadable_files_keep_their_last_copy_in_buckets_and_stores() {
     let (mut site, source, target) = start();
     let old = write(&source, "edited", 1, 2 * MIB);
-    script(&source, "echo old >replaced");
+    script(&source, "echo old >replaced; chmod 644 replaced");
     for line in [RUN, ARCHIVE] {
         mirror(&site, line);
     }
@@ -154,7 +154,10 @@ fn unreadable_files_keep_their_last_copy_in_buckets_and_stores() {
         ("new", 4, MIB),
     ]
     .map(|(name, seed, size)| write(&source, name, seed, size));
-    script(&source, "mv temporary replaced; echo intact >small");
+    script(
+        &source,
+        "chmod 600 temporary; mv temporary replaced; echo intact >small",
+    );
     for (block, at) in lost.iter().flat_map(|it| places(&site.0, it)) {
         corrupt::flip(&block, at);
     }
@@ -164,6 +167,7 @@ fn unreadable_files_keep_their_last_copy_in_buckets_and_stores() {
     for copy in [&target, &restore(3, &site, "older")] {
         assert_has(copy, "edited", &old);
         assert_has(copy, "replaced", b"old\n");
+        assert_eq!(run(copy, "stat", &["-c", "%a", "replaced"]), "600\n");
         assert_has(copy, "small", b"intact\n");
         assert!(!copy.join("new").exists());
     }
