@@ -7,7 +7,7 @@ use ozone_om::store::layout_version::LayoutVersion;
 use ozone_om::tables;
 use ozone_proto::namespace::{
     CommitRequest, Extent, HoldSnapshotRequest, InodeRef, PublishRequest, QuotaMode,
-    ReleaseSnapshotRequest, ReserveQuotaRequest,
+    ReleaseSnapshotRequest, ReserveQuotaRequest, SetAttrRequest,
 };
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::*;
@@ -217,6 +217,26 @@ fn held_snapshots_count_with_the_data_that_only_they_have() {
     assert_eq!(rig.om.keys(tables::WRITTEN).len(), 0);
     assert_eq!(rig.put("bucket", "b", 10), Status::Ok);
     assert_eq!(rig.used(), 10);
+}
+
+#[test]
+fn a_held_snapshot_counts_with_the_object_that_a_mount_has_emptied_but_not_published() {
+    let mut rig = Rig::new();
+    assert_eq!(
+        set_quota(&mut rig.om, "", Some(10 * UNIT), None),
+        Status::Ok
+    );
+    assert_eq!(rig.put("bucket", "a", 6), Status::Ok);
+    let truncate = Body::SetAttr(SetAttrRequest {
+        r#ref: Some(rig.open("a")),
+        size: Some(0),
+        ..Default::default()
+    });
+    assert_eq!(rig.om.call_as(rig.session, truncate).status(), Status::Ok);
+    assert_eq!(rig.used(), 0);
+    assert_eq!(rig.hold("one"), Status::Ok);
+    assert_eq!(rig.put("bucket", "b", 5), Status::QuotaExceeded);
+    assert_eq!(rig.put("bucket", "b", 4), Status::Ok);
 }
 
 #[test]

@@ -168,7 +168,7 @@ pub(crate) fn insert(
         created_ms: apply.time_ms(),
         deleted_ms: 0,
         logs_versions: apply.command.layout.has(Feature::MirroredProtections),
-        referenced_bytes: bucket.used_bytes,
+        referenced_bytes: held::snapshot_space(apply, bucket)?,
         written: held::on_snapshot(apply, bucket)?,
         inode: bucket.inode.clone(),
         ..Default::default()

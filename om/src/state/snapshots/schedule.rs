@@ -9,6 +9,7 @@ use ozone_tables::{BucketSettingKey, ChangeLogKey, SnapshotKey};
 
 use crate::error::Result;
 use crate::state::snapshots::holds;
+use crate::state::usage::held;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -80,7 +81,7 @@ pub(crate) fn has_changed(
 ) -> Result<bool> {
     let changes = ChangeLogKey::since(bucket.id(), since.index + 1);
     Ok(bucket.inode != since.inode
-        || bucket.used_bytes != since.referenced_bytes
+        || held::snapshot_space(rows, bucket)? != since.referenced_bytes
         || !tables::CHANGE_LOG.scan_keys(rows, &changes, 1)?.is_empty())
 }
 

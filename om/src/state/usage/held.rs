@@ -45,6 +45,19 @@ pub(crate) fn beyond_usage(rows: &impl Rows, bucket: &BucketRow) -> Result<Amoun
     Ok(Amount { space, names: 0 })
 }
 
+/// Returns the space of a snapshot of the present state. It has the objects that drafts will replace, which the usage omits.
+pub(crate) fn snapshot_space(rows: &impl Rows, bucket: &BucketRow) -> Result<u64> {
+    let (root, mut space) = (namespace::bucket_root(bucket), bucket.used_bytes);
+    if root.is_object_store() {
+        let drafts = namespace::prefixes::drafts_in(&root, b"");
+        tables::DRAFT.for_each(rows, drafts, |_, draft| {
+            space = space.saturating_add(draft.credit.unwrap_or_default().amount().space);
+            Ok(())
+        })?;
+    }
+    Ok(space)
+}
+
 /// Returns the row of a bucket that keeps the counts, or must begin to.
 fn counts(apply: &Apply<'_>, bucket: &BucketRow) -> Result<Option<HeldRow>> {
     let is_needed = bucket.is_limited() && apply.command.layout.has(Feature::Charges);
@@ -93,7 +106,7 @@ pub(crate) fn check(
     let before = summed(row, &states).space;
     let (index, state) = match snapshot {
         Some(it) => (it.index, (it.referenced_bytes, it.written)),
-        None => (apply.index, (bucket.used_bytes, row.written)),
+        None => (apply.index, (snapshot_space(apply, bucket)?, row.written)),
     };
     states.insert(index, state);
     let after = summed(row, &states).space;
