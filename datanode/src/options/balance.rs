@@ -15,15 +15,9 @@ pub(crate) struct BalanceSettings {
 impl BalanceSettings {
     /// Returns `None` if balancing is disabled.
     pub(crate) fn from_config(config: &Config) -> Result<Option<Self>, ConfigError> {
-        let key = "hdds.datanode.disk.balancer.volume.density.threshold";
-        let text = config.get_str(key)?;
-        let threshold = text
-            .parse::<f64>()
-            .ok()
-            .filter(|it| *it > 0.0 && *it < 100.0);
         let settings = Self {
-            threshold: threshold
-                .ok_or_else(|| config.bad(key, text, "a number between 0 and 100"))?,
+            threshold: config
+                .get_percentage("hdds.datanode.disk.balancer.volume.density.threshold")?,
             interval: config.get_duration("hdds.datanode.disk.balancer.service.interval")?,
             bytes_per_second: config
                 .get_int("hdds.datanode.disk.balancer.max.disk.throughputInMBPerSec")?

@@ -113,6 +113,7 @@ fn type_of(spec: &KeySpec) -> String {
         Kind::Int => "integer".to_owned(),
         Kind::Limit => "integer, or -1 for no limit".to_owned(),
         Kind::Fraction => "number from 0 to 1".to_owned(),
+        Kind::Percentage => "number above 0 and below 100".to_owned(),
         Kind::Bool => "`true`, `false`".to_owned(),
         Kind::Address(port) => format!("address, by default with port {port}"),
         Kind::Dirs => "directories".to_owned(),

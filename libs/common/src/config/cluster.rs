@@ -248,6 +248,15 @@ fn check_together(config: &Config) -> Result<(), ConfigError> {
     if config.get_duration(key)? > Duration::from_secs(60) {
         return Err(refusal(key, "must be at most 60s"));
     }
+    // No service refuses these at its start, but datanodes refuse the writes.
+    let key = "ozone.scm.chunk.size";
+    if config.get_size(key)? > 32 << 20 {
+        return Err(refusal(key, "must be at most 32MB"));
+    }
+    let key = "ozone.client.bytes.per.checksum";
+    if config.get_size(key)? < 512 {
+        return Err(refusal(key, "must be at least 512B"));
+    }
     Ok(())
 }
 
@@ -361,6 +370,16 @@ mod tests {
             ("ozone.tracing.endpoint=https://a:b@c", "no credentials"),
             ("ozone.administrators=${env.USER:-x}", "plain text"),
             ("hdds.x509.default.duration=365", "at least 1d"),
+            ("ozone.scm.chunk.size=33MB", "at most 32MB"),
+            ("ozone.client.bytes.per.checksum=16", "at least 512B"),
+            (
+                "hdds.datanode.disk.balancer.volume.density.threshold=x",
+                "below 100",
+            ),
+            (
+                "hdds.datanode.disk.balancer.volume.density.threshold=100",
+                "below 100",
+            ),
         ] {
             let error = changed(&Values::new(), &values(line), &[]).unwrap_err();
             assert!(error.to_string().contains(reason), "{line}: {error}");
@@ -370,6 +389,17 @@ mod tests {
         let unset = |key: &str| changed(&stored, &Values::new(), &[key.to_owned()]);
         assert!(unset("ozone.backup.key.file").is_err());
         assert_eq!(unset("of.another.release").unwrap(), both);
+    }
+
+    /// The console runs no check of a service. A key whose reader refuses some text needs a type, or must be critical.
+    #[test]
+    fn the_console_stores_free_text_only_for_readers_that_accept_any() {
+        let free = keys::KEYS
+            .iter()
+            .filter(|it| matches!(it.kind, Kind::Text | Kind::List));
+        let mut names = Vec::from_iter(free.map(|it| it.name));
+        names.retain(|key| is_cluster_wide(key) && !is_critical(key));
+        assert_eq!(names, ["ozone.doctor.muted", "ozone.s3g.domain.name"]);
     }
 
     #[test]

@@ -19,6 +19,8 @@ pub enum Kind {
     Limit,
     /// A number between 0 and 1.
     Fraction,
+    /// A number above 0 and below 100.
+    Percentage,
     /// `true` or `false`.
     Bool,
     /// `host:port`; a bare host takes this port, a bare port the loopback address.
@@ -334,7 +336,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("net.topology.table.file.name", "", Kind::Text, "A file with a host and its rack on each line."),
     KeySpec::new("ozone.network.topology.aware.read", "true", Kind::Bool, "Whether reads prefer the replica in the nearest rack."),
     KeySpec::new("hdds.datanode.disk.balancer.enabled", "true", Kind::Bool, "Whether a datanode moves containers from its fuller disks to its emptier ones."),
-    KeySpec::new("hdds.datanode.disk.balancer.volume.density.threshold", "10", Kind::Text, "Percentage points by which the utilization of a disk may differ from that of its datanode."),
+    KeySpec::new("hdds.datanode.disk.balancer.volume.density.threshold", "10", Kind::Percentage, "Percentage points by which the utilization of a disk may differ from that of its datanode."),
     KeySpec::new("hdds.datanode.disk.balancer.service.interval", "60s", Kind::Duration, "Interval at which a datanode compares its disks.").above_zero(),
     KeySpec::new("hdds.datanode.disk.balancer.max.disk.throughputInMBPerSec", "10", Kind::Int, "Average rate at which a datanode balances its disks.").above_zero(),
 

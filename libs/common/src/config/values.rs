@@ -8,6 +8,8 @@ use super::keys::{self, KeySpec, Kind};
 use super::{Config, HostPort};
 use crate::units::{parse_duration, parse_size};
 
+const PERCENTAGE: &str = "a number above 0 and below 100";
+
 /// Validates `value` against the key's type.
 pub(super) fn check(
     spec: &KeySpec,
@@ -37,6 +39,7 @@ pub(super) fn check(
             bad("a whole number, or -1 for no limit")
         }
         Kind::Fraction if parse_fraction(value).is_none() => bad("a number between 0 and 1"),
+        Kind::Percentage if parse_percentage(value).is_none() => bad(PERCENTAGE),
         Kind::Bool if value.trim().parse::<bool>().is_err() => bad("true or false"),
         Kind::Address(port) if HostPort::parse_with(value, port).is_err() => {
             bad("host:port, such as 127.0.0.1:9862")
@@ -108,6 +111,12 @@ impl Config {
     pub fn get_fraction(&self, key: &str) -> Result<f64, ConfigError> {
         let value = self.get_str(key)?;
         parse_fraction(value).ok_or_else(|| self.bad(key, value, "a number between 0 and 1"))
+    }
+
+    /// Returns a number above 0 and below 100.
+    pub fn get_percentage(&self, key: &str) -> Result<f64, ConfigError> {
+        let value = self.get_str(key)?;
+        parse_percentage(value).ok_or_else(|| self.bad(key, value, PERCENTAGE))
     }
 
     pub fn get_bool(&self, key: &str) -> Result<bool, ConfigError> {
@@ -205,6 +214,11 @@ fn split(text: &str) -> impl Iterator<Item = &str> {
 fn parse_fraction(text: &str) -> Option<f64> {
     let value: f64 = text.trim().parse().ok()?;
     (0.0..=1.0).contains(&value).then_some(value)
+}
+
+fn parse_percentage(text: &str) -> Option<f64> {
+    let value: f64 = text.trim().parse().ok()?;
+    (value > 0.0 && value < 100.0).then_some(value)
 }
 
 /// Parses a non-empty list of absolute paths.

@@ -50,7 +50,7 @@ fn settings_reach_all_hosts_and_differences_are_reported() {
         ("hadoop.rpc.protection=none", "nothing was changed"),
         (
             "hdds.datanode.disk.balancer.volume.density.threshold=x",
-            "nothing was changed",
+            "above 0 and below 100",
         ),
         (
             "ozone.om.encryption.key.file=/srv/absent",
