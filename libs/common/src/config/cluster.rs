@@ -87,7 +87,9 @@ const READERS: &[(&str, &[&str])] = &[
     ("hdds.x509.renew.", ALL),
     ("hdds.x509.", &["scm"]),
     ("httpfs.", &["httpfs"]),
+    ("fs.trash.interval", &["om", "httpfs"]),
     ("fs.trash.", &["om"]),
+    ("ozone.fs.trash.interval", &["om", "httpfs"]),
     ("ozone.fs.trash.", &["om"]),
 ];
 
@@ -400,6 +402,14 @@ mod tests {
         let mut names = Vec::from_iter(free.map(|it| it.name));
         names.retain(|key| is_cluster_wide(key) && !is_critical(key));
         assert_eq!(names, ["ozone.doctor.muted", "ozone.s3g.domain.name"]);
+    }
+
+    #[test]
+    fn httpfs_reads_the_retention_of_the_trash() {
+        for key in ["fs.trash.interval", "ozone.fs.trash.interval"] {
+            assert_eq!(readers(key), ["om", "httpfs"]);
+        }
+        assert_eq!(readers("fs.trash.checkpoint.interval"), ["om"]);
     }
 
     #[test]
