@@ -1,5 +1,6 @@
 //! `DiscoveryService`: the hosts of the SCMs and the OMs, the settings, and the reports of services.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,7 +71,14 @@ fn own_report(request: &Request<GetMembersRequest>) -> Option<(ServiceReport, Su
     let peer = request.extensions().get::<PeerInfo>()?;
     let certificate = peer.certificates.as_ref()?.first()?;
     let sender = Summary::of(certificate).ok()?;
-    let service = match sender.subject.role {
+    let hosts = certified_hosts(certificate).ok()?;
+    Some((admit(report, sender.subject.role, &hosts)?, sender))
+}
+
+/// Returns `report` if a certificate of `role` for `hosts` covers it. The host gets its canonical spelling, so that one
+/// certificate cannot fill the record with the spellings of an IPv6 address.
+fn admit(report: &ServiceReport, role: Role, hosts: &BTreeSet<String>) -> Option<ServiceReport> {
+    let service = match role {
         Role::Scm => "scm",
         Role::Om => "om",
         Role::Datanode => "datanode",
@@ -78,13 +86,15 @@ fn own_report(request: &Request<GetMembersRequest>) -> Option<(ServiceReport, Su
         Role::Recon => "recon",
         _ => return None,
     };
+    let host = canonical(&report.host);
     // An SCM can certify any name itself.
-    let is_there = sender.subject.role == Role::Scm
-        || certified_hosts(certificate)
-            .ok()?
-            .contains(&canonical(&report.host));
-    (is_there && report.service == service && report.encoded_len() <= MAX_REPORT)
-        .then(|| (report.clone(), sender))
+    let is_there = role == Role::Scm || hosts.contains(&host);
+    (is_there && report.service == service && report.encoded_len() <= MAX_REPORT).then(|| {
+        ServiceReport {
+            host,
+            ..report.clone()
+        }
+    })
 }
 
 #[tonic::async_trait]
@@ -120,5 +130,29 @@ impl DiscoveryService for Discovery {
             order,
             settings,
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_names_the_certified_service_and_host_in_one_spelling() {
+        let hosts = BTreeSet::from(["fd00::a".to_owned()]);
+        let admitted = |host: &str, role| {
+            let report = ServiceReport {
+                host: host.to_owned(),
+                service: "s3g".to_owned(),
+                ..ServiceReport::default()
+            };
+            admit(&report, role, &hosts).map(|it| it.host)
+        };
+        assert_eq!(
+            admitted("FD00:0::0A", Role::Gateway).as_deref(),
+            Some("fd00::a")
+        );
+        assert_eq!(admitted("fd00::b", Role::Gateway), None);
+        assert_eq!(admitted("fd00::a", Role::Datanode), None);
     }
 }
