@@ -144,7 +144,7 @@ impl Hosts {
                     services: vec![service],
                     removing: false,
                 }),
-                removed_datanodes: Vec::new(),
+                ..SetHost::default()
             };
             if let Err(error) = self.log.propose(Command::SetHost(set)).await {
                 tracing::debug!(%error, "cannot record a service before its next report");
@@ -207,6 +207,9 @@ impl Hosts {
                 "name a host of `ozone host list`".to_owned(),
             ));
         }
+        if !request.service.is_empty() {
+            return self.remove_service(address, &request.service).await;
+        }
         let removed_datanodes = self.leaving_datanodes(address)?;
         if request.finish {
             self.revocations.revoke_removed_host(address).await?;
@@ -219,6 +222,7 @@ impl Hosts {
             address: address.clone(),
             added: (!request.finish).then_some(removing),
             removed_datanodes,
+            dropped_service: None,
         };
         self.log.propose(Command::SetHost(set)).await?;
         if request.finish {
@@ -226,6 +230,28 @@ impl Hosts {
         }
         self.work_queue.request_replication_sweep();
         self.work_queue.wait_for_pass().await;
+        Ok(AdminDone {})
+    }
+
+    /// A service that still runs returns with its next report.
+    async fn remove_service(&self, address: &str, service: &str) -> Result<AdminDone, ScmError> {
+        if !matches!(service, "s3g" | "recon") {
+            return Err(ScmError::BadRequest(
+                "name the service s3g or recon: a server leaves by its decommission".to_owned(),
+            ));
+        }
+        let set = SetHost {
+            address: address.to_owned(),
+            dropped_service: Some(service.to_owned()),
+            ..SetHost::default()
+        };
+        self.log.propose(Command::SetHost(set)).await?;
+        self.with_reports(|reports, _| {
+            if let Some(host) = reports.heard.get_mut(address) {
+                host.remove(service);
+            }
+            reports.heard.retain(|_, host| !host.is_empty());
+        });
         Ok(AdminDone {})
     }
 

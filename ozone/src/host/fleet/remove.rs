@@ -31,6 +31,9 @@ pub(crate) struct RemoveArgs {
     /// datanodes remain.
     #[arg(long)]
     force: bool,
+    /// Removes only this stopped service from the list. The host stays.
+    #[arg(long, value_name = "NAME", value_parser = ["s3g", "recon"], conflicts_with = "force")]
+    service: Option<String>,
     /// Prints JSON.
     #[arg(long)]
     json: bool,
@@ -38,6 +41,9 @@ pub(crate) struct RemoveArgs {
 
 pub(in crate::host) fn run(args: &RemoveArgs, config: Config) -> Result<()> {
     let address = args.host.as_str();
+    if let Some(service) = &args.service {
+        return remove_service(&Fleet::connect(config)?, address, service, args.json);
+    }
     if Host::of(config.clone()).is_ok_and(|own| own.address == address) {
         bail!("a host cannot remove itself: run this on another manager");
     }
@@ -55,6 +61,29 @@ pub(in crate::host) fn run(args: &RemoveArgs, config: Config) -> Result<()> {
         json!({ "removed": address }),
         format_args!(
             "{address} is removed. If it still runs, stop its services. Keep its disks until `ozone doctor` says \"healthy\"."
+        ),
+    )
+}
+
+/// Drops a gateway or a Recon from the record of a host that stays.
+fn remove_service(fleet: &Fleet, address: &str, service: &str, as_json: bool) -> Result<()> {
+    let host = fleet.wait(SHORT_WAIT, |seen| find(&seen, address).map(Progress::Done))?;
+    // The host would leave the list, and keep its certificates.
+    ensure!(
+        host.services.iter().any(|it| it.name != service),
+        "{address} has no other service than {service}: omit --service"
+    );
+    let request = RemoveHostRequest {
+        host: address.to_owned(),
+        finish: false,
+        service: service.to_owned(),
+    };
+    block_on(send(fleet, &request))?;
+    output::either(
+        as_json,
+        json!({ "host": address, "removedService": service }),
+        format_args!(
+            "The cluster no longer expects {service} on {address}. It returns to the list if it runs."
         ),
     )
 }
@@ -174,10 +203,15 @@ async fn expel(fleet: &Fleet, seen: &Observation, address: &str) -> Result<()> {
 }
 
 async fn tell_scm(fleet: &Fleet, address: &str, finish: bool) -> Result<()> {
-    let request = &RemoveHostRequest {
+    let request = RemoveHostRequest {
         host: address.to_owned(),
         finish,
+        service: String::new(),
     };
+    send(fleet, &request).await
+}
+
+async fn send(fleet: &Fleet, request: &RemoveHostRequest) -> Result<()> {
     fleet
         .scm
         .call(|mut scm| async move { scm.remove_host(request.clone()).await })

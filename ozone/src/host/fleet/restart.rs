@@ -103,8 +103,12 @@ fn unreadiness(host: &HostInfo) -> Option<String> {
             "{name} on {address} takes no orders: with release 0.4.0, or without `ozone init`, restart it on its host"
         )
     } else {
+        let option = match name.as_str() {
+            "s3g" | "recon" => format!(" --service {name}"),
+            _ => String::new(),
+        };
         format!(
-            "{name} on {address} is {}: run `ozone host start` there, or `ozone host remove {address}`",
+            "{name} on {address} is {}: run `ozone host start` there, or `ozone host remove {address}{option}`",
             state_name(service)
         )
     })

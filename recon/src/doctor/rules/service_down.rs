@@ -65,8 +65,8 @@ fn of_service(seen: &Observation, down: &DownHosts, watched: &Watched) -> Option
         .cause("its process is stopped or paused, or it cannot reach SCM")
         .effect(effect)
         .command(format!(
-            "ozone host restart {}   # on {hosts}",
-            watched.name
+            "ozone host restart {name}   # on {hosts}. If it is stopped for good: ozone host remove HOST --service {name}",
+            name = watched.name
         ));
     (!silent.is_empty()).then_some(finding)
 }

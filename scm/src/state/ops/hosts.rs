@@ -21,12 +21,14 @@ pub(crate) struct HostRecord {
 pub(crate) struct SetHost {
     #[prost(string, tag = "1")]
     pub(crate) address: String,
-    /// Is added to the record. `None` drops the record.
+    /// Is added to the record. `None` drops the record, or only `dropped_service`.
     #[prost(message, optional, tag = "2")]
     pub(crate) added: Option<HostRecord>,
     /// The datanodes that leave with the host.
     #[prost(bytes = "vec", repeated, tag = "3")]
     pub(crate) removed_datanodes: Vec<Vec<u8>>,
+    #[prost(string, optional, tag = "4")]
+    pub(crate) dropped_service: Option<String>,
 }
 
 impl Op for SetHost {
@@ -59,6 +61,12 @@ impl Op for SetHost {
             record.services.extend_from_slice(&added.services);
             record.services.sort();
             record.services.dedup();
+        } else if let Some(service) = &self.dropped_service {
+            if let Some(record) = row.hosts.get_mut(&self.address) {
+                record.services.retain(|it| it != service);
+            }
+            row.hosts
+                .retain(|_, it| it.removing || !it.services.is_empty());
         } else {
             row.hosts.remove(&self.address);
         }
@@ -102,6 +110,11 @@ mod tests {
         assert!(record.removing);
 
         set.added = None;
+        set.dropped_service = Some("s3g".to_owned());
+        fixture.run(&set).unwrap();
+        assert_eq!(fixture.model.services().hosts["a"].services, ["om"]);
+
+        set.dropped_service = None;
         set.removed_datanodes = vec![uuid_bytes(node_id(1))];
         fixture.run(&set).unwrap();
         fixture.run(&add_datanode(1)).unwrap();

@@ -48,8 +48,17 @@ fn stopped_services_are_named_and_only_notices_are_muted() {
     let unmute = r#"-H X-CSRF-Token:1 -H Content-Type:application/json -d '{"action":"unmute","rule":"service_down"}'"#;
     hosts.run(2, &format!("{console}/api/v1/actions {unmute}"));
     hosts.finds("service_down", "Recon is down", 1);
+
+    hosts.finds("service_down", "gateway is down", 1);
+    hosts.run(1, "grep 'ozone host remove HOST --service s3g' /srv/doctor");
+    hosts.run(3, &format!("ozone host remove {third} --service s3g"));
+    hosts.eventually(
+        1,
+        "ozone doctor >/srv/doctor && grep 'Recon is down' /srv/doctor",
+    );
     hosts.run(3, "ozone host start");
     hosts.eventually(1, "ozone status");
+    hosts.eventually(1, &format!("ozone host list | grep '^{third}  *up .*s3g'"));
 }
 
 /// Host 1 has crashed.
