@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use clap::Subcommand;
 use ozone_common::config::Config;
+use serde_json::json;
 
 use self::health::Health;
 use super::account::{Account, Tier};
@@ -32,6 +33,9 @@ pub(crate) enum DiskCommand {
         /// Restarts the datanode although clients must wait for its data meanwhile.
         #[arg(long)]
         force: bool,
+        /// Prints JSON.
+        #[arg(long)]
+        json: bool,
     },
     /// Replaces a failed or drained disk of the datanode of this host.
     Replace {
@@ -42,6 +46,9 @@ pub(crate) enum DiskCommand {
         /// Restarts the datanode although clients must wait for its data meanwhile.
         #[arg(long)]
         force: bool,
+        /// Prints JSON.
+        #[arg(long)]
+        json: bool,
     },
 }
 
@@ -71,26 +78,35 @@ pub(crate) fn run(command: &DiskCommand, config: Config) -> Result<()> {
             host.config.get_str(DISKS_KEY)?
         );
     }
+    let (DiskCommand::Add { force, json, .. } | DiskCommand::Replace { force, json, .. }) = command;
+    let print = |is_changed: bool, text: String| {
+        let replaced = old.as_ref().map(|it| it.to_string_lossy());
+        let value =
+            json!({ "disk": new.to_string_lossy(), "replaced": replaced, "changed": is_changed });
+        output::either(*json, value, text)
+    };
     let leaving = old.as_deref().filter(|old| *old != new.as_path());
     if leaving.is_none() && disks.contains(&new) {
         let health = Health::of(&host);
         if is_in_service(&new, &health) {
-            return output::line(format_args!(
-                "{} is already in service, and nothing was changed. Before you unmount it, run {}.",
-                new.display(),
-                drain_advice(&host, &new)
-            ));
+            return print(
+                false,
+                format!(
+                    "{} is already in service, and nothing was changed. Before you unmount it, run {}.",
+                    new.display(),
+                    drain_advice(&host, &new)
+                ),
+            );
         }
         admit_in_place(&host, &new, &health)?;
     } else {
-        let (DiskCommand::Add { force, .. } | DiskCommand::Replace { force, .. }) = command;
         change_list(&host, leaving, &new, *force)?;
     }
-    output::line(format_args!("{} is in service.", new.display()))?;
+    let mut text = format!("{} is in service.", new.display());
     if old.is_some() {
-        output::line("Keep the old disk until `ozone doctor` on a manager says \"healthy\".")?;
+        text += "\nKeep the old disk until `ozone doctor` on a manager says \"healthy\".";
     }
-    Ok(())
+    print(true, text)
 }
 
 /// Lets the datanode write to a directory that it already watches.

@@ -130,6 +130,8 @@ fn one_command_adds_or_replaces_a_disk() {
     hosts.run(host, &page("Adding a disk"));
     let running = hosts.run(host, SERVERS);
     hosts.run(host, &page("Adding a disk"));
+    let printed = hosts.run(host, "ozone disk add /srv/disk3 --json");
+    assert!(printed.contains("\"changed\": false"), "{printed}");
 
     let container = "$(echo /srv/disk3/hdds/*/current)/containerDir9/4608";
     hosts.run(host, &format!("mkdir -p /srv/foreign/photos {container}"));
@@ -151,7 +153,11 @@ fn one_command_adds_or_replaces_a_disk() {
     hosts.run(host, "test -f /srv/disk3/hdds/VERSION");
     assert_eq!(hosts.run(host, SERVERS), running);
 
-    hosts.run(host, "ozone disk replace /srv/disk3 /srv/disk4");
+    let printed = hosts.run(host, "ozone disk replace /srv/disk3 /srv/disk4 --json");
+    assert!(
+        printed.starts_with('{') && printed.contains("\"replaced\": \"/srv/disk3\""),
+        "{printed}"
+    );
     let disks = hosts.run(host, "ozone getconf confKey hdds.datanode.dir");
     assert!(
         disks.contains("disk4") && !disks.contains("disk3"),
