@@ -5,14 +5,15 @@ use std::fs;
 
 use ozone_common::ids::ContainerId;
 use ozone_proto::hdds::LifeCycleState;
+use ozone_proto::scm::Setting;
 use ozone_raft::Command as LogEntry;
 
 use super::*;
 use crate::state::ops::testing::{add_datanode, add_pipeline, node_id, pipeline_id};
 use crate::state::ops::{
     AddContainer, AddDeletedBlocks, ClosePipeline, Command, ContainerBlocks, MoveContainer,
-    OpenPipeline, RemoveDeletedBlocks, ReplyCode, RotateSecretKey, SequenceRange, StoreCertificate,
-    sequence,
+    OpenPipeline, RemoveDeletedBlocks, ReplyCode, RotateSecretKey, SequenceRange, SetSettings,
+    StartEpoch, StoreCertificate, sequence,
 };
 use crate::state::rows::uuid_bytes;
 
@@ -224,6 +225,40 @@ fn a_restored_replica_equals_the_one_it_was_copied_from() {
     assert_eq!(to.snapshot(), from.snapshot());
     drop(to);
     assert_eq!(Store::open(&path).unwrap().dump(), from.dump());
+}
+
+/// A backup is a checkpoint, and its restore begins an epoch.
+#[test]
+fn the_settings_outlast_a_checkpoint_and_a_new_epoch() {
+    let values = Setting::list([("key".to_owned(), "value".to_owned())].into());
+    let commands = [
+        Command::SetSettings(SetSettings {
+            values: values.clone(),
+            ..SetSettings::default()
+        }),
+        Command::StartEpoch(StartEpoch {
+            number: 100,
+            reason: "restored".to_owned(),
+            key: RotateSecretKey {
+                id: uuid_bytes(uuid::Uuid::from_u128(5)),
+                key: vec![1; 32],
+                ..RotateSecretKey::default()
+            },
+        }),
+    ];
+    let log = commands.map(entry);
+    let dir = tempfile::tempdir().unwrap();
+    let from = Store::open(&dir.path().join("from/scm.db")).unwrap();
+    feed(&from, &log[..1], 0, 1);
+    let copy = dir.path().join("copy");
+    fs::create_dir(&copy).unwrap();
+    from.checkpoint(&copy).unwrap();
+    let to = Store::open(&copy.join(CHECKPOINT_DB_DIR)).unwrap();
+    feed(&to, &log, 1, 1);
+    let model = to.snapshot();
+    assert_eq!(model.epoch().number, 100);
+    assert_eq!(model.settings().values, values);
+    assert_eq!(model.settings().history.len(), 1);
 }
 
 #[test]

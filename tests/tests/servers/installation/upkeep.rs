@@ -222,6 +222,23 @@ fn one_command_drains_and_removes_a_running_manager() {
     assert_first_host_is_removed(&hosts);
 }
 
+#[test]
+fn a_host_that_may_have_the_last_copy_is_not_removed() {
+    let (hosts, _) = installed(3);
+    write_file(&hosts);
+    for host in 1..=3 {
+        hosts.run(host, "ozone host stop datanode");
+    }
+    let remove = format!("ozone host remove {}", Subnet::Private.address(1));
+    hosts.refuses(2, &remove, "may have the last copy");
+    for host in 1..=3 {
+        hosts.run(host, "ozone host start");
+    }
+    hosts.eventually(2, COMPARE_FILE);
+    let listed = hosts.run(2, "ozone admin datanode list");
+    assert!(!listed.contains("DECOMMISSION"), "{listed}");
+}
+
 fn assert_first_host_is_removed(hosts: &Hosts) {
     let dead = Subnet::Private.address(1);
     for list in [
