@@ -226,6 +226,8 @@ fn one_command_drains_and_removes_a_running_manager() {
 fn a_host_that_may_have_the_last_copy_is_not_removed() {
     let (hosts, _) = installed(3);
     write_file(&hosts);
+    // The doctor waits for new reports, so SCM knows of the data.
+    hosts.eventually(2, "ozone doctor");
     for host in 1..=3 {
         hosts.run(host, "ozone host stop datanode");
     }
