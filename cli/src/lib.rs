@@ -37,4 +37,4 @@ pub use output::{is_closed_pipe, json};
 pub use s3::{S3Args, run_s3};
 pub use sh::tenant::TenantArgs;
 pub use sh::{ShArgs, run_sh};
-pub use shell::{connect_to_bucket, resolve_path};
+pub use shell::{connect_to_bucket, resolve_path, resolve_path_alone};

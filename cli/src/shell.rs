@@ -62,6 +62,19 @@ pub async fn resolve_path(text: &str, client: &Client) -> anyhow::Result<String>
     Ok(cluster_path(text, client).await?)
 }
 
+/// Like [`resolve_path`], for a command that needs no OM otherwise. Connects only for a path in a mount.
+pub async fn resolve_path_alone(text: &str, config: &Config) -> anyhow::Result<String> {
+    let Some(path) = MountPath::find(text, Syntax::Shell).await else {
+        return Ok(text
+            .strip_prefix("o3:///")
+            .map_or_else(|| text.to_owned(), |path| format!("/{path}")));
+    };
+    let client = Box::pin(connect(config)).await?;
+    let address = path.resolve(&client).await;
+    client.close().await;
+    Ok(address?)
+}
+
 /// The context of one command. A command uses a single cluster.
 #[derive(Debug)]
 pub(crate) struct Shell<'a> {

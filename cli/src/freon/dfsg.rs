@@ -11,13 +11,14 @@ use super::ockg::ensure_bucket;
 use super::runner::RunOptions;
 use crate::args::address::Address;
 use crate::error::{CliError, Result};
+use crate::mount_path::{MountPath, Syntax};
 use crate::shell::Shell;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Dfsg {
     #[command(flatten)]
     run: RunOptions,
-    /// ofs://[HOST[:PORT]]/VOLUME/BUCKET[/DIRECTORY]
+    /// ofs://[HOST[:PORT]]/VOLUME/BUCKET[/DIRECTORY], or a path in a mount
     #[arg(short = 'r', long, visible_alias = "rpath")]
     path: String,
     /// Size of each file, such as 10KB
@@ -33,7 +34,18 @@ impl Dfsg {
                 self.path
             ))
         };
-        let path = self.path.strip_prefix("ofs://").ok_or_else(invalid)?;
+        let path = match MountPath::find(&self.path, Syntax::Shell).await {
+            Some(local) => {
+                local
+                    .resolve(Box::pin(shell.client(&Address::default())).await?)
+                    .await?
+            }
+            None => self
+                .path
+                .strip_prefix("ofs://")
+                .ok_or_else(invalid)?
+                .to_owned(),
+        };
         let [host, volume, bucket, directory @ ..] =
             &path.trim_end_matches('/').split('/').collect::<Vec<_>>()[..]
         else {

@@ -10,6 +10,7 @@ use ozone_security::join::{JoinRole, JoinTerms, JoinToken};
 use ozone_security::subtree::MountLimits;
 
 use super::block_on;
+use super::credentials::{self, Holder};
 use super::service::Service;
 use super::site::Host;
 use crate::mount_limits::LimitArgs;
@@ -61,6 +62,7 @@ pub(crate) struct TokenArgs {
 }
 
 pub(super) fn run(args: &TokenArgs, host: &Host) -> Result<()> {
+    let config = credentials::select(host.config.clone(), &[Holder::Administrator])?;
     let terms = JoinTerms {
         roles: args
             .kinds
@@ -69,7 +71,7 @@ pub(super) fn run(args: &TokenArgs, host: &Host) -> Result<()> {
             .copied()
             .collect(),
         address: args.address.clone(),
-        limits: args.limits.clone().into(),
+        limits: block_on(args.limits.resolve(&config))?,
         valid: args.valid.unwrap_or(DEFAULT_VALIDITY),
         uses: args.uses,
     };

@@ -35,6 +35,33 @@ fn assert_refused(outcome: Result<String, String>, reason: &str) {
     assert!(error.contains(reason), "{error}");
 }
 
+/// `tree` is the path of the new directory `/vol/bucket/tree`.
+fn assert_no_copy_into_itself(cluster: &Cluster, tree: &Path) {
+    const NESTED: &str = "is a subdirectory of itself";
+    fs::create_dir(tree).unwrap();
+    fs::write(tree.join("file"), "kept").unwrap();
+    let ozone = |line: &str| run(cluster, tree, &format!("fs {line}"));
+    let by_url = format!("-cp file://{} /vol/bucket/tree/inner", tree.display());
+    for (line, reason) in [
+        ("-put . /vol/bucket/tree/inner", NESTED),
+        ("-moveFromLocal . ofs:///vol/bucket/tree/inner", NESTED),
+        ("-get /vol/bucket/tree inner", NESTED),
+        (by_url.as_str(), NESTED),
+        ("-cp /vol/bucket/tree o3fs://bucket.vol/tree/inner", NESTED),
+        ("-moveFromLocal -f file /vol/bucket/tree", "are identical"),
+    ] {
+        assert_refused(ozone(line), reason);
+    }
+    assert_eq!(fs::read_dir(tree).unwrap().count(), 1);
+    assert_eq!(fs::read(tree.join("file")).unwrap(), b"kept");
+
+    let outside = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink(tree, outside.path().join("link")).unwrap();
+    let line = format!("-put {} /vol/bucket/tree/inner", outside.path().display());
+    assert_refused(ozone(&line), NESTED);
+    assert_eq!(fs::read_dir(tree.join("inner/link")).unwrap().count(), 1);
+}
+
 #[test]
 fn commands_take_paths_in_a_mount_and_end_quietly_in_a_pipeline() {
     let cluster = Cluster::start(ClusterOptions::single_replica());
@@ -59,6 +86,8 @@ fn commands_take_paths_in_a_mount_and_end_quietly_in_a_pipeline() {
         ("admin fsck --json .", "\"/vol/bucket/d[1]"),
         ("sh snapshot restore .. monday .", ""),
         ("sh key cat ./file", "old"),
+        ("freon dfsg -n 1 -s 7 -p run --path .", ""),
+        ("fs -ls ./run", "/vol/bucket/d[1]/run/"),
     ] {
         let output = ozone(line).unwrap();
         assert!(output.contains(expected), "{line}: {output}");
@@ -71,6 +100,7 @@ fn commands_take_paths_in_a_mount_and_end_quietly_in_a_pipeline() {
     }
     assert_eq!(fs::read_dir(dir.join("sub")).unwrap().count(), 0);
     ozone("fs -put ./sub ./beside").unwrap();
+    assert_no_copy_into_itself(&cluster, &dir.with_file_name("tree"));
     assert_refused(ozone("s3 getpolicy .."), "vol/bucket has no policy");
     assert_refused(ozone("mirror status ."), "name vol/bucket");
 

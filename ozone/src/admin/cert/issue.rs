@@ -83,14 +83,17 @@ impl std::fmt::Display for ServerRole {
 }
 
 pub(super) async fn run(cert: Command, config: Config) -> Result<()> {
-    let options = ScmOptions::new(config);
     let (subject, valid, file) = match cert {
         Command::Client { user, file, valid } => (CertificateFor::User(user), valid, file),
         Command::Mount {
             file,
             limits,
             valid,
-        } => (CertificateFor::Mount(limits.into()), valid, file),
+        } => (
+            CertificateFor::Mount(limits.resolve(&config).await?),
+            valid,
+            file,
+        ),
         Command::Gateway(it) => (CertificateFor::Gateway(it.hosts), it.valid, it.file),
         Command::Recon(it) => (CertificateFor::Recon(it.hosts), it.valid, it.file),
         Command::Join { file, kinds, valid } => {
@@ -98,7 +101,7 @@ pub(super) async fn run(cert: Command, config: Config) -> Result<()> {
             (CertificateFor::Servers(kinds.collect()), Some(valid), file)
         }
     };
-    ozone_scm::issue(&options, subject, valid, &file).await?;
+    ozone_scm::issue(&ScmOptions::new(config), subject, valid, &file).await?;
     output::line(format_args!(
         "wrote {}: it contains a private key, keep it secret",
         file.display()

@@ -96,6 +96,7 @@ fn a_mount_host_can_use_paths_unless_its_mount_point_names_a_volume() {
         format!("mount {om} {point}"),
         format!("fs -stat {point}/vol"),
     );
+    let subtree = format!("{point}/vol");
     let _mount = SecondMount::spawn(secure.command(HOST, &mount), dir);
     let errors = || {
         let output = secure.command(HOST, &stat).output().unwrap();
@@ -105,6 +106,23 @@ fn a_mount_host_can_use_paths_unless_its_mount_point_names_a_volume() {
         text if text.contains("cannot use the path") => Err(text),
         _ => Ok(()),
     });
+    secure.ok(
+        ADMIN,
+        &format!("admin cert mount part.pem --subtree {subtree}"),
+    );
+    let read = ["x509", "-noout", "-subject", "-in", "part.pem"];
+    let mut openssl = std::process::Command::new("openssl");
+    let subject = openssl
+        .args(read)
+        .current_dir(secure.cluster.scratch())
+        .output()
+        .unwrap();
+    let subject = String::from_utf8(subject.stdout).unwrap();
+    assert!(
+        subject.contains("/vol") && !subject.contains("/tmp"),
+        "{subject}"
+    );
+
     secure.ok(ADMIN, "sh volume create tmp");
     let text = errors();
     assert!(text.contains("ambiguous"), "{text}");
