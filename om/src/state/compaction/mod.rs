@@ -1,6 +1,6 @@
 //! The decisions of compaction, which its worker carries out and dry runs predict.
 
-pub(crate) mod follow;
+pub mod follow;
 pub mod plan;
 mod snapshot_use;
 pub mod survey;

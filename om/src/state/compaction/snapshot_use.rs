@@ -15,7 +15,7 @@ use crate::state::redundancy;
 use crate::store::rows::Rows;
 use crate::tables;
 
-/// Maximum number of checkpoints that are read for one reference.
+/// Maximum number of checkpoints that a survey reads for one reference.
 pub(super) const MAX_CHECKPOINTS: usize = 64;
 /// A block with more live extents, or more extents of snapshots, is not rewritten.
 pub(super) const MAX_PIECES: usize = 65_536;
@@ -203,13 +203,14 @@ fn recorded_under(rows: &impl Rows, key: &BlockRefKey, row: &BlockRefRow) -> Res
 }
 
 /// Returns the snapshots that have a reference, up to the first after its last gain. Later ones need no other ranges.
-/// Gains are recorded from the log index `since`.
+/// Gains are recorded from the log index `since`. Stops once it has over `limit`.
 pub(super) fn deciding_snapshots(
     rows: &impl Rows,
     key: &BlockRefKey,
     reference: &BlockRefRow,
     since: u64,
     without: Option<(BucketId, u64)>,
+    limit: usize,
 ) -> Result<Vec<u64>> {
     let grown = if reference.grown == 0 {
         since
@@ -218,7 +219,7 @@ pub(super) fn deciding_snapshots(
     };
     let (bucket, mut after) = (key.file.bucket, key.birth.unwrap_or(reference.birth));
     let mut found = Vec::new();
-    while found.len() <= MAX_CHECKPOINTS {
+    while found.len() <= limit {
         let at = SnapshotIndexKey::new(bucket, NewestFirst(after + 1));
         let Some((next, _)) = tables::SNAPSHOT
             .scan_back(rows, &SnapshotIndexKey::in_bucket(bucket), &at, 1)?

@@ -191,7 +191,8 @@ fn find_references(
             if key.birth.is_none() {
                 live.entry(key.file).or_default().insert(block, reference);
             }
-            let indexes = deciding_snapshots(rows, &key, &reference, since, without)?;
+            let indexes =
+                deciding_snapshots(rows, &key, &reference, since, without, MAX_CHECKPOINTS)?;
             finding.is_in_doubt |= indexes.len() > MAX_CHECKPOINTS;
             for snapshot in indexes.iter().map(|index| (key.file.bucket, *index)) {
                 let of_file = past

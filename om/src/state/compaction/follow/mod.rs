@@ -39,7 +39,9 @@ use crate::tables;
 /// Returns the extents that files and snapshots have through `references` to one block. One range of a command serves a
 /// file and all its snapshots, so the bytes that they have in common appear once. `rows` must be a consistent view.
 /// `skip` gets the error of each unreadable snapshot.
-pub(crate) fn extents_of(
+///
+/// Unlike a survey, this reads any number of checkpoints: the lost history may have deleted most, and then moved the block.
+pub fn extents_of(
     rows: &impl Rows,
     checkpoints: &Checkpoints,
     references: &[(BlockRefKey, BlockRefRow)],
@@ -57,10 +59,9 @@ pub(crate) fn extents_of(
         }
         seen.insert(extent.file_offset..end);
     };
-    let (since, mut past) = (
-        block_usage::totals(rows)?.since,
-        BTreeMap::<_, Vec<_>>::new(),
-    );
+    let since = block_usage::totals(rows)?.since;
+    // The deciding snapshots of a reference are consecutive, so a range keeps the memory small.
+    let (mut past, mut spans) = (BTreeSet::new(), Vec::new());
     for (key, reference) in references {
         let (file, blocks) = (key.file, BTreeMap::from([(key.block, *reference)]));
         if key.birth.is_none()
@@ -68,20 +69,21 @@ pub(crate) fn extents_of(
         {
             visit_extents(rows, (file, &live.row), &blocks, |_, _, it| add(file, it))?;
         }
-        for index in deciding_snapshots(rows, key, reference, since, None)? {
-            past.entry((file.bucket, index))
-                .or_default()
-                .push((file, blocks.clone()));
+        let indexes = deciding_snapshots(rows, key, reference, since, None, usize::MAX)?;
+        if let (Some(&first), Some(&last)) = (indexes.first(), indexes.last()) {
+            spans.push(((file.bucket, first)..=(file.bucket, last), file, blocks));
         }
+        past.extend(indexes.into_iter().map(|index| (file.bucket, index)));
     }
-    for ((bucket, index), files) in past {
+    for (bucket, index) in past {
         let snapshot = snapshots::at(rows, bucket, index)?;
         let read = checkpoints.open(&snapshot, rows).and_then(|checkpoint| {
-            for (file, blocks) in files {
+            let readers = spans.iter().filter(|it| it.0.contains(&(bucket, index)));
+            for &(_, file, ref blocks) in readers {
                 if let Some(old) =
                     locations::find_file_in(&checkpoint, VolumeId(snapshot.volume_id), file)?
                 {
-                    visit_extents(&checkpoint, (file, &old.row), &blocks, |_, _, it| {
+                    visit_extents(&checkpoint, (file, &old.row), blocks, |_, _, it| {
                         add(file, it)
                     })?;
                 }
