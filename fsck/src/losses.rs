@@ -86,7 +86,8 @@ async fn gap_in_moves(cluster: &Cluster, unreferenced: &[Block]) -> Result<Optio
     // Such an OM frees the blocks that were open in its backup. SCM may already hold those deletions.
     if cluster.has_skipped_moves().await? {
         return Ok(Some(
-            "the OM has gone back to a state with the layout of release 0.4.0, which follows no moves: restore a newer backup"
+            "the OM last went back in time with the layout of release 0.4.0, which follows no moves: restore a newer backup if \
+             those files were readable before that"
                 .to_owned(),
         ));
     }

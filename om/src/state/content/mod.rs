@@ -10,7 +10,7 @@ pub mod file_map;
 pub(crate) mod fragmented_files;
 pub(crate) mod lost_files;
 pub mod missing_copies;
-pub(crate) mod move_journal;
+pub mod move_journal;
 pub mod packing_queue;
 pub(crate) mod relocation;
 pub mod resurvey;

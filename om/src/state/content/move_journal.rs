@@ -25,8 +25,8 @@ use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::{self, Referrer};
 use crate::state::content::{block_usage, conversion, file_map, lost_files, relocation};
-use crate::state::limits;
 use crate::state::namespace::{ROW_VERSION, locations, unlink};
+use crate::state::{history, limits};
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -51,6 +51,12 @@ pub(crate) fn last_unrecorded(rows: &impl Rows) -> Result<u64> {
 
 pub(crate) fn is_following(rows: &impl Rows) -> Result<bool> {
     Ok(state(rows)?.following.is_some())
+}
+
+/// Whether the epoch began with a layout that follows no moves, and the OM does not know that its losses are accepted.
+pub fn has_skipped_moves(rows: &impl Rows) -> Result<bool> {
+    let row = state(rows)?;
+    Ok(row.began == 0 && row.followed == 0 && history::position(rows)?.epoch > 0)
 }
 
 /// Whether the unreferenced bytes of a block with this birth may be the only copy of a file.
@@ -180,6 +186,9 @@ pub(crate) fn advance(apply: &mut Apply<'_>, step: &JournalStep) -> Result<()> {
                 (row.following, row.followed) = (None, apply.index);
             }
         }
+    } else if row.began == 0 && step.answer.as_ref().is_some_and(|it| it.is_last) {
+        // The epoch has skipped the moves, and its losses are accepted.
+        row.followed = apply.index;
     }
     apply.put(tables::JOURNAL, &JournalKey, &row);
     Ok(())

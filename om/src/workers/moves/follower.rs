@@ -25,6 +25,7 @@ use crate::request::runner::Runner;
 use crate::state::compaction::follow::{self, Moves, Traces};
 use crate::state::content::move_journal::{self, MAX_STEP};
 use crate::state::content::{block_refs, block_usage};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -85,6 +86,7 @@ impl MoveFollower {
         let row = leader.read_cached(|rows| move_journal::state(rows)).await?;
         let Some(mut following) = row.following else {
             *self = Self::new(self.runner.clone());
+            Box::pin(self.close_skipped_epoch()).await?;
             return Ok(Next::Tick(IDLE_INTERVAL));
         };
         let (is_requested, began) = (following.answered < following.requested, leader.now());
@@ -116,6 +118,28 @@ impl MoveFollower {
             .await?;
         }
         Ok(Next::Now)
+    }
+
+    /// Records that the losses of an epoch with the layout of release 0.4.0 are accepted, so that fsck does not blame it for
+    /// a later suspension.
+    async fn close_skipped_epoch(&self) -> Result<()> {
+        let leader = &self.runner.leader;
+        let is_open = leader.common_layout().has(Feature::MoveJournal)
+            && leader
+                .read_cached(|rows| move_journal::has_skipped_moves(rows))
+                .await?;
+        // After an error of SCM, the next tick asks again.
+        if !is_open || self.is_deletion_suspended().await.unwrap_or(true) {
+            return Ok(());
+        }
+        let step = JournalStep {
+            answer: Some(Following {
+                is_last: true,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        propose(&self.runner, step).await
     }
 
     async fn pass(&mut self, inspector: &Inspector<'_>, following: &mut Following) -> Result<()> {

@@ -3,7 +3,8 @@
 use ozone_kv::{EncodeKey, Keys};
 use ozone_model::Redundancy;
 use ozone_om::state::compaction::follow;
-use ozone_om::state::content::{block_usage, extents};
+use ozone_om::state::content::{block_usage, extents, move_journal};
+use ozone_om::store::layout_version::LayoutVersion;
 use ozone_om::tables;
 use ozone_om::workers::{blocks_for_scm, void_deletions};
 use ozone_proto::epoch::BeginEpochRequest;
@@ -291,4 +292,32 @@ fn a_pass_finds_the_bytes_that_only_the_last_of_many_snapshots_has() {
     let found = follow::extents_of(&*store, checkpoints, &references, |it| panic!("{it}")).unwrap();
     let ranges = Vec::from_iter(found.iter().map(|(_, it)| (it.file_offset, it.length)));
     assert_eq!(ranges, [(0, CELL), (CELL, CELL)]);
+}
+
+#[test]
+fn an_epoch_of_the_previous_layout_has_skipped_moves_until_its_losses_are_accepted() {
+    let mut rig = Rig::new();
+    let store = rig.om.state.store().unwrap();
+    let has_skipped = || move_journal::has_skipped_moves(&*store).unwrap();
+    let accepted = JournalStep {
+        answer: Some(Following {
+            is_last: true,
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    assert!(!has_skipped());
+    rig.om.layout = Some(LayoutVersion::FIRST.0);
+    rig.ok(Body::BeginEpoch(BeginEpochRequest::default()));
+    rig.om.layout = None;
+    dequeue_moves(&mut rig);
+    assert!(has_skipped());
+    apply(&mut rig, accepted.clone());
+    assert!(!has_skipped());
+
+    // A late step does not end the following of the next epoch.
+    rig.ok(Body::BeginEpoch(BeginEpochRequest::default()));
+    apply(&mut rig, accepted);
+    let row = tables::JOURNAL.get(&*store, &JournalKey).unwrap().unwrap();
+    assert!(row.following.is_some());
 }

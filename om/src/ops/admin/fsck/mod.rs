@@ -14,7 +14,6 @@ use crate::error::{Result, refuse};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::replica::Replica;
 use crate::state::content::{lost_files, move_journal};
-use crate::state::history;
 use crate::store::rows::Rows;
 
 /// The local id in a token for a whole container.
@@ -62,7 +61,7 @@ fn answer(query: Query, rows: &impl Rows, replica: &Replica) -> Result<FsckRespo
     let journal = move_journal::state(rows)?;
     let mut reply = FsckResponse {
         cluster_id: replica.blocks.cluster_id().to_owned(),
-        has_skipped_moves: journal.began == 0 && history::position(rows)?.epoch > 0,
+        has_skipped_moves: move_journal::has_skipped_moves(rows)?,
         following: journal.following.map(|it| FollowProgress {
             is_running: it.answered < it.requested,
             problem: it.problem,
