@@ -4,6 +4,7 @@ use ozone_om::store::layout_version::LayoutVersion;
 use ozone_om::tables;
 use ozone_om::workers::{Horizon, deletable_blocks};
 use ozone_proto::fsck::{LostFile, MAX_LOST_FILES, RecordLostFilesRequest};
+use ozone_proto::namespace::PurgeRequest;
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
 use ozone_tables::LostFilesKey;
@@ -38,6 +39,34 @@ fn a_deleted_block_waits_only_for_backups_from_its_lifetime() {
     assert_eq!((young.entries.len(), young.deleted), (1, 0));
     let replaced = due(died, died, born + 1);
     assert_eq!((replaced.entries.len(), replaced.deleted), (1, died));
+}
+
+#[test]
+fn a_new_leader_treats_a_block_whose_move_is_in_a_backup_as_only_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut om, file, session) = with_file(dir.path());
+    let moved = om.log.len() as u64;
+    om.commit(&file, session, vec![extent(0, 100, 2, 0)]);
+    om.edit(tables::FREED_BLOCK, |_, row| row.moved = moved);
+    let store = om.state.store().unwrap();
+    // No backup of this tenure has succeeded. A failed one releases the `deletions` while space is short.
+    let due = |deletions| {
+        let horizon = Horizon {
+            deletions,
+            ..Horizon::default()
+        };
+        let due = deletable_blocks(&*store, 0..0, horizon, 10).unwrap();
+        (due.entries.len(), due.wanted)
+    };
+    for (freed_move, expected) in [(moved - 1, (0, moved)), (moved, (1, 0))] {
+        let purge = Body::Purge(PurgeRequest {
+            freed_move,
+            ..Default::default()
+        });
+        assert_eq!(om.call(purge).status(), Status::Ok);
+        assert_eq!(due(u64::MAX), expected);
+        assert_eq!(due(0).0, 0);
+    }
 }
 
 #[test]

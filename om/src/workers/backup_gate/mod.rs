@@ -42,7 +42,7 @@ pub struct BackupGate {
     backups: Arc<Backups>,
     /// To the other OMs.
     channels: Arc<Channels>,
-    /// For moves, only backups of this tenure count. Earlier ones may belong to a history that a restore has left.
+    /// For moves after the last freed one, only backups of this tenure count. Earlier ones may belong to a history that a restore has left.
     horizon: Horizon,
     /// No backup starts before this time, unless space is short.
     rests_until: Instant,

@@ -5,6 +5,7 @@ use std::ops::Range;
 use ozone_kv::{KeyCodec, Keys, Table, ValueCodec};
 
 use crate::error::Result;
+use crate::state::content::block_usage;
 use crate::store::rows::Rows;
 
 /// A scan ends after this many waiting deletions. The later ones wait for the same backup.
@@ -35,7 +36,7 @@ pub struct Due<K, V> {
     pub entries: Vec<(K, V)>,
     /// The log index of the last move out of their blocks, or 0.
     pub moved: u64,
-    /// The same, including the entries that only await a backup.
+    /// The last move that needs a backup of this tenure, also among the entries that await one, or 0.
     pub wanted: u64,
     /// The last death of those entries that some backup may need, or 0.
     pub deleted: u64,
@@ -60,6 +61,8 @@ pub(in crate::workers) fn due<K: KeyCodec, V: ValueCodec>(
         awaits_backup: false,
         awaits_answer: false,
     };
+    // A source was freed only after a backup with its move. That backup has all earlier moves, whichever tenure took it.
+    let freed_move = block_usage::totals(rows)?.freed_move;
     let (mut keys, mut skipped) = (Keys::all(), 0);
     loop {
         let page = queue.scan(rows, &keys, limit)?;
@@ -76,9 +79,11 @@ pub(in crate::workers) fn due<K: KeyCodec, V: ValueCodec>(
             if recent.contains(&time_ms) || due.entries.len() == limit || skipped == MAX_SKIPPED {
                 return Ok(due);
             }
-            due.wanted = due.wanted.max(moved);
-            if moved > horizon.moves {
-                continue;
+            if moved > freed_move {
+                due.wanted = due.wanted.max(moved);
+                if moved > horizon.moves {
+                    continue;
+                }
             }
             let is_answered = life.end <= horizon.asked;
             let is_in_no_backup = is_answered && life.start >= horizon.unseen;
