@@ -6,8 +6,8 @@ use ozone_om::state::usage::recount;
 use ozone_om::store::layout_version::LayoutVersion;
 use ozone_om::tables;
 use ozone_proto::namespace::{
-    CommitRequest, Extent, HoldSnapshotRequest, InodeRef, PublishRequest, QuotaMode,
-    ReleaseSnapshotRequest, ReserveQuotaRequest, SetAttrRequest,
+    CommitRequest, DirRef, Extent, HoldSnapshotRequest, InodeKind, InodeRef, LinkRequest,
+    PublishRequest, QuotaMode, ReleaseSnapshotRequest, ReserveQuotaRequest, SetAttrRequest,
 };
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::*;
@@ -15,8 +15,8 @@ use ozone_proto::om::*;
 use crate::fixture::{MIB, snapshot};
 use crate::object_store::object_store;
 use crate::objects::{args, delete};
-use crate::quotas::{raise_mode, set_quota};
-use crate::support::{Om, extent};
+use crate::quotas::{delete_tree, raise_mode, set_quota};
+use crate::support::{Om, extent, id};
 use crate::versions::{list, remove, set_versioning};
 
 /// The space of one MiB.
@@ -116,6 +116,11 @@ impl Rig {
             request.snapshot_id.as_mut().unwrap().most_sig_bits = now.cast_signed();
         }
         assert!(self.om.call(body).success());
+        self.hold_existing(name, now)
+    }
+
+    /// `now` is in seconds.
+    fn hold_existing(&mut self, name: &str, now: u64) -> Status {
         let request = HoldSnapshotRequest {
             volume: "vol".into(),
             bucket: "bucket".into(),
@@ -240,6 +245,45 @@ fn a_held_snapshot_counts_with_the_object_that_a_mount_has_emptied_but_not_publi
 }
 
 #[test]
+fn a_snapshot_with_a_hard_link_in_an_unpurged_tree_gets_no_dated_hold() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, session) = om.bucket();
+    assert_eq!(set_quota(&mut om, "", Some(UNIT), None), Status::Ok);
+    let [linked, plain, kept] = ["linked", "plain", "kept"].map(|name| DirRef {
+        parent_id: id(&om.create(root, name, InodeKind::Directory)),
+        ..root
+    });
+    om.create(plain, "file", InodeKind::File);
+    let file = om.create(linked, "file", InodeKind::File);
+    om.block(session, 1);
+    assert!(
+        om.commit(&file, session, vec![extent(0, MIB, 1, 0)])
+            .success()
+    );
+    let link = Body::Link(LinkRequest {
+        source: file.r#ref,
+        dir: Some(kept),
+        name: "link".into(),
+        known_dir: None,
+    });
+    assert!(om.call(link).success());
+    let mut rig = Rig {
+        om,
+        session,
+        _dir: dir,
+    };
+
+    assert!(rig.om.call(delete_tree("linked")).success());
+    assert_eq!(rig.hold("early"), Status::QuotaError);
+    rig.om.purge();
+    let now = rig.om.log.len() as u64;
+    assert_eq!(rig.hold_existing("early", now), Status::QuotaError);
+    assert!(rig.om.call(delete_tree("plain")).success());
+    assert_eq!(rig.hold("late"), Status::Ok);
+}
+
+#[test]
 fn versions_pay_once_for_shared_blocks_whichever_is_removed() {
     // The position of each removed version, counted from the newest, and the usage after it.
     for removals in [
@@ -308,5 +352,37 @@ fn versions_of_an_older_layout_count_in_full_until_a_neighbour_changes() {
         rig.om.layout = layout;
         assert_eq!(rig.put_map("bucket", "log", map.clone()), Status::Ok);
         assert_eq!(rig.used(), used);
+    }
+}
+
+#[test]
+fn the_limit_of_snapshots_applies_to_each_bucket_after_the_finalization() {
+    let mut rig = Rig::new();
+    let bucket_info = BucketInfo {
+        volume_name: "vol".into(),
+        bucket_name: "other".into(),
+        ..Default::default()
+    };
+    let create = Body::CreateBucketRequest(CreateBucketRequest { bucket_info });
+    assert!(rig.om.call(create).success());
+    let (old, refused) = (Some(LayoutVersion::FIRST.0), Status::InvalidSnapshotError);
+    for (layout, bucket, status) in [
+        (None, "bucket", Status::Ok),
+        (None, "bucket", Status::Ok),
+        (None, "bucket", refused),
+        (old, "other", refused),
+        (None, "other", Status::Ok),
+        (None, "other", Status::Ok),
+        (None, "other", refused),
+    ] {
+        rig.om.layout = layout;
+        let step = rig.om.log.len() as i64;
+        let mut body = snapshot(&format!("step-{step}"));
+        if let Body::CreateSnapshotRequest(request) = &mut body {
+            request.bucket_name = Some(bucket.into());
+            request.snapshot_id.as_mut().unwrap().most_sig_bits = step;
+            request.limit = Some(2);
+        }
+        assert_eq!(rig.om.call(body).status(), status, "{step}");
     }
 }

@@ -70,7 +70,7 @@ pub(crate) fn set_quota(om: &mut Om, key: &str, space: Option<i64>, names: Optio
     om.call(body).status()
 }
 
-fn delete_tree(key: &str) -> Body {
+pub(crate) fn delete_tree(key: &str) -> Body {
     Body::DeleteKeyRequest(DeleteKeyRequest {
         key_args: KeyArgs {
             recursive: Some(true),

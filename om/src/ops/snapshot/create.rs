@@ -170,6 +170,7 @@ pub(crate) fn insert(
         logs_versions: apply.command.layout.has(Feature::MirroredProtections),
         referenced_bytes: held::snapshot_space(apply, bucket)?,
         written: held::on_snapshot(apply, bucket)?,
+        is_undercounted: held::is_undercounted(apply, bucket)?,
         inode: bucket.inode.clone(),
         ..Default::default()
     };

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use ozone_model::{BucketQuota, ContentUsage, Redundancy};
 use ozone_proto::ids::{BucketId, VolumeId};
 use ozone_proto::namespace::{Amount, BucketRow, HeldRow, InodeRow, SnapshotRow, WrittenRow};
-use ozone_tables::{FileId, HeldKey, SnapshotIndexKey, WrittenKey};
+use ozone_tables::{BucketIdKey, FileId, HeldKey, SnapshotIndexKey, WrittenKey};
 
 use super::limits;
 use crate::error::{Result, refuse};
@@ -65,6 +65,34 @@ fn counts(apply: &Apply<'_>, bucket: &BucketRow) -> Result<Option<HeldRow>> {
     Ok(stored.or(is_needed.then(HeldRow::default)))
 }
 
+/// Returns the `counted` link balance of the live tree, or 0 without deleted trees. The count may have begun before a purge.
+fn link_balance(apply: &Apply<'_>, bucket: &BucketRow, counted: i64) -> Result<i64> {
+    let trees = BucketIdKey::of(&namespace::bucket_root(bucket)).inodes();
+    let is_valid = counted != 0 && tables::DELETED_DIRECTORY.any(apply, &trees)?;
+    Ok(if is_valid { counted } else { 0 })
+}
+
+/// Counts a `change` of the link balance of the bucket's live tree.
+pub(super) fn add_link_balance(
+    apply: &mut Apply<'_>,
+    bucket: &BucketRow,
+    change: i64,
+) -> Result<()> {
+    if change != 0
+        && let Some(mut row) = counts(apply, bucket)?
+    {
+        row.link_balance = link_balance(apply, bucket, row.link_balance.wrapping_add(change))?;
+        apply.put(tables::HELD, &HeldKey::new(bucket.id()), &row);
+    }
+    Ok(())
+}
+
+/// Whether a live file has a name in a deleted tree. Until the purge, its content may count for that tree and not for the bucket.
+pub(crate) fn is_undercounted(apply: &Apply<'_>, bucket: &BucketRow) -> Result<bool> {
+    let row = counts(apply, bucket)?.unwrap_or_default();
+    Ok(link_balance(apply, bucket, row.link_balance)? != 0)
+}
+
 fn held_states(apply: &Apply<'_>, bucket: BucketId) -> Result<States> {
     let (mut states, now) = (States::new(), apply.command.now());
     let all = SnapshotIndexKey::in_bucket(bucket);
@@ -93,7 +121,7 @@ pub(crate) fn recount(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
     Ok(())
 }
 
-/// Refuses a dated hold that takes the held space beyond a quota. `None` stands for a snapshot of the present state.
+/// Refuses a dated hold that may take the held space beyond a quota. `None` stands for a snapshot of the present state.
 pub(crate) fn check(
     apply: &Apply<'_>,
     bucket: &BucketRow,
@@ -108,9 +136,20 @@ pub(crate) fn check(
         Some(it) => (it.index, (it.referenced_bytes, it.written)),
         None => (apply.index, (snapshot_space(apply, bucket)?, row.written)),
     };
+    let is_unknown = match snapshot {
+        Some(it) => it.is_undercounted && !states.contains_key(&index),
+        None => is_undercounted(apply, bucket)?,
+    };
     states.insert(index, state);
     let after = summed(row, &states).space;
     for limit in limits::of_bucket(apply, bucket)? {
+        if is_unknown && limit.quota.space.is_some() {
+            return Err(limits::invalid(format!(
+                "The quota of {}:{} cannot count this snapshot, because its files have hard links in a deleted directory: \
+                 use a hold without a date, or take another snapshot after the OM has purged that directory.",
+                limit.kind, limit.name
+            )));
+        }
         let free = limit.quota.free(limit.elsewhere).space;
         if after > free.max(before) {
             return Err(limits::exceeded(format!(
@@ -129,6 +168,7 @@ pub(crate) fn on_snapshot(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<u
         return Ok(0);
     };
     row.snapshot = apply.index;
+    row.link_balance = link_balance(apply, bucket, row.link_balance)?;
     apply.put(tables::HELD, &HeldKey::new(bucket.id()), &row);
     Ok(row.written)
 }

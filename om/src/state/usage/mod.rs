@@ -103,8 +103,9 @@ pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
         let Some(mut bucket) = namespace::bucket_by_id(apply, volume, id)? else {
             continue;
         };
-        let total =
-            settle_directories(apply, &mut bucket, changes)? + shared::settle(apply, &bucket)?;
+        let live = settle_directories(apply, &mut bucket, changes)?;
+        held::add_link_balance(apply, &bucket, live.link_balance)?;
+        let total = live.without_link_balance() + shared::settle(apply, &bucket)?;
         if total == Usage::default() {
             continue;
         }
@@ -142,7 +143,7 @@ fn settle_directories(
         };
         for _ in 0..limit {
             if id == root.bucket().root() {
-                total += change.without_link_balance();
+                total += change;
                 break;
             }
             if !ancestors.contains_key(&id) {
