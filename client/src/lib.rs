@@ -9,6 +9,7 @@ pub mod errno;
 pub mod error;
 mod health;
 pub mod history;
+pub mod inode_numbers;
 pub mod namespace;
 pub mod objects;
 pub mod ofs;

@@ -3,13 +3,11 @@
 //! A file appears in the cluster atomically once it is complete. No temporary name is needed, so Hadoop's `-d` (direct
 //! write) has no effect.
 
-use std::path::Path;
-
 use ozone_client::ofs::Times;
-use tokio::fs;
 
 use super::error::{BackendError, FsError, Result};
 use super::filesystem::Source;
+use super::identity::Identity;
 use super::item::Item;
 use super::local;
 use super::options::{ANY, CommandFormat};
@@ -75,11 +73,7 @@ async fn from_local(run: &mut Run<'_>, words: Vec<String>, moving: bool) -> Resu
     }
     let mut items = Vec::new();
     for text in &args.arguments {
-        let item = run.resolver.local(text).await?;
-        if is_in_mount && item.is_directory() && is_below(&to, &item.path).await {
-            return Err(into_itself(text, &to));
-        }
-        items.push(item);
+        items.push(run.resolver.local(text).await?);
     }
     copy.all(run, items).await
 }
@@ -94,13 +88,6 @@ pub(super) async fn get(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
         preserve: args.has("p"),
         moving: false,
     };
-    for text in &args.arguments {
-        // The expansion reports a path that is refused.
-        let is_in_mount = matches!(run.resolver.pattern_of(text).await, Ok(Some(_)));
-        if is_in_mount && is_below(&copy.to.path, text).await {
-            return Err(into_itself(text, &to));
-        }
-    }
     let items = run.expand(&args.arguments).await?;
     copy.all(run, items).await
 }
@@ -207,13 +194,21 @@ impl Copy {
     }
 
     async fn copy_item(&self, run: &mut Run<'_>, from: Item) -> Result<()> {
-        let target = self.target_of(from.name());
+        let mut target = self.target_of(from.name());
         if !from.is_directory() {
+            // The removal of the source would remove its copy.
+            if self.moving && self.overwrite {
+                target.refresh().await?;
+                check_not_aliased(&from, &target).await?;
+            }
             return self.file(&from, &target, &from.path).await;
         }
         check_not_nested(&from, &target)?;
+        check_not_aliased(&from, &target).await?;
+        let top = self.directory(target).await?;
+        let copy = Identity::of(&top).await;
         let mut walk = Walk::default();
-        let mut targets = vec![self.directory(target).await?];
+        let mut targets = vec![top.clone()];
         let root = from.path.clone();
         walk.enter(from).await?;
         loop {
@@ -231,6 +226,14 @@ impl Copy {
                     continue;
                 }
             };
+            // A link or a mount point in the source can lead to the copy.
+            if let (Step::Entry(item), Some(copy)) = (&step, &copy)
+                && item.is_directory()
+                && copy.matches(item).await
+            {
+                run.report_error(into_itself(&root, &top.text)).await?;
+                continue;
+            }
             if let Err(error) = self.step(step, &root, &mut walk, &mut targets).await {
                 run.report_error(error).await?;
             }
@@ -356,18 +359,19 @@ fn write_error(error: BackendError, target: &Item) -> FsError {
     }
 }
 
-/// Whether the local `path`, of which the end may be missing, is the local directory `dir` or lies in it.
-/// [`check_not_nested`] cannot tell that a local directory and one of the cluster are the same.
-async fn is_below(path: &str, dir: &str) -> bool {
-    let Ok(dir) = fs::canonicalize(format!("{dir}/.")).await else {
-        return false;
+/// Like [`check_not_nested`], for names that differ, such as an address and a path in a mount.
+async fn check_not_aliased(from: &Item, target: &Item) -> Result<()> {
+    let Some(source) = Identity::of(from).await else {
+        return Ok(());
     };
-    for known in Path::new(path).ancestors() {
-        if let Ok(known) = fs::canonicalize(known).await {
-            return known.starts_with(&dir);
-        }
+    if source.matches(target).await {
+        let text = format!("`{}' to `{}': are identical", from.text, target.full());
+        return Err(FsError::Other(text));
     }
-    false
+    if from.is_directory() && source.is_above(target).await {
+        return Err(into_itself(&from.text, &target.text));
+    }
+    Ok(())
 }
 
 fn into_itself(from: &str, to: &str) -> FsError {

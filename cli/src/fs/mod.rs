@@ -19,6 +19,7 @@ mod filesystem;
 mod find;
 mod glob;
 mod help;
+mod identity;
 mod item;
 mod list;
 mod local;

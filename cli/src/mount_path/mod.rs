@@ -3,6 +3,7 @@
 //! [`MountPath::find`] decides from the text and the mount table alone, so an address never waits for a mount.
 //! [`MountPath::resolve`] refuses a path unless the address names the same object in the command's cluster.
 
+pub(crate) mod home;
 pub(crate) mod origin;
 mod table;
 

@@ -23,6 +23,12 @@ impl Table {
         let innermost = above.max_by_key(|it| it.path.as_os_str().len());
         innermost.filter(|it| it.is_ozone())
     }
+
+    /// Returns a mount of the filesystem with this `st_dev`, if it is one of Ozone.
+    pub(super) fn with_device(&self, device: u64) -> Option<&Mounted> {
+        let name = device_name(device);
+        self.0.iter().find(|it| it.device == name && it.is_ozone())
+    }
 }
 
 /// Formats `st_dev` as the table does. Linux has 12 bits for the major number, and 20 for the minor one.

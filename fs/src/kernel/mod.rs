@@ -75,14 +75,9 @@ pub trait KernelCache: Send + Sync {
 pub(crate) struct NodeMask(u64);
 
 impl NodeMask {
-    /// The highest bit of object ids. The bits above it classify numbers, and stay.
-    const TOP_BIT: u32 = 45;
-
     /// Is equal on all mounts, and changes no number in epoch 0.
     pub(crate) fn of_epoch(epoch: u64) -> Self {
-        // Fibonacci hashing puts the masks of close epochs far apart.
-        let spread = epoch.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - Self::TOP_BIT);
-        Self(u64::from(epoch != 0) << Self::TOP_BIT | spread)
+        Self(ozone_client::inode_numbers::mask(epoch))
     }
 
     /// Returns a mask that also toggles `bits`.
