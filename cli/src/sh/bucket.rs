@@ -313,12 +313,13 @@ impl Target {
         let address = shell.address(&self.uri).await?;
         let (volume, bucket) = address.bucket()?;
         let objects = shell.client(&address).await?.objects();
-        let old: Option<Encryption> = objects.bucket_setting(volume, bucket).await?;
-        let setting = Encryption {
-            blocks_customer_keys: old.and_then(|it| it.blocks_customer_keys),
-            ..Encryption::named(key)
+        let edit = |old: Option<Encryption>| -> Result<Option<Encryption>> {
+            Ok(Some(Encryption {
+                blocks_customer_keys: old.and_then(|it| it.blocks_customer_keys),
+                ..Encryption::named(key.clone())
+            }))
         };
-        Ok(objects.set_bucket_setting(volume, bucket, setting).await?)
+        objects.edit_bucket_setting(volume, bucket, edit).await
     }
 
     async fn set_replication(

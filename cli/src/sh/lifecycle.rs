@@ -73,42 +73,29 @@ impl LifecycleCommand {
         let address = shell.address(uri).await?;
         let (volume, bucket) = address.bucket()?;
         let objects = shell.client(&address).await?.objects();
-        let mut lifecycle = objects
-            .bucket_setting::<Lifecycle>(volume, bucket)
-            .await?
-            .unwrap_or_default();
-        match self {
+        let (id, new) = match self {
             Self::List { format, .. } => {
+                let found = objects.bucket_setting::<Lifecycle>(volume, bucket).await?;
+                let rules = found.unwrap_or_default().rules;
                 return format
-                    .print(&Vec::from_iter(lifecycle.rules.into_iter().map(view)))
+                    .print(&Vec::from_iter(rules.into_iter().map(view)))
                     .await;
             }
-            Self::Set { rule, .. } => {
-                lifecycle.rules.retain(|it| it.id != rule.id);
-                lifecycle.rules.push(rule.into());
+            Self::Set { rule, .. } => (rule.id.clone(), Some(LifecycleRule::from(rule))),
+            Self::Delete { id, .. } => (id, None),
+        };
+        let edit = |old: Option<Lifecycle>| -> Result<Option<Lifecycle>> {
+            let mut lifecycle = old.unwrap_or_default();
+            if new.is_none() && !lifecycle.rules.iter().any(|it| it.id == id) {
+                return Err(CliError::Argument(format!(
+                    "There is no rule {id}: see `ozone sh bucket lifecycle list`."
+                )));
             }
-            Self::Delete { id, .. } => {
-                let missing = || {
-                    CliError::Argument(format!(
-                        "There is no rule {id}: see `ozone sh bucket lifecycle list`."
-                    ))
-                };
-                let at = lifecycle
-                    .rules
-                    .iter()
-                    .position(|it| it.id == id)
-                    .ok_or_else(missing)?;
-                lifecycle.rules.remove(at);
-            }
-        }
-        if lifecycle.rules.is_empty() {
-            return Ok(objects
-                .remove_bucket_setting::<Lifecycle>(volume, bucket)
-                .await?);
-        }
-        Ok(objects
-            .set_bucket_setting(volume, bucket, lifecycle)
-            .await?)
+            lifecycle.rules.retain(|it| it.id != id);
+            lifecycle.rules.extend(new.clone());
+            Ok((!lifecycle.rules.is_empty()).then_some(lifecycle))
+        };
+        objects.edit_bucket_setting(volume, bucket, edit).await
     }
 }
 

@@ -1,5 +1,6 @@
 //! The settings of buckets. A link stands for its source.
 
+use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::settings::{
@@ -8,6 +9,9 @@ use ozone_proto::settings::{
 
 use super::{Objects, call};
 use crate::{ClientError, Result};
+
+/// An edit starts again only after another client has succeeded with its own.
+const MAX_EDIT_ATTEMPTS: u32 = 100;
 
 impl Objects {
     /// Returns a setting of a bucket, if it is set.
@@ -46,6 +50,36 @@ impl Objects {
             .await
     }
 
+    /// Replaces a setting by the result of `edit`, where `None` stands for a setting that is not set. If another client
+    /// changes it meanwhile, `edit` runs again. The OM notices such a change only after the finalization of its upgrade.
+    pub async fn edit_bucket_setting<T: TypedSetting, E: From<ClientError>>(
+        &self,
+        volume: &str,
+        bucket: &str,
+        edit: impl Fn(Option<T>) -> Result<Option<T>, E>,
+    ) -> Result<(), E> {
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let old = self.bucket_setting::<T>(volume, bucket).await?;
+            let expected: Option<BucketSetting> = old.clone().map(Into::into);
+            let request = SetBucketSettingRequest {
+                volume: volume.to_owned(),
+                bucket: bucket.to_owned(),
+                kind: T::KIND.into(),
+                value: edit(old)?.map(Into::into),
+                expected: Some(expected.unwrap_or_default()),
+            };
+            let Err(error) = self.send_setting(request).await else {
+                return Ok(());
+            };
+            let is_conflict = error.om_status() == Some(Status::AtomicWriteConflict);
+            if !is_conflict || attempts == MAX_EDIT_ATTEMPTS {
+                return Err(error.into());
+            }
+        }
+    }
+
     /// Sets a setting of any kind, or without `value` removes it.
     pub async fn change_bucket_setting(
         &self,
@@ -59,7 +93,12 @@ impl Objects {
             bucket: bucket.to_owned(),
             kind: kind.into(),
             value,
+            expected: None,
         };
+        self.send_setting(request).await
+    }
+
+    async fn send_setting(&self, request: SetBucketSettingRequest) -> Result<()> {
         call!(self, SetBucketSetting, SetBucketSetting, request).map(drop)
     }
 }

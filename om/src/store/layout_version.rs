@@ -80,6 +80,8 @@ pub enum Feature {
     MoveJournal,
     /// A change of attributes can depend on the owner of the inode.
     ExpectedOwner,
+    /// A change of a bucket's setting can depend on its present value.
+    ExpectedSetting,
     /// A mirror sends whole files into drafts, and its rounds count the files that they have skipped.
     SkippedFiles,
     /// Freed data records its lifetime, so that it can wait for a backup.
@@ -105,6 +107,7 @@ impl Feature {
             | Self::Drafts
             | Self::Eviction
             | Self::ExpectedOwner
+            | Self::ExpectedSetting
             | Self::GuardedClock
             | Self::JavaKeys
             | Self::SnapshotSizes

@@ -1,4 +1,4 @@
-//! Requests that a mount's kernel has admitted before another client's change.
+//! Requests that a client or its kernel has prepared before another client's change.
 
 use ozone_om::ops;
 use ozone_om::store::layout_version::LayoutVersion;
@@ -6,6 +6,7 @@ use ozone_proto::namespace::*;
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
+use ozone_proto::settings::{BucketSetting, SetBucketSettingRequest, SettingKind, Versioning};
 
 use crate::object_store::object_store;
 use crate::objects::put;
@@ -144,5 +145,32 @@ fn a_chmod_that_a_chown_has_overtaken_fails_once_the_layout_is_finalized() {
             expected,
             "{layout} {uid}"
         );
+    }
+}
+
+#[test]
+fn a_setting_changes_only_from_its_expected_value_after_the_finalization() {
+    let temporary = tempfile::tempdir().unwrap();
+    let mut om = Om::open(temporary.path());
+    object_store(&mut om);
+    let [on, off] = [true, false].map(|enabled| BucketSetting::from(Versioning { enabled }));
+    let (unset, old) = (BucketSetting::default(), Some(LayoutVersion::FIRST.0));
+    for (layout, expected, status) in [
+        (None, &off, Status::AtomicWriteConflict),
+        (None, &unset, Status::Ok),
+        (None, &unset, Status::AtomicWriteConflict),
+        (None, &off, Status::AtomicWriteConflict),
+        (None, &on, Status::Ok),
+        (old, &off, Status::Ok),
+    ] {
+        om.layout = layout;
+        let body = Body::SetBucketSetting(SetBucketSettingRequest {
+            volume: "vol".into(),
+            bucket: "bucket".into(),
+            kind: SettingKind::Versioning.into(),
+            value: Some(on.clone()),
+            expected: Some(expected.clone()),
+        });
+        assert_eq!(om.call(body).status(), status, "{expected:?}");
     }
 }

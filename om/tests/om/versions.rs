@@ -30,6 +30,7 @@ pub(crate) fn set_versioning(om: &mut Om, enabled: bool) {
         bucket: "bucket".into(),
         kind: SettingKind::Versioning.into(),
         value: Some(Versioning { enabled }.into()),
+        expected: None,
     };
     assert_eq!(
         om.call(Body::SetBucketSetting(request)).status(),

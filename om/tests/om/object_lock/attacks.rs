@@ -367,6 +367,7 @@ impl Vault {
                 bucket: bucket(),
                 kind: SettingKind::ObjectLock.into(),
                 value: None,
+                expected: None,
             }),
             setting(Versioning { enabled: false }),
             Body::ApplyLifecycle(ApplyLifecycleRequest {

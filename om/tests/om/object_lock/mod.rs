@@ -60,6 +60,7 @@ pub(crate) fn setting(value: impl Into<BucketSetting>) -> Body {
         bucket: "bucket".into(),
         kind: value.kind().into(),
         value: Some(value),
+        expected: None,
     })
 }
 

@@ -69,6 +69,7 @@ fn schedule(om: &mut Om, bucket: &str) {
         bucket: bucket.into(),
         kind: SettingKind::SnapshotSchedule.into(),
         value: Some(plan.into()),
+        expected: None,
     });
     assert!(om.call(body).success());
 }

@@ -3,7 +3,7 @@
 use ozone_client::Objects;
 use ozone_proto::settings::{self, Due, Lifecycle, LifecycleFilter};
 
-use super::{names, store};
+use super::names;
 use crate::action::LifecycleOptions;
 use crate::api::replies::bucket::LifecycleRule;
 use crate::api::{ApiError, Result};
@@ -76,26 +76,27 @@ fn parse_rule(options: LifecycleOptions) -> Result<settings::LifecycleRule> {
     })
 }
 
-async fn load(objects: &Objects, path: &str) -> Result<Lifecycle> {
-    let (volume, bucket) = names(path)?;
-    let found = objects.bucket_setting::<Lifecycle>(volume, bucket).await?;
-    Ok(found.unwrap_or_default())
-}
-
 pub(super) async fn set(objects: &Objects, path: &str, options: LifecycleOptions) -> Result<()> {
     let rule = parse_rule(options)?;
-    let mut lifecycle = load(objects, path).await?;
-    lifecycle.rules.retain(|it| it.id != rule.id);
-    lifecycle.rules.push(rule);
-    store(objects, path, Some(lifecycle)).await
+    let (volume, bucket) = names(path)?;
+    let edit = |old: Option<Lifecycle>| -> Result<Option<Lifecycle>> {
+        let mut lifecycle = old.unwrap_or_default();
+        lifecycle.rules.retain(|it| it.id != rule.id);
+        lifecycle.rules.push(rule.clone());
+        Ok(Some(lifecycle))
+    };
+    objects.edit_bucket_setting(volume, bucket, edit).await
 }
 
 pub(super) async fn delete(objects: &Objects, path: &str, id: &str) -> Result<()> {
-    let mut lifecycle = load(objects, path).await?;
-    let Some(at) = lifecycle.rules.iter().position(|it| it.id == id) else {
-        return Err(ApiError::not_found(&format!("the rule {id}")));
+    let (volume, bucket) = names(path)?;
+    let edit = |old: Option<Lifecycle>| -> Result<Option<Lifecycle>> {
+        let mut lifecycle = old.unwrap_or_default();
+        let Some(at) = lifecycle.rules.iter().position(|it| it.id == id) else {
+            return Err(ApiError::not_found(&format!("the rule {id}")));
+        };
+        lifecycle.rules.remove(at);
+        Ok((!lifecycle.rules.is_empty()).then_some(lifecycle))
     };
-    lifecycle.rules.remove(at);
-    let rest = (!lifecycle.rules.is_empty()).then_some(lifecycle);
-    store(objects, path, rest).await
+    objects.edit_bucket_setting(volume, bucket, edit).await
 }

@@ -100,12 +100,13 @@ pub(super) async fn change(objects: &Objects, action: Action) -> Result<()> {
         }
         Action::SetEncryption { path, key } => {
             let (volume, bucket) = names(&path)?;
-            let old = objects.bucket_setting::<Encryption>(volume, bucket).await?;
-            let new = Encryption {
-                blocks_customer_keys: old.and_then(|it| it.blocks_customer_keys),
-                ..Encryption::named(key)
+            let edit = |old: Option<Encryption>| -> Result<Option<Encryption>> {
+                Ok(Some(Encryption {
+                    blocks_customer_keys: old.and_then(|it| it.blocks_customer_keys),
+                    ..Encryption::named(key.clone())
+                }))
             };
-            store(objects, &path, Some(new)).await?;
+            objects.edit_bucket_setting(volume, bucket, edit).await?;
         }
         Action::SetVersioning { path, enabled } => {
             store(objects, &path, Some(Versioning { enabled })).await?;

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod anonymous;
+mod bucket_settings;
 mod certificates;
 mod copies;
 mod diverged_om;

@@ -10,6 +10,7 @@ mod tags;
 mod versioning;
 
 use ozone_proto::namespace::BucketRow;
+use ozone_proto::om::Status;
 use ozone_proto::settings::{
     BucketSetting, Cors, Encryption, GetBucketSettingRequest, GetBucketSettingResponse, Lifecycle,
     ObjectLock, Ownership, PublicAccessBlock, SetBucketSettingRequest, SetBucketSettingResponse,
@@ -151,6 +152,9 @@ impl WriteOperation for SetBucketSettingRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        if let Some(expected) = &self.expected {
+            bucket_settings::check_size(expected)?;
+        }
         match &mut self.value {
             Some(value) => prepare(value, ctx).await,
             None => Ok(()),
@@ -167,6 +171,16 @@ impl WriteOperation for SetBucketSettingRequest {
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let bucket = namespace::bucket(apply, &self.volume, &self.bucket)?;
+        if let Some(expected) = &self.expected
+            && apply.command.layout.has(Feature::ExpectedSetting)
+            && bucket_settings::get(apply, &bucket, self.kind())?.unwrap_or_default() != *expected
+        {
+            let (kind, volume, name) = (self.kind(), &self.volume, &self.bucket);
+            let message = format!(
+                "another client has changed the setting {kind:?} of {volume}/{name}: repeat the change"
+            );
+            return Err(OmError::refused(Status::AtomicWriteConflict, message));
+        }
         change(apply, bucket, self.kind(), self.value.as_ref())?;
         Ok(SetBucketSettingResponse {})
     }
