@@ -296,7 +296,7 @@ fn policies_see_the_address_of_a_visitor_and_of_the_recipient_of_a_link() {
 }
 
 #[test]
-fn a_share_link_opens_one_file_until_it_expires_or_its_key_is_deleted() {
+fn a_share_link_opens_one_file_until_it_expires_or_its_key_or_user_is_revoked() {
     let cluster = with_recon(1, &[]);
     let (guest, bucket) = (Api::of(&cluster), cluster.bucket("vol", "bucket"));
     for name in ["one", "two"] {
@@ -322,4 +322,11 @@ fn a_share_link_opens_one_file_until_it_expires_or_its_key_is_deleted() {
     await_status(&guest, &link("one", 1), 401);
     cluster.succeed(&["s3", "deletekey", "-u", "root", &key[0]]);
     assert_eq!(guest.status(&one), 401);
+
+    let user = sign_in(&guest, &cluster.create_key(USER));
+    let reply = json(&user.send("POST", "actions", action("one", 3600).to_string()));
+    let of_user = format!("share?token={}", reply["token"].as_str().unwrap());
+    assert_eq!(guest.send("GET", &of_user, "").body, b"one");
+    cluster.succeed(&["user", "disable", USER]);
+    assert_eq!(guest.status(&of_user), 401);
 }

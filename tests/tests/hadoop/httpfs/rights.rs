@@ -118,6 +118,27 @@ fn secure_cluster() -> Daemons {
     cluster
 }
 
+#[test]
+fn a_disabled_user_is_refused_also_on_either_side_of_doas() {
+    const STATUS: &str = "GET /vol/bucket?op=GETFILESTATUS";
+    let cluster = secure_cluster();
+    let listed = [
+        "httpfs",
+        "--set",
+        "ozone.security.simple.networks=127.0.0.1",
+    ];
+    let gateway = HttpFs::start_with(&cluster, &mut cluster.command(&listed));
+    let callers = ["user.name=ann", "user.name=hue", "user.name=hue&doas=ann"];
+    let statuses = || callers.map(|it| gateway.client.with(it).send(STATUS, b"").status);
+    assert_eq!(statuses(), [200; 3]);
+    for (user, expected) in [("ann", [403, 200, 403]), ("hue", [200, 403, 403])] {
+        cluster.succeed(&["user", "disable", user]);
+        assert_eq!(statuses(), expected, "{user}");
+        cluster.succeed(&["user", "enable", user]);
+    }
+    assert_eq!(statuses(), [200; 3]);
+}
+
 /// Logs in with SPNEGO, and returns a client that has only the cookie.
 fn log_in(kdc: &Kdc, web: &WebHdfs, user: &str) -> WebHdfs {
     kdc.add(user);
