@@ -15,6 +15,8 @@ type Rank = (usize, u64);
 pub(super) struct Ledger {
     free: usize,
     free_places: usize,
+    /// The most that a user may hold with more than one permit.
+    ceiling: usize,
     last_ticket: u64,
     /// Only the users that hold or wait.
     accounts: BTreeMap<Arc<str>, Account>,
@@ -51,6 +53,7 @@ impl Ledger {
         Self {
             free: capacity,
             free_places: places,
+            ceiling: usize::MAX,
             last_ticket: 0,
             accounts: BTreeMap::new(),
             order: BTreeMap::new(),
@@ -69,6 +72,19 @@ impl Ledger {
         self.standing(user).0
     }
 
+    pub(super) fn serves_other_than(&self, user: &str) -> bool {
+        self.accounts.keys().any(|name| **name != *user)
+    }
+
+    pub(super) fn set_ceiling(&mut self, ceiling: usize) {
+        self.ceiling = ceiling;
+        self.grant_due();
+    }
+
+    fn has_room(&self, held: usize, cost: usize) -> bool {
+        fits(held, cost, self.free) && (held == 0 || held + cost <= self.ceiling)
+    }
+
     /// Returns the name without an allocation if the user has an account.
     pub(super) fn name(&self, user: &str) -> Arc<str> {
         let known = self.accounts.get_key_value(user);
@@ -83,7 +99,7 @@ impl Ledger {
         let (held, waiting) = self.standing(user);
         let next = self.order.first_key_value();
         let is_due = waiting == 0 && next.is_none_or(|(rank, _)| held + cost < rank.0);
-        if !is_due || !fits(held, cost, self.free) {
+        if !is_due || !self.has_room(held, cost) {
             return false;
         }
         self.free -= cost;
@@ -130,7 +146,7 @@ impl Ledger {
     fn grant_due(&mut self) {
         while let Some((&(total, ticket), user)) = self.order.first_key_value() {
             let held = self.held_by(user);
-            if !fits(held, total - held, self.free) {
+            if !self.has_room(held, total - held) {
                 return;
             }
             let user = user.clone();

@@ -127,6 +127,16 @@ impl Admission {
         self.0.ledger.lock().held_by(user)
     }
 
+    /// Whether another user holds a permit or waits for one.
+    pub(crate) fn serves_other_than(&self, user: &str) -> bool {
+        self.0.ledger.lock().serves_other_than(user)
+    }
+
+    /// Limits the sum of each user's permits, also for the requests that wait already. A user's first permit is exempt.
+    pub(crate) fn set_ceiling(&self, ceiling: usize) {
+        self.0.ledger.lock().set_ceiling(ceiling);
+    }
+
     fn permit(&self, user: Arc<str>, cost: usize) -> Permit {
         Permit {
             pool: self.clone(),

@@ -20,9 +20,9 @@ const TURNS_PER_CORE: usize = 128;
 const LISTING_COST: usize = 32;
 /// A longer request continues without its turn. It mostly waits for its client or a lease, and must not hold up others.
 const MAX_TURN: Duration = Duration::from_millis(500);
-/// Running requests delay each other. So a user's parallel requests cost this many times more beside another user.
+/// Running requests delay each other. So beside another user, a user gets this many times fewer turns.
 const SHARED_FACTOR: usize = 4;
-/// How long the gateway counts as shared after requests of two users.
+/// How long the gateway counts as shared after the requests of two users have met.
 const SHARED_PERIOD: Duration = Duration::from_secs(5);
 
 /// The kind of a request, which decides its cost.
@@ -39,8 +39,8 @@ pub(super) struct Turns {
     /// The admitted requests, until the end of their responses.
     requests: Admission,
     running: Admission,
-    /// The latest user, and when that user has followed another.
-    latest: Mutex<(String, Option<Instant>)>,
+    /// When the requests of two users last met. Set while `running` has a ceiling.
+    last_met: Mutex<Option<Instant>>,
 }
 
 /// The admission of one request. The listener puts it into the request's extensions. Cheap to clone.
@@ -66,7 +66,7 @@ impl Turns {
         Arc::new(Self {
             requests: Admission::new("gateway_requests", limits(MAX_REQUESTS, 0)),
             running: Admission::new("gateway_turns", limits(turns, MAX_WAITING)),
-            latest: Mutex::default(),
+            last_met: Mutex::default(),
         })
     }
 
@@ -80,21 +80,17 @@ impl Turns {
         }))
     }
 
-    /// Records a request, and returns its cost.
-    fn charge(&self, user: &str, work: Work) -> usize {
-        let cost = match work {
-            Work::Plain => 1,
-            Work::Listing => LISTING_COST,
-        };
-        let mut latest = self.latest.lock();
-        if latest.0 != user {
-            let changed = (!latest.0.is_empty()).then(Instant::now);
-            *latest = (user.to_owned(), changed);
-        }
-        let is_shared = latest.1.is_some_and(|it| it.elapsed() < SHARED_PERIOD);
-        match is_shared && self.running.held_by(user) > 0 {
-            true => cost * SHARED_FACTOR,
-            false => cost,
+    /// Lowers the ceiling if a request of `user` meets those of another user, and lifts it after [`SHARED_PERIOD`].
+    fn adjust_ceiling(&self, user: &str) {
+        let mut last_met = self.last_met.lock();
+        if self.running.serves_other_than(user) {
+            if last_met.replace(Instant::now()).is_none() {
+                self.running
+                    .set_ceiling(self.running.share() / SHARED_FACTOR);
+            }
+        } else if last_met.is_some_and(|it| it.elapsed() >= SHARED_PERIOD) {
+            *last_met = None;
+            self.running.set_ceiling(usize::MAX);
         }
     }
 }
@@ -123,7 +119,11 @@ impl Ticket {
     }
 
     async fn take_turn(&self, user: &str, work: Work) -> Result<(), Busy> {
-        let cost = self.0.turns.charge(user, work);
+        let cost = match work {
+            Work::Plain => 1,
+            Work::Listing => LISTING_COST,
+        };
+        self.0.turns.adjust_ceiling(user);
         let turn = self.0.turns.running.acquire(user, cost).await?;
         *self.0.turn.lock() = Some(turn);
         self.0.turn_began.notify_one();
@@ -189,7 +189,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_light_user_passes_a_flood_whose_excess_is_refused_at_once() {
-        for (work, alone, shared) in [(Work::Plain, 224, 56), (Work::Listing, 7, 2)] {
+        for (work, alone, shared) in [(Work::Plain, 224, 56), (Work::Listing, 7, 1)] {
             let turns = Turns::new(2);
             let (counts, flood) = send(&turns, "bob", work, alone + 1800);
             assert_eq!(counts, [alone, 1792, 8]);
@@ -197,6 +197,20 @@ mod tests {
             drop(flood);
             assert_eq!(send(&turns, "bob", work, 100).0, [shared, 100 - shared, 0]);
         }
+    }
+
+    #[tokio::test]
+    async fn the_backlog_of_a_flood_slows_down_only_beside_another_user() {
+        let turns = Turns::new(2);
+        let running = send(&turns, "bob", Work::Listing, 7);
+        let _backlog = send(&turns, "bob", Work::Listing, 20);
+        assert_eq!(send(&turns, "ann", Work::Plain, 1).0, [1, 0, 0]);
+        drop(running);
+        assert_eq!(turns.running.held_by("bob"), LISTING_COST);
+
+        *turns.last_met.lock() = Some(Instant::now() - SHARED_PERIOD);
+        let _later = send(&turns, "bob", Work::Listing, 1);
+        assert_eq!(turns.running.held_by("bob"), 7 * LISTING_COST);
     }
 
     #[tokio::test]
