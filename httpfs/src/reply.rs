@@ -3,11 +3,13 @@
 use std::io;
 
 use axum::body::Body;
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use http::{HeaderValue, header};
 use ozone_client::acl::is_acl;
 use ozone_client::ofs::{FileStatus, Kind};
+use ozone_common::admission;
 use ozone_common::caller::NOBODY;
 use ozone_common::gateway::Memory;
 use ozone_common::request;
@@ -37,10 +39,8 @@ pub(crate) fn document(value: &Value) -> Reply {
 }
 
 /// Like [`document`], for one that is large enough to count against the memory limit.
-pub(crate) async fn counted(value: Value, memory: &Memory) -> Result<Reply> {
-    let text = value.to_string();
-    drop(value);
-    Ok(typed(JSON, memory.count(text.into()).await?))
+pub(crate) fn counted(value: &Value, memory: &Memory) -> Result<Reply> {
+    Ok(typed(JSON, memory.count(value.to_string().into())?))
 }
 
 pub(crate) fn boolean(value: bool) -> Reply {
@@ -71,16 +71,28 @@ pub(crate) async fn paged(
     });
     let mut texts = Box::pin(texts.fuse());
     head.extend(texts.next().await.transpose()?);
+    let head = memory.count(head.into())?;
+    // A later page cannot be refused. It waits before it is fetched, for as much memory as the previous one took.
+    let rest = stream::try_unfold(
+        (texts, memory, head.len()),
+        |(mut texts, memory, previous)| async move {
+            let mut permit = memory.room(previous).await?;
+            let text: Option<String> = texts.next().await.transpose()?;
+            Ok::<_, RemoteError>(text.map(|text| {
+                let length = text.len();
+                // If the permit cannot grow, the next page waits for the larger size.
+                permit.resize(length);
+                let data = admission::counted(text.into(), permit);
+                (data, (texts, memory, length))
+            }))
+        },
+    );
     let all = stream::iter([Ok(head)])
-        .chain(texts)
-        .chain(stream::iter([Ok(tail)]));
-    let counted = all.and_then(move |text: String| {
-        let memory = memory.clone();
-        async move { memory.count(text.into()).await.map_err(RemoteError::from) }
-    });
+        .chain(rest)
+        .chain(stream::iter([Ok(Bytes::from(tail))]));
     Ok(typed(
         JSON,
-        Body::from_stream(in_request(counted).map_err(|error| io::Error::other(error.message))),
+        Body::from_stream(in_request(all).map_err(|error| io::Error::other(error.message))),
     ))
 }
 
@@ -151,6 +163,8 @@ pub(crate) fn file_status(status: &FileStatus, suffix: &str) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
 
     #[tokio::test]
@@ -159,5 +173,18 @@ mod tests {
         let reply = request::begin("httpfs", paged(json!([]), pages, Memory::new(64 << 20))).await;
         let body = axum::body::to_bytes(reply.unwrap().into_body(), usize::MAX).await;
         assert_eq!(body.unwrap(), r#"["httpfs","httpfs","httpfs"]"#);
+    }
+
+    #[tokio::test]
+    async fn a_listing_without_memory_is_refused_at_once() {
+        let memory = Memory::new(64 << 10);
+        let list = || {
+            let page = vec![json!("x".repeat(100 << 10))];
+            paged(json!([]), stream::iter([Ok(page)]), memory.clone())
+        };
+        let unread = list().await.unwrap();
+        assert!(list().now_or_never().is_some_and(|it| it.is_err()));
+        drop(unread);
+        assert!(list().await.is_ok());
     }
 }

@@ -38,16 +38,17 @@ pub(super) async fn get_xattrs(call: Call) -> Result<Reply> {
         .iter()
         .map(|(name, value)| json!({ "name": name, "value": encoding.encode(value) }))
         .collect();
-    Ok(reply::document(&json!({ "XAttrs": xattrs })))
+    reply::counted(&json!({ "XAttrs": xattrs }), &call.memory())
 }
 
 /// The protocol wraps this array in a string.
 pub(super) async fn list_xattrs(call: Call) -> Result<Reply> {
     let found = call.ofs.status(&call.path).await?.xattrs(&[])?;
     let names: Vec<_> = found.into_iter().map(|(name, _)| name).collect();
-    Ok(reply::document(
+    reply::counted(
         &json!({ "XAttrNames": json!(names).to_string() }),
-    ))
+        &call.memory(),
+    )
 }
 
 pub(super) async fn set_xattr(call: Call) -> Result<Reply> {

@@ -178,10 +178,9 @@ pub(super) async fn locations(call: Call) -> Result<Reply> {
     let ranges = call.ofs.locations(&call.path, call.query.range()?).await?;
     let blocks: Vec<_> = ranges.into_iter().map(block_location).collect();
     reply::counted(
-        json!({ "BlockLocations": { "BlockLocation": blocks } }),
+        &json!({ "BlockLocations": { "BlockLocation": blocks } }),
         &call.memory(),
     )
-    .await
 }
 
 fn block_location(LocatedRange { range, datanodes }: LocatedRange) -> Value {

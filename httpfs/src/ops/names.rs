@@ -82,7 +82,7 @@ pub(super) async fn list_batch(call: Call) -> Result<Reply> {
     };
     let mut batch = json!({ "DirectoryListing": { "remainingEntries": u8::from(more) } });
     batch["DirectoryListing"]["partialListing"] = page;
-    reply::counted(batch, &call.memory()).await
+    reply::counted(&batch, &call.memory())
 }
 
 async fn next_batch(mut listing: Listing, after: &str) -> Result<(Value, bool)> {

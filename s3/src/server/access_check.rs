@@ -13,6 +13,7 @@ use crate::form::Signer;
 use crate::gateway::Gateway;
 use crate::http::uri::parameters;
 use crate::http::{address, allowed_headers};
+use crate::server::charge::Charge;
 use crate::server::operations;
 
 /// The operations that an ACL or a policy can open to unsigned requests, besides GetObject and HeadObject.
@@ -89,11 +90,12 @@ impl S3Access for AccessCheck {
         let is_listing = operation.starts_with("List");
         let user = self.0.users.name(signer.as_ref().or(request.credentials()));
         admit(request.extensions_mut(), &user, &uri, is_listing).await?;
-        if bytes > 0 {
-            let memory = self.0.memory.of(&user);
-            let reservation = memory.reservation(bytes).await.map_err(slow_down)?;
-            request.extensions_mut().insert(reservation);
-        }
+        let memory = self.0.memory.of(&user);
+        let document = match bytes {
+            0 => None,
+            _ => Some(memory.reservation(bytes).await.map_err(slow_down)?),
+        };
+        Charge::assign(request.extensions_mut(), memory, document);
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 
 mod access_check;
 mod audit;
+mod charge;
 mod dispatch;
 mod operations;
 mod preflight;
@@ -36,6 +37,7 @@ use crate::gateway::deletions::Deletions;
 use crate::http::address::Domains;
 use crate::http::xml;
 use crate::server::audit::Audit;
+use crate::server::charge::Charge;
 use crate::server::dispatch::Dispatcher;
 
 const ADDRESS_KEY: &str = "ozone.s3g.http-address";
@@ -98,6 +100,7 @@ async fn handle(
             .get::<Origin>()
             .is_some_and(|it| it.is_secure);
         let resolved = service.domains.resolve(&mut parts, is_secure);
+        let charge = Charge::begin(&mut parts.extensions);
         let line = audit.map(|audit| audit.begin(&parts));
         let has_body = !body.is_end_stream();
         let expects = parts.headers.contains_key(http::header::EXPECT);
@@ -115,6 +118,7 @@ async fn handle(
         });
         add_error_details(&mut response, date.as_deref());
         xml::escape_controls(&mut response);
+        charge.finish(&method, &mut response);
         // The body of a rejected request may never arrive, because the client may be waiting for "100 Continue". If the
         // body is empty, such a client (boto3) confuses this response with the next one.
         if (has_body && !response.status().is_success()) || (expects && !has_body) {

@@ -10,6 +10,7 @@ use crate::gateway::Gateway;
 use crate::http::uri::{bucket_and_key, has_parameter, is_sts, parameters};
 use crate::http::{address, allowed_headers};
 use crate::server::access_check::admit;
+use crate::server::charge::Charge;
 use crate::server::operations;
 use crate::server::raw_headers::FirstPass;
 use crate::subresource::{encryption, unconfigured};
@@ -77,6 +78,7 @@ impl S3Route for CustomRoute {
         let user = self.0.users.name(request.credentials.as_ref());
         let is_listing = versions::is_listing(&request.method, &request.uri);
         admit(&request.extensions, &user, &request.uri, is_listing).await?;
+        Charge::assign(&request.extensions, self.0.memory.of(&user), None);
         if is_sts(&request.method, &request.uri) {
             return self.0.sts(request).await;
         }

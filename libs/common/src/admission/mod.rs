@@ -146,7 +146,8 @@ impl Admission {
         }
     }
 
-    fn refuse(&self) -> Busy {
+    /// Counts a refusal.
+    pub(crate) fn refuse(&self) -> Busy {
         metrics::counter!(metric::ADMISSION_REFUSALS, "pool" => self.0.name).increment(1);
         Busy
     }

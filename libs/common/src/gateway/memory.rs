@@ -12,6 +12,8 @@ use crate::admission::{Admission, Busy, Limits, Permit, counted};
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(60);
 /// Bytes per read of a download when memory is short.
 pub(super) const SMALL_PIECE_SIZE: usize = 64 << 10;
+/// A smaller response needs no permit: it takes no more than the buffers of its connection.
+const LARGE_RESPONSE: usize = 16 << 10;
 /// How long an upload may pause with full buffers when memory is short.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
@@ -93,18 +95,32 @@ impl Memory {
         self.reserve.acquire(&self.user, bytes).await
     }
 
-    /// Waits until a part of a generated response fits the limit, and counts it until it is sent.
-    pub async fn count(&self, data: Bytes) -> Result<Bytes, Busy> {
-        let permit = match self.piece(data.len()) {
-            Some(permit) => permit,
-            None => self.small_piece(data.len()).await?,
-        };
+    /// Counts a generated response until it is sent. Never waits, because the data would take the memory all the same.
+    pub fn count(&self, data: Bytes) -> Result<Bytes, Busy> {
+        let bytes = data.len();
+        if bytes < LARGE_RESPONSE {
+            return Ok(data);
+        }
+        let permit = self
+            .piece(bytes)
+            .or_else(|| self.reserve.try_acquire(&self.user, bytes))
+            .ok_or_else(|| self.reserve.refuse())?;
         Ok(counted(data, permit))
     }
 
-    /// Whether the downloads of `user` have to wait for memory.
+    /// Waits for memory for the next part of a response, before that part is generated. Fails after a minute.
+    pub async fn room(&self, estimate: usize) -> Result<Permit, Busy> {
+        let bytes = estimate.max(LARGE_RESPONSE);
+        match self.piece(bytes) {
+            Some(permit) => Ok(permit),
+            None => self.small_piece(bytes).await,
+        }
+    }
+
+    /// Whether the memory for the responses to `user` is nearly used up, so that a large one would wait or fail.
     pub(super) fn is_exhausted_for(&self, user: &str) -> bool {
-        self.reserve.try_acquire(user, SMALL_PIECE_SIZE).is_none()
+        let large = SMALL_PIECE_SIZE.max(self.reserve.share() / 16);
+        self.reserve.try_acquire(user, large).is_none()
     }
 
     fn is_short(&self) -> bool {
@@ -199,6 +215,21 @@ mod tests {
         );
         drop(first);
         assert!(second.await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn unread_responses_are_refused_only_for_their_user() {
+        let memory = Memory::new(64 << 20);
+        let (ann, bob) = (memory.of("ann"), memory.of("bob"));
+        let page = Bytes::from(vec![0; 300 << 10]);
+        let count = |_| bob.count(page.clone()).ok();
+        let mut unread: Vec<_> = (0..1000).map_while(count).collect();
+        // Half of the pool, and seven eighths of the reserve.
+        assert_eq!(unread.len(), (28 << 10) / 300 + (7 << 10) / 300);
+        assert!(memory.is_exhausted_for("bob") && !memory.is_exhausted_for("ann"));
+        assert!(ann.count(page.clone()).is_ok() && bob.count(page.slice(..100)).is_ok());
+        unread.pop();
+        assert!(bob.count(page).is_ok());
     }
 
     #[tokio::test]
