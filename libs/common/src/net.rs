@@ -16,6 +16,9 @@ use tokio::net::{TcpListener, TcpStream};
 /// Unsent bytes at which a socket accepts no more. Data in a socket can be neither cancelled nor overtaken.
 const UNSENT_BYTES: libc::c_int = 128 << 10;
 
+/// Connections that may wait for `accept`. The kernel drops further ones, whose clients try again only after a second.
+const BACKLOG: i32 = 4096;
+
 /// A bidirectional connection.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
@@ -80,7 +83,10 @@ impl Net for TcpNet {
     }
 
     async fn bind(&self, address: SocketAddr) -> io::Result<Box<dyn NetListener>> {
-        Ok(Box::new(TcpListener::bind(address).await?))
+        let listener = TcpListener::bind(address).await?;
+        // Tokio has set a backlog of 128, which the burst of one client fills.
+        rustix::net::listen(&listener, BACKLOG)?;
+        Ok(Box::new(listener))
     }
 }
 
@@ -104,6 +110,17 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_burst_of_connections_can_wait_for_accept() {
+        let listener = TcpNet.bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let (address, mut waiting) = (listener.local_addr().unwrap(), Vec::new());
+        let limit = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
+        for _ in 0..limit.trim().parse::<usize>().unwrap().min(300) {
+            // Without room in the backlog, this ends with a timeout.
+            waiting.push(TcpStream::connect(address).await.unwrap());
+        }
+    }
 
     #[tokio::test]
     async fn bytes_cross_in_both_directions() {
