@@ -9,6 +9,7 @@ use nix::unistd::Pid;
 use ozone_tests::content::bytes;
 use ozone_tests::s3::{Gateway, Request, S3};
 use ozone_tests::signal::kill;
+use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -148,4 +149,38 @@ fn concurrent_requests_share_a_small_memory_budget() {
     let _paused = paused_document(&S3::of(&cluster, "frodo"));
     let light = s3.call("PUT", "/bucket/light", &bytes(9, 64 << 10));
     assert_eq!(light.status, 200, "{}", light.text);
+}
+
+#[test]
+fn an_upload_that_is_flushed_during_a_pause_completes_intact() {
+    let cluster = Cluster::start(ClusterOptions {
+        sets: vec!["ozone.s3g.memory=2MB".to_owned()],
+        ..ClusterOptions::single_replica()
+    });
+    let (s3, other) = (S3::of(&cluster, "bilbo"), S3::of(&cluster, "frodo"));
+    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
+    let stored = || cluster.metric_sum("datanode_write_bytes_total");
+    // Without the pause, the small upload would share a block.
+    for size in [100_000, 3 << 20] {
+        let (path, body) = (format!("/bucket/{size}"), bytes(1, size));
+        let (shortage, before) = (paused_document(&other), stored());
+        let mut put = Put::begin(&s3, &path, &[], &body);
+        // These bytes fit the remaining memory and fill no chunk, so only the pause stores them.
+        let first: Vec<_> = put.body.drain(..60_001).collect();
+        put.stream.get_mut().write_all(&first).unwrap();
+        wait_for(TIMEOUT, || match stored() > before {
+            true => Ok(()),
+            false => Err("the paused upload keeps its buffers".to_owned()),
+        });
+        drop(shortage);
+        put.finish();
+        assert_eq!(put.line(), "HTTP/1.1 200 OK");
+        let read = s3.call("GET", &path, b"");
+        assert!(read.body == body, "{path}");
+        let unpaused = s3.call("PUT", "/bucket/unpaused", &body);
+        assert_eq!(
+            read.header("etag").unwrap(),
+            unpaused.header("etag").unwrap()
+        );
+    }
 }
