@@ -92,11 +92,11 @@ pub(crate) fn run(dir: &Path, args: &RunArgs) -> Result<()> {
         )?);
     }
     sole_user(&sites, args.sizes().rounds)?;
-    light_user(&sites, scale)?;
+    let floods = light_user(&sites, scale);
     drop(sites);
     let row = sessions::measure(&dir.join("sessions"), scale)?;
     println!("{}", align(sessions::HEADER, vec![row]));
-    Ok(())
+    floods
 }
 
 fn sole_user(sites: &[Site], rounds: usize) -> Result<()> {
@@ -136,7 +136,9 @@ fn sole_user(sites: &[Site], rounds: usize) -> Result<()> {
     Ok(())
 }
 
+/// A flood that fails costs only its rows. Its error is returned after the table.
 fn light_user(sites: &[Site], scale: Scale) -> Result<()> {
+    let mut outcome = Ok(());
     let (mut idle, mut rows) = (BTreeMap::new(), Vec::new());
     let mut floods = FLOODS.to_vec();
     if !Uid::effective().is_root() {
@@ -154,7 +156,14 @@ fn light_user(sites: &[Site], scale: Scale) -> Result<()> {
         let label = format!("{size} {name}: {}", probe.name());
         let (first, mut latencies) = (rows.len(), Vec::new());
         for (n, site) in sites.iter().enumerate() {
-            let (latency, cells) = flooded(site, flood, size, probe)?;
+            let (latency, cells) = match flooded(site, flood, size, probe) {
+                Ok(measured) => measured,
+                Err(error) => {
+                    eprintln!("{label}, {}: {error}", BUILDS[n]);
+                    outcome = outcome.and(Err(error));
+                    break;
+                }
+            };
             let failure = latency
                 .failures
                 .first()
@@ -170,8 +179,9 @@ fn light_user(sites: &[Site], scale: Scale) -> Result<()> {
             rows.push(row);
             latencies.push(latency);
         }
-        let met = verdict(&latencies[0], idle[0], latencies.get(1));
-        rows[first].push(met.to_owned());
+        if let Some(own) = latencies.first() {
+            rows[first].push(verdict(own, idle[0], latencies.get(1)).to_owned());
+        }
     }
     let header = [
         "flood: light request",
@@ -190,7 +200,7 @@ fn light_user(sites: &[Site], scale: Scale) -> Result<()> {
         "goal: none of {} requests fails, and p99 is within 5 times the idle one or 20 times below the older one\n",
         scale.count(light::REQUESTS)
     );
-    Ok(())
+    outcome
 }
 
 /// Also returns the cells with the counts of the flood and the peak memory of the servers.
