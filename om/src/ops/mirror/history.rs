@@ -4,7 +4,9 @@
 //! source's current version `v2` is older than this copy. The OM then gives `v2` a later time, and thus another id:
 //! the right current version matters more than its id.
 
-use ozone_proto::namespace::{DirRef, InodeRow, ObjectVersion, OpenHolders, RemovedVersion};
+use ozone_proto::namespace::{
+    DirRef, InodeRow, ObjectVersion, OpenHolders, Receipt, RemovedVersion,
+};
 use ozone_proto::version::VersionId;
 use ozone_tables::VersionKey;
 
@@ -22,6 +24,22 @@ pub(super) fn no_holders(row: &InodeRow) -> OpenHolders {
         object_id: row.object_id,
         sessions: Vec::new(),
     }
+}
+
+/// Whether a published object needs all its data again, because a round has skipped its repair.
+pub(super) fn is_damaged(row: &InodeRow) -> bool {
+    let receipt = row.receipt.as_ref();
+    receipt.is_some_and(|it| it.is_new && !it.is_complete)
+}
+
+/// Sets the result of [`is_damaged`]. The mark is the receipt of a new file without data, which belongs to no round.
+pub(super) fn set_damaged(row: &mut InodeRow, is_damaged: bool) {
+    let receipt = Receipt {
+        is_new: is_damaged,
+        is_closed: row.is_closed(),
+        ..Default::default()
+    };
+    row.receipt = (is_damaged || receipt.is_closed).then(|| Box::new(receipt));
 }
 
 /// Returns the entry of `key` that is the version `source`.
@@ -72,10 +90,14 @@ pub(super) fn add(
     source: &InodeRow,
 ) -> Result<()> {
     // A damaged or hidden copy gives way, unless it is locked.
-    if let Some(old) = find(apply, root, key, source)?
-        && !old.row.object_lock().is_active(apply.command.now())
-    {
-        erase(apply, root, key, &old.row)?;
+    if let Some(mut old) = find(apply, root, key, source)? {
+        if !old.row.object_lock().is_active(apply.command.now()) {
+            erase(apply, root, key, &old.row)?;
+        } else if is_damaged(&old.row) {
+            // Otherwise each retry would add a further copy.
+            set_damaged(&mut old.row, false);
+            apply.store(&old.slot, &old.row)?;
+        }
     }
     let mut is_null = source.version_id() == VersionId::Null;
     if is_null && let Some(other) = versions::find(apply, root, key, VersionId::Null)? {

@@ -91,10 +91,15 @@ impl<'a> Objects<'a> {
         let source = super::row_of(entry.row.as_ref())?;
         let key = source.noncurrent_key().unwrap_or(&entry.path);
         self.check(key, source)?;
-        if let Some(found) = self.existing(apply, key, source, entry.keeps_content)?
-            && (!entry.repairs || self.is_of_this_round(&found.row))
-        {
-            return self.update(apply, found, source).map(|()| None);
+        let is_intact = |it: &InodeRow| {
+            !history::is_damaged(it) && (!entry.repairs || self.is_of_this_round(it))
+        };
+        match self.existing(apply, key, source, entry.keeps_content)? {
+            Some(found) if is_intact(&found.row) => {
+                return self.update(apply, found, source).map(|()| None);
+            }
+            found if entry.is_skipped => self.mark_damaged(apply, key, found, source)?,
+            _ => {}
         }
         let name = self.draft_name(key, source);
         let begun = drafts::at(apply, &self.root, &name)?
@@ -255,6 +260,28 @@ impl<'a> Objects<'a> {
         }
         // The noncurrent versions of the source could hide an earlier one.
         Ok((row.version_time_ms() >= version_ms(source)).then_some(current))
+    }
+
+    /// Follows a skip. Marks a copy that later rounds would take for `source`: the version `found`, or an object with its times.
+    fn mark_damaged(
+        &self,
+        apply: &mut Apply<'_>,
+        key: &[u8],
+        found: Option<StoredInode>,
+        source: &InodeRow,
+    ) -> Result<()> {
+        let stamp = |it: &InodeRow| (it.size, it.mtime_ns, it.ctime_ns);
+        let copy = match found {
+            None if source.noncurrent_key().is_none() => namespace::child(apply, &self.root, key)?
+                .filter(|it| stamp(&it.row) == stamp(source)),
+            found => found,
+        };
+        let Some(StoredInode { slot, mut row }) = copy else {
+            return Ok(());
+        };
+        history::set_damaged(&mut row, true);
+        close_outdated(apply, &mut row, source, false);
+        apply.store(&slot, &row)
     }
 
     fn update(&self, apply: &mut Apply<'_>, found: StoredInode, source: &InodeRow) -> Result<()> {

@@ -107,7 +107,13 @@ impl<'a> Tree<'a> {
         let missing = || refuse::not_found(&entry.path);
         let at = self.resolve(apply, &entry.path)?.ok_or_else(missing)?;
         if entry.replaces && source.kind() == InodeKind::File && self.has_drafts(apply) {
-            return self.replace(apply, &at, source);
+            let draft = self.replace(apply, &at, source)?;
+            if draft.is_some() && entry.is_skipped {
+                // The mirror reports a skip only to close the copy, which may have the mode 0 already.
+                let copy = at.find(apply)?;
+                close_old_copy(apply, copy, source, true)?;
+            }
+            return Ok(draft);
         }
         let mut found = at.find(apply)?;
         if let Some(other) = found.take_if(|it| !self.can_become(&it.row, source)) {

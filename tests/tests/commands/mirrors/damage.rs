@@ -217,22 +217,32 @@ fn verify_names_and_repairs_a_file_that_the_target_has_lost() {
 
 #[test]
 fn a_later_round_retries_a_file_that_a_repair_has_skipped() {
-    let (mut site, source, target) = start();
-    site.0.sh("bucket create --space-quota 3500KB vol/target");
-    let content = write(&source, "file", 1, 3 * MIB);
-    let originals = places(&site.0, &content);
-    mirror(&site, RUN);
-    for place in places(&site.0, &content) {
-        if !originals.contains(&place) {
-            corrupt::flip(&place.0, place.1);
+    let (mut site, ..) = start();
+    for (seed, (name, options)) in (1..).zip([("tree", "fso"), ("history", "obs --versioning")]) {
+        let (from, to) = (format!("vol/{name}"), format!("vol/{name}-copy"));
+        site.0
+            .sh(&format!("bucket create --layout {options} {from}"));
+        site.0.sh(&format!(
+            "bucket create --layout {options} --space-quota 3500KB {to}"
+        ));
+        let source = site.0.mountpoint().join(&from);
+        let content = write(&source, "file", seed, 3 * MIB);
+        script(&source, "chmod 0 file");
+        let originals = places(&site.0, &content);
+        let [send, verify] = ["run", "verify"].map(|it| format!("{it} {from} {to}"));
+        mirror(&site, &send);
+        for place in places(&site.0, &content) {
+            if !originals.contains(&place) {
+                corrupt::flip(&place.0, place.1);
+            }
         }
+        // At this rate the draft gets a commit before its last one, and so it counts beside the damaged copy.
+        let repair = format!("{verify} --repair --bandwidth 700KiB");
+        assert_eq!(exiting_with(3, &site, &repair)[1]["skipped"], 1, "{name}");
+        site.0.sh(&format!("bucket clrquota {to} --space-quota"));
+        assert_eq!(mirror(&site, &send)["bytes"], 3 * MIB, "{name}");
+        mirror(&site, &verify);
     }
-    // At this rate the draft gets a commit before its last one, and so it counts beside the damaged copy.
-    let repair = format!("{VERIFY} --repair --bandwidth 700KiB");
-    assert_eq!(exiting_with(3, &site, &repair)[1]["skipped"], 1);
-    site.0.sh("bucket clrquota vol/target --space-quota");
-    assert_eq!(mirror(&site, RUN)["bytes"], 3 * MIB);
-    assert_equal(&source, &target, "after the next round");
     site.0.kill9();
 }
 
