@@ -180,6 +180,9 @@ pub(super) struct Skipped {
     /// The last good copy, to which the chunks of the file belong.
     #[prost(message, optional, tag = "1")]
     pub(super) good: Option<InodeRow>,
+    /// The digest of the path of `good`, and of the rights above it. Without it, the file counts as moved.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub(super) place: Option<Bytes>,
 }
 
 impl Skipped {

@@ -10,9 +10,10 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
-use ozone_client::proto::InodeRow;
+use ozone_client::proto::{InodeKind, InodeRow};
 use parking_lot::Mutex;
 use prost::Message;
+use sha2::{Digest, Sha256};
 use tokio::sync::OnceCell;
 
 use super::connection::Store;
@@ -101,6 +102,59 @@ impl Index {
             return Ok(None);
         };
         self.get(&tree.runs, Key::Entry(dir, name)).await
+    }
+
+    /// Returns the mark that keeps the copy of a file in a complete tree. It gets a place only if that copy has `path`.
+    pub(super) async fn mark(
+        &self,
+        tree: &Tree,
+        file: u64,
+        path: Option<&[u8]>,
+    ) -> Result<Skipped> {
+        if let Some(mark) = self.get::<Skipped>(&tree.runs, Key::Skipped(file)).await? {
+            return Ok(mark);
+        }
+        let good = self.stored_row(tree, file).await?;
+        let place = match path {
+            Some(path) if good.is_some() => self.place(&tree.runs, path, file).await?,
+            _ => None,
+        };
+        Ok(Skipped { good, place })
+    }
+
+    /// Returns a digest of `path`, and of the rights of the directories or markers above it. `None` unless `file` has that path.
+    pub(super) async fn place(
+        &self,
+        runs: &[Run],
+        path: &[u8],
+        file: u64,
+    ) -> Result<Option<Bytes>> {
+        let Some(root) = self.get::<InodeRow>(runs, Key::Entry(0, b"")).await? else {
+            return Ok(None);
+        };
+        let (mut dir, mut start, mut hash) = (root.object_id, 0, Sha256::new());
+        hash.update(rights_of(root));
+        for (at, byte) in path.iter().enumerate() {
+            if *byte != b'/' {
+                continue;
+            }
+            let (name, marker) = (&path[start..at], &path[start..=at]);
+            let guard = match self.get::<InodeRow>(runs, Key::Entry(dir, name)).await? {
+                Some(row) if row.kind() == InodeKind::Directory => {
+                    (dir, start) = (row.object_id, at + 1);
+                    Some(row)
+                }
+                _ => self.get::<InodeRow>(runs, Key::Entry(dir, marker)).await?,
+            };
+            hash.update(rights_of(guard.unwrap_or_default()));
+        }
+        hash.update(path);
+        let key = Key::Entry(dir, &path[start..]);
+        let found = self.get::<InodeRow>(runs, key).await?;
+        let digest = Bytes::copy_from_slice(&hash.finalize());
+        Ok(found
+            .is_some_and(|it| it.object_id == file)
+            .then_some(digest))
     }
 
     async fn read_page(self, blob: Blob) -> Result<Page> {
@@ -194,6 +248,21 @@ impl Index {
         };
         Ok(stream::iter(records[first..].to_vec()).map(Ok).boxed())
     }
+}
+
+/// Encodes the attributes by which a directory or a marker protects its entries.
+fn rights_of(row: InodeRow) -> Vec<u8> {
+    let rights = InodeRow {
+        object_id: row.object_id,
+        mode: row.mode,
+        uid: row.uid,
+        gid: row.gid,
+        acls: row.acls,
+        xattrs: row.xattrs,
+        kept: row.kept,
+        ..Default::default()
+    };
+    rights.encode_length_delimited_to_vec()
 }
 
 /// Of records with the same key, that of the last input wins.

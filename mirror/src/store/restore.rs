@@ -131,7 +131,8 @@ impl Walk {
                     .index
                     .get::<Skipped>(&self.runs, Key::Skipped(row.object_id))
                     .await?;
-                let Some(good) = mark.and_then(|it| it.good) else {
+                let Skipped { good, place } = mark.unwrap_or_default();
+                let Some(good) = good else {
                     self.meter
                         .name(&path, "is missing: the mirror has skipped it");
                     continue;
@@ -146,7 +147,10 @@ impl Walk {
                     }
                     self.meter
                         .name(&path, "is an older copy: the mirror has skipped it");
-                    row = older_copy(good, &row);
+                    let now = self.index.place(&self.runs, &path, row.object_id).await?;
+                    // The mark knows only one name of a file.
+                    let stays = place.is_some() && place == now && row.nlink <= 1;
+                    row = older_copy(good, &row, !stays);
                 }
             }
             if row.kind() == InodeKind::Directory {
@@ -181,9 +185,10 @@ impl Walk {
     }
 }
 
-/// Returns `good` as it stands in for `row`. As in a bucket, a change of the rights closes it to all but its owner.
-fn older_copy(mut good: InodeRow, row: &InodeRow) -> InodeRow {
-    if !good.has_rights_of(row) {
+/// Returns `good` as it stands in for `row`. As in a bucket, a move or a change of the rights closes it to all but its owner.
+fn older_copy(mut good: InodeRow, row: &InodeRow, has_moved: bool) -> InodeRow {
+    if has_moved || !good.has_rights_of(row) {
+        good.set_closed(true);
         good.mode &= if good.uid == row.uid { 0o700 } else { 0 };
         good.acls.clear();
         good.xattrs.retain(|it| it.name != acl::ACCESS);

@@ -8,7 +8,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use super::REQUESTS;
 use super::collect::live_records;
 use super::connection::Store;
-use super::format::{Blob, Chunk, Key, Skipped, Tree};
+use super::format::{Blob, Chunk, Key, Tree};
 use super::head::Head;
 use super::index::{Index, Updates};
 use super::packs::{self, Packer};
@@ -194,8 +194,8 @@ pub(super) async fn mark_losses(
         name_files(head.store.clone(), &tree, &findings.damaged, meter).await?;
         let (index, mut updates) = (Index::new(head.store.clone()), Updates::new());
         for file in findings.damaged {
-            let good = index.stored_row(&tree, file).await?;
-            updates.extend(Skipped { good }.records(file).map(|it| (it.key, it.value)));
+            let mark = index.mark(&tree, file, None).await?;
+            updates.extend(mark.records(file).map(|it| (it.key, it.value)));
         }
         index.update(&mut tree.runs, updates, packer).await?;
         tree.has_skips = true;

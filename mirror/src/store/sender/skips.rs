@@ -2,7 +2,7 @@
 
 use super::{ALL_CHUNKS, File, Sender};
 use crate::error::{MirrorError, Result};
-use crate::store::format::{Key, Record, Skipped};
+use crate::store::format::{Key, Record};
 
 /// Files that are retried together.
 const BATCH: usize = 1000;
@@ -47,16 +47,17 @@ impl Sender<'_> {
 
     /// Gives the file the chunks that it has in the last round, or else those of the file that it has replaced.
     pub(super) async fn keep_good_copy(&mut self, file: &File) -> Result<()> {
-        let (mut holder, mut good) = (file.id, self.index.stored_row(&self.base, file.id).await?);
-        if let (None, Some(replaced)) = (&good, file.replaced) {
-            (holder, good) = (replaced, self.index.stored_row(&self.base, replaced).await?);
+        let (mut holder, path) = (file.id, Some(&file.entry.path[..]));
+        let mut mark = self.index.mark(&self.base, holder, path).await?;
+        if let (None, Some(replaced)) = (&mark.good, file.replaced) {
+            (holder, mark) = (replaced, self.index.mark(&self.base, replaced, path).await?);
         }
-        let has_copy = good.is_some();
+        let has_copy = mark.good.is_some();
         self.failed.insert(file.id, has_copy);
         // The mark comes first: after a checkpoint among the next steps, a resumed round sends the file whole.
         self.marked.insert(file.id);
         self.tree.has_skips = true;
-        for record in (Skipped { good }).records(file.id) {
+        for record in mark.records(file.id) {
             self.update(record);
         }
         let keys = Key::Chunk(file.id, ALL_CHUNKS.start).up_to(Key::Chunk(file.id, ALL_CHUNKS.end));

@@ -144,7 +144,11 @@ fn a_round_with_too_many_names_is_replaced_after_their_deletion() {
 fn unreadable_files_keep_their_last_copy_in_buckets_and_stores() {
     let (mut site, source, target) = start();
     let old = write(&source, "edited", 1, 2 * MIB);
-    script(&source, "echo old >replaced; chmod 644 replaced");
+    script(
+        &source,
+        "mkdir -m 700 private opened; mkdir same; chmod 644 edited
+        for f in replaced private/moved opened/file same/file; do echo old >$f; chmod 644 $f; done",
+    );
     for line in [RUN, ARCHIVE] {
         mirror(&site, line);
     }
@@ -152,29 +156,36 @@ fn unreadable_files_keep_their_last_copy_in_buckets_and_stores() {
         ("edited", 2, 3 * MIB),
         ("temporary", 3, 2 * MIB),
         ("new", 4, MIB),
+        ("private/moved", 5, MIB),
+        ("opened/file", 6, MIB),
+        ("same/file", 7, MIB),
     ]
     .map(|(name, seed, size)| write(&source, name, seed, size));
     script(
         &source,
-        "chmod 600 temporary; mv temporary replaced; echo intact >small",
+        "chmod 600 temporary; mv temporary replaced; mv private/moved .; chmod 755 opened; echo intact >small",
     );
     for (block, at) in lost.iter().flat_map(|it| places(&site.0, it)) {
         corrupt::flip(&block, at);
     }
     for line in [RUN, ARCHIVE, RUN, ARCHIVE] {
-        assert_eq!(exiting_with(3, &site, line)[0]["skipped"], 3, "{line}");
+        assert_eq!(exiting_with(3, &site, line)[0]["skipped"], 6, "{line}");
     }
     for copy in [&target, &restore(3, &site, "older")] {
         assert_has(copy, "edited", &old);
         assert_has(copy, "replaced", b"old\n");
-        assert_eq!(run(copy, "stat", &["-c", "%a", "replaced"]), "600\n");
+        let modes = "stat -c %a replaced moved opened/file edited same/file | xargs";
+        assert_eq!(run(copy, "sh", &["-c", modes]), "600 600 600 644 644\n");
         assert_has(copy, "small", b"intact\n");
         assert!(!copy.join("new").exists());
     }
 
     // The datanode refuses the whole third mebibyte, which the truncation removes.
     // The target lacks the first mebibyte too, although that does not change now.
-    script(&source, "rm new; : >replaced; truncate -s 1100K edited");
+    script(
+        &source,
+        "rm new moved */file; : >replaced; truncate -s 1100K edited",
+    );
     for line in [RUN, ARCHIVE] {
         mirror(&site, line);
     }
