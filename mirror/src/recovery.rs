@@ -20,13 +20,22 @@ pub(crate) async fn restore(
     to: &Bucket,
     meter: &Arc<Meter>,
 ) -> Result<MirrorRound> {
-    let fence = Fence::read(target).await?;
-    fence.check_whole()?;
-    let last = reversed(fence.intact_round().await?);
-    let mut origin = Origin::of(target).await?;
+    let (last, mut origin) = last_round(target).await?;
     // A mirror of the same bucket has other data.
     origin.identity.push_str("/copy");
     let mut receiver = Receiver::inspect(to, origin).await?;
+    let is_older = |it: &MirrorRound| it.source_id != last.source_id;
+    if receiver.pending().is_some_and(is_older) {
+        if to.info().await?.used_namespace() == 0 {
+            // The interruption may have preceded the restrictions of that round, which `target` may have lifted since.
+            receiver.fence.set(None).await?;
+        } else {
+            receiver.carrier.keep_restrictions();
+            eprintln!(
+                "ozone: warning: {to} gets an earlier round, so it keeps the restrictions of that round, and gets no grants of a policy or of prefix ACLs"
+            );
+        }
+    }
     let begun = receiver.complete().or(receiver.pending());
     let copied = begun.cloned().unwrap_or(last);
     let hold = format!("mirror-restore:{}", receiver.id());
@@ -46,6 +55,19 @@ pub(crate) async fn restore(
     release(target, target, &hold).await?;
     receiver.fence.set(None).await?;
     Ok(copied)
+}
+
+/// Returns the last complete round of `target` as a copy records it, with settings that no later round has relaxed.
+async fn last_round(target: &Bucket) -> Result<(MirrorRound, Origin)> {
+    loop {
+        let fence = Fence::read(target).await?;
+        fence.check_whole()?;
+        let (last, origin) = (fence.intact_round().await?, Origin::of(target).await?);
+        let after = Fence::read(target).await?;
+        if after.complete() == Some(&last) {
+            return Ok((reversed(last), origin));
+        }
+    }
 }
 
 /// Ends a hold on all rounds in `bucket`, which is `target` or its source: an interrupted attempt may have held an earlier one.

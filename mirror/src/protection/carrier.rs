@@ -47,6 +47,11 @@ impl Carrier {
         self.returning = standby.carried.clone().unwrap_or_default().grants;
     }
 
+    /// Prevents the next [`relax`](Self::relax), because the settings of the source belong to a later round than the data.
+    pub(crate) fn keep_restrictions(&mut self) {
+        self.is_settled = false;
+    }
+
     /// Reads the source again after the snapshot of `round`, and decides whether that carries versions and locks.
     pub(crate) async fn prepare(&mut self, source: &Bucket, round: &mut MirrorRound) -> Result<()> {
         let now = Protections::read(source).await?;

@@ -165,6 +165,31 @@ fn a_resumed_round_of_a_store_keeps_a_restriction_that_was_lifted_after_its_snap
 }
 
 #[test]
+fn a_resumed_restore_keeps_a_restriction_that_a_later_round_has_lifted() {
+    let OwnStore(cluster, s3) = &start("obs");
+    let restore = "restore s3v/target s3v/copy";
+    let block = "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>";
+    call(s3, "PUT", "/source?publicAccessBlock", block);
+    call(s3, "PUT", "/source/payroll", bytes(1, 9000));
+    mirror(cluster, RUN);
+    interrupt(
+        cluster,
+        restore,
+        &cluster.mountpoint().join("s3v/copy/payroll"),
+    );
+    call(s3, "DELETE", "/source/payroll", "");
+    call(s3, "DELETE", "/source?publicAccessBlock", "");
+    mirror(cluster, RUN);
+
+    mirror(cluster, restore);
+    assert_eq!(s3.call("GET", "/copy/payroll", b"").status, 200);
+    let blocks = ["target", "copy"].map(|bucket| {
+        get(s3, &format!("/{bucket}?publicAccessBlock")).contains("<RestrictPublicBuckets>true")
+    });
+    assert_eq!(blocks, [false, true]);
+}
+
+#[test]
 fn a_key_that_the_source_gets_later_encrypts_the_appends_at_the_target() {
     let OwnStore(cluster, s3) = &start("fso");
     let source = cluster.mountpoint().join("s3v/source");
