@@ -12,7 +12,7 @@ use prost::Message;
 /// A file is cut into chunks at the multiples of this offset.
 pub(super) const CHUNK_BYTES: u64 = 1 << 20;
 
-/// The content of the only object that changes.
+/// The content of the only object that changes, and of its copy.
 #[derive(Clone, Message)]
 pub(super) struct Manifest {
     /// The id of the mirror.

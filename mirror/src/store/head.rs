@@ -14,6 +14,8 @@ use super::packs::{self, Packer};
 use crate::error::{MirrorError, Result};
 
 const NAME: &str = "ozone-mirror";
+/// Follows each update without a condition, so it can be older than [`NAME`]. It fences no writer, and only the operator reads it.
+const COPY: &str = "ozone-mirror.copy";
 /// The SHA-256 of the manifest follows, and then the manifest.
 const MAGIC: &[u8] = b"ozone mirror, format 1\n";
 /// Release 0.4.0 would restore a skipped file with wrong bytes, so it must refuse an archive that has one.
@@ -33,16 +35,10 @@ fn if_match(e_tag: Option<String>) -> PutMode {
 }
 
 impl Head {
-    /// The manifest is empty if the object is missing.
+    /// The manifest is empty if the object and its copy are missing.
     pub(super) async fn read(store: Arc<Store>) -> Result<Self> {
         let found = match store.s3.get(&store.path(NAME)).await {
-            Err(Error::NotFound { .. }) => {
-                return Ok(Self {
-                    store,
-                    manifest: Manifest::default(),
-                    condition: PutMode::Create,
-                });
-            }
+            Err(Error::NotFound { .. }) => return Self::missing(store).await,
             found => found.map_err(|it| store.failure(it))?,
         };
         let condition = if_match(found.meta.e_tag.clone());
@@ -61,7 +57,22 @@ impl Head {
                 store,
                 condition,
             }),
-            _ => Err(store.refusal(format!("is damaged: {NAME} has a wrong checksum; put the original object back, or mirror to a new prefix"))),
+            _ => Err(store.refusal(format!("is damaged: {NAME} has a wrong checksum; put the original object or {COPY} in its place, or mirror to a new prefix"))),
+        }
+    }
+
+    async fn missing(store: Arc<Store>) -> Result<Self> {
+        let copy = store.s3.head(&store.path(COPY)).await;
+        match copy {
+            Err(Error::NotFound { .. }) => Ok(Self {
+                store,
+                manifest: Manifest::default(),
+                condition: PutMode::Create,
+            }),
+            Err(error) => Err(store.failure(error)),
+            Ok(_) => Err(store.refusal(format!(
+                "is damaged: {NAME} is missing; stop the mirror, and copy the object {COPY} to that name"
+            ))),
         }
     }
 
@@ -105,10 +116,12 @@ impl Head {
     }
 
     pub(super) async fn write(&mut self) -> Result<()> {
-        match self.try_write().await? {
-            true => Ok(()),
-            false => Err(self.taken_over()),
+        if !self.try_write().await? {
+            return Err(self.taken_over());
         }
+        let path = self.store.path(COPY);
+        let copied = self.store.s3.put(&path, self.encode().into()).await;
+        copied.map(drop).map_err(|it| self.store.failure(it))
     }
 
     fn taken_over(&self) -> MirrorError {

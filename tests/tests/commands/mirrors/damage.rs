@@ -352,6 +352,24 @@ fn the_index_outlives_the_loss_of_one_copy_and_is_rebuilt_after_that_of_both() {
 }
 
 #[test]
+fn the_copy_of_the_manifest_replaces_a_lost_one() {
+    let (site, source, _) = start();
+    for seed in [1, 2] {
+        write(&source, "file", seed, 1000);
+        mirror(&site, ARCHIVE);
+    }
+    let manifest = "/store/m/ozone-mirror";
+    assert_eq!(site.1.call("DELETE", manifest, b"").status, 204);
+    for line in [ARCHIVE, "restore s3://store/m vol/copy"] {
+        assert_refused(&site, line, "ozone-mirror.copy");
+    }
+    let copy = site.1.call("GET", "/store/m/ozone-mirror.copy", b"").body;
+    assert_eq!(site.1.call("PUT", manifest, &copy).status, 200);
+    assert_equal(&source, &restore(0, &site, "copy"), "with the copy");
+    assert_eq!(mirror(&site, ARCHIVE)["bytes"], 0);
+}
+
+#[test]
 fn a_collection_goes_around_a_damaged_chunk_and_the_next_round_replaces_it() {
     let (site, source, _) = start();
     write(&source, "file", 1, 1000);
