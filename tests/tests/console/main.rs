@@ -91,8 +91,9 @@ fn lose_files_of(cluster: &Cluster, user: &str) {
 
 /// Makes a bucket of root that `user` may list, with a file that `user` may not read.
 fn hide_file_from(cluster: &Cluster, user: &str) {
-    cluster.sh("bucket create --layout obs shared/readable");
-    cluster.sh(&format!("bucket addacl -a user:{user}:rl shared/readable"));
+    let (bucket, acl) = ("shared/readable", format!("user:{user}:rl"));
+    cluster.succeed(&["sh", "bucket", "create", "--layout", "obs", bucket]);
+    cluster.succeed(&["sh", "bucket", "addacl", "-a", &acl, bucket]);
     let file = cluster.mountpoint().join("shared/readable/private.txt");
     fs::write(&file, "private").unwrap();
     fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();

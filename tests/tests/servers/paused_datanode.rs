@@ -231,8 +231,8 @@ fn a_writer_waits_while_two_of_three_datanodes_are_paused() {
         .spawn()
         .unwrap();
     // Wait for more retries than a writer makes after datanode errors. A writer that happens to send to a paused
-    // datanode retries only when that connection times out.
-    wait_for(Duration::from_secs(120), || {
+    // datanode retries only when that connection times out. If liveness probes end the attempts instead, each takes 20 s.
+    wait_for(Duration::from_secs(360), || {
         let log = cluster.log(Daemon::Mount);
         let lost = log
             .matches("block write failed: retrying on a new block")
