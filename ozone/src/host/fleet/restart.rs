@@ -123,6 +123,8 @@ fn processes(host: &HostInfo) -> Vec<&ServiceReport> {
 
 fn restart_host(fleet: &Fleet, host: &HostInfo, services: &[Service], force: bool) -> Result<()> {
     let before = block_on(survey(&fleet.scm, &[]))?;
+    // The restart of a later host may be the cure for a safe mode that exists already.
+    let was_waiting = fleet.wait(SHORT_WAIT, |seen| Ok(Progress::Done(scm_waits(&seen))))?;
     // SCM restarts apart from the others, because it relays their orders.
     let (scm, others): (Vec<_>, Vec<_>) = processes(host)
         .into_iter()
@@ -146,12 +148,22 @@ fn restart_host(fleet: &Fleet, host: &HostInfo, services: &[Service], force: boo
     }
     fleet.wait(LONG_WAIT, |seen| {
         let now = block_on(survey(&fleet.scm, &[]))?;
-        Ok(setback(&seen, &before, &now).map_or(Progress::Done(()), Progress::Waits))
+        let reason = match scm_waits(&seen) && !was_waiting {
+            true => Some("SCM is in safe mode: see `ozone doctor`".to_owned()),
+            false => setback(&before, &now),
+        };
+        Ok(reason.map_or(Progress::Done(()), Progress::Waits))
     })
 }
 
+/// Whether the leader of SCM is in safe mode until datanodes have reported.
+fn scm_waits(seen: &Observation) -> bool {
+    seen.status()
+        .is_some_and(|it| it.safe_mode && !it.safe_mode_manual)
+}
+
 /// Returns the way in which the data is less safe than `before`.
-fn setback(seen: &Observation, before: &Survey, now: &Survey) -> Option<String> {
+fn setback(before: &Survey, now: &Survey) -> Option<String> {
     let lacking = |it: &Survey| -> u64 {
         let samples = [
             &it.missing,
@@ -169,12 +181,6 @@ fn setback(seen: &Observation, before: &Survey, now: &Survey) -> Option<String> 
         return Some(format!(
             "datanode {uuid} has not caught up: see `ozone doctor`"
         ));
-    }
-    if seen
-        .status()
-        .is_some_and(|it| it.safe_mode && !it.safe_mode_manual)
-    {
-        return Some("SCM is in safe mode: see `ozone doctor`".to_owned());
     }
     (lacking(now) > lacking(before)).then(|| {
         format!(

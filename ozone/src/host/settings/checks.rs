@@ -2,9 +2,11 @@
 
 use std::fs::File;
 use std::process::Output;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ozone_common::config::{Config, cluster, om_nodes, scm_nodes};
+use ozone_common::names::validate_volume_name;
 use ozone_common::net::TcpNet;
 use ozone_common::topology::reader_rack;
 use ozone_security::https::web_net;
@@ -14,6 +16,9 @@ use crate::host::block_on;
 use crate::host::credentials::{self, Holder};
 use crate::host::service::{Service, port};
 use crate::host::site::Host;
+
+/// A token must outlast the reply that carries it, and the request to the datanode.
+const MIN_TOKEN_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Checks `services` before their restart.
 pub(in crate::host) fn check_all(host: &Host, services: &[Service]) -> Result<()> {
@@ -72,7 +77,7 @@ pub(in crate::host) fn check(config: &Config, service: Service) -> Result<()> {
     check_files(config, service)?;
     match service {
         Service::Scm => ozone_scm::check(config)?,
-        Service::Om => ozone_om::server::check(config)?,
+        Service::Om => check_om(config)?,
         Service::Datanode | Service::Drain => ozone_datanode::check(config)?,
         Service::S3g => check_web(config, Holder::Gateway)?,
         Service::Recon => check_web(config, Holder::Recon)?,
@@ -99,7 +104,18 @@ pub(super) fn reads(service: Service, key: &str) -> bool {
     cluster::readers(key).contains(&service.to_string().as_str())
 }
 
+fn check_om(config: &Config) -> Result<()> {
+    let key = "hdds.block.token.expiry.time";
+    ensure!(
+        config.get_duration(key)? >= MIN_TOKEN_LIFETIME,
+        "{key} must be at least {MIN_TOKEN_LIFETIME:?}, or datanodes refuse reads and writes"
+    );
+    Ok(ozone_om::server::check(config)?)
+}
+
 fn check_web(config: &Config, holder: Holder) -> Result<()> {
+    let key = "ozone.s3g.volume.name";
+    validate_volume_name(config.get_str(key)?, false).context(key)?;
     let config = credentials::select(config.clone(), &[holder])?;
     // The console has the trusted proxies of the gateway.
     ozone_s3::check(&config)?;

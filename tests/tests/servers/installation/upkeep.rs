@@ -48,6 +48,9 @@ fn settings_reach_all_hosts_and_differences_are_reported() {
         ("ozone.administrators=sync", "user enable"),
         ("hdds.datanode.dir=/srv", "belongs to a host"),
         ("hadoop.rpc.protection=none", "nothing was changed"),
+        ("hdds.scm.safemode.min.datanode=9", "number of datanodes"),
+        ("hdds.block.token.expiry.time=1ms", "at least 10s"),
+        ("ozone.s3g.volume.name=A_/", "ozone.s3g.volume.name: "),
         (
             "hdds.datanode.disk.balancer.volume.density.threshold=x",
             "above 0 and below 100",
@@ -179,6 +182,23 @@ fn one_command_restarts_all_services() {
     write_file(&hosts);
     assert_one_command_restarts_all(&hosts, 4);
     hosts.run(2, COMPARE_FILE);
+}
+
+#[test]
+fn a_restart_undoes_a_setting_that_keeps_scm_in_safe_mode() {
+    const KEY: &str = "hdds.scm.safemode.min.datanode";
+    let (hosts, _) = installed(3);
+    hosts.run(1, &format!("ozone config set --force {KEY}=9"));
+    for host in 1..=3 {
+        hosts.eventually(host, &format!("test $(ozone getconf confKey {KEY}) = 9"));
+    }
+    for host in 1..=3 {
+        hosts.run(host, "kill -9 $(pgrep -f '^[^ ]*ozone scm$')");
+    }
+    hosts.eventually(1, "ozone admin safemode status | grep 'is in safe mode'");
+    hosts.run(1, &format!("ozone config unset {KEY}"));
+    hosts.run(1, "ozone host restart --all scm");
+    write_file(&hosts);
 }
 
 /// The hosts up to `last` have services.
