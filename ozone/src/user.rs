@@ -1,11 +1,12 @@
 //! `ozone user`: adds, lists and disables the users of a cluster (docs/operations/users.md).
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
+use nix::unistd::{AccessFlags, access};
 use ozone_cli::json::Instant;
 use ozone_client::objects::certificates_by_user;
 use ozone_client::{Client, ClientConfig, Objects};
@@ -218,6 +219,14 @@ async fn issue(args: &AddArgs, user: &UserSummary, config: &Config) -> Result<Op
         "{} exists, and is no certificate of {name}: name another file with --certificate",
         file.display()
     );
+    // SCM would list a certificate that never reached its file.
+    let dir = Path::new(".").join(file.parent().unwrap_or(&file));
+    blocking(move || access(&dir, AccessFlags::W_OK))
+        .await?
+        .with_context(|| {
+            let file = file.display();
+            format!("cannot write {file}: name another file with --certificate")
+        })?;
     let options = ScmOptions::new(config.clone());
     ozone_scm::renew_or_issue(&options, CertificateFor::User(name.clone()), &file)
         .await
@@ -320,6 +329,7 @@ async fn quota(args: &QuotaArgs, objects: &Objects) -> Result<()> {
     let name = &args.user.name;
     set_quota(name, [args.space, args.names], objects).await?;
     let user = objects.info_user(name).await?;
+    warn_if_unknown(&user);
     let line = |kind: &str, used: u64, limit: Option<u64>, show: fn(u64) -> String| {
         [
             kind.to_owned(),
@@ -340,6 +350,15 @@ async fn quota(args: &QuotaArgs, objects: &Objects) -> Result<()> {
     output::either(args.user.json, quota_json(&user), text)
 }
 
+fn warn_if_unknown(user: &UserSummary) {
+    if user.uid.is_none() && user.row.added_ms == 0 && user.s3_keys + user.console_keys == 0 {
+        eprintln!(
+            "ozone: warning: {} has no account and no key: check the name with `ozone user list`",
+            user.name
+        );
+    }
+}
+
 async fn set_disabled(args: &Named, disabled: bool, objects: &Objects) -> Result<()> {
     let name = &args.name;
     let request = SetUserRequest {
@@ -349,11 +368,7 @@ async fn set_disabled(args: &Named, disabled: bool, objects: &Objects) -> Result
     };
     objects.set_user(request).await?;
     let user = objects.info_user(name).await?;
-    if user.uid.is_none() && user.row.added_ms == 0 && user.s3_keys + user.console_keys == 0 {
-        eprintln!(
-            "ozone: warning: {name} has no account and no key: check the name with `ozone user list`"
-        );
-    }
+    warn_if_unknown(&user);
     let text = match disabled {
         true => format!("Disabled {name}. The data stays. To undo this: ozone user enable {name}"),
         false => format!("Enabled {name}."),

@@ -39,6 +39,13 @@ fn an_added_user_works_on_every_interface_until_it_is_disabled() {
         "user add sync --certificate input",
         "exists",
     );
+    let line = "user add sync --certificate absent/sync.pem";
+    assert_refused(&secure, ADMIN, line, "cannot write absent/sync.pem");
+    let typo = secure.command(ADMIN, "user quota snyc").output().unwrap();
+    assert!(
+        String::from_utf8_lossy(&typo.stderr).contains("snyc has no account"),
+        "{typo:?}"
+    );
 
     let added = json(&secure, "user add sync");
     assert_eq!(added["certificate"], "sync.pem");
