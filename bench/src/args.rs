@@ -107,6 +107,9 @@ pub(crate) struct RunArgs {
     /// Run only these groups of workloads
     #[arg(long, value_delimiter = ',')]
     pub(crate) only: Vec<Part>,
+    /// Of the floods, run only the rows whose names contain one of these words, such as "sole" or "removed"
+    #[arg(long, value_delimiter = ',', value_name = "WORDS")]
+    pub(crate) floods: Vec<String>,
     /// Use small sizes and one round
     #[arg(long)]
     pub(crate) quick: bool,

@@ -28,6 +28,7 @@ pub(super) enum Probe {
 pub(super) struct Latency {
     /// In milliseconds. An unanswered request counts with the time that it has waited.
     pub(super) p99: f64,
+    pub(super) median: f64,
     pub(super) failures: Vec<String>,
 }
 
@@ -94,8 +95,16 @@ impl Probe {
                 failures.push("no answer, so the percentile is a lower bound".to_owned());
             }
         }
+        eprintln!(
+            "SERIES {:?}",
+            Vec::from_iter(times.iter().map(|it| it.as_millis()))
+        ); // TEMP
         times.sort();
-        let p99 = times[(times.len() * 99).div_ceil(100) - 1].as_secs_f64() * 1e3;
-        Latency { p99, failures }
+        let percentile = |n: usize| times[(times.len() * n).div_ceil(100) - 1].as_secs_f64() * 1e3;
+        Latency {
+            p99: percentile(99),
+            median: percentile(50),
+            failures,
+        }
     }
 }

@@ -91,11 +91,17 @@ pub(crate) fn run(dir: &Path, args: &RunArgs) -> Result<()> {
             scale,
         )?);
     }
-    sole_user(&sites, args.sizes().rounds)?;
-    let floods = light_user(&sites, scale);
+    let words = &args.floods;
+    let is_chosen = |name: &str| words.is_empty() || words.iter().any(|it| name.contains(it));
+    if is_chosen("a sole user") {
+        sole_user(&sites, args.sizes().rounds)?;
+    }
+    let floods = light_user(&sites, scale, is_chosen);
     drop(sites);
-    let row = sessions::measure(&dir.join("sessions"), scale)?;
-    println!("{}", align(sessions::HEADER, vec![row]));
+    if is_chosen("idle sessions") {
+        let row = sessions::measure(&dir.join("sessions"), scale)?;
+        println!("{}", align(sessions::HEADER, vec![row]));
+    }
     floods
 }
 
@@ -137,17 +143,20 @@ fn sole_user(sites: &[Site], rounds: usize) -> Result<()> {
 }
 
 /// A flood that fails costs only its rows. Its error is returned after the table.
-fn light_user(sites: &[Site], scale: Scale) -> Result<()> {
+fn light_user(sites: &[Site], scale: Scale, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
     let mut outcome = Ok(());
     let (mut idle, mut rows) = (BTreeMap::new(), Vec::new());
     let mut floods = FLOODS.to_vec();
+    floods.retain(|(_, name, ..)| is_chosen(name));
     if !Uid::effective().is_root() {
         eprintln!("skipped: the floods of a mount need root");
         floods.retain(|(.., probe)| !probe.needs_mount());
     }
-    // All idle values come first, because the remains of a flood would raise them.
+    // All idle values come first, because the remains of a flood would raise them. A disturbed idle value would
+    // loosen the goal, so the lower of two counts.
     for &(.., probe) in &floods {
-        let measure = |site: &Site| thread::scope(|scope| probe.measure(site, scope)).p99;
+        let once = |site: &Site| thread::scope(|scope| probe.measure(site, scope)).p99;
+        let measure = |site: &Site| once(site).min(once(site));
         idle.entry(probe)
             .or_insert_with(|| Vec::from_iter(sites.iter().map(measure)));
     }
@@ -174,7 +183,7 @@ fn light_user(sites: &[Site], scale: Scale) -> Result<()> {
                 BUILDS[n].to_owned(),
                 latency.failures.len().to_string(),
             ];
-            row.extend([idle[n], latency.p99].map(|ms| format!("{ms:.1}")));
+            row.extend([idle[n], latency.median, latency.p99].map(|ms| format!("{ms:.1}")));
             row.extend(cells);
             rows.push(row);
             latencies.push(latency);
@@ -188,6 +197,7 @@ fn light_user(sites: &[Site], scale: Scale) -> Result<()> {
         "",
         "failures",
         "idle p99 ms",
+        "median ms",
         "p99 ms",
         "flood done",
         "flood failed",
