@@ -1,6 +1,7 @@
 //! The uses of a target after a disaster. The same command continues each of them after an interruption.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::TryStreamExt;
 use ozone_client::proto::{EntryChange, MirrorPhase, MirrorRound, MirrorState};
@@ -9,10 +10,16 @@ use ozone_client::wire::om::Status;
 use crate::bucket::{Bucket, hold_of};
 use crate::error::{MirrorError, Result};
 use crate::meter::Meter;
+use crate::protection::Protection;
 use crate::receiver::{Fence, Origin, Receiver};
 use crate::resync::{self, RoundOptions};
 use crate::source::Round;
 use crate::target::{Target, catch_up, id_of};
+
+/// A reading of the last round starts again only after a mirror has completed another.
+const MAX_READINGS: u32 = 50;
+/// Pacing: the pause between those readings.
+const READING_PAUSE: Duration = Duration::from_millis(100);
 
 /// Copies the last complete round of `target` into a new bucket.
 pub(crate) async fn restore(
@@ -20,10 +27,17 @@ pub(crate) async fn restore(
     to: &Bucket,
     meter: &Arc<Meter>,
 ) -> Result<MirrorRound> {
-    let (last, mut origin) = last_round(target).await?;
+    let (last, mut origin, state) = last_round(target).await?;
+    let has_other_grants = check_failed_over(target, &origin, &state)?;
     // A mirror of the same bucket has other data.
     origin.identity.push_str("/copy");
     let mut receiver = Receiver::inspect(to, origin).await?;
+    if has_other_grants {
+        receiver.carrier.keep_restrictions();
+        eprintln!(
+            "ozone: warning: {to} gets no grants of a policy or of prefix ACLs, because those of {target} may be newer than its failover"
+        );
+    }
     let is_older = |it: &MirrorRound| it.source_id != last.source_id;
     if receiver.pending().is_some_and(is_older) {
         if to.info().await?.used_namespace() == 0 {
@@ -57,17 +71,46 @@ pub(crate) async fn restore(
     Ok(copied)
 }
 
-/// Returns the last complete round of `target` as a copy records it, with settings that no later round has relaxed.
-async fn last_round(target: &Bucket) -> Result<(MirrorRound, Origin)> {
-    loop {
+/// Returns the last complete round of `target` as a copy records it, settings that no later round has relaxed, and the state
+/// after their reading.
+async fn last_round(target: &Bucket) -> Result<(MirrorRound, Origin, MirrorState)> {
+    for _ in 0..MAX_READINGS {
         let fence = Fence::read(target).await?;
         fence.check_whole()?;
         let (last, origin) = (fence.intact_round().await?, Origin::of(target).await?);
         let after = Fence::read(target).await?;
         if after.complete() == Some(&last) {
-            return Ok((reversed(last), origin));
+            return Ok((reversed(last), origin, after.existing()?));
         }
+        tokio::time::sleep(READING_PAUSE).await;
     }
+    Err(MirrorError::Refused(format!(
+        "{target} completes rounds faster than its settings can be read: stop its mirror until the restore has begun"
+    )))
+}
+
+/// Refuses a failed-over target that lacks a restriction of its last round. Returns whether it may have other grants.
+///
+/// Suppose that the owner deletes `payroll` after the failover, and then lifts the public access block. The round still has
+/// `payroll`, but the state has only a digest of the block, from which no copy can get it back.
+fn check_failed_over(target: &Bucket, origin: &Origin, state: &MirrorState) -> Result<bool> {
+    const OF_ACCESS: [Protection; 3] = [
+        Protection::Policy,
+        Protection::PublicAccessBlock,
+        Protection::Ownership,
+    ];
+    let is_open = matches!(state.phase(), MirrorPhase::FailedOver | MirrorPhase::Frozen);
+    if !is_open || OF_ACCESS.iter().all(|it| target.waived.contains(it)) {
+        return Ok(false);
+    }
+    let carried = state.carried.clone().unwrap_or_default();
+    if !origin.protections.has_restrictions_of(&carried) {
+        return Err(MirrorError::Refused(format!(
+            "{target} has changed a setting or a Deny since its failover, and its last round may need the old one. Set that again, \
+             or restrict an empty bucket yourself, and restore into it with --waive policy,public-access-block,ownership"
+        )));
+    }
+    Ok(!origin.protections.has_same_grants(&carried))
 }
 
 /// Ends a hold on all rounds in `bucket`, which is `target` or its source: an interrupted attempt may have held an earlier one.

@@ -5,19 +5,21 @@ mod merge;
 mod policy;
 mod volume;
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use clap::ValueEnum;
 use ozone_client::proto::check_access_request::Target;
 use ozone_client::proto::{
-    CheckAccessRequest, CheckAccessResponse, CheckedRight, InodeRow, MirrorRound, PrefixAcl,
-    ReadDirRequest,
+    CarriedSettings, CheckAccessRequest, CheckAccessResponse, CheckedRight, InodeRow, MirrorRound,
+    PrefixAcl, ReadDirRequest,
 };
 use ozone_client::wire::om::Status;
 use ozone_client::wire::settings::{BucketSetting, SettingKind};
 use prost::Message;
 
 pub(crate) use self::carrier::Carrier;
+use self::merge::digest;
 use self::volume::VolumeAccess;
 use crate::bucket::Bucket;
 use crate::error::{MirrorError, Result};
@@ -130,6 +132,20 @@ impl Protections {
     /// Returns protections that are as strict as these and as `earlier`.
     pub(crate) fn restricted_by(self, earlier: &Self) -> Self {
         merge::strictest(self, earlier)
+    }
+
+    /// Whether each setting and Deny that a mirror has `carried` is unchanged.
+    pub(crate) fn has_restrictions_of(&self, carried: &CarriedSettings) -> bool {
+        let settings = self.settings.iter().map(digest);
+        let own = BTreeSet::from_iter(settings.chain(self.denials.iter().map(digest)));
+        carried.restrictions.iter().all(|it| own.contains(it))
+    }
+
+    /// Whether the grants and prefix ACLs are exactly those that a mirror has `carried`.
+    pub(crate) fn has_same_grants(&self, carried: &CarriedSettings) -> bool {
+        let statements = self.grants.iter().map(digest);
+        let own = BTreeSet::from_iter(statements.chain(self.prefixes.iter().map(digest)));
+        own == BTreeSet::from_iter(carried.grants.iter().copied())
     }
 
     /// Refuses to replace these protections of `target` by weaker ones.

@@ -15,6 +15,7 @@ use crate::error::{MirrorError, Result};
 
 const NAME: &str = "ozone-mirror";
 /// Follows each update without a condition, so it can be older than [`NAME`]. It fences no writer, and only the operator reads it.
+/// It follows checkpoints too: an older copy would lack the packs of a long round, and the epoch that keeps their numbers unique.
 const COPY: &str = "ozone-mirror.copy";
 /// The SHA-256 of the manifest follows, and then the manifest.
 const MAGIC: &[u8] = b"ozone mirror, format 1\n";

@@ -190,6 +190,25 @@ fn a_resumed_restore_keeps_a_restriction_that_a_later_round_has_lifted() {
 }
 
 #[test]
+fn a_restore_after_a_failover_gets_no_looser_settings_than_its_round() {
+    let OwnStore(cluster, s3) = &start("obs");
+    call(s3, "PUT", "/source/payroll", "secret");
+    set_policy(s3, "source", &[("Deny", "private")]);
+    mirror(cluster, RUN);
+    mirror(cluster, "failover s3v/target");
+    call(s3, "DELETE", "/target/payroll", "");
+    let restore = "restore s3v/target s3v/copy";
+    set_policy(s3, "target", &[("Allow", "*")]);
+    assert_refused(cluster, restore, "since its failover");
+
+    set_policy(s3, "target", &[("Allow", "*"), ("Deny", "private")]);
+    mirror(cluster, restore);
+    assert_eq!(get(s3, "/copy/payroll"), "secret");
+    let guest = S3::of(cluster, "guest");
+    assert_eq!(guest.call("GET", "/copy/payroll", b"").status, 403);
+}
+
+#[test]
 fn a_key_that_the_source_gets_later_encrypts_the_appends_at_the_target() {
     let OwnStore(cluster, s3) = &start("fso");
     let source = cluster.mountpoint().join("s3v/source");
