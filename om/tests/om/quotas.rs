@@ -302,6 +302,50 @@ fn a_recursive_deletion_frees_its_quota_before_the_purge() {
 }
 
 #[test]
+fn a_file_with_a_name_in_a_deleted_tree_takes_its_quota_until_the_purge() {
+    for limited in ["", "top"] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut om = Om::open(dir.path());
+        let (root, _) = om.bucket();
+        let mut mkdir = |parent: DirRef, name: &str| DirRef {
+            parent_id: id(&om.create(parent, name, InodeKind::Directory)),
+            ..root
+        };
+        let top = mkdir(root, "top");
+        let old = mkdir(top, "old");
+        let (sub, new) = (mkdir(old, "sub"), mkdir(top, "new"));
+        let link = |source: &Inode, name: &str| {
+            Body::Link(LinkRequest {
+                source: source.r#ref.clone(),
+                dir: Some(new),
+                name: name.to_owned().into(),
+                known_dir: None,
+            })
+        };
+        let [file, single] = ["file", "single"].map(|it| om.create(sub, it, InodeKind::File));
+        let write = |offset: u64, length: usize| {
+            Body::Commit(CommitRequest {
+                r#ref: namespace::inode(&new, b"link", file.row.clone().unwrap()).r#ref,
+                extents: vec![inline(offset, &vec![1; length])],
+                ..Default::default()
+            })
+        };
+        assert_eq!(put(&mut om, "top/old/x"), Status::Ok);
+        assert!(om.call(link(&file, "link")).success());
+        assert!(om.call(write(0, 80)).success());
+        assert_eq!(set_quota(&mut om, limited, Some(90), None), Status::Ok);
+
+        assert!(om.call(delete_tree("top/old")).success());
+        assert_eq!(put(&mut om, "top/key"), Status::QuotaReserved);
+        assert_eq!(om.call(write(80, 20)).status(), Status::QuotaReserved);
+        assert!(!om.call(link(&single, "revived")).success());
+        purge_all(&mut om);
+        assert_eq!(put(&mut om, "top/key"), Status::Ok);
+        assert_eq!(put(&mut om, "top/more"), Status::QuotaExceeded);
+    }
+}
+
+#[test]
 fn nested_directory_quotas_limit_writes_and_moves_and_move_with_their_directory() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());

@@ -188,6 +188,7 @@ fn expand(
     apply.removal_index = apply.index;
     if *left > 0 && namespace::is_empty(apply, &dir)? {
         apply.delete(tables::DELETED_DIRECTORY, key);
+        usage::deleted_trees::release(apply, &dir)?;
     }
     Ok(())
 }

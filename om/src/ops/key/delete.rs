@@ -20,6 +20,7 @@ use crate::state::content::etag;
 use crate::state::namespace::{
     self, StoredInode, bucket_layout, implied, key_path, unlink, versions,
 };
+use crate::state::usage;
 
 impl Operation for DeleteKeyRequest {
     type Reply = DeleteKeyResponse;
@@ -127,8 +128,10 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
             format!("Directory is not empty. Key:{}", args.key_name),
         ));
     }
+    let below = usage::below(apply, &dir, ObjectId(id))?;
     detach_directory(apply, &dir, name, ObjectId(id))?;
     if !empty {
+        usage::deleted_trees::reserve(apply, &dir, below)?;
         let death = apply.index;
         unlink::reclaim(apply, dir.volume(), dir.bucket(), found.row, death);
     }

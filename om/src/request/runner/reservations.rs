@@ -1,5 +1,6 @@
 //! Repeats a change that only the quota reservations of mounts keep from applying.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ozone_proto::ids::BucketId;
@@ -10,6 +11,7 @@ use crate::error::{Result, unless_refused};
 use crate::request::runner::Runner;
 use crate::request::runner::recall::is_job;
 use crate::state::namespace::{self, locations};
+use crate::state::usage::limits::PURGE_SESSION;
 
 /// Deadline: how long a change waits for mounts that use their reservations. A silent one is waited for, or evicted.
 const MAX_WAIT: Duration = Duration::from_secs(15);
@@ -59,6 +61,9 @@ impl Runner {
             }
             let (now, recall) = (self.leader.now(), response.reservation_recall.take());
             let holders = recall.iter().flat_map(|it| &it.sessions).copied();
+            if holders.clone().any(|it| it == PURGE_SESSION) {
+                self.leader.purge_due.store(true, Ordering::Relaxed);
+            }
             for holder in
                 holders.filter(|it| self.leader.open_files.has_leases(*it) && self.is_silent(*it))
             {

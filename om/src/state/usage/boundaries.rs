@@ -14,6 +14,7 @@ use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::{self, StoredInode, links};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 
 /// Refuses with `CROSS_DEVICE` a new name in `to` that would lie below other quotas than the name `source` of `file`.
@@ -99,10 +100,11 @@ fn is_boundary(directory: &LocationRow) -> bool {
     directory.quota.is_some_and(|quota| quota.space.is_some())
 }
 
-/// Returns the bucket of `dir` if one of its directories may have a quota.
+/// Returns the bucket of `dir` if one of its directories may have a quota, or if a link out of a deleted tree would evade its own.
 fn bucket_with_boundaries(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<BucketRow>> {
     let bucket = namespace::bucket_by_id(apply, dir.volume(), dir.bucket())?;
-    Ok(bucket.filter(BucketRow::has_directory_quotas))
+    let guards_top = !dir.is_object_store() && apply.command.layout.has(Feature::Charges);
+    Ok(bucket.filter(|it| it.has_directory_quotas() || (guards_top && it.is_limited())))
 }
 
 fn check_same_quota(apply: &Apply<'_>, from: &DirRef, to: &DirRef) -> Result<()> {

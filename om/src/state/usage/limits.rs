@@ -8,7 +8,7 @@ use ozone_proto::namespace::{
     Usage, VolumeRow,
 };
 use ozone_proto::om::Status;
-use ozone_tables::{BucketKey, InodeKey};
+use ozone_tables::{BucketIdKey, BucketKey, InodeKey};
 
 use super::scopes::QuotaPath;
 use super::{held, users};
@@ -20,6 +20,8 @@ use crate::tables;
 
 /// Maximum number of buckets in a volume with a space quota. Each change of their quotas reads them all.
 const MAX_BUCKETS: usize = 10_000;
+/// Holds the reservations for [deleted trees](super::deleted_trees). No mount has this session.
+pub(crate) const PURGE_SESSION: u64 = 0;
 
 pub(crate) fn exceeded(message: impl Into<String>) -> OmError {
     OmError::refused(Status::QuotaExceeded, message)
@@ -145,6 +147,7 @@ pub(super) fn pay(
 ) -> Amount {
     let is_own = |it: &&mut Reservation| {
         (it.session, it.upload, it.directories.len()) == (session, 0, directories.len())
+            && session != PURGE_SESSION
             && it
                 .directories
                 .iter()
@@ -174,7 +177,7 @@ fn reserved<'a>(kind: &str, name: &str, by: impl Iterator<Item = &'a Reservation
         only_waits: true,
     };
     let message = format!(
-        "The quota of {kind}:{name} is reserved for the writes of other mounts: try again, or raise it."
+        "The quota of {kind}:{name} is reserved for the writes of other mounts, or for hard links in a deleted directory: try again, or raise it."
     );
     OmError::Reserved(message, Box::new(holders))
 }
@@ -258,12 +261,18 @@ pub(crate) fn check_bucket(apply: &Apply<'_>, bucket: &mut BucketRow, change: Us
     Ok(())
 }
 
-/// Removes the reservations of sessions that have ended.
+/// Removes the reservations of sessions that have ended, and those of a purge that is complete.
 pub(crate) fn drop_ended_reservations(rows: &impl Rows, bucket: &mut BucketRow) -> Result<()> {
+    let root = namespace::bucket_root(bucket);
     let state = bucket.accounting.get_or_insert_default();
     for reservation in std::mem::take(&mut state.reservations) {
-        let key = SessionId(reservation.session);
-        if tables::SESSION.contains(rows, &key)? {
+        let lasts = match reservation.session {
+            PURGE_SESSION => {
+                tables::DELETED_DIRECTORY.any(rows, &BucketIdKey::of(&root).inodes())?
+            }
+            session => tables::SESSION.contains(rows, &SessionId(session))?,
+        };
+        if lasts {
             state.reservations.push(reservation);
         }
     }

@@ -4,6 +4,7 @@
 //! checks their quotas, so only the net effect counts: replacing a key in a full bucket is allowed.
 
 pub(crate) mod boundaries;
+pub(crate) mod deleted_trees;
 pub(crate) mod held;
 pub(crate) mod limits;
 pub mod owners;
@@ -31,6 +32,8 @@ use crate::tables;
 pub struct PendingUsage {
     /// By volume, bucket and directory id.
     changes: BTreeMap<(VolumeId, BucketId), BTreeMap<ObjectId, Usage>>,
+    /// The growth of hard-linked files, each with the directory for which it counts.
+    linked_growth: Vec<(DirRef, Usage)>,
     /// The operation may exceed quotas, because it removes a name or repairs counters.
     pub(crate) is_exempt: bool,
     /// A mount has acknowledged the change already, and has reserved quota for it.
@@ -91,7 +94,11 @@ impl Apply<'_> {
             _ => None,
         };
         if let Some(parent) = parent {
-            self.account(&dir.with_parent(parent), change);
+            let dir = dir.with_parent(parent);
+            self.account(&dir, change);
+            if change.space > 0 && matches!(slot, Slot::Inode(_)) {
+                self.usage.linked_growth.push((dir, change));
+            }
         }
         Ok(())
     }
@@ -99,6 +106,9 @@ impl Apply<'_> {
 
 /// Adds the operation's changes to the counters. Fails with `QUOTA_EXCEEDED` if one that grows passes its quota.
 pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
+    for (dir, growth) in std::mem::take(&mut apply.usage.linked_growth) {
+        deleted_trees::grow(apply, &dir, growth)?;
+    }
     for ((volume, id), changes) in std::mem::take(&mut apply.usage.changes) {
         let Some(mut bucket) = namespace::bucket_by_id(apply, volume, id)? else {
             continue;

@@ -22,7 +22,7 @@ use crate::store::rows::Rows;
 pub(crate) struct QuotaPath {
     /// Ids and rows, the nearest first.
     pub(crate) directories: Vec<(u64, LocationRow)>,
-    rows_read: usize,
+    pub(super) rows_read: usize,
 }
 
 impl QuotaPath {
@@ -108,6 +108,7 @@ pub(super) fn cross(
     };
     let mut sessions: Vec<u64> = bucket
         .reservations()
+        .filter(|it| it.session != limits::PURGE_SESSION)
         .filter(is_affected)
         .map(|it| it.session)
         .collect();
