@@ -10,7 +10,7 @@ use ozone_proto::scm::scm_admin_service_client::ScmAdminServiceClient;
 use ozone_proto::scm::{
     CompareReplicasRequest, CompareReplicasResponse, DecommissionScmRequest, GetMembersRequest,
     GetMembersResponse, GetRolesRequest, GetSafeModeRequest, GetSafeModeResponse, ScmMember,
-    SetSafeModeRequest, TransferLeadershipRequest,
+    SetSafeModeRequest, StatusRequest, StatusResponse, TransferLeadershipRequest,
 };
 use ozone_rpc::channel::{Channels, ClientIdentity};
 use ozone_rpc::failover::{Failover, FailoverError, FailoverPolicy, StatusError};
@@ -162,6 +162,12 @@ impl AdminClient {
             Err(FailoverError::Refused(error)) => Err(AdminError::Refused(error.to_string())),
             Err(error) => Err(AdminError::Unavailable(error.to_string())),
         }
+    }
+
+    /// Returns the leader's view of the cluster.
+    pub async fn status(&self) -> Result<StatusResponse, AdminError> {
+        self.call(|mut scm| async move { scm.status(StatusRequest { leader_only: true }).await })
+            .await
     }
 
     /// Returns the leader's safe mode, or with `local` that of the first SCM that replies.

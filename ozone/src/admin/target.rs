@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Error, Result, anyhow};
 use clap::Args;
 use ozone_common::config::{Config, HostPort};
-use ozone_proto::scm::{StatusRequest, StatusResponse};
+use ozone_proto::scm::StatusResponse;
 use ozone_scm::{AdminClient, ScmOptions};
 use serde_json::{Value, json};
 
@@ -84,7 +84,7 @@ pub(super) struct Admin {
 
 impl Admin {
     pub(super) async fn status(&self) -> Result<StatusResponse> {
-        call!(self.status(StatusRequest { leader_only: true }))
+        Ok(self.client.status().await?)
     }
 
     /// Prints either `json` or the `lines`.

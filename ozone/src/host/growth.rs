@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 use ozone_common::config::{Config, HostPort};
 use ozone_datanode::DatanodeServer;
 use ozone_proto::hdds::NodeOperationalState as State;
-use ozone_proto::scm::{SetOperationalStateRequest, StatusRequest};
+use ozone_proto::scm::SetOperationalStateRequest;
 use ozone_scm::{AdminClient, ScmOptions};
 use ozone_security::settings::CLIENT_FILE;
 
@@ -141,9 +141,7 @@ async fn decommission(scm: &AdminClient, own_host: &str, ids: &[String]) {
 
 /// Starts the decommission of `ids` once there are enough hosts. Returns whether it is complete.
 async fn advance(scm: &AdminClient, own_host: &str, ids: &[String]) -> Result<bool> {
-    let status = scm
-        .call(|mut scm| async move { scm.status(StatusRequest { leader_only: true }).await })
-        .await?;
+    let status = scm.status().await?;
     let healthy = status
         .datanodes
         .into_iter()

@@ -76,6 +76,11 @@ pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
             .is_none_or(|host| host.runs(Service::Scm)),
         "this host has joined a cluster: `ozone host start` starts its services"
     );
+    if let Some(shared) = &plan.shared {
+        let datanodes = || Ok(usize::from(up::counts(&plan.host.dir)?.datanodes).max(1));
+        let remedy = "use `ozone config set` once the other hosts have joined";
+        settings::check_min_datanodes(shared, datanodes, remedy)?;
+    }
     restore.check(&plan.host)?;
     if restore.dry_run {
         return restore.print_plan(&plan.host);

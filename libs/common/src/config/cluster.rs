@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::{Config, ConfigError, Entry, Kind, Source, keys, xml};
+use crate::names::validate_volume_name;
 
 /// Values by key.
 pub type Values = BTreeMap<String, String>;
@@ -259,7 +260,14 @@ fn check_together(config: &Config) -> Result<(), ConfigError> {
     if config.get_size(key)? < 512 {
         return Err(refusal(key, "must be at least 512B"));
     }
-    Ok(())
+    // A token must outlast the reply that carries it, and the request to the datanode.
+    let key = "hdds.block.token.expiry.time";
+    if config.get_duration(key)? < Duration::from_secs(10) {
+        return Err(refusal(key, "must be at least 10s"));
+    }
+    let key = "ozone.s3g.volume.name";
+    validate_volume_name(config.get_str(key)?, false)
+        .map_err(|error| refusal(key, format!("must name a volume: {error}")))
 }
 
 /// Returns the content of a host's copy.
@@ -374,6 +382,8 @@ mod tests {
             ("hdds.x509.default.duration=365", "at least 1d"),
             ("ozone.scm.chunk.size=33MB", "at most 32MB"),
             ("ozone.client.bytes.per.checksum=16", "at least 512B"),
+            ("hdds.block.token.expiry.time=1ms", "at least 10s"),
+            ("ozone.s3g.volume.name=A_/", "must name a volume"),
             (
                 "hdds.datanode.disk.balancer.volume.density.threshold=x",
                 "below 100",

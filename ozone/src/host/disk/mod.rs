@@ -206,7 +206,7 @@ fn check_drained(host: &Host, old: &Path, new: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Refuses a directory that overlaps a disk, and warns if it seems to have no disk of its own.
+/// Refuses a directory that overlaps a disk. One that seems to have no disk of its own must exist, and gets a warning.
 fn check_place(host: &Host, dir: &Path, health: &Health) -> Result<()> {
     let (name, found) = (dir.display(), preflight::existing(dir));
     ensure!(
@@ -225,16 +225,25 @@ fn check_place(host: &Host, dir: &Path, health: &Health) -> Result<()> {
             disk.display()
         );
     }
+    ensure!(
+        found == dir || !is_shared(host, dir, health)?,
+        "{name} does not exist, and would be on the filesystem of / or of another disk: correct the name, or mount the disk \
+         first. To use that filesystem, create the directory"
+    );
     warn_if_shared(host, dir, health)
 }
 
-/// Warns if `dir` seems to have no disk of its own.
-fn warn_if_shared(host: &Host, dir: &Path, health: &Health) -> Result<()> {
+/// Whether `dir` seems to have no disk of its own.
+fn is_shared(host: &Host, dir: &Path, health: &Health) -> Result<bool> {
     let device = preflight::existing(dir).metadata()?.dev();
     let shares = |other: &Path| other.metadata().is_ok_and(|it| it.dev() == device);
     let mut others = host.disks()?;
     others.retain(|it| it != dir && !health.failed.contains_key(it));
-    if shares(Path::new("/")) || others.iter().any(|it| shares(it)) {
+    Ok(shares(Path::new("/")) || others.iter().any(|it| shares(it)))
+}
+
+fn warn_if_shared(host: &Host, dir: &Path, health: &Health) -> Result<()> {
+    if is_shared(host, dir, health)? {
         eprintln!(
             "ozone: warning: {} is on the filesystem of / or of another disk: is the new disk mounted?",
             dir.display()

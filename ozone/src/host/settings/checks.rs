@@ -2,11 +2,10 @@
 
 use std::fs::File;
 use std::process::Output;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ozone_common::config::{Config, cluster, om_nodes, scm_nodes};
-use ozone_common::names::validate_volume_name;
+use ozone_common::config::cluster::{self, Values};
+use ozone_common::config::{Config, om_nodes, scm_nodes};
 use ozone_common::net::TcpNet;
 use ozone_common::topology::reader_rack;
 use ozone_security::https::web_net;
@@ -17,8 +16,25 @@ use crate::host::credentials::{self, Holder};
 use crate::host::service::{Service, port};
 use crate::host::site::Host;
 
-/// A token must outlast the reply that carries it, and the request to the datanode.
-const MIN_TOKEN_LIFETIME: Duration = Duration::from_secs(10);
+const MIN_DATANODES: &str = "hdds.scm.safemode.min.datanode";
+
+/// Refuses `values` that would keep each restarted SCM in safe mode. `datanodes` counts those of the cluster.
+pub(in crate::host) fn check_min_datanodes(
+    values: &Values,
+    datanodes: impl FnOnce() -> Result<usize>,
+    remedy: &str,
+) -> Result<()> {
+    let Some(count) = values.get(MIN_DATANODES) else {
+        return Ok(());
+    };
+    let (count, present) = (count.trim().parse::<usize>()?, datanodes()?);
+    ensure!(
+        count <= present,
+        "nothing was changed: {MIN_DATANODES} ({count}) exceeds the number of datanodes ({present}), so SCM would stay \
+         in safe mode: {remedy}"
+    );
+    Ok(())
+}
 
 /// Checks `services` before their restart.
 pub(in crate::host) fn check_all(host: &Host, services: &[Service]) -> Result<()> {
@@ -77,7 +93,7 @@ pub(in crate::host) fn check(config: &Config, service: Service) -> Result<()> {
     check_files(config, service)?;
     match service {
         Service::Scm => ozone_scm::check(config)?,
-        Service::Om => check_om(config)?,
+        Service::Om => ozone_om::server::check(config)?,
         Service::Datanode | Service::Drain => ozone_datanode::check(config)?,
         Service::S3g => check_web(config, Holder::Gateway)?,
         Service::Recon => check_web(config, Holder::Recon)?,
@@ -104,18 +120,7 @@ pub(super) fn reads(service: Service, key: &str) -> bool {
     cluster::readers(key).contains(&service.to_string().as_str())
 }
 
-fn check_om(config: &Config) -> Result<()> {
-    let key = "hdds.block.token.expiry.time";
-    ensure!(
-        config.get_duration(key)? >= MIN_TOKEN_LIFETIME,
-        "{key} must be at least {MIN_TOKEN_LIFETIME:?}, or datanodes refuse reads and writes"
-    );
-    Ok(ozone_om::server::check(config)?)
-}
-
 fn check_web(config: &Config, holder: Holder) -> Result<()> {
-    let key = "ozone.s3g.volume.name";
-    validate_volume_name(config.get_str(key)?, false).context(key)?;
     let config = credentials::select(config.clone(), &[holder])?;
     // The console has the trusted proxies of the gateway.
     ozone_s3::check(&config)?;

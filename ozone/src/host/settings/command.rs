@@ -2,16 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use ozone_cli::json::Instant;
 use ozone_client::{Client, ClientConfig};
 use ozone_common::config::Config;
 use ozone_common::config::cluster::{self, Values};
-use ozone_proto::scm::{ChangeSettingsRequest, ClusterSettings, Setting, StatusRequest};
+use ozone_proto::scm::{ChangeSettingsRequest, ClusterSettings, Setting};
 use ozone_recon::cluster::Freshness;
 use ozone_recon::settings::{Reason, differences, unreported};
-use ozone_scm::AdminClient;
 use serde_json::{Value, json};
 
 use super::{checks, copy};
@@ -20,7 +19,6 @@ use crate::host::service::Service;
 use crate::host::site::{Host, SETUP_DEFAULTS};
 use crate::{doctor, output};
 
-const MIN_DATANODES: &str = "hdds.scm.safemode.min.datanode";
 /// The readers of settings that `ozone host restart` does not control.
 const UNSUPERVISED: [&str; 2] = ["httpfs", "mount"];
 
@@ -121,9 +119,8 @@ fn change(config: &Config, set: Values, unset: &[String], is_forced: bool) -> Re
             check_administrators(config, list)
                 .context("nothing was changed (while the OMs are down, add --force)")?;
         }
-        if let Some(count) = set.get(MIN_DATANODES) {
-            check_min_datanodes(&scm, count.trim().parse()?)?;
-        }
+        let datanodes = || Ok(block_on(scm.status())?.datanodes.len());
+        checks::check_min_datanodes(&set, datanodes, "let them join first, or add --force")?;
         try_on_host(config, &after, &keys)?;
     }
     let request = &ChangeSettingsRequest {
@@ -170,19 +167,6 @@ fn change(config: &Config, set: Values, unset: &[String], is_forced: bool) -> Re
 fn check_administrators(config: &Config, list: &str) -> Result<()> {
     let client = block_on(Client::connect(ClientConfig::from_config(config)?))?;
     Ok(block_on(client.objects().check_administrators(list))?)
-}
-
-/// Refuses a number that would keep each restarted SCM in safe mode.
-fn check_min_datanodes(scm: &AdminClient, count: usize) -> Result<()> {
-    let call =
-        scm.call(|mut scm| async move { scm.status(StatusRequest { leader_only: true }).await });
-    let present = block_on(call)?.datanodes.len();
-    ensure!(
-        count <= present,
-        "nothing was changed: {MIN_DATANODES} ({count}) exceeds the number of datanodes ({present}), so SCM would stay \
-         in safe mode: let them join first, or add --force"
-    );
-    Ok(())
 }
 
 /// Checks the services that read the changed `keys`, as if the cluster had the values `after`.

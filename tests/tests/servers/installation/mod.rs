@@ -85,6 +85,11 @@ fn assert_web_is_separate(hosts: &Hosts, host: usize, dirs: &str) {
 fn after_one_command_on_each_host_a_file_survives_the_loss_of_any() {
     let mut hosts = Hosts::new(5);
     let in_rack = |command: &str| command.replacen("--disk", "--rack r1 --disk", 1);
+    hosts.refuses(
+        1,
+        "ozone init --set hdds.scm.safemode.min.datanode=3",
+        "number of datanodes",
+    );
     let printed = hosts.run(1, &in_rack(&page("The first host")));
     // The datanode and the client come first, so they must learn of the other managers.
     let commands = [

@@ -50,7 +50,10 @@ fn settings_reach_all_hosts_and_differences_are_reported() {
         ("hadoop.rpc.protection=none", "nothing was changed"),
         ("hdds.scm.safemode.min.datanode=9", "number of datanodes"),
         ("hdds.block.token.expiry.time=1ms", "at least 10s"),
-        ("ozone.s3g.volume.name=A_/", "ozone.s3g.volume.name: "),
+        (
+            "ozone.s3g.volume.name=A_/",
+            "ozone.s3g.volume.name must name a volume: ",
+        ),
         (
             "hdds.datanode.disk.balancer.volume.density.threshold=x",
             "above 0 and below 100",
@@ -130,6 +133,8 @@ fn one_command_adds_or_replaces_a_disk() {
     let (hosts, _) = installed(4);
     let host = 4;
     let page = |heading: &str| commands_under("docs/operations/disks.md", heading);
+    hosts.refuses(host, &page("Adding a disk"), "correct the name");
+    hosts.run(host, "mkdir /srv/disk3 /srv/disk4");
     hosts.run(host, &page("Adding a disk"));
     let running = hosts.run(host, SERVERS);
     hosts.run(host, &page("Adding a disk"));

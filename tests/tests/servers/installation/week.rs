@@ -166,6 +166,7 @@ fn change_disks(hosts: &Hosts) {
         commands.contains(&task("disks", "Adding a disk")),
         "no disk is added by\n{commands}"
     );
+    hosts.run(3, "mkdir /srv/disk3");
     for command in commands.lines() {
         hosts.run(3, command);
     }
