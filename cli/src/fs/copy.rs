@@ -53,11 +53,6 @@ pub(super) async fn move_from_local(run: &mut Run<'_>, words: Vec<String>) -> Re
 async fn from_local(run: &mut Run<'_>, words: Vec<String>, moving: bool) -> Result<()> {
     let mut args = PUT.parse(words)?;
     let to = pop_destination(&mut args.arguments);
-    let is_in_mount = run.resolver.pattern_of(&to).await?.is_some();
-    // The source could be the target itself, which the move would then remove.
-    if moving && args.has("f") && is_in_mount {
-        return Err(FsError::path(&to, "Is in a mount: use mv, or omit -f"));
-    }
     let copy = Copy {
         to: run.resolver.destination(&to).await?,
         overwrite: args.has("f"),
@@ -200,6 +195,7 @@ impl Copy {
             if self.moving && self.overwrite {
                 target.refresh().await?;
                 check_not_aliased(&from, &target).await?;
+                check_not_in_cluster_of(&from, &target).await?;
             }
             return self.file(&from, &target, &from.path).await;
         }
@@ -360,7 +356,7 @@ fn write_error(error: BackendError, target: &Item) -> FsError {
 }
 
 /// Like [`check_not_nested`], for names that differ, such as an address and a path in a mount.
-async fn check_not_aliased(from: &Item, target: &Item) -> Result<()> {
+pub(super) async fn check_not_aliased(from: &Item, target: &Item) -> Result<()> {
     let Some(source) = Identity::of(from).await else {
         return Ok(());
     };
@@ -370,6 +366,17 @@ async fn check_not_aliased(from: &Item, target: &Item) -> Result<()> {
     }
     if from.is_directory() && source.is_above(target).await {
         return Err(into_itself(&from.text, &target.text));
+    }
+    Ok(())
+}
+
+/// After a restore of the OM, a mount may show other inode numbers, so that [`check_not_aliased`] misses the file itself.
+async fn check_not_in_cluster_of(from: &Item, target: &Item) -> Result<()> {
+    if let Some(source) = Identity::of(from).await
+        && source.shares_cluster(target).await
+    {
+        let reason = "Is in a mount of the cluster of the file that it would replace: use mv";
+        return Err(FsError::path(&from.text, reason));
     }
     Ok(())
 }

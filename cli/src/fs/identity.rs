@@ -49,6 +49,14 @@ impl Identity {
         }
     }
 
+    /// Whether `item` exists, and may be in the same cluster as this inode.
+    pub(super) async fn shares_cluster(&self, item: &Item) -> bool {
+        match Self::of(item).await {
+            Some(other) => self.home.is_cluster().await && self.home.may_be(&other.home).await,
+            None => false,
+        }
+    }
+
     /// Whether this inode is a directory above `item`, which need not exist.
     pub(super) async fn is_above(&self, item: &Item) -> bool {
         let mut dir = item.clone();

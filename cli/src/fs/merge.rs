@@ -5,6 +5,7 @@ use futures::StreamExt;
 use ozone_client::ofs::{Kind, OfsError};
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
+use super::copy::check_not_aliased;
 use super::error::{BackendError, FsError, Result};
 use super::filesystem::{FileSystem, Source};
 use super::item::Item;
@@ -16,7 +17,8 @@ const GETMERGE: CommandFormat = CommandFormat::new(&["nl", "skip-empty-file"], (
 /// Bytes per read.
 const BUFFER_SIZE: usize = 1 << 20;
 
-/// Appends local files or standard input to a file, creating it if it is missing.
+/// Appends local files or standard input to a file, creating it if it is missing. Refuses the file itself as a source, which
+/// would grow as fast as it is read.
 pub(super) async fn append(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     let mut args = APPEND.parse(words)?;
     let to = match args.arguments.pop() {
@@ -31,10 +33,16 @@ pub(super) async fn append(run: &mut Run<'_>, words: Vec<String>) -> Result<()> 
             return Err(FsError::Other(text.to_owned()));
         }
         let source: Source = match text.as_str() {
-            "-" => Box::pin(tokio::io::stdin()),
+            "-" => {
+                if let Ok(from) = run.resolver.local("/dev/stdin").await {
+                    check_not_aliased(&from, &to).await?;
+                }
+                Box::pin(tokio::io::stdin())
+            }
             text => {
                 let from = run.resolver.local(text).await?;
                 from.status()?;
+                check_not_aliased(&from, &to).await?;
                 let source = from.system.read(&from.path, 0).await;
                 source.map_err(|error| error.at(text))?
             }

@@ -74,7 +74,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Applies [`Self::address_of`] to the names before the first pattern.
-    pub(super) async fn pattern_of(&self, text: &str) -> Result<Option<String>> {
+    async fn pattern_of(&self, text: &str) -> Result<Option<String>> {
         let literal = text.split_inclusive('/').take_while(|it| !is_pattern(it));
         let (head, tail) = text.split_at(literal.map(str::len).sum());
         if head.is_empty() || tail.is_empty() {

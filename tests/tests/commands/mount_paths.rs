@@ -49,6 +49,7 @@ fn assert_no_copy_into_itself(cluster: &Cluster, tree: &Path) {
         (by_url.as_str(), NESTED),
         ("-cp /vol/bucket/tree o3fs://bucket.vol/tree/inner", NESTED),
         ("-moveFromLocal -f file /vol/bucket/tree", "are identical"),
+        ("-appendToFile file /vol/bucket/tree/file", "are identical"),
     ] {
         assert_refused(ozone(line), reason);
     }
@@ -92,7 +93,7 @@ fn commands_take_paths_in_a_mount_and_end_quietly_in_a_pipeline() {
         let output = ozone(line).unwrap();
         assert!(output.contains(expected), "{line}: {output}");
     }
-    assert_refused(ozone("fs -moveFromLocal -f ./file ."), "use mv");
+    assert_refused(ozone("fs -moveFromLocal -f ./file ."), "are identical");
     fs::create_dir(dir.join("sub")).unwrap();
     for verb in ["moveFromLocal", "put", "get"] {
         let line = format!("fs -{verb} ./sub ./sub/inner");
@@ -101,6 +102,10 @@ fn commands_take_paths_in_a_mount_and_end_quietly_in_a_pipeline() {
     assert_eq!(fs::read_dir(dir.join("sub")).unwrap().count(), 0);
     ozone("fs -put ./sub ./beside").unwrap();
     assert_no_copy_into_itself(&cluster, &dir.with_file_name("tree"));
+    assert_refused(
+        ozone("fs -moveFromLocal -f ./file /vol/bucket/tree"),
+        "use mv",
+    );
     assert_refused(ozone("s3 getpolicy .."), "vol/bucket has no policy");
     assert_refused(ozone("mirror status ."), "name vol/bucket");
 
