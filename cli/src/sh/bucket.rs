@@ -308,18 +308,11 @@ impl Target {
         Ok(objects.set_bucket_setting(volume, bucket, setting).await?)
     }
 
-    /// Keeps a block of SSE-C, which is part of the same setting.
     async fn set_encryption_key(self, key: String, shell: &Shell<'_>) -> Result<()> {
         let address = shell.address(&self.uri).await?;
         let (volume, bucket) = address.bucket()?;
         let objects = shell.client(&address).await?.objects();
-        let edit = |old: Option<Encryption>| -> Result<Option<Encryption>> {
-            Ok(Some(Encryption {
-                blocks_customer_keys: old.and_then(|it| it.blocks_customer_keys),
-                ..Encryption::named(key.clone())
-            }))
-        };
-        objects.edit_bucket_setting(volume, bucket, edit).await
+        Ok(objects.set_encryption_key(volume, bucket, &key).await?)
     }
 
     async fn set_replication(

@@ -73,29 +73,26 @@ impl LifecycleCommand {
         let address = shell.address(uri).await?;
         let (volume, bucket) = address.bucket()?;
         let objects = shell.client(&address).await?.objects();
-        let (id, new) = match self {
+        match self {
             Self::List { format, .. } => {
                 let found = objects.bucket_setting::<Lifecycle>(volume, bucket).await?;
                 let rules = found.unwrap_or_default().rules;
-                return format
+                format
                     .print(&Vec::from_iter(rules.into_iter().map(view)))
-                    .await;
+                    .await
             }
-            Self::Set { rule, .. } => (rule.id.clone(), Some(LifecycleRule::from(rule))),
-            Self::Delete { id, .. } => (id, None),
-        };
-        let edit = |old: Option<Lifecycle>| -> Result<Option<Lifecycle>> {
-            let mut lifecycle = old.unwrap_or_default();
-            if new.is_none() && !lifecycle.rules.iter().any(|it| it.id == id) {
-                return Err(CliError::Argument(format!(
-                    "There is no rule {id}: see `ozone sh bucket lifecycle list`."
-                )));
+            Self::Set { rule, .. } => Ok(objects
+                .set_lifecycle_rule(volume, bucket, rule.into())
+                .await?),
+            Self::Delete { id, .. } => {
+                match objects.delete_lifecycle_rule(volume, bucket, &id).await? {
+                    true => Ok(()),
+                    false => Err(CliError::Argument(format!(
+                        "There is no rule {id}: see `ozone sh bucket lifecycle list`."
+                    ))),
+                }
             }
-            lifecycle.rules.retain(|it| it.id != id);
-            lifecycle.rules.extend(new.clone());
-            Ok((!lifecycle.rules.is_empty()).then_some(lifecycle))
-        };
-        objects.edit_bucket_setting(volume, bucket, edit).await
+        }
     }
 }
 

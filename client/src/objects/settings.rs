@@ -4,7 +4,8 @@ use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::settings::{
-    BucketSetting, GetBucketSettingRequest, SetBucketSettingRequest, SettingKind, TypedSetting,
+    BucketSetting, Encryption, GetBucketSettingRequest, Lifecycle, LifecycleRule,
+    SetBucketSettingRequest, SettingKind, TypedSetting,
 };
 
 use super::{Objects, call};
@@ -78,6 +79,56 @@ impl Objects {
                 return Err(error.into());
             }
         }
+    }
+
+    /// Adds a lifecycle rule, or replaces the one with its id. The other rules stay.
+    pub async fn set_lifecycle_rule(
+        &self,
+        volume: &str,
+        bucket: &str,
+        rule: LifecycleRule,
+    ) -> Result<()> {
+        let edit = |old: Option<Lifecycle>| -> Result<Option<Lifecycle>> {
+            let mut lifecycle = old.unwrap_or_default();
+            lifecycle.rules.retain(|it| it.id != rule.id);
+            lifecycle.rules.push(rule.clone());
+            Ok(Some(lifecycle))
+        };
+        self.edit_bucket_setting(volume, bucket, edit).await
+    }
+
+    /// Deletes a lifecycle rule. Returns false, and changes nothing, if the bucket has none with this id.
+    pub async fn delete_lifecycle_rule(
+        &self,
+        volume: &str,
+        bucket: &str,
+        id: &str,
+    ) -> Result<bool> {
+        // The error `None` stands for a missing rule.
+        let edit = |old: Option<Lifecycle>| -> Result<Option<Lifecycle>, Option<ClientError>> {
+            let mut lifecycle = old.unwrap_or_default();
+            if !lifecycle.rules.iter().any(|it| it.id == id) {
+                return Err(None);
+            }
+            lifecycle.rules.retain(|it| it.id != id);
+            Ok((!lifecycle.rules.is_empty()).then_some(lifecycle))
+        };
+        match self.edit_bucket_setting(volume, bucket, edit).await {
+            Ok(()) => Ok(true),
+            Err(None) => Ok(false),
+            Err(Some(error)) => Err(error),
+        }
+    }
+
+    /// Encrypts new files with the named key. Keeps a block of SSE-C, which is part of the same setting.
+    pub async fn set_encryption_key(&self, volume: &str, bucket: &str, key: &str) -> Result<()> {
+        let edit = |old: Option<Encryption>| -> Result<Option<Encryption>> {
+            Ok(Some(Encryption {
+                blocks_customer_keys: old.and_then(|it| it.blocks_customer_keys),
+                ..Encryption::named(key.to_owned())
+            }))
+        };
+        self.edit_bucket_setting(volume, bucket, edit).await
     }
 
     /// Sets a setting of any kind, or without `value` removes it.

@@ -79,24 +79,13 @@ fn parse_rule(options: LifecycleOptions) -> Result<settings::LifecycleRule> {
 pub(super) async fn set(objects: &Objects, path: &str, options: LifecycleOptions) -> Result<()> {
     let rule = parse_rule(options)?;
     let (volume, bucket) = names(path)?;
-    let edit = |old: Option<Lifecycle>| -> Result<Option<Lifecycle>> {
-        let mut lifecycle = old.unwrap_or_default();
-        lifecycle.rules.retain(|it| it.id != rule.id);
-        lifecycle.rules.push(rule.clone());
-        Ok(Some(lifecycle))
-    };
-    objects.edit_bucket_setting(volume, bucket, edit).await
+    Ok(objects.set_lifecycle_rule(volume, bucket, rule).await?)
 }
 
 pub(super) async fn delete(objects: &Objects, path: &str, id: &str) -> Result<()> {
     let (volume, bucket) = names(path)?;
-    let edit = |old: Option<Lifecycle>| -> Result<Option<Lifecycle>> {
-        let mut lifecycle = old.unwrap_or_default();
-        let Some(at) = lifecycle.rules.iter().position(|it| it.id == id) else {
-            return Err(ApiError::not_found(&format!("the rule {id}")));
-        };
-        lifecycle.rules.remove(at);
-        Ok((!lifecycle.rules.is_empty()).then_some(lifecycle))
-    };
-    objects.edit_bucket_setting(volume, bucket, edit).await
+    match objects.delete_lifecycle_rule(volume, bucket, id).await? {
+        true => Ok(()),
+        false => Err(ApiError::not_found(&format!("the rule {id}"))),
+    }
 }

@@ -100,13 +100,7 @@ pub(super) async fn change(objects: &Objects, action: Action) -> Result<()> {
         }
         Action::SetEncryption { path, key } => {
             let (volume, bucket) = names(&path)?;
-            let edit = |old: Option<Encryption>| -> Result<Option<Encryption>> {
-                Ok(Some(Encryption {
-                    blocks_customer_keys: old.and_then(|it| it.blocks_customer_keys),
-                    ..Encryption::named(key.clone())
-                }))
-            };
-            objects.edit_bucket_setting(volume, bucket, edit).await?;
+            objects.set_encryption_key(volume, bucket, &key).await?;
         }
         Action::SetVersioning { path, enabled } => {
             store(objects, &path, Some(Versioning { enabled })).await?;

@@ -33,4 +33,11 @@ async fn an_edit_keeps_the_rule_that_another_client_has_added_since_its_read() {
     let rules = stored.await.unwrap().unwrap().rules;
     let ids = Vec::from_iter(rules.into_iter().map(|it| it.id));
     assert_eq!(ids, ["other", "own"]);
+
+    for (id, exists) in [("own", true), ("own", false), ("other", true)] {
+        let deleted = objects.delete_lifecycle_rule("vol", "bucket", id);
+        assert_eq!(deleted.await.unwrap(), exists, "{id}");
+    }
+    let stored = objects.bucket_setting::<Lifecycle>("vol", "bucket");
+    assert_eq!(stored.await.unwrap(), None);
 }
