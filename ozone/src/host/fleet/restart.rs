@@ -124,7 +124,10 @@ fn processes(host: &HostInfo) -> Vec<&ServiceReport> {
 fn restart_host(fleet: &Fleet, host: &HostInfo, services: &[Service], force: bool) -> Result<()> {
     let before = block_on(survey(&fleet.scm, &[]))?;
     // The restart of a later host may be the cure for a safe mode that exists already.
-    let was_waiting = fleet.wait(SHORT_WAIT, |seen| Ok(Progress::Done(scm_waits(&seen))))?;
+    // Without `force`, the first check of obstacles observes that.
+    let mut was_waiting = force
+        .then(|| fleet.wait(SHORT_WAIT, |seen| Ok(Progress::Done(scm_waits(&seen)))))
+        .transpose()?;
     // SCM restarts apart from the others, because it relays their orders.
     let (scm, others): (Vec<_>, Vec<_>) = processes(host)
         .into_iter()
@@ -135,6 +138,7 @@ fn restart_host(fleet: &Fleet, host: &HostInfo, services: &[Service], force: boo
         }
         if !force {
             let checked = fleet.wait(SHORT_WAIT, |seen| {
+                was_waiting.get_or_insert_with(|| scm_waits(&seen));
                 Ok(Progress::unless(&block_on(stop::obstacles(
                     fleet,
                     &seen,
@@ -148,7 +152,7 @@ fn restart_host(fleet: &Fleet, host: &HostInfo, services: &[Service], force: boo
     }
     fleet.wait(LONG_WAIT, |seen| {
         let now = block_on(survey(&fleet.scm, &[]))?;
-        let reason = match scm_waits(&seen) && !was_waiting {
+        let reason = match scm_waits(&seen) && was_waiting != Some(true) {
             true => Some("SCM is in safe mode: see `ozone doctor`".to_owned()),
             false => setback(&before, &now),
         };
