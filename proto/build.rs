@@ -1,9 +1,12 @@
 //! Compiles the protocol files without a system protoc.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use heck::{ToSnakeCase, ToUpperCamelCase};
 use protox::prost_reflect::prost_types::FileDescriptorSet;
 use protox::prost_reflect::prost_types::field_descriptor_proto::Type;
+use protox::prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 
 const FILES: &[&str] = &[
     "hdds.proto",
@@ -46,6 +49,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=protos");
     let files: Vec<_> = FILES.iter().map(|f| root.join(f)).collect();
     let mut descriptors = protox::compile(&files, [root])?;
+    std::fs::write(
+        Path::new(&std::env::var("OUT_DIR")?).join("request_shapes.rs"),
+        request_shapes(&DescriptorPool::from_file_descriptor_set(
+            descriptors.clone(),
+        )?),
+    )?;
     type_enum_fields(&mut descriptors)?;
     let messages = descriptors.file.iter().flat_map(|file| &file.message_type);
     let verbs = messages
@@ -110,4 +119,76 @@ fn verb_entry(field: &str, number: i32) -> String {
         regular => regular,
     };
     format!("    {variant} = {number} => {code},\n")
+}
+
+/// Returns the table of `src/request_shape.rs`, for all methods without a stream.
+fn request_shapes(pool: &DescriptorPool) -> String {
+    let (mut shapes, mut arms) = (BTreeMap::new(), String::new());
+    for service in pool.services() {
+        for method in service.methods() {
+            if !method.is_client_streaming() && !method.is_server_streaming() {
+                let path = format!("/{}/{}", service.full_name(), method.name());
+                let shape = add_shape(&method.input(), &mut shapes);
+                arms += &format!("{path:?} => Some({shape}.as_slice()),\n");
+            }
+        }
+    }
+    let shapes: String = shapes.into_values().collect();
+    let signature = "pub(super) fn fields_of(path: &str) -> Option<&'static [Field]>";
+    format!("{shapes}{signature} {{ match path {{\n{arms}_ => None }} }}\n")
+}
+
+/// Adds the statics for `message` and the messages in it. Returns the name of the former.
+fn add_shape(message: &MessageDescriptor, shapes: &mut BTreeMap<String, String>) -> String {
+    let name = message.full_name().replace('.', "_").to_uppercase();
+    if shapes.contains_key(&name) {
+        return name;
+    }
+    // A message may contain itself.
+    shapes.insert(name.clone(), String::new());
+    let mut fields = BTreeMap::new();
+    for field in message.fields() {
+        let (number, is_list) = (field.number(), field.is_list() || field.is_map());
+        let kind = match field.kind() {
+            Kind::Message(inner) => format!("Message(&{})", add_shape(&inner, shapes)),
+            _ if !is_list => continue,
+            Kind::String | Kind::Bytes => "Text".to_owned(),
+            _ => "Number".to_owned(),
+        };
+        let size = element_size(&field.kind());
+        let entry =
+            format!("number: {number}, size: {size}, is_list: {is_list}, kind: Kind::{kind}");
+        fields.insert(number, format!("Field {{ {entry} }},\n"));
+    }
+    let count = fields.len();
+    let fields: String = fields.into_values().collect();
+    let shape = format!("static {name}: [Field; {count}] = [\n{fields}];\n");
+    shapes.insert(name.clone(), shape);
+    name
+}
+
+/// Returns an expression for the bytes of one decoded value.
+fn element_size(kind: &Kind) -> String {
+    match kind {
+        Kind::Message(entry) if entry.is_map_entry() => {
+            Vec::from_iter(entry.fields().map(|it| element_size(&it.kind()))).join(" + ")
+        }
+        Kind::Message(message) => {
+            let name = message.name().to_upper_camel_case();
+            format!("size_of::<{}::{name}>()", module_of(message))
+        }
+        Kind::String | Kind::Bytes => "size_of::<prost::bytes::Bytes>()".to_owned(),
+        _ => "size_of::<u64>()".to_owned(),
+    }
+}
+
+/// Returns the module in which prost puts the type of `message`.
+fn module_of(message: &MessageDescriptor) -> String {
+    match message.parent_message() {
+        Some(parent) => format!("{}::{}", module_of(&parent), parent.name().to_snake_case()),
+        None => format!(
+            "crate::generated::{}",
+            message.package_name().replace('.', "::")
+        ),
+    }
 }

@@ -79,6 +79,7 @@ pub mod latency;
 mod object_lock;
 mod quota;
 pub mod ranges;
+mod request_shape;
 pub mod restore;
 mod secret;
 pub mod settings;
@@ -102,6 +103,7 @@ pub use generated::ozone::monitor;
 pub use generated::ozone::namespace;
 /// The internal protocols of SCM and datanodes.
 pub use generated::ozone::scm;
+pub use request_shape::RequestShape;
 
 /// Version of the protocol between clients and the OM. An OM serves newer clients too, except for unknown requests.
 pub const CLIENT_VERSION: u32 = GRANTS_CLIENT_VERSION;

@@ -24,6 +24,7 @@ use ozone_proto::om::{CallContext, OmRequest, OmResponse, Status, UserInfo};
 use ozone_rpc::call::{Call, CallIds};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::failover::{Failover, FailoverError, FailoverPolicy};
+use ozone_rpc::server::is_busy;
 use ozone_rpc::trust::describe;
 use ozone_rpc::{CLUSTER_ID_HEADER, MAX_MESSAGE, MEMBERS_HEADER};
 use parking_lot::Mutex;
@@ -503,6 +504,14 @@ impl Shared {
     }
 
     fn transport_error(&self, server: &str, status: tonic::Status) -> AttemptError {
+        if is_busy(&status) {
+            self.reached.store(true, Ordering::Relaxed);
+            return AttemptError::Deferred(Box::new(OmResponse {
+                status: Status::Busy.into(),
+                message: Some(status.message().to_owned()),
+                ..Default::default()
+            }));
+        }
         let reason = describe(&status);
         let previous = std::mem::replace(&mut *self.last_transport_error.lock(), reason.clone());
         if previous != reason && status.metadata().contains_key(CLUSTER_ID_HEADER) {

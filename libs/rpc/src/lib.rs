@@ -1,6 +1,6 @@
 //! RPC between processes: gRPC listeners and channels with matching settings, peer authentication, and retries.
 //!
-//! - [`server`] serves tonic services (plaintext on loopback, or TLS) with graceful shutdown.
+//! - [`server`] serves tonic services (plaintext on loopback, or TLS) with bounded memory and graceful shutdown.
 //! - [`channel`] keeps one channel per address, and opens separate connections for data.
 //! - [`messages`] streams file data without copies in the codec.
 //! - [`failover`] finds the leader among several servers and retries within a deadline.
@@ -14,6 +14,7 @@
 //! - [`call`] assigns call ids, which distinguish a retry from a new call.
 
 mod activity;
+mod admission;
 pub mod call;
 pub mod channel;
 pub mod discovery;

@@ -30,7 +30,7 @@ use crate::MAX_MESSAGE;
 /// The method that carries container commands.
 pub const COMMANDS_PATH: &str = "/hadoop.hdds.datanode.XceiverClientProtocolService/send";
 /// gRPC's prefix of a message: a flag for compression, and the length.
-const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;
 /// A copy of this many bytes costs less than the system call for a separate frame.
 const MAX_COPIED_BYTES: usize = 128 << 10;
 /// Messages that are ready share a frame until it has this many bytes.
@@ -107,7 +107,7 @@ fn check_status(headers: &HeaderMap) -> Result<(), Status> {
         .map_or(Ok(()), Err)
 }
 
-fn check_length(length: usize) -> Result<(), Status> {
+pub(crate) fn check_length(length: usize) -> Result<(), Status> {
     if length > MAX_MESSAGE {
         let text = format!("a message has {length} bytes, the limit is {MAX_MESSAGE}");
         return Err(Status::out_of_range(text));

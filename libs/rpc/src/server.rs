@@ -13,6 +13,7 @@ use ozone_common::admission::{Permit, counted};
 use ozone_common::config::{UnsafeListener, check_listener, listener_hint};
 use ozone_common::net::{BoxStream, Net, NetListener};
 use ozone_common::supervisor;
+use rustls::pki_types::CertificateDer;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinHandle;
@@ -25,9 +26,11 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tower::util::MapResponseLayer;
 
+pub use crate::admission::{Charge, Connection, is_busy};
 pub use crate::probation::Probation;
 pub use crate::stream::PeerInfo;
 
+use crate::admission::{AdmissionLayer, Pools};
 use crate::stream::{Accepted, PEEK_BYTES, Prefixed, TLS_SEND_BUFFER, buffered};
 use crate::tls::Tls;
 use crate::trust::reject_plaintext;
@@ -101,6 +104,8 @@ pub trait Protocol: Send + Sync {
 }
 
 type AddressFilter = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
+/// Returns the name of the client with a DER certificate and an address.
+pub type ClientName = fn(&[u8], IpAddr) -> Option<String>;
 
 /// A bound socket that is not serving yet.
 pub struct Listener {
@@ -109,6 +114,7 @@ pub struct Listener {
     identity: ListenerIdentity,
     other: Option<Arc<dyn Protocol>>,
     allows_plaintext: AddressFilter,
+    client_name: ClientName,
 }
 
 impl fmt::Debug for Listener {
@@ -150,6 +156,7 @@ impl Listener {
             identity,
             other: None,
             allows_plaintext: Arc::new(|_| false),
+            client_name: |_, _| None,
         })
     }
 
@@ -173,6 +180,12 @@ impl Listener {
         self
     }
 
+    /// Sets the names by which the listener divides its connections and memory. A client without a name counts by its address.
+    pub fn naming_clients(mut self, name: ClientName) -> Self {
+        self.client_name = name;
+        self
+    }
+
     /// Starts serving `routes` in the background.
     pub fn serve(self, routes: Routes) -> ServerHandle {
         let address = self.address;
@@ -181,6 +194,8 @@ impl Listener {
         let acceptor = Acceptor {
             identity: self.identity,
             allows_plaintext: self.allows_plaintext,
+            client_name: self.client_name,
+            pools: Pools::new(),
             probation_budget: Arc::new(Semaphore::new(crate::probation::BUDGET)),
             sender,
             abort: abort.clone(),
@@ -194,6 +209,7 @@ impl Listener {
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE))
             .layer(MapResponseLayer::new(attach_permit))
+            .layer(AdmissionLayer)
             .add_routes(routes);
         let stopped = stop.clone().cancelled_owned();
         let task = supervisor::spawn("rpc-listener", async move {
@@ -268,6 +284,8 @@ impl Drop for ServerHandle {
 struct Acceptor {
     identity: ListenerIdentity,
     allows_plaintext: AddressFilter,
+    client_name: ClientName,
+    pools: Arc<Pools>,
     probation_budget: Arc<Semaphore>,
     sender: mpsc::Sender<io::Result<Accepted>>,
     abort: CancellationToken,
@@ -330,17 +348,9 @@ impl Acceptor {
 
     async fn admit(&self, stream: BoxStream, address: SocketAddr) {
         let ListenerIdentity::Tls(config) = &self.identity else {
-            let peer = PeerInfo {
-                address,
-                certificates: None,
-                probation: None,
-            };
-            // The receiver is gone only when the server has stopped.
-            let _ = self
-                .sender
-                .send(Ok(Accepted::new(stream, peer, self.abort.clone())))
+            return self
+                .pass_on(self.known(stream, address, None), address)
                 .await;
-            return;
         };
         let (acceptor, config) = (self.clone(), config.clone());
         tokio::spawn(async move {
@@ -350,9 +360,7 @@ impl Acceptor {
             )
             .await;
             match accepted.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-                Ok(accepted) => {
-                    let _ = acceptor.sender.send(Ok(accepted)).await;
-                }
+                Ok(accepted) => acceptor.pass_on(accepted, address).await,
                 Err(error) => {
                     tracing::warn!(peer = %address, %error, "connection refused: TLS handshake failed");
                 }
@@ -360,18 +368,30 @@ impl Acceptor {
         });
     }
 
-    /// Performs the TLS handshake. A plaintext client that is not allowed receives an explanatory error.
+    async fn pass_on(&self, admitted: io::Result<Accepted>, address: SocketAddr) {
+        match admitted {
+            Ok(accepted) => {
+                // The receiver is gone only when the server has stopped.
+                let _ = self.sender.send(Ok(accepted)).await;
+            }
+            Err(error) => tracing::warn!(peer = %address, %error, "connection refused"),
+        }
+    }
+
+    /// Performs the TLS handshake, and returns the result of admission. A plaintext client that is not allowed
+    /// receives an explanatory error.
     async fn handshake(
         &self,
         tls: Tls<rustls::ServerConfig>,
         mut stream: BoxStream,
         address: SocketAddr,
-    ) -> io::Result<Accepted> {
+    ) -> io::Result<io::Result<Accepted>> {
         let mut first = BytesMut::with_capacity(PEEK_BYTES);
         stream.read_buf(&mut first).await?;
         if first.first().is_some_and(|kind| *kind != TLS_HANDSHAKE) {
             if (self.allows_plaintext)(address.ip()) {
-                return self.anonymous(Box::new(Prefixed::new(first.freeze(), stream)), address);
+                let stream = Prefixed::new(first.freeze(), stream);
+                return Ok(self.anonymous(Box::new(stream), address));
             }
             reject_plaintext(stream).await?;
             return Err(io::Error::other("the caller does not speak TLS"));
@@ -386,15 +406,30 @@ impl Acceptor {
             .unwrap_or_default()
             .to_vec();
         if certificates.is_empty() {
-            return self.anonymous(Box::new(stream), address);
+            return Ok(self.anonymous(Box::new(stream), address));
         }
         let stream = tls.watched(Box::new(stream), certificates.clone());
+        Ok(self.known(stream, address, Some(certificates)))
+    }
+
+    /// Admits a client with a certificate, or any client of a plaintext listener.
+    fn known(
+        &self,
+        stream: BoxStream,
+        address: SocketAddr,
+        certificates: Option<Vec<CertificateDer<'static>>>,
+    ) -> io::Result<Accepted> {
+        let own = certificates.as_ref().and_then(|chain| chain.first());
+        let name = own.and_then(|own| (self.client_name)(own, address.ip()));
+        let name = name.unwrap_or_else(|| address.ip().to_string());
+        let abort = self.abort.child_token();
         let peer = PeerInfo {
             address,
-            certificates: Some(Arc::new(certificates)),
+            certificates: certificates.map(Arc::new),
             probation: None,
+            connection: Some(self.pools.connect(Some(name), abort.clone())?),
         };
-        Ok(Accepted::new(stream, peer, self.abort.clone()))
+        Ok(Accepted::new(stream, peer, abort))
     }
 
     fn anonymous(&self, stream: BoxStream, address: SocketAddr) -> io::Result<Accepted> {
@@ -404,6 +439,7 @@ impl Acceptor {
             address,
             certificates: Some(Arc::default()),
             probation: Some(probation),
+            connection: Some(self.pools.connect(None, abort.clone())?),
         };
         Ok(Accepted::new(stream, peer, abort))
     }

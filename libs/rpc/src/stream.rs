@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
+use crate::admission::Connection;
 use crate::probation::Probation;
 use crate::tls::Abort;
 
@@ -25,6 +26,8 @@ pub struct PeerInfo {
     pub certificates: Option<Arc<Vec<CertificateDer<'static>>>>,
     /// Present for an anonymous client of a TLS listener.
     pub probation: Option<Arc<Probation>>,
+    /// The account of the connection's calls. A listener always sets it.
+    pub connection: Option<Arc<Connection>>,
 }
 
 /// A connection whose reads fail once `abort` has completed.

@@ -108,6 +108,7 @@ mod tests {
         let mut request = Request::new(());
         request.extensions_mut().insert(PeerInfo {
             probation: None,
+            connection: None,
             address: "127.0.0.1:1".parse().unwrap(),
             certificates: Some(Arc::new(vec![caller.certificate().clone()])),
         });

@@ -4,6 +4,7 @@
 //! and cluster.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 
 use ozone_rpc::channel::ServerRole;
@@ -131,6 +132,16 @@ impl FromStr for Role {
             _ => Err(()),
         }
     }
+}
+
+/// Returns the name under which a listener counts the connections and calls of a DER certificate. All certificates of an
+/// ordinary user share one name. Servers, services and the superuser have one for each role and address.
+pub fn client_name(certificate: &[u8], address: IpAddr) -> Option<String> {
+    let Subject { role, id, .. } = Subject::of_certificate(certificate)?;
+    Some(match role {
+        Role::Client | Role::Token if id != SUPERUSER => format!("user {id}"),
+        _ => format!("{role} at {address}"),
+    })
 }
 
 /// The owner of a certificate.

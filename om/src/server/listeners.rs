@@ -12,6 +12,7 @@ use ozone_proto::virtual_block::virtual_block_service_server::VirtualBlockServic
 use ozone_raft::{Group, LogPosition, RaftHost};
 use ozone_rpc::server::{Listener, ServerHandle};
 use ozone_security::guard::Guard;
+use ozone_security::identity::client_name;
 use ozone_security::settings::tls_enabled;
 use ozone_security::tls::Transport;
 use tonic::service::Routes;
@@ -61,6 +62,7 @@ pub(crate) fn serve_clients(
         .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
         .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
     listener
+        .naming_clients(client_name)
         .also_serving(Server::new(hadoop, Limits::default()))
         .serve(
             monitor

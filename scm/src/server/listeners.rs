@@ -7,6 +7,7 @@ use std::sync::Arc;
 use ozone_common::config::{Config, HostPort};
 use ozone_common::net::Net;
 use ozone_rpc::server::{Listener, ListenerIdentity, ServerHandle};
+use ozone_security::identity::client_name;
 use ozone_security::tls::Transport;
 use tonic::service::Routes;
 
@@ -130,7 +131,7 @@ impl Listeners {
     pub(crate) fn serve(self, routes: &Routes) -> Vec<ServerHandle> {
         let bound = self.bound.into_iter();
         bound
-            .map(|(listener, _)| listener.serve(routes.clone()))
+            .map(|(listener, _)| listener.naming_clients(client_name).serve(routes.clone()))
             .collect()
     }
 }

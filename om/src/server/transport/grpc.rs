@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use ozone_common::admission::{Admission, Busy};
 use ozone_proto::ADMISSION_CLIENT_VERSION;
+use ozone_proto::om::om_request::Body;
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerService;
 use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
 use ozone_proto::om::{self, OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse};
-use ozone_rpc::server::PeerInfo;
+use ozone_rpc::server::{Charge, PeerInfo};
 use ozone_rpc::{CLUSTER_ID_HEADER, MEMBERS_HEADER};
 use ozone_security::guard::Guard;
 use ozone_security::identity::Role;
@@ -17,7 +18,7 @@ use tonic::metadata::errors::InvalidMetadataValue;
 use tonic::{Request, Response, Status};
 
 use crate::ops;
-use crate::ops::operation::Kind;
+use crate::ops::operation::{Kind, Operation};
 use crate::replica::Replica;
 use crate::replica::members::ClientAddresses;
 use crate::request::checks::check_release;
@@ -47,7 +48,10 @@ impl OzoneManagerService for OmService {
     ) -> Result<Response<OmResponse>, Status> {
         self.check_cluster(&request)?;
         let peer = peer_of(&self.guard, &request)?;
-        self.submit(peer, Box::new(request.into_inner())).await
+        let charge = request.extensions().get::<Arc<Charge>>();
+        let charge = charge.filter(|it| it.is_large()).cloned();
+        self.submit(peer, Box::new(request.into_inner()), charge)
+            .await
     }
 }
 
@@ -62,7 +66,7 @@ impl OzoneManagerService for InProcessService {
     ) -> Result<Response<OmResponse>, Status> {
         self.0.check_cluster(&request)?;
         self.0
-            .submit(Peer::InProcess, Box::new(request.into_inner()))
+            .submit(Peer::InProcess, Box::new(request.into_inner()), None)
             .await
     }
 }
@@ -95,6 +99,7 @@ impl OmService {
         &self,
         peer: Peer,
         request: Box<OmRequest>,
+        charge: Option<Arc<Charge>>,
     ) -> Result<Response<OmResponse>, Status> {
         let failed = |e| Status::internal(format!("the request handler failed: {e}"));
         let is_older = client_predates(&request, ADMISSION_CLIENT_VERSION);
@@ -102,7 +107,17 @@ impl OmService {
             && request.body.as_ref().map(ops::kind) == Some(Kind::Read);
         let reader = request.user_info.as_ref().filter(|_| is_remote_read);
         let reader = reader.map(|it| it.user_name().to_owned());
+        let is_cancellable = request.body.as_ref().is_some_and(Body::is_cancellable);
         let mut response = Response::new(match check_release(&request) {
+            // The request goes on after its client has cancelled the call, so its memory must count until it ends.
+            Ok(()) if charge.is_some() && !is_cancellable => {
+                let handler = self.handler.clone();
+                let handled = tokio::spawn(async move {
+                    let _charge = charge;
+                    handler.handle(peer, request).await
+                });
+                handled.await.and_then(|it| it).map_err(failed)?
+            }
             Ok(()) => self.handler.handle(peer, request).await.map_err(failed)?,
             Err(refusal) => build_response(&request, Err(refusal)),
         });
@@ -218,6 +233,7 @@ mod tests {
             let address = "127.0.0.1:1".parse().unwrap();
             request.extensions_mut().insert(PeerInfo {
                 probation: None,
+                connection: None,
                 address,
                 certificates,
             });

@@ -1,0 +1,221 @@
+use bytes::Bytes;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use ozone_common::net::TcpNet;
+use ozone_proto::namespace::{BatchPart, BatchRequest};
+use ozone_proto::om::ozone_manager_service_client::OzoneManagerServiceClient;
+use ozone_proto::om::ozone_manager_service_server::{
+    OzoneManagerService, OzoneManagerServiceServer,
+};
+use ozone_proto::om::{CallContext, OmRequest, OmResponse};
+use prost::Message;
+use tokio::task::JoinHandle;
+use tokio_stream::StreamExt;
+use tonic::body::Body;
+use tonic::service::Routes;
+use tonic::{Code, Request, Response};
+use tower::{Layer, Service};
+
+use super::*;
+use crate::channel::{Channels, ClientIdentity};
+use crate::failover::{Classify, Verdict};
+use crate::server::{Listener, ListenerIdentity, PeerInfo};
+
+const TEST_MEMORY: usize = 1 << 20;
+/// A request of this size takes a twentieth of [`TEST_MEMORY`].
+const LARGE: usize = TEST_MEMORY / 40;
+
+/// Replies with as many bytes as the request's version says.
+struct Om;
+
+#[tonic::async_trait]
+impl OzoneManagerService for Om {
+    async fn submit_request(
+        &self,
+        request: Request<OmRequest>,
+    ) -> Result<Response<OmResponse>, Status> {
+        Ok(Response::new(OmResponse {
+            message: Some("x".repeat(request.get_ref().version() as usize)),
+            ..Default::default()
+        }))
+    }
+}
+
+fn routes() -> Routes {
+    Routes::new(OzoneManagerServiceServer::new(Om))
+}
+
+fn request(size: usize, reply: usize) -> OmRequest {
+    OmRequest {
+        client_id: "x".repeat(size),
+        version: Some(reply as u32),
+        ..Default::default()
+    }
+}
+
+fn framed(request: &OmRequest) -> Bytes {
+    let length = (request.encoded_len() as u32).to_be_bytes();
+    Bytes::from([&[0][..], &length[..], &request.encode_to_vec()[..]].concat())
+}
+
+fn small_pools(calls: usize) -> Arc<Pools> {
+    Arc::new(Pools {
+        connections: Pool::new("connections", 8),
+        calls: Pool::new("calls", calls),
+        memory: Pool::new("memory", TEST_MEMORY),
+    })
+}
+
+fn connect(pools: &Arc<Pools>, client: &str) -> Arc<Connection> {
+    let connection = pools.connect(Some(client.to_owned()), CancellationToken::new());
+    connection.unwrap()
+}
+
+fn start(connection: &Arc<Connection>, body: Body) -> JoinHandle<http::Response<Body>> {
+    let peer = PeerInfo {
+        address: "127.0.0.1:1".parse().unwrap(),
+        certificates: None,
+        probation: None,
+        connection: Some(connection.clone()),
+    };
+    let request = http::Request::post("/hadoop.ozone.OzoneManagerService/submitRequest");
+    let request = request.extension(peer).body(body).unwrap();
+    let response = AdmissionLayer.layer(routes()).call(request);
+    tokio::spawn(async move { response.await.unwrap() })
+}
+
+/// Sends frames, and returns the data of the reply.
+async fn send(connection: &Arc<Connection>, frames: Vec<Bytes>) -> Result<Bytes, Status> {
+    let frames = Vec::from_iter(frames.into_iter().map(Frame::data).map(Ok::<_, Status>));
+    let body = Body::new(StreamBody::new(tokio_stream::iter(frames)));
+    let response = start(connection, body).await.unwrap();
+    if let Some(status) = Status::from_header_map(response.headers()) {
+        return Err(status);
+    }
+    let frame = response.into_body().frame().await.unwrap().unwrap();
+    let failure = |it: Frame<Bytes>| Status::from_header_map(it.trailers_ref().unwrap()).unwrap();
+    frame.into_data().map_err(failure)
+}
+
+async fn call(connection: &Arc<Connection>, request: &OmRequest) -> Result<Bytes, Status> {
+    send(connection, vec![framed(request)]).await
+}
+
+/// Announces a large request that never arrives, and waits until it is charged or refused.
+async fn stall(connection: &Arc<Connection>) -> JoinHandle<http::Response<Body>> {
+    let memory = &connection.pools.memory.admission;
+    let free = memory.free();
+    let first = Frame::data(framed(&request(LARGE, 0)).slice(..8));
+    let frames = tokio_stream::once(Ok::<_, Status>(first)).chain(tokio_stream::pending());
+    let call = start(connection, Body::new(StreamBody::new(frames)));
+    while memory.free() == free && !call.is_finished() {
+        tokio::task::yield_now().await;
+    }
+    call
+}
+
+#[tokio::test]
+async fn unfinished_requests_block_only_the_large_calls_of_their_client() {
+    let pools = small_pools(CALLS);
+    let (bob, ann) = (connect(&pools, "bob"), connect(&pools, "ann"));
+    let mut stalled = Vec::new();
+    for _ in 0..20 {
+        stalled.push(stall(&bob).await);
+    }
+    let refusal = call(&bob, &request(LARGE, 0)).await.unwrap_err();
+    assert!(is_busy(&refusal), "{refusal}");
+    assert_eq!(refusal.verdict(), Verdict::Retry);
+    call(&bob, &request(100, 100)).await.unwrap();
+    call(&ann, &request(LARGE, LARGE)).await.unwrap();
+    for call in stalled {
+        call.abort();
+        let _ = call.await;
+    }
+    assert_eq!(pools.memory.admission.free(), TEST_MEMORY);
+}
+
+#[tokio::test]
+async fn unread_replies_count_until_they_are_taken() {
+    let pools = small_pools(8);
+    let (bob, ann) = (connect(&pools, "bob"), connect(&pools, "ann"));
+    let half = request(0, TEST_MEMORY / 2);
+    let mut unread = vec![call(&bob, &half).await.unwrap()];
+    let lost = call(&bob, &half).await.unwrap_err();
+    assert!(lost.verdict() == Verdict::Retry && !is_busy(&lost));
+    for _ in 0..6 {
+        unread.push(call(&bob, &request(0, 0)).await.unwrap());
+    }
+    assert!(is_busy(&call(&bob, &request(0, 0)).await.unwrap_err()));
+    call(&ann, &request(0, 0)).await.unwrap();
+    drop(unread);
+    call(&bob, &half).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_request_is_charged_its_decoded_size_however_it_is_split() {
+    let pools = small_pools(CALLS);
+    let bob = connect(&pools, "bob");
+    let _held = pools.memory.admission.try_acquire("bob", TEST_MEMORY);
+    let mut listing = request(0, 0);
+    listing.context = Some(CallContext {
+        groups: vec![String::new(); 1000],
+        ..Default::default()
+    });
+    for cut in [0, 3, 5, 100] {
+        let split = |whole: Bytes| vec![whole.slice(..cut), whole.slice(cut..)];
+        let plain = framed(&request(listing.encoded_len(), 0));
+        send(&bob, split(plain)).await.unwrap();
+        let refusal = send(&bob, split(framed(&listing))).await.unwrap_err();
+        assert!(is_busy(&refusal), "{refusal}");
+    }
+    let two = vec![framed(&request(0, 0)), framed(&listing)];
+    let refusal = send(&bob, two).await.unwrap_err();
+    assert!(refusal.message().contains("send one message"), "{refusal}");
+}
+
+#[tokio::test]
+async fn only_a_connection_with_a_stalled_transfer_is_closed() {
+    let pools = small_pools(CALLS);
+    let [sender, reader, idle] = ["bob", "eve", "ann"].map(|it| connect(&pools, it));
+    let _unsent = stall(&sender).await;
+    let _unread = call(&reader, &request(0, 0)).await.unwrap();
+    call(&idle, &request(LARGE, LARGE)).await.unwrap();
+    for (connection, is_stalled) in [(sender, true), (reader, true), (idle, false)] {
+        let mut previous = Transfer::default();
+        connection.end_period(&mut previous);
+        assert!(!connection.abort.is_cancelled());
+        connection.end_period(&mut previous);
+        assert_eq!(connection.abort.is_cancelled(), is_stalled);
+    }
+}
+
+#[tokio::test]
+async fn a_client_cannot_take_all_connections() {
+    let pools = Pools::new();
+    let mut open = Vec::from_iter((0..CONNECTIONS_OF_CLIENT).map(|_| connect(&pools, "bob")));
+    let refused = pools.connect(Some("bob".to_owned()), CancellationToken::new());
+    refused.unwrap_err();
+    connect(&pools, "ann");
+    open.pop();
+    connect(&pools, "bob");
+}
+
+#[tokio::test]
+async fn a_listener_serves_a_large_request_and_refuses_one_of_empty_items() {
+    let address = "127.0.0.1:0".parse().unwrap();
+    let listener = Listener::bind(&TcpNet, address, ListenerIdentity::Plaintext).await;
+    let server = listener.unwrap().serve(routes());
+    let channels = Channels::new(TcpNet::shared(), ClientIdentity::Plaintext);
+    let channel = channels.get(&server.address().to_string()).unwrap();
+    let mut om = OzoneManagerServiceClient::new(channel);
+    let reply = om.submit_request(request(1 << 20, 1 << 20)).await.unwrap();
+    assert_eq!(reply.get_ref().message().len(), 1 << 20);
+    let batch = BatchRequest {
+        parts: vec![BatchPart::default(); (16 << 20) / size_of::<BatchPart>()],
+        ..Default::default()
+    };
+    let mut empty_items = request(0, 0);
+    empty_items.body = Some(ozone_proto::om::om_request::Body::Batch(batch));
+    let refusal = om.submit_request(empty_items).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::OutOfRange, "{refusal}");
+}
