@@ -37,6 +37,9 @@ pub(crate) fn escape_controls(response: &mut Response<Body>) {
         return;
     }
     let body = response.body().bytes().unwrap_or_default();
+    if !may_have_controls(&body) {
+        return;
+    }
     let is_control = |character: char| character == '\r' || !is_xml_char(character);
     let Some(text) = str::from_utf8(&body)
         .ok()
@@ -52,4 +55,23 @@ pub(crate) fn escape_controls(response: &mut Response<Body>) {
         }
     }
     *response.body_mut() = Body::from(escaped);
+}
+
+/// Looks for ASCII controls and the first byte of U+FFFE and U+FFFF. Without an early exit, the loop is vectorised.
+fn may_have_controls(text: &[u8]) -> bool {
+    let is_suspect = |byte: u8| (byte < b' ' && byte != b'\t' && byte != b'\n') || byte == 0xef;
+    text.iter().fold(false, |found, it| found | is_suspect(*it))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_quick_check_misses_no_control() {
+        for character in ('\0'..=char::MAX).filter(|it| *it == '\r' || !is_xml_char(*it)) {
+            assert!(may_have_controls(format!("<a>{character}</a>").as_bytes()));
+        }
+        assert!(!may_have_controls("<a>\tä\n</a>".as_bytes()));
+    }
 }
