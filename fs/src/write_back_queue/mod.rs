@@ -13,6 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_common::admission::SHARED_PERIOD;
 use ozone_common::clock::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -32,6 +33,10 @@ const MAX_BYTES: usize = 4 << 20;
 /// Size limits of one batch.
 const BATCH_PARTS: usize = 512;
 const BATCH_BYTES: usize = 2 << 20;
+/// The unanswered changes while users share the queue, and the size at which a batch is then due. An fsync waits for all
+/// earlier changes, also those of another user.
+const SHARED_PARTS: u64 = 32;
+const SHARED_BATCH_PARTS: usize = 16;
 /// Buffered data and queued changes are written back at about this age.
 pub(crate) const WRITE_BACK_AGE: Duration = Duration::from_secs(1);
 /// How long an urgent change waits for an fsync whose batch it can share. That fsync would otherwise wait for two batches.
@@ -59,6 +64,10 @@ struct State {
     last_cancelled: u64,
     /// Sequence number of the last urgent part, and the time at which it becomes due.
     urgent: (u64, Duration),
+    /// The uid of the last change that had a caller.
+    last_user: Option<u32>,
+    /// The end of the period in which users count as sharing the queue.
+    shared_until: Duration,
 }
 
 impl State {
@@ -126,6 +135,15 @@ impl QueueGuard<'_> {
     }
 
     pub(crate) fn push(&mut self, part: Part) {
+        if let Some(Caller { uid, .. }) = part.caller
+            && self
+                .state
+                .last_user
+                .replace(uid)
+                .is_some_and(|it| it != uid)
+        {
+            self.state.shared_until = self.now + SHARED_PERIOD;
+        }
         self.state.added += 1;
         self.state.bytes += part.bytes;
         self.state.parts.push_back(QueuedPart {
@@ -215,7 +233,11 @@ impl WriteBackQueue {
             is_content,
             now,
         });
-        if state.parts.len() >= BATCH_PARTS || state.bytes >= BATCH_BYTES {
+        let batch = match now < state.shared_until {
+            true => SHARED_BATCH_PARTS,
+            false => BATCH_PARTS,
+        };
+        if state.parts.len() >= batch || state.bytes >= BATCH_BYTES {
             state.due = state.added;
         }
         state.assert_sequence();
@@ -259,9 +281,18 @@ impl WriteBackQueue {
         }
     }
 
-    /// Waits while the queue is full, but not beyond a batch that cannot be sent.
+    /// Waits while the queue is full, or long for a shared one, but not beyond a batch that cannot be sent.
     pub(crate) async fn wait_for_room(&self) {
-        if !self.state.lock().is_full() {
+        let (is_full, added, shared_until) = {
+            let state = self.state.lock();
+            (state.is_full(), state.added, state.shared_until)
+        };
+        if self.clock.monotonic() < shared_until {
+            // Only for earlier changes, so that a flood cannot starve this call. The change itself meets any failure.
+            let _ = self.drain_through(added.saturating_sub(SHARED_PARTS)).await;
+            return;
+        }
+        if !is_full {
             return;
         }
         let mut progress = self.progress.subscribe();

@@ -85,6 +85,24 @@ async fn drain_waits_for_all_earlier_changes() {
 }
 
 #[tokio::test]
+async fn the_queue_stays_short_while_users_share_it() {
+    let fixture = fixture();
+    let queue = &fixture.write_back;
+    let flood = || (0..2 * SHARED_PARTS).all(|_| fixture.add(1));
+    assert!(flood() && poll!(Box::pin(queue.wait_for_room())).is_ready());
+    assert!(fixture.add(2));
+    let mut room = Box::pin(queue.wait_for_room());
+    assert!(poll!(&mut room).is_pending());
+    assert_eq!(queue.take().1.len() as u64, 2 * SHARED_PARTS);
+    assert!(flood());
+    queue.complete_batch();
+    assert!(poll!(&mut room).is_ready());
+    assert!(poll!(Box::pin(queue.wait_for_room())).is_pending());
+    fixture.clock.advance(SHARED_PERIOD);
+    assert!(poll!(Box::pin(queue.wait_for_room())).is_ready());
+}
+
+#[tokio::test]
 async fn the_rest_of_a_batch_is_sent_next_and_is_still_awaited() {
     let fixture = fixture();
     assert!(fixture.add(1) && fixture.add(1) && fixture.add(1));
