@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::admission::{Admission, Busy, Limits, Permit};
+use ozone_common::admission::{Admission, Busy, Limits, Permit, Sharing};
 
 /// The memory of running requests. Those that unblock other clients have as much again.
 const REQUEST_MEMORY: usize = 256 << 20;
@@ -14,6 +14,8 @@ const REQUEST_MEMORY: usize = 256 << 20;
 const REPLY_MEMORY: usize = 64 << 20;
 /// Small commands between proposal and apply. Enough to fill the group commits of a slow disk.
 const COMMANDS: usize = 512;
+/// Beside another user, a user's scans and their replies keep about half of the workers busy.
+const SHARED_SCAN_FACTOR: usize = 4;
 const QUEUED_SCANS: usize = 4096;
 /// Deadline in a queue. Well below that of a client's attempt, whose retry would queue a second copy.
 const MAX_WAIT: Duration = Duration::from_secs(5);
@@ -28,6 +30,7 @@ pub(crate) struct Pools {
     unblocking: Admission,
     pub(crate) replies: Admission,
     scans: Admission,
+    sharing: Sharing,
     reads: Admission,
     log: Admission,
 }
@@ -64,12 +67,15 @@ impl Pools {
             };
             Admission::new(name, limits)
         };
+        // No queues for memory: a waiting message would take it all the same.
+        let requests = pool("om_requests", REQUEST_MEMORY, 0);
+        let scans = pool("om_scans", 2 * threads + 2, QUEUED_SCANS);
         Arc::new(Self {
-            // No queues: a waiting message would take the memory all the same.
-            requests: pool("om_requests", REQUEST_MEMORY, 0),
+            sharing: Sharing::new(&requests, &scans, SHARED_SCAN_FACTOR),
+            requests,
             unblocking: pool("om_unblocking", REQUEST_MEMORY, 0),
             replies: pool("om_replies", REPLY_MEMORY, 0),
-            scans: pool("om_scans", 2 * threads + 2, QUEUED_SCANS),
+            scans,
             // The memory of requests bounds these queues.
             reads: pool("om_reads", 16 * threads + 32, usize::MAX),
             log: pool("om_log", COMMANDS, usize::MAX),
@@ -83,6 +89,7 @@ impl Pools {
             true => (&self.unblocking, format!("{user}\0")),
             false => (&self.requests, user.to_owned()),
         };
+        self.sharing.arrive(user);
         let memory = memory.acquire(user, cost.bytes).await?;
         Ok(Ticket(Some(Arc::new(Admitted {
             pools: self.clone(),
@@ -152,6 +159,16 @@ mod tests {
             let ticket = pools.admit(user, cost).await.unwrap();
             assert!(ticket.scope(read_turn()).await.is_some());
         }
+    }
+
+    #[tokio::test]
+    async fn any_request_of_another_user_slows_down_a_flood_of_scans() {
+        let pools = Pools::new(8);
+        let scans = || Vec::from_iter(std::iter::from_fn(|| pools.scans.try_acquire("bob", 1)));
+        let _listing = pools.admit("bob", SMALL).await.unwrap();
+        assert_eq!(scans().len(), 15);
+        drop(pools.admit("ann", SMALL).await.unwrap());
+        assert_eq!(scans().len(), 3);
     }
 
     #[tokio::test]

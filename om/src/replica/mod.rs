@@ -107,14 +107,12 @@ impl Replica {
         T: Send + 'static,
     {
         let store = self.state.store()?;
-        let work = move || {
-            // The thread goes on if the request is cancelled.
-            let _turn = turn;
-            query(&store)
-        };
-        ozone_kv::blocking(work)
+        // The turn goes with the thread, which outlives a cancelled request, and comes back with the result. Otherwise
+        // finished pages would pile up in the runtime's queue, ahead of the requests of other users.
+        let (result, _turn) = ozone_kv::blocking(move || (query(&store), turn))
             .await
-            .map_err(|e| OmError::Storage(e.to_string()))?
+            .map_err(|e| OmError::Storage(e.to_string()))?;
+        result
     }
 
     /// Like [`read`](Self::read), for a few rows that are usually cached. Tries from memory on the current thread

@@ -4,6 +4,7 @@
 //! something is left for a user that arrives later. The places in the queue are divided by the same rule.
 
 mod ledger;
+mod sharing;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::ledger::Ledger;
+pub use self::sharing::{SHARED_PERIOD, Sharing};
 use crate::metric;
 
 /// The size of a pool.
@@ -128,12 +130,12 @@ impl Admission {
     }
 
     /// Whether another user holds a permit or waits for one.
-    pub(crate) fn serves_other_than(&self, user: &str) -> bool {
+    fn serves_other_than(&self, user: &str) -> bool {
         self.0.ledger.lock().serves_other_than(user)
     }
 
     /// Limits the sum of each user's permits, also for the requests that wait already. A user's first permit is exempt.
-    pub(crate) fn set_ceiling(&self, ceiling: usize) {
+    fn set_ceiling(&self, ceiling: usize) {
         self.0.ledger.lock().set_ceiling(ceiling);
     }
 

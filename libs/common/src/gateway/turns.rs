@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 use super::memory::MAX_WAIT;
 use super::slots::{Claim, MAX_CONNECTIONS, Slot};
-use crate::admission::{Admission, Busy, Limits, Permit};
+use crate::admission::{Admission, Busy, Limits, Permit, Sharing};
 
 /// Below the number of connections, so that a new connection always finds an idle one to replace.
 const MAX_REQUESTS: usize = MAX_CONNECTIONS / 8 * 7;
@@ -20,10 +19,10 @@ const TURNS_PER_CORE: usize = 128;
 const LISTING_COST: usize = 32;
 /// A longer request continues without its turn. It mostly waits for its client or a lease, and must not hold up others.
 const MAX_TURN: Duration = Duration::from_millis(500);
-/// Running requests delay each other. So beside another user, a user gets this many times fewer turns.
-const SHARED_FACTOR: usize = 4;
-/// How long the gateway counts as shared after the requests of two users have met.
-const SHARED_PERIOD: Duration = Duration::from_secs(5);
+/// Beside another user, a user gets this many times fewer turns: seven for each core.
+const SHARED_FACTOR: usize = 16;
+/// The few turns of a shared gateway end sooner, so that clients on slow links still start many requests.
+const MAX_SHARED_TURN: Duration = Duration::from_millis(125);
 
 /// The kind of a request, which decides its cost.
 #[derive(Debug, Clone, Copy)]
@@ -39,8 +38,7 @@ pub(super) struct Turns {
     /// The admitted requests, until the end of their responses.
     requests: Admission,
     running: Admission,
-    /// When the requests of two users last met. Set while `running` has a ceiling.
-    last_met: Mutex<Option<Instant>>,
+    sharing: Sharing,
 }
 
 /// The admission of one request. The listener puts it into the request's extensions. Cheap to clone.
@@ -51,7 +49,8 @@ struct State {
     turns: Arc<Turns>,
     slot: Arc<Slot>,
     admitted: OnceLock<(Permit, Claim)>,
-    turn: Mutex<Option<Permit>>,
+    /// With its longest duration.
+    turn: Mutex<Option<(Permit, Duration)>>,
     turn_began: Notify,
 }
 
@@ -63,10 +62,11 @@ impl Turns {
             wait: MAX_WAIT,
         };
         let turns = cores.max(2) * TURNS_PER_CORE;
+        let running = Admission::new("gateway_turns", limits(turns, MAX_WAITING));
         Arc::new(Self {
             requests: Admission::new("gateway_requests", limits(MAX_REQUESTS, 0)),
-            running: Admission::new("gateway_turns", limits(turns, MAX_WAITING)),
-            last_met: Mutex::default(),
+            sharing: Sharing::new(&running, &running, SHARED_FACTOR),
+            running,
         })
     }
 
@@ -78,20 +78,6 @@ impl Turns {
             turn: Mutex::default(),
             turn_began: Notify::new(),
         }))
-    }
-
-    /// Lowers the ceiling if a request of `user` meets those of another user, and lifts it after [`SHARED_PERIOD`].
-    fn adjust_ceiling(&self, user: &str) {
-        let mut last_met = self.last_met.lock();
-        if self.running.serves_other_than(user) {
-            if last_met.replace(Instant::now()).is_none() {
-                self.running
-                    .set_ceiling(self.running.share() / SHARED_FACTOR);
-            }
-        } else if last_met.is_some_and(|it| it.elapsed() >= SHARED_PERIOD) {
-            *last_met = None;
-            self.running.set_ceiling(usize::MAX);
-        }
     }
 }
 
@@ -123,19 +109,23 @@ impl Ticket {
             Work::Plain => 1,
             Work::Listing => LISTING_COST,
         };
-        self.0.turns.adjust_ceiling(user);
+        let duration = match self.0.turns.sharing.arrive(user) {
+            true => MAX_SHARED_TURN,
+            false => MAX_TURN,
+        };
         let turn = self.0.turns.running.acquire(user, cost).await?;
-        *self.0.turn.lock() = Some(turn);
+        *self.0.turn.lock() = Some((turn, duration));
         self.0.turn_began.notify_one();
         Ok(())
     }
 
-    /// Runs `handler`, and ends the request's turn with it or after [`MAX_TURN`].
+    /// Runs `handler`, and ends the request's turn with it or after its longest duration.
     pub(super) async fn attend<F: Future>(&self, handler: F) -> F::Output {
         let mut handler = pin!(handler);
         let expiry = async {
             self.0.turn_began.notified().await;
-            tokio::time::sleep(MAX_TURN).await;
+            let duration = self.0.turn.lock().as_ref().map_or(MAX_TURN, |it| it.1);
+            tokio::time::sleep(duration).await;
         };
         let finished = tokio::select! {
             biased;
@@ -189,7 +179,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_light_user_passes_a_flood_whose_excess_is_refused_at_once() {
-        for (work, alone, shared) in [(Work::Plain, 224, 56), (Work::Listing, 7, 1)] {
+        for (work, alone, shared) in [(Work::Plain, 224, 14), (Work::Listing, 7, 1)] {
             let turns = Turns::new(2);
             let (counts, flood) = send(&turns, "bob", work, alone + 1800);
             assert_eq!(counts, [alone, 1792, 8]);
@@ -200,17 +190,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_backlog_of_a_flood_slows_down_only_beside_another_user() {
+    async fn the_backlog_of_a_flood_slows_down_beside_another_user() {
         let turns = Turns::new(2);
         let running = send(&turns, "bob", Work::Listing, 7);
         let _backlog = send(&turns, "bob", Work::Listing, 20);
         assert_eq!(send(&turns, "ann", Work::Plain, 1).0, [1, 0, 0]);
         drop(running);
         assert_eq!(turns.running.held_by("bob"), LISTING_COST);
-
-        *turns.last_met.lock() = Some(Instant::now() - SHARED_PERIOD);
-        let _later = send(&turns, "bob", Work::Listing, 1);
-        assert_eq!(turns.running.held_by("bob"), 7 * LISTING_COST);
     }
 
     #[tokio::test]
