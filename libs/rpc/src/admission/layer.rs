@@ -3,12 +3,15 @@
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame};
 use ozone_common::admission::counted;
 use ozone_proto::RequestShape;
+use ozone_proto::om::Type;
+use prost::encoding::{WireType, decode_key, decode_varint};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::service::Routes;
@@ -115,9 +118,19 @@ impl RequestBody {
             0 => self.shape.decoded_size(message)?,
             _ => 0,
         };
+        if is_heartbeat(message) {
+            self.charge.is_heartbeat.store(true, Ordering::Relaxed);
+        }
         let charged = self.charge.resize(COPIES * length + decoded);
         charged.map(|()| missing).map_err(|_| busy())
     }
+}
+
+/// Whether a message begins like a heartbeat to the OM. A false claim crowds out only the client's own heartbeats.
+fn is_heartbeat(mut message: &[u8]) -> bool {
+    const TYPES: [u64; 2] = [Type::KeepAlive as u64, Type::RenewLeases as u64];
+    matches!(decode_key(&mut message), Ok((1, WireType::Varint)))
+        && decode_varint(&mut message).is_ok_and(|it| TYPES.contains(&it))
 }
 
 fn excess() -> Status {

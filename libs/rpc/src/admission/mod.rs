@@ -11,6 +11,7 @@ mod layer;
 mod tests;
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -157,6 +158,7 @@ impl Connection {
             _place: place.ok_or_else(|| calls.refuse())?,
             connection: self.clone(),
             memory: Mutex::default(),
+            is_heartbeat: AtomicBool::new(false),
         }))
     }
 }
@@ -183,6 +185,8 @@ async fn close_when_stalled(connection: Weak<Connection>) {
 pub struct Charge {
     connection: Arc<Connection>,
     memory: Mutex<Option<Permit>>,
+    /// A client's heartbeats have their own account for memory, because they carry its open files and its recalls.
+    is_heartbeat: AtomicBool,
     _place: Permit,
 }
 
@@ -200,7 +204,11 @@ impl Charge {
             return Ok(());
         }
         let (pool, client) = (&self.connection.pools.memory, &self.connection.client);
-        let permit = memory.get_or_insert_with(|| pool.admission.empty(client));
+        let permit =
+            memory.get_or_insert_with(|| match self.is_heartbeat.load(Ordering::Relaxed) {
+                true => pool.admission.empty(&format!("{client}\0")),
+                false => pool.admission.empty(client),
+            });
         match permit.resize(bytes) {
             true => Ok(()),
             false => Err(pool.refuse()),

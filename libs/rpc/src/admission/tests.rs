@@ -7,7 +7,7 @@ use ozone_proto::om::ozone_manager_service_client::OzoneManagerServiceClient;
 use ozone_proto::om::ozone_manager_service_server::{
     OzoneManagerService, OzoneManagerServiceServer,
 };
-use ozone_proto::om::{CallContext, OmRequest, OmResponse};
+use ozone_proto::om::{CallContext, OmRequest, OmResponse, Type};
 use prost::Message;
 use tokio::task::JoinHandle;
 use tokio_stream::StreamExt;
@@ -126,6 +126,13 @@ async fn unfinished_requests_block_only_the_large_calls_of_their_client() {
     assert!(is_busy(&refusal), "{refusal}");
     assert_eq!(refusal.verdict(), Verdict::Retry);
     call(&bob, &request(100, 100)).await.unwrap();
+    for verb in [Type::KeepAlive, Type::RenewLeases] {
+        let heartbeat = OmRequest {
+            cmd_type: verb.into(),
+            ..request(LARGE, 2 * LARGE)
+        };
+        call(&bob, &heartbeat).await.unwrap();
+    }
     call(&ann, &request(LARGE, LARGE)).await.unwrap();
     for call in stalled {
         call.abort();
