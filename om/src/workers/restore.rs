@@ -127,8 +127,8 @@ impl Restorer {
         if matches!(error.status(), Status::NotLeader | Status::RatisError) {
             return Err(error);
         }
-        if error.status() == Status::Timeout {
-            // A mount has not sent its changes yet.
+        if matches!(error.status(), Status::Timeout | Status::Busy) {
+            // A mount has not sent its changes yet, or a deleted tree awaits its purge.
             pace.postponed_until = self.0.leader.now() + POSTPONEMENT;
             return Ok(());
         }

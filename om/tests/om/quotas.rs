@@ -338,7 +338,11 @@ fn a_file_with_a_name_in_a_deleted_tree_takes_its_quota_until_the_purge() {
         assert!(om.call(delete_tree("top/old")).success());
         assert_eq!(put(&mut om, "top/key"), Status::QuotaReserved);
         assert_eq!(om.call(write(80, 20)).status(), Status::QuotaReserved);
-        assert!(!om.call(link(&single, "revived")).success());
+        let refusal = match limited {
+            "" => Status::QuotaReserved,
+            _ => Status::CrossDevice,
+        };
+        assert_eq!(om.call(link(&single, "revived")).status(), refusal);
         purge_all(&mut om);
         assert_eq!(put(&mut om, "top/key"), Status::Ok);
         assert_eq!(put(&mut om, "top/more"), Status::QuotaExceeded);

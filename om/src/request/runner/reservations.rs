@@ -1,4 +1,4 @@
-//! Repeats a change that only the quota reservations of mounts keep from applying.
+//! Repeats a change that only the quota reservations of mounts or of the purge keep from applying.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -61,7 +61,8 @@ impl Runner {
             }
             let (now, recall) = (self.leader.now(), response.reservation_recall.take());
             let holders = recall.iter().flat_map(|it| &it.sessions).copied();
-            if holders.clone().any(|it| it == PURGE_SESSION) {
+            let awaits_purge = holders.clone().any(|it| it == PURGE_SESSION);
+            if awaits_purge {
                 self.leader.purge_due.store(true, Ordering::Relaxed);
             }
             for holder in
@@ -74,7 +75,11 @@ impl Runner {
                 deadline = None;
             }
             if now >= *deadline.get_or_insert(now + MAX_WAIT) {
-                response.set_status(Status::QuotaExceeded);
+                // Only the end of the purge shows whether the change fits, so the client must ask again.
+                response.set_status(match awaits_purge {
+                    true => Status::Busy,
+                    false => Status::QuotaExceeded,
+                });
                 return Ok(response);
             }
             if let Some(recall) = recall.filter(|it| !it.only_waits) {

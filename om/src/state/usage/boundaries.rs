@@ -9,7 +9,7 @@ use ozone_proto::namespace::{BucketRow, DirRef, InodeRef, InodeRow, LocationRow}
 use ozone_proto::om::Status;
 
 use super::limits::invalid;
-use super::scopes;
+use super::{deleted_trees, scopes};
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::limits::MAX_DEPTH;
@@ -113,6 +113,10 @@ fn check_same_quota(apply: &Apply<'_>, from: &DirRef, to: &DirRef) -> Result<()>
     // A mirror moves links through its stage.
     if old.id == new.id || apply.is_mirror {
         return Ok(());
+    }
+    // One side is in a deleted tree. A mount may know a live file by such a name, and the purge leaves only the live ones.
+    if old.name.is_none() && new.name.is_none() && apply.command.layout.has(Feature::Charges) {
+        return Err(deleted_trees::awaits_purge());
     }
     let message = format!(
         "hard links cannot lie under both the space quota of {old} and that of {new}: copy the files"

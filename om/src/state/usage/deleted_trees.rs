@@ -25,7 +25,8 @@ fn reserving_bucket(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<BucketRow>
     Ok(bucket.filter(|it| it.reservations().any(|it| it.session == PURGE_SESSION)))
 }
 
-fn awaits_purge() -> OmError {
+/// Returns the refusal that makes the leader start the purge, and repeat the change.
+pub(super) fn awaits_purge() -> OmError {
     let holders = ReservationRecall {
         bucket: 0,
         sessions: vec![PURGE_SESSION],
