@@ -85,6 +85,7 @@ pub(in crate::host) fn fault_in(output: &Output) -> Option<String> {
 /// Reads the settings with the functions that `service` calls at its start. Changes nothing.
 pub(in crate::host) fn check(config: &Config, service: Service) -> Result<()> {
     config.check_for_server()?;
+    check_overrides(config, service)?;
     SecuritySettings::from_config(config)?;
     scm_nodes(config)?;
     for key in service.rpc_keys().iter().chain(service.http_keys()) {
@@ -98,6 +99,26 @@ pub(in crate::host) fn check(config: &Config, service: Service) -> Result<()> {
         Service::S3g => check_web(config, Holder::Gateway)?,
         Service::Recon => check_web(config, Holder::Recon)?,
     }
+    Ok(())
+}
+
+/// Applies the cluster's rules to the keys that a host may override, and that `service` accepts at its start with any value.
+fn check_overrides(config: &Config, service: Service) -> Result<()> {
+    let keys: &[&str] = match service {
+        // The rules compare these with each other.
+        Service::Om => &[
+            "hdds.block.token.expiry.time",
+            "hdds.secret.key.expiry.duration",
+            "hdds.secret.key.rotate.duration",
+        ],
+        Service::S3g | Service::Recon => &["ozone.s3g.volume.name"],
+        Service::Scm | Service::Datanode | Service::Drain => &[],
+    };
+    let mut values = Values::new();
+    for key in keys {
+        values.insert((*key).to_owned(), config.get_str(key)?.to_owned());
+    }
+    cluster::changed(&Values::new(), &values, &[])?;
     Ok(())
 }
 
@@ -128,4 +149,22 @@ fn check_web(config: &Config, holder: Holder) -> Result<()> {
     reader_rack(&config, &local_hostname())?;
     block_on(web_net(&config, TcpNet::shared()))?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_cannot_override_a_setting_with_a_value_that_the_cluster_refuses() {
+        for (service, key, good, bad) in [
+            (Service::Om, "hdds.block.token.expiry.time", "10s", "1ms"),
+            (Service::S3g, "ozone.s3g.volume.name", "vol", "A_/"),
+        ] {
+            let config = |value| Config::from_pairs([(key, value)]).unwrap();
+            check_overrides(&config(good), service).unwrap();
+            let error = check(&config(bad), service).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("{key} must")), "{error}");
+        }
+    }
 }
