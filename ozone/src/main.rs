@@ -3,6 +3,7 @@
 mod admin;
 mod allocator;
 mod conf;
+mod csi;
 mod daemon;
 mod deaths;
 mod doctor;
@@ -110,6 +111,8 @@ enum Command {
         /// Process id of the mount. Without it, the mount has died already.
         parent: Option<i32>,
     },
+    /// Runs the CSI driver, which gives buckets to Kubernetes as volumes.
+    Csi(csi::CsiArgs),
     /// Writes man pages and shell completions.
     #[command(hide = true)]
     GenerateDocs {
@@ -186,6 +189,7 @@ impl Command {
                 | Self::Httpfs
                 | Self::Recon
                 | Self::Mount(_)
+                | Self::Csi(_)
                 | Self::Top(_)
                 | Self::Host(host::HostCommand::Drain)
         )
@@ -331,6 +335,12 @@ async fn run(mut args: Args) -> Result<ExitCode> {
         args.conf = generic.conf.map(PathBuf::from).or(args.conf);
         args.sets.extend(generic.sets);
     }
+    if matches!(command, Command::Host(host::HostCommand::Run(_))) {
+        host::create_conf_dir()?;
+    }
+    if let Command::Csi(csi) = &mut command {
+        csi.pass_on(args.conf.as_deref(), &args.sets, args.log_json);
+    }
     let mut sources = ConfigSources::of_process(args.conf, args.sets);
     sources.skips_package = matches!(command, Command::Up(_));
     let loaded = match &command {
@@ -355,6 +365,7 @@ async fn run(mut args: Args) -> Result<ExitCode> {
         Command::Up(_)
             | Command::Init(_)
             | Command::Join(_)
+            | Command::Host(host::HostCommand::Run(_))
             | Command::Scm(_)
             | Command::Om(_)
             | Command::Datanode
@@ -413,6 +424,7 @@ fn adapt_to_host(command: &Command, mut config: Config) -> Result<Config> {
         Command::S3g | Command::Httpfs => (Some(Web), &[Holder::Gateway], Some(Process::Client)),
         Command::Recon => (Some(Web), &[Holder::Recon], Some(Process::Client)),
         Command::Mount(_) => (None, &[Holder::Mount], Some(Process::Client)),
+        Command::Csi(csi) => (None, csi.holders(), Some(Process::Client)),
         _ => (None, &[Holder::Administrator, Holder::Mount], None),
     };
     if let Some(tier) = tier {
@@ -489,6 +501,7 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
                 Command::S3g => daemon::s3g(config).await,
                 Command::Httpfs => daemon::httpfs(config).await,
                 Command::Recon => daemon::recon(config).await,
+                Command::Csi(csi) => Box::pin(csi::run(csi, config)).await,
                 Command::Mount(mount) => mount::run(mount, config).await,
                 _ => Ok(()),
             },

@@ -172,6 +172,11 @@ pub(super) fn redeem(host: &Host, server: &str, token: &JoinToken) -> Result<Cre
     Ok(any)
 }
 
+/// Whether this host has ever redeemed a token.
+pub(super) fn has_cluster(host: &Host) -> bool {
+    host.dir.join(CLUSTER_ID).exists()
+}
+
 /// Deletes the join file, and records that the setup `name` needs no repetition.
 pub(super) fn complete(host: &Host, name: &str) -> Result<()> {
     files::publish(&host.dir.join(COMPLETED), name)?;

@@ -10,6 +10,7 @@ pub(crate) mod discovery;
 pub(crate) mod disk;
 mod files;
 mod fleet;
+mod foreground;
 mod fstab;
 mod growth;
 mod members;
@@ -33,7 +34,7 @@ pub(crate) use self::account::{Tier, become_service_user};
 pub(crate) use self::service::Service;
 pub(crate) use self::setup::{InitArgs, JoinArgs, init, join};
 use self::site::Host;
-pub(crate) use self::site::{load_or_generated, with_audit_dir};
+pub(crate) use self::site::{create_conf_dir, load_or_generated, with_audit_dir};
 use crate::daemon::blocking;
 
 /// The subcommands of `ozone host`.
@@ -51,6 +52,8 @@ pub(crate) enum HostCommand {
     OkToStop(fleet::stop::OkToStopArgs),
     /// Removes a dead host from the cluster, or drains and removes a running one. Run this on another manager.
     Remove(fleet::remove::RemoveArgs),
+    /// Sets this host up from its options and environment, and runs its services in the foreground. For containers.
+    Run(foreground::RunArgs),
     /// Starts services of this host, by default all.
     Start { services: Vec<Service> },
     /// Stops services of this host, by default all. Warns if the cluster needs them.
@@ -104,6 +107,7 @@ pub(crate) async fn run(command: HostCommand, config: Config) -> Result<ExitCode
             }
             HostCommand::Remove(args) => fleet::remove::run(&args, config),
             HostCommand::Token(args) => token::run(&args, &host?),
+            HostCommand::Run(args) => foreground::run(args, &config),
             HostCommand::Start { services } => {
                 let host = settings::fetch(&host?)?;
                 control::start(&host, &host.select(&services)?)

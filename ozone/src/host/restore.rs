@@ -1,5 +1,7 @@
 //! `ozone init --restore`: the first host takes its SCM and its OM from backups.
 
+use std::path::PathBuf;
+
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 use ozone_backup::Location;
@@ -14,7 +16,7 @@ use crate::output;
 
 const SERVICES: [Service; 2] = [Service::Scm, Service::Om];
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(super) struct RestoreArgs {
     /// After the loss of all managers: continues their cluster from the backups in this directory or S3 store.
     #[arg(long = "restore", value_name = "PLACE")]
@@ -143,9 +145,14 @@ pub(super) fn own_cluster(host: &Host) -> Result<Option<String>> {
     Ok(VersionFile::read(&RealDisk, &dir)?.map(|it| it.cluster_id))
 }
 
+/// Returns a disk of this host that a datanode has formatted.
+pub(super) fn used_disk(host: &Host) -> Result<Option<PathBuf>> {
+    let mut disks = host.disks()?.into_iter();
+    Ok(disks.find(|it| it.join("hdds/VERSION").exists()))
+}
+
 fn check_no_data(host: &Host) -> Result<()> {
-    let disks = host.disks()?;
-    if let Some(disk) = disks.iter().find(|it| it.join("hdds/VERSION").exists())
+    if let Some(disk) = used_disk(host)?
         && own_cluster(host)?.is_none()
     {
         bail!(

@@ -24,7 +24,7 @@ use super::token::{self, Kind};
 use super::{block_on, fstab, members, preflight, settings, systemd};
 use crate::{output, up};
 
-const JOIN_PORT_KEY: &str = "ozone.scm.security.service.address";
+pub(super) const JOIN_PORT_KEY: &str = "ozone.scm.security.service.address";
 /// An address for documentation, which only the default route covers.
 const ELSEWHERE: (Ipv4Addr, u16) = (Ipv4Addr::new(203, 0, 113, 1), 9);
 
@@ -85,20 +85,9 @@ pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
     if restore.dry_run {
         return restore.print_plan(&plan.host);
     }
-    let _lock = prepare(&plan, args)?;
-    up::hand_over(&plan.host.dir)?;
-    if plan.earlier.is_none() {
-        members::write(&plan.host, Vec::new(), vec![plan.host.address.clone()])?;
-    }
-    if let Some(shared) = &plan.shared {
-        // SCM stores the copy with which it first starts.
-        settings::write(&plan.host, &Setting::list(shared.clone()))?;
-    }
-    let host = install(&plan)?;
-    match credentials::completed(&host) {
-        Some(_) => control::bring_up(&host, &host.services())?,
-        None => found(&host, restore)?,
-    }
+    args.mount.as_deref().map(fstab::check).transpose()?;
+    let _lock = prepare(&plan)?;
+    let host = create(&plan, restore)?;
     finish(&host.reloaded()?, args.mount.as_deref())?;
     print_invitations(&host)?;
     if restore.is_requested() {
@@ -108,6 +97,24 @@ pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
         )?;
     }
     Ok(())
+}
+
+/// Writes the configuration of the first host, and brings its services up.
+pub(super) fn create(plan: &Plan, restore: &RestoreArgs) -> Result<Host> {
+    up::hand_over(&plan.host.dir)?;
+    if plan.earlier.is_none() {
+        members::write(&plan.host, Vec::new(), vec![plan.host.address.clone()])?;
+    }
+    if let Some(shared) = &plan.shared {
+        // SCM stores the copy with which it first starts.
+        settings::write(&plan.host, &Setting::list(shared.clone()))?;
+    }
+    let host = install(plan)?;
+    match credentials::completed(&host) {
+        Some(_) => control::bring_up(&host, &host.services())?,
+        None => found(&host, restore)?,
+    }
+    Ok(host)
 }
 
 /// Formats or restores, and starts the servers of the first host.
@@ -175,33 +182,40 @@ pub(crate) fn join(args: &JoinArgs, given: &Config) -> Result<()> {
             .and_then(source_of_route)
             .with_context(|| format!("cannot reach {manager}"))
     })?;
-    ensure!(
-        plan.earlier.is_some() || up::counts(&plan.host.dir)?.datanodes == 0,
-        "{} holds a cluster of `ozone up`: grow it with `ozone init`, or name another --dir",
-        plan.host.dir.display()
-    );
-    let _lock = prepare(&plan, &args.own)?;
+    check_not_of_up(&plan)?;
+    args.own.mount.as_deref().map(fstab::check).transpose()?;
+    let _lock = prepare(&plan)?;
     let name = token_name(&token.digest());
     let host = match &plan.earlier {
         Some(host) if credentials::completed(host).as_ref() == Some(&name) => {
             control::bring_up(host, &host.services())?;
             host.clone()
         }
-        _ => {
-            let host = enrol(&plan, &manager, &token)?;
-            credentials::complete(&host, &name)?;
-            host
-        }
+        _ => enrol(&plan, &manager, &token)?,
     };
     finish(&host, args.own.mount.as_deref())
 }
 
-/// Redeems the token, and formats and starts the servers.
-fn enrol(plan: &Plan, manager: &HostPort, token: &JoinToken) -> Result<Host> {
-    if let Some(earlier) = plan.earlier.as_ref().filter(|host| host.runs(Service::Scm)) {
-        // After an interrupted run, the quorums may already depend on this host.
-        control::start(earlier, &[Service::Scm, Service::Om])?;
+pub(super) fn check_not_of_up(plan: &Plan) -> Result<()> {
+    ensure!(
+        plan.earlier.is_some() || up::counts(&plan.host.dir)?.datanodes == 0,
+        "{} holds a cluster of `ozone up`: grow it with `ozone init`, or name another --dir",
+        plan.host.dir.display()
+    );
+    Ok(())
+}
+
+/// Starts the SCM and the OM of an interrupted join: the quorums may already depend on them.
+pub(super) fn resume_quorums(plan: &Plan) -> Result<()> {
+    match plan.earlier.as_ref().filter(|host| host.runs(Service::Scm)) {
+        Some(earlier) => control::start(earlier, &[Service::Scm, Service::Om]),
+        None => Ok(()),
     }
+}
+
+/// Redeems the token, and formats and starts the servers.
+pub(super) fn enrol(plan: &Plan, manager: &HostPort, token: &JoinToken) -> Result<Host> {
+    resume_quorums(plan)?;
     preflight::connect(manager)
         .context("no manager answers: check its address and the firewall")?;
     credentials::prepare(&plan.host)?;
@@ -225,6 +239,7 @@ fn enrol(plan: &Plan, manager: &HostPort, token: &JoinToken) -> Result<Host> {
     }
     start_servers(&host, true)?;
     start_clients(&host)?;
+    credentials::complete(&host, &token_name(&token.digest()))?;
     Ok(host)
 }
 
@@ -250,8 +265,7 @@ fn meet(host: &Host, manager: &HostPort, token: &JoinToken) -> Result<GetMembers
 }
 
 /// Checks the host, and returns a lock against a second setup.
-fn prepare(plan: &Plan, args: &SetupArgs) -> Result<File> {
-    args.mount.as_deref().map(fstab::check).transpose()?;
+pub(super) fn prepare(plan: &Plan) -> Result<File> {
     preflight::run(plan)?;
     plan.host.lock()
 }

@@ -49,12 +49,12 @@ const SITE_FILE: &str = "ozone-site.xml";
 /// In a directory of its own, because the services replace it.
 const MEMBERS_FILE: &str = "cluster/members.xml";
 
-/// The options of `ozone init` and `ozone join`.
+/// The options of `ozone init`, `ozone join` and `ozone host run`.
 #[derive(Args)]
 pub(super) struct HostArgs {
     /// The name or IP address under which the other hosts reach this one. Default: the source address of its route.
     #[arg(long, value_name = "HOST")]
-    address: Option<String>,
+    pub(super) address: Option<String>,
     /// Directory for metadata, keys and backups. Default: /var/lib/ozone.
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -329,22 +329,41 @@ impl Plan {
             if site.exists() {
                 std::fs::copy(&site, kept_path(&site, SystemClock::new().wall_ms()))?;
             }
-            // The services write the first file, so it must not redirect the paths that root uses.
-            let head = format!(
-                "<configuration xmlns:xi=\"http://www.w3.org/2001/XInclude\">\n  \
-                 <xi:include href=\"{MEMBERS_FILE}\"/>\n  <xi:include href=\"{HOST_FILE}\"/>\n  \
-                 <!-- Properties below override those generated files and `ozone config`. `ozone host restart` applies them. -->"
-            );
-            files::publish(
-                &site,
-                &self
-                    .sets
-                    .to_site_file()
-                    .replacen("<configuration>", &head, 1),
-            )?;
+            write_site(&site, &self.sets)?;
         }
         Host::of(load(&site)?)
     }
+}
+
+fn write_site(site: &Path, sets: &Config) -> Result<()> {
+    // The services write the first file, so it must not redirect the paths that root uses.
+    let head = format!(
+        "<configuration xmlns:xi=\"http://www.w3.org/2001/XInclude\">\n  \
+         <xi:include href=\"{MEMBERS_FILE}\"/>\n  <xi:include href=\"{HOST_FILE}\"/>\n  \
+         <!-- Properties below override those generated files and `ozone config`. `ozone host restart` applies them. -->"
+    );
+    let text = sets.to_site_file().replacen("<configuration>", &head, 1);
+    files::publish(site, &text)
+}
+
+/// Creates the directory of the configuration for `ozone host run`, whose volume is empty at first.
+pub(crate) fn create_conf_dir() -> Result<()> {
+    let dir = absolute(conf_dir())?;
+    ensure!(
+        dir != Path::new(PACKAGE_CONF_DIR),
+        "this command would replace {PACKAGE_CONF_DIR}/{SITE_FILE}: name another directory in OZONE_CONF_DIR"
+    );
+    files::create_dir(&dir, 0o755)
+}
+
+/// Returns the values of `--set` in `given` above `defaults`, and makes them the only keys in the site file of a host.
+pub(super) fn declare(given: &Config, defaults: &[(&str, &str)]) -> Result<Config> {
+    let site = absolute(conf_dir())?.join(SITE_FILE);
+    let sets = Config::from_pairs(defaults.iter().copied())?.with(own_settings(given, &site)?)?;
+    if read_earlier(&site)?.is_some() {
+        write_site(&site, &sets)?;
+    }
+    Ok(sets)
 }
 
 type Settings = Vec<(String, String)>;

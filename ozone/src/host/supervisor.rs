@@ -2,8 +2,10 @@
 //!
 //! Both form one process group and share the lock on `run/SERVICE.pid`, so the id in a locked file is never stale.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -11,11 +13,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ozone_common::rotating_file::RotatingFile;
+use ozone_common::supervisor::spawn_thread;
 
 use super::block_on;
 use super::control::{State, capture, poll};
 use super::service::Service;
 use super::site::Host;
+use crate::output;
 use crate::signals::StopSignals;
 
 const RESTART_DELAY: Duration = Duration::from_secs(2);
@@ -25,6 +29,10 @@ const LOG_FILES: u64 = 4;
 const LOCK_RETRY: Duration = Duration::from_millis(50);
 /// Follows the process id while the service waits for its restart.
 const FAILING: &str = "failing";
+/// A deadline: a blocked standard output of `ozone host run` must not block the service.
+const PRINT_TIMEOUT: Duration = Duration::from_millis(100);
+/// `ozone host run` cuts longer lines.
+const PRINTED_BYTES: usize = 64 << 10;
 
 fn pid_file(host: &Host, service: Service) -> PathBuf {
     host.dir_of(service.tier())
@@ -34,6 +42,36 @@ fn pid_file(host: &Host, service: Service) -> PathBuf {
 fn log_file(host: &Host, service: Service) -> PathBuf {
     host.dir_of(service.tier())
         .join(format!("log/{service}.log"))
+}
+
+/// Where [`print_logs`] listens. A pipe would miss the supervisors that a later `ozone host restart` starts.
+fn log_socket(host: &Host) -> PathBuf {
+    host.conf_dir.join("log.sock")
+}
+
+/// Copies all further lines in the logs of the services to standard output.
+pub(super) fn print_logs(host: &Host) -> Result<()> {
+    let path = log_socket(host);
+    let bind = || -> io::Result<UnixDatagram> {
+        if path.exists() {
+            fs::remove_file(&path)?;
+        }
+        let socket = UnixDatagram::bind(&path)?;
+        // The services may run as another user.
+        fs::set_permissions(&path, Permissions::from_mode(0o666))?;
+        Ok(socket)
+    };
+    let socket = bind().with_context(|| format!("cannot listen on {}", path.display()))?;
+    spawn_thread("logs", move || {
+        let mut line = vec![0; PRINTED_BYTES];
+        loop {
+            if let Ok(length) = socket.recv(&mut line) {
+                // The files still have the line.
+                let _ = output::line(String::from_utf8_lossy(&line[..length]));
+            }
+        }
+    })?;
+    Ok(())
 }
 
 /// Returns the content of the pid file if it is locked.
@@ -126,7 +164,14 @@ pub(super) fn run(host: &Host, service: Service) -> Result<()> {
     lock.set_len(0)?;
     lock.write_all(pid.as_bytes())?;
     nix::unistd::dup2_stderr(io::stdout())?;
-    let mut log = RotatingFile::new(log_file(host, service), LOG_BYTES, LOG_FILES);
+    let mut file = RotatingFile::new(log_file(host, service), LOG_BYTES, LOG_FILES);
+    let (socket, printer) = (UnixDatagram::unbound()?, log_socket(host));
+    socket.set_write_timeout(Some(PRINT_TIMEOUT))?;
+    let mut log = |line: &str| {
+        // A full disk must not block the service, and only `ozone host run` listens.
+        let _ = file.append(&format!("{line}\n"));
+        let _ = socket.send_to(format!("{service}: {line}").as_bytes(), &printer);
+    };
     // Built once: after an upgrade, the path of this process names a deleted file.
     let mut command = host.ozone_as(service.tier())?;
     command
@@ -145,7 +190,7 @@ pub(super) fn run(host: &Host, service: Service) -> Result<()> {
 }
 
 /// Returns whether the service has succeeded.
-fn run_once(command: &mut Command, log: &mut RotatingFile) -> io::Result<bool> {
+fn run_once(command: &mut Command, log: &mut impl FnMut(&str)) -> io::Result<bool> {
     let mut child = command.spawn()?;
     let lines = child
         .stderr
@@ -153,8 +198,7 @@ fn run_once(command: &mut Command, log: &mut RotatingFile) -> io::Result<bool> {
         .into_iter()
         .flat_map(|pipe| BufReader::new(pipe).split(b'\n'));
     for line in lines.map_while(io::Result::ok) {
-        // A full disk must not block the service.
-        let _ = log.append(&format!("{}\n", String::from_utf8_lossy(&line)));
+        log(&String::from_utf8_lossy(&line));
     }
     Ok(child.wait()?.success())
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 use ozone_common::config::Config;
+use ozone_proto::scm::Survey;
 use ozone_recon::cluster::{Observation, Service as Group};
-use ozone_recon::hosts::{data_obstacles, quorum_obstacle};
+use ozone_recon::hosts::{data_obstacles, host_of, quorum_obstacle};
 use ozone_scm::{AdminClient, ScmOptions};
 use serde_json::json;
 
@@ -89,7 +90,11 @@ pub(super) async fn obstacles(
 }
 
 /// Like [`obstacles`], for this host. Only a manager has an administrator's certificate, so a datanode asks with its own.
-fn of_own(host: &Host, services: &[Service], limit: Duration) -> Result<Vec<String>> {
+pub(in crate::host) fn of_own(
+    host: &Host,
+    services: &[Service],
+    limit: Duration,
+) -> Result<Vec<String>> {
     let answer = if services
         .iter()
         .any(|it| matches!(it, Service::Om | Service::Scm))
@@ -99,15 +104,40 @@ fn of_own(host: &Host, services: &[Service], limit: Duration) -> Result<Vec<Stri
             async { obstacles(&fleet, &fleet.observe().await?, &host.address, services).await };
         block_on(tokio::time::timeout(limit, asked))
     } else if services.contains(&Service::Datanode) {
-        let (identity, uuid) =
-            discovery::datanode_identity(&host.config).context("run this as root")?;
-        let scm =
-            AdminClient::with_identity(&ScmOptions::new(host.config.clone()), identity, limit)?;
-        Ok(block_on(survey(&scm, &[uuid])).map(|it| data_obstacles(&it)))
+        Ok(survey_own(host, limit).map(|(_, found)| data_obstacles(&found)))
     } else {
         return Ok(Vec::new());
     };
     answer.context("the managers have not answered in time")?
+}
+
+/// Returns the UUID of this host's datanode, and a survey of its stop.
+fn survey_own(host: &Host, limit: Duration) -> Result<(String, Survey)> {
+    let (identity, uuid) =
+        discovery::datanode_identity(&host.config).context("run this as root")?;
+    let scm = AdminClient::with_identity(&ScmOptions::new(host.config.clone()), identity, limit)?;
+    let found = block_on(survey(&scm, std::slice::from_ref(&uuid)))?;
+    Ok((uuid, found))
+}
+
+/// Fails until the servers of this host have all committed changes, and so count when another host wants to stop.
+pub(in crate::host) fn check_caught_up(host: &Host) -> Result<()> {
+    if host.runs(Service::Scm) {
+        let seen = block_on(Fleet::connect(host.config.clone())?.observe())?;
+        for member in seen.members() {
+            ensure!(
+                member.follows() || host_of(&member.address) != host.address,
+                "{member} is behind its leader"
+            );
+        }
+    }
+    let (uuid, found) = survey_own(host, DEADLINE)?;
+    ensure!(
+        !found.unreachable.contains_key(&uuid)
+            && found.lagging.iter().all(|it| it.datanode_uuid != uuid),
+        "its datanode does not follow all its pipelines yet"
+    );
+    Ok(())
 }
 
 fn running(host: &Host, services: &[Service]) -> Vec<Service> {

@@ -1,5 +1,6 @@
 //! `ozone init` and `ozone join`, with the commands of the installation page.
 
+mod declared;
 mod findings;
 mod hosts;
 mod restore;
