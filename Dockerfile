@@ -4,6 +4,7 @@
 #   docker build -t ozone --build-arg PACKAGE=prebuilt .
 ARG DEBIAN=bookworm
 ARG PACKAGE=compiled
+ARG BASE=debian:${DEBIAN}-slim
 
 FROM rust:1.95.0-${DEBIAN} AS compiled
 RUN apt-get update && apt-get install -y --no-install-recommends clang libclang-dev libkrb5-dev mold
@@ -19,9 +20,18 @@ COPY dist/out/*.deb /out/
 
 FROM ${PACKAGE} AS package
 
-FROM debian:${DEBIAN}-slim
+FROM ${BASE}
+# The id is fixed, because volumes outlast the image.
 RUN --mount=type=bind,from=package,source=/out,target=/out \
-    apt-get update && apt-get install -y --no-install-recommends /out/*.deb && rm -rf /var/lib/apt/lists/*
-COPY --chmod=755 dist/docker/run-machine.sh /usr/local/bin/run-machine
-ENV OZONE_CONF_DIR=/etc/ozone
-ENTRYPOINT ["ozone"]
+    groupadd --gid 10001 ozone && useradd --uid 10001 --gid ozone --home-dir /var/lib/ozone --no-create-home ozone && \
+    apt-get update && apt-get install -y --no-install-recommends ca-certificates tini /out/*.deb && rm -rf /var/lib/apt/lists/* && \
+    install -d -o ozone -g ozone /var/lib/ozone/conf
+COPY --chmod=755 dist/docker/ready.sh /usr/local/bin/ozone-ready
+ENV OZONE_CONF_DIR=/var/lib/ozone/conf
+VOLUME /var/lib/ozone
+EXPOSE 9878 9888
+USER 10001:10001
+# tini reaps the supervisors that `ozone host restart` leaves behind.
+ENTRYPOINT ["tini", "--", "ozone"]
+# The services run as the owner of --dir, and the top of a volume may belong to root.
+CMD ["host", "run", "--dir=/var/lib/ozone/host"]

@@ -1,73 +1,69 @@
-# A cluster of three machines, each with a datanode:
-#   docker compose up --build --wait
-#   docker compose exec node3 ozone sh volume create vol
-# node3 also serves S3 on port 9878 of this host. `docker compose --profile mount up` adds a container with the
-# namespace mounted at /mnt/ozone.
+# Three managers on one machine. docs/operations/containers.md has the commands, and the variables for `.env`.
 name: ozone
 
-x-machine: &machine
-  image: ozone
+x-host: &host
+  image: ${OZONE_IMAGE:-ozone}
   # node1 builds the image for all services.
   pull_policy: never
-  entrypoint: [run-machine]
-  init: true
   restart: on-failure
-  # Long enough for a mount to commit its data and for databases to close.
-  stop_grace_period: 1m
+  # A manager waits up to two minutes until the others can spare it, and a mount commits its data.
+  stop_grace_period: 3m
 
-x-hosts: &hosts
-  OZONE_SCM_HOST: node1
-  OZONE_OM_HOST: node3
+x-manager: &manager
+  <<: *host
+  environment:
+    OZONE_ACCESS_KEY: ${OZONE_ACCESS_KEY:?see docs/operations/containers.md}
+    OZONE_SECRET_KEY: ${OZONE_SECRET_KEY:?see docs/operations/containers.md}
+    OZONE_MANAGER_SECRET: ${OZONE_MANAGER_SECRET:?see docs/operations/containers.md}
+    OZONE_CLIENT_SECRET: ${OZONE_CLIENT_SECRET:-}
+    # The certificates of the cluster do not name this machine, so the ports stay on its loopback address.
+    OZONE-SITE.XML_ozone.web.tls.enabled: "false"
+  healthcheck:
+    test: [CMD, ozone-ready]
+    interval: 5s
+    start_period: 2m
 
 services:
   node1:
-    <<: *machine
+    <<: *manager
     build:
       context: .
       args:
         # "prebuilt" uses the package from `make dist`.
         PACKAGE: ${PACKAGE:-compiled}
     hostname: node1
-    environment:
-      <<: *hosts
-      OZONE_ROLES: scm datanode
-    volumes: [node1:/var/lib/ozone, shared:/var/lib/ozone-shared]
+    command: host run --address=node1 --managers=node1,node2,node3 --dir=/var/lib/ozone/host
+    volumes: [node1:/var/lib/ozone]
+    ports: ["127.0.0.1:9878:9878", "127.0.0.1:9888:9888"]
 
   node2:
-    <<: *machine
+    <<: *manager
     hostname: node2
-    environment:
-      <<: *hosts
-      OZONE_ROLES: datanode
-    volumes: [node2:/var/lib/ozone, shared:/var/lib/ozone-shared]
-    depends_on: [node1]
+    command: host run --address=node2 --managers=node1,node2,node3 --dir=/var/lib/ozone/host
+    volumes: [node2:/var/lib/ozone]
 
-  # This node starts last and stops first, so the OM shuts down while all datanodes are still up.
   node3:
-    <<: *machine
+    <<: *manager
     hostname: node3
-    environment:
-      <<: *hosts
-      OZONE_ROLES: datanode om s3g
-    volumes: [node3:/var/lib/ozone, shared:/var/lib/ozone-shared]
-    depends_on: [node2]
-    # The S3 gateway speaks plain HTTP.
-    ports: ["127.0.0.1:9878:9878"]
-    healthcheck:
-      test: [CMD, ozone, sh, volume, list]
-      interval: 5s
-      timeout: 30s
-      start_period: 1m
+    command: host run --address=node3 --managers=node1,node2,node3 --dir=/var/lib/ozone/host
+    volumes: [node3:/var/lib/ozone]
 
   mount:
-    <<: *machine
+    <<: *host
     profiles: [mount]
     hostname: mount
     environment:
-      <<: *hosts
-      OZONE_ROLES: mount
-    volumes: [shared:/var/lib/ozone-shared]
-    depends_on: [node3]
+      OZONE_CLIENT_SECRET: ${OZONE_CLIENT_SECRET:-}
+    entrypoint: [tini, --, sh, -ec]
+    command:
+      - |
+        ozone host run --kind=client --address=mount --managers=node1,node2,node3 --dir=/var/lib/ozone/host
+        mkdir -p /mnt/ozone
+        exec ozone mount oms /mnt/ozone
+    volumes: [mount:/var/lib/ozone]
+    # It stops first, while the managers still run.
+    depends_on: [node1, node2, node3]
+    user: "0:0"
     devices: [/dev/fuse]
     cap_add: [SYS_ADMIN]
     security_opt: ["apparmor:unconfined"]
@@ -76,4 +72,4 @@ volumes:
   node1:
   node2:
   node3:
-  shared:
+  mount:

@@ -36,7 +36,7 @@ fill() {
   gzip -n "$prefix"/share/man/man?/*
   install -D -m 644 "$work/docs/ozone.bash" "$prefix/share/bash-completion/completions/ozone"
   install -D -m 644 "$work/docs/ozone.fish" "$prefix/share/fish/vendor_completions.d/ozone.fish"
-  install -D -m 644 -t "$prefix/share/ozone" deploy/*
+  cp -rT --no-preserve=mode deploy "$prefix/share/ozone"
   # Messages name pages by their paths in the source tree.
   install -d "$prefix/share/doc/ozone"
   cp -r --no-preserve=mode docs "$prefix/share/doc/ozone"

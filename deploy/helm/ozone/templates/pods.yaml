@@ -1,0 +1,161 @@
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (print .Release.Name "-manager") }}
+{{- if gt (int (dig "spec" "replicas" 0 $running)) (int .Values.managers.replicas) }}
+{{- fail "managers.replicas cannot shrink: the remaining manager would have no quorum" }}
+{{- end }}
+{{- $settings := deepCopy .Values.settings }}
+{{- if lt (add .Values.managers.replicas .Values.datanodes.replicas) 3 }}
+{{- $settings = merge $settings (dict "ozone.server.default.replication" "ONE" "ozone.scm.min.replication" "ONE") }}
+{{- end }}
+{{- range $kind := list "manager" "datanode" }}
+{{- $own := get $.Values (print $kind "s") }}
+{{- $isManager := eq $kind "manager" }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $.Release.Name }}-{{ $kind }}
+  labels: {{- include "ozone.labels" $ | nindent 4 }}
+spec:
+  replicas: {{ $own.replicas }}
+  serviceName: {{ $.Release.Name }}-hosts
+  # No pod becomes ready alone. An update still replaces one at a time.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels:
+      {{- include "ozone.selector" $ | nindent 6 }}
+      app.kubernetes.io/component: {{ $kind }}
+  template:
+    metadata:
+      labels:
+        {{- include "ozone.selector" $ | nindent 8 }}
+        app.kubernetes.io/component: {{ $kind }}
+      {{- with $.Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      # A pod waits up to two minutes for its turn, and then stops its services.
+      terminationGracePeriodSeconds: 240
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        # Each start would otherwise visit all blocks, and open the keys to the group.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      {{- with $.Values.imagePullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with $own.nodeSelector }}
+      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with $own.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- if not $.Values.shareNodes }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "ozone.selector" $ | nindent 18 }}
+      {{- end }}
+      containers:
+        - name: ozone
+          image: {{ required "set image: see docs/operations/kubernetes.md" $.Values.image | quote }}
+          imagePullPolicy: {{ $.Values.imagePullPolicy }}
+          args:
+            - host
+            - run
+            - --kind={{ $kind }}
+            - --address=$(POD_NAME).{{ include "ozone.domain" $ }}
+            - --managers={{ include "ozone.hosts" (list $ "manager" ",") }}
+            - --dir=/var/lib/ozone/host
+            {{- if $isManager }}
+            - --datanodes=/etc/ozone-hosts/datanodes
+            - --set=ozone.web.tls.certificate.file=/etc/ozone-tls/tls.crt
+            - --set=ozone.web.tls.key.file=/etc/ozone-tls/tls.key
+            {{- end }}
+            {{- range $key, $value := $settings }}
+            - {{ printf "--set=%s=%v" $key $value | quote }}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            {{- include "ozone.secretVariable" (list $ "OZONE_DATANODE_SECRET" "datanode" false) | nindent 12 }}
+            {{- if $isManager }}
+            {{- include "ozone.secretVariable" (list $ "OZONE_MANAGER_SECRET" "manager" false) | nindent 12 }}
+            {{- include "ozone.secretVariable" (list $ "OZONE_CLIENT_SECRET" "client" true) | nindent 12 }}
+            {{- include "ozone.secretVariable" (list $ "OZONE_ADMINISTRATOR_SECRET" "administrator" true) | nindent 12 }}
+            {{- include "ozone.secretVariable" (list $ "OZONE_ACCESS_KEY" "accessKey" false) | nindent 12 }}
+            {{- include "ozone.secretVariable" (list $ "OZONE_SECRET_KEY" "secretKey" false) | nindent 12 }}
+            {{- end }}
+          ports:
+            - {name: host, containerPort: 9899}
+            {{- if $isManager }}
+            - {name: s3, containerPort: 9878}
+            - {name: console, containerPort: 9888}
+            {{- end }}
+          # This depends on no other pod.
+          livenessProbe:
+            httpGet: {path: /live, port: host}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /ready, port: host}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 5
+          {{- if $isManager }}
+          # The Services send new connections here until each node has seen the deletion.
+          lifecycle:
+            preStop:
+              exec:
+                command: [sleep, "3"]
+          {{- end }}
+          resources: {{- toYaml $own.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/ozone}
+            - {name: tmp, mountPath: /tmp}
+            {{- if $isManager }}
+            - {name: hosts, mountPath: /etc/ozone-hosts}
+            - {name: tls, mountPath: /etc/ozone-tls}
+            {{- end }}
+            {{- with $.Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        - {name: tmp, emptyDir: {}}
+        {{- if $isManager }}
+        - name: hosts
+          configMap: {name: {{ $.Release.Name }}-hosts}
+        - name: tls
+          secret:
+            secretName: {{ $.Values.tls.secretName | default (print $.Release.Name "-tls") }}
+            items:
+              - {key: tls.crt, path: tls.crt}
+              - {key: tls.key, path: tls.key}
+        {{- end }}
+        {{- with $.Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $own.storage.className }}
+        storageClassName: {{ . | quote }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ $own.storage.size }}
+{{- end }}
