@@ -8,6 +8,8 @@
 #   deny         cargo-deny
 #   conformance  the outside suites
 #   s3-clients   backup tools and other S3 clients
+#   containers   buildah, podman and Compose, without the tools of the build
+#   kubernetes   buildah, a node and Helm, without the tools of the build
 #   soak         PostgreSQL and systemd
 #   bench, peers the tools of the benchmarks with CephFS, and all systems that they compare with
 set -euo pipefail
@@ -93,6 +95,29 @@ install_node() {
     fail "the console's tests need Node.js 20 or later, not $(node -v): install micromamba, or a newer Node.js"
 }
 
+# Installs packages from conda-forge in their own directory of the tools. Arguments: its name, a program, the packages.
+install_environment() {
+  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/$1 program=$2
+  shift 2
+  [[ ! -x $prefix/bin/$program ]] || return 0
+  command -v micromamba >/dev/null || fail "$program comes from conda-forge: install micromamba"
+  echo "installing: $*"
+  micromamba create --quiet --yes --prefix "$prefix" -c conda-forge "$@"
+}
+
+if [[ ${1:-} == containers || ${1:-} == kubernetes ]]; then
+  install buildah curl debootstrap dpkg-dev iproute2 iptables openssl procps runc
+fi
+if [[ ${1:-} == containers ]]; then
+  install aardvark-dns netavark podman
+  install_environment compose docker-compose docker-compose
+  exit 0
+fi
+if [[ ${1:-} == kubernetes ]]; then
+  install busybox-static conntrack containerd containernetworking-plugins dnsmasq-base jq
+  install_environment kubernetes kubelet kubernetes-{client,node,server}=1.34 etcd kubernetes-helm
+  exit 0
+fi
 if [[ ${1:-} == manual ]]; then
   command -v mdbook >/dev/null || install_from_conda mdbook 0.5.2 || install_crates mdbook@0.5.2
   exit 0

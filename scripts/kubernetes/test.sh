@@ -1,0 +1,150 @@
+#!/usr/bin/env bash
+# Follows docs/operations/kubernetes.md on a node in a sandbox: `scripts/kubernetes/test.sh BINARY [STEP...]`.
+# Needs root, and the tools of `scripts/setup.sh kubernetes`.
+#
+# The steps are: up image install s3 volumes outage lost_volume down. After a failure, the node stays until the next
+# `up` or `down`: repeat single steps, or look with `scripts/kubernetes/node.sh run kubectl get pods -A`.
+set -euo pipefail
+
+binary=$(realpath "${1:?usage: $0 BINARY [STEP...]}")
+shift
+cd "$(dirname "$0")/../.."
+source scripts/steps.sh
+export KUBE_DIR=${KUBE_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/kubernetes-node}
+readonly NODE=scripts/kubernetes/node.sh GUIDE=docs/operations/kubernetes.md IMAGE=localhost/ozone:test
+readonly PODS=(ozone-manager-{0,1,2} ozone-datanode-0) S3=https://ozone-s3.ozone.svc:9878
+
+kube() {
+  kubectl -n ozone "$@"
+}
+
+on() {
+  kube exec "$1" -- "${@:2}"
+}
+
+is_ready() {
+  [[ $(kube get pod "$1" -o 'jsonpath={.status.containerStatuses[0].ready}') == "$2" ]]
+}
+
+all_ready() {
+  local pod
+  for pod in "${PODS[@]}"; do eventually is_ready "$pod" true; done
+}
+
+restarts() {
+  kube get pods "${PODS[@]}" -o 'jsonpath={.items[*].status.containerStatuses[0].restartCount}'
+}
+
+# Sets the key, and the options with which curl reaches the Service of S3 from the node.
+connect() {
+  AWS_ACCESS_KEY_ID=$(kube get secret ozone -o 'jsonpath={.data.accessKey}' | base64 -d)
+  AWS_SECRET_ACCESS_KEY=$(kube get secret ozone -o 'jsonpath={.data.secretKey}' | base64 -d)
+  to_s3=(--cacert /run/ca.crt --resolve "ozone-s3.ozone.svc:9878:$(kube get service ozone-s3 -o 'jsonpath={.spec.clusterIP}')")
+}
+
+install() {
+  local pod
+  # The node has no storage class.
+  for pod in "${PODS[@]}"; do
+    command install -d -o 10001 -g 10001 "/var/lib/volumes/$pod"
+    kubectl apply -f - <<END
+apiVersion: v1
+kind: PersistentVolume
+metadata: {name: $pod}
+spec:
+  capacity: {storage: 100Gi}
+  accessModes: [ReadWriteOnce]
+  hostPath: {path: /var/lib/volumes/$pod}
+  claimRef: {namespace: ozone, name: data-$pod}
+END
+  done
+  helm() {
+    command helm "$@" --set shareNodes=true,datanodes.replicas=1 \
+      --set managers.resources.requests.cpu=200m,managers.resources.requests.memory=256Mi \
+      --set datanodes.resources.requests.cpu=100m,datanodes.resources.requests.memory=128Mi
+  }
+  follow $GUIDE Install
+  unset -f helm
+  all_ready
+  refuses 'cannot shrink' helm upgrade ozone deploy/helm/ozone -n ozone --reuse-values --set managers.replicas=1 --dry-run=server
+  equal "$(on ozone-manager-0 id -u)" 10001
+  [[ $(kube logs ozone-manager-1) == *$'\nom: '* ]] || fail "the log of the pod lacks that of the OM"
+}
+
+s3() {
+  local guide=$PWD/$GUIDE address
+  (cd /run && follow "$guide" 'First steps' >/run/console-key)
+  connect
+  content >/run/content
+  eventually signed "${to_s3[@]}" -T /run/content $S3/work/file
+  has_content "${to_s3[@]}" $S3/work/file || fail "S3 returns other data"
+  refuses 403 curl -fsS "${to_s3[@]}" $S3/work/file
+  address=$(kube get service ozone-console -o 'jsonpath={.spec.clusterIP}')
+  local console=(curl -fsS --cacert /run/ca.crt --resolve "ozone-console.ozone.svc:9888:$address"
+    https://ozone-console.ozone.svc:9888/api/v1/hosts)
+  refuses 401 "${console[@]}"
+  eventually "${console[@]}" -u "$(sed -n 's/^awsAccessKey=//p' /run/console-key):$(sed -n 's/^awsSecret=//p' /run/console-key)"
+  eventually on ozone-manager-2 ozone doctor
+}
+
+# The last manager has no quorum. It must be unready, and still pass the probe that would restart it.
+outage() {
+  local before pod path
+  before=$(restarts)
+  for pod in ozone-manager-{1,2}; do on $pod ozone host stop om; done
+  eventually is_ready ozone-manager-0 false
+  path=$(kube get pod ozone-manager-0 -o 'jsonpath={.status.podIP}:9899{.spec.containers[0].livenessProbe.httpGet.path}')
+  curl -fsS "http://$path"
+  for pod in ozone-manager-{1,2}; do on $pod ozone host start om; done
+  all_ready
+  equal "$(restarts)" "$before"
+}
+
+lost_volume() {
+  local volume=/var/lib/volumes/ozone-manager-0 id=/var/lib/ozone/host/credentials/cluster-id before
+  before=$(on ozone-manager-0 cat $id)
+  # The running pod keeps the renamed directory.
+  mv $volume "$(mktemp -d $volume-lost.XXXX)"
+  command install -d -o 10001 -g 10001 $volume
+  kube delete pod ozone-manager-0
+  all_ready
+  equal "$(on ozone-manager-0 cat $id)" "$before"
+  equal "$(on ozone-manager-0 ozone admin om roles | wc -l)" 3
+  connect
+  eventually has_content "${to_s3[@]}" $S3/work/file
+}
+
+show_logs() {
+  local pod
+  kube get pods -o wide
+  kube get events --field-selector type=Warning | tail
+  for pod in "${PODS[@]}"; do
+    echo "--- $pod"
+    kube logs --tail 30 "$pod" || true
+  done
+}
+
+if [[ ${1:-} == --inside ]]; then
+  trap '(($? == 0)) || show_logs >&2' EXIT
+  "$2"
+  exit
+fi
+(($#)) || set -- up image install s3 volumes outage lost_volume down
+for step in "$@"; do
+  echo "kubernetes-test: $step ($SECONDS s)"
+  case $step in
+    up)
+      $NODE down
+      $NODE up
+      ;;
+    down) $NODE down ;;
+    image)
+      archive=$(scripts/image.sh "$binary")
+      $NODE load "$archive"
+      ;;
+    volumes) scripts/kubernetes/volumes.sh ;;
+    install | s3 | outage | lost_volume) $NODE run scripts/kubernetes/test.sh "$binary" --inside "$step" ;;
+    *) fail "unknown step $step" ;;
+  esac
+done
+echo "kubernetes-test: passed in $SECONDS s"
