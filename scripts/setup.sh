@@ -114,7 +114,7 @@ if [[ ${1:-} == containers ]]; then
   exit 0
 fi
 if [[ ${1:-} == kubernetes ]]; then
-  install busybox-static conntrack containerd containernetworking-plugins dnsmasq-base jq
+  install busybox-static conntrack containerd containernetworking-plugins dnsmasq-base jq protobuf-compiler
   install_environment kubernetes kubelet kubernetes-{client,node,server}=1.34 etcd kubernetes-helm
   exit 0
 fi
