@@ -28,7 +28,7 @@ fn allowed(name: &str) -> Option<&'static [&'static str]> {
         "security" => Some(&["proto", "common", "rpc"]),
         "om" | "scm" | "datanode" => Some(FOUNDATIONS),
         "client" => Some(&["proto", "common", "rpc", "security", "model", "blockio"]),
-        "fs" | "cli" | "s3" | "httpfs" => Some(&["client", "common"]),
+        "fs" | "cli" | "s3" | "httpfs" | "csi" => Some(&["client", "common"]),
         "mirror" => Some(&["client", "common", "s3-client"]),
         // Reads the rows of the OM, but none of its code.
         "recon" => Some(&[

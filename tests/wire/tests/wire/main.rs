@@ -8,6 +8,7 @@ mod anonymous;
 mod bucket_settings;
 mod certificates;
 mod copies;
+mod csi;
 mod diverged_om;
 mod doctor;
 mod encryption;
