@@ -15,7 +15,7 @@ TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --
 # Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
 BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
 
-.PHONY: help setup tools long-tools build test-binaries up demo manual dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance container-test kubernetes-test s3-clients one simulate soak bench bench-scm
+.PHONY: help setup tools long-tools build test-binaries up demo manual dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance container-test kubernetes-test csi-test s3-clients one simulate soak bench bench-scm
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
@@ -23,9 +23,10 @@ help:
 	@echo 'make demo    run nine servers as separate processes, and kill the leaders during a copy'
 	@echo 'make test    set up, and run the checks and tests; without root, it names the tests that it skips'
 	@echo 'make long-test   run the tests of .config/long-tests.txt, which "make test" leaves out'
-	@echo 'make conformance   run the S3 clients, pjdfstest, fsx, the contract tests of Hadoop, Spark and DistCp, and the next two; needs root   (OPERATIONS=10000 SEED=)'
+	@echo 'make conformance   run the S3 clients, pjdfstest, fsx, the contract tests of Hadoop, Spark and DistCp, and the next three; needs root   (OPERATIONS=10000 SEED=)'
 	@echo 'make container-test   build the image, and run it with podman and Compose; needs root   (STEPS="up single compose down")'
 	@echo 'make kubernetes-test   install the charts on a node in a sandbox; needs root   (STEPS="up image install s3 volumes outage lost_volume down")'
+	@echo 'make csi-test   run csi-sanity against the CSI driver; needs root and Go'
 	@echo 'make s3-clients   run only the S3 clients   (CLIENTS="mc rclone s5cmd s3fs dvc opentofu pgbackrest mount")'
 	@echo 'make upgrade-test   upgrade a cluster from the previous release, and go back; needs root   (OLD_BINARY=)'
 	@echo 'make erasure-test   run the POSIX, S3, crash and ageing tests and the drill on RS 3-2 with seven datanodes; needs root'
@@ -144,7 +145,11 @@ kubernetes-test: root build
 	@scripts/setup.sh kubernetes
 	@scripts/kubernetes/test.sh "$(BIN)" $(STEPS)
 
-conformance: root long-tools build s3-clients container-test kubernetes-test
+csi-test: root build
+	@scripts/setup.sh csi
+	@scripts/csi-test.sh "$(BIN)"
+
+conformance: root long-tools build s3-clients csi-test container-test kubernetes-test
 	@scripts/setup.sh conformance
 	@scripts/conformance.sh "$(BIN)"
 	cargo nextest run --cargo-profile $(PROFILE) -p ozone-tests --test hadoop --run-ignored all --test-threads 2

@@ -7,6 +7,7 @@
 #   long-test    also a browser, Node.js, MinIO and backup programs
 #   deny         cargo-deny
 #   conformance  the outside suites
+#   csi          csi-sanity, built by Go
 #   s3-clients   backup tools and other S3 clients
 #   containers   buildah, podman and Compose, without the tools of the build
 #   kubernetes   buildah, a node and Helm, without the tools of the build
@@ -137,6 +138,14 @@ if [[ $1 == conformance ]]; then
   install_java client contract kms spark
   python3 -c 'import ensurepip' 2>/dev/null || install python3-venv
   scripts/python.sh --install
+  exit 0
+fi
+if [[ $1 == csi ]]; then
+  bin=${CARGO_HOME:-$HOME/.cargo}/bin
+  [[ ! -x $bin/csi-sanity ]] || exit 0
+  command -v go >/dev/null || fail "csi-sanity needs a newer Go than Debian has: install the current one, and put it on PATH"
+  echo "installing: csi-sanity"
+  GOBIN=$bin CGO_ENABLED=0 go install github.com/kubernetes-csi/csi-test/v5/cmd/csi-sanity@v5.6.0
   exit 0
 fi
 if [[ $1 == s3-clients ]]; then
