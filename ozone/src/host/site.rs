@@ -353,7 +353,9 @@ pub(crate) fn create_conf_dir() -> Result<()> {
         dir != Path::new(PACKAGE_CONF_DIR),
         "this command would replace {PACKAGE_CONF_DIR}/{SITE_FILE}: name another directory in OZONE_CONF_DIR"
     );
-    files::create_dir(&dir, 0o755)
+    files::create_dir(&dir, 0o755).context(
+        "the volume must belong to this user, and not to release 0.4.0 (docs/operations/containers.md)",
+    )
 }
 
 /// Returns the values of `--set` in `given` above `defaults`, and makes them the only keys in the site file of a host.

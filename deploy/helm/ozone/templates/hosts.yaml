@@ -11,7 +11,7 @@ spec:
   ports:
     - {name: host, port: 9899}
 ---
-# The managers read `datanodes` as a file, so more datanodes restart no pod. `managers` is for clients.
+# The managers read both as files, and so admit new pods without a restart. Clients read `managers` too.
 apiVersion: v1
 kind: ConfigMap
 metadata:

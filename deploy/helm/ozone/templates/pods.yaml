@@ -71,12 +71,14 @@ spec:
             - run
             - --kind={{ $kind }}
             - --address=$(POD_NAME).{{ include "ozone.domain" $ }}
-            - --managers={{ include "ozone.hosts" (list $ "manager" ",") }}
             - --dir=/var/lib/ozone/host
             {{- if $isManager }}
+            - --managers=/etc/ozone-hosts/managers
             - --datanodes=/etc/ozone-hosts/datanodes
             - --set=ozone.web.tls.certificate.file=/etc/ozone-tls/tls.crt
             - --set=ozone.web.tls.key.file=/etc/ozone-tls/tls.key
+            {{- else }}
+            - --managers={{ include "ozone.hosts" (list $ "manager" ",") }}
             {{- end }}
             {{- range $key, $value := $settings }}
             - {{ printf "--set=%s=%v" $key $value | quote }}

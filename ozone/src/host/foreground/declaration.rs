@@ -1,7 +1,7 @@
 //! The options and the secrets of `ozone host run`.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
@@ -39,7 +39,8 @@ pub(crate) struct RunArgs {
     /// The kind of this host.
     #[arg(long, value_enum, default_value = "manager")]
     kind: Kind,
-    /// The --address of each manager. The first creates the cluster. Default: this host is the whole cluster.
+    /// The --address of each manager, or the absolute path of a file with them, which may grow at any time. The first
+    /// creates the cluster. Default: this host is the whole cluster.
     #[arg(long, value_delimiter = ',', value_name = "HOSTS")]
     managers: Vec<String>,
     /// For a manager: a file with the --address of each host of the kind datanode. It may change at any time.
@@ -82,8 +83,9 @@ impl Declaration {
             !self.kind().is_server() || self.args.host.address.is_some(),
             "with --managers, a server needs a name that outlasts its container: add --address"
         );
+        let managers = self.managers()?;
         ensure!(
-            !self.kind().is_server() || is_manager == self.args.managers.contains(&self.address()),
+            !self.kind().is_server() || is_manager == managers.contains(&self.address()),
             "--managers must have the --address of each manager, and no other: correct it for {}",
             self.address()
         );
@@ -115,31 +117,42 @@ impl Declaration {
     }
 
     /// Whether this is the only host that may create the cluster.
-    pub(super) fn is_first_manager(&self) -> bool {
-        let first = self.args.managers.first();
-        self.kind() == Kind::Manager && first.is_none_or(|it| *it == self.address())
+    pub(super) fn is_first_manager(&self) -> Result<bool> {
+        let managers = self.managers()?;
+        Ok(self.kind() == Kind::Manager && managers.first().is_none_or(|it| *it == self.address()))
     }
 
-    pub(super) fn other_managers(&self) -> Vec<String> {
-        let mut managers = self.args.managers.clone();
+    /// Reads a file each time. Kubernetes restarts the old manager only once the new ones are ready, so it must admit them
+    /// before.
+    fn managers(&self) -> Result<Vec<String>> {
+        match self.args.managers.as_slice() {
+            [file] if file.starts_with('/') => {
+                let listed = read_hosts(Path::new(file), "--managers")?;
+                ensure!(!listed.is_empty(), "{file} is empty: list the managers");
+                Ok(listed)
+            }
+            named => Ok(named.to_vec()),
+        }
+    }
+
+    pub(super) fn other_managers(&self) -> Result<Vec<String>> {
+        let mut managers = self.managers()?;
         managers.retain(|it| self.kind() != Kind::Manager || *it != self.address());
-        managers
+        Ok(managers)
     }
 
     /// Reads the file each time, so that more datanodes need no restart of the managers.
     pub(super) fn datanodes(&self) -> Result<Vec<String>> {
-        let Some(file) = &self.args.datanodes else {
-            return Ok(Vec::new());
-        };
-        let text = std::fs::read_to_string(file)
-            .with_context(|| format!("cannot read {} (--datanodes)", file.display()))?;
-        Ok(text.split_whitespace().map(str::to_owned).collect())
+        match &self.args.datanodes {
+            Some(file) => read_hosts(file, "--datanodes"),
+            None => Ok(Vec::new()),
+        }
     }
 
     /// Refuses a server that the first manager would not ask before it creates a cluster.
     pub(super) fn check_listed(&self, kind: Kind, address: &str) -> Result<()> {
         let (listed, option) = match kind {
-            Kind::Manager => (self.other_managers(), "--managers"),
+            Kind::Manager => (self.other_managers()?, "--managers"),
             Kind::Datanode => (self.datanodes()?, "--datanodes"),
             Kind::Client | Kind::Administrator => return Ok(()),
         };
@@ -166,6 +179,7 @@ impl Declaration {
             Ok(self.default_address())
         })?;
         setup::check_not_of_up(&plan)?;
+        check_no_other_layout(&plan)?;
         Ok(plan)
     }
 
@@ -178,8 +192,31 @@ impl Declaration {
             to.and_then(source_of_route).ok()
         };
         until("the managers", || {
-            let found = self.args.managers.iter().find_map(source);
+            let found = self.managers()?.iter().find_map(source);
             found.context("no name in --managers has an address yet")
         })
     }
+}
+
+/// Returns the names in the `file` of `option`, between commas or white space.
+fn read_hosts(file: &Path, option: &str) -> Result<Vec<String>> {
+    let text = std::fs::read_to_string(file)
+        .with_context(|| format!("cannot read {} ({option})", file.display()))?;
+    let text = text.replace(',', " ");
+    Ok(text.split_whitespace().map(str::to_owned).collect())
+}
+
+/// The Compose file of release 0.4.0 has the same volumes, with the servers' directories at their top. Those would count
+/// as empty.
+fn check_no_other_layout(plan: &Plan) -> Result<()> {
+    let Some(volume) = plan.host.dir.parent().filter(|_| plan.earlier.is_none()) else {
+        return Ok(());
+    };
+    ensure!(
+        !(volume.join("metadata").is_dir() && volume.join("hdds").is_dir()),
+        "{} holds a cluster that was configured by hand: use another volume, and see \"Volumes of release 0.4.0\" in \
+         docs/operations/containers.md",
+        volume.display()
+    );
+    Ok(())
 }

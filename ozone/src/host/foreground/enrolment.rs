@@ -85,13 +85,13 @@ fn find(
     is_empty: bool,
 ) -> Result<Option<(String, Invitation)>> {
     let mut reasons = BTreeSet::new();
-    for manager in declared.other_managers() {
+    for manager in declared.other_managers()? {
         match calls::invitation(declared.secret(declared.kind())?, &manager, address) {
             Ok(invitation) => return Ok(Some((manager, invitation))),
             Err(error) => reasons.insert(describe(&error)),
         };
     }
-    if declared.is_first_manager() {
+    if declared.is_first_manager()? {
         match check_all_empty(declared, is_empty) {
             Ok(()) => return Ok(None),
             Err(error) => reasons.insert(format!(
@@ -106,7 +106,7 @@ fn find(
 fn check_all_empty(declared: &Declaration, is_empty: bool) -> Result<()> {
     ensure!(is_empty, "it has a part of one");
     for (kind, hosts) in [
-        (Kind::Manager, declared.other_managers()),
+        (Kind::Manager, declared.other_managers()?),
         (Kind::Datanode, declared.datanodes()?),
     ] {
         for host in hosts {

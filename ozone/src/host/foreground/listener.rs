@@ -25,9 +25,9 @@ use super::declaration::Declaration;
 use super::secret::Kind;
 use crate::daemon::blocking;
 use crate::error::describe;
-use crate::host::block_on;
 use crate::host::service::Service;
 use crate::host::site::Host;
+use crate::host::{block_on, control};
 
 /// A deadline.
 const SCM_TIMEOUT: Duration = Duration::from_secs(10);
@@ -133,6 +133,12 @@ async fn receive(State(listener): State<Arc<Listener>>, uri: Uri) -> Result<Stri
 /// Creates a token for the host `address`. Blocks.
 fn invite(host: &Host, kind: Kind, address: String) -> Result<Invitation> {
     const NO_LEADER: &str = "the SCMs have no leader: start a majority of the managers";
+    // After an outage, SCM may lead before any OM listens. The join would fail, and end the caller.
+    for service in [Service::Scm, Service::Om] {
+        control::check_ready(host, service).with_context(|| {
+            format!("its {service} is not ready: start a majority of the managers")
+        })?;
+    }
     let options = ScmOptions::new(host.config.clone());
     let terms = JoinTerms {
         roles: kind.roles().iter().copied().collect(),

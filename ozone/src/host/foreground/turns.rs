@@ -46,7 +46,7 @@ pub(super) fn wait(declared: &Declaration, host: &Host, listener: &Listener) {
 fn check(declared: &Declaration, host: &Host) -> Result<()> {
     let phase = |kind, host: &str| calls::phase(declared.secret(kind).ok()?, host).ok();
     let (ready, absent): (Vec<_>, Vec<_>) = declared
-        .other_managers()
+        .other_managers()?
         .into_iter()
         .partition(|it| phase(declared.kind(), it.as_str()) == Some(Phase::Ready));
     // Waiting cannot help the only manager, or a cluster that is being shut down.

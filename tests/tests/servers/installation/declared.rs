@@ -41,7 +41,7 @@ fn wait_until_ready(hosts: &Hosts, host: usize) {
 }
 
 fn wait_for_notice(hosts: &Hosts, host: usize, text: &str) {
-    let script = format!("tail -n5 /srv/errors; grep -F '{text}' /srv/errors");
+    let script = format!("tail -n5 /srv/errors; grep -Fe '{text}' /srv/errors");
     hosts.eventually(host, &script);
 }
 
@@ -70,6 +70,8 @@ fn one_container_serves_only_the_holder_of_its_latest_key() {
     let hosts = Hosts::new(2);
     hosts.refuses(1, &format!("{AS_USER} {RUN}"), "OZONE_SECRET_KEY");
     hosts.refuses(1, &format!("{KEY} {RUN}"), "would replace /etc/ozone");
+    hosts.run(2, "mkdir /var/lib/ozone/metadata /var/lib/ozone/hdds");
+    hosts.refuses(2, &format!("{KEY} {AS_USER} {RUN}"), "configured by hand");
     start(&hosts, 1, KEY, "--set ozone.backup.interval=7h");
     wait_until_ready(&hosts, 1);
     let (bucket, console) = (
@@ -155,12 +157,21 @@ fn the_only_manager_creates_no_second_cluster_beside_its_datanode() {
 fn the_first_of_three_managers_rejoins_with_an_empty_volume_and_stops_in_turn() {
     let mut hosts = Hosts::new(3);
     let start_manager = |hosts: &Hosts, host: usize| {
-        let (all, own) = ([1, 2, 3].map(address).join(","), address(host));
         let variables = format!("{KEY} {}", secrets(&["MANAGER"]));
-        let options = format!("--managers {all} --address {own}");
+        let options = format!("--managers /srv/managers --address {}", address(host));
         start(hosts, host, &variables, &options);
     };
-    (1..=3).for_each(|host| start_manager(&hosts, host));
+    let declare = |hosts: &Hosts, host: usize, count: usize| {
+        let managers = Vec::from_iter((1..=count).map(address)).join(",");
+        hosts.run(host, &format!("echo {managers} >/srv/managers"));
+    };
+    // The first manager learns of the third while it runs.
+    for (host, count) in [(1, 2), (2, 3), (3, 3)] {
+        declare(&hosts, host, count);
+        start_manager(&hosts, host);
+    }
+    hosts.eventually(1, CLUSTER_ID);
+    declare(&hosts, 1, 3);
     (1..=3).for_each(|host| wait_until_ready(&hosts, host));
     let cluster = hosts.run(1, CLUSTER_ID);
     hosts.run(
@@ -179,6 +190,7 @@ fn the_first_of_three_managers_rejoins_with_an_empty_volume_and_stops_in_turn() 
     hosts.crash(2);
     hosts.crash(3);
     lose_volume(&mut hosts, 1);
+    declare(&hosts, 1, 3);
     start_manager(&hosts, 1);
     assert_waits(&hosts, 1, &format!("{} does not answer", address(2)));
     for host in [2, 3] {
