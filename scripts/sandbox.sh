@@ -49,7 +49,7 @@ join_cgroups() {
 
 start() {
   [[ ! -e $state/pid ]] || fail "$dir is in use: stop it first"
-  mkdir -p "$state"/{lib,sys} "$dir/log"
+  mkdir -p "$state/lib" "$dir/log"
   setsid --fork "$self" isolate "$dir" "$@" </dev/null >"$dir/log/sandbox.log" 2>&1
   local deadline=$((SECONDS + 60))
   until [[ -e $state/started ]]; do
@@ -69,19 +69,20 @@ boot() {
   (($$ == 1)) || fail "only start runs this"
   local hierarchies type path options
   hostname node
-  # These copies would keep the host's mounts and network namespaces alive.
-  awk '$3 == "nsfs" || $3 == "fuse" || $3 ~ /^fuse\./ { print $2 }' /proc/mounts | xargs -r umount -licn || true
-  # New mounts show the cgroups and the network devices of these namespaces.
   hierarchies=$(findmnt -rn -t cgroup,cgroup2 -o FSTYPE,TARGET,FS-OPTIONS)
+  # A copy of a FUSE mount or of a namespace would outlast its removal on the host.
+  findmnt -rn -o FSTYPE,TARGET | while read -r type path; do
+    case $type in fuse | fuse.* | nsfs) umount --lazy --internal-only --no-canonicalize --no-mtab "$path" || true ;; esac
+  done
+  # The host's /sys shows the host's network devices and cgroups.
+  umount --lazy --no-mtab /sys
+  mount --no-mtab -t sysfs sysfs /sys
+  for path in /run /dev/shm; do mount --no-mtab -t tmpfs tmpfs "$path"; done
+  [[ $hierarchies == 'cgroup2 /sys/fs/cgroup '* ]] || mount -t tmpfs -o mode=755 tmpfs /sys/fs/cgroup
   while read -r type path options; do
-    umount "$path"
-    mount -t "$type" -o "$options" cgroup "$path"
+    mkdir -p "$path"
+    mount -t "$type" -o "$options" "$type" "$path"
   done <<<"$hierarchies"
-  mount -t sysfs sysfs "$state/sys"
-  mount --rbind /sys/fs/cgroup "$state/sys/fs/cgroup"
-  umount -l /sys
-  mount -n --move "$state/sys" /sys
-  for path in /run /dev/shm; do mount -t tmpfs tmpfs "$path"; done
   mount --bind "$state/lib" /var/lib
   mount --bind "$dir/log" /var/log
   mount --make-rshared /

@@ -3,11 +3,11 @@
 #
 #   node.sh up                  returns when the node is ready. It has the image localhost/busybox:test
 #   node.sh run COMMAND...      runs kubectl, helm or any other command on the node
-#   node.sh image NAME ROOTFS   makes a directory the image localhost/NAME:test
 #   node.sh load ARCHIVE        imports an image
 #   node.sh down                removes all but the logs
 #
-# $KUBE_DIR holds the state, and the logs in `log`. The node is 10.79.0.1, and has no storage class.
+# $KUBE_DIR holds the state, and the logs in `log`.
+# The node is 10.79.0.1, has no storage class, and resolves only the names of pods.
 set -euo pipefail
 
 self=$(realpath "$0")
@@ -36,16 +36,13 @@ run() {
   "$sandbox" run "$KUBE_DIR" "$@"
 }
 
-# One key and one token serve all components.
+# One self-signed certificate is the CA, and the identity of all servers and clients.
 configure() {
-  local token
-  token=$(openssl rand -hex 16)
-  openssl req -x509 -newkey rsa:2048 -nodes -days 30 -subj /CN=kubernetes -keyout "$state/key" -out "$state/crt" \
-    -addext "subjectAltName=IP:$NODE,IP:10.80.0.1,DNS:kubernetes.default.svc" 2>/dev/null
-  echo "$token,admin,admin,system:masters" >"$state/tokens"
-  echo "Authorization: Bearer $token" >"$state/authorization"
+  openssl genrsa -out "$state/key" 2048
+  openssl req -new -x509 -key "$state/key" -out "$state/crt" -subj /O=system:masters/CN=admin \
+    -addext "subjectAltName=IP:$NODE,IP:${SERVICES%0/*}1"
   kubectl config set-cluster node --server $API --certificate-authority "$state/crt"
-  kubectl config set-credentials admin --token "$token"
+  kubectl config set-credentials admin --client-certificate "$state/crt" --client-key "$state/key"
   kubectl config set-context node --cluster node --user admin
   kubectl config use-context node
   # Lowering the score of the OOM killer needs CAP_SYS_RESOURCE, which root in a container may lack.
@@ -71,16 +68,11 @@ END
     volumePluginDir: "/var/lib/kubelet/flex"}' >"$state/kubelet.json"
 }
 
-# Prints the names of the Services, and of the pods behind headless ones, as in /etc/hosts.
+# Prints the pods that their Service publishes under a host name, as in /etc/hosts.
 list_names() {
-  curl -fs --cacert "$state/crt" -H "@$state/authorization" $API/api/v1/services $API/apis/discovery.k8s.io/v1/endpointslices |
-    jq -r '.items[] | "\(.metadata.namespace).svc.cluster.local" as $domain | (.metadata.labels // {}) as $labels |
-      if .spec then
-        select(.spec.clusterIP and .spec.clusterIP != "None") | "\(.spec.clusterIP) \(.metadata.name).\($domain)"
-      else
-        select($labels | has("service.kubernetes.io/headless")) | "\($labels["kubernetes.io/service-name"]).\($domain)" as $name |
-        .endpoints[]? | select(.conditions.ready) | "\(.addresses[0]) \(.hostname // .targetRef.name).\($name) \($name)"
-      end'
+  curl -fs --cacert "$state/crt" --cert "$state/crt" --key "$state/key" $API/api/v1/endpoints |
+    jq -r '.items[] | .metadata as $service | .subsets[]?.addresses[]? | select(.hostname) |
+      "\(.ip) \(.hostname).\($service.name).\($service.namespace).svc.cluster.local"'
 }
 
 # CoreDNS exists only as an image, so dnsmasq with the process id $1 serves the names.
@@ -97,16 +89,22 @@ daemon() {
   "$@" >"/var/log/$1.log" 2>&1 &
 }
 
+# Covers the sysctl $1 by a plain file with the value $2.
+pretend() {
+  echo "$2" >"/run/$1"
+  mount --bind "/run/$1" "/proc/sys/${1//.//}"
+}
+
 # The first process of the sandbox.
 serve() {
   (($$ == 1)) || fail "only up runs this"
-  local setting
-  # These belong to the whole machine. The kubelet finds its values in plain files, and so writes none.
-  for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
-    kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
-    echo "${setting#*=}" >"/run/${setting//[\/=]/-}"
-    mount --bind "/run/${setting//[\/=]/-}" "/proc/sys/${setting%=*}"
-  done
+  # The kubelet insists on these values, and no namespace confines them.
+  pretend kernel.keys.root_maxbytes 25000000
+  pretend kernel.keys.root_maxkeys 1000000
+  pretend kernel.panic 10
+  pretend kernel.panic_on_oops 1
+  pretend vm.overcommit_memory 1
+  pretend vm.panic_on_oom 0
   # Without an address of its own, the bridge would change it with the pods.
   ip link add pods address 02:00:00:00:79:01 type bridge
   ip address add $NODE/24 dev pods
@@ -116,7 +114,7 @@ serve() {
   daemon containerd --config "$state/containerd.toml"
   daemon etcd --data-dir /var/lib/etcd --unsafe-no-fsync
   daemon kube-apiserver --advertise-address $NODE --service-cluster-ip-range $SERVICES --etcd-servers http://127.0.0.1:2379 \
-    --allow-privileged --authorization-mode RBAC --token-auth-file "$state/tokens" \
+    --allow-privileged --authorization-mode RBAC --client-ca-file "$state/crt" \
     --tls-cert-file "$state/crt" --tls-private-key-file "$state/key" \
     --kubelet-client-certificate "$state/crt" --kubelet-client-key "$state/key" --kubelet-preferred-address-types InternalIP \
     --service-account-issuer $API --service-account-key-file "$state/key" --service-account-signing-key-file "$state/key"
@@ -136,31 +134,31 @@ load() {
   run ctr images import - <"$1" >/dev/null
 }
 
-image() {
-  local work digest
-  work=$(mktemp -d -p "$state")
-  tar -C "$2" -cf "$work/layer.tar" .
-  read -r digest _ < <(sha256sum "$work/layer.tar")
-  jq -n --arg layer "sha256:$digest" --arg architecture "$(dpkg --print-architecture)" '{
-    os: "linux", architecture: $architecture, rootfs: {type: "layers", diff_ids: [$layer]},
-    config: {Cmd: ["sleep", "inf"], Env: ["PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]}}' >"$work/config.json"
-  jq -n --arg tag "localhost/$1:test" '[{RepoTags: [$tag], Config: "config.json", Layers: ["layer.tar"]}]' >"$work/manifest.json"
-  tar -C "$work" -c manifest.json config.json layer.tar | run ctr images import - >/dev/null
-  rm -r "$work"
+# Builds the image that also holds the namespaces of each pod.
+load_busybox() {
+  local root=$state/busybox container applet
+  install -D /bin/busybox "$root/bin/busybox"
+  install -d -m 1777 "$root/tmp"
+  for applet in $(/bin/busybox --list); do
+    [[ -e $root/bin/$applet ]] || ln -s busybox "$root/bin/$applet"
+  done
+  export STORAGE_DRIVER=vfs
+  container=$(run buildah from scratch)
+  run buildah copy "$container" "$root" /
+  run buildah config --env PATH=/bin --cmd 'sleep inf' "$container"
+  run buildah commit --quiet --rm "$container" "docker-archive:$root.tar:localhost/busybox:test"
+  load "$root.tar"
 }
 
 up() {
   command -v kubelet >/dev/null || fail "kubelet is missing: run scripts/setup.sh kubernetes"
   [[ ! -e $state ]] || fail "$KUBE_DIR has a node: run '$0 down' first"
-  mkdir -p "$state"/{cni,busybox/{bin,tmp}}
+  mkdir -p "$state/cni"
   chmod 700 "$state"
-  chmod 1777 "$state/busybox/tmp"
   configure >/dev/null
   "$sandbox" start "$KUBE_DIR" "$self" serve
-  cp /bin/busybox "$state/busybox/bin"
-  chroot "$state/busybox" /bin/busybox --install -s /bin
   eventually run ctr version
-  image busybox "$state/busybox"
+  load_busybox >/dev/null
   eventually run kubectl wait --for condition=Ready node/node
   eventually run kubectl get serviceaccount default
   echo "node: ready, with its logs in $KUBE_DIR/log"
@@ -171,6 +169,6 @@ down() {
 }
 
 case ${1:-} in
-  up | down | run | image | load | serve) "$@" ;;
-  *) fail "usage: $0 up | down | run COMMAND... | image NAME ROOTFS | load ARCHIVE" ;;
+  up | down | run | load | serve) "$@" ;;
+  *) fail "usage: $0 up | down | run COMMAND... | load ARCHIVE" ;;
 esac

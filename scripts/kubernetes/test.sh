@@ -59,7 +59,7 @@ spec:
 END
   done
   helm() {
-    command helm "$@" --set shareNodes=true,datanodes.replicas=1 \
+    command helm "$@" --timeout 15m --set shareNodes=true,datanodes.replicas=1 \
       --set managers.resources.requests.cpu=200m,managers.resources.requests.memory=256Mi \
       --set datanodes.resources.requests.cpu=100m,datanodes.resources.requests.memory=128Mi
   }
