@@ -69,6 +69,13 @@ impl Access {
         let last = self.options.iter().rfind(|it| *it == "ro" || *it == "rw");
         last.is_some_and(|it| it == "ro")
     }
+
+    /// Whether a bind mount can give this access to a mount with `options`. It can add only `ro`.
+    pub(crate) fn fits(&self, options: &[String]) -> bool {
+        let is_shared = |it: &&String| *it != "ro" && *it != "rw";
+        let own = self.options.iter().filter(is_shared);
+        own.eq(options.iter().filter(is_shared))
+    }
 }
 
 /// Refuses all keys but `known`, and those of Kubernetes itself. `kind` is "parameter" or "attribute".
@@ -122,6 +129,13 @@ mod tests {
                 "{flags}"
             );
         }
+    }
+
+    #[test]
+    fn a_pod_gets_no_mount_that_lacks_its_options() {
+        let wanted = access(Mode::MultiNodeReaderOnly, "noexec").unwrap();
+        assert!(wanted.fits(&["noexec".to_owned()]));
+        assert!(!wanted.fits(&["ro".to_owned()]));
     }
 
     #[test]

@@ -1,9 +1,10 @@
 //! The deletion of a volume, by requests to the OM that name its bucket. No mount takes part in it.
 
-use ozone_client::namespace::{dir_of, location_of};
+use ozone_client::namespace::location_of;
 use ozone_client::objects::{Page, UploadsPage};
 use ozone_client::proto::{Inode, InodeKind, RenameRequest, UnlinkRequest};
 use ozone_client::{Client, Objects};
+use uuid::Uuid;
 
 use super::clones::TEMPORARY_PREFIX;
 use super::volumes;
@@ -85,17 +86,15 @@ async fn remove(client: &Client, id: &VolumeId, entry: &Inode) -> Result<()> {
         if_present(client.namespace().unlink(request).await)?;
         return Ok(());
     }
-    // Only a key names a tree, and not every name is a key.
-    let key = format!("csi-deleted-{}", dir_of(entry)?.parent_id);
-    if name != key {
-        let request = RenameRequest {
-            from_dir: dir,
-            from_name: name,
-            to_dir: dir,
-            to_name: key.clone().into(),
-            ..RenameRequest::default()
-        };
-        client.namespace().rename(request).await?;
-    }
+    // Only a key names a tree, and not every name is a key. A pod could occupy a predictable one.
+    let key = format!("csi-deleted-{}", Uuid::new_v4());
+    let request = RenameRequest {
+        from_dir: dir,
+        from_name: name,
+        to_dir: dir,
+        to_name: key.clone().into(),
+        ..RenameRequest::default()
+    };
+    client.namespace().rename(request).await?;
     Ok(client.objects().delete_tree(id.key(&key)).await?)
 }

@@ -124,6 +124,8 @@ pub(super) fn create_dir(path: &Path) -> io::Result<()> {
 }
 
 /// Creates `target`, and shows the mount `source` there.
+///
+/// That mount may end at any time. The pod would then get the directory beneath it, and write to the node's disk.
 pub(super) async fn bind(source: &Path, target: &Path, is_read_only: bool) -> Result<()> {
     let source = source.to_owned();
     blocking("mount", target, move |target| {
@@ -134,7 +136,20 @@ pub(super) async fn bind(source: &Path, target: &Path, is_read_only: bool) -> Re
         let none = None::<&str>;
         mount(Some(&source), target, none, MsFlags::MS_BIND, none).map_err(io::Error::from)
     })
-    .await
+    .await?;
+    let table = Table::read().await?;
+    if table.at(target).is_some_and(|it| it.mount.is_ozone()) {
+        return Ok(());
+    }
+    blocking("unmount", target, unmount_topmost).await?;
+    Err(CsiError::Failed(format!(
+        "the mount for {} has ended: the log of the node plugin has the reason",
+        target.display()
+    )))
+}
+
+fn unmount_topmost(path: &Path) -> io::Result<()> {
+    Ok(umount2(path, MntFlags::UMOUNT_NOFOLLOW)?)
 }
 
 /// The bind mount is read-only before it is attached. A later remount would not propagate from the plugin's container to
@@ -183,10 +198,7 @@ fn bind_read_only(source: &Path, target: &Path) -> io::Result<()> {
 async fn unmount(path: &Path) -> Result<bool> {
     let mut had_any = false;
     while Table::read().await?.has_bucket_at(path)? {
-        blocking("unmount", path, |path| {
-            umount2(path, MntFlags::UMOUNT_NOFOLLOW).map_err(io::Error::from)
-        })
-        .await?;
+        blocking("unmount", path, unmount_topmost).await?;
         had_any = true;
     }
     Ok(had_any)

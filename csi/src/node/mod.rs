@@ -165,13 +165,19 @@ impl Plugin {
             kernel::mount_point("staging_target_path", &request.staging_target_path).await?;
         let _turn = self.calls.begin(&target.display())?;
         let table = Table::read().await?;
-        let source = table.at(&staging).filter(|_| self.has(&id, &staging));
-        let Some(source) = source else {
+        let Some((source, staged)) = table.at(&staging).zip(self.staged(&id, &staging)) else {
             return Err(CsiError::Refused(format!(
                 "{id} is not mounted at {}: stage it first, or read the log of the node plugin",
                 staging.display()
             )));
         };
+        // The kubelet stages a handle once, even if several PersistentVolumes have it.
+        if !access.fits(&staged.options) {
+            return Err(CsiError::Refused(format!(
+                "this node has mounted {id} with the options {:?}: give all its PersistentVolumes the same mountOptions",
+                staged.options
+            )));
+        }
         let is_read_only = request.readonly || access.is_read_only() || source.is_read_only;
         if let Some(found) = table.at(&target) {
             if found.mount.device == source.mount.device && found.is_read_only == is_read_only {
@@ -190,9 +196,9 @@ impl Plugin {
         Ok(Empty {})
     }
 
-    fn has(&self, id: &VolumeId, staging: &Path) -> bool {
+    fn staged(&self, id: &VolumeId, staging: &Path) -> Option<Staged> {
         let staged = self.mounts.at(staging);
-        staged.is_some_and(|it| it.volume == id.to_string())
+        staged.filter(|it| it.volume == id.to_string())
     }
 
     async fn unpublish(self, request: UnpublishRequest) -> Result<Empty> {
@@ -210,7 +216,8 @@ impl Plugin {
         let path = kernel::mount_point("volume_path", text).await;
         let path = path.map_err(|_| absent())?;
         let table = Table::read().await?;
-        if !table.aliases(&path).into_iter().any(|it| self.has(&id, it)) {
+        let aliases = table.aliases(&path);
+        if aliases.iter().all(|it| self.staged(&id, it).is_none()) {
             return Err(absent());
         }
         let root = self.root_of(&id).await?;

@@ -143,7 +143,8 @@ impl Process {
         }
         // In a group of its own, the process gets each signal once, from the plugin.
         command.stdin(Stdio::null()).process_group(0);
-        // The process of a killed plugin must make room for that of the next one.
+        // The process of a killed plugin must make room for that of the next one. The kernel may repeat this signal for
+        // each thread of the plugin, and a second one ends the server like a crash.
         let follow_plugin = || set_pdeathsig(Signal::SIGTERM).map_err(io::Error::from);
         // SAFETY: the closure makes one system call, and neither allocates nor locks.
         unsafe { command.pre_exec(follow_plugin) };

@@ -325,6 +325,11 @@ async fn a_published_volume_outlasts_its_plugin_and_keeps_its_files() {
             Ok(found) if found.len() == length => Ok(()),
             found => Err(format!("{found:?}")),
         });
+        if signal == Signal::SIGKILL {
+            // A crash may lose the data that no program has synced.
+            let log = fs::File::open(writer.join("log"));
+            log.unwrap().sync_all().unwrap();
+        }
         plugin.stop(signal);
         plugin = Listener::node(&cluster);
     }
