@@ -27,14 +27,16 @@ show_logs() {
 
 # Calls a method of the controller plugin. The request and the reply are in protobuf's text format.
 call() {
-  local method=$1 work pod length
+  local method=$1 work pod sockets length
   work=$(mktemp -d)
   pod=$(kubectl get pods -l app.kubernetes.io/name=ozone-csi,app.kubernetes.io/component=controller -o 'jsonpath={.items[0].metadata.uid}')
+  sockets=/var/lib/kubelet/pods/$pod/volumes/kubernetes.io~empty-dir/socket
+  eventually test -S "$sockets/csi.sock"
   protoc -I csi/protos csi.proto --encode "csi.v1.${method}Request" <<<"$2" >"$work/request"
   length=$(stat -c %s "$work/request")
   # gRPC puts five bytes before a message. The whole path of the socket is too long for an address.
   { printf '%b' "$(printf '\\x%02x' 0 0 0 $((length >> 8)) $((length & 255)))" && cat "$work/request"; } |
-    env -C "/var/lib/kubelet/pods/$pod/volumes/kubernetes.io~empty-dir/socket" \
+    env -C "$sockets" \
       curl -sS --noproxy '*' --unix-socket csi.sock --http2-prior-knowledge -H 'content-type: application/grpc' -H 'te: trailers' \
       --data-binary @- --dump-header "$work/headers" --output "$work/reply" "http://localhost/csi.v1.Controller/$method"
   [[ -s $work/reply ]] || fail "$method: $(cat "$work/headers")"
@@ -46,6 +48,7 @@ call() {
 claim() {
   local reply
   kubectl apply -f - <<END
+---
 {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: $1},
  spec: {storageClassName: ozone, accessModes: [ReadWriteMany], resources: {requests: {storage: 1Gi}}}}
 END
@@ -54,6 +57,7 @@ END
     volume_capabilities {mount {} access_mode {mode: MULTI_NODE_MULTI_WRITER}}" CreateVolumeResponse)
   [[ $reply == *"volume_id: \"s3v/pvc-$1\""*applyFsGroup* ]] || fail "CreateVolume has returned $reply"
   kubectl apply -f - <<END
+---
 {apiVersion: v1, kind: PersistentVolume, metadata: {name: pvc-$1},
  spec: {storageClassName: ozone, accessModes: [ReadWriteMany], capacity: {storage: 1Gi}, claimRef: {namespace: ozone, name: $1},
         csi: {driver: ozone.csi, volumeHandle: s3v/pvc-$1, volumeAttributes: {applyFsGroup: "true"}}}}
