@@ -209,6 +209,12 @@ impl OpenFiles {
             .is_some_and(|held| held.contains(&session))
     }
 
+    /// Returns up to `limit` inodes that the session has open. Scans the whole table.
+    pub(crate) fn of_session(&self, session: u64, limit: usize) -> Vec<u64> {
+        let held = self.holders.iter().filter(|it| it.contains(&session));
+        held.map(|it| *it.key()).take(limit).collect()
+    }
+
     /// Returns the time since the session's last keepalive, or `None` if it is not active.
     pub fn silence(&self, session: u64, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.sessions.get(&session)?.last_seen))

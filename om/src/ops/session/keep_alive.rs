@@ -2,9 +2,12 @@
 //!
 //! Both skip the read barrier unless they read rows, so that a slow apply cannot expire a session.
 
+use ozone_common::ids::SessionId;
+use ozone_kv::Keys;
 use ozone_proto::namespace::{
-    KeepAliveRequest, KeepAliveResponse, RenewLeasesRequest, RenewLeasesResponse,
+    BlockSource, KeepAliveRequest, KeepAliveResponse, RenewLeasesRequest, RenewLeasesResponse,
 };
+use ozone_tables::{OpenBlockKey, SessionScoped};
 
 use crate::access::rights::{Access, Mounts};
 use crate::error::{Result, refuse};
@@ -13,6 +16,11 @@ use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor
 use crate::ops::session::orphans::Orphans;
 use crate::state::target::Target;
 use crate::store::layout_version::Feature;
+use crate::tables;
+
+/// Most open files, and most open blocks, in one reply.
+const MAX_LISTED_FILES: usize = 100_000;
+const MAX_LISTED_BLOCKS: usize = 1000;
 
 impl Operation for KeepAliveRequest {
     type Reply = KeepAliveResponse;
@@ -40,7 +48,7 @@ impl Operation for KeepAliveRequest {
 
 impl LeaderOperation for KeepAliveRequest {
     fn needs_read_barrier(&self, _leader: &Leader) -> bool {
-        self.announcing
+        self.announcing || self.lists_holdings
     }
 
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
@@ -56,11 +64,32 @@ impl LeaderOperation for KeepAliveRequest {
             // The announcement lacks an unnamed file that was created after it was sent.
             orphans.drop_unopened(session, kept).await?;
         }
-        Ok(KeepAliveResponse {
+        let mut response = KeepAliveResponse {
             reannounce: must_announce && !self.announcing,
             authenticates: leader.common_layout().has(Feature::AuthenticatedEncryption),
-        })
+            ..Default::default()
+        };
+        if self.lists_holdings {
+            response.open_files = leader.open_files.of_session(session, MAX_LISTED_FILES);
+            response.open_blocks = open_blocks(leader, session).await?;
+        }
+        Ok(response)
     }
+}
+
+async fn open_blocks(leader: &Leader, session: u64) -> Result<Vec<BlockSource>> {
+    let blocks = leader.read(move |store| {
+        let rows = store.view();
+        let held: Keys<OpenBlockKey> = OpenBlockKey::of_session(SessionId(session));
+        let keys = tables::OPEN_BLOCK.scan_keys(&rows, &held, MAX_LISTED_BLOCKS)?;
+        let block = |key: OpenBlockKey| BlockSource {
+            container: key.block.container.0,
+            local: key.block.local.0,
+            ..Default::default()
+        };
+        Ok(keys.into_iter().map(block).collect::<Vec<_>>())
+    });
+    blocks.await
 }
 
 impl Operation for RenewLeasesRequest {
