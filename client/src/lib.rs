@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use ozone_common::caller::Caller;
+use ozone_common::ids::{CallId, ClientId};
 use ozone_rpc::channel::Channels;
 use ozone_security::identity::Role;
 use tokio::sync::Mutex;
@@ -31,7 +32,7 @@ pub use error::{ClientError, Result};
 pub use namespace::Namespace;
 pub use objects::Objects;
 pub use ofs::Ofs;
-pub use om::{Claims, Directories};
+pub use om::{CallWatcher, Claims, Directories, DirectoryStore, PendingCall};
 /// The request and response types of [`Namespace`].
 pub use ozone_proto::namespace as proto;
 
@@ -156,6 +157,31 @@ impl Client {
     /// Returns the id that owns the sessions of this client and its clones. It is a secret: it gives access to them.
     pub fn id(&self) -> [u8; 16] {
         self.namespace.om().client_id()
+    }
+
+    /// Returns that [`id`](Self::id) for [`succeed`](Self::succeed).
+    pub fn identity(&self) -> ClientId {
+        self.namespace.om().identity()
+    }
+
+    /// Makes this client and its clones the owner of the sessions of `predecessor`, whose process has ended. All call ids of
+    /// that process are below `first_call`. The first change makes the OM refuse them, and drop their replies.
+    pub fn succeed(&self, predecessor: ClientId, first_call: u64) {
+        self.namespace.om().succeed(predecessor, first_call);
+    }
+
+    /// Returns the outcome of a call of that predecessor. If the OM has not applied it, it never will, and the reply is that
+    /// to an empty batch. Fails with `INVALID_REQUEST` if the OM has dropped the reply.
+    pub fn settle(
+        &self,
+        call: CallId,
+    ) -> BoxFuture<'_, Result<Option<wire::om::om_response::Body>>> {
+        Box::pin(self.namespace.om().settle(call))
+    }
+
+    /// Shows all further calls of this client and its clones to `watcher`. A second watcher is ignored.
+    pub fn watch_calls(&self, watcher: CallWatcher) {
+        self.namespace.om().watch_calls(watcher);
     }
 
     /// Closes all sessions of the client with this [`id`](Self::id). Its process must have ended.

@@ -11,7 +11,8 @@ use ozone_proto::GRANTS_CLIENT_VERSION;
 use ozone_proto::encryption::Suite;
 use ozone_proto::namespace::{
     BlockLocation, BlockSource, CloseSessionRequest, KeepAliveRequest, KeepAliveResponse,
-    OpenSessionRequest, RenewLeasesRequest, RenewLeasesResponse, ReturnDelegationRequest,
+    OpenSessionRequest, OpenSessionResponse, RenewLeasesRequest, RenewLeasesResponse,
+    ReturnDelegationRequest,
 };
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
@@ -54,6 +55,22 @@ impl Session {
         Self::start(client.namespace().om().clone(), request, None).await
     }
 
+    /// Continues the session `id` of the process that `client` [succeeds](Client::succeed). Sends no request, so the session
+    /// may have expired. It must be renewed before its first writer starts, to learn the encryption.
+    pub fn adopt(client: &Client, id: u64, lease: Duration) -> Arc<Self> {
+        let opened = OpenSessionResponse {
+            session: id,
+            lease_ms: u64::try_from(lease.as_millis()).unwrap_or(u64::MAX),
+            authenticates: false,
+        };
+        Self::run(
+            client.namespace().om().clone(),
+            &opened,
+            Instant::now(),
+            None,
+        )
+    }
+
     /// Opens a session that owns blocks and open keys, but caches nothing.
     pub(crate) async fn open_without_leases(namespace: &Namespace) -> Result<Arc<Self>> {
         let request = OpenSessionRequest {
@@ -92,6 +109,15 @@ impl Session {
                 ));
             }
         };
+        Ok(Self::run(om, &response, sent, expired))
+    }
+
+    fn run(
+        om: OmClient,
+        response: &OpenSessionResponse,
+        sent: Instant,
+        expired: Option<&Self>,
+    ) -> Arc<Self> {
         let session = Arc::new(Self {
             om: om.pinned(),
             id: response.session,
@@ -109,12 +135,17 @@ impl Session {
             keepalive_loop(Arc::downgrade(&session), session.lease / 3),
         );
         *session.keepalive_task.lock() = Some(keepalive_task.abort_handle());
-        Ok(session)
+        session
     }
 
     /// Returns the session id. It is never 0, which means "no session".
     pub fn id(&self) -> u64 {
         self.id
+    }
+
+    /// Returns the silence after which the session may expire.
+    pub fn lease(&self) -> Duration {
+        self.lease
     }
 
     /// Returns the encryption for new writers.
@@ -238,6 +269,18 @@ impl Session {
         self.keep_alive(true).await.map(drop)
     }
 
+    /// Returns the first files that the OM counts as open in this session, and its first unreleased blocks.
+    pub async fn holdings(&self) -> Result<(Vec<u64>, Vec<BlockSource>)> {
+        self.check()?;
+        let request = KeepAliveRequest {
+            session: self.id,
+            lists_holdings: true,
+            ..Default::default()
+        };
+        let response = self.send_keep_alive(request).await?;
+        Ok((response.open_files, response.open_blocks))
+    }
+
     /// Renews the leases, and acknowledges invalidations up to `seen`.
     /// This is a long poll: the OM replies when it has invalidations, or after a short time.
     pub async fn renew_leases(&self, seen: u64) -> Result<RenewLeasesResponse> {
@@ -304,7 +347,6 @@ impl Session {
     }
 
     async fn keep_alive(&self, announcing: bool) -> Result<KeepAliveResponse> {
-        let sent = Instant::now();
         let mut opens = Vec::new();
         if announcing {
             for (id, is_announced) in &mut *self.opens.lock() {
@@ -316,7 +358,13 @@ impl Session {
             session: self.id,
             announcing,
             open_files: opens,
+            lists_holdings: false,
         };
+        self.send_keep_alive(request).await
+    }
+
+    async fn send_keep_alive(&self, request: KeepAliveRequest) -> Result<KeepAliveResponse> {
+        let sent = Instant::now();
         let response = self
             .om
             .call_within(Request::KeepAlive(request), self.lease)

@@ -5,6 +5,7 @@ mod directories;
 mod encryption;
 mod followers;
 mod history;
+mod takeover;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -31,10 +32,11 @@ use parking_lot::Mutex;
 use tonic::metadata::AsciiMetadataValue;
 
 use self::attempt::AttemptError;
-pub use self::directories::Directories;
+pub use self::directories::{Directories, DirectoryStore};
 use self::encryption::KnownEncryption;
 use self::followers::Followers;
 use self::history::{Generation, History};
+pub use self::takeover::{CallWatcher, PendingCall};
 use crate::config::{ClientConfig, LocalOm};
 use crate::{ClientError, Result};
 
@@ -107,6 +109,7 @@ struct Shared {
     history: History,
     encryption: KnownEncryption,
     last_transport_error: Mutex<String>,
+    watcher: OnceLock<CallWatcher>,
 }
 
 impl OmClient {
@@ -143,6 +146,7 @@ impl OmClient {
             history: History::default(),
             encryption: KnownEncryption::default(),
             last_transport_error: Mutex::default(),
+            watcher: OnceLock::new(),
         };
         Ok(Self {
             caller: shared.process.clone(),
@@ -266,7 +270,7 @@ impl OmClient {
 
     fn call_once(&self, body: Request) -> BoxFuture<'_, Result<Option<Response>>> {
         Box::pin(async move {
-            let call = self.shared.calls.begin();
+            let call = self.begin(&body);
             let request = self.request(&call, body);
             match self.shared.read_from_any(&request, self.pin).await {
                 Some(response) => outcome(response),
@@ -287,7 +291,7 @@ impl OmClient {
 
     fn resolve(&self, body: Request) -> BoxFuture<'_, Result<Option<Response>>> {
         Box::pin(async move {
-            let call = self.shared.calls.begin();
+            let call = self.begin(&body);
             let request = self.request(&call, body);
             let received = AtomicU32::new(0);
             let start = self.shared.clock.monotonic();

@@ -314,6 +314,7 @@ impl FakeOm {
         Ok(KeepAliveResponse {
             authenticates: true,
             reannounce: *self.reannounce.lock(),
+            ..Default::default()
         })
     }
 

@@ -16,8 +16,8 @@ use futures::future::BoxFuture;
 use ozone_model::prefixes::{self, MAX_KEY};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
-    DirRef, InodeRef, LocateResponse, LookupRequest, RenamePrefixRequest, RenameRequest,
-    RenameResponse,
+    DirRef, DirectoryNumber, InodeRef, LocateResponse, LookupRequest, RenamePrefixRequest,
+    RenameRequest, RenameResponse,
 };
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body as Request;
@@ -37,6 +37,12 @@ pub(super) type Sender = fn(&OmClient, Request) -> BoxFuture<'_, Result<Option<R
 pub struct Directories {
     table: Mutex<Table>,
     locks: PathLocks,
+}
+
+/// Keeps the numbers of [`Directories`] for another process.
+pub trait DirectoryStore: std::fmt::Debug + Send + Sync {
+    /// Replaces or removes the entry with this key.
+    fn save(&self, key: u64, entry: Option<DirectoryNumber>);
 }
 
 /// Whether the request or its reply may need a translation.
@@ -92,6 +98,20 @@ impl Directories {
             .find(dir.bucket_id, &prefix)
             .is_none()
             .then(|| table.reserve(dir, &prefix))
+    }
+
+    /// Begins with the `saved` numbers, and writes all further changes to `store`.
+    pub fn keep_in(&self, store: Box<dyn DirectoryStore>, saved: Vec<DirectoryNumber>) {
+        self.table.lock().keep_in(store, saved);
+    }
+
+    /// Records a rename that an earlier process has sent. Returns the number of the directory, if the name is one.
+    pub fn renamed(&self, from: (&DirRef, &[u8]), to: (&DirRef, &[u8])) -> Option<u64> {
+        let (bucket, mut table) = (from.0.bucket_id, self.table.lock());
+        let from = [&table.prefix(from.0)?[..], from.1, b"/"].concat();
+        let to = [&table.prefix(to.0)?[..], to.1, b"/"].concat();
+        table.rename(bucket, &from, &to);
+        table.find(bucket, &to)
     }
 
     /// Records that a batch has removed the directory.

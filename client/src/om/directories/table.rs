@@ -4,7 +4,9 @@ use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use ozone_model::prefixes;
-use ozone_proto::namespace::{DirRef, InodeRow, KnownDirectory};
+use ozone_proto::namespace::{DirRef, DirectoryNumber, InodeRow, KnownDirectory};
+
+use super::DirectoryStore;
 
 /// The upper bits of a number. It has 48 bits like an object id, and lies above the ids of all object stores.
 const TAG: u64 = 1 << 47 | 1 << 45;
@@ -31,6 +33,11 @@ impl Tree {
             Self::Past
         }
     }
+}
+
+/// Returns the key of an entry in a [`DirectoryStore`].
+fn store_key(tree: Tree, number: u64) -> u64 {
+    number | u64::from(tree == Tree::Past) << 63
 }
 
 /// Which of the successive directories of one path an entry stands for.
@@ -64,6 +71,7 @@ pub(super) struct Table {
     /// By the OM's id.
     numbers: HashMap<(Tree, u64), u64>,
     collisions: u64,
+    store: Option<Box<dyn DirectoryStore>>,
     /// Counts the events after which a notice may have missed a directory: new rights of a bucket, and new numbers. The
     /// directories in the replies that such an event overtakes get no lease.
     pub(super) epoch: u64,
@@ -72,6 +80,46 @@ pub(super) struct Table {
 impl Table {
     pub(super) fn len(&self) -> usize {
         self.entries.len()
+    }
+
+    pub(super) fn keep_in(&mut self, store: Box<dyn DirectoryStore>, saved: Vec<DirectoryNumber>) {
+        for it in saved {
+            let tree = if it.is_past { Tree::Past } else { Tree::Live };
+            if it.owns_id {
+                self.numbers.insert((tree, it.id), it.number);
+            }
+            let incarnation = match it.known {
+                _ if it.is_replaced => Incarnation::Replaced,
+                Some(known) => Incarnation::Seen(known),
+                None => Incarnation::Unknown,
+            };
+            let entry = Entry {
+                incarnation,
+                id: it.id,
+                place: it.root.map(|root| (root, it.prefix.clone())),
+                is_used: true,
+            };
+            self.entries.insert((tree, it.number), entry);
+        }
+        self.store = Some(store);
+    }
+
+    fn save(&self, tree: Tree, number: u64) {
+        let (Some(store), Some(entry)) = (&self.store, self.entries.get(&(tree, number))) else {
+            return;
+        };
+        let (root, prefix) = entry.place.clone().unzip();
+        let saved = DirectoryNumber {
+            number,
+            is_past: tree == Tree::Past,
+            id: entry.id,
+            root,
+            prefix: prefix.unwrap_or_default(),
+            known: self.known(number).filter(|_| tree == Tree::Live),
+            is_replaced: entry.incarnation == Incarnation::Replaced,
+            owns_id: self.numbers.get(&(tree, entry.id)) == Some(&number),
+        };
+        store.save(store_key(tree, number), Some(saved));
     }
 
     /// Returns the number of the OM's `id`. An unknown one gets its number now, because its notice can overtake its first reply.
@@ -87,6 +135,7 @@ impl Table {
             }
             number
         });
+        let count = self.entries.len();
         self.entries
             .entry((tree, number))
             .or_insert(Entry {
@@ -96,19 +145,21 @@ impl Table {
                 is_used: true,
             })
             .is_used = true;
+        if self.entries.len() > count {
+            self.save(tree, number);
+        }
         number
     }
 
     /// Records that the directory `prefix` exists in the bucket of `dir`, and returns its number.
     pub(super) fn insert(&mut self, dir: &DirRef, prefix: &[u8]) -> u64 {
         let number = self.number(Tree::of(dir), prefixes::directory_id(dir.bucket_id, prefix));
-        if let Some(entry) = self.entries.get_mut(&(Tree::of(dir), number)) {
-            entry.place.get_or_insert_with(|| {
-                (
-                    dir.with_parent(dir.bucket().root()),
-                    Bytes::copy_from_slice(prefix),
-                )
-            });
+        if let Some(entry) = self.entries.get_mut(&(Tree::of(dir), number))
+            && entry.place.is_none()
+        {
+            let root = dir.with_parent(dir.bucket().root());
+            entry.place = Some((root, Bytes::copy_from_slice(prefix)));
+            self.save(Tree::of(dir), number);
         }
         number
     }
@@ -138,7 +189,7 @@ impl Table {
         match entry.incarnation {
             Incarnation::Queued if is_own => entry.incarnation = seen,
             // A batch can overlap with this mount's rename of a directory.
-            _ if is_own => {}
+            _ if is_own => return,
             Incarnation::Unknown => entry.incarnation = seen,
             Incarnation::Seen(known) if prefixes::replaces(row, &known) => {
                 entry.incarnation = Incarnation::Replaced;
@@ -146,8 +197,9 @@ impl Table {
                 self.epoch += 1;
                 self.identify(row, false);
             }
-            _ => {}
+            _ => return,
         }
+        self.save(Tree::Live, number);
     }
 
     /// Whether [`identify`](Self::identify) has given the path of this live directory to another.
@@ -208,6 +260,12 @@ impl Table {
 
     /// Takes its prefix from a live directory, and returns it.
     pub(super) fn remove(&mut self, number: u64) -> Option<(DirRef, Bytes)> {
+        let place = self.take_place(number);
+        self.save(Tree::Live, number);
+        place
+    }
+
+    fn take_place(&mut self, number: u64) -> Option<(DirRef, Bytes)> {
         let entry = self.entries.get_mut(&(Tree::Live, number))?;
         if self.numbers.get(&(Tree::Live, entry.id)) == Some(&number) {
             self.numbers.remove(&(Tree::Live, entry.id));
@@ -218,7 +276,7 @@ impl Table {
     /// Records that this mount has renamed the directory `from`.
     pub(super) fn rename(&mut self, bucket: u64, from: &[u8], to: &[u8]) {
         for number in self.live(|of, prefix| of == bucket && prefix.starts_with(from)) {
-            let Some((root, old)) = self.remove(number) else {
+            let Some((root, old)) = self.take_place(number) else {
                 continue;
             };
             let prefix = Bytes::from([to, &old[from.len()..]].concat());
@@ -234,13 +292,18 @@ impl Table {
                     entry.incarnation = Incarnation::Unknown;
                 }
             }
+            self.save(Tree::Live, number);
         }
     }
 
     /// Drops the directories that are not `cached`, and that no message has named since the last call.
     pub(super) fn sweep(&mut self, cached: &HashSet<u64>) {
-        self.entries.retain(|(_, number), entry| {
-            std::mem::take(&mut entry.is_used) || cached.contains(number)
+        self.entries.retain(|(tree, number), entry| {
+            let stays = std::mem::take(&mut entry.is_used) || cached.contains(number);
+            if let Some(store) = self.store.as_ref().filter(|_| !stays) {
+                store.save(store_key(*tree, *number), None);
+            }
+            stays
         });
         self.numbers
             .retain(|(tree, _), number| self.entries.contains_key(&(*tree, *number)));
