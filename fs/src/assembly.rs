@@ -37,6 +37,7 @@ use crate::kernel::invalidator::Invalidator;
 use crate::kernel::overlay::Overlays;
 use crate::kernel::own_changes::OwnChanges;
 use crate::kernel::pending_replies::PendingReplies;
+use crate::ledger::Kind;
 use crate::locks::LockManager;
 
 use crate::session::callers::Callers;
@@ -100,7 +101,18 @@ impl Base {
         lease_clock: Arc<dyn Clock>,
     ) -> Result<(Self, DueReleases)> {
         debug_assert!(!settings.asks_om || settings.ttl.is_zero());
-        let client = client.with_directories();
+        let (client, ledger) = (client.with_directories(), settings.ledger.clone());
+        if let Some(directories) = client
+            .namespace()
+            .directories()
+            .filter(|_| ledger.is_kept())
+        {
+            let saved = ledger
+                .all::<wire::DirectoryNumber>(Kind::Directory)
+                .into_iter()
+                .map(|(_, entry)| entry);
+            directories.keep_in(Box::new(ledger.clone()), saved.collect());
+        }
         let checked_by_kernel = |kernel_checked| {
             let claims = Claims {
                 kernel_checked,
@@ -116,18 +128,21 @@ impl Base {
         if settings.asks_om {
             client.namespace().check_access(Default::default()).await?;
         }
-        let (leases, locks) = (Arc::new(Leases::new(lease_clock)), Arc::<Locks>::default());
-        let queue = Arc::new(WriteBackQueue::new(clock.clone(), leases.clone()));
+        let leases = Arc::new(Leases::new(lease_clock));
+        let locks = Arc::new(Locks::new(ledger.clone()));
+        let queue = Arc::new(WriteBackQueue::new(
+            clock.clone(),
+            leases.clone(),
+            ledger.clone(),
+        ));
         let location = wire::InodeRef {
             dir: Some(ROOT_DIR),
             name: bytes::Bytes::new(),
             object_id: ROOT,
         };
         let root = client.namespace().get_attr(location).await?;
-        let inodes = Arc::new(InodeTable::new(
-            root.row.unwrap_or_default(),
-            leases.clone(),
-        ));
+        let root = root.row.unwrap_or_default();
+        let inodes = Arc::new(InodeTable::new(root, leases.clone(), ledger.clone()));
         let (dirty, losses) = (
             Arc::new(DirtyFiles::new(settings.dirty_limit)),
             Arc::<Losses>::default(),
@@ -141,7 +156,8 @@ impl Base {
             losses: losses.clone(),
             clock: clock.clone(),
         };
-        let sessions = Sessions::open(&client, settings.description.clone(), eviction).await?;
+        let description = settings.description.clone();
+        let sessions = Sessions::open(&client, description, eviction, ledger.clone()).await?;
         let [for_users, guarded] = [for_users, guarded].map(|client| {
             let namespace = client.namespace().for_session(sessions.number());
             Callers::new(client, namespace)
@@ -154,8 +170,8 @@ impl Base {
             tasks: Tasks::new(),
             stop: watch::Sender::new(false),
             inodes,
-            snapshot_inodes: Arc::default(),
-            handles: Arc::new(HandleTable::new(settings.direct_io)),
+            snapshot_inodes: Arc::new(SnapshotInodes::new(ledger.clone())),
+            handles: Arc::new(HandleTable::new(settings.direct_io, ledger)),
             positions: Arc::default(),
             dirty,
             sessions: Arc::new(sessions),
@@ -392,14 +408,14 @@ pub(crate) fn lock_manager(base: &Base, metadata: &Metadata, data: &DataPath) ->
     )
 }
 
-/// Starts the background tasks. They run until [`Base::stop`].
+/// Starts the background tasks, except the renewer that it returns. They run until [`Base::stop`].
 pub(crate) fn spawn_tasks(
     base: &Base,
     metadata: &Metadata,
     data: &DataPath,
     lock_manager: &Arc<LockManager>,
     due: DueReleases,
-) {
+) -> Arc<LeaseRenewer> {
     let evictor = Evictor::new(
         &base.settings,
         &base.inodes,
@@ -468,13 +484,13 @@ pub(crate) fn spawn_tasks(
     );
     let (tasks, stop) = (&base.tasks, || base.stop.subscribe());
     tasks.spawn("flusher", data.background.clone().run(stop()));
-    tasks.spawn("lease-renewer", renewer.run(stop()));
     tasks.spawn("batch-sender", metadata.batches.clone().run(stop()));
     tasks.spawn("releaser", releaser.run(due, stop()));
     tasks.spawn("orphan-releaser", orphan_releaser.run(due_orphans, stop()));
     tasks.spawn("evictor", evictor.run(stop()));
     tasks.spawn("reservations", reservations.run(stop()));
     close_session_after_panic(base);
+    renewer
 }
 
 /// A failed mount answers no recall. The end of its session frees its locks and delegations for other clients.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::ledger::Ledger;
+
 /// Interval between age checks.
 pub(crate) const TICK: Duration = Duration::from_millis(250);
 
@@ -26,4 +28,6 @@ pub(crate) struct Settings {
     pub(crate) relatime: bool,
     /// Whether all handles bypass the page cache.
     pub(crate) direct_io: bool,
+    /// Receives the state that the next server needs.
+    pub(crate) ledger: Ledger,
 }

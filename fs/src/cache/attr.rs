@@ -12,7 +12,7 @@ const SECTOR: u64 = 512;
 pub(crate) struct Attr {
     /// Inode number.
     pub(crate) ino: u64,
-    /// How often this mount has reused the inode number.
+    /// Tells the files apart that mounts have given this inode number. Is 0 for an object id.
     pub(crate) generation: u32,
     /// File type.
     pub(crate) kind: InodeKind,

@@ -1,6 +1,7 @@
 //! The files with uncommitted data, and the memory that they use.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use dashmap::DashMap;
 use parking_lot::{RwLock, RwLockReadGuard};
@@ -9,6 +10,7 @@ use tokio::sync::Notify;
 use crate::cache::budget::Budget;
 use crate::cache::inode::Inode;
 use crate::cache::inode::draft::{Draft, Edit};
+use crate::cache::inode::record::DraftRecord;
 
 /// The right to buffer one write. A recall waits until this is dropped.
 pub(crate) type Admission<'a> = RwLockReadGuard<'a, ()>;
@@ -21,6 +23,7 @@ pub(crate) struct DirtyFiles {
     budget: Budget,
     pressure: Notify,
     admission: RwLock<()>,
+    is_closed: AtomicBool,
 }
 
 impl DirtyFiles {
@@ -32,6 +35,7 @@ impl DirtyFiles {
             budget: Budget::new(limit),
             pressure: Notify::new(),
             admission: RwLock::default(),
+            is_closed: AtomicBool::new(false),
         }
     }
 
@@ -51,6 +55,17 @@ impl DirtyFiles {
     /// A writer holds the result from its check of the delegation until the bytes are in the buffer.
     pub(crate) fn admit(&self) -> Admission<'_> {
         self.admission.read()
+    }
+
+    /// Has all further writes committed before they return.
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        self.drain_admitted();
+    }
+
+    /// Must be asked under an [`Admission`].
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
     }
 
     /// Waits for writes that were admitted before a lease or a delegation ended.
@@ -89,16 +104,51 @@ impl DirtyFiles {
     pub(crate) fn edit_draft(&self, inode: &Arc<Inode>, edit: Edit<'_>) {
         let is_damaged = inode.has_damaged_draft();
         let (failures, mut draft) = (inode.failure_count(), inode.data().draft.lock());
-        if draft.is_none() {
+        let is_first = draft.is_none();
+        if is_first {
             self.drafts.insert(inode.id, inode.clone());
         }
         *draft = Some(Draft::after(draft.take(), edit, failures, is_damaged));
+        if is_first || matches!(edit, Edit::Created | Edit::Emptied) {
+            inode.record_draft(draft.as_deref());
+        }
+    }
+
+    /// Precedes such a change. The next server must publish one that the OM has applied just before a crash.
+    pub(crate) fn expect_draft(&self, inode: &Inode, edit: Edit<'_>) {
+        if inode.data().draft.lock().is_some() {
+            return;
+        }
+        let is_damaged = inode.has_damaged_draft();
+        let (failures, draft) = (inode.failure_count(), inode.data().draft.lock());
+        if draft.is_none() {
+            let edit = if matches!(edit, Edit::Created) {
+                edit
+            } else {
+                Edit::Other
+            };
+            inode.record_draft(Some(&*Draft::after(None, edit, failures, is_damaged)));
+        }
+    }
+
+    /// Continues the changes of the last server.
+    pub(crate) fn restore_draft(&self, inode: &Arc<Inode>, record: &DraftRecord) {
+        let data = inode.data();
+        data.was_given_up
+            .store(record.was_given_up, Ordering::Release);
+        if record.exists {
+            let mut draft = Draft::after(None, Edit::Other, record.failures, false);
+            (draft.is_new, draft.is_evicted) = (record.is_new, record.is_evicted);
+            *data.draft.lock() = Some(draft);
+            self.drafts.insert(inode.id, inode.clone());
+        }
     }
 
     /// Records that those changes are published or given up.
     pub(crate) fn end_draft(&self, inode: &Inode) {
         let mut draft = inode.data().draft.lock();
         *draft = None;
+        inode.record_draft(None);
         self.drafts.remove(&inode.id);
     }
 

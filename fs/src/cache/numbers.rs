@@ -15,9 +15,15 @@ pub(crate) fn snapshots_mode(mode: u32, is_bucket_root: bool) -> u32 {
     mode & 0o555 | if is_bucket_root { 0o200 } else { 0 }
 }
 
-/// Returns a handle number without the bits of a tree. It is unique in the process, because the kernel keeps the handles
-/// of earlier epochs.
+static NEXT_HANDLE: AtomicU64 = AtomicU64::new(1);
+
+/// Returns a handle number without the bits of a tree. It is unique in the mount, because the kernel keeps the handles
+/// of earlier epochs and servers.
 pub(crate) fn next_handle() -> u64 {
-    static NEXT: AtomicU64 = AtomicU64::new(1);
-    NEXT.fetch_add(1, Ordering::Relaxed)
+    NEXT_HANDLE.fetch_add(1, Ordering::Relaxed)
+}
+
+/// Leaves the handle numbers below `first` to earlier servers.
+pub(crate) fn skip_handles(first: u64) {
+    NEXT_HANDLE.fetch_max(first, Ordering::Relaxed);
 }

@@ -8,6 +8,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, stream};
 use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
+use prost::Message;
 use tokio::sync::Semaphore;
 
 use crate::cache::dirty_files::DirtyFiles;
@@ -18,6 +19,7 @@ use crate::data::background::with_permit;
 use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
 use crate::data::reservations::Reservations;
 use crate::kernel::pending_replies::PendingReplies;
+use crate::ledger::{Kind, Record};
 
 use crate::session::sessions::Sessions;
 use crate::session::tasks::Tasks;
@@ -36,6 +38,15 @@ const BURST_PAUSE: Duration = Duration::from_millis(3);
 const BURST_LIMIT: Duration = Duration::from_millis(30);
 /// Most files in one return.
 const MAX_RETURNED: usize = 1000;
+
+/// The record of a recall that has no answer yet.
+#[derive(Clone, PartialEq, Message)]
+struct RecallRecord {
+    #[prost(uint64, tag = "1")]
+    session: u64,
+    #[prost(message, optional, tag = "2")]
+    recall: Option<Recall>,
+}
 
 /// Carries out recalls.
 pub(crate) struct Recalls {
@@ -97,12 +108,35 @@ impl Recalls {
         for recall in recalls.iter().filter(|it| !it.is_inherited) {
             let key = (session.id(), recall.number);
             if self.running.insert(key) {
+                let record = self.record(recall, session);
                 let (this, recall, session) = (self.clone(), recall.clone(), session.clone());
                 self.tasks.spawn("recall", async move {
                     this.carry_out(recall, &session).await;
                     this.running.remove(&key);
+                    drop(record);
                 });
             }
+        }
+    }
+
+    /// Must precede the acknowledgement of the recall, after which the OM does not repeat it.
+    fn record(&self, recall: &Recall, session: &Session) -> Option<Record> {
+        self.queue.ledger().add(Kind::Recall, || RecallRecord {
+            session: session.id(),
+            recall: Some(recall.clone()),
+        })
+    }
+
+    /// Answers the recalls that the last server has left open.
+    pub(super) fn resume(self: &Arc<Self>) {
+        let (ledger, session) = (self.queue.ledger(), self.sessions.current());
+        for (id, record) in ledger.all::<RecallRecord>(Kind::Recall) {
+            match record.recall.filter(|_| record.session == session.id()) {
+                Some(recall) if recall.is_inherited => self.reclaim(recall.number, &session),
+                Some(recall) => self.handle(&[recall], &session),
+                None => {}
+            }
+            ledger.remove(Kind::Recall, id);
         }
     }
 
@@ -199,6 +233,12 @@ impl Recalls {
 
     /// Answers the inherited recall of a new leader, after the cache reset has voided all delegations.
     pub(super) fn reclaim(self: &Arc<Self>, number: u64, session: &Arc<Session>) {
+        let recall = Recall {
+            number,
+            object_ids: Vec::new(),
+            is_inherited: true,
+        };
+        let record = self.record(&recall, session);
         let (this, session) = (self.clone(), session.clone());
         self.tasks.spawn("recall", async move {
             let request = || ReturnDelegationRequest {
@@ -207,6 +247,7 @@ impl Recalls {
                 ..Default::default()
             };
             this.answer(&session, request).await;
+            drop(record);
         });
     }
 

@@ -65,7 +65,9 @@ impl Publisher {
             } else {
                 &data.publishing
             };
-            Some(lock.read().await)
+            let editing = lock.read().await;
+            self.dirty.expect_draft(inode, edit);
+            Some(editing)
         } else {
             None
         }
@@ -82,6 +84,8 @@ impl Publisher {
         if editing.is_some() && (outcome.is_ok() || has_draft(inode)) {
             self.dirty
                 .edit_draft(inode, if outcome.is_ok() { edit } else { Edit::Other });
+        } else if editing.is_some() {
+            inode.record_draft(inode.data().draft.lock().as_deref());
         }
         outcome
     }

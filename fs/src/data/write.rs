@@ -26,6 +26,7 @@ use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::Stale;
 use crate::kernel::invalidator::Invalidator;
+use crate::ledger::change::Change;
 use crate::session::lock_table::Locks;
 use crate::session::tasks::Tasks;
 use crate::session::timeouts::Timeouts;
@@ -127,6 +128,7 @@ impl DataWriter {
         } = to;
         let memory = !self.dirty.budget().charge(data.len());
         let mut buffer = file.inode.data().buffer.lock();
+        let unsent = file.inode.mark_unsent(&mut buffer);
         let offset = position(&file.inode, &buffer, write);
         let delay = ReplyDelay {
             memory,
@@ -148,6 +150,7 @@ impl DataWriter {
         if delay.any() {
             let (this, length) = (self.clone(), data.len() as u64);
             return Some(Box::pin(async move {
+                Change::hold_until_reply(unsent);
                 this.before_reply(&file, offset, length, delay).await
             }));
         }
@@ -234,6 +237,7 @@ impl DataWriter {
         let memory = !self.dirty.budget().charge(write.length);
         let (wall_ns, now) = (self.clock.wall_ns(), self.clock.monotonic());
         let mut buffer = inode.data().buffer.lock();
+        Change::hold_until_reply(inode.mark_unsent(&mut buffer));
         let offset = position(inode, &buffer, write);
         let written = buffer.write((offset, data), wall_ns, now);
         drop(buffer);

@@ -79,6 +79,15 @@ impl Call {
         call
     }
 
+    /// Whether a second run could repeat a change, or open a second handle.
+    pub(super) fn must_run_once(&self) -> bool {
+        match self.kind {
+            Kind::Change => !matches!(self.op, "flush" | "setlk" | "unlock"),
+            Kind::Query => matches!(self.op, "open" | "opendir"),
+            kind => kind == Kind::WriteBack,
+        }
+    }
+
     pub(super) fn and_node(self, other: u64) -> Self {
         Self { other, ..self }
     }

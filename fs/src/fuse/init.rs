@@ -3,6 +3,7 @@
 use std::io;
 
 use fuser::{InitFlags, KernelConfig};
+use prost::Message;
 
 use crate::fuse::locks;
 use crate::vfs::Vfs;
@@ -13,6 +14,69 @@ const MAX_WRITE: u32 = 1 << 20;
 pub(super) const MAX_BACKGROUND: u16 = 1024;
 /// With this many, the kernel reads ahead only where a thread waits.
 const CONGESTION_THRESHOLD: u16 = 48;
+
+/// `FUSE_INIT`, and the length of that request with its header.
+const INIT_OPCODE: u32 = 26;
+const INIT_BYTES: usize = 104;
+/// If set, a build with debug assertions behaves as on a kernel before 6.9.
+const NO_RESEND_ENV: &str = "OZONE_TEST_NO_RESEND";
+
+/// The record of the kernel's INIT, which it sends only to the first server. A later release that asks for a further
+/// capability must record here whether the first server has done so.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct Protocol {
+    #[prost(uint32, tag = "1")]
+    major: u32,
+    #[prost(uint32, tag = "2")]
+    minor: u32,
+    /// Those that the kernel offers.
+    #[prost(uint64, tag = "3")]
+    capabilities: u64,
+    /// The last server has answered all requests that it has read.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_drained: bool,
+}
+
+impl Protocol {
+    pub(super) fn of(config: &KernelConfig) -> Self {
+        let (version, mut capabilities) = (config.kernel_abi(), config.capabilities());
+        if cfg!(debug_assertions) && std::env::var_os(NO_RESEND_ENV).is_some() {
+            capabilities.remove(InitFlags::FUSE_HAS_RESEND);
+        }
+        Self {
+            major: version.0,
+            minor: version.1,
+            capabilities: capabilities.bits(),
+            is_drained: false,
+        }
+    }
+
+    /// Whether the kernel can send the requests of a dead server again, as since Linux 6.9.
+    pub(crate) fn has_resend(&self) -> bool {
+        self.capabilities & InitFlags::FUSE_HAS_RESEND.bits() != 0
+    }
+
+    /// Returns the INIT request.
+    pub(super) fn request(&self) -> Vec<u8> {
+        let flags = self.capabilities | InitFlags::FUSE_INIT_EXT.bits();
+        // `fuse_in_header` with the id 2, and `fuse_init_in`.
+        let mut request = [INIT_BYTES as u32, INIT_OPCODE]
+            .map(u32::to_ne_bytes)
+            .concat();
+        request.extend(2u64.to_ne_bytes());
+        request.resize(40, 0);
+        let body = [
+            self.major,
+            self.minor,
+            MAX_WRITE,
+            flags as u32,
+            (flags >> 32) as u32,
+        ];
+        request.extend(body.map(u32::to_ne_bytes).concat());
+        request.resize(INIT_BYTES, 0);
+        request
+    }
+}
 
 /// Fails if the kernel lacks file locks or rejects a limit. All other capabilities are optional.
 pub(super) fn negotiate(vfs: &Vfs, config: &mut KernelConfig) -> io::Result<()> {

@@ -18,6 +18,8 @@ const INVAL_INODE: i32 = 2;
 const INVAL_ENTRY: i32 = 3;
 /// `FUSE_NOTIFY_STORE`.
 const STORE: i32 = 4;
+/// `FUSE_NOTIFY_RESEND`, since Linux 6.9.
+const RESEND: i32 = 7;
 /// `FUSE_NOTIFY_PRUNE`, since Linux 6.18, and the number of inodes in one message.
 const PRUNE: i32 = 9;
 const PRUNE_BATCH: usize = 512;
@@ -149,6 +151,11 @@ impl KernelCache for Kernel {
             tracing::debug!(%error, "cannot store a file in the page cache");
         }
     }
+}
+
+/// Has the kernel repeat the requests that were read and have no reply. Their reader must be dead.
+pub(super) fn request_resend(device: &File) -> io::Result<()> {
+    send(device, RESEND, &[])
 }
 
 /// Sends one invalidation. ENOENT counts as success: the kernel has nothing cached.

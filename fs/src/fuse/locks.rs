@@ -153,6 +153,7 @@ impl Fuse {
 
     pub(super) fn release_file(&self, request: &Request, open: OpenFile, reply: ReplyEmpty) {
         let vfs = self.vfs.get();
+        vfs.remove_handle_record(open.handle);
         let work = async move {
             let unlocked = vfs.release_locks(open).await;
             vfs.release(open.handle).await.and(unlocked)

@@ -5,7 +5,9 @@ pub(crate) mod busy_poll;
 mod call;
 mod convert;
 mod dir;
-mod init;
+mod gate;
+pub(crate) mod handover;
+pub(crate) mod init;
 mod interrupts;
 pub(crate) mod kernel;
 mod locks;
@@ -34,6 +36,7 @@ use tokio::runtime::Handle;
 use crate::fuse::busy_poll::BusyPoll;
 use crate::fuse::call::Call;
 use crate::fuse::convert::{caller_of, node_of, owned, rename_target, time};
+use crate::fuse::handover::{Handover, RELOAD_XATTR};
 use crate::fuse::narrow_positions::NarrowPositions;
 use crate::fuse::reply::{done, xattr};
 use crate::host::processes::is_32_bit;
@@ -48,24 +51,34 @@ pub(crate) struct Fuse {
     narrow: Arc<NarrowPositions>,
     waits: Arc<start::Waits>,
     busy_poll: Arc<BusyPoll>,
+    handover: Arc<Handover>,
 }
 
 impl Fuse {
     /// Must be called within the runtime that is to run the requests.
     pub(crate) fn new(vfs: Arc<CurrentVfs>, busy_poll: Arc<BusyPoll>) -> Self {
+        let narrow = Arc::new(NarrowPositions::restore(vfs.get().ledger()));
         Self {
             vfs,
             busy_poll,
             runtime: Handle::current(),
-            narrow: Arc::default(),
+            handover: Arc::new(Handover::new(&narrow)),
+            narrow,
             waits: Arc::default(),
         }
+    }
+
+    pub(crate) fn handover(&self) -> Arc<Handover> {
+        self.handover.clone()
     }
 }
 
 impl Filesystem for Fuse {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        init::negotiate(&self.vfs.get(), config)
+        let vfs = self.vfs.get();
+        let protocol = init::Protocol::of(config);
+        self.handover.begin(vfs.ledger(), protocol);
+        init::negotiate(&vfs, config)
     }
 
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
@@ -457,11 +470,11 @@ impl Filesystem for Fuse {
 
     fn opendir(&self, req: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         let (vfs, caller) = (self.vfs.get(), caller_of(req));
-        let narrow = is_32_bit(caller.pid).then(|| self.narrow.clone());
+        let narrow = is_32_bit(caller.pid).then(|| (self.narrow.clone(), vfs.ledger().clone()));
         let work = async move { vfs.open_dir_for(&caller, vfs.ino(ino.0)).await };
         self.run(req, ("opendir", ino.0), reply, work, |reply, handle| {
-            if let Some(narrow) = narrow {
-                narrow.open(handle);
+            if let Some((narrow, ledger)) = narrow {
+                narrow.open(handle, &ledger);
             }
             reply.opened(FileHandle(handle), FopenFlags::empty())
         });
@@ -497,8 +510,11 @@ impl Filesystem for Fuse {
         _: OpenFlags,
         reply: ReplyEmpty,
     ) {
-        self.narrow.close(fh.0);
-        self.run_inline("releasedir", |vfs| vfs.release_dir(fh.0));
+        self.run_inline("releasedir", |vfs| {
+            self.narrow.close(fh.0, vfs.ledger());
+            vfs.remove_handle_record(fh.0);
+            vfs.release_dir(fh.0);
+        });
         self.run(
             req,
             ("releasedir", ino.0),
@@ -550,6 +566,10 @@ impl Filesystem for Fuse {
 
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
+        if name == RELOAD_XATTR.as_bytes() {
+            let work = std::future::ready(self.handover.request_reload(&caller));
+            return self.run(req, ("getxattr", ino.0), reply, work, xattr(size));
+        }
         let work = async move { vfs.get_xattr_for(&caller, vfs.ino(ino.0), &name).await };
         self.run(req, ("getxattr", ino.0), reply, work, xattr(size));
     }

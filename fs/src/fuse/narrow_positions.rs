@@ -8,6 +8,9 @@ use std::sync::Arc;
 
 use dashmap::DashMap;
 use parking_lot::Mutex;
+use prost::Message;
+
+use crate::ledger::{Kind, Ledger};
 
 /// Positions that a handle remembers. A seek to an older one starts the listing over.
 const CAPACITY: usize = 1 << 18;
@@ -18,13 +21,51 @@ const LAST: u64 = i32::MAX as u64;
 #[derive(Default)]
 pub(super) struct NarrowPositions(DashMap<u64, Numbering>);
 
+/// The record of a [`Window`]. It is empty except during a handover, so after a crash the listing starts over.
+#[derive(Clone, PartialEq, Message)]
+struct WindowRecord {
+    #[prost(uint64, tag = "1")]
+    evicted: u64,
+    #[prost(fixed64, repeated, tag = "2")]
+    positions: Vec<u64>,
+}
+
 impl NarrowPositions {
-    pub(super) fn open(&self, handle: u64) {
+    pub(super) fn restore(ledger: &Ledger) -> Self {
+        let all = Self::default();
+        for (handle, record) in ledger.all::<WindowRecord>(Kind::Numbering) {
+            let window = Window {
+                evicted: record.evicted,
+                positions: record.positions.into(),
+            };
+            all.0
+                .insert(handle, Numbering(Some(Arc::new(Mutex::new(window)))));
+            ledger.put(Kind::Numbering, handle, WindowRecord::default);
+        }
+        all
+    }
+
+    pub(super) fn save(&self, ledger: &Ledger) {
+        for entry in self.0.iter() {
+            if let Some(window) = &entry.value().0 {
+                let window = window.lock();
+                ledger.replace(Kind::Numbering, *entry.key(), || WindowRecord {
+                    evicted: window.evicted,
+                    positions: window.positions.iter().copied().collect(),
+                });
+            }
+        }
+    }
+
+    pub(super) fn open(&self, handle: u64, ledger: &Ledger) {
+        ledger.put(Kind::Numbering, handle, WindowRecord::default);
         self.0.insert(handle, Numbering(Some(Arc::default())));
     }
 
-    pub(super) fn close(&self, handle: u64) {
-        self.0.remove(&handle);
+    pub(super) fn close(&self, handle: u64, ledger: &Ledger) {
+        if self.0.remove(&handle).is_some() {
+            ledger.remove(Kind::Numbering, handle);
+        }
     }
 
     pub(super) fn of(&self, handle: u64) -> Numbering {

@@ -4,7 +4,7 @@
 //! mount. If the process is killed then, the thread stays in the kernel until that call ends. Each thread therefore has
 //! a private descriptor table that holds only a clone of the FUSE device, from which no request is read. All other
 //! descriptors close when the other threads exit, which frees ports and locks and wakes the
-//! [guard](crate::mount::guard).
+//! guard or the [reaper](crate::mount::reaper).
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -52,7 +52,7 @@ pub(crate) struct NotifyThreads {
 nix::ioctl_read!(fuse_dev_ioc_clone, 229, 0, u32);
 
 /// Opens another FUSE device on the connection of `session`.
-fn clone_device(session: impl AsFd) -> io::Result<File> {
+pub(crate) fn clone_device(session: impl AsFd) -> io::Result<File> {
     let device = OpenOptions::new()
         .read(true)
         .write(true)
@@ -75,11 +75,6 @@ impl NotifyThreads {
         notify_threads.shared.state.lock().threads += 1;
         notify_threads.spawn()?;
         Ok(notify_threads)
-    }
-
-    /// Duplicates the descriptor of the notification device.
-    pub(crate) fn device(&self) -> io::Result<OwnedFd> {
-        self.device.as_fd().try_clone_to_owned()
     }
 
     /// The device for other threads, for notifications that cannot block.

@@ -1,9 +1,7 @@
 //! Encodes replies to the kernel.
 
 use std::ffi::OsStr;
-use std::hash::{BuildHasher, RandomState};
 use std::os::unix::ffi::OsStrExt;
-use std::sync::LazyLock;
 
 use bytes::Bytes;
 use fuser::{
@@ -28,12 +26,11 @@ const NAME_MAX: u32 = 255;
 /// The generation in file handles. Object ids are never reused and need none. Other numbers may mean another file in
 /// the next mount or after their reuse, and the kernel must then refuse the handle.
 fn generation(attr: &Attr) -> Generation {
-    static MOUNT: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(()) >> 32);
     let ino = crate::cache::alias::inode_of(attr.ino);
     Generation(if is_persistent(ino) {
         0
     } else {
-        *MOUNT ^ u64::from(attr.generation)
+        attr.generation.into()
     })
 }
 
@@ -94,6 +91,11 @@ pub(super) trait Grants<T> {
     fn grant(_: T) -> Grant {
         Grant::default()
     }
+
+    /// Returns the handle among them.
+    fn handle(_: &T) -> Option<u64> {
+        None
+    }
 }
 
 impl<T> Grants<T> for ReplyAttr {}
@@ -122,6 +124,10 @@ impl Grants<LookupReply> for ReplyEntry {
 }
 
 impl Grants<(AttrReply, Opened)> for ReplyCreate {
+    fn handle((_, opened): &(AttrReply, Opened)) -> Option<u64> {
+        Some(opened.handle)
+    }
+
     fn grant((attrs, opened): (AttrReply, Opened)) -> Grant {
         Grant {
             file: Some(opened.handle),
@@ -131,6 +137,10 @@ impl Grants<(AttrReply, Opened)> for ReplyCreate {
 }
 
 impl Grants<Opened> for ReplyOpen {
+    fn handle(opened: &Opened) -> Option<u64> {
+        Some(opened.handle)
+    }
+
     fn grant(opened: Opened) -> Grant {
         Grant {
             file: Some(opened.handle),
@@ -140,6 +150,10 @@ impl Grants<Opened> for ReplyOpen {
 }
 
 impl Grants<u64> for ReplyOpen {
+    fn handle(handle: &u64) -> Option<u64> {
+        Some(*handle)
+    }
+
     fn grant(handle: u64) -> Grant {
         Grant {
             dir: Some(handle),

@@ -26,6 +26,7 @@ use crate::fuse::interrupts::Interrupts;
 use crate::fuse::page_reads::PageReads;
 use crate::fuse::reply::{self, Grant, Grants, Refuse};
 use crate::kernel::invalidator::Invalidator;
+use crate::ledger::change::Change;
 use crate::profile::Profiler;
 use crate::vfs::Vfs;
 
@@ -73,12 +74,19 @@ impl Fuse {
         let (current, waits) = (self.vfs.clone(), self.waits.clone());
         let (vfs, thread, id) = (current.get(), caller_of(req).pid, req.request_id());
         let task = async move {
-            let mut work = pin!(async {
-                for change in waits.abandoned.changes_before(&call) {
-                    change.cancelled().await;
+            let change = call
+                .must_run_once()
+                .then(|| Change::begin(vfs.ledger(), id.0, call.op))
+                .flatten();
+            let mut work = pin!(Change::scope(change.clone(), async {
+                for abandoned in waits.abandoned.changes_before(&call) {
+                    abandoned.cancelled().await;
+                }
+                if vfs.is_inherited(call.node) || vfs.is_inherited(call.other) {
+                    Box::pin(complete_inherited(&vfs, call)).await?;
                 }
                 work.await
-            });
+            }));
             let mut pages = None;
             // Is polled only if the work has to wait.
             let unwanted = async {
@@ -103,8 +111,19 @@ impl Fuse {
                     return;
                 }
             };
+            if let Some(handle) = change.as_ref().and_then(|it| it.earlier_handle()) {
+                Box::pin(close_earlier_handle(&vfs, call, handle)).await;
+            }
             match outcome {
-                Ok(done) => respond(reply, done),
+                Ok(done) => {
+                    if let Some((change, handle)) =
+                        change.as_ref().zip(<R as Grants<T>>::handle(&done))
+                    {
+                        change.record_handle(handle);
+                        vfs.record_handle(handle);
+                    }
+                    respond(reply, done);
+                }
                 Err(error) => {
                     if error.is(nix::errno::Errno::ESTALE) {
                         Box::pin(current.settled()).await;
@@ -127,14 +146,16 @@ impl Fuse {
         work: impl Future<Output = ()> + Send + 'static,
     ) {
         let (started, profiler) = (Instant::now(), self.profiler());
-        let vfs = self.vfs.get();
+        let (vfs, running) = (self.vfs.get(), self.handover.gate.enter());
         let is_done = start(&self.runtime, vfs.supervisor(), call.0, async move {
             work.await;
+            drop(running);
             record_latency(call, started, profiler);
         });
         if is_done {
             self.busy_poll.after_reply(req.pid(), started);
         }
+        self.handover.gate.before_read();
     }
 
     /// Runs a step that needs no task. Its panic fails the mount, and must not end this reader: the end of the session
@@ -171,6 +192,32 @@ impl Fuse {
         if bytes >= BULK_BYTES {
             self.busy_poll.before_bulk_request();
         }
+    }
+}
+
+/// Fetches the rows of the nodes that the request has from an earlier server.
+async fn complete_inherited(vfs: &Vfs, call: Call) -> Result<()> {
+    if matches!(call.op, "release" | "releasedir" | "unlock") {
+        return Ok(());
+    }
+    let completed = async {
+        vfs.complete_inherited(call.node).await?;
+        vfs.complete_inherited(call.other).await
+    };
+    match completed.await {
+        // A close must end its locks in any case.
+        Err(_) if call.op == "flush" => Ok(()),
+        completed => completed,
+    }
+}
+
+/// Closes the handle of a reply that an earlier server has not sent.
+async fn close_earlier_handle(vfs: &Vfs, call: Call, handle: u64) {
+    vfs.remove_handle_record(handle);
+    if call.op == "opendir" {
+        vfs.release_dir(handle);
+    } else if let Err(error) = vfs.release(handle).await {
+        tracing::debug!(%error, "cannot close a file of the last server");
     }
 }
 

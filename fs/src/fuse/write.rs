@@ -10,6 +10,7 @@ use crate::cache::write_buffer::request::Write;
 use crate::fuse::call::Call;
 use crate::fuse::convert::caller_of;
 use crate::fuse::{Fuse, reply};
+use crate::ledger::change::is_resent;
 use crate::vfs::arguments::FileRange;
 
 /// Longest copy of one request, in bytes. The reply counts them in 32 bits.
@@ -75,7 +76,9 @@ impl Fuse {
             return reply.error(fuser::Errno::EIO);
         }
         let respond = move |reply: ReplyWrite, ()| reply.written(size);
-        let admitted = match self.waits.abandoned.changes_before(&call).is_empty() {
+        let is_plain =
+            !is_resent(req.request_id().0) && self.waits.abandoned.changes_before(&call).is_empty();
+        let admitted = match is_plain {
             true => vfs.admit_write(write),
             false => Ok(None),
         };
@@ -90,7 +93,10 @@ impl Fuse {
                 });
                 return match delay.zip(reply) {
                     Some((delay, reply)) => self.run(req, call, reply, delay.map(Ok), respond),
-                    None => self.busy_poll.after_reply(req.pid(), started),
+                    None => {
+                        self.busy_poll.after_reply(req.pid(), started);
+                        self.handover.gate.before_read();
+                    }
                 };
             }
             Ok(None) => {}

@@ -80,6 +80,11 @@ impl NodeMask {
         Self(ozone_client::inode_numbers::mask(epoch))
     }
 
+    /// Returns the bits that the mask toggles.
+    pub(crate) fn bits(self) -> u64 {
+        self.0
+    }
+
     /// Returns a mask that also toggles `bits`.
     pub(crate) fn with(self, bits: u64) -> Self {
         Self(self.0 ^ bits)

@@ -26,7 +26,8 @@ pub(crate) struct Overlays {
 impl Overlays {
     pub(crate) fn new(inodes: &Arc<InodeTable>) -> Arc<Self> {
         Arc::new(Self {
-            overlaid: AtomicBool::default(),
+            // An earlier server may have seen one.
+            overlaid: AtomicBool::new(inodes.any(|it| it.kernel_view.lock().in_layer)),
             inodes: inodes.clone(),
         })
     }
@@ -36,7 +37,7 @@ impl Overlays {
         if PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
             self.overlaid.store(true, Ordering::Relaxed);
             if let Some(inode) = self.inodes.peek(ino) {
-                inode.kernel_view.lock().in_layer = true;
+                inode.mark_in_layer();
             }
         }
     }

@@ -10,6 +10,7 @@ use futures::{StreamExt, stream};
 use ozone_client::{ClientError, Session};
 use tokio::sync::Notify;
 
+use crate::ledger::Kind;
 use crate::locks::LockManager;
 use crate::session::lock_table::{Delegation, LockedFile};
 use crate::wire::{Change, LockOutcome};
@@ -40,6 +41,7 @@ impl LockManager {
             Entry::Vacant(entry) => entry.insert(Delegation::default()).recalled.clone(),
             Entry::Occupied(_) => return,
         };
+        self.locks.ledger().put(Kind::LockDelegation, bucket, || ());
         let this = self.clone();
         self.tasks.spawn("lock-delegation", async move {
             let session = this.sessions.current();
@@ -50,8 +52,38 @@ impl LockManager {
             } else {
                 this.clock.sleep(BACKOFF).await;
             }
-            this.locks.table.lock().delegations.remove(&bucket);
+            this.forget_delegation(bucket);
         });
+    }
+
+    fn forget_delegation(&self, bucket: u64) {
+        self.locks.ledger().remove(Kind::LockDelegation, bucket);
+        self.locks.table.lock().delegations.remove(&bucket);
+    }
+
+    /// Sends the restored locks on `files` to the OM in the background, and returns the delegations of the last server.
+    pub(crate) fn resume(self: &Arc<Self>, files: Vec<(u64, Option<u64>)>) {
+        for (bucket, ()) in self.locks.ledger().all::<()>(Kind::LockDelegation) {
+            self.locks
+                .table
+                .lock()
+                .delegations
+                .entry(bucket)
+                .or_default();
+            let this = self.clone();
+            self.tasks.spawn("lock-delegation", async move {
+                let session = this.sessions.current();
+                this.hand_over_locks(bucket).await;
+                this.set_delegation(&session, bucket, false).await;
+                this.forget_delegation(bucket);
+            });
+        }
+        for (id, bucket) in files {
+            let file = self.locks.file(id, bucket);
+            if bucket.is_some() {
+                self.sync_locks_later(&file);
+            }
+        }
     }
 
     /// Takes or returns the delegation. Repeats the request until its outcome is known.

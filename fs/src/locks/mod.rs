@@ -245,6 +245,7 @@ impl LockManager {
         session: &Session,
         locks: &[FileLock],
     ) -> Result<bool> {
+        file.record();
         let request = SetLocksRequest {
             session: session.id(),
             bucket_id: file.bucket.unwrap_or_default(),

@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::thread;
 
 use nix::mount::{MsFlags, mount};
@@ -13,6 +13,13 @@ use nix::sched::{CloneFlags, unshare};
 /// The mount point of `fusectl`, which has a directory for each connection.
 const CONTROL_DIR: &str = "/sys/fs/fuse/connections";
 
+/// Whether the connection of a FUSE device still exists.
+pub fn is_connected(device: BorrowedFd<'_>) -> bool {
+    let mut polled = [PollFd::new(device, PollFlags::empty())];
+    // The device reports POLLERR after the end.
+    poll(&mut polled, PollTimeout::ZERO) != Ok(1)
+}
+
 /// The connection of one mount.
 pub(super) struct Connection(OwnedFd);
 
@@ -21,10 +28,12 @@ impl Connection {
         Self(fuse_device)
     }
 
+    pub(super) fn device(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+
     pub(super) fn is_alive(&self) -> bool {
-        let mut polled = [PollFd::new(self.0.as_fd(), PollFlags::empty())];
-        // The device reports POLLERR after the end.
-        poll(&mut polled, PollTimeout::ZERO) != Ok(1)
+        is_connected(self.device())
     }
 
     /// Ends the connection of the filesystem `device` (`major:minor`). Calls on its copies then fail with ENOTCONN. Blocks.

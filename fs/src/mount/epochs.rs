@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use ozone_client::Client;
 use ozone_common::backoff::Backoff;
+use prost::Message;
 
 use crate::disk_cache::DiskCache;
 use crate::kernel::{KernelCache, NodeIds, NodeMask};
+use crate::ledger::Kind;
 use crate::mount::MountError;
 use crate::settings::Settings;
 use crate::vfs::Vfs;
@@ -16,6 +18,19 @@ use crate::vfs::epoch::CurrentVfs;
 
 /// Initial and maximum delay between attempts to enter a new epoch.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+
+/// The record of the present epoch. It follows all others that a [`Vfs`] writes at its start.
+#[derive(Clone, PartialEq, Message)]
+struct TreeRecord {
+    #[prost(uint64, tag = "1")]
+    epoch: u64,
+    #[prost(uint64, tag = "2")]
+    newest: u64,
+    #[prost(uint64, tag = "3")]
+    mask: u64,
+    #[prost(uint64, tag = "4")]
+    root: u64,
+}
 
 /// The parts of a mount that outlast an epoch.
 pub(super) struct Epochs {
@@ -53,6 +68,7 @@ impl Epochs {
             // The OM has gone back, and has not noticed yet.
             false => RandomState::new().hash_one(()),
         });
+        self.settings.ledger = self.settings.ledger.begin_epoch();
         let vfs = Vfs::start(client, self.settings.clone(), self.disk_cache.clone(), mask).await?;
         if let Err(error) = Box::pin(vfs.set_root(&self.subdir)).await {
             vfs.shutdown().await;
@@ -62,7 +78,30 @@ impl Epochs {
             });
         }
         self.newest = self.newest.max(Some(epoch));
+        self.settings.ledger.put(Kind::Tree, 0, || TreeRecord {
+            epoch,
+            newest: self.newest.unwrap_or(epoch),
+            mask: mask.bits(),
+            root: vfs.nodes().root,
+        });
         Ok(vfs)
+    }
+
+    /// Continues the [`Vfs`] of the last server, unless the namespace was restored since.
+    pub(super) async fn take_over(&mut self) -> Result<Arc<Vfs>, MountError> {
+        let client = self.client.pinned();
+        let last: Option<TreeRecord> = self.settings.ledger.get(Kind::Tree, 0);
+        // Without the record, the kernel may have seen any mask.
+        self.newest = Some(last.as_ref().map_or(u64::MAX, |it| it.newest));
+        let Some(last) = last.filter(|it| it.epoch == client.epoch()) else {
+            tracing::warn!(
+                "the namespace was restored: open files are stale, and buffered changes are lost"
+            );
+            return self.start_vfs().await;
+        };
+        let tree = (NodeMask::default().with(last.mask), last.root);
+        let (settings, disk_cache) = (self.settings.clone(), self.disk_cache.clone());
+        Ok(Box::pin(Vfs::take_over(client, settings, disk_cache, tree)).await?)
     }
 
     /// Replaces the [`Vfs`] after each restore. Never returns.

@@ -1,43 +1,39 @@
 //! Mounts the filesystem, and unmounts it without losing buffered data.
 
-mod connection;
+pub(crate) mod connection;
 pub(crate) mod device;
 mod epochs;
-pub mod guard;
+pub(crate) mod identity;
 mod mountpoint;
 pub(crate) mod options;
+pub mod reaper;
 pub(crate) mod remount;
+mod serve;
+pub(crate) mod takeover;
 mod unmount;
 
-use std::fs::OpenOptions;
+use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fuser::{BackgroundSession, Config, MountOption, Session, SessionACL};
 use futures::future::BoxFuture;
 use nix::libc;
 use nix::mount::MntFlags;
 use nix::unistd::Uid;
 use ozone_client::Client;
-use ozone_common::mount_table::mounted_at;
-use ozone_common::supervisor::{self, TaskPanic};
+use ozone_common::supervisor::TaskPanic;
 use tokio::sync::watch;
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::disk_cache::DiskCache;
 use crate::errno::FsError;
-use crate::fuse::Fuse;
-use crate::fuse::busy_poll::BusyPoll;
-use crate::fuse::kernel::Kernel;
-use crate::fuse::notify_threads::NotifyThreads;
+use crate::fuse::handover::Handover;
+use crate::ledger::Ledger;
 use crate::mount::connection::Connection;
 use crate::mount::epochs::Epochs;
-use crate::mount::guard::Guard;
 use crate::mount::options::MountOptions;
-use crate::profile;
+use crate::mount::serve::Mounting;
 use crate::settings::Settings;
 use crate::vfs::epoch::CurrentVfs;
 
@@ -151,6 +147,12 @@ pub enum MountError {
     /// There is nothing to remount.
     #[error("no Ozone filesystem is mounted at {}: omit the option remount", .0.display())]
     NotMounted(PathBuf),
+    /// This server cannot continue the mount of another, or leave it to one.
+    #[error("the mount cannot change its server: {0}")]
+    Takeover(String),
+    /// No server can continue the mount.
+    #[error("the mount has ended, because {0}: mount again")]
+    Abandoned(String),
     /// The cluster is unreachable or refused the session.
     #[error("cannot open a session with the cluster: {0}")]
     Cluster(#[from] FsError),
@@ -160,11 +162,16 @@ pub enum MountError {
 pub struct MountedFs {
     /// `major:minor`, which tells this mount from others at the same path.
     device: String,
-    connection: Option<Arc<Connection>>,
+    connection: Arc<Connection>,
     path: PathBuf,
     vfs: Arc<CurrentVfs>,
     /// Set after the unmount: whether all changes were committed.
     ended: watch::Receiver<Option<bool>>,
+    /// Set if the mount has a guard.
+    ledger: Option<(Arc<File>, Ledger)>,
+    handover: Arc<Handover>,
+    /// Number of threads that read requests.
+    readers: usize,
 }
 
 /// Checking a mount point can hang if a stuck filesystem is mounted there.
@@ -195,67 +202,48 @@ pub fn mount(
 ) -> BoxFuture<'_, Result<MountedFs, MountError>> {
     Box::pin(async move {
         let path = check(mountpoint, &options).await?;
-        options.read_only |= client.config().limits.read_only;
-        // The kernel would let root pass every check.
-        options.asks_om |= client.config().limits.squash_root;
-        let disk_cache = open_disk_cache(&client, &path, &options).await?;
-        let mut epochs = Epochs::new(
-            client.clone(),
-            settings(&path, &options),
-            disk_cache,
-            options.subdir.clone(),
-        );
+        options.apply_limits(client.config());
+        let ledger = match options.has_guard {
+            true => Some(takeover::lock_ledger(None, &client, &options).await?),
+            false => None,
+        };
+        let kept = ledger
+            .as_ref()
+            .map(|(_, ledger)| ledger.clone())
+            .unwrap_or_default();
+        let mut epochs = epochs(&client, &path, &options, &kept).await?;
         let vfs = CurrentVfs::new(epochs.start_vfs().await?);
         options.read_only |= vfs.get().shows_one_snapshot();
-        let (guard, guard_input) = (options.guard.clone(), options.guard_input.clone());
-        let (session, notify_threads) = match start(path.clone(), options, vfs.clone()).await {
-            Ok(started) => started,
-            Err(error) => {
-                vfs.get().shutdown().await;
-                return Err(error);
-            }
-        };
-        let device = notify_threads.device();
-        let connection = notify_threads.device().ok().map(Connection::new);
-        let (notifier, at, nodes) = (session.notifier(), path.clone(), vfs.get().nodes());
-        let (kernel, mounted) = blocking(move || {
-            let mounted = mounted_at(&at).ok().flatten().map(|mount| mount.device);
-            Ok((
-                Kernel::new(notifier, notify_threads, mounted.clone(), nodes),
-                mounted,
-            ))
-        })
-        .await?;
-        vfs.get().set_kernel(Arc::new(kernel.clone()));
-        let caches = move |nodes| Arc::new(kernel.with_nodes(nodes)) as _;
-        let following = AbortOnDropHandle::new(supervisor::spawn(
-            "epochs",
-            epochs.follow(vfs.clone(), caches),
-        ));
-        let guard = match guard {
-            Some(program) => start_guard(program, guard_input, device).await,
-            None => None,
-        };
-        let (sender, ended) = watch::channel(None);
-        supervisor::spawn(
-            "fuse-session",
-            finish_session(
-                (session, guard),
-                (vfs.clone(), path.clone()),
-                client,
-                following,
-                sender,
-            ),
-        );
-        tracing::info!(mountpoint = %path.display(), "mounted");
-        Ok(MountedFs {
-            device: mounted.unwrap_or_default(),
-            connection: connection.map(Arc::new),
+        let mounting = Mounting {
+            client,
             path,
-            vfs,
-            ended,
-        })
+            options,
+            epochs,
+            vfs: vfs.clone(),
+            ledger,
+        };
+        let mounted = Box::pin(mounting.serve(None)).await;
+        if mounted.is_err() {
+            vfs.get().shutdown().await;
+        }
+        mounted
     })
+}
+
+async fn epochs(
+    client: &Client,
+    path: &Path,
+    options: &MountOptions,
+    ledger: &Ledger,
+) -> Result<Epochs, MountError> {
+    let disk_cache = open_disk_cache(client, path, options).await?;
+    let settings = settings(path, options, ledger.clone());
+    Ok(Epochs::new(
+        client.clone(),
+        settings,
+        disk_cache,
+        options.subdir.clone(),
+    ))
 }
 
 async fn open_disk_cache(
@@ -283,29 +271,19 @@ async fn open_disk_cache(
     Ok(Some(DiskCache::open(dir, size, client.cluster_id()).await))
 }
 
-/// A failure is only logged: the guard matters only if the mount is killed.
-async fn start_guard(
-    program: PathBuf,
-    input: String,
-    device: io::Result<OwnedFd>,
-) -> Option<Guard> {
-    let started = move || {
-        let guard = device.and_then(|device| Guard::start(&program, &input, device));
-        let warn = |error: &io::Error| {
-            tracing::warn!(%error, program = %program.display(), "mount guard not started: kill -9 may leave a stale mount");
-        };
-        guard.inspect_err(warn).ok()
+fn settings(path: &Path, options: &MountOptions, ledger: Ledger) -> Settings {
+    // The session outlasts its servers.
+    let process = if options.has_guard {
+        std::os::unix::process::parent_id()
+    } else {
+        std::process::id()
     };
-    tokio::task::spawn_blocking(started).await.ok().flatten()
-}
-
-fn settings(path: &Path, options: &MountOptions) -> Settings {
     let host = nix::unistd::gethostname().unwrap_or_default();
     let description = format!(
         "mount {} on {} (pid {})",
         path.display(),
         host.display(),
-        std::process::id()
+        process
     );
     Settings {
         description,
@@ -321,6 +299,7 @@ fn settings(path: &Path, options: &MountOptions) -> Settings {
         asks_om: options.asks_om,
         relatime: options.relatime && !options.read_only,
         direct_io: options.direct_io,
+        ledger,
     }
 }
 
@@ -340,62 +319,6 @@ fn check_fuse() -> Result<(), MountError> {
     }
 }
 
-/// Mounts the filesystem and starts to serve requests.
-async fn start(
-    path: PathBuf,
-    options: MountOptions,
-    vfs: Arc<CurrentVfs>,
-) -> Result<(BackgroundSession, NotifyThreads), MountError> {
-    let busy_poll = Arc::new(BusyPoll::new(options.threads, options.busy_poll));
-    let fuse = Fuse::new(vfs, busy_poll.clone());
-    blocking(move || {
-        let session = Session::new(fuse, &path, &config(&options)).and_then(|session| {
-            let notify_threads = NotifyThreads::start(&session)?;
-            if !options.busy_poll.is_zero() {
-                busy_poll.enable(session.as_fd().try_clone_to_owned()?);
-            }
-            Ok((session.spawn()?, notify_threads))
-        });
-        let session = session.map_err(|error| refused(&path, error))?;
-        if let Err(error) = mountpoint::set_read_ahead(&path, options.read_ahead) {
-            tracing::warn!(%error, "cannot set the kernel's read-ahead window: sequential reads are slower");
-        }
-        Ok(session)
-    })
-    .await
-}
-
-fn config(options: &MountOptions) -> Config {
-    let pick = |condition, yes, no| if condition { yes } else { no };
-    let mut config = Config::default();
-    config.mount_options = vec![
-        MountOption::FSName(options.source.clone()),
-        // The type shows as fuse.ozone. (`Subtype` of fuser does not reach the kernel.)
-        MountOption::CUSTOM("subtype=ozone".to_owned()),
-        pick(options.relatime, MountOption::Atime, MountOption::NoAtime),
-        pick(options.read_only, MountOption::RO, MountOption::RW),
-        pick(options.sync, MountOption::Sync, MountOption::Async),
-        pick(options.noexec, MountOption::NoExec, MountOption::Exec),
-        pick(options.nosuid, MountOption::NoSuid, MountOption::Suid),
-        pick(
-            options.nodev || options.asks_om,
-            MountOption::NoDev,
-            MountOption::Dev,
-        ),
-    ];
-    config
-        .mount_options
-        .extend((!options.asks_om).then_some(MountOption::DefaultPermissions));
-    config.acl = if options.allow_other {
-        SessionACL::All
-    } else {
-        SessionACL::Owner
-    };
-    config.n_threads = Some(options.threads);
-    config.clone_fd = true;
-    config
-}
-
 fn refused(path: &Path, error: io::Error) -> MountError {
     let path = path.to_owned();
     match error.kind() {
@@ -409,44 +332,6 @@ fn refused(path: &Path, error: io::Error) -> MountError {
         },
         _ => MountError::Kernel { path, error },
     }
-}
-
-/// Waits for the FUSE session to end, then commits the remaining changes.
-async fn finish_session(
-    (session, guard): (BackgroundSession, Option<Guard>),
-    (vfs, path): (Arc<CurrentVfs>, PathBuf),
-    client: Client,
-    following: AbortOnDropHandle<()>,
-    ended: watch::Sender<Option<bool>>,
-) {
-    let joined = tokio::task::spawn_blocking(move || session.join());
-    let profiled = vfs.clone();
-    let profiles = match tokio::task::spawn_blocking(move || profile::listen(&path))
-        .await
-        .map_err(io::Error::other)
-        .flatten()
-    {
-        Ok(listener) => Some(AbortOnDropHandle::new(supervisor::spawn(
-            "profile-listener",
-            profile::serve(listener, move || profiled.get().profiler().clone()),
-        ))),
-        Err(error) => {
-            tracing::info!(%error, "`ozone profile` is not available for this mount");
-            None
-        }
-    };
-    let joined = joined.await;
-    drop((profiles, following));
-    match joined {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::error!(%error, "the mount ended with an error"),
-        Err(error) => tracing::error!(%error, "the FUSE session thread panicked"),
-    }
-    let committed = vfs.get().shutdown().await;
-    client.close().await;
-    // Until here, the guard reports a kill. The task fails only when the runtime shuts down.
-    let _ = tokio::task::spawn_blocking(move || guard.into_iter().for_each(Guard::end)).await;
-    ended.send_replace(Some(committed));
 }
 
 impl MountedFs {
@@ -502,9 +387,10 @@ impl MountedFs {
 
     /// Ends the connection if only idle copies of the mount keep it alive.
     async fn disconnect_copies(&self) -> Result<(), MountError> {
-        let Some(connection) = self.connection.clone().filter(|it| it.is_alive()) else {
+        let connection = self.connection.clone();
+        if !connection.is_alive() {
             return Ok(());
-        };
+        }
         let in_use = MountError::InUseElsewhere(self.path.clone());
         if self.vfs.get().has_handles() {
             return Err(in_use);

@@ -74,11 +74,12 @@ pub struct MountOptions {
     pub default_permissions: bool,
     /// `metrics=HOST:PORT`: where `ozone mount` serves its health and metrics.
     pub metrics: Option<HostPort>,
-    /// The executable that runs the [guard](crate::mount::guard). Without a guard, killing this process can leave a
-    /// hung mount.
-    pub guard: Option<PathBuf>,
-    /// The text from which the guard reports the death of this process.
-    pub guard_input: String,
+    /// The executable that runs a [reaper](crate::mount::reaper) beside this process. With neither that nor a guard, killing
+    /// this process can leave a hung mount.
+    pub reaper: Option<PathBuf>,
+    /// Whether a guard will hold the [descriptors](crate::MountedFs::descriptors), from which another server can
+    /// [take over](crate::take_over).
+    pub has_guard: bool,
 }
 
 impl Default for MountOptions {
@@ -112,8 +113,8 @@ impl Default for MountOptions {
             asks_om: false,
             default_permissions: false,
             metrics: None,
-            guard: None,
-            guard_input: String::new(),
+            reaper: None,
+            has_guard: false,
         }
     }
 }
@@ -127,6 +128,13 @@ impl MountOptions {
         config.blocks.write_timeout = config.blocks.write_timeout.min(deadline);
         config.follower_reads = self.follower_reads.unwrap_or(config.follower_reads);
         config
+    }
+
+    /// Adds the options that the limits of the client's certificate imply.
+    pub(super) fn apply_limits(&mut self, config: &ClientConfig) {
+        self.read_only |= config.limits.read_only;
+        // The kernel would let root pass every check.
+        self.asks_om |= config.limits.squash_root;
     }
 
     /// Applies a comma-separated list of options. Ignores those meant for mount(8), fstab(5) or systemd.

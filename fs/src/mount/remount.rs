@@ -8,12 +8,13 @@ use nix::mount::MsFlags;
 use nix::sys::statvfs::{FsFlags, statvfs};
 use ozone_common::mount_table::mounted_at;
 
+use crate::fuse::handover::RELOAD_XATTR;
 use crate::mount::MountError;
 use crate::mount::options::MountOptions;
 
 /// Applies `ro`, `noexec`, `nosuid` and `nodev` or their opposites to the mount at `path`, and commits its buffered
 /// changes. All other options keep their values; `sync`, `rights=om` and `noallow_other` are refused unless they are in
-/// effect. Blocks.
+/// effect. Then asks the mount's guard for a new server, and does not wait for it. Blocks.
 pub fn remount(path: &Path, options: &MountOptions) -> Result<(), MountError> {
     let failed = |error: io::Error| MountError::Kernel {
         path: path.to_owned(),
@@ -53,5 +54,8 @@ pub fn remount(path: &Path, options: &MountOptions) -> Result<(), MountError> {
     nix::mount::mount(none, path, none, flags, none).map_err(|errno| failed(errno.into()))?;
     File::open(path)
         .and_then(|root| root.sync_all())
-        .map_err(failed)
+        .map_err(failed)?;
+    // A mount of release 0.4.0 lacks the attribute.
+    let _ = rustix::fs::getxattr(path, RELOAD_XATTR, &mut [0_u8; 1][..]);
+    Ok(())
 }

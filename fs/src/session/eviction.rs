@@ -51,6 +51,7 @@ impl Eviction {
         for file in self.dirty.drafts() {
             let began = file.data().draft.lock().as_mut().map(|draft| {
                 draft.is_evicted = true;
+                file.record_draft(Some(&**draft));
                 draft.failures
             });
             if began == Some(file.failure_count()) {

@@ -7,15 +7,50 @@ use std::time::Duration;
 use ozone_client::data::Data;
 use ozone_client::{Client, ClientError, Namespace, Session};
 use parking_lot::RwLock;
+use prost::Message;
 
 use crate::cache::inode::Inode;
 use crate::errno::Result;
+use crate::ledger::{Kind, Ledger};
 use crate::session::eviction::Eviction;
 
 /// Timeout of a check whether the session still exists.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pacing of the empty commands that end the doubt about an earlier one.
 pub(crate) const BARRIER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The record of the current session.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct SessionRecord {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(uint64, tag = "2")]
+    lease_ms: u64,
+    /// The records of queued changes with lower ids belong to earlier sessions.
+    #[prost(uint64, tag = "3")]
+    pub(crate) first_part: u64,
+}
+
+fn record(ledger: &Ledger, session: &Session) {
+    ledger.put(Kind::Session, 0, || SessionRecord {
+        id: session.id(),
+        lease_ms: u64::try_from(session.lease().as_millis()).unwrap_or(u64::MAX),
+        first_part: ledger.next_id(),
+    });
+}
+
+/// Opens a session. Fails if the OM is too old.
+pub(crate) async fn open_session(
+    client: &Client,
+    description: &str,
+) -> Result<Arc<Session>, ClientError> {
+    let session = Session::open(client, description).await?;
+    if let Err(error @ ClientError::Protocol { .. }) = session.renew_leases(0).await {
+        session.close().await;
+        return Err(error);
+    }
+    Ok(session)
+}
 
 /// The current session, and the clients that follow it.
 pub(crate) struct Sessions {
@@ -27,20 +62,24 @@ pub(crate) struct Sessions {
     /// The id of the current session, shared with the namespace clients.
     number: Arc<AtomicU64>,
     renewing: tokio::sync::Mutex<()>,
+    ledger: Ledger,
 }
 
 impl Sessions {
-    /// Opens the first session. Fails if the OM is too old.
+    /// Continues the session in the ledger, or else opens the first.
     pub(crate) async fn open(
         client: &Client,
         description: String,
         eviction: Eviction,
+        ledger: Ledger,
     ) -> Result<Self, ClientError> {
-        let session = Session::open(client, &description).await?;
-        if let Err(error @ ClientError::Protocol { .. }) = session.renew_leases(0).await {
-            session.close().await;
-            return Err(error);
-        }
+        let session = if let Some(last) = ledger.get::<SessionRecord>(Kind::Session, 0) {
+            Session::adopt(client, last.id, Duration::from_millis(last.lease_ms))
+        } else {
+            let session = open_session(client, &description).await?;
+            record(&ledger, &session);
+            session
+        };
         let number = Arc::new(AtomicU64::new(session.id()));
         Ok(Self {
             client: client.clone(),
@@ -50,6 +89,7 @@ impl Sessions {
             number,
             current: RwLock::new(session),
             renewing: tokio::sync::Mutex::default(),
+            ledger,
         })
     }
 
@@ -105,6 +145,7 @@ impl Sessions {
         let session = session.resume(&self.description).await?;
         // Late replies may have brought object ids meanwhile.
         self.eviction.drop_unsent();
+        record(&self.ledger, &session);
         self.number.store(session.id(), Ordering::Release);
         *self.current.write() = session.clone();
         Ok(session)

@@ -68,6 +68,7 @@ impl Fixture {
             asks_om: false,
             relatime: false,
             direct_io: false,
+            ledger: Default::default(),
         };
         let clock = Arc::new(ManualClock::new(1));
         let (base, due_releases) = Base::connect(client, settings, clock.clone(), clock.clone())

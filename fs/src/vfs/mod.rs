@@ -31,6 +31,7 @@ mod snapshot;
 mod stale_retries;
 pub(crate) mod statfs;
 mod sync;
+mod takeover;
 mod tree;
 
 use std::sync::Arc;
@@ -49,6 +50,7 @@ use crate::cache::inode::ROOT;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::cache::snapshot_inodes::SnapshotInodes;
+use crate::coherence::renewal::LeaseRenewer;
 use crate::data::write::{AdmittedWrite, DataWriter};
 use crate::disk_cache::DiskCache;
 use crate::errno::Result;
@@ -58,7 +60,10 @@ use crate::kernel::invalidator::Invalidator;
 use crate::kernel::overlay::Overlays;
 use crate::kernel::pending_replies::PendingReplies;
 use crate::kernel::{KernelCache, NodeMask};
+use crate::ledger::Ledger;
 use crate::locks::LockManager;
+use crate::session::release_queue::DueReleases;
+use crate::vfs::takeover::Takeover;
 
 use crate::profile::Profiler;
 use crate::session::callers::Callers;
@@ -101,6 +106,8 @@ pub(crate) struct Vfs {
     writer: Arc<DataWriter>,
     lock_manager: Arc<LockManager>,
     syncer: Arc<Syncer>,
+    takeover: Takeover,
+    ledger: Ledger,
     disk_cache: Option<Arc<DiskCache>>,
     supervisor: Supervisor,
     stop: watch::Sender<bool>,
@@ -114,16 +121,36 @@ impl Vfs {
         disk_cache: Option<Arc<DiskCache>>,
         mask: NodeMask,
     ) -> Result<Arc<Self>> {
-        let client = match &disk_cache {
+        let (base, due) = Self::connect(client, settings, disk_cache.as_ref()).await?;
+        let tasks = base.tasks.clone();
+        let (vfs, renewer) = Self::assemble(base, due, disk_cache, mask);
+        tasks.spawn("lease-renewer", renewer.run(vfs.stop.subscribe()));
+        Ok(Arc::new(vfs))
+    }
+
+    async fn connect(
+        client: Client,
+        settings: Settings,
+        disk_cache: Option<&Arc<DiskCache>>,
+    ) -> Result<(Base, DueReleases)> {
+        let client = match disk_cache {
             Some(cache) => client.with_page_store(cache.clone()),
             None => client,
         };
         let (clock, lease_clock) = (Arc::new(SystemClock::new()), Arc::new(BootClock::default()));
-        let (base, due) = Base::connect(client, settings, clock, lease_clock).await?;
+        Base::connect(client, settings, clock, lease_clock).await
+    }
+
+    fn assemble(
+        base: Base,
+        due: DueReleases,
+        disk_cache: Option<Arc<DiskCache>>,
+        mask: NodeMask,
+    ) -> (Self, Arc<LeaseRenewer>) {
         let metadata = Metadata::new(&base);
         let data = DataPath::new(&base, &metadata);
         let lock_manager = lock_manager(&base, &metadata, &data);
-        spawn_tasks(&base, &metadata, &data, &lock_manager, due);
+        let renewer = spawn_tasks(&base, &metadata, &data, &lock_manager, due);
         let syncer = Syncer::new(
             &base.queue,
             &base.timeouts,
@@ -143,8 +170,10 @@ impl Vfs {
             &data.flusher,
         );
         let live = live_tree(&base, &metadata, &data, &lock_manager, &opener, mask);
-        Ok(Arc::new(Self {
+        let vfs = Self {
             trees: Trees::new(&base, live),
+            takeover: Takeover::new(&base, &metadata, &data, &opener),
+            ledger: base.settings.ledger.clone(),
             root: AtomicU64::new(ROOT),
             mask,
             stale_retries: Arc::default(),
@@ -171,7 +200,8 @@ impl Vfs {
             stop: base.stop,
             ttl: base.settings.ttl,
             approvals: base.approvals,
-        }))
+        };
+        (vfs, renewer)
     }
 
     /// Commits all changes, stops the background tasks and closes the session. Returns the result of [`Vfs::sync`].
@@ -198,6 +228,10 @@ impl Vfs {
     /// Sets whether the kernel allows mmap on direct I/O handles.
     pub(crate) fn set_direct_mmap(&self, direct_mmap: bool) {
         self.handles.set_direct_mmap(direct_mmap);
+    }
+
+    pub(crate) fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 
     pub(crate) fn supervisor(&self) -> &Supervisor {

@@ -22,6 +22,7 @@ use crate::data::write::AdmittedWrite;
 use crate::disk_cache::{STATUS_XATTR, WARMUP_XATTR};
 use crate::errno::Result;
 use crate::host::caller::Caller;
+use crate::ledger::change::Change;
 use crate::write_back::approvals::checked_name;
 
 use crate::kernel::entries::LookupReply;
@@ -174,6 +175,10 @@ impl Vfs {
         parent: u64,
         name: &[u8],
     ) -> Result<AttrReply> {
+        if let Some(linked) = Change::applied_earlier()? {
+            let at = Name { parent, name };
+            return Box::pin(self.repeat_entry(caller, at, InodeKind::File, linked)).await;
+        }
         check_name(name)?;
         let caller = &self
             .guarded(caller, GuardedCall::Move, parent, Some(name))
@@ -202,6 +207,9 @@ impl Vfs {
         target: Target,
         whiteout: bool,
     ) -> Result<()> {
+        if let Some(moved) = Change::applied_earlier()? {
+            return self.repeat_rename(from, to, moved);
+        }
         check_name(to.name)?;
         let caller = &self
             .guarded(caller, GuardedCall::Move, from.parent, Some(from.name))
@@ -226,6 +234,10 @@ impl Vfs {
         name: &[u8],
         node: NewNode,
     ) -> Result<AttrReply> {
+        if let Some(created) = Change::applied_earlier()? {
+            return Box::pin(self.repeat_node(caller, Name { parent, name }, node.kind, created))
+                .await;
+        }
         let checked = checked_name(
             &self.resource(parent)?.directory(),
             name,
@@ -248,6 +260,10 @@ impl Vfs {
         node: NewNode,
         flags: i32,
     ) -> Result<(AttrReply, Opened)> {
+        if let Some(created) = Change::applied_earlier()? {
+            return Box::pin(self.repeat_create(caller, Name { parent, name }, flags, created))
+                .await;
+        }
         self.confirm(caller, GuardedCall::Write, parent, Some(name))
             .await?;
         if flags & nix::libc::O_ACCMODE != nix::libc::O_WRONLY {
@@ -260,6 +276,42 @@ impl Vfs {
         route!(self, dir, |tree, dir| {
             tree.create(caller, dir, name, node, flags).await
         })
+    }
+
+    /// Opens the file that an earlier server has created for this request.
+    async fn repeat_create(
+        &self,
+        caller: &Caller,
+        at: Name<'_>,
+        flags: i32,
+        created: u64,
+    ) -> Result<(AttrReply, Opened)> {
+        let attrs = self
+            .repeat_entry(caller, at, InodeKind::File, created)
+            .await?;
+        let opened = self.trees.live.open_created(caller, created, flags).await;
+        Ok((attrs, opened.inspect_err(|_| self.forget(created, 1))?))
+    }
+
+    /// Like [`Vfs::repeat_entry`]. In an object store, the release of a handle publishes a file.
+    async fn repeat_node(
+        &self,
+        caller: &Caller,
+        at: Name<'_>,
+        kind: InodeKind,
+        created: u64,
+    ) -> Result<AttrReply> {
+        let dir = self.inodes.peek(at.parent);
+        if kind != InodeKind::File || !dir.is_some_and(|it| it.children().is_object_store()) {
+            return self.repeat_entry(caller, at, kind, created).await;
+        }
+        let (attrs, opened) = self
+            .repeat_create(caller, at, nix::libc::O_WRONLY, created)
+            .await?;
+        let released = self.release(opened.handle).await;
+        released
+            .map(|()| attrs)
+            .inspect_err(|_| self.forget(created, 1))
     }
 
     /// Creates and opens a file without a name (`O_TMPFILE`). Counts one lookup.
@@ -280,6 +332,9 @@ impl Vfs {
 
     /// Removes a name that is not a directory.
     pub(crate) async fn unlink(&self, caller: &Caller, parent: u64, name: &[u8]) -> Result<()> {
+        if Change::applied_earlier()?.is_some() {
+            return Ok(());
+        }
         check_name(name)?;
         let caller = &self
             .guarded(caller, GuardedCall::Delete, parent, Some(name))
@@ -290,6 +345,9 @@ impl Vfs {
 
     /// Removes an empty directory, bucket or volume.
     pub(crate) async fn rmdir(&self, caller: &Caller, parent: u64, name: &[u8]) -> Result<()> {
+        if Change::applied_earlier()?.is_some() {
+            return Ok(());
+        }
         check_name(name)?;
         let caller = &self
             .guarded(caller, GuardedCall::Delete, parent, Some(name))
@@ -323,6 +381,9 @@ impl Vfs {
         ino: u64,
         changes: Changes,
     ) -> Result<AttrReply> {
+        if Change::applied_earlier()?.is_some() {
+            return Box::pin(self.get_attr(ino)).await;
+        }
         if changes.handle.is_none() {
             self.confirm_change(caller, ino, changes.mode.is_some())
                 .await?;
@@ -370,6 +431,9 @@ impl Vfs {
         xattr: XAttr,
         flags: i32,
     ) -> Result<()> {
+        if Change::applied_earlier()?.is_some() {
+            return Ok(());
+        }
         self.confirm_change(caller, ino, acl::is_acl(&xattr.name))
             .await?;
         let kind = TreeKind::of_inode(ino);
@@ -380,6 +444,9 @@ impl Vfs {
 
     /// Removes an extended attribute.
     pub(crate) async fn remove_xattr(&self, caller: &Caller, ino: u64, name: Bytes) -> Result<()> {
+        if Change::applied_earlier()?.is_some() {
+            return Ok(());
+        }
         self.confirm_change(caller, ino, acl::is_acl(&name)).await?;
         let kind = TreeKind::of_inode(ino);
         route!(self, kind, |tree| tree
@@ -450,6 +517,13 @@ impl Vfs {
 
     /// Writes `data`. May wait for a commit or for memory (backpressure).
     pub(crate) async fn write(&self, caller: &Caller, write: Write, data: Bytes) -> Result<()> {
+        if Change::applied_earlier()?.is_some() {
+            // Only an object has a further step, its publication.
+            if write.durable {
+                return Box::pin(self.fsync(write.handle)).await;
+            }
+            return Ok(());
+        }
         let kind = TreeKind::of_handle(write.handle);
         route!(self, kind, |tree| tree.write(caller, write, data).await)
     }
@@ -461,6 +535,9 @@ impl Vfs {
         range: FileRange,
         mode: i32,
     ) -> Result<()> {
+        if Change::applied_earlier()?.is_some() {
+            return Ok(());
+        }
         let kind = TreeKind::of_handle(range.handle);
         route!(self, kind, |tree| tree.fallocate(caller, range, mode).await)
     }
@@ -499,6 +576,22 @@ impl Vfs {
     pub(crate) async fn fsync(&self, handle: u64) -> Result<()> {
         let kind = TreeKind::of_handle(handle);
         route!(self, kind, |tree| tree.fsync(handle).await)
+    }
+
+    /// Passes a handle of a file or a directory to the next server. Precedes the reply that gives it to the kernel.
+    pub(crate) fn record_handle(&self, handle: u64) {
+        match TreeKind::of_handle(handle) {
+            TreeKind::Live => self.handles.record(handle),
+            TreeKind::Snapshots => self.snapshot_inodes.record_handle(handle),
+        }
+    }
+
+    /// Reverses [`Vfs::record_handle`], before the release.
+    pub(crate) fn remove_handle_record(&self, handle: u64) {
+        match TreeKind::of_handle(handle) {
+            TreeKind::Live => self.handles.remove_record(handle),
+            TreeKind::Snapshots => self.snapshot_inodes.remove_handle_record(handle),
+        }
     }
 
     /// Frees a file handle after its last descriptor and mapping are gone.

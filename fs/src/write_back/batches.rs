@@ -19,6 +19,8 @@ use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::kernel::Stale;
 use crate::kernel::invalidator::Invalidator;
+use crate::ledger::Record;
+use crate::ledger::change::{BatchCall, BatchRecord};
 use crate::session::callers::Callers;
 use crate::session::losses::Losses;
 use crate::session::release_queue::ReleaseQueue;
@@ -117,10 +119,10 @@ impl BatchSender {
             self.queue.complete_batch();
             return true;
         }
-        let has_create = create.is_some();
-        let (mut issued, mut outcomes) = self.send_parts(caller, &mut parts, create).await;
+        let (has_create, call) = (create.is_some(), BatchCall::new(self.queue.ledger()));
+        let (mut issued, mut outcomes) = self.send_parts(&call, caller, &mut parts, create).await;
         if has_create && matches!(&outcomes, Err(FsError::Client(error)) if is_refusal(error)) {
-            (issued, outcomes) = self.send_parts(caller, &mut parts, None).await;
+            (issued, outcomes) = self.send_parts(&call, caller, &mut parts, None).await;
         }
         if matches!(outcomes, Err(FsError::Client(ClientError::SessionExpired))) {
             self.sessions.probe().await;
@@ -134,7 +136,7 @@ impl BatchSender {
             && let Some(end) = start_of_second_bucket(&parts)
         {
             self.queue.requeue_rest(parts.split_off(end));
-            (issued, outcomes) = self.send_parts(caller, &mut parts, None).await;
+            (issued, outcomes) = self.send_parts(&call, caller, &mut parts, None).await;
         }
         let outcomes = match outcomes {
             Ok(outcomes) => outcomes,
@@ -153,6 +155,8 @@ impl BatchSender {
         };
         metrics::histogram!(metric::FS_BATCH_CHANGES).record(outcomes.len() as f64);
         self.queue.requeue_rest(parts.split_off(outcomes.len()));
+        // They end before the record of the call, and after the cancellations that a refusal causes.
+        let _records = Vec::from_iter(parts.iter_mut().map(|part| part.record.take()));
         let (mut lost, mut retries) = (false, Vec::new());
         for (part, outcome) in parts.into_iter().zip(outcomes) {
             if outcome.is_err() && part.completes_flush && part.reply.is_some() {
@@ -172,6 +176,7 @@ impl BatchSender {
 
     async fn send_parts(
         &self,
+        watched: &Arc<BatchCall>,
         caller: Option<Caller>,
         parts: &mut [Part],
         create: Option<TrailingCreate>,
@@ -186,6 +191,8 @@ impl BatchSender {
                 Err(ClientError::SessionExpired.into()),
             );
         }
+        let records = parts.iter().filter_map(|part| part.record.as_ref());
+        let records = Vec::from_iter(records.map(Record::id));
         let mut changes = Vec::with_capacity(parts.len());
         for part in parts {
             declare_open(part, &session);
@@ -199,9 +206,15 @@ impl BatchSender {
         // The session may have been replaced meanwhile, and the changes refer to its blocks and open files.
         let namespace = namespace.for_session(Arc::new(session.id().into()));
         let issued = self.leases.request_epoch();
+        let content = BatchRecord {
+            call: 0,
+            parts: records,
+            create: create.as_ref().map_or(0, TrailingCreate::request_id),
+        };
         let mut call = pin!(async {
             let request = create.as_ref().map(|it| it.request.clone());
-            let (outcomes, created) = namespace.batch_and_create(changes, request).await?;
+            let send = namespace.batch_and_create(changes, request);
+            let (outcomes, created) = watched.clone().scope(content, send).await?;
             if let Some((create, created)) = create.zip(created) {
                 create.complete(created, &self.leases);
             }

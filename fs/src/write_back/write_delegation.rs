@@ -79,7 +79,7 @@ impl WriteDelegations {
         finishing: bool,
     ) -> Option<Admission<'_>> {
         let admission = self.dirty.admit();
-        if inode.data().buffer.lock().is_lost() {
+        if self.dirty.is_closed() || inode.data().buffer.lock().is_lost() {
             return None;
         }
         let leased = self.may_buffer(inode, &bytes_for(inode, write));

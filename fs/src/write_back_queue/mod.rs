@@ -5,6 +5,7 @@
 
 mod directory_delegation;
 pub(crate) mod part;
+pub(crate) mod record;
 pub(crate) mod trailing_create;
 pub(crate) mod upload;
 
@@ -23,6 +24,7 @@ use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
+use crate::ledger::Ledger;
 use crate::write_back_queue::directory_delegation::Delegations;
 use crate::write_back_queue::part::Part;
 use crate::write_back_queue::trailing_create::TrailingCreate;
@@ -68,6 +70,8 @@ struct State {
     last_user: Option<u32>,
     /// The end of the period in which users count as sharing the queue.
     shared_until: Duration,
+    /// Whether no further change may be queued.
+    is_closed: bool,
 }
 
 impl State {
@@ -114,6 +118,7 @@ struct Progress {
 pub(crate) struct WriteBackQueue {
     clock: Arc<dyn Clock>,
     leases: Arc<Leases>,
+    ledger: Ledger,
     state: Mutex<State>,
     progress: watch::Sender<Progress>,
     /// Wakes the task that sends batches.
@@ -123,6 +128,7 @@ pub(crate) struct WriteBackQueue {
 /// Permission to append to the queue, valid while its lock is held.
 pub(crate) struct QueueGuard<'a> {
     state: &'a mut State,
+    ledger: &'a Ledger,
     /// Whether delegations that are being returned still count.
     is_content: bool,
     now: Duration,
@@ -134,7 +140,7 @@ impl QueueGuard<'_> {
         self.state.ids.next()
     }
 
-    pub(crate) fn push(&mut self, part: Part) {
+    pub(crate) fn push(&mut self, mut part: Part) {
         if let Some(Caller { uid, .. }) = part.caller
             && self
                 .state
@@ -144,6 +150,11 @@ impl QueueGuard<'_> {
         {
             self.state.shared_until = self.now + SHARED_PERIOD;
         }
+        part.write_record(self.ledger);
+        self.append(part);
+    }
+
+    fn append(&mut self, part: Part) {
         self.state.added += 1;
         self.state.bytes += part.bytes;
         self.state.parts.push_back(QueuedPart {
@@ -156,6 +167,13 @@ impl QueueGuard<'_> {
     /// Returns the last queued change, unless it is in flight.
     pub(crate) fn last_mut(&mut self) -> Option<&mut Part> {
         self.state.parts.back_mut().map(|queued| &mut queued.part)
+    }
+
+    /// Follows a change through [`last_mut`](Self::last_mut).
+    pub(crate) fn record_last(&mut self) {
+        if let Some(last) = self.state.parts.back_mut() {
+            last.part.write_record(self.ledger);
+        }
     }
 
     /// Makes all queued changes due within [`URGENT_AGE`].
@@ -174,10 +192,11 @@ impl QueueGuard<'_> {
 }
 
 impl WriteBackQueue {
-    pub(crate) fn new(clock: Arc<dyn Clock>, leases: Arc<Leases>) -> Self {
+    pub(crate) fn new(clock: Arc<dyn Clock>, leases: Arc<Leases>, ledger: Ledger) -> Self {
         Self {
             clock,
             leases,
+            ledger,
             state: Mutex::default(),
             progress: watch::Sender::default(),
             due: Notify::new(),
@@ -224,12 +243,17 @@ impl WriteBackQueue {
         enqueue: impl FnOnce(&mut QueueGuard<'_>) -> Option<T>,
     ) -> Option<T> {
         let mut state = self.state.lock();
-        if !self.leases.alive() || state.is_full() || state.settled < state.last_cancelled {
+        if !self.leases.alive()
+            || state.is_closed
+            || state.is_full()
+            || state.settled < state.last_cancelled
+        {
             return None;
         }
         let now = self.clock.monotonic();
         let result = enqueue(&mut QueueGuard {
             state: &mut state,
+            ledger: &self.ledger,
             is_content,
             now,
         });
@@ -247,6 +271,15 @@ impl WriteBackQueue {
             self.due.notify_one();
         }
         result
+    }
+
+    /// Has all further changes sent before they return.
+    pub(crate) fn close(&self) {
+        self.state.lock().is_closed = true;
+    }
+
+    pub(crate) fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -312,6 +345,7 @@ impl WriteBackQueue {
         for QueuedPart { part, number, .. } in &mut state.parts {
             if part.is_unsafe_after_loss() {
                 (part.cancelled, state.last_cancelled) = (true, *number);
+                part.write_record(&self.ledger);
             }
         }
         state.due = state.added;

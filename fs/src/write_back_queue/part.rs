@@ -9,6 +9,7 @@ use crate::cache::inode::Inode;
 use crate::cache::leases::{Leases, RequestEpoch};
 use crate::errno::Result;
 use crate::host::caller::Caller;
+use crate::ledger::Record;
 use crate::wire::batch_part::Change;
 use crate::wire::extent::Source;
 use crate::wire::{self, BatchPart};
@@ -47,6 +48,8 @@ pub(crate) struct Part {
     pub(crate) upload: Option<Upload>,
     /// Estimated size.
     pub(crate) bytes: usize,
+    /// Must outlive the effects of the outcome on the caches and the queue.
+    pub(crate) record: Option<Record>,
 }
 
 impl Part {
@@ -74,6 +77,7 @@ impl Part {
             cancelled: false,
             reply: None,
             upload: None,
+            record: None,
         }
     }
 

@@ -29,8 +29,12 @@ fn fixture() -> Fixture {
     let clock = Arc::new(ManualClock::new(0));
     let leases = Arc::new(Leases::new(clock.clone()));
     leases.renewed(Duration::from_secs(60));
-    let inodes = InodeTable::new(wire::InodeRow::default(), leases.clone());
-    let write_back = WriteBackQueue::new(clock.clone(), leases);
+    let inodes = InodeTable::new(
+        wire::InodeRow::default(),
+        leases.clone(),
+        Default::default(),
+    );
+    let write_back = WriteBackQueue::new(clock.clone(), leases, Default::default());
     write_back.add_delegation(DIR, inodes.request_epoch());
     Fixture {
         clock,

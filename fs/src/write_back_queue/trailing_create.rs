@@ -1,6 +1,6 @@
 //! A synchronous create that shares the command of the queued changes before it (docs/adr/0029).
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use tokio::sync::oneshot;
 
@@ -8,6 +8,7 @@ use crate::cache::inode::Inode;
 use crate::cache::leases::Leases;
 use crate::errno::Result;
 use crate::host::caller::Caller;
+use crate::ledger::change::{Change, Step};
 use crate::wire::{CreateRequest, CreateResponse};
 use crate::write_back_queue::WriteBackQueue;
 use crate::write_back_queue::part::Part;
@@ -17,14 +18,25 @@ pub(crate) struct TrailingCreate {
     pub(crate) caller: Caller,
     pub(crate) request: CreateRequest,
     parent: Arc<Inode>,
+    /// The request of the kernel.
+    change: Weak<Change>,
     /// Sequence number of the last part before it.
     after: u64,
     reply: oneshot::Sender<CreateResponse>,
 }
 
 impl TrailingCreate {
+    /// Returns the id of the kernel's request in the ledger, or 0.
+    pub(crate) fn request_id(&self) -> u64 {
+        self.change.upgrade().map_or(0, |change| change.id())
+    }
+
     /// Passes the reply to the caller. If that has timed out, the caches do not show the new name.
     pub(crate) fn complete(self, created: CreateResponse, leases: &Leases) {
+        let location = created.inode.as_ref().and_then(|it| it.r#ref.as_ref());
+        if let Some((change, location)) = self.change.upgrade().zip(location) {
+            change.record_applied(location.object_id);
+        }
         if self.reply.send(created).is_err() {
             self.parent.invalidate();
             self.parent
@@ -57,6 +69,10 @@ impl WriteBackQueue {
                         ..request.clone()
                     },
                     parent: parent.clone(),
+                    change: Change::decided_by(Step::Create)
+                        .as_ref()
+                        .map(Arc::downgrade)
+                        .unwrap_or_default(),
                     after: state.added,
                     reply,
                 });

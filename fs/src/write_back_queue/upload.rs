@@ -198,6 +198,10 @@ async fn write_group(
 }
 
 impl Upload {
+    pub(super) fn pieces(&self) -> &[Piece] {
+        &self.pieces
+    }
+
     /// Waits for the end of the upload. Returns inline extents if it failed.
     pub(super) async fn extents(&self) -> Vec<Extent> {
         self.group.intake.due.notify_one();

@@ -129,6 +129,7 @@ const FS: &[&str] = &[
     "disk_cache",
     "host",
     "settings",
+    "ledger",
     "errno",
     "wire",
 ];

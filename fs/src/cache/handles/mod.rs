@@ -2,6 +2,7 @@
 
 pub(crate) mod open;
 pub(crate) mod owners;
+mod record;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -13,6 +14,7 @@ use crate::cache::inode::Inode;
 use crate::cache::listing::DirHandle;
 use crate::cache::numbers::next_handle;
 use crate::errno::Result;
+use crate::ledger::Ledger;
 
 /// An open file.
 pub(crate) struct FileHandle {
@@ -69,6 +71,7 @@ pub(crate) struct HandleTable {
     direct_mmap: AtomicBool,
     always_direct: bool,
     handles: DashMap<u64, Handle>,
+    ledger: Ledger,
 }
 
 impl HandleTable {

@@ -8,6 +8,7 @@ use ozone_client::Session;
 
 use crate::cache::handles::{FileHandle, HandleTable};
 use crate::cache::inode::Inode;
+use crate::ledger::Ledger;
 
 /// An open file.
 #[derive(Clone)]
@@ -85,9 +86,10 @@ fn is_direct(flags: i32, sharing: Sharing, support: Support) -> bool {
 
 impl HandleTable {
     /// With `always_direct`, no handle uses the page cache.
-    pub(crate) fn new(always_direct: bool) -> Self {
+    pub(crate) fn new(always_direct: bool, ledger: Ledger) -> Self {
         Self {
             always_direct,
+            ledger,
             ..Self::default()
         }
     }

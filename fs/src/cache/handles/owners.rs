@@ -10,6 +10,7 @@ use std::collections::HashSet;
 use std::num::NonZeroU32;
 
 use parking_lot::Mutex;
+use prost::Message;
 
 use crate::host::processes::Process;
 
@@ -25,6 +26,15 @@ pub(crate) struct Owners {
     writers: Mutex<HashSet<u64>>,
 }
 
+/// The record of [`Owners`].
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct OwnersRecord {
+    #[prost(uint32, repeated, tag = "1")]
+    threads: Vec<u32>,
+    #[prost(fixed64, repeated, tag = "2")]
+    writers: Vec<u64>,
+}
+
 /// The process that closes a descriptor.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Closer {
@@ -35,11 +45,30 @@ pub(crate) enum Closer {
 }
 
 impl Owners {
-    pub(crate) fn add(&self, thread: Option<NonZeroU32>, lock_owner: Option<u64>) {
-        self.writers.lock().extend(lock_owner);
+    /// Returns whether the owner is new.
+    pub(crate) fn add(&self, thread: Option<NonZeroU32>, lock_owner: Option<u64>) -> bool {
+        if let Some(lock_owner) = lock_owner {
+            return self.writers.lock().insert(lock_owner);
+        }
         let mut threads = self.threads.lock();
-        if lock_owner.is_none() && threads.len() < MAX_THREADS {
-            threads.insert(thread);
+        threads.len() < MAX_THREADS && threads.insert(thread)
+    }
+
+    pub(super) fn to_record(&self) -> OwnersRecord {
+        let threads = Vec::from_iter(
+            self.threads
+                .lock()
+                .iter()
+                .map(|it| it.map_or(0, NonZeroU32::get)),
+        );
+        let writers = Vec::from_iter(self.writers.lock().iter().copied());
+        OwnersRecord { threads, writers }
+    }
+
+    pub(super) fn from_record(record: OwnersRecord) -> Self {
+        Self {
+            threads: Mutex::new(record.threads.into_iter().map(NonZeroU32::new).collect()),
+            writers: Mutex::new(record.writers.into_iter().collect()),
         }
     }
 

@@ -5,6 +5,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use nix::errno::Errno;
+use prost::Message;
+
 use crate::errno::{FsError, Result};
 
 /// The write-back errors of one inode.
@@ -18,7 +21,42 @@ pub(crate) struct Failures {
     last: Option<FsError>,
 }
 
+/// The record of [`Failures`].
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct FailuresRecord {
+    #[prost(uint64, tag = "1")]
+    count: u64,
+    #[prost(uint64, tag = "2")]
+    reported: u64,
+    #[prost(uint64, tag = "3")]
+    at_eviction: u64,
+    /// That of the last error, or 0.
+    #[prost(int32, tag = "4")]
+    errno: i32,
+    #[prost(uint32, tag = "5")]
+    pub(super) evictions: u32,
+}
+
 impl Failures {
+    pub(super) fn to_record(&self, evictions: u32) -> FailuresRecord {
+        FailuresRecord {
+            count: self.count,
+            reported: self.reported,
+            at_eviction: self.at_eviction,
+            errno: self.last.as_ref().map_or(0, FsError::errno),
+            evictions,
+        }
+    }
+
+    pub(super) fn from_record(record: &FailuresRecord) -> Self {
+        Self {
+            count: record.count,
+            reported: record.reported,
+            at_eviction: record.at_eviction,
+            last: (record.errno != 0).then(|| Errno::from_raw(record.errno).into()),
+        }
+    }
+
     pub(crate) fn add(&mut self, error: FsError) {
         self.count += 1;
         self.last = Some(error);

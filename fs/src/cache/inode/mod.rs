@@ -8,6 +8,7 @@ pub(crate) mod file_data;
 mod open_state;
 mod pages;
 pub(crate) mod privileges;
+pub(crate) mod record;
 pub(crate) mod row_cache;
 pub(crate) mod table;
 mod write_delegation;
@@ -30,6 +31,7 @@ use crate::cache::inode::pages::CachedPages;
 use crate::cache::leases::Leases;
 use crate::cache::names::NameCache;
 use crate::errno::{FsError, Result};
+use crate::ledger::Ledger;
 use crate::wire;
 
 /// Inode number, and object id, of `/`.
@@ -66,6 +68,12 @@ pub(crate) fn children_of(dir: &wire::DirRef, id: u64) -> wire::DirRef {
     }
 }
 
+/// The parts of the mount that all inodes use.
+struct Context {
+    leases: Arc<Leases>,
+    ledger: Ledger,
+}
+
 pub(crate) struct Inode {
     /// Inode number and object id.
     pub(crate) id: u64,
@@ -76,7 +84,7 @@ pub(crate) struct Inode {
     names: OnceLock<Box<Mutex<NameCache>>>,
     failures: OnceLock<Box<Mutex<Failures>>>,
     evictions: AtomicU32,
-    leases: Arc<Leases>,
+    context: Arc<Context>,
     /// Number of changes in progress during which the kernel locks this directory, or a page of this file.
     pub(crate) changing: AtomicU32,
     /// Held while an open or a release is sent to the OM.
@@ -184,7 +192,7 @@ impl InodeState {
 }
 
 impl Inode {
-    fn new(location: wire::InodeRef, row: wire::InodeRow, leases: Arc<Leases>) -> Self {
+    fn new(location: wire::InodeRef, row: wire::InodeRow, context: Arc<Context>) -> Self {
         let id = location.object_id;
         let state = InodeState {
             dir: location.dir.unwrap_or(ROOT_DIR),
@@ -233,7 +241,7 @@ impl Inode {
             names: OnceLock::new(),
             failures: OnceLock::new(),
             evictions: AtomicU32::new(0),
-            leases,
+            context,
             changing: AtomicU32::new(0),
             opening: Default::default(),
         }
@@ -374,9 +382,7 @@ impl Inode {
     /// Records that the file has lost changes or locks with the session. The handles that are open now fail from now on.
     pub(crate) fn record_eviction(&self) {
         self.evictions.fetch_add(1, Ordering::AcqRel);
-        if let Some(mut failures) = self.failures.get().map(|it| it.lock()) {
-            failures.at_eviction = failures.count();
-        }
+        self.change_failures(|failures| failures.at_eviction = failures.count());
         let mut state = self.state.lock();
         (state.has_evicted_handle, state.cached) = (state.handles > 0, None);
     }
@@ -387,7 +393,7 @@ impl Inode {
 
     /// Records that a change of this inode, or of one of its entries, was lost.
     pub(crate) fn record_failure(&self, error: FsError) {
-        self.failures.get_or_init(Box::default).lock().add(error);
+        self.change_failures(|failures| failures.add(error));
     }
 
     pub(crate) fn failure_count(&self) -> u64 {
@@ -410,8 +416,8 @@ impl Inode {
 
     /// See [`Failures::dismiss`].
     pub(crate) fn dismiss_failures(&self, count: u64) {
-        if let Some(failures) = self.failures.get() {
-            failures.lock().dismiss(count);
+        if self.failures.get().is_some() {
+            self.change_failures(|failures| failures.dismiss(count));
         }
     }
 
@@ -435,7 +441,7 @@ impl Inode {
     /// See [`Failures::report`].
     pub(crate) fn report_failure(&self, seen: &AtomicU64) -> Result<()> {
         match self.failures.get() {
-            Some(failures) => failures.lock().report(seen),
+            Some(_) => self.change_failures(|failures| failures.report(seen)),
             None => Ok(()),
         }
     }

@@ -43,7 +43,7 @@ impl Inode {
     /// delegation, which the reply to an unsent create brings.
     pub(crate) fn begin_local_open(&self, writable: bool) -> bool {
         let mut state = self.state.lock();
-        state.opening_locally = self.leases.is_valid(state.leased)
+        state.opening_locally = self.context.leases.is_valid(state.leased)
             && state.read_delegated
             && !state.unlinked
             && (!writable || state.create_unsent);
@@ -97,6 +97,11 @@ impl Inode {
         self.state.lock().shared
     }
 
+    /// Records that an inherited handle has failed.
+    pub(crate) fn note_evicted_handle(&self) {
+        self.state.lock().has_evicted_handle = true;
+    }
+
     /// Whether a handle that an eviction has failed may still be open.
     pub(crate) fn has_evicted_handle(&self) -> bool {
         self.state.lock().has_evicted_handle
@@ -140,7 +145,7 @@ impl Inode {
         let mut state = self.state.lock();
         let referenced = state.unlinked && state.lookups > 0 && state.row.kind() == InodeKind::File;
         if referenced {
-            (state.open_at_om, state.kept_until) = (true, self.leases.now() + KEEP_TIME);
+            (state.open_at_om, state.kept_until) = (true, self.context.leases.now() + KEEP_TIME);
         }
         drop(state);
         self.mark_open_at_om_if_open() || referenced
@@ -149,7 +154,7 @@ impl Inode {
     /// Whether the release must wait because of [`keep_after_unlink`](Self::keep_after_unlink).
     pub(crate) fn may_still_be_opened(&self) -> bool {
         let state = self.state.lock();
-        state.lookups > 0 && self.leases.now() < state.kept_until
+        state.lookups > 0 && self.context.leases.now() < state.kept_until
     }
 
     /// Whether the OM counts the file as open although no handle is left.

@@ -74,7 +74,7 @@ impl Inode {
     /// Records an open, and returns whether it may overtake an earlier open that has old pages to drop. The kernel
     /// drops them in the opening thread, after the reply.
     pub(crate) fn open_may_find_old_pages(&self) -> bool {
-        let (now, mut state) = (self.leases.now(), self.state.lock());
+        let (now, mut state) = (self.context.leases.now(), self.state.lock());
         state.old_pages_until = state.old_pages_until.min(now + OPEN_WINDOW);
         state.handles > 1 && now < state.old_pages_until
     }
@@ -153,7 +153,7 @@ impl Inode {
     /// Records that another client has resized the file while the kernel assumes `kernel_size`.
     pub(crate) fn note_resized(&self, kernel_size: u64) {
         let mut state = self.state.lock();
-        state.resized = Some(self.leases.now());
+        state.resized = Some(self.context.leases.now());
         state.size_before_shrink = state.size_before_shrink.max(kernel_size);
     }
 
@@ -166,13 +166,13 @@ impl Inode {
     /// Whether the kernel may have an old size although it was sent the new one.
     pub(crate) fn recently_resized(&self) -> bool {
         let resized = self.state.lock().resized;
-        resized.is_some_and(|at| self.leases.now() < at + RESIZE_WINDOW)
+        resized.is_some_and(|at| self.context.leases.now() < at + RESIZE_WINDOW)
     }
 
     /// Advances the cached pages to `version` after a commit that was sent at `issued`. If the leases have lapsed since
     /// the pages were cached, another client may have written too, and their version becomes unknown.
     pub(crate) fn advance_cached(&self, issued: RequestEpoch, version: Option<u64>) {
-        let lease_valid = self.leases.is_valid(issued.generation);
+        let lease_valid = self.context.leases.is_valid(issued.generation);
         let mut state = self.state.lock();
         let kept = state
             .cached
@@ -191,7 +191,7 @@ impl Inode {
     fn cached_now(&self, version: u64) -> CachedPages {
         CachedPages {
             version,
-            generation: self.leases.request_epoch().generation,
+            generation: self.context.leases.request_epoch().generation,
         }
     }
 

@@ -69,13 +69,13 @@ impl InodeState {
 impl Inode {
     /// Returns the epoch for a request that is about to be sent.
     pub(crate) fn request_epoch(&self) -> RequestEpoch {
-        self.leases.request_epoch()
+        self.context.leases.request_epoch()
     }
 
     /// Whether a valid lease covers the cached row.
     pub(crate) fn is_leased(&self) -> bool {
         let leased = self.state.lock().leased;
-        self.leases.is_valid(leased)
+        self.context.leases.is_valid(leased)
     }
 
     /// Whether the kernel may take `uid` for the owner, although another client has changed that.
@@ -92,7 +92,7 @@ impl Inode {
     /// Whether the file has kept its lease and its only name since `epoch`.
     pub(crate) fn is_undisturbed_since(&self, epoch: u64) -> bool {
         let state = self.state.lock();
-        self.leases.is_valid(state.leased)
+        self.context.leases.is_valid(state.leased)
             && state.invalidated_at.max(state.moved) <= epoch
             && state.row.nlink == 1
     }
@@ -100,7 +100,7 @@ impl Inode {
     /// Like [`is_leased`](Self::is_leased), and if true, records that the kernel caches the attributes.
     pub(crate) fn lease_to_kernel(&self) -> bool {
         let state = self.state.lock();
-        let leased = self.leases.is_valid(state.leased);
+        let leased = self.context.leases.is_valid(state.leased);
         self.kernel_view.lock().cached |= leased;
         leased
     }
@@ -108,7 +108,7 @@ impl Inode {
     /// Invalidates the cached row, and the leases in replies that are in flight.
     pub(crate) fn invalidate(&self) {
         let mut state = self.state.lock();
-        state.invalidated_at = self.leases.next_epoch();
+        state.invalidated_at = self.context.leases.next_epoch();
         state.leased = 0;
     }
 
@@ -118,7 +118,7 @@ impl Inode {
         let mut state = self.state.lock();
         // Under a lease, the cached row is at least as new as the reply.
         let is_changed = state.queued_changes > 0 || state.settled_at > issued.epoch;
-        let is_current = is_changed && self.leases.is_valid(state.leased);
+        let is_current = is_changed && self.context.leases.is_valid(state.leased);
         if is_current {
             return;
         }
@@ -134,7 +134,7 @@ impl Inode {
                 state.old_pages_until = Duration::MAX;
             }
             if row.size != state.row.size {
-                state.resized = Some(self.leases.now());
+                state.resized = Some(self.context.leases.now());
             }
             state.set_row(row);
             state.accept_lease(found.leased, found.read_delegated, issued);
@@ -145,7 +145,7 @@ impl Inode {
     pub(crate) fn update_from_change(&self, found: wire::Inode, issued: RequestEpoch) {
         let Some(row) = found.row else { return };
         let mut state = self.state.lock();
-        state.changed = self.leases.next_epoch();
+        state.changed = self.context.leases.next_epoch();
         if !state.accepts_replies() {
             state.take_content(row);
         } else if row.update_id >= state.row.update_id {
@@ -159,14 +159,14 @@ impl Inode {
         let mut state = self.state.lock();
         change(&mut state.row);
         state.queued_changes += 1;
-        state.changed = self.leases.next_epoch();
+        state.changed = self.context.leases.next_epoch();
     }
 
     /// Like [`apply_queued_change`](Self::apply_queued_change), for a change that joins one in the queue.
     pub(crate) fn amend_queued_change(&self, change: impl FnOnce(&mut wire::InodeRow)) {
         let mut state = self.state.lock();
         change(&mut state.row);
-        state.changed = self.leases.next_epoch();
+        state.changed = self.context.leases.next_epoch();
     }
 
     /// Like [`apply_queued_change`](Self::apply_queued_change), for a change of the size.
@@ -211,12 +211,15 @@ impl Inode {
             _ => state.row.nlink.saturating_sub(1),
         };
         (state.unlinked, state.moved) = (state.row.nlink == 0, state.changed);
+        self.record_node(&state);
     }
 
     /// Reverts [`apply_queued_unlink`](Self::apply_queued_unlink) after a refusal. The OM knows the link count.
     pub(crate) fn undo_queued_unlink(&self) {
         self.invalidate();
-        self.state.lock().unlinked = false;
+        let mut state = self.state.lock();
+        state.unlinked = false;
+        self.record_node(&state);
     }
 
     /// Applies a queued rename.
@@ -224,6 +227,7 @@ impl Inode {
         self.apply_queued_change(|row| row.ctime_ns = time_ns);
         let mut state = self.state.lock();
         (state.dir, state.name, state.moved) = (dir, name, state.changed);
+        self.record_node(&state);
     }
 
     /// Whether a change is queued or awaits its reply.
@@ -242,7 +246,7 @@ impl Inode {
         );
         state.queued_changes = state.queued_changes.saturating_sub(1);
         // A reply to an earlier read may lack the change, and a directory has no newer `update_id` to show that.
-        state.settled_at = self.leases.next_epoch();
+        state.settled_at = self.context.leases.next_epoch();
         state.changed = state.settled_at;
         if state.queued_changes > 0 {
             if let Some(row) = found.and_then(|found| found.row) {
@@ -251,7 +255,7 @@ impl Inode {
             return;
         }
         if std::mem::take(&mut state.ignored_reply) {
-            state.invalidated_at = self.leases.next_epoch();
+            state.invalidated_at = self.context.leases.next_epoch();
             state.leased = 0;
         }
         if let Some(found) = found

@@ -7,8 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
+use prost::Message;
 
 use crate::cache::listing::DOTS;
+use crate::ledger::{Kind, Ledger};
 
 /// Size of the cache in bytes: about 130,000 names of 20 bytes.
 const CAPACITY: usize = 4 << 20;
@@ -55,7 +57,30 @@ struct PageQueue {
     bytes: usize,
 }
 
+/// The record of a page.
+#[derive(Clone, PartialEq, Message)]
+struct PageRecord {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    names: Vec<Bytes>,
+}
+
 impl Positions {
+    /// Passes the cache to the next server, so that a listing continues after an entry that was removed.
+    pub(crate) fn save(&self, ledger: &Ledger) {
+        for (id, page) in (0..).zip(self.0.read().pages.iter().rev()) {
+            ledger.put(Kind::Listing, id, || PageRecord {
+                names: (0..page.ends.len()).map(|index| page.name(index)).collect(),
+            });
+        }
+    }
+
+    pub(crate) fn restore(&self, ledger: &Ledger) {
+        for (id, page) in ledger.all::<PageRecord>(Kind::Listing) {
+            self.add(page.names.iter().map(|name| &name[..]));
+            ledger.remove(Kind::Listing, id);
+        }
+    }
+
     /// Computes and caches the positions of a page.
     pub(super) fn add<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> Arc<PageIndex> {
         let mut page = PageIndex::default();

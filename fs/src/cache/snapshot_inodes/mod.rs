@@ -4,9 +4,11 @@
 //! number is a slot number above the object id. All `.snapshot` directories share one slot, and each snapshot that the
 //! mount accesses gets one for each [`View`].
 
+mod record;
 mod slots;
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -23,6 +25,7 @@ use crate::cache::attr::Attr;
 use crate::cache::listing::cursor::Cursor;
 use crate::cache::numbers::{SNAPSHOT_HANDLES, SNAPSHOT_INODES, next_handle, snapshots_mode};
 use crate::errno::{FsError, Result};
+use crate::ledger::{Kind, Ledger};
 use crate::wire::{self, DirRef, InodeKind, InodeRef, InodeRow};
 
 /// Bit position of the slot in an inode number.
@@ -64,13 +67,20 @@ pub(crate) struct Node {
     lookups: AtomicU64,
     /// `None` for a `.snapshot` directory.
     slot: Option<Arc<Slot>>,
+    generation: u32,
     /// The value of [`SnapshotInodes::inserts`] at the last lookup.
     last_used: AtomicU64,
     reader: Mutex<Weak<FileReader>>,
 }
 
 impl Node {
-    fn new(slot: Option<Arc<Slot>>, parent: u64, found: &wire::Inode, children: DirRef) -> Self {
+    fn new(
+        slot: Option<Arc<Slot>>,
+        first_generation: u32,
+        parent: u64,
+        found: &wire::Inode,
+        children: DirRef,
+    ) -> Self {
         let (object, size) = found
             .row
             .as_ref()
@@ -82,6 +92,7 @@ impl Node {
             size,
             children,
             lookups: AtomicU64::new(1),
+            generation: first_generation ^ slot.as_ref().map_or(0, |slot| slot.generation),
             slot,
             last_used: AtomicU64::new(0),
             reader: Mutex::default(),
@@ -100,7 +111,7 @@ impl Node {
 
     pub(crate) fn attr(&self) -> Attr {
         Attr {
-            generation: self.slot.as_ref().map_or(0, |slot| slot.generation),
+            generation: self.generation,
             ..Attr::of(self.ino, &self.row())
         }
     }
@@ -156,11 +167,19 @@ pub(crate) struct SnapshotInodes {
     handles: DashMap<u64, Arc<Handle>>,
     inserts: AtomicU64,
     slots: Mutex<Slots<(u64, View)>>,
+    /// Is random, because a number may mean another file in the next mount.
+    first_generation: u32,
+    ledger: Ledger,
 }
 
-impl Default for SnapshotInodes {
-    fn default() -> Self {
+impl SnapshotInodes {
+    pub(crate) fn new(ledger: Ledger) -> Self {
+        let random = || RandomState::new().hash_one(()) as u32;
+        let first_generation = ledger.get(Kind::FirstGeneration, 0).unwrap_or_else(random);
+        ledger.put(Kind::FirstGeneration, 0, || first_generation);
         Self {
+            first_generation,
+            ledger,
             nodes: DashMap::new(),
             handles: DashMap::new(),
             inserts: AtomicU64::new(0),
@@ -169,9 +188,7 @@ impl Default for SnapshotInodes {
             )),
         }
     }
-}
 
-impl SnapshotInodes {
     /// Fails with ESTALE if the inode is not cached.
     pub(crate) fn get(&self, ino: u64) -> Result<Arc<Node>> {
         let found = self.nodes.get(&ino).map(|node| node.value().clone());
@@ -206,18 +223,25 @@ impl SnapshotInodes {
             row: Some(row),
             ..Default::default()
         };
-        let node = Arc::new(Node::new(None, dir.parent_id, &found, children));
+        let node = Arc::new(Node::new(
+            None,
+            self.first_generation,
+            dir.parent_id,
+            &found,
+            children,
+        ));
         // Replaces a cached node, because the directory's attributes may have changed.
-        self.nodes
+        let entry = self
+            .nodes
             .entry(node.ino)
             .and_modify(|cached| {
                 let lookups = cached.lookups.load(Ordering::Relaxed) + 1;
                 node.lookups.store(lookups, Ordering::Relaxed);
                 *cached = node.clone();
             })
-            .or_insert(node)
-            .value()
-            .clone()
+            .or_insert(node);
+        self.record_node(entry.value());
+        entry.value().clone()
     }
 
     /// Returns the inode number of an entry of `parent`. Fails with EOVERFLOW if no slot is left.
@@ -230,10 +254,15 @@ impl SnapshotInodes {
         if found.snapshot == 0 {
             return parent.slot.clone().ok_or_else(|| Errno::EPROTO.into());
         }
-        self.slots.lock().of((found.snapshot, view)).ok_or_else(|| {
-  tracing::warn!("the kernel holds inodes of too many snapshots: close their files, or write 2 to /proc/sys/vm/drop_caches");
-  Errno::EOVERFLOW.into()
- })
+        let (key, mut slots) = ((found.snapshot, view), self.slots.lock());
+        let Some(slot) = slots.of(key) else {
+            tracing::warn!(
+                "the kernel holds inodes of too many snapshots: close their files, or write 2 to /proc/sys/vm/drop_caches"
+            );
+            return Err(Errno::EOVERFLOW.into());
+        };
+        self.record_slot(key, &slot);
+        Ok(slot)
     }
 
     /// Caches an entry of `parent`, and counts one kernel lookup. `view` applies only to entries of `.snapshot`.
@@ -247,6 +276,7 @@ impl SnapshotInodes {
         let children = ozone_client::namespace::dir_of(found).map_err(FsError::from)?;
         let node = Node::new(
             Some(self.slot(parent, found, view)?),
+            self.first_generation,
             parent.ino,
             found,
             children,
@@ -258,6 +288,7 @@ impl SnapshotInodes {
                 cached.lookups.fetch_add(1, Ordering::Relaxed);
             })
             .or_insert_with(|| Arc::new(node));
+        self.record_node(entry.value());
         let now = self.inserts.fetch_add(1, Ordering::Relaxed);
         entry.last_used.store(now, Ordering::Relaxed);
         parent.last_used.store(now + 1, Ordering::Relaxed);
@@ -304,13 +335,24 @@ impl SnapshotInodes {
     /// Subtracts `count` lookups (FUSE FORGET).
     pub(crate) fn forget(&self, ino: u64, count: u64) {
         self.nodes.remove_if(&ino, |_, node| {
-            node.lookups.fetch_sub(count, Ordering::Relaxed) <= count
+            let is_last = node.lookups.fetch_sub(count, Ordering::Relaxed) <= count;
+            if is_last {
+                self.ledger.remove(Kind::SnapshotNode, ino);
+            } else {
+                self.record_node(node);
+            }
+            is_last
         });
     }
 
     /// Returns the number of the new handle.
     pub(crate) fn open(&self, node: Arc<Node>) -> u64 {
         let number = SNAPSHOT_HANDLES + next_handle();
+        self.add_handle(number, node);
+        number
+    }
+
+    fn add_handle(&self, number: u64, node: Arc<Node>) {
         let cursor = tokio::sync::Mutex::default();
         self.handles.insert(
             number,
@@ -322,7 +364,6 @@ impl SnapshotInodes {
                 user: OnceLock::new(),
             }),
         );
-        number
     }
 
     /// Whether any file or directory is open.

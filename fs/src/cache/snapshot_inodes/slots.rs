@@ -58,6 +58,19 @@ impl<K: Copy + Eq + Hash> Slots<K> {
         Some(slot)
     }
 
+    /// Adds the slot with the next number, as an earlier server has given it out.
+    pub(super) fn restore(&mut self, snapshot: K, generation: u32) -> Arc<Slot> {
+        let at = self.slots.len();
+        let slot = Arc::new(Slot {
+            number: self.numbers.start + at as u64,
+            generation,
+        });
+        self.slots.push((snapshot, slot.clone()));
+        self.by_snapshot.insert(snapshot, at);
+        self.next = at + 1;
+        slot
+    }
+
     /// If over three quarters of the slots are in use, returns the numbers of the oldest ones, so that half remain.
     pub(super) fn excess(&self) -> HashSet<u64> {
         let used = || self.upcoming().filter(|at| self.is_used(*at));

@@ -9,6 +9,7 @@ pub(crate) mod request;
 mod state;
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -16,6 +17,7 @@ use bytes::{Bytes, BytesMut};
 use crate::cache::attr::WrittenAt;
 use crate::cache::write_buffer::dirty_map::{DirtyMap, LONG_PIECE, Piece};
 use crate::cache::write_buffer::state::{InFlight, PageCache, Pump, WriterUse};
+use crate::ledger::Record;
 
 /// Minimum length of a contiguous run that is sent without waiting for a flush, in bytes.
 const MIN_RUN: usize = 1 << 20;
@@ -48,6 +50,8 @@ pub(crate) struct WriteBuffer {
     /// Whether an earlier state of `dirty` was queued.
     was_queued: bool,
     page_cache: PageCache,
+    /// Tells the next server that data was lost. Exists from a write until that is committed or queued.
+    mark: Option<Arc<Record>>,
 }
 
 /// The part of a write buffer that a flush commits.
@@ -79,6 +83,27 @@ impl WriteBuffer {
     /// Whether everything is committed.
     pub(crate) fn is_clean(&self) -> bool {
         self.dirty.is_empty() && self.in_flight.map().is_empty()
+    }
+
+    /// Returns the mark, after creating it with `add` if there is none. A write must follow under the same lock.
+    pub(crate) fn mark(&mut self, add: impl FnOnce() -> Option<Record>) -> Option<Arc<Record>> {
+        if self.mark.is_none() {
+            self.mark = add().map(Arc::new);
+        }
+        self.mark.clone()
+    }
+
+    /// Follows the record of a queued commit.
+    pub(crate) fn unmark_if_queued(&mut self) {
+        if self.is_queued() {
+            self.mark = None;
+        }
+    }
+
+    fn unmark_if_clean(&mut self) {
+        if self.is_clean() {
+            self.mark = None;
+        }
     }
 
     /// Marks the data as lost. Returns false if there is none, or it is marked already.
@@ -178,7 +203,9 @@ impl WriteBuffer {
 
     fn discard_dirty(&mut self) -> usize {
         (self.queued, self.was_queued, self.since) = (None, false, None);
-        std::mem::take(&mut self.dirty).bytes()
+        let freed = std::mem::take(&mut self.dirty).bytes();
+        self.unmark_if_clean();
+        freed
     }
 
     /// Whether a close has populated the page cache. Other descriptors of the handle may still write.
@@ -345,6 +372,7 @@ impl WriteBuffer {
         let before = self.bytes();
         let freed = self.in_flight.commit_ranges(ranges);
         self.since = self.since.filter(|_| !self.is_clean());
+        self.unmark_if_clean();
         self.assert_accounted(before, freed);
         (freed, self.is_clean())
     }
@@ -384,6 +412,7 @@ impl WriteBuffer {
             false if younger => Some(now),
             false => self.since,
         };
+        self.unmark_if_clean();
         self.assert_accounted(before, freed);
         freed
     }

@@ -82,6 +82,7 @@ impl LeaseRenewer {
 
     /// Renews the mount's leases and handles invalidations, until `stop`.
     pub(crate) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
+        self.recalls.resume();
         let (mut seen, mut session_id) = (0, 0);
         // Whether the last reply demanded a cache reset. Pages read during the reset are checked again: they may come
         // from a cached row, or exceed the number of reads that the OM tracks.

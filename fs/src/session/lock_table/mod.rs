@@ -2,6 +2,7 @@
 //! [`crate::locks`] makes the requests.
 
 pub(crate) mod ranges;
+mod record;
 mod waiters;
 
 use std::collections::{HashMap, HashSet};
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::errno::Result;
+use crate::ledger::{Kind, Ledger};
 use crate::wire::FileLock;
 
 /// A user may hold this many locks for each one that stays free, so that several users that leak locks leave some too.
@@ -25,6 +27,7 @@ pub(crate) struct Locks {
     pub(crate) table: Mutex<Table>,
     /// Files whose locks ended with a session while processes still rely on them. Changed only under `table`.
     lost: DashSet<u64>,
+    ledger: Ledger,
 }
 
 /// The state of [`Locks`].
@@ -68,6 +71,8 @@ pub(crate) struct FileState {
     gate: Arc<Gate>,
     /// Number of [`LockedFile`]s.
     users: usize,
+    /// Whether the ledger has the file.
+    is_recorded: bool,
 }
 
 /// Orders the requests for one file.
@@ -88,6 +93,17 @@ pub(crate) struct LockedFile<'a> {
 }
 
 impl Locks {
+    pub(crate) fn new(ledger: Ledger) -> Self {
+        Self {
+            ledger,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
     /// Returns the entry of a file, and creates it if necessary.
     pub(crate) fn file(&self, id: u64, bucket: Option<u64>) -> LockedFile<'_> {
         let mut table = self.table.lock();
@@ -139,6 +155,10 @@ impl Locks {
             if file.bucket.is_some() && !file.locks.is_empty() && self.lost.insert(*id) {
                 tracing::error!(inode = id, "locks expired with the session: the file's descriptors fail until they are closed");
                 files.push(*id);
+                self.record(*id, file);
+            }
+            if file.is_unused() {
+                self.ledger.remove(Kind::Locks, *id);
             }
             !file.is_unused()
         });
@@ -229,6 +249,15 @@ impl LockedFile<'_> {
         access(self.locks.table.lock().file(self.id))
     }
 
+    /// Precedes a request that may leave locks at the OM, so that the next server corrects them.
+    pub(crate) fn record(&self) {
+        self.with(|state| {
+            if !state.is_recorded {
+                self.locks.record(self.id, state);
+            }
+        });
+    }
+
     /// Replaces the file's locks and wakes its waiters. The caller holds [`Gate::turn`].
     pub(crate) fn replace(&self, table: &mut Table, locks: Vec<FileLock>) {
         debug_assert!(self.gate.turn.try_lock().is_err());
@@ -247,6 +276,7 @@ impl LockedFile<'_> {
         table.count += locks.len();
         table.count -= std::mem::replace(&mut table.file(self.id).locks, locks).len();
         table.recount(self.id, usize::saturating_add);
+        self.locks.record(self.id, table.file(self.id));
         self.gate.changed.notify_waiters();
     }
 }
@@ -257,6 +287,9 @@ impl Drop for LockedFile<'_> {
         let state = table.file(self.id);
         state.users -= 1;
         if state.is_unused() {
+            if state.is_recorded {
+                self.locks.ledger.remove(Kind::Locks, self.id);
+            }
             table.files.remove(&self.id);
         }
     }

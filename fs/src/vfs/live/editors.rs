@@ -83,9 +83,13 @@ impl Editors {
         change: impl FnOnce() -> F,
     ) -> Result<T> {
         let file = self.handles.file(handle)?;
-        file.owners
+        if file
+            .owners
             .get()
-            .inspect(|owners| owners.add(caller.pid, lock_owner));
+            .is_some_and(|owners| owners.add(caller.pid, lock_owner))
+        {
+            self.handles.update_record(handle);
+        }
         let editing = self.publisher.begin_edit(&file.inode, edit).await;
         self.publisher
             .end_edit(editing, &file.inode, edit, change().await)
@@ -102,9 +106,9 @@ impl Editors {
         let editing = self.publisher.begin_edit(inode, Edit::Other).await;
         let editors = inode.data().editors.lock().clone();
         // The kernel truncates for O_TRUNC without naming the handle.
-        editors
-            .iter()
-            .for_each(|owners| owners.add(caller.pid, None));
+        for owners in &editors {
+            owners.add(caller.pid, None);
+        }
         // The OM discards a draft that no session has open.
         let own = if editors.is_empty() {
             Some(self.opener.open(caller, inode.id, libc::O_WRONLY).await?)

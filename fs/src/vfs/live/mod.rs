@@ -93,6 +93,23 @@ impl LiveTree {
 }
 
 impl LiveTree {
+    /// Opens a file that an earlier server has created for the same request.
+    pub(super) async fn open_created(
+        &self,
+        caller: &Caller,
+        ino: u64,
+        flags: i32,
+    ) -> Result<Opened> {
+        let is_draft = self
+            .inodes
+            .get(ino)?
+            .with_row(|row| !row.draft_key.is_empty());
+        let opened = self.opener.open(caller, ino, flags).await?;
+        self.editors.opened(caller, opened.handle, is_draft).await?;
+        self.opener.note_user(caller, opened.handle).await;
+        Ok(opened)
+    }
+
     /// Replaces the range `to` by the content of a file in any tree, from the given offset. Returns the number of bytes.
     pub(super) async fn copy_range(
         &self,

@@ -99,10 +99,12 @@ impl ContentWriteBack {
             let (data, ticket) = (inode.data(), part.queued_at.epoch);
             part.reply = Some(sender);
             part.completes_flush = is_last && data.buffer.lock().queue_in_flight(ticket);
-            if part.completes_flush {
+            let completes_flush = part.completes_flush;
+            queue.push(part);
+            if completes_flush {
+                data.buffer.lock().unmark_if_queued();
                 data.commit_queued.notify_waiters();
             }
-            queue.push(part);
             queue.send();
             Some(reply)
         })
@@ -151,6 +153,7 @@ impl ContentWriteBack {
                 upload,
                 ..part
             });
+            data.buffer.lock().unmark_if_queued();
             Some(())
         });
         queued.is_some()

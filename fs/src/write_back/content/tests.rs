@@ -11,7 +11,7 @@ use crate::wire::InodeRow;
 
 fn inode() -> Arc<Inode> {
     let leases = Arc::new(Leases::new(Arc::new(ManualClock::new(0))));
-    let table = InodeTable::new(InodeRow::default(), leases);
+    let table = InodeTable::new(InodeRow::default(), leases, Default::default());
     table.get(ROOT).unwrap()
 }
 

@@ -71,6 +71,7 @@ impl MetadataWriteBack {
                 && merge(last, &request, time_ns)
             {
                 inode.amend_queued_change(|row| change(row, &request, time_ns));
+                queue.record_last();
                 return Some(());
             }
             let precondition = request.size.map(|_| Precondition {

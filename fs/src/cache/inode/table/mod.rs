@@ -12,11 +12,14 @@ use dashmap::mapref::entry::Entry;
 use nix::errno::Errno;
 
 use crate::cache::alias::KernelView;
-use crate::cache::inode::{Inode, ROOT, ROOT_DIR};
+use crate::cache::inode::failures::FailuresRecord;
+use crate::cache::inode::record::NodeRecord;
+use crate::cache::inode::{Context, Inode, ROOT, ROOT_DIR};
 use crate::cache::invalidations::Invalidations;
 use crate::cache::leases::{Leases, RequestEpoch};
 use crate::cache::names::CachedName;
 use crate::errno::{FsError, Result};
+use crate::ledger::{Kind, Ledger};
 use crate::wire;
 
 /// Ends a walk towards the root, because stale locations can form a cycle.
@@ -25,6 +28,7 @@ const MAX_DEPTH: usize = 4096;
 pub(crate) struct InodeTable {
     inodes: DashMap<u64, Arc<Inode>>,
     leases: Arc<Leases>,
+    context: Arc<Context>,
     /// An inode gets no lease from a request that is older than its last invalidation.
     invalidations: Invalidations,
     /// Number of inodes that were ever added. Serves as the clock for eviction.
@@ -33,20 +37,51 @@ pub(crate) struct InodeTable {
 
 impl InodeTable {
     /// Returns a table that contains only `/`.
-    pub(crate) fn new(root: wire::InodeRow, leases: Arc<Leases>) -> Self {
+    pub(crate) fn new(root: wire::InodeRow, leases: Arc<Leases>, ledger: Ledger) -> Self {
         let location = wire::InodeRef {
             dir: Some(ROOT_DIR),
             name: Bytes::new(),
             object_id: ROOT,
         };
+        let context = Arc::new(Context {
+            leases: leases.clone(),
+            ledger,
+        });
         let inodes = DashMap::new();
-        inodes.insert(ROOT, Arc::new(Inode::new(location, root, leases.clone())));
+        inodes.insert(ROOT, Arc::new(Inode::new(location, root, context.clone())));
         Self {
             inodes,
             leases,
+            context,
             invalidations: Invalidations::default(),
             inserts: AtomicU64::new(0),
         }
+    }
+
+    /// Adds the inodes of the last server, without a lease and with incomplete rows. Returns their numbers.
+    pub(crate) fn restore(&self) -> Vec<u64> {
+        let (ledger, mut restored) = (&self.context.ledger, Vec::new());
+        for (id, record) in ledger.all::<NodeRecord>(Kind::Node) {
+            if id != ROOT {
+                let (location, row) = record.to_wire(id);
+                let inode = self.new_inode(location, row);
+                inode.restore_node(&record);
+                self.inodes.insert(id, inode);
+                restored.push(id);
+            }
+        }
+        for (id, record) in ledger.all::<FailuresRecord>(Kind::Failures) {
+            match self.peek(id) {
+                Some(inode) => inode.restore_failures(&record),
+                None => ledger.remove(Kind::Failures, id),
+            }
+        }
+        restored
+    }
+
+    /// Whether any cached inode `matches`. Scans the whole table.
+    pub(crate) fn any(&self, matches: impl Fn(&Inode) -> bool) -> bool {
+        self.inodes.iter().any(|entry| matches(entry.value()))
     }
 
     /// Fails with ESTALE if the inode is not cached.
@@ -132,7 +167,7 @@ impl InodeTable {
 
     /// Returns an inode that takes no lease from any reply that an invalidation has overtaken. The caller locks its entry.
     fn new_inode(&self, location: wire::InodeRef, row: wire::InodeRow) -> Arc<Inode> {
-        let inode = Inode::new(location, row, self.leases.clone());
+        let inode = Inode::new(location, row, self.context.clone());
         let mut state = inode.state.lock();
         state.last_used = self.inserts.fetch_add(1, Ordering::Relaxed);
         state.invalidated_at = self.invalidations.last(inode.id);
@@ -152,6 +187,9 @@ impl InodeTable {
                 let mut state = inode.state.lock();
                 state.lookups = lookups;
                 state.accept_lease(leased, read_delegated, issued);
+                if lookups > 0 {
+                    inode.record_node(&state);
+                }
                 drop(state);
                 vacant.insert(inode.clone());
                 Ok(inode)
@@ -172,6 +210,9 @@ impl InodeTable {
                     state.dir = location.dir.unwrap_or(ROOT_DIR);
                     state.name = location.name;
                     state.unlinked = false;
+                }
+                if state.lookups > 0 {
+                    inode.record_node(&state);
                 }
                 drop(state);
                 Ok(inode)
@@ -198,6 +239,7 @@ impl InodeTable {
         // `entry` locks the map, so the inode cannot be evicted meanwhile.
         let mut state = inode.state.lock();
         (state.lookups, state.last_used) = (state.lookups + 1, self.inserts());
+        inode.record_node(&state);
         drop(state);
         Some(inode)
     }
@@ -223,6 +265,7 @@ impl InodeTable {
             if state.lookups == 0 {
                 *inode.kernel_view.lock() = KernelView::default();
             }
+            inode.record_node(&state);
         }
         self.drop_unused(ino);
     }
@@ -235,6 +278,7 @@ impl InodeTable {
                 // A reply that is older than this mount's last change must not bring the inode back with a lease.
                 let changed = inode.state.lock().changed;
                 self.invalidations.record(ino, changed);
+                inode.remove_records();
             }
             unused
         });
@@ -270,6 +314,7 @@ impl InodeTable {
         let mut state = inode.state.lock();
         (state.dir, state.name, state.moved) = (dir, name, self.leases.next_epoch());
         (state.invalidated_at, state.leased) = (state.moved, 0);
+        inode.record_node(&state);
     }
 
     /// Records that a link was removed and `left` links remain.
@@ -280,6 +325,7 @@ impl InodeTable {
         state.unlinked = left == 0;
         state.moved = self.leases.next_epoch();
         (state.invalidated_at, state.leased) = (state.moved, 0);
+        inode.record_node(&state);
     }
 
     /// Returns the directory whose delegation covers the inode's row: a directory itself, or else the one that provably has

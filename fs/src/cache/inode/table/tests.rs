@@ -20,7 +20,7 @@ fn table() -> InodeTable {
     };
     let leases = Leases::new(Arc::new(ManualClock::new(0)));
     leases.renewed(Duration::from_secs(3600));
-    InodeTable::new(root, Arc::new(leases))
+    InodeTable::new(root, Arc::new(leases), Default::default())
 }
 
 fn insert(table: &InodeTable, found: wire::Inode, issued: RequestEpoch) -> Arc<Inode> {

@@ -1,14 +1,14 @@
-//! The mount guard: a small process that prevents a deadlock when the mount's process is killed.
+//! The reaper: a small process that ends a mount whose last server is dead.
 //!
 //! A thread that invalidates a page waits uninterruptibly for the page lock, which a read or write on this mount may
 //! hold. The kernel aborts that request only when the last descriptor of the connection is closed, and the blocked
-//! thread holds one. A kill at that moment would leave an unkillable process and hung applications. The guard detects
-//! that the other threads have exited, fails all remaining requests, and returns after the mount's last thread.
+//! thread holds one. A kill at that moment would leave an unkillable process and hung applications. The reaper detects
+//! that the other threads have exited, fails all remaining requests, and returns after the server's last thread.
 //! Its caller then reports the death to the OM.
 
 use std::fs::File;
 use std::io::{self, PipeWriter, Read, Write};
-use std::os::fd::OwnedFd;
+use std::os::fd::BorrowedFd;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -19,10 +19,12 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use tokio::io::unix::AsyncFd;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The subcommand that runs the guard. Its argument is the pid of the mount.
-pub const COMMAND: &str = "mount-guard";
-/// The guard's environment variable with [`guard_input`](super::options::MountOptions::guard_input).
-pub const INPUT_ENV: &str = "OZONE_GUARD_INPUT";
+use crate::fuse::notify_threads::clone_device;
+
+/// The subcommand that runs the reaper. Its argument is the pid of the server.
+pub const COMMAND: &str = "mount-reaper";
+/// The reaper's environment variable with the text from which it reports the death.
+pub const INPUT_ENV: &str = "OZONE_REAPER_INPUT";
 
 /// Larger than any request, in bytes.
 const REQUEST_BUFFER_SIZE: usize = (1 << 20) + (64 << 10);
@@ -31,52 +33,59 @@ const NO_REPLY_OPCODES: [u32; 3] = [2, 36, 42];
 /// Size of an error reply (`fuse_out_header`), in bytes.
 const REPLY_SIZE: usize = 16;
 
-/// The mount's handle to its guard process.
-pub(crate) struct Guard {
+/// A reaper process. It begins its work when this is dropped, or when the process ends.
+pub struct Reaper {
     child: Child,
     /// Closes once only the threads with private descriptor tables are left.
     alive: PipeWriter,
 }
 
-impl Guard {
-    /// Starts `program` as the guard of the connection of `device`.
-    pub(crate) fn start(program: &Path, input: &str, device: OwnedFd) -> io::Result<Self> {
+impl Reaper {
+    /// Starts `program` as the reaper of the process `server` and of the connection of `device`. Blocks.
+    pub fn start(
+        program: &Path,
+        server: u32,
+        input: &str,
+        device: BorrowedFd<'_>,
+    ) -> io::Result<Self> {
+        // The requests that the server has read end only with the last descriptor of its own device.
+        let device = clone_device(device)?;
         let (ended, alive) = io::pipe()?;
         let mut command = Command::new(program);
-        command.args([COMMAND, &std::process::id().to_string()]);
+        command.args([COMMAND, &server.to_string()]);
         command.env(INPUT_ENV, input);
         command.stdin(ended).stdout(device).stderr(Stdio::null());
-        // The guard must survive a Ctrl-C for the mount, and its working directory must keep no filesystem busy.
+        // The reaper must survive a Ctrl-C for the mount, and its working directory must keep no filesystem busy.
         command.process_group(0).current_dir("/");
         let child = command.spawn()?;
         Ok(Self { child, alive })
     }
 
-    /// Stops the guard after the last commit. Blocks until it has exited.
+    /// Stops the reaper after the last commit. Blocks until it has exited.
     pub(crate) fn end(self) {
         let Self { mut child, alive } = self;
         drop(alive);
-        // The guard may have exited already. Its status does not matter.
+        // The reaper may have exited already. Its status does not matter.
         let _ = child.kill();
         let _ = child.wait();
     }
 }
 
-/// Runs the guard of process `parent`. Standard input reaches EOF when the parent dies; standard output is the FUSE
-/// device. Succeeds only after the parent has ended. A thread may then still read the device.
-pub fn guard(parent: i32) -> BoxFuture<'static, io::Result<()>> {
+/// Runs the reaper of process `server`. Standard input reaches EOF when the server dies; standard output is the FUSE
+/// device. Succeeds only after the server has ended. A thread may then still read the device.
+pub fn reap(server: i32) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
-        let Some(parent) = Pid::from_raw(parent) else {
+        let Some(server) = Pid::from_raw(server) else {
             return Err(io::ErrorKind::InvalidInput.into());
         };
-        // A service manager signals all processes of a service, but the guard must outlive the mount.
+        // A service manager signals all processes of a service, but the reaper must outlive the mount.
         let ignored = [
             SignalKind::interrupt(),
             SignalKind::terminate(),
             SignalKind::hangup(),
         ];
         let _handlers = ignored.map(signal);
-        let parent = match pidfd_open(parent, PidfdFlags::empty()) {
+        let server = match pidfd_open(server, PidfdFlags::empty()) {
             Err(rustix::io::Errno::SRCH) => return Ok(()),
             opened => opened?,
         };
@@ -84,10 +93,10 @@ pub fn guard(parent: i32) -> BoxFuture<'static, io::Result<()>> {
         let mut ended = tokio::io::stdin();
         tokio::io::copy(&mut ended, &mut tokio::io::sink()).await?;
         let _refusing = tokio::task::spawn_blocking(move || refuse(&device));
-        // SAFETY: `parent` owns its descriptor, which stays the same for its lifetime.
+        // SAFETY: `server` owns its descriptor, which stays the same for its lifetime.
         #[allow(unsafe_code)]
-        let parent = unsafe { AsyncFd::register(parent) }?;
-        parent.readable().await.map(drop)
+        let server = unsafe { AsyncFd::register(server) }?;
+        server.readable().await.map(drop)
     })
 }
 

@@ -1,0 +1,108 @@
+//! Passes the kernel's connection from one server to the next (docs/adr/0090).
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fuser::{Config, Session};
+use nix::errno::Errno;
+use nix::libc;
+use nix::unistd::Uid;
+use tokio::sync::Notify;
+
+use crate::errno::Result;
+use crate::fuse::Fuse;
+use crate::fuse::gate::Gate;
+use crate::fuse::init::Protocol;
+use crate::fuse::kernel::request_resend;
+use crate::fuse::narrow_positions::NarrowPositions;
+use crate::host::caller::Caller;
+use crate::ledger::{Kind, Ledger};
+
+/// Reading this attribute asks for a new server.
+pub(crate) const RELOAD_XATTR: &str = "system.ozone.reload";
+
+/// The state of the adapter that outlasts its move into a session.
+pub(crate) struct Handover {
+    pub(super) gate: Arc<Gate>,
+    narrow: Arc<NarrowPositions>,
+    reload: Notify,
+}
+
+impl Handover {
+    pub(super) fn new(narrow: &Arc<NarrowPositions>) -> Self {
+        Self {
+            gate: Arc::default(),
+            narrow: narrow.clone(),
+            reload: Notify::new(),
+        }
+    }
+
+    /// Precedes the first request of this server.
+    pub(super) fn begin(&self, ledger: &Ledger, protocol: Protocol) {
+        ledger.put(Kind::Protocol, 0, || protocol);
+        if ledger.is_kept() && !protocol.has_resend() {
+            self.gate.enable();
+        }
+    }
+
+    /// Fails with EPERM for other users than root and the owner of the mount.
+    pub(super) fn request_reload(&self, caller: &Caller) -> Result<Bytes> {
+        if ![0, Uid::effective().as_raw()].contains(&caller.uid) {
+            return Err(Errno::EPERM.into());
+        }
+        self.reload.notify_one();
+        Ok(Bytes::new())
+    }
+
+    pub(crate) async fn reload_requested(&self) {
+        self.reload.notified().await;
+    }
+
+    /// The last step of a server with so many `readers` of the mount at `path`. Its process must then end at once.
+    pub(crate) async fn finish(&self, ledger: &Ledger, readers: usize, path: &Path) {
+        self.gate.close(readers, path).await;
+        let ledger = ledger.current();
+        self.narrow.save(&ledger);
+        if let Some(mut protocol) = ledger
+            .get::<Protocol>(Kind::Protocol, 0)
+            .filter(|it| !it.has_resend())
+        {
+            protocol.is_drained = true;
+            ledger.put(Kind::Protocol, 0, || protocol);
+        }
+    }
+}
+
+/// Returns a session on the live connection of `device`, whose last server is dead. Blocks.
+///
+/// fuser begins each session with an INIT, so it gets the recorded one from a socket. The device then replaces that socket.
+pub(crate) fn resume(
+    fuse: Fuse,
+    device: &File,
+    config: Config,
+    protocol: Protocol,
+) -> io::Result<Session<Fuse>> {
+    let (kernel, socket) = UnixDatagram::pair()?;
+    kernel.send(&protocol.request())?;
+    let acl = config.acl;
+    let session = Session::from_fd(fuse, socket.into(), acl, config)?;
+    // SAFETY: takes no pointer. Both descriptors are open, and the second stays open for its owner.
+    #[allow(unsafe_code)]
+    let replaced = unsafe {
+        libc::dup3(
+            device.as_raw_fd(),
+            session.as_fd().as_raw_fd(),
+            libc::O_CLOEXEC,
+        )
+    };
+    Errno::result(replaced)?;
+    if protocol.has_resend() {
+        request_resend(device)?;
+    }
+    Ok(session)
+}

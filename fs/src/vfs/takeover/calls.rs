@@ -1,0 +1,147 @@
+//! Learns the outcomes of the last server's calls to the OM, and writes them into the ledger. A further crash may repeat any step.
+
+use std::time::Duration;
+
+use ozone_client::wire::om::Status;
+use ozone_client::wire::om::om_response::Body as Response;
+use ozone_client::{Client, ClientError};
+use ozone_common::ids::CallId;
+
+use crate::ledger::change::{BatchRecord, Effect};
+use crate::ledger::{Kind, Ledger};
+use crate::wire::{BatchResponse, Inode};
+use crate::write_back_queue::record::PartRecord;
+
+/// Pacing of the attempts while the OM is unavailable.
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The record of a request stays for so many takeovers. Its reply may have been sent, and then no server removes it.
+const MAX_AGE: u32 = 64;
+
+enum Outcome {
+    Reply(Box<Response>),
+    NoEffect,
+    Unknown,
+}
+
+/// Afterwards no call of the last server can have an effect. Returns the inodes that resent requests may name in their replies.
+pub(super) async fn settle(client: &Client, ledger: &Ledger) -> Vec<u64> {
+    if let Some((_, last)) = ledger.all::<PartRecord>(Kind::Part).pop()
+        && last.request != 0
+    {
+        record_applied(ledger, last.request, last.inode);
+    }
+    if let Some(batch) = ledger.get::<BatchRecord>(Kind::Batch, 0) {
+        settle_batch(ledger, &batch, outcome_of(client, batch.call).await);
+        ledger.remove(Kind::Batch, 0);
+    }
+    let mut named = Vec::new();
+    for (request, mut effect) in ledger.all::<Effect>(Kind::Effect) {
+        if effect.call != 0 {
+            match outcome_of(client, effect.call).await {
+                Outcome::Reply(reply) => {
+                    let object_id = applied_to(&reply);
+                    (effect.is_applied, effect.object_id) =
+                        (object_id.is_some(), object_id.unwrap_or(0));
+                }
+                Outcome::NoEffect => {}
+                Outcome::Unknown => effect.is_unknown = true,
+            }
+        }
+        (effect.call, effect.age) = (0, effect.age + 1);
+        if effect.age > MAX_AGE {
+            ledger.remove(Kind::Effect, request);
+        } else {
+            ledger.put(Kind::Effect, request, || effect);
+            named.push(effect.object_id);
+        }
+    }
+    // Any command raises the low-water mark above all calls of that server. A client that may send none has made none.
+    while client
+        .namespace()
+        .batch(Vec::new())
+        .await
+        .is_err_and(|error| error.is_transient())
+    {
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    named
+}
+
+async fn outcome_of(client: &Client, call: u64) -> Outcome {
+    loop {
+        match client.settle(CallId(call)).await {
+            Ok(Some(reply)) => return Outcome::Reply(Box::new(reply)),
+            // The question names no session, so this is the cached refusal.
+            Err(ClientError::SessionExpired) => return Outcome::NoEffect,
+            Err(error) if error.is_transient() => {
+                tracing::warn!(%error, "cannot learn the outcome of a call of the last server: retrying");
+            }
+            Err(error) if error.om_status().is_some_and(is_refusal) => return Outcome::NoEffect,
+            Ok(None) | Err(_) => return Outcome::Unknown,
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+/// A call whose reply the OM has dropped is an invalid request.
+fn is_refusal(status: Status) -> bool {
+    !matches!(status, Status::InvalidRequest | Status::InternalError)
+}
+
+/// Returns the inode in the reply to a deciding call, 0 if it names none, or `None` if the call has changed nothing.
+fn applied_to(reply: &Response) -> Option<u64> {
+    match reply {
+        Response::Batch(_) => None,
+        Response::Create(created) => (!created.existed).then(|| id_of(created.inode.as_ref())),
+        Response::Link(linked) => Some(id_of(linked.inode.as_ref())),
+        Response::SetAttr(set) => Some(id_of(set.inode.as_ref())),
+        Response::Rename(renamed) => Some(renamed.object_id),
+        Response::RenamePrefix(renamed) => (renamed.keys > 0).then_some(0),
+        _ => Some(0),
+    }
+}
+
+fn id_of(inode: Option<&Inode>) -> u64 {
+    inode
+        .and_then(|it| it.r#ref.as_ref())
+        .map_or(0, |it| it.object_id)
+}
+
+/// Removes the parts that the OM has applied, and cancels those that it has refused. The rest is sent again.
+fn settle_batch(ledger: &Ledger, batch: &BatchRecord, outcome: Outcome) {
+    let cancel = |id: u64| {
+        if let Some(mut part) = ledger.get::<PartRecord>(Kind::Part, id) {
+            part.is_cancelled = true;
+            ledger.put(Kind::Part, id, || part);
+        }
+    };
+    match outcome {
+        Outcome::NoEffect => {}
+        Outcome::Unknown => batch.parts.iter().copied().for_each(cancel),
+        Outcome::Reply(reply) => {
+            let Response::Batch(BatchResponse { outcomes, created }) = *reply else {
+                return;
+            };
+            for (id, outcome) in batch.parts.iter().zip(outcomes) {
+                if outcome.status == Status::Ok as u32 {
+                    ledger.remove(Kind::Part, *id);
+                } else {
+                    cancel(*id);
+                }
+            }
+            if let Some(created) = created.filter(|_| batch.create != 0) {
+                record_applied(ledger, batch.create, id_of(created.inode.as_ref()));
+            }
+        }
+    }
+}
+
+fn record_applied(ledger: &Ledger, request: u64, object_id: u64) {
+    let earlier: Effect = ledger.get(Kind::Effect, request).unwrap_or_default();
+    ledger.put(Kind::Effect, request, || Effect {
+        call: 0,
+        is_applied: true,
+        object_id,
+        ..earlier
+    });
+}
