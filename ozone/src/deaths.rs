@@ -1,6 +1,6 @@
 //! Reports the death of a mount to the OM, so that no client waits for its eviction.
 //!
-//! The report names the client id, which owns all sessions that the mount has ever opened. The mount's guard sends it. If
+//! The report names the client id, which owns all sessions that the mount has ever opened. A reaper sends it. If
 //! that fails, the next mount on the host finds the id in a record: a file that its owner keeps locked while it lives.
 
 use std::fs::{self, DirBuilder, File};
@@ -15,13 +15,13 @@ use anyhow::{Context, Result, ensure};
 use nix::unistd::Uid;
 use ozone_client::{Client, ClientConfig};
 use ozone_common::config::Config;
-use ozone_fs::guard;
+use ozone_fs::reaper;
 use serde_json::json;
 use uuid::Uuid;
 
 use crate::daemon::blocking;
 
-/// Deadline: how long a guard tries to reach an OM.
+/// Deadline: how long a reaper tries to reach an OM.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Above this number of records, a mount removes the unlocked ones that it cannot report.
 const MAX_RECORDS: usize = 256;
@@ -57,15 +57,12 @@ impl Records {
         }
     }
 
-    /// Records that this process owns `client`, and returns the file. A failure can only delay other clients.
-    pub(crate) async fn add(&self, client: &Client) -> Option<PathBuf> {
+    /// Records that this process owns `client`, and returns the locked file. A failure can only delay other clients.
+    pub(crate) async fn add(&self, client: &Client) -> Option<(PathBuf, &'static File)> {
         let (records, id) = (self.clone(), Uuid::from_bytes(client.id()));
         match blocking(move || records.create(id)).await.ok()? {
-            Ok((path, locked)) => {
-                // The lock must last as long as the process.
-                std::mem::forget(locked);
-                Some(path)
-            }
+            // The lock must last as long as the process.
+            Ok((path, locked)) => Some((path, &*Box::leak(Box::new(locked)))),
             Err(error) => {
                 tracing::info!(%error, dir = %self.dir.display(), "cannot record the mount: a later one cannot report its death");
                 None
@@ -145,7 +142,7 @@ async fn report(client: &Client, id: Uuid, record: Option<PathBuf>) -> Result<()
 }
 
 /// The client id, the cluster id, the OMs, the configuration, the working directory and the record of a mount.
-type GuardInput = (
+type ReaperInput = (
     Uuid,
     Option<String>,
     Vec<String>,
@@ -154,8 +151,8 @@ type GuardInput = (
     Option<PathBuf>,
 );
 
-/// Encodes the [`GuardInput`] of the mount that uses `client`.
-pub(crate) fn guard_input(client: &Client, config: &Config, record: Option<&Path>) -> String {
+/// Encodes the [`ReaperInput`] of the mount that uses `client`.
+pub(crate) fn reaper_input(client: &Client, config: &Config, record: Option<&Path>) -> String {
     let pairs: Vec<_> = config
         .iter()
         .filter(|(key, _)| config.is_set(key))
@@ -172,25 +169,27 @@ pub(crate) fn guard_input(client: &Client, config: &Config, record: Option<&Path
     input.to_string()
 }
 
-/// Runs the guard of the process `parent`. Without one, reports its death.
-pub(crate) async fn run_guard(parent: Option<i32>) -> Result<()> {
-    let input = std::env::var(guard::INPUT_ENV).unwrap_or_default();
-    let Some(parent) = parent else {
-        let reporting = report_as_guard(serde_json::from_str(&input)?);
+/// Runs the reaper of the process `server`. Without one, reports its death.
+pub(crate) async fn run_reaper(server: Option<i32>) -> Result<()> {
+    let input = std::env::var(reaper::INPUT_ENV).unwrap_or_default();
+    let Some(server) = server else {
+        let reporting = report_as_reaper(serde_json::from_str(&input)?);
         return tokio::time::timeout(REPORT_TIMEOUT, reporting).await?;
     };
-    guard::guard(parent).await?;
+    reaper::reap(server).await?;
     // The OM of `ozone up` has died with its mount.
     if input.is_empty() {
         return Ok(());
     }
     // The new program has no descriptor of the FUSE connection, so no application waits for the report.
     let mut reporter = Command::new("/proc/self/exe");
-    reporter.arg0("ozone").arg(guard::COMMAND);
+    reporter.arg0("ozone").arg(reaper::COMMAND);
     Err(reporter.stdout(Stdio::null()).exec().into())
 }
 
-async fn report_as_guard((id, cluster, om, pairs, working_dir, record): GuardInput) -> Result<()> {
+async fn report_as_reaper(
+    (id, cluster, om, pairs, working_dir, record): ReaperInput,
+) -> Result<()> {
     // The directory matters only for relative paths of credentials.
     let _ = working_dir.map(std::env::set_current_dir);
     let config = Config::from_pairs(pairs).context("the mount's configuration")?;

@@ -77,9 +77,9 @@ mod tests {
         ] {
             let text = read(name);
             assert!(text.contains(words), "{name}: {text}");
-            assert!(!text.contains("mount-guard"), "{name}: {text}");
+            assert!(!text.contains("mount-reaper"), "{name}: {text}");
         }
-        assert!(!dir.path().join("ozone-mount-guard.1").exists());
+        assert!(!dir.path().join("ozone-mount-reaper.1").exists());
     }
 
     #[test]

@@ -33,6 +33,7 @@ mod warmup;
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -106,10 +107,15 @@ enum Command {
     /// Mounts a cluster as a POSIX filesystem.
     Mount(mount::MountArgs),
     /// Fails the pending FUSE requests of a killed mount process, so that it can exit, and then closes its sessions.
-    #[command(name = ozone_fs::guard::COMMAND, hide = true)]
-    MountGuard {
-        /// Process id of the mount. Without it, the mount has died already.
-        parent: Option<i32>,
+    #[command(name = ozone_fs::reaper::COMMAND, hide = true)]
+    MountReaper {
+        /// Process id of the server. Without it, the server has died already.
+        server: Option<i32>,
+    },
+    /// Holds the connections of mounts while their processes are replaced. See `ozone mount --descriptor-store`.
+    DescriptorStore {
+        /// Path of the Unix socket on which it listens.
+        socket: PathBuf,
     },
     /// Runs the CSI driver, which gives buckets to Kubernetes as volumes.
     Csi(csi::CsiArgs),
@@ -316,15 +322,42 @@ fn exit_after_panic(command: &Command) {
     }
 }
 
+/// Runs the processes that keep mounts alive, which must not depend on a configuration or a cluster.
+async fn run_without_config(command: &Command, log_json: bool) -> Option<Result<ExitCode>> {
+    let work: Pin<Box<dyn Future<Output = Result<ExitCode>> + '_>> = match command {
+        Command::Mount(args) if !mount::is_server() => Box::pin(mount::guard::run(args)),
+        Command::DescriptorStore { socket } => Box::pin(mount::store::run(socket)),
+        _ => return None,
+    };
+    let format = if log_json {
+        LogFormat::Json
+    } else {
+        LogFormat::Text
+    };
+    Some(
+        match init_logging(&LogOptions {
+            format,
+            file: None,
+            level: None,
+        }) {
+            Ok(_) => work.await,
+            Err(error) => Err(error.into()),
+        },
+    )
+}
+
 async fn run(mut args: Args) -> Result<ExitCode> {
     let Some(mut command) = args.command else {
         eprint!("{}", Args::command().render_help());
         return Ok(ExitCode::from(NO_COMMAND));
     };
-    if let Command::MountGuard { parent } = command {
-        let guarded = deaths::run_guard(parent).await;
+    if let Command::MountReaper { server } = command {
+        let reaped = deaths::run_reaper(server).await;
         // Skip the runtime's shutdown: a thread is still blocked reading FUSE requests.
-        exit_now(guarded.map_or(ExitCode::from(FAILED), |()| ExitCode::SUCCESS));
+        exit_now(reaped.map_or(ExitCode::from(FAILED), |()| ExitCode::SUCCESS));
+    }
+    if let Some(outcome) = run_without_config(&command, args.log_json).await {
+        return outcome;
     }
     if let Command::GenerateDocs { dir } = &command {
         let written = generate_docs::run(help::command(), dir);
@@ -502,7 +535,7 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
                 Command::Httpfs => daemon::httpfs(config).await,
                 Command::Recon => daemon::recon(config).await,
                 Command::Csi(csi) => Box::pin(csi::run(csi, config)).await,
-                Command::Mount(mount) => mount::run(mount, config).await,
+                Command::Mount(mount) => Box::pin(mount::server::run(mount, config)).await,
                 _ => Ok(()),
             },
             Err(error) => Err(error.into()),

@@ -20,7 +20,7 @@ use clap::Parser;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::{dup2_stderr, dup2_stdin, setsid};
 use ozone_common::telemetry::LOG_LEVEL_ENV;
-use ozone_fs::{MountError, MountOptions, guard};
+use ozone_fs::{MountError, MountOptions, reaper};
 
 /// The program's name, by which mount(8) finds it.
 const NAME: &str = "mount.ozone";
@@ -112,15 +112,15 @@ fn system(context: impl Display) -> impl FnOnce(io::Error) -> HelperError {
     move |source| HelperError::System { context, source }
 }
 
-/// Whether the command line is for the helper. The guard of a mount is not: it runs under the name of the executable,
+/// Whether the command line is for the helper. The reaper of a mount is not: it runs under the name of the executable,
 /// which is `mount.ozone` where that is a copy instead of a link.
 pub(crate) fn is_invoked(words: &[OsString]) -> bool {
     let program = words.first().and_then(|word| Path::new(word).file_name());
-    let is_guard = words.get(1).is_some_and(|word| word == guard::COMMAND);
+    let is_reaper = words.get(1).is_some_and(|word| word == reaper::COMMAND);
     [NAME, FUSE_NAME]
         .iter()
         .any(|name| program == Some(OsStr::new(name)))
-        && !is_guard
+        && !is_reaper
 }
 
 /// Runs the helper; returns an exit code of mount(8).
@@ -285,6 +285,15 @@ pub(crate) fn release() -> bool {
     *IS_RELEASED
 }
 
+/// The part of [`release`] for the server, which has inherited the standard error of the helper.
+pub(crate) fn release_stderr() {
+    if std::env::var_os(HELPER_ENV).is_some()
+        && let Err(error) = dup2_stderr(io::stdout())
+    {
+        tracing::warn!(%error, "cannot move the log away from the standard error of mount.ozone");
+    }
+}
+
 fn detach() -> io::Result<()> {
     setsid()?;
     dup2_stderr(io::stdout())?;
@@ -309,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn program_name_selects_the_helper_except_for_the_guard() {
+    fn program_name_selects_the_helper_except_for_the_reaper() {
         let is_invoked = |line: &str| {
             let words: Vec<_> = line.split(' ').map(OsString::from).collect();
             is_invoked(&words)
@@ -317,7 +326,7 @@ mod tests {
         assert!(is_invoked("/sbin/mount.ozone om /mnt"));
         assert!(is_invoked("mount.ozone") && is_invoked("mount.fuse.ozone"));
         assert!(!is_invoked("/usr/bin/ozone mount om /mnt"));
-        assert!(!is_invoked("/sbin/mount.ozone mount-guard 17"));
+        assert!(!is_invoked("/sbin/mount.ozone mount-reaper 17"));
     }
 
     #[test]

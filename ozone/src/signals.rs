@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Error, Result};
 use ozone_fs::{MountError, MountedFs};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 /// Timeout for committing buffered data during a forced unmount.
@@ -43,6 +43,10 @@ pub(crate) fn exit_code() -> ExitCode {
 pub(crate) struct StopSignals {
     interrupt: Signal,
     terminate: Signal,
+    /// The number of signals that the guard of this process has received.
+    forwarded: Option<watch::Receiver<u32>>,
+    received: u32,
+    returned: u32,
 }
 
 impl StopSignals {
@@ -51,15 +55,40 @@ impl StopSignals {
         Ok(Self {
             interrupt: watch(SignalKind::interrupt())?,
             terminate: watch(SignalKind::terminate())?,
+            forwarded: None,
+            received: 0,
+            returned: 0,
         })
+    }
+
+    /// Adds the signals of the guard. One that a service manager sends to both processes counts once.
+    pub(crate) fn with_forwarded(self, count: watch::Receiver<u32>) -> Self {
+        Self {
+            forwarded: Some(count),
+            ..self
+        }
     }
 
     /// Waits for the next signal, or for [`restart`].
     pub(crate) async fn recv(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-            () = RESTART.notified() => {}
+        loop {
+            let forwarded = self
+                .forwarded
+                .as_mut()
+                .map_or(0, |it| *it.borrow_and_update());
+            if self.received.max(forwarded) > self.returned {
+                self.returned += 1;
+                return;
+            }
+            let count = self.forwarded.as_mut();
+            let is_forwarded = async { count?.changed().await.ok() };
+            tokio::select! {
+                _ = self.interrupt.recv() => {}
+                _ = self.terminate.recv() => {}
+                () = RESTART.notified() => {}
+                Some(()) = is_forwarded => continue,
+            }
+            self.received += 1;
         }
     }
 }

@@ -37,6 +37,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Mount all volumes", "ozone mount om1,om2,om3 /mnt/ozone"),
     ("Mount one bucket, read-only", "ozone mount om1:/vol/data /mnt/data -o ro"),
     ("Cache reads on a local disk", "ozone mount om1 /mnt/ozone -o cache_dir=/var/cache/ozone,cache_size=500G"),
+    ("Keep mounts while their containers are replaced", "ozone descriptor-store /run/ozone/store.sock"),
     ("Create and delete the volumes of Kubernetes", "ozone csi controller /run/csi/csi.sock"),
     ("See the cluster on one screen", "ozone status"),
     ("Check the cluster", "ozone doctor"),

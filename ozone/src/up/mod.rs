@@ -251,7 +251,7 @@ async fn ready(cluster: &Cluster, plan: &Plan) -> Result<Option<String>> {
 async fn check_mount(args: &UpArgs) -> Result<Option<(PathBuf, MountOptions)>> {
     let mut options = MountOptions {
         source: "ozone".to_owned(),
-        guard: std::env::current_exe().ok(),
+        reaper: std::env::current_exe().ok(),
         ..MountOptions::default()
     };
     for list in &args.options {
