@@ -19,7 +19,7 @@ use crate::metrics;
 use crate::panics::assert_no_panic;
 use crate::refused::Refused;
 use crate::refused::without_notices;
-use crate::signal::kill;
+use crate::signal::{kill, kill_child, server_of};
 use crate::wait::wait_for;
 
 const START_TIMEOUT: Duration = Duration::from_secs(90);
@@ -486,7 +486,7 @@ impl SecondMount {
 
     /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
-        send_signal(self.pid(), signal);
+        send_signal(self.guard_pid(), signal);
     }
 
     /// Mounts the namespace of the OM at `om` on `dir`, with options as for `-o`.
@@ -513,8 +513,13 @@ impl SecondMount {
         mount
     }
 
-    /// The process id.
+    /// The id of the process that serves the mount.
     pub fn pid(&self) -> u32 {
+        server_of(self.guard_pid())
+    }
+
+    /// The process id of the command, which the cluster shows for the mount.
+    pub fn guard_pid(&self) -> u32 {
         self.child.id()
     }
 
@@ -525,15 +530,13 @@ impl SecondMount {
 
     /// Sends SIGKILL and waits for the process to exit.
     pub fn kill9(&mut self) {
-        self.child.kill().expect("SIGKILL");
-        self.child.wait().expect("wait for the process");
+        kill_child(&mut self.child).expect("SIGKILL");
     }
 }
 
 impl Drop for SecondMount {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let _ = kill_child(&mut self.child);
         // Fails harmlessly if nothing is mounted.
         let _ = umount2(self.path(), MntFlags::MNT_DETACH);
     }

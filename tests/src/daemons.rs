@@ -21,6 +21,7 @@ use crate::panics::assert_no_panic_in;
 use crate::ports::free_ports;
 use crate::refused::Refused;
 use crate::refused::without_notices;
+use crate::signal::{kill_child, server_of};
 use crate::site::{self, DATANODE_PORTS, SITE_PORTS, datanode_properties, site_properties};
 use crate::wait::wait_for;
 
@@ -493,14 +494,14 @@ impl Daemons {
         Ok((status, details))
     }
 
-    /// The id of a running process.
+    /// The id of a running process. For the mount, that of its server.
     pub fn pid(&self, daemon: Daemon) -> u32 {
-        self.running[&daemon].id()
+        server_of(self.running[&daemon].id())
     }
 
     /// Sends a signal, such as SIGSTOP.
     pub fn signal(&self, daemon: Daemon, signal: Signal) {
-        send_signal(self.pid(daemon), signal);
+        send_signal(self.running[&daemon].id(), signal);
     }
 
     /// Pauses a process for `time`, like a suspended machine.
@@ -511,8 +512,7 @@ impl Daemons {
     /// Sends SIGKILL and waits for the process to exit.
     pub fn kill9(&mut self, daemon: Daemon) {
         let mut child = self.running.remove(&daemon).expect("a running daemon");
-        child.kill().expect("SIGKILL");
-        child.wait().expect("wait for the process");
+        kill_child(&mut child).expect("SIGKILL");
     }
 
     /// Sends SIGTERM and asserts a clean exit.
@@ -574,8 +574,7 @@ impl Drop for Daemons {
             }
         }
         for child in self.running.values_mut() {
-            let _ = child.kill();
-            let _ = child.wait();
+            let _ = kill_child(child);
         }
         // Fails harmlessly if nothing is mounted.
         let _ = umount2(&self.mountpoint(), MntFlags::MNT_DETACH);

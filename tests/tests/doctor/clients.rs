@@ -43,7 +43,7 @@ fn a_paused_mount_is_silent_until_it_continues() {
     let (doctor, mount) = (cluster.doctor(), cluster.mount_again());
     cluster.bucket("vol", "bucket");
     mount.signal(Signal::SIGSTOP);
-    let name = format!("(pid {})", mount.pid());
+    let name = format!("(pid {})", mount.guard_pid());
     let phrases = [mount.path().to_str().unwrap(), &name, "paused"];
     // It holds nothing that another client could need.
     assert_eq!(doctor.finds("mount_silent", &phrases).severity, "notice");

@@ -8,7 +8,7 @@ use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use ozone_tests::daemons::is_mounted;
-use ozone_tests::signal::kill;
+use ozone_tests::signal::{kill, kill_child};
 use ozone_tests::wait::wait_for;
 
 use crate::TIMEOUT;
@@ -54,8 +54,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let _ = kill_child(&mut self.child);
     }
 }
 
@@ -105,7 +104,7 @@ impl Mount {
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        let _ = self.process.child.kill();
+        let _ = kill_child(&mut self.process.child);
         let _ = umount2(&self.path, MntFlags::MNT_DETACH);
     }
 }

@@ -7,8 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::libc;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use ozone_tests::cluster::{SecondMount, binary};
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::corrupt::{find, flip};
@@ -139,7 +138,7 @@ fn a_second_pass_after_a_remount_fetches_only_changed_and_damaged_pages() {
 
     let first = mount(&cluster, &cache, "64M");
     assert!(fetched(&cluster, &first, &files) >= 7_800_000);
-    kill(Pid::from_raw(first.pid() as i32), Signal::SIGTERM).unwrap();
+    first.signal(Signal::SIGTERM);
     let second = mount(&cluster, &cache, "64M");
     fs::create_dir(bucket.join("void")).unwrap();
     wait_for(TIMEOUT, || {

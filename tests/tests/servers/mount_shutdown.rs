@@ -7,20 +7,13 @@ use std::time::Duration;
 
 use nix::mount::{MntFlags, MsFlags, umount2};
 use nix::sys::signal::Signal;
-use nix::unistd::Pid;
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::daemons::is_mounted;
 use ozone_tests::refused::assert_refused;
-use ozone_tests::signal::kill;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-fn signal(daemons: &Daemons, daemon: Daemon, signal: Signal) {
-    let pid = i32::try_from(daemons.pid(daemon)).unwrap();
-    kill(Pid::from_raw(pid), signal).unwrap();
-}
 
 /// Uses the mount from a separate process. A restarted server would inherit the test's descriptors, and block flushing
 /// them at exec.
@@ -66,7 +59,7 @@ fn a_killed_mount_exits_while_an_invalidation_waits_for_a_read() {
     let content = bytes(1, 4 << 20);
     // Until its commit, a closed file is read from the write buffer.
     write_durably(&path, &content).unwrap();
-    signal(&daemons, Daemon::Datanode(1), Signal::SIGSTOP);
+    daemons.signal(Daemon::Datanode(1), Signal::SIGSTOP);
     let read = || dd(&["count=1"], &format!("if={}", path.display()));
     let (mut readers, mut last_start) = (vec![read()], std::time::Instant::now());
     let mount = daemons.pid(Daemon::Mount);
@@ -87,12 +80,12 @@ fn a_killed_mount_exits_while_an_invalidation_waits_for_a_read() {
         daemons.succeed(&["fs", "-chmod", "600", "/vol/bucket/f"]);
         is_stuck(mount, "fuse-notify")
     });
-    signal(&daemons, Daemon::Mount, Signal::SIGKILL);
+    daemons.signal(Daemon::Mount, Signal::SIGKILL);
     let ended = std::panic::catch_unwind(|| {
         wait_for(TIMEOUT, || {
-            match fs::read_dir(format!("/proc/{mount}/task")).unwrap().count() {
-                // Only the zombie remains.
-                1 => Ok(()),
+            match fs::read_dir(format!("/proc/{mount}/task")).map_or(1, Iterator::count) {
+                // At most the zombie remains.
+                0 | 1 => Ok(()),
                 threads => Err(format!("the mount still has {threads} threads")),
             }
         });
@@ -104,7 +97,7 @@ fn a_killed_mount_exits_while_an_invalidation_waits_for_a_read() {
     }
     assert!(readers.iter_mut().all(|it| !it.wait().unwrap().success()));
     daemons.kill9(Daemon::Mount);
-    signal(&daemons, Daemon::Datanode(1), Signal::SIGCONT);
+    daemons.signal(Daemon::Datanode(1), Signal::SIGCONT);
     umount2(&daemons.mountpoint(), MntFlags::MNT_DETACH).unwrap();
     daemons.start_one(Daemon::Mount);
     assert!(fs::read(&path).unwrap() == content);
@@ -134,7 +127,7 @@ fn a_successful_fsync_on_a_detached_mount_is_durable() {
     daemons.kill9(Daemon::Om);
     // The mount cannot commit. Repeat the signal until it stops waiting and detaches.
     wait_for(TIMEOUT, || {
-        signal(&daemons, Daemon::Mount, Signal::SIGINT);
+        daemons.signal(Daemon::Mount, Signal::SIGINT);
         match is_mounted(&daemons.mountpoint()) {
             false => Ok(()),
             true => Err("still mounted".to_owned()),
@@ -159,7 +152,7 @@ fn a_stopped_mount_serves_its_copy_only_until_the_last_close() {
     let none = None::<&str>;
     nix::mount::mount(Some(&bucket), &copy, none, MsFlags::MS_BIND, none).unwrap();
     let mut file = fs::File::create(copy.join("f")).unwrap();
-    signal(&daemons, Daemon::Mount, Signal::SIGTERM);
+    daemons.signal(Daemon::Mount, Signal::SIGTERM);
     wait_for(TIMEOUT, || {
         let log = daemons.log(Daemon::Mount);
         log.contains("a bind mount").then_some(()).ok_or(log)
@@ -178,7 +171,7 @@ fn a_stopped_mount_serves_its_copy_only_until_the_last_close() {
 /// Pauses the datanode, and starts a writer whose data therefore cannot be committed.
 fn stuck_writer(daemons: &Daemons) -> Child {
     let path = daemons.bucket("vol", "bucket").join("f");
-    signal(daemons, Daemon::Datanode(1), Signal::SIGSTOP);
+    daemons.signal(Daemon::Datanode(1), Signal::SIGSTOP);
     let writer = dd(
         &["bs=1M", "count=1", "if=/dev/zero"],
         &format!("of={}", path.display()),
@@ -194,7 +187,7 @@ fn assert_lost(daemons: &mut Daemons, mut writer: Child, status: ExitStatus) {
     assert!(log.contains("uncommitted changes were lost"), "{log}");
     assert!(!writer.wait().unwrap().success());
     assert!(!is_mounted(&daemons.mountpoint()));
-    signal(daemons, Daemon::Datanode(1), Signal::SIGCONT);
+    daemons.signal(Daemon::Datanode(1), Signal::SIGCONT);
     daemons.stop_all();
 }
 
@@ -204,7 +197,7 @@ fn a_forced_shutdown_reports_uncommitted_data_as_lost() {
     let writer = stuck_writer(&daemons);
     // The first signal starts a shutdown that waits for the datanode. The second ends the wait.
     let status = wait_for(TIMEOUT, || {
-        signal(&daemons, Daemon::Mount, Signal::SIGINT);
+        daemons.signal(Daemon::Mount, Signal::SIGINT);
         let ended = daemons.ended(Daemon::Mount);
         ended.ok_or_else(|| "the mount is still running".to_owned())
     });
@@ -218,7 +211,7 @@ fn a_shutdown_that_cannot_commit_reports_the_data_as_lost() {
         ..DaemonOptions::single_replica()
     });
     let writer = stuck_writer(&daemons);
-    signal(&daemons, Daemon::Mount, Signal::SIGTERM);
+    daemons.signal(Daemon::Mount, Signal::SIGTERM);
     let status = wait_for_mount_exit(&mut daemons);
     assert_lost(&mut daemons, writer, status);
 }
@@ -226,9 +219,9 @@ fn a_shutdown_that_cannot_commit_reports_the_data_as_lost() {
 #[test]
 fn mounting_over_an_unresponsive_mount_is_refused() {
     let mut daemons = Daemons::start(DaemonOptions::single_replica());
-    signal(&daemons, Daemon::Mount, Signal::SIGSTOP);
+    daemons.signal(Daemon::Mount, Signal::SIGSTOP);
     let refused = daemons.refused(Daemon::Mount);
-    signal(&daemons, Daemon::Mount, Signal::SIGCONT);
+    daemons.signal(Daemon::Mount, Signal::SIGCONT);
     assert_refused(&refused, &["does not respond", "umount -f"]);
     daemons.stop_all();
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use nix::mount::{MntFlags, umount2};
 use ozone_tests::http;
+use ozone_tests::signal::server_of;
 use procfs::process::Process;
 
 use crate::error::{BenchError, Result, io_error};
@@ -121,8 +122,11 @@ impl Mount {
         Ok(Self { server, point })
     }
 
+    /// The process that answers the kernel.
     pub(super) fn process(&self) -> Result<Process> {
-        self.server.process()
+        Ok(Process::new(
+            server_of(self.server.child.id()).cast_signed(),
+        )?)
     }
 
     pub(crate) fn path(&self) -> &Path {

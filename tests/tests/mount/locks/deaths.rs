@@ -1,14 +1,13 @@
 //! A mount that has died releases its locks and directories without an eviction.
 
-use std::process::Command;
-
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use ozone_tests::cluster::SecondMount;
-use ozone_tests::wait::wait_for;
+use ozone_tests::signal::await_exit;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 
 use super::open_durable;
-use super::program::{Program, TIMEOUT, signal};
+use super::program::{Program, signal};
 
 const NO_EVICTION: (&str, &str) = ("ozone.om.session.eviction.timeout", "10h");
 const LOCK: &str = "lock('flock', 'write', wait=True)";
@@ -20,18 +19,19 @@ fn start() -> Cluster {
     Cluster::start(options)
 }
 
-/// Returns the process id of the guard.
-fn guard_of(mount: &SecondMount) -> u32 {
-    wait_for(TIMEOUT, || {
-        let mut children = Command::new("pgrep");
-        children.args(["-P", &mount.pid().to_string(), "-f", "mount-guard"]);
-        let found = String::from_utf8(children.output().unwrap().stdout).unwrap();
-        found.trim().parse().map_err(|_| "no guard".to_owned())
-    })
+/// Kills both processes of a mount, so that neither reports the death.
+fn kill_without_report(mount: &mut SecondMount) {
+    let server = mount.pid();
+    // A stopped guard starts no other server.
+    let guard = Pid::from_raw(mount.guard_pid().cast_signed());
+    nix::sys::signal::kill(guard, Signal::SIGSTOP).unwrap();
+    signal(server, Signal::SIGKILL);
+    await_exit(server).unwrap();
+    mount.kill9();
 }
 
 #[test]
-fn the_guard_of_a_killed_mount_frees_its_lock_in_a_secure_cluster() {
+fn the_reaper_of_a_killed_mount_frees_its_lock_in_a_secure_cluster() {
     let mut options = DaemonOptions::single_replica();
     let secure = ("ozone.security.enabled", "true");
     options.properties.extend([secure, NO_EVICTION]);
@@ -49,7 +49,6 @@ fn the_guard_of_a_killed_mount_frees_its_lock_in_a_secure_cluster() {
     let holder = Program::open(&second.path().join("vol/bucket/file"));
     holder.run(LOCK);
     waiter.block_on("flock");
-    guard_of(&second);
     second.kill9();
     assert_eq!(waiter.reply(), "ok");
 }
@@ -68,8 +67,7 @@ fn the_next_mount_frees_a_mount_that_was_killed_with_its_guard_but_not_a_paused_
     for rival in [&of_dead, &of_paused] {
         assert_eq!(rival.eval("lock('flock', 'write')"), "EAGAIN");
     }
-    signal(guard_of(&dead), Signal::SIGKILL);
-    dead.kill9();
+    kill_without_report(&mut dead);
     paused.signal(Signal::SIGSTOP);
     let _next = cluster.mount_again();
     paused.signal(Signal::SIGCONT);
