@@ -178,6 +178,7 @@ soak: root tools test-binaries long-test upgrade-test erasure-test object-store-
 	TREE_FILES=$${TREE_FILES:-1000000} cargo test -p ozone-tests --test mount -- cached_trees:: --test-threads=1 --nocapture
 	OUTAGE=$${OUTAGE:-120} cargo test -p ozone-tests --test mount -- waiting::programs --test-threads=1
 	LOCK_ROUNDS=$${LOCK_ROUNDS:-500} cargo test -p ozone-tests --test mount -- locks:: --test-threads=1 --nocapture
+	KILLS=$${KILLS:-100} UPGRADES=$${UPGRADES:-20} cargo test -p ozone-tests --test mount -- takeover::load:: --test-threads=1 --nocapture
 	RECORDS=$${RECORDS:-3000} cargo test -p ozone-tests --test mount -- shared_content:: --test-threads=1
 	JOBS=$${JOBS:-10000} cargo test -p ozone-tests --test mount -- shared_names:: --test-threads=1 --nocapture
 	MIB=$${MIB:-2048} cargo test -p ozone-tests --test mount -- large_files:: --test-threads=1 --nocapture

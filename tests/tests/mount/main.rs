@@ -36,6 +36,7 @@ mod shared_files;
 mod shared_names;
 mod short_circuit;
 mod source_trees;
+mod takeover;
 mod tree_model;
 mod unprivileged;
 mod waiting;

@@ -1,0 +1,245 @@
+//! A new server continues a mount after a crash and in an upgrade.
+
+mod load;
+mod store;
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use nix::errno::Errno;
+use nix::sys::signal::Signal;
+use nix::sys::statvfs::statvfs;
+use ozone_tests::cluster::{SecondMount, binary, copy_binary};
+use ozone_tests::signal::await_exit;
+use ozone_tests::{Cluster, ClusterOptions};
+
+use crate::locks::program::{Program, signal, wait_until};
+
+/// So many crashes in a row end a mount.
+const CRASH_LOOP: usize = 10;
+const BUCKET: &str = "vol/bucket";
+
+/// A mount whose server is replaced, beside that of the cluster.
+struct Fixture {
+    mount: SecondMount,
+    cluster: Cluster,
+}
+
+impl Fixture {
+    fn start() -> Self {
+        Self::with(|_| Command::new(binary()))
+    }
+
+    /// `program` returns the command without its arguments.
+    fn with(program: impl FnOnce(&Cluster) -> Command) -> Self {
+        let mut options = ClusterOptions::single_replica();
+        // An eviction would hide a session that no server continues.
+        options
+            .sets
+            .push("ozone.om.session.eviction.timeout=10h".to_owned());
+        let cluster = Cluster::start(options);
+        fs::create_dir_all(cluster.mountpoint().join(BUCKET)).unwrap();
+        let (mut command, dir) = (program(&cluster), tempfile::tempdir().unwrap());
+        command
+            .args(["mount", cluster.om_address()])
+            .arg(dir.path());
+        let mount = SecondMount::spawn(command, dir);
+        await_device(mount.guard_pid());
+        Self { mount, cluster }
+    }
+
+    fn here(&self, name: &str) -> PathBuf {
+        self.mount.path().join(BUCKET).join(name)
+    }
+
+    /// The same file on the other mount.
+    fn there(&self, name: &str) -> PathBuf {
+        self.cluster.mountpoint().join(BUCKET).join(name)
+    }
+
+    fn crash(&self) {
+        let server = self.mount.pid();
+        signal(server, Signal::SIGKILL);
+        self.await_successor(server);
+    }
+
+    fn upgrade(&self) {
+        let server = self.mount.pid();
+        self.mount.signal(Signal::SIGHUP);
+        self.await_successor(server);
+    }
+
+    fn await_successor(&self, server: u32) {
+        await_exit(server).unwrap();
+        // The kernel caches no reply to this.
+        statvfs(self.mount.path()).unwrap();
+    }
+
+    /// Kills the server, and asserts that no other follows and that the lock on `name` ends.
+    fn assert_crash_ends_mount(&self, name: &str) {
+        signal(self.mount.pid(), Signal::SIGKILL);
+        await_exit(self.mount.guard_pid()).unwrap();
+        wait_until("the mount is disconnected", || {
+            statvfs(self.mount.path()).err() == Some(Errno::ENOTCONN)
+        });
+        Program::open(&self.there(name)).run("lock('flock', 'write', wait=True)");
+    }
+}
+
+/// Waits until a process holds the connection of a mount.
+fn await_device(process: u32) {
+    wait_until("the process holds /dev/fuse", || {
+        let open = fs::read_dir(format!("/proc/{process}/fd")).unwrap();
+        let mut targets = open.flatten().flat_map(|it| fs::read_link(it.path()));
+        targets.any(|it| it == Path::new("/dev/fuse"))
+    });
+}
+
+/// Returns a process that has stored "old" in a file, and has an `flock` on it.
+fn lock_holder(path: &Path) -> Program {
+    Program::start(
+        path,
+        "start() or write('old') or os.fsync(fd) or lock('flock', 'write')",
+    )
+}
+
+#[test]
+fn descriptors_working_directories_and_mappings_survive_a_crash() {
+    let fixture = Fixture::start();
+    fs::create_dir(fixture.here("dir")).unwrap();
+    let [program, unnamed] = ["dir/file", "unnamed"].map(|name| lock_holder(&fixture.here(name)));
+    program.run("os.chdir(os.path.dirname(path))");
+    program.run("globals().update(mapped=__import__('mmap').mmap(fd, 3))");
+    unnamed.run("os.unlink(path)");
+    fixture.crash();
+    assert_eq!(unnamed.eval("write('n') or os.fsync(fd) or read()"), "nld");
+    assert_eq!(program.eval("mapped[:].decode()"), "old");
+    program.run("mapped.__setitem__(0, ord('O')) or mapped.flush()");
+    program.run("os.mkdir('relative')");
+    assert_eq!(fs::read(fixture.there("dir/file")).unwrap(), b"Old");
+    assert!(fixture.there("dir/relative").is_dir());
+    // The new server invalidates the pages that the last one has supplied.
+    Program::open(&fixture.there("dir/file")).run("write('new') or os.fsync(fd)");
+    wait_until("the descriptor shows the change", || {
+        program.eval("read()") == "new"
+    });
+}
+
+#[test]
+fn locks_and_their_waiters_survive_a_crash_and_an_upgrade() {
+    let fixture = Fixture::start();
+    let holder = lock_holder(&fixture.here("file"));
+    holder.run("lock('fcntl', 'write')");
+    let [waiter, rival] =
+        [fixture.here("file"), fixture.there("file")].map(|it| Program::open(&it));
+    waiter.block_on("flock");
+    for replace in [Fixture::crash, Fixture::upgrade] {
+        replace(&fixture);
+        assert_eq!(rival.eval("lock('flock', 'write')"), "EAGAIN");
+        assert_eq!(rival.eval("lock('fcntl', 'write')"), "EAGAIN");
+        waiter.assert_waiting();
+    }
+    holder.run("os.close(fd)");
+    assert_eq!(waiter.reply(), "ok");
+    rival.run("lock('fcntl', 'write', wait=True)");
+}
+
+#[test]
+fn names_and_closed_files_survive_a_crash_without_fsync() {
+    let fixture = Fixture::start();
+    fs::create_dir(fixture.here("dir")).unwrap();
+    fixture.cluster.await_delegation(&fixture.here("dir"));
+    for round in 0..3 {
+        let name = format!("dir/file{round}");
+        fs::write(fixture.here("dir/temporary"), &name).unwrap();
+        fs::rename(fixture.here("dir/temporary"), fixture.here(&name)).unwrap();
+        fixture.crash();
+        assert_eq!(fs::read_to_string(fixture.here(&name)).unwrap(), name);
+    }
+    assert_eq!(fs::read_dir(fixture.there("dir")).unwrap().count(), 3);
+    assert_eq!(fs::read(fixture.there("dir/file2")).unwrap(), b"dir/file2");
+}
+
+#[test]
+fn a_write_that_a_crash_loses_fails_only_its_own_descriptor() {
+    let fixture = Fixture::start();
+    let [writer, neighbour] = ["file", "other"].map(|name| lock_holder(&fixture.here(name)));
+    writer.run("write('new')");
+    fixture.crash();
+    let synced = writer.eval("os.fsync(fd)");
+    let stored = fs::read_to_string(fixture.there("file")).unwrap();
+    assert!(
+        matches!(
+            (synced.as_str(), stored.as_str()),
+            ("ok", "new") | ("EIO", "old" | "new")
+        ),
+        "fsync returns {synced}, and the file has {stored}"
+    );
+    neighbour.run("write('new') or os.fsync(fd)");
+    writer.eval("os.close(fd)");
+    assert_eq!(writer.eval("start() or read()"), stored);
+}
+
+#[test]
+fn an_upgrade_keeps_buffered_writes() {
+    let fixture = Fixture::start();
+    let writer = lock_holder(&fixture.here("file"));
+    writer.run("write('new')");
+    fixture.upgrade();
+    writer.run("os.fsync(fd)");
+    assert_eq!(fs::read(fixture.there("file")).unwrap(), b"new");
+}
+
+#[test]
+fn a_mount_outlasts_an_installed_program_that_does_not_start() {
+    let fixture = Fixture::with(|cluster| {
+        copy_binary(&cluster.scratch().join("ozone"));
+        let mut command = Command::new(cluster.scratch().join("ozone"));
+        command.stderr(File::create(cluster.scratch().join("log")).unwrap());
+        command
+    });
+    let (holder, scratch) = (
+        lock_holder(&fixture.here("file")),
+        fixture.cluster.scratch(),
+    );
+    fs::remove_file(scratch.join("ozone")).unwrap();
+    std::os::unix::fs::symlink("/bin/false", scratch.join("ozone")).unwrap();
+    let server = fixture.mount.pid();
+    fixture.mount.signal(Signal::SIGHUP);
+    wait_until("the upgrade fails", || {
+        let log = fs::read_to_string(scratch.join("log")).unwrap();
+        log.contains("the old one continues")
+    });
+    assert_eq!(fixture.mount.pid(), server);
+    fixture.crash();
+    holder.run("write('new') or os.fsync(fd)");
+}
+
+#[test]
+fn a_crash_loop_ends_the_mount_and_its_locks() {
+    let fixture = Fixture::start();
+    let _holder = lock_holder(&fixture.here("file"));
+    for _ in 1..CRASH_LOOP {
+        fixture.crash();
+    }
+    fixture.assert_crash_ends_mount("file");
+}
+
+#[test]
+#[cfg_attr(
+    not(debug_assertions),
+    ignore = "a release build always uses the resend"
+)]
+fn a_kernel_without_resend_allows_an_upgrade_but_no_crash() {
+    let fixture = Fixture::with(|_| {
+        let mut command = Command::new(binary());
+        command.env("OZONE_TEST_NO_RESEND", "1");
+        command
+    });
+    let holder = lock_holder(&fixture.here("file"));
+    holder.run("write('new')");
+    fixture.upgrade();
+    assert_eq!(holder.eval("os.fsync(fd) or read()"), "new");
+    fixture.assert_crash_ends_mount("file");
+}

@@ -1,0 +1,162 @@
+//! A descriptor store keeps a mount while neither its guard nor a server runs.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use nix::mount::{MntFlags, umount2};
+use nix::sys::signal::Signal;
+use nix::sys::statvfs::statvfs;
+use ozone_tests::cluster::{EVICTION_TIMEOUT, binary};
+use ozone_tests::daemons::{is_mounted, unmount};
+use ozone_tests::signal::kill_child;
+use ozone_tests::{Cluster, ClusterOptions};
+use tempfile::TempDir;
+
+use super::{BUCKET, await_device, lock_holder};
+use crate::locks::program::{Program, signal, wait_until};
+
+struct Node {
+    store: Child,
+    guard: Option<Child>,
+    point: TempDir,
+    /// Has the socket.
+    run: TempDir,
+    cluster: Cluster,
+}
+
+fn start_store(socket: &Path) -> Child {
+    let mut command = Command::new(binary());
+    command.arg("descriptor-store").arg(socket);
+    let store = command.stdin(Stdio::null()).spawn().unwrap();
+    wait_until("the store listens", || UnixStream::connect(socket).is_ok());
+    store
+}
+
+impl Node {
+    fn start(options: ClusterOptions) -> Self {
+        let (cluster, run) = (Cluster::start(options), tempfile::tempdir().unwrap());
+        fs::create_dir_all(cluster.mountpoint().join(BUCKET)).unwrap();
+        let mut node = Self {
+            store: start_store(&run.path().join("socket")),
+            guard: None,
+            point: tempfile::tempdir().unwrap(),
+            run,
+            cluster,
+        };
+        node.start_guard();
+        await_device(node.store.id());
+        node
+    }
+
+    fn socket(&self) -> PathBuf {
+        self.run.path().join("socket")
+    }
+
+    fn here(&self, name: &str) -> PathBuf {
+        self.point.path().join(BUCKET).join(name)
+    }
+
+    fn there(&self, name: &str) -> PathBuf {
+        self.cluster.mountpoint().join(BUCKET).join(name)
+    }
+
+    fn command(&self) -> Command {
+        let mut command = Command::new(binary());
+        command
+            .args(["mount", self.cluster.om_address()])
+            .arg(self.point.path());
+        command.arg("--descriptor-store").arg(self.socket());
+        command.stdin(Stdio::null());
+        command
+    }
+
+    /// Returns the error of a start with these further arguments.
+    fn refusal(&self, args: &[&str]) -> String {
+        let output = self.command().args(args).output().unwrap();
+        assert!(!output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    }
+
+    fn start_guard(&mut self) {
+        self.guard = Some(self.command().spawn().unwrap());
+    }
+
+    fn end_guard(&mut self, by: Signal) {
+        let mut guard = self.guard.take().unwrap();
+        signal(guard.id(), by);
+        assert_eq!(guard.wait().unwrap().success(), by == Signal::SIGTERM);
+        assert!(is_mounted(self.point.path()));
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        for child in self.guard.iter_mut().chain([&mut self.store]) {
+            let _ = kill_child(child);
+        }
+        // Fails harmlessly if nothing is mounted.
+        let _ = umount2(self.point.path(), MntFlags::MNT_DETACH);
+    }
+}
+
+#[test]
+fn the_next_command_continues_a_mount_after_sigterm_and_sigkill() {
+    let mut node = Node::start(ClusterOptions::single_replica());
+    assert_eq!(fs::metadata(node.socket()).unwrap().mode() & 0o777, 0o600);
+    let holder = lock_holder(&node.here("file"));
+    let rival = Program::open(&node.there("file"));
+    holder.run("write('mid')");
+    for (by, content) in [(Signal::SIGTERM, "mid"), (Signal::SIGKILL, "new")] {
+        node.end_guard(by);
+        holder.send("os.fsync(fd) or read()");
+        node.start_guard();
+        assert_eq!(holder.reply(), content);
+        assert_eq!(rival.eval("lock('flock', 'write')"), "EAGAIN");
+        holder.run("write('new') or os.fsync(fd)");
+    }
+}
+
+#[test]
+fn a_second_guard_and_other_options_are_refused_and_leave_the_mount() {
+    let mut node = Node::start(ClusterOptions::single_replica());
+    let holder = lock_holder(&node.here("file"));
+    let error = node.refusal(&[]);
+    assert!(error.contains("still serves"), "{error}");
+    node.end_guard(Signal::SIGTERM);
+    let error = node.refusal(&["-o", "ro"]);
+    assert!(error.contains("unmount first"), "{error}");
+    node.start_guard();
+    holder.run("write('new') or os.fsync(fd)");
+}
+
+#[test]
+fn a_restarted_store_gets_the_mount_again_and_loses_it_by_an_unmount() {
+    let mut node = Node::start(ClusterOptions::single_replica());
+    kill_child(&mut node.store).unwrap();
+    node.store = start_store(&node.socket());
+    await_device(node.store.id());
+    node.end_guard(Signal::SIGKILL);
+    node.start_guard();
+    statvfs(node.point.path()).unwrap();
+    unmount(node.point.path());
+    assert!(node.guard.take().unwrap().wait().unwrap().success());
+    node.start_guard();
+    wait_until("a new mount exists", || is_mounted(node.point.path()));
+}
+
+#[test]
+fn a_successor_after_an_eviction_fails_the_holder_of_a_lost_lock_and_serves_new_work() {
+    let mut node = Node::start(ClusterOptions::single_replica().evicting_after(EVICTION_TIMEOUT));
+    let holder = lock_holder(&node.here("file"));
+    node.end_guard(Signal::SIGTERM);
+    let rival = Program::open(&node.there("file"));
+    rival.run("lock('flock', 'write', wait=True) or write('new') or os.fsync(fd)");
+    node.start_guard();
+    assert_eq!(holder.eval("write('bad') or os.fsync(fd)"), "EIO");
+    holder.eval("os.close(fd)");
+    assert_eq!(holder.eval("start() or read()"), "new");
+    holder.run("write('end') or os.fsync(fd)");
+}
