@@ -79,8 +79,10 @@ choices!(Fault {
     ClockSkew: 70,
     /// Threads and requests of servers and mounts stand still for up to 60 ms.
     Preemption: 70,
-    /// A mount dies, and its guard reports that.
+    /// A mount dies, and its reaper reports that.
     MountKill: 40,
+    /// The server of a mount dies, and the next one takes over.
+    MountTakeover: 25,
     /// A mount stops for up to 1.5 s. Its leases last a second.
     ShortMountPause: 50,
     /// A mount stops for up to 20 s. This and the next three are rare, because simulated waiting costs CPU time.
@@ -89,7 +91,7 @@ choices!(Fault {
     MountPartition: 3,
     /// A mount stops or is cut off for so long that a rival gets it evicted.
     MountEviction: 1,
-    /// A mount dies with its guard, so its rivals wait for the eviction.
+    /// A mount dies with its reaper, so its rivals wait for the eviction.
     UnreportedMountKill: 1,
     /// A client removes a file while a mount still waits for the reply to its create.
     UnlinkDuringCreate: 80,
@@ -113,7 +115,7 @@ const WORKLOADS: [Feature; 4] = [
 ];
 
 /// The faults that excuse a failed call.
-const OUTAGES: [Fault; 19] = {
+const OUTAGES: [Fault; 20] = {
     use Fault::*;
     [
         Kill,
@@ -130,6 +132,7 @@ const OUTAGES: [Fault; 19] = {
         NarrowLinks,
         ClockDaysAhead,
         MountKill,
+        MountTakeover,
         ShortMountPause,
         LongMountPause,
         MountPartition,
@@ -174,6 +177,7 @@ impl Plan {
         // The crash of a mount takes back unpublished changes that others have read. The checker has no such step.
         let crashes = [
             Fault::MountKill,
+            Fault::MountTakeover,
             Fault::UnreportedMountKill,
             Fault::MountEviction,
         ];

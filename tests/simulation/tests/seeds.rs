@@ -130,6 +130,10 @@ const MARKS: &[(&str, &[&str])] = &[
             metric::OM_DIRECTORY_RECALLS,
         ],
     ),
+    (
+        "Mounts,Preemption,MountTakeover",
+        &["killed server", "resent request"],
+    ),
     ("Mounts,MountPartition,Transfer", &["isolated mount"]),
     (
         "Backups,Encryption,Snapshots",

@@ -8,8 +8,10 @@ use nix::unistd::{getegid, geteuid};
 const HEADER_BYTES: usize = 40;
 /// `ASYNC_READ`, `POSIX_LOCKS`, `EXPORT_SUPPORT`, `BIG_WRITES`, `DONT_MASK`, `FLOCK_LOCKS`, `DO_READDIRPLUS`,
 /// `READDIRPLUS_AUTO`, `ASYNC_DIO`, `PARALLEL_DIROPS`, `POSIX_ACL`, `MAX_PAGES`, `CACHE_SYMLINKS`, `HANDLE_KILLPRIV_V2`,
-/// `INIT_EXT` and `DIRECT_IO_ALLOW_MMAP`.
-const CAPABILITY_BITS: [u32; 16] = [0, 1, 4, 5, 6, 10, 13, 14, 15, 18, 20, 22, 23, 28, 30, 36];
+/// `INIT_EXT`, `DIRECT_IO_ALLOW_MMAP` and `HAS_RESEND`.
+const CAPABILITY_BITS: [u32; 17] = [
+    0, 1, 4, 5, 6, 10, 13, 14, 15, 18, 20, 22, 23, 28, 30, 36, 39,
+];
 /// `FUSE_READ_LOCKOWNER` and `FUSE_WRITE_LOCKOWNER`, which mark direct I/O.
 const HAS_OWNER: u32 = 2;
 const FATTR_SIZE: u32 = 8;

@@ -72,6 +72,12 @@ impl Driver {
         self.superblock.connection.abort();
     }
 
+    /// Follows the death of a server whose guard keeps the connection. The next one needs an [`init`](Self::init), and then
+    /// gets the unanswered requests. Returns their count.
+    pub(crate) fn resend(&self) -> usize {
+        self.superblock.connection.resend()
+    }
+
     /// Frees the unused names and inodes, as a shortage of memory does.
     pub(crate) fn drop_caches(&self) {
         self.superblock.prune(|_| true);

@@ -1,4 +1,4 @@
-//! The faults of mounts: deaths, pauses and partitions. One ends before the next begins.
+//! The faults of mounts: deaths, takeovers, pauses and partitions. One ends before the next begins.
 
 use std::time::Duration;
 
@@ -15,8 +15,9 @@ use crate::kernel::{self, below, one_in, pick, up_to_ms};
 use crate::plan::Fault;
 use crate::{network, trace};
 
-const FAULTS: [Fault; 6] = [
+const FAULTS: [Fault; 7] = [
     Fault::MountKill,
+    Fault::MountTakeover,
     Fault::UnreportedMountKill,
     Fault::ShortMountPause,
     Fault::LongMountPause,
@@ -40,7 +41,10 @@ impl Mounts<'_> {
             sleep(up_to_ms(1000)).await;
             if let Some(fault) = self.plan.pick_fault(&FAULTS).filter(|_| one_in(4)) {
                 self.inject(fault, victim, end).await;
-                had_long_fault |= !matches!(fault, Fault::MountKill | Fault::ShortMountPause);
+                had_long_fault |= !matches!(
+                    fault,
+                    Fault::MountKill | Fault::MountTakeover | Fault::ShortMountPause
+                );
             }
         }
         had_long_fault
@@ -50,6 +54,7 @@ impl Mounts<'_> {
         match fault {
             Fault::MountKill => self.kill(victim, true).await,
             Fault::UnreportedMountKill => self.kill(victim, false).await,
+            Fault::MountTakeover => self.replace_server(victim).await,
             Fault::MountEviction => self.silence_beyond_timeout(victim).await,
             Fault::ShortMountPause => {
                 let duration = up_to_ms(pick(&[300, 1500]));
@@ -92,7 +97,7 @@ impl Mounts<'_> {
 
     async fn silence_beyond_timeout(&self, victim: usize) {
         // A lost create leaves its name missing.
-        self.begin_crash(victim, &[Errno::EIO, Errno::ESTALE, Errno::ENOENT]);
+        self.begin_crash(victim, &[Errno::EIO, Errno::ESTALE, Errno::ENOENT], true);
         self.silence(victim, EVICTING_SILENCE, one_in(2)).await;
         let thread = self.mounts.borrow()[victim].driver.thread(PROGRAMS);
         while let Err(errno) = Box::pin(do_new_work(&thread)).await {
@@ -102,21 +107,35 @@ impl Mounts<'_> {
         self.end_crash();
     }
 
-    async fn kill(&self, victim: usize, has_guard: bool) {
+    async fn kill(&self, victim: usize, has_reaper: bool) {
         let (host, client_id) = (MOUNTS[victim], self.mounts.borrow()[victim].client_id);
-        trace::event("killed mount", format_args!("{host}, guarded: {has_guard}"));
-        self.begin_crash(victim, &[Errno::ENOTCONN]);
+        trace::event(
+            "killed mount",
+            format_args!("{host}, reported: {has_reaper}"),
+        );
+        self.begin_crash(victim, &[Errno::ENOTCONN], true);
         self.mounts.borrow()[victim].kill();
         self.lapses
             .borrow_mut()
             .extend(self.mounts.borrow()[victim].lapses());
         sleep(up_to_ms(500)).await;
-        match has_guard {
+        match has_reaper {
             true => self.report_death(client_id).await,
             false => self.unreported.borrow_mut().push(client_id),
         }
         let next = Mount::start(host, &self.site).await;
         self.mounts.borrow_mut()[victim] = next;
+        self.end_crash();
+    }
+
+    /// Only the descriptors with lost writes may fail, and all locks must stay.
+    async fn replace_server(&self, victim: usize) {
+        trace::event("killed server", MOUNTS[victim]);
+        self.begin_crash(victim, &[Errno::EIO], false);
+        let guard = self.mounts.borrow_mut()[victim].kill_server();
+        sleep(up_to_ms(pick(&[20, 500]))).await;
+        let next = guard.start_server(&self.site).await;
+        self.mounts.borrow_mut()[victim].set_server(next);
         self.end_crash();
     }
 
@@ -127,9 +146,14 @@ impl Mounts<'_> {
         }
     }
 
-    fn begin_crash(&self, victim: usize, errors: &'static [Errno]) {
+    fn begin_crash(&self, victim: usize, errors: &'static [Errno], ends_session: bool) {
         let (via, since) = (self.mounts.borrow()[victim].via, kernel::now());
-        let crash = Crash { via, since, errors };
+        let crash = Crash {
+            via,
+            since,
+            errors,
+            ends_session,
+        };
         self.crashes.borrow_mut().push((crash, None));
     }
 

@@ -9,7 +9,7 @@ use crate::trace;
 const LEASE: Duration = Duration::from_secs(1);
 
 impl Mount {
-    /// A lapse begins when the last lease before a reset ends. A lease that was renewed after the reset proves its end.
+    /// A lapse begins when the last lease before a reset or a takeover ends. A later renewal proves its end.
     pub(super) fn lapses(&self) -> Vec<Lapse> {
         let leases = self.driver.leases();
         let around = |reset: Duration| {
@@ -30,7 +30,11 @@ impl Mount {
             since: self.started,
             until: leases.first().map_or(NEVER, |it| it.start),
         };
-        let later = resets.into_iter().skip(1).chain([NEVER]).map(around);
+        let later = resets
+            .into_iter()
+            .skip(1)
+            .chain(self.takeovers.iter().copied());
+        let later = later.chain([NEVER]).map(around);
         later.chain([start]).collect()
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct Mounts<'a> {
     crashes: RefCell<Vec<(Crash, Option<Duration>)>>,
     /// Those of the mounts that were killed.
     lapses: RefCell<Vec<Lapse>>,
-    /// The client ids of the mounts that have died together with their guards.
+    /// The client ids of the mounts that have died together with their reapers.
     unreported: RefCell<Vec<[u8; 16]>>,
 }
 

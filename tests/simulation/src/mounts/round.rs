@@ -29,13 +29,15 @@ const RELEASE_LIMIT: Duration = Duration::from_secs(15);
 const RESET_LIMIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The death of a mount, or a silence for which the OM may evict it. Nothing else excuses an error or a loss.
+/// The death of a mount or its server, or a silence for which the OM may evict it. Nothing else excuses an error or a loss.
 #[derive(Clone, Copy)]
 pub(super) struct Crash {
     pub(super) via: Via,
     pub(super) since: Duration,
     /// The errors that its programs may get.
     pub(super) errors: &'static [Errno],
+    /// Whether it may lose locks, and keep old pages for good. A takeover does neither.
+    pub(super) ends_session: bool,
 }
 
 pub(super) struct Round {
@@ -273,7 +275,11 @@ impl Round {
         let mut history = History {
             events: self.events.borrow().iter().map(select).collect(),
             lapses: lapses.to_vec(),
-            killed: crashes.iter().map(|it| (it.via, it.since)).collect(),
+            killed: crashes
+                .iter()
+                .filter(|it| it.ends_session)
+                .map(|it| (it.via, it.since))
+                .collect(),
             ..History::default()
         };
         history.events.sort_by_key(|event| event.start);
