@@ -205,6 +205,10 @@ impl Command {
 /// How long background tasks get to finish at exit.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The polls of tasks after which a busy worker looks for new requests. Encoding one page of a listing takes milliseconds, so
+/// with tokio's 61 a flood of listings would hide the sockets of all other clients for a fifth of a second.
+const EVENT_INTERVAL: u32 = 7;
+
 fn main() -> ExitCode {
     let line: Vec<OsString> = std::env::args_os().collect();
     if mount_helper::is_invoked(&line) {
@@ -239,6 +243,7 @@ fn main() -> ExitCode {
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
+        .event_interval(EVENT_INTERVAL)
         .build()
     {
         Ok(runtime) => runtime,

@@ -1,7 +1,7 @@
 //! Shortens the queues behind a pool while several users are active.
 //!
 //! A fair queue gives Ann the next permit, but her request then shares the processor with all that Bob's permits run. So a
-//! sole user may run enough requests to hide any latency, and users who meet may run far fewer.
+//! sole user may run enough requests to hide any latency, and concurrent users may run far fewer.
 
 use std::time::Duration;
 

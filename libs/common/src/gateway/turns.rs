@@ -14,13 +14,14 @@ use crate::admission::{Admission, Busy, Limits, Permit, Sharing};
 /// Below the number of connections, so that a new connection always finds an idle one to replace.
 const MAX_REQUESTS: usize = MAX_CONNECTIONS / 8 * 7;
 const MAX_WAITING: usize = 2048;
-/// High enough to fill the groups in which small uploads and deletions are committed.
-const TURNS_PER_CORE: usize = 128;
-const LISTING_COST: usize = 32;
+/// High enough to fill the groups in which small uploads and deletions are committed. The first request of a second user
+/// competes with all these.
+const TURNS_PER_CORE: usize = 64;
+const LISTING_COST: usize = 16;
 /// A longer request continues without its turn. It mostly waits for its client or a lease, and must not hold up others.
 const MAX_TURN: Duration = Duration::from_millis(500);
 /// Beside another user, a user gets this many times fewer turns: seven for each core.
-const SHARED_FACTOR: usize = 16;
+const SHARED_FACTOR: usize = 8;
 /// The few turns of a shared gateway end sooner, so that clients on slow links still start many requests.
 const MAX_SHARED_TURN: Duration = Duration::from_millis(125);
 
@@ -179,7 +180,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_light_user_passes_a_flood_whose_excess_is_refused_at_once() {
-        for (work, alone, shared) in [(Work::Plain, 224, 14), (Work::Listing, 7, 1)] {
+        for (work, alone, shared) in [(Work::Plain, 112, 14), (Work::Listing, 7, 1)] {
             let turns = Turns::new(2);
             let (counts, flood) = send(&turns, "bob", work, alone + 1800);
             assert_eq!(counts, [alone, 1792, 8]);
