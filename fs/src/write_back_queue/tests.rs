@@ -254,6 +254,7 @@ async fn an_urgent_change_waits_briefly_for_a_batch_to_share() {
         assert!(fixture.add(1));
         QueueGuard {
             state: &mut queue.state.lock(),
+            ledger: &queue.ledger,
             is_content: false,
             now: fixture.clock.monotonic(),
         }
