@@ -71,6 +71,13 @@ impl Guard {
         Ok(())
     }
 
+    /// Must precede `Ready`: a script may name a path in the mount as soon as mount(8) has returned.
+    async fn announce(&self, mounted: &MountedFs) {
+        if let Some(origin) = self.mount.get().and_then(|(_, notes)| notes.origin()) {
+            announce(origin, mounted).await;
+        }
+    }
+
     /// Sends a message after which mount(8) returns.
     async fn release(&self, message: Message, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
         mount_helper::release_stderr();
@@ -151,9 +158,6 @@ async fn start_and_serve(
     } else {
         return Ok(());
     };
-    if let Some(origin) = guard.mount.get().and_then(|(_, notes)| notes.origin()) {
-        announce(origin, &mounted).await;
-    }
     serve(
         monitored.get_or_init(|| mounted),
         guard,
@@ -242,6 +246,7 @@ async fn mount(
         let mounted = ozone_fs::mount(client.clone(), &args.mountpoint, options).await?;
         let [device, ledger] = mounted.descriptors().context("the mount has no ledger")?;
         guard.remember(device, notes)?;
+        guard.announce(&mounted).await;
         let mut held = vec![device, ledger, file.as_fd()];
         held.extend(record.map(|(_, locked)| locked.as_fd()));
         guard.release(Message::Ready, &held).await?;
@@ -270,7 +275,8 @@ async fn take_over(
         .context("the guard holds no mount")?;
     guard.remember(device.as_fd(), notes)?;
     let mounted = ozone_fs::take_over(client, device, ledger, options).await?;
-    if mounted.is_some() {
+    if let Some(mounted) = &mounted {
+        guard.announce(mounted).await;
         mount_helper::release_stderr();
         guard.channel.tell(Message::Ready).await;
     }

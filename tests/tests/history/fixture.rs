@@ -26,7 +26,7 @@ pub(crate) enum Fault {
     Stop(Target),
     /// SIGKILL, later a new start.
     Kill(Target),
-    /// SIGSTOP for the mount with this index, later SIGKILL and a new start. Until then its guard reports nothing.
+    /// SIGSTOP for the mount with this index, later SIGKILL and a new start. Until then no reaper reports it.
     Hang(usize),
 }
 
