@@ -9,6 +9,7 @@ use crate::cache::handles::FileHandle;
 use crate::cache::inode::Inode;
 use crate::cache::inode::file_data::FileData;
 use crate::errno::Result;
+use crate::ledger::change::{Change, Step};
 use crate::session::lock_table::Locks;
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
@@ -97,7 +98,10 @@ impl Committer {
             inode.set_cached(None);
             return Ok(());
         }
-        if let Some(reply) = self.content.queue_commit(inode, &change, is_last) {
+        // Only a call of its own tells the next server whether the kernel's request has had its effect.
+        let may_queue =
+            change.fencing_token.is_some() || Change::decided_by(Step::Commit).is_none();
+        if may_queue && let Some(reply) = self.content.queue_commit(inode, &change, is_last) {
             let found = reply.await.map_err(|_| Errno::EIO)??;
             let version = found.row.as_ref().map(|row| row.data_version);
             // A delayed batch may have been applied after another client's change.

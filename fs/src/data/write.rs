@@ -5,6 +5,7 @@
 //! Backpressure: over its limit of uncommitted data, the mount still buffers a write at once, but delays the reply.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -100,6 +101,7 @@ impl DataWriter {
     pub(crate) fn admit_write(&self, write: Write) -> Result<Option<AdmittedWrite<'_>>> {
         let file = self.writable(write)?;
         if file.owners.get().is_some()
+            || self.has_no_witness(&file, write)
             || (write.kill_privileges && has_privileges(&file.inode))
             || (file.direct && (write.durable || has_capabilities(&file.inode)))
         {
@@ -169,10 +171,14 @@ impl DataWriter {
         data: &Bytes,
     ) -> Result<()> {
         let inode = &file.inode;
-        let (offset, memory) = match self.try_buffer(inode, write, data) {
+        let (offset, memory) = match self.try_buffer(file, write, data) {
             Some(buffered) => buffered,
             None => Box::pin(self.write_unadmitted(caller, file, write, data)).await?,
         };
+        if self.has_no_witness(file, write) {
+            let _changing = ChangeGuard::new(inode);
+            Box::pin(self.flusher.queue_or_write_out(inode)).await;
+        }
         self.correct_offset(file, write, offset);
         let populated = inode.data().buffer.lock().is_cache_populated();
         let pages = leaves_stale_pages(file, write, populated);
@@ -180,6 +186,17 @@ impl DataWriter {
         self.before_reply(file, offset, write.length as u64, delay)
             .await;
         Ok(())
+    }
+
+    /// Whether no descriptor may be left to report that the write has ended with this server.
+    ///
+    /// Suppose that a program maps a file, closes it, stores to it and exits. No further call could fail. So the reply waits
+    /// until the pages are queued or committed, and after an earlier crash the kernel sends them again. The close of an
+    /// object does not always reach its handle.
+    fn has_no_witness(&self, file: &FileHandle, write: Write) -> bool {
+        write.from_mapping
+            && self.handles.are_recorded()
+            && (file.closing.load(Ordering::Relaxed) || file.owners.get().is_some())
     }
 
     /// Buffers a write under a new delegation, or else commits it. Returns the same as [`Self::try_buffer`].
@@ -201,7 +218,7 @@ impl DataWriter {
         let buffering = async {
             for attempts in 0.. {
                 self.check_writable(file, write)?;
-                let buffered = self.try_buffer(inode, write, bytes);
+                let buffered = self.try_buffer(file, write, bytes);
                 if buffered.is_some() || !self.ranges.acquire(inode, write, attempts).await? {
                     return Ok(buffered);
                 }
@@ -229,15 +246,18 @@ impl DataWriter {
     /// Buffers a write if that is allowed. Returns its offset, and whether the buffers are over their limit.
     fn try_buffer(
         self: &Arc<Self>,
-        inode: &Arc<Inode>,
+        file: &FileHandle,
         write: Write,
         data: &[u8],
     ) -> Option<(u64, bool)> {
+        let inode = &file.inode;
         let _admission = self.delegations.admit(inode, write, true)?;
         let memory = !self.dirty.budget().charge(write.length);
         let (wall_ns, now) = (self.clock.wall_ns(), self.clock.monotonic());
         let mut buffer = inode.data().buffer.lock();
-        Change::hold_until_reply(inode.mark_unsent(&mut buffer));
+        if !self.has_no_witness(file, write) {
+            Change::hold_until_reply(inode.mark_unsent(&mut buffer));
+        }
         let offset = position(inode, &buffer, write);
         let written = buffer.write((offset, data), wall_ns, now);
         drop(buffer);

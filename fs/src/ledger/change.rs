@@ -48,6 +48,9 @@ pub(crate) struct Effect {
     /// The number of takeovers since.
     #[prost(uint32, tag = "6")]
     pub(crate) age: u32,
+    /// The bytes that a copy has shared before `call`.
+    #[prost(uint64, tag = "7")]
+    pub(crate) copied: u64,
 }
 
 /// The kinds of changes that can decide a request.
@@ -60,6 +63,8 @@ pub(crate) enum Step {
     SetAttr,
     /// A commit of the request's own data. One of buffered data has a fencing token.
     Commit,
+    /// One page of a copy.
+    Copy,
 }
 
 impl Step {
@@ -71,11 +76,12 @@ impl Step {
             Request::Rename(_) | Request::RenamePrefix(_) => Some(Self::Rename),
             Request::SetAttr(_) => Some(Self::SetAttr),
             Request::Commit(commit) if commit.fencing_token.is_none() => Some(Self::Commit),
+            Request::CopyRange(_) => Some(Self::Copy),
             _ => None,
         }
     }
 
-    /// A queued commit decides nothing: it holds buffered data, or its request waits for the OM's decision.
+    /// A queued commit decides nothing: it holds buffered data.
     pub(crate) fn of_part(change: &PartChange) -> Option<Self> {
         match change {
             PartChange::Create(_) => Some(Self::Create),
@@ -96,6 +102,7 @@ impl Step {
             // A create truncates the file that another client has made first.
             Self::SetAttr => matches!(op, "setattr" | "setxattr" | "removexattr" | "create"),
             Self::Commit => matches!(op, "write" | "fallocate"),
+            Self::Copy => op == "copy_file_range",
         }
     }
 }
@@ -156,16 +163,32 @@ impl Change {
         Self::current().filter(|change| step.decides(change.op))
     }
 
-    /// Returns the [`Effect::object_id`] if an earlier server has carried out the request of this task. Fails with EIO if
-    /// that is unknown.
-    pub(crate) fn applied_earlier() -> Result<Option<u64>> {
+    fn earlier() -> Result<Effect> {
         let earlier = Self::current()
             .map(|change| change.earlier)
             .unwrap_or_default();
         if earlier.is_unknown {
             return Err(Errno::EIO.into());
         }
-        Ok(earlier.is_applied.then_some(earlier.object_id))
+        Ok(earlier)
+    }
+
+    /// Returns the [`Effect::object_id`] if an earlier server has carried out the request of this task. Fails with EIO if
+    /// that is unknown.
+    pub(crate) fn applied_earlier() -> Result<Option<u64>> {
+        Self::earlier().map(|earlier| earlier.is_applied.then_some(earlier.object_id))
+    }
+
+    /// Like [`applied_earlier`](Self::applied_earlier), for a copy. Returns the number of bytes, if any.
+    pub(crate) fn copied_earlier() -> Result<Option<u64>> {
+        Self::earlier().map(|earlier| Some(earlier.copied).filter(|bytes| *bytes > 0))
+    }
+
+    /// Follows each page of the copy of this task.
+    pub(crate) fn record_copied(bytes: u64) {
+        if let Some(change) = Self::decided_by(Step::Copy) {
+            change.record(|effect| (effect.call, effect.copied) = (0, effect.copied + bytes));
+        }
     }
 
     /// Keeps the [`Kind::Unsent`] record of a buffered write until the reply.

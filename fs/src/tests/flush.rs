@@ -1,15 +1,18 @@
 //! Buffered writes and their flushes. The data is small enough to be inline, so no datanode is needed.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use nix::libc;
 use ozone_client::wire::om::Status;
 use tokio::sync::oneshot;
 
-use super::{DIRTY_LIMIT, FILE_ID, Fixture, until};
+use super::{CALLER, DIRTY_LIMIT, FILE_ID, Fixture, until};
 use crate::assembly::{DataPath, close_session_after_panic};
 use crate::cache::write_buffer::request::Write;
 use crate::kernel::Stale;
+use crate::ledger::{Kind, Ledger};
 use crate::wire::batch_part::Change;
 use crate::write_back_queue::WRITE_BACK_AGE;
 
@@ -100,6 +103,26 @@ async fn a_flush_commits_the_newest_bytes_and_frees_their_memory() {
     assert_eq!(it.base.dirty.budget().used(), 5);
     open.data.flusher.write_out(&it.file).await;
     open.assert_committed_once(&it, b"Jello").await;
+}
+
+#[tokio::test]
+async fn mapped_pages_are_committed_before_their_reply_once_the_descriptor_is_closed() {
+    let ledger = Ledger::open(Arc::new(tempfile::tempfile().unwrap())).unwrap();
+    let it = Fixture::with_ledger(ledger.clone()).await;
+    let open = OpenFile::new(&it);
+    let (writer, page) = (&open.data.writer, Bytes::from_static(b"page"));
+    let file = it.base.handles.file(open.handle).unwrap();
+    let write = Write {
+        from_mapping: true,
+        ..open.request(page.len())
+    };
+    writer.write(&CALLER, &file, write, &page).await.unwrap();
+    assert_eq!(ledger.count(Kind::Unsent), 1);
+    file.closing.store(true, Ordering::Relaxed);
+    assert!(writer.admit_write(write).unwrap().is_none());
+    writer.write(&CALLER, &file, write, &page).await.unwrap();
+    assert_eq!(ledger.count(Kind::Unsent), 0);
+    open.assert_committed_once(&it, b"page").await;
 }
 
 #[tokio::test]

@@ -20,6 +20,7 @@ use self::fakes::{FakeKernel, FakeOm};
 use crate::assembly::{Base, Metadata};
 use crate::cache::inode::Inode;
 use crate::host::caller::Caller;
+use crate::ledger::Ledger;
 use crate::session::release_queue::DueReleases;
 use crate::settings::Settings;
 use crate::wire::{self, DirRef, InodeKind, InodeRef, InodeRow, QuotaMode};
@@ -54,6 +55,10 @@ struct Fixture {
 
 impl Fixture {
     async fn new() -> Self {
+        Self::with_ledger(Ledger::default()).await
+    }
+
+    async fn with_ledger(ledger: Ledger) -> Self {
         let (om, kernel) = (Arc::<FakeOm>::default(), Arc::<FakeKernel>::default());
         let mut config = ClientConfig::new(vec!["127.0.0.1:1".to_owned()]);
         config.local_om = Some(LocalOm(om.clone()));
@@ -68,7 +73,7 @@ impl Fixture {
             asks_om: false,
             relatime: false,
             direct_io: false,
-            ledger: Default::default(),
+            ledger,
         };
         let clock = Arc::new(ManualClock::new(1));
         let (base, due_releases) = Base::connect(client, settings, clock.clone(), clock.clone())

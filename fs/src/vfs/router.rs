@@ -550,6 +550,10 @@ impl Vfs {
         (handle, offset): (u64, u64),
         to: FileRange,
     ) -> Result<u64> {
+        // The caller continues a short copy.
+        if let Some(copied) = Change::copied_earlier()? {
+            return Ok(copied);
+        }
         if to.length < MIN_SHARED_COPY || TreeKind::of_handle(to.handle) != TreeKind::Live {
             return Err(Errno::EOPNOTSUPP.into());
         }

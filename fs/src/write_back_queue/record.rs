@@ -89,6 +89,11 @@ impl Part {
 }
 
 impl WriteBackQueue {
+    /// Returns when the parts that other threads are adding have their records. A buffer counts as queued just before that.
+    pub(crate) fn await_records(&self) {
+        drop(self.state.lock());
+    }
+
     /// Queues the changes of the last server again. Those with an id below `first_valid` have ended with their session.
     pub(crate) fn restore(&self, inodes: &InodeTable, first_valid: u64) {
         let mut has_loss = false;

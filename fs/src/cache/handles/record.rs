@@ -29,6 +29,8 @@ struct HandleRecord {
     evictions: u32,
     #[prost(message, optional, tag = "7")]
     owners: Option<OwnersRecord>,
+    #[prost(bool, tag = "8")]
+    closing: bool,
 }
 
 impl Handle {
@@ -42,6 +44,7 @@ impl Handle {
                 failures_seen: file.failures_seen.load(Ordering::Acquire),
                 evictions: file.evictions,
                 owners: file.owners.get().map(|owners| owners.to_record()),
+                closing: file.closing.load(Ordering::Relaxed),
             },
             Self::Dir(dir) => HandleRecord {
                 ino: dir.inode.id,
@@ -63,6 +66,9 @@ impl Handle {
             }));
         }
         inode.add_handle(record.direct);
+        if record.closing {
+            inode.begin_closing();
+        }
         if record.evictions != inode.eviction_count() {
             inode.note_evicted_handle();
         }
@@ -75,7 +81,7 @@ impl Handle {
             writable: record.writable,
             direct: record.direct,
             populates: false,
-            closing: AtomicBool::new(false),
+            closing: AtomicBool::new(record.closing),
             failures_seen,
             failures_closed: AtomicU64::new(record.failures_seen),
             evictions: record.evictions,
@@ -85,6 +91,11 @@ impl Handle {
 }
 
 impl HandleTable {
+    /// Whether the handles outlast this server.
+    pub(crate) fn are_recorded(&self) -> bool {
+        self.ledger.is_kept()
+    }
+
     /// Precedes the reply that passes the handle to the kernel.
     pub(crate) fn record(&self, number: u64) {
         if let Ok(handle) = self.get(number) {
@@ -92,7 +103,7 @@ impl HandleTable {
         }
     }
 
-    /// Follows a change of the handle's owners.
+    /// Follows a change of the handle's owners, or the first close of a writable one.
     pub(crate) fn update_record(&self, number: u64) {
         if let Ok(handle) = self.get(number) {
             self.ledger

@@ -111,7 +111,7 @@ impl Flusher {
     /// datanodes by then.
     pub(crate) async fn queue_or_write_out(self: &Arc<Self>, inode: &Arc<Inode>) {
         if !inode.has_unqueued_data() {
-            return;
+            return self.queue.await_records();
         }
         self.queue.wait_for_room().await;
         if self.content.queue_buffer(inode) {
@@ -130,7 +130,7 @@ impl Flusher {
         loop {
             let queued = inode.data().commit_queued.notified();
             if inode.data().buffer.lock().is_queued() {
-                return;
+                return self.queue.await_records();
             }
             tokio::select! {
                 _ = &mut flush => return,

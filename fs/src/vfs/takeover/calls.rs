@@ -37,15 +37,8 @@ pub(super) async fn settle(client: &Client, ledger: &Ledger) -> Vec<u64> {
     let mut named = Vec::new();
     for (request, mut effect) in ledger.all::<Effect>(Kind::Effect) {
         if effect.call != 0 {
-            match outcome_of(client, effect.call).await {
-                Outcome::Reply(reply) => {
-                    let object_id = applied_to(&reply);
-                    (effect.is_applied, effect.object_id) =
-                        (object_id.is_some(), object_id.unwrap_or(0));
-                }
-                Outcome::NoEffect => {}
-                Outcome::Unknown => effect.is_unknown = true,
-            }
+            let outcome = outcome_of(client, effect.call).await;
+            settle_effect(&mut effect, outcome);
         }
         (effect.call, effect.age) = (0, effect.age + 1);
         if effect.age > MAX_AGE {
@@ -65,6 +58,20 @@ pub(super) async fn settle(client: &Client, ledger: &Ledger) -> Vec<u64> {
         tokio::time::sleep(RETRY_DELAY).await;
     }
     named
+}
+
+fn settle_effect(effect: &mut Effect, outcome: Outcome) {
+    match outcome {
+        Outcome::Reply(reply) => {
+            if let Response::CopyRange(page) = &*reply {
+                effect.copied += page.copied;
+            } else if let Some(object_id) = applied_to(&reply) {
+                (effect.is_applied, effect.object_id) = (true, object_id);
+            }
+        }
+        Outcome::NoEffect => {}
+        Outcome::Unknown => effect.is_unknown = true,
+    }
 }
 
 async fn outcome_of(client: &Client, call: u64) -> Outcome {
@@ -144,4 +151,41 @@ fn record_applied(ledger: &Ledger, request: u64, object_id: u64) {
         object_id,
         ..earlier
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::ledger::change::Change;
+    use crate::wire::CopyRangeResponse;
+
+    const REQUEST: u64 = 8;
+
+    #[tokio::test]
+    async fn a_resent_copy_reports_the_pages_that_were_shared_and_runs_no_further() {
+        let page = Response::CopyRange(CopyRangeResponse {
+            inode: None,
+            copied: 20,
+        });
+        let not_applied = Response::Batch(BatchResponse::default());
+        for (outcome, expected) in [
+            (Outcome::Reply(Box::new(page)), Some(Some(120))),
+            (Outcome::Reply(Box::new(not_applied)), Some(Some(100))),
+            (Outcome::Unknown, None),
+        ] {
+            let dead = Ledger::open(Arc::new(tempfile::tempfile().unwrap())).unwrap();
+            let first = Change::begin(&dead, REQUEST, "copy_file_range");
+            Change::scope(first.clone(), async { Change::record_copied(100) }).await;
+            let ledger = dead.freeze();
+            drop(first);
+            let mut effect: Effect = ledger.get(Kind::Effect, REQUEST).unwrap();
+            settle_effect(&mut effect, outcome);
+            ledger.put(Kind::Effect, REQUEST, || effect);
+            let resent = Change::begin(&ledger, REQUEST | (1 << 63), "copy_file_range");
+            let copied = Change::scope(resent, async { Change::copied_earlier() }).await;
+            assert_eq!(copied.ok(), expected);
+        }
+    }
 }

@@ -32,6 +32,7 @@ use crate::session::tasks::Tasks;
 use crate::settings::Settings;
 use crate::vfs::Vfs;
 use crate::vfs::live::open::Opener;
+use crate::wire::InodeKind;
 use crate::write_back::local_opens::LocalOpens;
 
 /// Assumption: the names and attributes that a dead server has passed to the kernel under a lease expire within this time.
@@ -175,7 +176,8 @@ impl Vfs {
         inherited.is_some_and(|it| it.contains(&self.nodes().ino(inode_of(node))))
     }
 
-    /// Fetches the rows of a restored inode and of the directories above it, on which rights and new modes depend.
+    /// Fetches the rows of a restored inode and of the directories above it, on which rights and new modes depend. Fails
+    /// with ESTALE for a removed file that the OM no longer keeps, which would otherwise look empty.
     pub(crate) async fn complete_inherited(&self, node: u64) -> Result<()> {
         let Some(inherited) = &self.takeover.inherited else {
             return Ok(());
@@ -188,6 +190,11 @@ impl Vfs {
                 && error.is_transient()
             {
                 return Err(error);
+            }
+            if inode.is_unlinked()
+                && inode.with_row(|row| row.kind() == InodeKind::File && row.update_id == 0)
+            {
+                return Err(Errno::ESTALE.into());
             }
             inherited.remove(&inode.id);
         }

@@ -6,6 +6,7 @@ use ozone_client::ClientError;
 use crate::cache::handles::FileHandle;
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
+use crate::ledger::change::Change;
 use crate::vfs::arguments::FileRange;
 use crate::vfs::live::io::FileIo;
 use crate::wire::{CopyRangeRequest, InodeRef};
@@ -71,6 +72,7 @@ impl FileIo {
             if copied == 0 {
                 break;
             }
+            Change::record_copied(copied);
             rest.source_offset += copied;
             rest.target_offset += copied;
             rest.length = rest.length.saturating_sub(copied);

@@ -140,6 +140,9 @@ impl FileIo {
         let file = self.handles.file(handle)?;
         if !file.closing.swap(true, Ordering::Relaxed) {
             file.inode.begin_closing();
+            if file.writable {
+                self.handles.update_record(handle);
+            }
         }
         if !file.writable {
             return Ok(());
