@@ -9,7 +9,7 @@ use crate::fuse::locks;
 use crate::vfs::Vfs;
 
 /// Maximum size of a write request, in bytes.
-const MAX_WRITE: u32 = 1 << 20;
+pub(super) const MAX_WRITE: u32 = 1 << 20;
 /// Maximum number of outstanding background requests (read-ahead, releases).
 pub(super) const MAX_BACKGROUND: u16 = 1024;
 /// With this many, the kernel reads ahead only where a thread waits.

@@ -14,6 +14,7 @@ mod locks;
 mod narrow_positions;
 pub(crate) mod notify_threads;
 mod page_reads;
+mod read_buffer;
 mod reply;
 mod start;
 mod write;

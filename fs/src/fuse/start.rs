@@ -24,6 +24,7 @@ use crate::fuse::call::{Call, Kind};
 use crate::fuse::convert::caller_of;
 use crate::fuse::interrupts::Interrupts;
 use crate::fuse::page_reads::PageReads;
+use crate::fuse::read_buffer;
 use crate::fuse::reply::{self, Grant, Grants, Refuse};
 use crate::kernel::invalidator::Invalidator;
 use crate::ledger::change::Change;
@@ -147,6 +148,9 @@ impl Fuse {
     ) {
         let (started, profiler) = (Instant::now(), self.profiler());
         let (vfs, running) = (self.vfs.get(), self.handover.gate.enter());
+        if vfs.ledger().is_kept() {
+            read_buffer::populate(req);
+        }
         let is_done = start(&self.runtime, vfs.supervisor(), call.0, async move {
             work.await;
             drop(running);
