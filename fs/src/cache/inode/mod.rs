@@ -134,6 +134,8 @@ struct InodeState {
     tracked: bool,
     /// Whether the last name is gone.
     unlinked: bool,
+    /// Whether the inode has left the table. Its records may then belong to a newer copy.
+    is_detached: bool,
     /// Epochs of this mount's last change of the location, and of the row.
     moved: u64,
     changed: u64,
@@ -208,6 +210,7 @@ impl Inode {
             kept_again: false,
             tracked: false,
             unlinked: false,
+            is_detached: false,
             moved: 0,
             changed: 0,
             cached: None,

@@ -79,6 +79,9 @@ pub(crate) struct DraftRecord {
 impl Inode {
     /// Records the location and the kernel's references.
     pub(super) fn record_node(&self, state: &InodeState) {
+        if state.is_detached {
+            return;
+        }
         self.context.ledger.put(Kind::Node, self.id, || NodeRecord {
             dir: Some(state.dir),
             name: state.name.clone(),
@@ -151,6 +154,7 @@ impl Inode {
 
     /// Follows the removal from the table.
     pub(super) fn remove_records(&self) {
+        self.state.lock().is_detached = true;
         let ledger = &self.context.ledger;
         ledger.remove(Kind::Node, self.id);
         if self.failures.get().is_some() {

@@ -359,3 +359,18 @@ fn a_read_that_a_batch_overtook_does_not_undo_a_queued_change() {
     dir.update_from_read(inode("a", 7, 6), issued);
     assert_eq!(dir.attr().mtime_ns, 42);
 }
+
+#[test]
+fn an_evicted_inode_does_not_replace_the_record_of_its_next_copy() {
+    let ledger = Ledger::open(Arc::new(tempfile::tempfile().unwrap())).unwrap();
+    let start = || InodeTable::new(Default::default(), table().leases, ledger.clone());
+    let first = start();
+    let evicted = insert(&first, inode("file", 10, 1), first.request_epoch());
+    first.forget(10, 1);
+    insert(&first, inode("file", 10, 1), first.request_epoch());
+    evicted.undo_queued_unlink();
+    let next = start();
+    next.restore();
+    next.drop_unused(10);
+    assert!(next.peek(10).is_some());
+}
