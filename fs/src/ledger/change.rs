@@ -51,6 +51,8 @@ pub(crate) struct Effect {
     /// The bytes that a copy has shared before `call`.
     #[prost(uint64, tag = "7")]
     pub(crate) copied: u64,
+    #[prost(bool, tag = "8")]
+    pub(crate) is_create: bool,
 }
 
 /// The kinds of changes that can decide a request.
@@ -214,8 +216,14 @@ impl Change {
     fn record(&self, change: impl FnOnce(&mut Effect)) {
         let mut held = self.held.lock();
         let effect = held.recorded.get_or_insert_default();
+        effect.is_create = Step::Create.decides(self.op);
         change(effect);
         self.ledger.put(Kind::Effect, self.request, || *effect);
+    }
+
+    /// Precedes the record of a queued part, which outlasts the reply and so cannot tell whether that was sent.
+    pub(crate) fn record_unanswered(&self) {
+        self.record(|_| {});
     }
 
     pub(crate) fn record_applied(&self, object_id: u64) {

@@ -39,6 +39,20 @@ fn record(ledger: &Ledger, session: &Session) {
     });
 }
 
+/// Whether the session in the ledger still exists at the OM.
+pub(crate) async fn is_alive(client: &Client, ledger: &Ledger) -> Result<bool, ClientError> {
+    // With the real lease, this copy could renew the session meanwhile, and announce that no file is open.
+    const LEASE: Duration = Duration::from_secs(365 * 86_400);
+    let Some(last) = ledger.get::<SessionRecord>(Kind::Session, 0) else {
+        return Ok(false);
+    };
+    let session = Session::adopt(client, last.id, LEASE);
+    match session.holdings().await {
+        Err(ClientError::SessionExpired) => Ok(false),
+        outcome => outcome.map(|_| true),
+    }
+}
+
 /// Opens a session. Fails if the OM is too old.
 pub(crate) async fn open_session(
     client: &Client,

@@ -35,8 +35,8 @@ pub(crate) struct PartRecord {
     pieces: Vec<Item>,
     #[prost(bool, tag = "8")]
     pub(crate) is_cancelled: bool,
-    /// The request that the part decides, or 0. Its own record follows under the lock of the queue, so only the request of the
-    /// last part can lack one.
+    /// The request that the part decides, or 0. Its own record is updated next, under the lock of the queue, so only that of
+    /// the last part's request can be behind.
     #[prost(uint64, tag = "9")]
     pub(crate) request: u64,
 }
@@ -54,6 +54,9 @@ impl Part {
     pub(super) fn write_record(&mut self, ledger: &Ledger) {
         let step = self.change.change.as_ref().and_then(Step::of_part);
         let request = step.and_then(Change::decided_by);
+        if let Some(request) = &request {
+            request.record_unanswered();
+        }
         let record = || self.to_record(request.as_ref().map_or(0, |it| it.id()));
         match &self.record {
             Some(written) => ledger.put(Kind::Part, written.id(), record),

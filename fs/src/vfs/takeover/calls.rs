@@ -9,6 +9,7 @@ use ozone_common::ids::CallId;
 
 use crate::ledger::change::{BatchRecord, Effect};
 use crate::ledger::{Kind, Ledger};
+use crate::session::sessions::is_alive;
 use crate::wire::{BatchResponse, Inode};
 use crate::write_back_queue::record::PartRecord;
 
@@ -23,21 +24,22 @@ enum Outcome {
     Unknown,
 }
 
-/// Afterwards no call of the last server can have an effect. Returns the inodes that resent requests may name in their replies.
+/// Afterwards no call of the last server can have an effect. Returns the new inodes that resent requests may still open.
 pub(super) async fn settle(client: &Client, ledger: &Ledger) -> Vec<u64> {
     if let Some((_, last)) = ledger.all::<PartRecord>(Kind::Part).pop()
-        && last.request != 0
+        && let Some(mut effect) = ledger.get::<Effect>(Kind::Effect, last.request)
     {
-        record_applied(ledger, last.request, last.inode);
+        (effect.call, effect.is_applied, effect.object_id) = (0, true, last.inode);
+        ledger.put(Kind::Effect, last.request, || effect);
     }
     if let Some(batch) = ledger.get::<BatchRecord>(Kind::Batch, 0) {
-        settle_batch(ledger, &batch, outcome_of(client, batch.call).await);
+        settle_batch(ledger, &batch, outcome_of(client, ledger, batch.call).await);
         ledger.remove(Kind::Batch, 0);
     }
     let mut named = Vec::new();
     for (request, mut effect) in ledger.all::<Effect>(Kind::Effect) {
         if effect.call != 0 {
-            let outcome = outcome_of(client, effect.call).await;
+            let outcome = outcome_of(client, ledger, effect.call).await;
             settle_effect(&mut effect, outcome);
         }
         (effect.call, effect.age) = (0, effect.age + 1);
@@ -45,7 +47,10 @@ pub(super) async fn settle(client: &Client, ledger: &Ledger) -> Vec<u64> {
             ledger.remove(Kind::Effect, request);
         } else {
             ledger.put(Kind::Effect, request, || effect);
-            named.push(effect.object_id);
+            // A handle has a record of its own, which keeps the file open until its release.
+            if effect.is_create && effect.handle == 0 {
+                named.push(effect.object_id);
+            }
         }
     }
     // Any command raises the low-water mark above all calls of that server. A client that may send none has made none.
@@ -74,9 +79,30 @@ fn settle_effect(effect: &mut Effect, outcome: Outcome) {
     }
 }
 
-async fn outcome_of(client: &Client, call: u64) -> Outcome {
+/// Returns `None` if the OM may have forgotten the call.
+///
+/// The OM keeps the replies of a client for certain only while that has a session. Suppose that it applies an unlink, the server
+/// dies, and the next one starts after the eviction. The question may then get the empty reply of a new call.
+async fn reply_to(
+    client: &Client,
+    ledger: &Ledger,
+    call: u64,
+) -> Result<Option<Response>, ClientError> {
+    let reply = client.settle(CallId(call)).await?;
+    let is_empty = matches!(&reply, Some(Response::Batch(it)) if it.outcomes.is_empty() && it.created.is_none());
+    if !is_empty {
+        return Ok(reply);
+    }
+    match is_alive(client, ledger).await {
+        Ok(true) => Ok(reply),
+        Err(error) if error.is_transient() => Err(error),
+        Ok(false) | Err(_) => Ok(None),
+    }
+}
+
+async fn outcome_of(client: &Client, ledger: &Ledger, call: u64) -> Outcome {
     loop {
-        match client.settle(CallId(call)).await {
+        match reply_to(client, ledger, call).await {
             Ok(Some(reply)) => return Outcome::Reply(Box::new(reply)),
             // The question names no session, so this is the cached refusal.
             Err(ClientError::SessionExpired) => return Outcome::NoEffect,
@@ -124,7 +150,11 @@ fn settle_batch(ledger: &Ledger, batch: &BatchRecord, outcome: Outcome) {
     };
     match outcome {
         Outcome::NoEffect => {}
-        Outcome::Unknown => batch.parts.iter().copied().for_each(cancel),
+        Outcome::Unknown => {
+            batch.parts.iter().copied().for_each(cancel);
+            // A create that has its outcome keeps it.
+            update_create(ledger, batch, |it| it.is_unknown = !it.is_applied);
+        }
         Outcome::Reply(reply) => {
             let Response::Batch(BatchResponse { outcomes, created }) = *reply else {
                 return;
@@ -136,21 +166,24 @@ fn settle_batch(ledger: &Ledger, batch: &BatchRecord, outcome: Outcome) {
                     cancel(*id);
                 }
             }
-            if let Some(created) = created.filter(|_| batch.create != 0) {
-                record_applied(ledger, batch.create, id_of(created.inode.as_ref()));
+            if let Some(created) = created {
+                let object_id = id_of(created.inode.as_ref());
+                update_create(ledger, batch, |it| {
+                    (it.call, it.is_applied, it.object_id) = (0, true, object_id);
+                });
             }
         }
     }
 }
 
-fn record_applied(ledger: &Ledger, request: u64, object_id: u64) {
-    let earlier: Effect = ledger.get(Kind::Effect, request).unwrap_or_default();
-    ledger.put(Kind::Effect, request, || Effect {
-        call: 0,
-        is_applied: true,
-        object_id,
-        ..earlier
-    });
+/// Changes the record of the request whose create travels with `batch`, if there is one.
+fn update_create(ledger: &Ledger, batch: &BatchRecord, change: impl FnOnce(&mut Effect)) {
+    if batch.create != 0 {
+        let mut effect: Effect = ledger.get(Kind::Effect, batch.create).unwrap_or_default();
+        effect.is_create = true;
+        change(&mut effect);
+        ledger.put(Kind::Effect, batch.create, || effect);
+    }
 }
 
 #[cfg(test)]
@@ -162,6 +195,19 @@ mod tests {
     use crate::wire::CopyRangeResponse;
 
     const REQUEST: u64 = 8;
+
+    #[tokio::test]
+    async fn a_resent_create_fails_if_the_outcome_of_its_batch_is_unknown() {
+        let ledger = Ledger::open(Arc::new(tempfile::tempfile().unwrap())).unwrap();
+        let batch = BatchRecord {
+            create: REQUEST,
+            ..BatchRecord::default()
+        };
+        settle_batch(&ledger, &batch, Outcome::Unknown);
+        let resent = Change::begin(&ledger, REQUEST | (1 << 63), "create");
+        let applied = Change::scope(resent, async { Change::applied_earlier() }).await;
+        assert!(applied.is_err());
+    }
 
     #[tokio::test]
     async fn a_resent_copy_reports_the_pages_that_were_shared_and_runs_no_further() {
