@@ -37,7 +37,7 @@ pub use errno::FsError;
 pub use kernel::{KernelCache, NodeIds, Stale};
 pub use mount::connection::is_connected;
 pub use mount::device::serve_device;
-pub use mount::identity::new_ledger;
+pub use mount::identity::{fixed_traits, new_ledger};
 pub use mount::options::{MountOptions, SUPPORTED_OPTIONS};
 pub use mount::remount::remount;
 pub use mount::takeover::{check_cluster, take_over};

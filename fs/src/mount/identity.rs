@@ -77,6 +77,17 @@ pub(super) fn open(
     Ok(ledger)
 }
 
+/// Names the cluster and the options that all servers of a mount must share. The text must stay the same in later releases.
+pub fn fixed_traits(client: &Client, options: &MountOptions) -> String {
+    let mut options = options.clone();
+    options.apply_limits(client.config());
+    let cluster = client.cluster_id().unwrap_or_default();
+    format!(
+        "the cluster {cluster} and the options {}",
+        fixed_options(&options)
+    )
+}
+
 /// Lists the options that only a new mount can change. The text must stay the same in later releases.
 fn fixed_options(options: &MountOptions) -> String {
     let flags = [

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::channel::{Channel, Message};
 use super::held::{Notes, OWN_PROGRAM, borrowed, is_connected};
 use super::store::Claim;
-use super::{FIRST, MountArgs, RESTART, SERVER_ENV, UPGRADE};
+use super::{FIRST, MountArgs, RESTART, SERVER_ENV, TRAITS_ENV, UPGRADE};
 use crate::error::FAILED;
 use crate::mount_helper;
 use crate::signals::StopSignals;
@@ -41,13 +41,14 @@ struct Server {
 }
 
 impl Server {
-    fn spawn(program: &Path, role: &str) -> io::Result<Self> {
+    fn spawn(program: &Path, role: &str, held: &[OwnedFd]) -> io::Result<Self> {
         let (own, other) = UnixStream::pair()?;
         let (channel, mut words) = (Channel::from_std(own)?, std::env::args_os());
         let mut command = Command::new(program);
         command.arg0(words.next().unwrap_or_default()).args(words);
         let child = command
             .env(SERVER_ENV, role)
+            .env(TRAITS_ENV, Notes::of(held).traits().unwrap_or_default())
             .stdin(OwnedFd::from(other))
             .spawn()?;
         Ok(Self {
@@ -136,11 +137,11 @@ pub(crate) async fn run(args: &MountArgs) -> Result<ExitCode> {
 impl Guard {
     /// Every second attempt runs this process's own program, in case the installed one cannot take over.
     fn spawn(&self, role: &str) -> io::Result<Server> {
-        let own = || Server::spawn(Path::new(OWN_PROGRAM), role);
+        let own = || Server::spawn(Path::new(OWN_PROGRAM), role, &self.held);
         if self.failed_starts % 2 == 1 {
             return own();
         }
-        Server::spawn(&self.installed, role).or_else(|_| own())
+        Server::spawn(&self.installed, role, &self.held).or_else(|_| own())
     }
 
     /// Lets `server` begin, and returns when its threads can no longer read requests.
@@ -252,7 +253,7 @@ impl Guard {
             return;
         }
         self.wants_reload = false;
-        self.candidate = Server::spawn(&self.installed, UPGRADE)
+        self.candidate = Server::spawn(&self.installed, UPGRADE, &self.held)
             .inspect_err(|error| {
                 tracing::error!(%error, program = %self.installed.display(), "cannot start a new server: the old one continues");
             })

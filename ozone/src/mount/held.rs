@@ -22,8 +22,8 @@ const NOTES: usize = 2;
 pub(super) struct Notes(Value);
 
 impl Notes {
-    pub(super) fn new(origin: &MountOrigin, reaper_input: &str) -> Self {
-        Self(json!({ "origin": origin, "reaper": reaper_input }))
+    pub(super) fn new(origin: &MountOrigin, reaper_input: &str, traits: &str) -> Self {
+        Self(json!({ "origin": origin, "reaper": reaper_input, "traits": traits }))
     }
 
     /// Unreadable notes are empty. A mount works without them.
@@ -45,6 +45,10 @@ impl Notes {
 
     pub(super) fn origin(&self) -> Option<MountOrigin> {
         serde_json::from_value(self.0["origin"].clone()).ok()
+    }
+
+    pub(super) fn traits(&self) -> Option<&str> {
+        self.0["traits"].as_str()
     }
 
     /// Starts the process that fails the calls on the mount, and reports its death after that of the process `server`.

@@ -26,6 +26,9 @@ const RESTART: &str = "restart";
 /// One that may have another release or configuration than the last.
 const UPGRADE: &str = "upgrade";
 
+/// Environment variable with the mount's [`ozone_fs::fixed_traits`]. The next server cannot read the ledger while the last one serves.
+const TRAITS_ENV: &str = "OZONE_MOUNT_TRAITS";
+
 /// Default port of the OM.
 const OM_PORT: u16 = 9862;
 

@@ -21,7 +21,9 @@ use tokio::time::{Instant, timeout};
 
 use super::channel::{Channel, Message};
 use super::held::Notes;
-use super::{FIRST, MountArgs, SERVER_ENV, UPGRADE, announce, om_addresses, split_source};
+use super::{
+    FIRST, MountArgs, SERVER_ENV, TRAITS_ENV, UPGRADE, announce, om_addresses, split_source,
+};
 use crate::deaths::{self, Records};
 use crate::error::FAILED;
 use crate::notices::Notices;
@@ -140,6 +142,7 @@ async fn start_and_serve(
         connect(client, Duration::MAX).await?
     };
     if role == UPGRADE {
+        check_traits(&client, &options)?;
         ozone_fs::check_cluster(&client).await?;
     }
     guard.channel.tell(Message::Prepared).await;
@@ -165,6 +168,17 @@ async fn start_and_serve(
         is_stopping,
     )
     .await
+}
+
+/// Refuses a configuration that the ledger would refuse only after the old server has exited.
+fn check_traits(client: &Client, options: &MountOptions) -> Result<()> {
+    let was = std::env::var(TRAITS_ENV).unwrap_or_default();
+    let is = ozone_fs::fixed_traits(client, options);
+    if !was.is_empty() && was != is {
+        let reason = format!("it has {was}, not {is}: keep that, or unmount first");
+        return Err(MountError::Takeover(reason).into());
+    }
+    Ok(())
 }
 
 fn configure(args: &MountArgs, config: &Config) -> Result<(ClientConfig, MountOptions)> {
@@ -241,7 +255,8 @@ async fn mount(
             config,
             record.as_ref().map(|(path, _)| path.as_path()),
         );
-        let notes = Notes::new(&MountOrigin::of(&client, &options.subdir).await, &input);
+        let origin = MountOrigin::of(&client, &options.subdir).await;
+        let notes = Notes::new(&origin, &input, &ozone_fs::fixed_traits(&client, &options));
         let file = notes.to_file()?;
         let mounted = ozone_fs::mount(client.clone(), &args.mountpoint, options).await?;
         let [device, ledger] = mounted.descriptors().context("the mount has no ledger")?;

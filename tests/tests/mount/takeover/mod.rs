@@ -217,6 +217,46 @@ fn a_mount_outlasts_an_installed_program_that_does_not_start() {
 }
 
 #[test]
+fn the_old_server_continues_if_the_configuration_names_another_cluster() {
+    let [own, other] = [(); 2].map(|()| Cluster::start(ClusterOptions::single_replica()));
+    let [config, log] = ["mount.xml", "log"].map(|name| own.scratch().join(name));
+    let configure = |cluster: &Cluster| {
+        let properties = [
+            ("ozone.om.service.ids", "service"),
+            ("ozone.om.nodes.service", "om"),
+            ("ozone.om.address.service.om", cluster.om_address()),
+        ]
+        .map(|(key, value)| {
+            format!("<property><name>{key}</name><value>{value}</value></property>")
+        });
+        fs::write(
+            &config,
+            format!("<configuration>{}</configuration>", properties.concat()),
+        )
+        .unwrap();
+    };
+    configure(&own);
+    let (mut command, dir) = (Command::new(binary()), tempfile::tempdir().unwrap());
+    command
+        .arg("--conf")
+        .arg(&config)
+        .args(["mount", "service"])
+        .arg(dir.path());
+    command.stderr(File::create(&log).unwrap());
+    let mount = SecondMount::spawn(command, dir);
+    await_device(mount.guard_pid());
+    let server = mount.pid();
+    configure(&other);
+    mount.signal(Signal::SIGHUP);
+    wait_until("the upgrade is refused", || {
+        let log = fs::read_to_string(&log).unwrap();
+        log.contains("it has the cluster") && log.contains("the old one continues")
+    });
+    assert_eq!(mount.pid(), server);
+    fs::create_dir_all(mount.path().join(BUCKET)).unwrap();
+}
+
+#[test]
 fn a_crash_loop_ends_the_mount_and_its_locks() {
     let fixture = Fixture::start();
     let _holder = lock_holder(&fixture.here("file"));
