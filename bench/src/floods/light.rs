@@ -95,10 +95,6 @@ impl Probe {
                 failures.push("no answer, so the percentile is a lower bound".to_owned());
             }
         }
-        eprintln!(
-            "SERIES {:?}",
-            Vec::from_iter(times.iter().map(|it| it.as_millis()))
-        ); // TEMP
         times.sort();
         let percentile = |n: usize| times[(times.len() * n).div_ceil(100) - 1].as_secs_f64() * 1e3;
         Latency {
