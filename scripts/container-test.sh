@@ -22,7 +22,8 @@ inside() {
 
 up() {
   local archive files
-  archive=$(scripts/image.sh "$binary")
+  # The build runs outside the sandbox, whose configuration does not exist yet.
+  archive=$(env -u CONTAINERS_CONF scripts/image.sh "$binary")
   files=$(ulimit -Hn)
   down
   scripts/sandbox.sh start "$dir" bash -c 'sleep infinity & wait'
