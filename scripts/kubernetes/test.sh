@@ -68,7 +68,7 @@ END
   all_ready
   refuses 'cannot shrink' helm upgrade ozone deploy/helm/ozone -n ozone --reuse-values --set managers.replicas=1 --dry-run=server
   equal "$(on ozone-manager-0 id -u)" 10001
-  [[ $(kube logs ozone-manager-1) == *$'\nom: '* ]] || fail "the log of the pod lacks that of the OM"
+  [[ $(kube logs ozone-manager-0) == *$'\nom: '* ]] || fail "the log of the pod lacks that of the OM"
 }
 
 s3() {
