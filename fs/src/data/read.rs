@@ -12,7 +12,7 @@ use crate::cache::inode::change_guard::ChangeGuard;
 use crate::cache::inode::file_data::Reader;
 use crate::cache::write_buffer::dirty_map::Piece;
 use crate::data::neighbours::Neighbours;
-use crate::errno::Result;
+use crate::errno::{FsError, Result};
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
 use crate::write_back_queue::WriteBackQueue;
@@ -129,7 +129,16 @@ impl DataReader {
                 return Ok(content.slice(..len.min(content.len())));
             }
         }
-        Ok(self.reader(inode).read(offset, len).await?)
+        let read = self.reader(inode).read(offset, len).await;
+        match read.map_err(FsError::from) {
+            // The OM finds an object that has never moved only by its key. After a queued `mv a b`, the reader asks for
+            // `b` while the OM still has `a`. The rename may have been answered since, so the queue can be empty.
+            Err(error) if error.is(Errno::ESTALE) => {
+                Box::pin(self.queue.drain_inode(inode)).await?;
+                Ok(self.reader(inode).read(offset, len).await?)
+            }
+            read => read,
+        }
     }
 
     /// Returns the file's reader, updated to the cached row.

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use bytes::Bytes;
 use ozone_client::wire::om::om_request::Body as Request;
 use ozone_client::wire::om::om_response::Body as Response;
 use ozone_client::wire::om::ozone_manager_service_server::OzoneManagerService;
@@ -70,10 +71,25 @@ impl FakeOm {
             Request::Commit(commit) => Response::Commit(CommitResponse {
                 inode: self.apply(Change::Commit(commit))?,
             }),
-            Request::GetExtents(_) => Response::GetExtents(self.content.lock().clone()),
+            Request::GetExtents(it) => {
+                // Like an object, the file is found only by its name.
+                if it.r#ref.unwrap().name != self.file_name() {
+                    return Err(Status::Stale);
+                }
+                Response::GetExtents(self.content.lock().clone())
+            }
             Request::Batch(batch) => Response::Batch(self.batch(batch.parts)),
             _ => return Err(Status::InvalidRequest),
         })
+    }
+
+    fn file_name(&self) -> Bytes {
+        let changes = self.changes.lock();
+        let renamed = changes.iter().rev().find_map(|change| match change {
+            Change::Rename(it) => Some(it.to_name.clone()),
+            _ => None,
+        });
+        renamed.unwrap_or_else(|| "file".into())
     }
 
     /// Ends a batch after a refused part.

@@ -8,11 +8,12 @@ use nix::libc;
 use ozone_client::wire::om::Status;
 use tokio::sync::oneshot;
 
-use super::{CALLER, DIRTY_LIMIT, FILE_ID, Fixture, until};
+use super::{BUCKET, CALLER, DIRTY_LIMIT, FILE_ID, Fixture, until};
 use crate::assembly::{DataPath, close_session_after_panic};
 use crate::cache::write_buffer::request::Write;
 use crate::kernel::Stale;
 use crate::ledger::{Kind, Ledger};
+use crate::wire::RenameRequest;
 use crate::wire::batch_part::Change;
 use crate::write_back_queue::WRITE_BACK_AGE;
 
@@ -103,6 +104,37 @@ async fn a_flush_commits_the_newest_bytes_and_frees_their_memory() {
     assert_eq!(it.base.dirty.budget().used(), 5);
     open.data.flusher.write_out(&it.file).await;
     open.assert_committed_once(&it, b"Jello").await;
+}
+
+#[tokio::test]
+async fn a_file_can_be_read_while_its_rename_is_queued() {
+    let it = Fixture::new().await;
+    let open = OpenFile::new(&it);
+    open.write(b"hello").try_recv().unwrap();
+    open.data.flusher.write_out(&it.file).await;
+    // The reply to a lookup has no map.
+    it.file.amend_queued_change(|row| {
+        row.extents.clear();
+        row.extents_in_table = true;
+    });
+    it.delegate_bucket();
+    let request = RenameRequest {
+        from_dir: Some(BUCKET),
+        from_name: "file".into(),
+        to_dir: Some(BUCKET),
+        to_name: "moved".into(),
+        ..Default::default()
+    };
+    let write_back = &it.metadata.write_back;
+    let moved = write_back.queue_rename(&CALLER, (&it.dir, &it.dir), &request);
+    assert!(moved.is_some());
+    let file = it.base.handles.file(open.handle).unwrap();
+    let read = open.data.reader.read(&file, 0, 100, false).await;
+    assert_eq!(read.unwrap(), &b"hello"[..]);
+    assert!(matches!(
+        it.om.changes.lock()[..],
+        [Change::Commit(_), Change::Rename(_)]
+    ));
 }
 
 #[tokio::test]
