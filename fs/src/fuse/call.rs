@@ -2,7 +2,7 @@
 
 use crate::cache::alias::inode_of;
 use crate::cache::write_buffer::request::Write;
-use crate::kernel::MIN_PAGE_SIZE;
+use crate::kernel::page_size;
 
 /// A request of the kernel.
 #[derive(Debug, Clone, Copy)]
@@ -70,11 +70,8 @@ impl Call {
         let end = write.offset.saturating_add(write.length as u64);
         if is_write_back {
             call.kind = Kind::WriteBack;
-        } else if write.lock_owner.is_none()
-            && !(write.offset | end).is_multiple_of(MIN_PAGE_SIZE as u64)
-        {
-            // A cached write ends at its first incomplete page, and only that stays locked.
-            call.locked = Some((end.saturating_sub(1), end));
+        } else if write.lock_owner.is_none() {
+            call.locked = locked_by_write(write.offset, end, page_size() as u64);
         }
         call
     }
@@ -100,5 +97,25 @@ impl Call {
         [self.node, self.other]
             .map(inode_of)
             .contains(&inode_of(node))
+    }
+}
+
+/// Returns the bytes that stay locked during a cached write of `start..end`. The write ends at its first incomplete page, and
+/// keeps only that one.
+fn locked_by_write(start: u64, end: u64, page_size: u64) -> Option<(u64, u64)> {
+    let last_page = end.saturating_sub(1) / page_size * page_size;
+    let is_incomplete = !(start | end).is_multiple_of(page_size);
+    is_incomplete.then_some((last_page, last_page.saturating_add(page_size)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cached_write_locks_all_of_an_incomplete_page_of_any_size() {
+        assert_eq!(locked_by_write(4096, 8192, 4096), None);
+        assert_eq!(locked_by_write(0, 5000, 4096), Some((4096, 8192)));
+        assert_eq!(locked_by_write(4096, 8192, 65536), Some((0, 65536)));
     }
 }

@@ -10,6 +10,7 @@ use fuser::Request;
 use nix::libc;
 
 use crate::fuse::init::MAX_WRITE;
+use crate::kernel::page_size;
 
 /// Makes the pages for the largest request present, once for each reader. Without `FUSE_ALLOW_IDMAP`, `req` lies at the start
 /// of fuser's buffer, which is larger.
@@ -20,9 +21,7 @@ pub(super) fn populate(req: &Request) {
     if IS_POPULATED.replace(true) {
         return;
     }
-    // SAFETY: takes no pointer.
-    #[allow(unsafe_code)]
-    let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+    let page = page_size();
     let header = std::ptr::from_ref(req).cast::<libc::c_void>().cast_mut();
     let start = header.map_addr(|it| it - it % page);
     // SAFETY: this advice changes neither the content nor the protection of any page, whatever the range.

@@ -16,10 +16,16 @@ use crate::cache::inode::ROOT;
 
 /// Deadline for a kernel lock that no change by this mount holds. Generous, because a new epoch is expensive.
 pub(crate) const KERNEL_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
-/// The smallest page size of common platforms, in bytes.
-pub(crate) const MIN_PAGE_SIZE: usize = 4096;
 /// Invalidating any name waits for the directory's lock, and so for the end of a change in progress.
 pub(crate) const BARRIER: &[u8] = b".ozone-barrier";
+
+/// Returns the bytes in a page of this kernel: 4 KiB on x86-64, and up to 64 KiB on Arm.
+pub(crate) fn page_size() -> usize {
+    // SAFETY: takes no pointer, and cannot fail for this name.
+    #[allow(unsafe_code)]
+    let bytes = unsafe { nix::libc::sysconf(nix::libc::_SC_PAGESIZE) };
+    bytes as usize
+}
 
 /// An item to invalidate in the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -21,8 +21,8 @@ use tokio::sync::MutexGuard;
 use crate::cache::inode::Inode;
 use crate::cache::inode::end_of_file::MAX_QUEUE_DELAY;
 use crate::errno::Result;
-use crate::kernel::MIN_PAGE_SIZE;
 use crate::kernel::invalidator::Invalidator;
+use crate::kernel::page_size;
 
 /// Assumption: the time for an invalidation that has begun to reach the kernel, and for older requests to reach the mount.
 const SETTLE_TIME: Duration = Duration::from_millis(50);
@@ -85,7 +85,7 @@ impl Invalidator {
             truncation.is_some_and(|(before, answered)| {
                 // The kernel requests no whole page beyond the size that it knows.
                 end < before
-                    && (arrived < answered || missing >= MIN_PAGE_SIZE)
+                    && (arrived < answered || missing >= page_size())
                     && self.clock.monotonic() < answered.saturating_add(SETTLE_TIME)
             })
         };
