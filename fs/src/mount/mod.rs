@@ -299,6 +299,7 @@ fn settings(path: &Path, options: &MountOptions, ledger: Ledger) -> Settings {
         asks_om: options.asks_om,
         relatime: options.relatime && !options.read_only,
         direct_io: options.direct_io,
+        read_only_snapshots: options.read_only_snapshots,
         ledger,
     }
 }

@@ -21,6 +21,8 @@ pub struct MountOptions {
     pub subdir: String,
     /// `ro`: nothing can be changed through the mount.
     pub read_only: bool,
+    /// `snapshots=ro`: mkdir and rmdir in `.snapshot` fail, even for root. Default: `snapshots=rw`.
+    pub read_only_snapshots: bool,
     /// `sync`: every change is durable before its system call returns.
     pub sync: bool,
     /// `relatime`: reading updates the access time once after each change, and once a day. Default: `noatime`.
@@ -89,6 +91,7 @@ impl Default for MountOptions {
             source: "ozone".to_owned(),
             subdir: String::new(),
             read_only: false,
+            read_only_snapshots: false,
             sync: false,
             relatime: false,
             direct_io: false,
@@ -147,7 +150,7 @@ impl MountOptions {
 
     /// Returns whether the option limits access here or on other filesystems, and so must never be skipped.
     pub fn is_restriction(option: &str) -> bool {
-        const NAMES: &str = "ro noexec nosuid nodev nosymfollow noallow_other allow_root rights sec uid gid \
+        const NAMES: &str = "ro noexec nosuid nodev nosymfollow noallow_other allow_root rights snapshots sec uid gid \
                              umask fmask dmask mode subdir idmap context fscontext defcontext rootcontext";
         let name = option.split('=').next().unwrap_or_default();
         let name = name.strip_prefix("X-mount.").unwrap_or(name);
@@ -161,6 +164,8 @@ impl MountOptions {
         match (name, value) {
             ("ro", None) => self.read_only = true,
             ("rw", None) => self.read_only = false,
+            ("snapshots", Some("ro")) => self.read_only_snapshots = true,
+            ("snapshots", Some("rw")) => self.read_only_snapshots = false,
             ("subdir", Some(value)) if !value.is_empty() => value.clone_into(&mut self.subdir),
             ("sync" | "dirsync", None) => self.sync = true,
             ("async", None) => self.sync = false,
@@ -232,7 +237,7 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// The mount options, as listed in errors and help texts.
 pub const SUPPORTED_OPTIONS: &str = "subdir=PATH, ro, rw, sync, dirsync, async, direct_io, relatime, noatime, exec, noexec, suid, nosuid, dev, nodev, allow_other, noallow_other, nonempty, \
                      hard, soft (60 s), soft=SECONDS, fg, bg, retry=MINUTES, fsname=NAME, ttl_ms=N, threads=N, busy_poll_us=N, dirty_mb=N, read_ahead_mb=N, \
-                     cache_dir=DIR, cache_size=SIZE, cached_inodes=N, metrics=HOST:PORT, read=leader, read=follower, rights=kernel or rights=om";
+                     cache_dir=DIR, cache_size=SIZE, cached_inodes=N, metrics=HOST:PORT, read=leader, read=follower, snapshots=ro, snapshots=rw, rights=kernel or rights=om";
 
 /// Whether the option is meant for another tool, or is always in effect.
 fn is_ignored(name: &str) -> bool {

@@ -73,6 +73,7 @@ impl Fixture {
             asks_om: false,
             relatime: false,
             direct_io: false,
+            read_only_snapshots: false,
             ledger,
         };
         let clock = Arc::new(ManualClock::new(1));

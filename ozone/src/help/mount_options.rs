@@ -5,6 +5,8 @@
 const OPTIONS: &[(&str, &str)] = &[
     ("subdir=PATH", "Mounts only this volume, bucket or directory."),
     ("ro, rw", "Refuses or allows changes. Default: rw."),
+    ("snapshots=ro", "mkdir and rmdir in .snapshot fail, even for root."),
+    ("snapshots=rw", "They take and delete snapshots. Default."),
     ("allow_other", "Admits all users, with their own permissions.\nDefault for root."),
     ("noallow_other", "Admits only the user that has mounted."),
     ("rights=kernel", "The kernel checks modes and POSIX ACLs. Default."),

@@ -44,6 +44,7 @@ pub(crate) struct SnapshotTree {
     snapshots: Arc<SnapshotInodes>,
     ttl: Duration,
     asks_om: bool,
+    is_read_only: bool,
     queue: Arc<WriteBackQueue>,
     inodes: Arc<InodeTable>,
     positions: Arc<Positions>,
@@ -65,6 +66,7 @@ impl SnapshotTree {
             snapshots: snapshots.clone(),
             ttl: settings.ttl,
             asks_om: settings.asks_om,
+            is_read_only: settings.read_only_snapshots,
             queue: queue.clone(),
             inodes: inodes.clone(),
             positions: positions.clone(),
@@ -101,10 +103,10 @@ impl SnapshotTree {
         })
     }
 
-    /// Fails with EROFS unless `ino` is `.snapshot` in the root of a bucket.
+    /// Fails with EROFS unless `ino` is a writable `.snapshot` in the root of a bucket.
     fn managed_bucket(&self, ino: u64) -> Result<Bucket> {
         let node = self.snapshots.get(ino)?;
-        if !node.is_snapshot_dir() || node.is_inner_snapshot_dir() {
+        if self.is_read_only || !node.is_snapshot_dir() || node.is_inner_snapshot_dir() {
             return Err(Errno::EROFS.into());
         }
         let root = self.inodes.get(node.parent)?;
