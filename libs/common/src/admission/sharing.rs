@@ -47,6 +47,11 @@ impl Sharing {
         }
         last_met.is_some()
     }
+
+    #[cfg(test)]
+    pub(crate) fn let_period_pass(&self) {
+        *self.last_met.lock() = Some(Instant::now() - SHARED_PERIOD);
+    }
 }
 
 #[cfg(test)]
@@ -69,7 +74,7 @@ mod tests {
         assert!(sharing.arrive("ann"));
         drop(running);
         assert_eq!((sharing.arrive("bob"), flood().len()), (true, 7));
-        *sharing.last_met.lock() = Some(Instant::now() - SHARED_PERIOD);
+        sharing.let_period_pass();
         assert_eq!((sharing.arrive("bob"), flood().len()), (false, 56));
     }
 }

@@ -191,13 +191,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_backlog_of_a_flood_slows_down_beside_another_user() {
+    async fn the_backlog_of_a_flood_slows_down_only_beside_another_user() {
         let turns = Turns::new(2);
         let running = send(&turns, "bob", Work::Listing, 7);
         let _backlog = send(&turns, "bob", Work::Listing, 20);
         assert_eq!(send(&turns, "ann", Work::Plain, 1).0, [1, 0, 0]);
         drop(running);
         assert_eq!(turns.running.held_by("bob"), LISTING_COST);
+        turns.sharing.let_period_pass();
+        assert_eq!(send(&turns, "bob", Work::Plain, 1).0, [0, 1, 0]);
+        assert_eq!(turns.running.held_by("bob"), 7 * LISTING_COST);
     }
 
     #[tokio::test]
