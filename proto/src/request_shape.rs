@@ -1,9 +1,12 @@
 //! The memory that decoding a request takes. An empty element of a list has two bytes, but hundreds once decoded.
 
 use prost::DecodeError;
-use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use tonic::Status;
 
+use crate::om::Type;
+
+const OM_PATH: &str = "/hadoop.ozone.OzoneManagerService/submitRequest";
 /// The lists and messages of any request may take this many bytes.
 const ALLOWANCE: usize = 16 << 20;
 /// The further allowance for each byte of the request.
@@ -48,12 +51,26 @@ impl From<DecodeError> for Refusal {
 
 /// The lists and messages that the request of a method can contain.
 #[derive(Clone, Copy)]
-pub struct RequestShape(&'static [Field]);
+pub struct RequestShape {
+    fields: &'static [Field],
+    is_for_om: bool,
+}
 
 impl RequestShape {
     /// Takes the path of a gRPC method. Returns `None` if the method is unknown or has a stream.
     pub fn of(path: &str) -> Option<Self> {
-        table::fields_of(path).map(Self)
+        Some(Self {
+            fields: table::fields_of(path)?,
+            is_for_om: path == OM_PATH,
+        })
+    }
+
+    /// Whether a request, which may be incomplete, begins like a heartbeat to the OM.
+    pub fn is_heartbeat(self, mut request: &[u8]) -> bool {
+        const TYPES: [u64; 2] = [Type::KeepAlive as u64, Type::RenewLeases as u64];
+        self.is_for_om
+            && matches!(decode_key(&mut request), Ok((1, WireType::Varint)))
+            && decode_varint(&mut request).is_ok_and(|it| TYPES.contains(&it))
     }
 
     /// Returns an upper bound of the bytes that the lists and messages in `request` take once decoded. Allocates nothing.
@@ -62,7 +79,7 @@ impl RequestShape {
         let length = request.len();
         let limit = (ALLOWANCE + ALLOWANCE_PER_BYTE * length).min(MAX_DECODED);
         let mut left = limit;
-        match subtract(self.0, request, MAX_DEPTH, &mut left) {
+        match subtract(self.fields, request, MAX_DEPTH, &mut left) {
             Ok(()) => Ok(limit - left),
             // The decoder may notice a wrong length only after it has allocated. The code is the one that it returns.
             Err(Refusal::Malformed(error)) => Err(Status::internal(error.to_string())),
@@ -129,7 +146,7 @@ mod tests {
     use crate::om::{CallContext, CommitKeyRequest, KeyArgs, OmRequest};
 
     fn size_of_request(request: &[u8]) -> Result<usize, Status> {
-        let shape = RequestShape::of("/hadoop.ozone.OzoneManagerService/submitRequest");
+        let shape = RequestShape::of(OM_PATH);
         shape.unwrap().decoded_size(request)
     }
 

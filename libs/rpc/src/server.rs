@@ -8,8 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use http_body_util::BodyExt;
-use ozone_common::admission::{Permit, counted};
 use ozone_common::config::{UnsafeListener, check_listener, listener_hint};
 use ozone_common::net::{BoxStream, Net, NetListener};
 use ozone_common::supervisor;
@@ -21,10 +19,8 @@ use tokio_rustls::TlsAcceptor;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tonic::body::Body;
 use tonic::service::Routes;
 use tonic::transport::Server;
-use tower::util::MapResponseLayer;
 
 pub use crate::admission::{Charge, Connection, is_busy};
 pub use crate::probation::Probation;
@@ -208,7 +204,6 @@ impl Listener {
             .max_concurrent_streams(MAX_STREAMS)
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE))
-            .layer(MapResponseLayer::new(attach_permit))
             .layer(AdmissionLayer)
             .add_routes(routes);
         let stopped = stop.clone().cancelled_owned();
@@ -227,21 +222,6 @@ impl Listener {
             task: Some(task),
         }
     }
-}
-
-/// Keeps `permit` until the last byte of `response` has left the connection's buffers.
-pub fn hold_until_sent<T>(response: &mut tonic::Response<T>, permit: Permit) {
-    response.extensions_mut().insert(Arc::new(permit));
-}
-
-/// Moves the permit to the data, because the extensions are dropped with the headers.
-fn attach_permit(mut response: http::Response<Body>) -> http::Response<Body> {
-    let Some(permit) = response.extensions_mut().remove::<Arc<Permit>>() else {
-        return response;
-    };
-    response.map(|body| {
-        Body::new(body.map_frame(move |frame| frame.map_data(|data| counted(data, permit.clone()))))
-    })
 }
 
 /// A running server. Dropping the handle aborts its connections.

@@ -76,6 +76,13 @@ impl Accepted {
             peer,
         }
     }
+
+    fn count(&self, bytes: usize) -> usize {
+        if let Some(connection) = &self.peer.connection {
+            connection.record_progress(bytes);
+        }
+        bytes
+    }
 }
 
 impl Connected for Accepted {
@@ -95,6 +102,7 @@ impl AsyncRead for Accepted {
         let before = buffer.filled().len();
         std::task::ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         let (probation, bytes) = (self.peer.probation.as_ref(), buffer.filled().len() - before);
+        self.count(bytes);
         Poll::Ready(probation.map_or(Ok(()), |probation| probation.charge(bytes)))
     }
 }
@@ -139,9 +147,9 @@ impl AsyncRead for Prefixed {
     }
 }
 
-/// Passes writes on to the field `stream`.
+/// Passes writes on to the field `stream`, and the number of written bytes through the method `count`.
 macro_rules! forward_writes {
-    ($wrapper:ty) => {
+    ($wrapper:ty $(, $count:ident)?) => {
         impl AsyncWrite for $wrapper {
             fn poll_write(
                 mut self: Pin<&mut Self>,
@@ -149,6 +157,7 @@ macro_rules! forward_writes {
                 data: &[u8],
             ) -> Poll<io::Result<usize>> {
                 Pin::new(&mut self.stream).poll_write(cx, data)
+                    $(.map_ok(|bytes| self.$count(bytes)))?
             }
 
             fn poll_write_vectored(
@@ -157,6 +166,7 @@ macro_rules! forward_writes {
                 data: &[io::IoSlice<'_>],
             ) -> Poll<io::Result<usize>> {
                 Pin::new(&mut self.stream).poll_write_vectored(cx, data)
+                    $(.map_ok(|bytes| self.$count(bytes)))?
             }
 
             fn is_write_vectored(&self) -> bool {
@@ -178,5 +188,5 @@ macro_rules! forward_writes {
 }
 
 forward_writes!(Abortable);
-forward_writes!(Accepted);
+forward_writes!(Accepted, count);
 forward_writes!(Prefixed);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::admission::{Admission, Busy, Limits, Permit, Sharing};
+use ozone_rpc::server::Charge;
 
 /// The memory of running requests. Those that unblock other clients have as much again.
 const REQUEST_MEMORY: usize = 256 << 20;
@@ -47,7 +48,10 @@ pub(crate) struct Cost {
 
 /// An admitted request. The default passes all queues.
 #[derive(Default)]
-pub(crate) struct Ticket(Option<Arc<Admitted>>);
+pub(crate) struct Ticket {
+    admitted: Option<Arc<Admitted>>,
+    _charge: Option<Arc<Charge>>,
+}
 
 struct Admitted {
     pools: Arc<Pools>,
@@ -91,16 +95,28 @@ impl Pools {
         };
         self.sharing.arrive(user);
         let memory = memory.acquire(user, cost.bytes).await?;
-        Ok(Ticket(Some(Arc::new(Admitted {
+        let admitted = Some(Arc::new(Admitted {
             pools: self.clone(),
             account,
             command: cost.command,
             _memory: memory,
-        }))))
+        }));
+        Ok(Ticket {
+            admitted,
+            _charge: None,
+        })
     }
 }
 
 impl Ticket {
+    /// A write goes on after its client has cancelled the call, so the listener must count its memory until it ends.
+    pub(crate) fn keeping(self, charge: Option<Arc<Charge>>) -> Self {
+        Self {
+            _charge: charge,
+            ..self
+        }
+    }
+
     /// Charges the turns that `work` takes to the ticket's user.
     pub(crate) fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(self, work)
@@ -108,7 +124,7 @@ impl Ticket {
 }
 
 async fn turn(choose: fn(&Admitted) -> (&Admission, usize)) -> Result<Option<Permit>, Busy> {
-    let Ok(Some(request)) = CURRENT.try_with(|ticket| ticket.0.clone()) else {
+    let Ok(Some(request)) = CURRENT.try_with(|ticket| ticket.admitted.clone()) else {
         return Ok(None);
     };
     let (pool, cost) = choose(&request);

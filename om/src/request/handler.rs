@@ -7,6 +7,7 @@ use ozone_proto::epoch::Position;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_rpc::channel::Channels;
+use ozone_rpc::server::Charge;
 use ozone_security::identity::Role;
 use tokio::task::{JoinError, JoinHandle};
 
@@ -66,8 +67,9 @@ impl Handler {
         &self,
         peer: Peer,
         request: Box<OmRequest>,
+        charge: Option<Arc<Charge>>,
     ) -> Result<OmResponse, JoinError> {
-        let mut response = self.dispatch(&peer, request).await?;
+        let mut response = self.dispatch(&peer, request, charge).await?;
         // The client repeats the call at the next leader, whose retry cache has any effect of this attempt.
         if matches!(response.status(), Status::InternalError | Status::NoSpace)
             && Box::pin(self.replica.group.should_fail_over()).await
@@ -81,6 +83,7 @@ impl Handler {
         &self,
         peer: &Peer,
         mut request: Box<OmRequest>,
+        charge: Option<Arc<Charge>>,
     ) -> Result<OmResponse, JoinError> {
         let seen = request.seen.take();
         let entry = self
@@ -99,7 +102,7 @@ impl Handler {
         }
         self.activity.attribute(&request, peer);
         let ticket = match self.admit(&request).await {
-            Ok(ticket) => ticket,
+            Ok(ticket) => ticket.keeping(charge),
             Err(busy) => return Ok(entry.finish(build_response(&request, Err(busy)))),
         };
         if let Some(decided) = &mut request.leader_context {

@@ -149,7 +149,7 @@ impl Admission {
     }
 
     /// Counts a refusal.
-    pub(crate) fn refuse(&self) -> Busy {
+    pub fn refuse(&self) -> Busy {
         metrics::counter!(metric::ADMISSION_REFUSALS, "pool" => self.0.name).increment(1);
         Busy
     }

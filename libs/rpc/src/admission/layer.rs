@@ -10,8 +10,6 @@ use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame};
 use ozone_common::admission::counted;
 use ozone_proto::RequestShape;
-use ozone_proto::om::Type;
-use prost::encoding::{WireType, decode_key, decode_varint};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::service::Routes;
@@ -118,19 +116,13 @@ impl RequestBody {
             0 => self.shape.decoded_size(message)?,
             _ => 0,
         };
-        if is_heartbeat(message) {
+        // A false claim crowds out only the client's own heartbeats.
+        if self.shape.is_heartbeat(message) {
             self.charge.is_heartbeat.store(true, Ordering::Relaxed);
         }
         let charged = self.charge.resize(COPIES * length + decoded);
         charged.map(|()| missing).map_err(|_| busy())
     }
-}
-
-/// Whether a message begins like a heartbeat to the OM. A false claim crowds out only the client's own heartbeats.
-fn is_heartbeat(mut message: &[u8]) -> bool {
-    const TYPES: [u64; 2] = [Type::KeepAlive as u64, Type::RenewLeases as u64];
-    matches!(decode_key(&mut message), Ok((1, WireType::Varint)))
-        && decode_varint(&mut message).is_ok_and(|it| TYPES.contains(&it))
 }
 
 fn excess() -> Status {
@@ -171,15 +163,13 @@ impl HttpBody for ReplyBody {
             },
             end => return Poll::Ready(end),
         };
-        let frame = match self.charge.resize(data.len()) {
+        let frame = match self.charge.hold_reply(data.len()) {
             Ok(()) => {
                 let held = (self.charge.clone(), self.charge.connection.begin_transfer());
                 Frame::data(counted(data, held))
             }
-            Err(refusal) => {
+            Err(status) => {
                 self.body = Body::empty();
-                // The call may have had an effect, so the client must treat it like a lost reply.
-                let status = Status::unavailable(refusal.to_string());
                 Frame::trailers(status.into_http::<()>().into_parts().0.headers)
             }
         };

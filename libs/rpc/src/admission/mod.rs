@@ -11,12 +11,11 @@ mod layer;
 mod tests;
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ozone_common::admission::{Admission, Busy, Limits, Permit};
-use ozone_common::metric;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -32,9 +31,13 @@ const CALLS: usize = 32_768;
 const SMALL_CALL: usize = 16 << 10;
 /// The bytes of all larger calls. A sole client's part holds the largest request with its decoded form.
 const MEMORY: usize = 512 << 20;
-/// Deadline for sending a request or taking a reply. The connection closes after one to two times this.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
-/// Metadata key in the status of a call that no service has seen.
+/// Deadline for progress: a connection closes if a transfer lasts a whole period in which it moves too few bytes.
+const PERIOD: Duration = Duration::from_secs(60);
+/// Those bytes. The slowest supported link, with 32 KiB/s, moves nearly twice as many.
+const MIN_PROGRESS: usize = 1 << 20;
+/// Enough for the largest message on that link. Other traffic cannot keep a stalled transfer beyond these periods.
+const MAX_PERIODS: usize = 40;
+/// Metadata key in the status of a refused call that had no effect.
 const BUSY_KEY: &str = "ozone-busy";
 
 /// Whether the server has refused a call for lack of room. The call had no effect.
@@ -50,44 +53,29 @@ fn busy() -> Status {
     status
 }
 
-#[derive(Debug)]
-struct Pool {
-    name: &'static str,
-    admission: Admission,
-}
-
-impl Pool {
-    fn new(name: &'static str, capacity: usize) -> Self {
-        let limits = Limits {
-            capacity,
-            queue: 0,
-            wait: Duration::ZERO,
-        };
-        let admission = Admission::new(name, limits);
-        Self { name, admission }
-    }
-
-    /// Counts a refusal.
-    fn refuse(&self) -> Busy {
-        metrics::counter!(metric::ADMISSION_REFUSALS, "pool" => self.name).increment(1);
-        Busy
-    }
+fn pool(name: &'static str, capacity: usize) -> Admission {
+    let limits = Limits {
+        capacity,
+        queue: 0,
+        wait: Duration::ZERO,
+    };
+    Admission::new(name, limits)
 }
 
 /// The pools of one listener.
 #[derive(Debug)]
 pub(crate) struct Pools {
-    connections: Pool,
-    calls: Pool,
-    memory: Pool,
+    connections: Admission,
+    calls: Admission,
+    memory: Admission,
 }
 
 impl Pools {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
-            connections: Pool::new("rpc_connections", CONNECTIONS),
-            calls: Pool::new("rpc_calls", CALLS),
-            memory: Pool::new("rpc_memory", MEMORY),
+            connections: pool("rpc_connections", CONNECTIONS),
+            calls: pool("rpc_calls", CALLS),
+            memory: pool("rpc_memory", MEMORY),
         })
     }
 
@@ -103,6 +91,7 @@ impl Pools {
             pools: self.clone(),
             client: client.unwrap_or_default(),
             period: Mutex::default(),
+            progress: AtomicUsize::new(0),
             abort: abort.clone(),
             _place: place,
         });
@@ -112,11 +101,11 @@ impl Pools {
     }
 
     fn place_for(&self, client: &str) -> io::Result<Permit> {
-        let pool = &self.connections.admission;
+        let pool = &self.connections;
         let place = pool.try_acquire(client, 1);
         let place = place.filter(|_| pool.held_by(client) <= CONNECTIONS_OF_CLIENT);
         place.ok_or_else(|| {
-            self.connections.refuse();
+            pool.refuse();
             io::Error::other(format!("{client} has too many connections: close some"))
         })
     }
@@ -125,13 +114,23 @@ impl Pools {
 /// Held while the server waits for a client to send a request or to take a reply.
 type Transfer = Arc<()>;
 
+/// The transfers that began before the current period.
+#[derive(Default)]
+struct Watched {
+    transfers: Transfer,
+    /// The whole periods that they have lasted.
+    periods: usize,
+}
+
 /// An admitted connection.
 #[derive(Debug)]
 pub struct Connection {
     pools: Arc<Pools>,
     client: String,
-    /// Shared by the transfers that began in the current period, so that a call needs no timer.
+    /// Shared by the transfers that are not [`Watched`] yet, so that a call needs no timer.
     period: Mutex<Transfer>,
+    /// The bytes sent and received in the current period. All count, because a transfer may wait behind any of them.
+    progress: AtomicUsize,
     abort: CancellationToken,
     _place: Option<Permit>,
 }
@@ -141,24 +140,33 @@ impl Connection {
         self.period.lock().clone()
     }
 
-    /// Ends the connection if a transfer of the `previous` period still lasts. The current period then takes its place.
-    fn end_period(&self, previous: &mut Transfer) {
-        if Arc::strong_count(previous) > 1 {
+    pub(crate) fn record_progress(&self, bytes: usize) {
+        self.progress.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Ends the connection if the `watched` transfers have stalled. If they have ended, the later ones take their place.
+    fn end_period(&self, watched: &mut Watched) {
+        let progress = self.progress.swap(0, Ordering::Relaxed);
+        watched.periods += 1;
+        if Arc::strong_count(&watched.transfers) == 1 {
+            watched.transfers = std::mem::take(&mut *self.period.lock());
+            watched.periods = 0;
+        } else if progress < MIN_PROGRESS || watched.periods >= MAX_PERIODS {
             let client = self.client.as_str();
             tracing::warn!(client, "closed a connection with a stalled call");
             self.abort.cancel();
         }
-        *previous = std::mem::take(&mut *self.period.lock());
     }
 
     fn begin_call(self: &Arc<Self>) -> Result<Arc<Charge>, Busy> {
         let calls = &self.pools.calls;
-        let place = calls.admission.try_acquire(&self.client, 1);
+        let place = calls.try_acquire(&self.client, 1);
         Ok(Arc::new(Charge {
             _place: place.ok_or_else(|| calls.refuse())?,
             connection: self.clone(),
             memory: Mutex::default(),
             is_heartbeat: AtomicBool::new(false),
+            reader: OnceLock::new(),
         }))
     }
 }
@@ -170,13 +178,13 @@ impl Drop for Connection {
 }
 
 async fn close_when_stalled(connection: Weak<Connection>) {
-    let mut previous = Transfer::default();
+    let mut watched = Watched::default();
     loop {
-        tokio::time::sleep(TRANSFER_TIMEOUT).await;
+        tokio::time::sleep(PERIOD).await;
         let Some(connection) = connection.upgrade() else {
             return;
         };
-        connection.end_period(&mut previous);
+        connection.end_period(&mut watched);
     }
 }
 
@@ -187,6 +195,8 @@ pub struct Charge {
     memory: Mutex<Option<Permit>>,
     /// A client's heartbeats have their own account for memory, because they carry its open files and its recalls.
     is_heartbeat: AtomicBool,
+    /// The pool and the user for the reply, if they are not those of the connection.
+    reader: OnceLock<(Admission, String)>,
     _place: Permit,
 }
 
@@ -194,6 +204,24 @@ impl Charge {
     /// Whether the call holds memory from the pool. Work that outlives such a call must keep the charge.
     pub fn is_large(&self) -> bool {
         self.memory.lock().is_some()
+    }
+
+    /// Counts a large reply for `user` in `pool`, instead of the listener's pool. The call must have had no effect,
+    /// because it is refused as [busy](is_busy) if the reply does not fit.
+    pub fn set_reader(&self, pool: &Admission, user: String) {
+        self.reader.get_or_init(|| (pool.clone(), user));
+    }
+
+    /// Replaces the memory of the request by that of the reply.
+    fn hold_reply(&self, bytes: usize) -> Result<(), Status> {
+        let Some((pool, user)) = self.reader.get().filter(|_| bytes > SMALL_CALL) else {
+            // The call may have had an effect, so the client must treat a refusal like a lost reply.
+            let held = self.resize(bytes);
+            return held.map_err(|refusal| Status::unavailable(refusal.to_string()));
+        };
+        let held = pool.try_acquire(user, bytes).ok_or_else(|| pool.refuse());
+        *self.memory.lock() = Some(held.map_err(|_| busy())?);
+        Ok(())
     }
 
     /// Sets the bytes that the call holds.
@@ -206,8 +234,8 @@ impl Charge {
         let (pool, client) = (&self.connection.pools.memory, &self.connection.client);
         let permit =
             memory.get_or_insert_with(|| match self.is_heartbeat.load(Ordering::Relaxed) {
-                true => pool.admission.empty(&format!("{client}\0")),
-                false => pool.admission.empty(client),
+                true => pool.empty(&format!("{client}\0")),
+                false => pool.empty(client),
             });
         match permit.resize(bytes) {
             true => Ok(()),

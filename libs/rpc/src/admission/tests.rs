@@ -9,6 +9,7 @@ use ozone_proto::om::ozone_manager_service_server::{
 };
 use ozone_proto::om::{CallContext, OmRequest, OmResponse, Type};
 use prost::Message;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::task::JoinHandle;
 use tokio_stream::StreamExt;
 use tonic::body::Body;
@@ -20,6 +21,7 @@ use super::*;
 use crate::channel::{Channels, ClientIdentity};
 use crate::failover::{Classify, Verdict};
 use crate::server::{Listener, ListenerIdentity, PeerInfo};
+use crate::stream::Accepted;
 
 const TEST_MEMORY: usize = 1 << 20;
 /// A request of this size takes a twentieth of [`TEST_MEMORY`].
@@ -60,9 +62,9 @@ fn framed(request: &OmRequest) -> Bytes {
 
 fn small_pools(calls: usize) -> Arc<Pools> {
     Arc::new(Pools {
-        connections: Pool::new("connections", 8),
-        calls: Pool::new("calls", calls),
-        memory: Pool::new("memory", TEST_MEMORY),
+        connections: pool("connections", 8),
+        calls: pool("calls", calls),
+        memory: pool("memory", TEST_MEMORY),
     })
 }
 
@@ -71,15 +73,18 @@ fn connect(pools: &Arc<Pools>, client: &str) -> Arc<Connection> {
     connection.unwrap()
 }
 
-fn start(connection: &Arc<Connection>, body: Body) -> JoinHandle<http::Response<Body>> {
-    let peer = PeerInfo {
+fn peer(connection: &Arc<Connection>) -> PeerInfo {
+    PeerInfo {
         address: "127.0.0.1:1".parse().unwrap(),
         certificates: None,
         probation: None,
         connection: Some(connection.clone()),
-    };
+    }
+}
+
+fn start(connection: &Arc<Connection>, body: Body) -> JoinHandle<http::Response<Body>> {
     let request = http::Request::post("/hadoop.ozone.OzoneManagerService/submitRequest");
-    let request = request.extension(peer).body(body).unwrap();
+    let request = request.extension(peer(connection)).body(body).unwrap();
     let response = AdmissionLayer.layer(routes()).call(request);
     tokio::spawn(async move { response.await.unwrap() })
 }
@@ -103,7 +108,7 @@ async fn call(connection: &Arc<Connection>, request: &OmRequest) -> Result<Bytes
 
 /// Announces a large request that never arrives, and waits until it is charged or refused.
 async fn stall(connection: &Arc<Connection>) -> JoinHandle<http::Response<Body>> {
-    let memory = &connection.pools.memory.admission;
+    let memory = &connection.pools.memory;
     let free = memory.free();
     let first = Frame::data(framed(&request(LARGE, 0)).slice(..8));
     let frames = tokio_stream::once(Ok::<_, Status>(first)).chain(tokio_stream::pending());
@@ -138,7 +143,7 @@ async fn unfinished_requests_block_only_the_large_calls_of_their_client() {
         call.abort();
         let _ = call.await;
     }
-    assert_eq!(pools.memory.admission.free(), TEST_MEMORY);
+    assert_eq!(pools.memory.free(), TEST_MEMORY);
 }
 
 #[tokio::test]
@@ -162,7 +167,7 @@ async fn unread_replies_count_until_they_are_taken() {
 async fn a_request_is_charged_its_decoded_size_however_it_is_split() {
     let pools = small_pools(CALLS);
     let bob = connect(&pools, "bob");
-    let _held = pools.memory.admission.try_acquire("bob", TEST_MEMORY);
+    let _held = pools.memory.try_acquire("bob", TEST_MEMORY);
     let mut listing = request(0, 0);
     listing.context = Some(CallContext {
         groups: vec![String::new(); 1000],
@@ -188,12 +193,66 @@ async fn only_a_connection_with_a_stalled_transfer_is_closed() {
     let _unread = call(&reader, &request(0, 0)).await.unwrap();
     call(&idle, &request(LARGE, LARGE)).await.unwrap();
     for (connection, is_stalled) in [(sender, true), (reader, true), (idle, false)] {
-        let mut previous = Transfer::default();
-        connection.end_period(&mut previous);
+        let mut watched = Watched::default();
+        connection.end_period(&mut watched);
         assert!(!connection.abort.is_cancelled());
-        connection.end_period(&mut previous);
+        connection.end_period(&mut watched);
         assert_eq!(connection.abort.is_cancelled(), is_stalled);
     }
+}
+
+#[tokio::test]
+async fn a_transfer_has_time_for_the_largest_message_on_a_slow_link_but_none_for_a_trickle() {
+    let slow_link = (32 << 10) * PERIOD.as_secs() as usize;
+    assert!(MAX_PERIODS * slow_link > crate::MAX_MESSAGE);
+    for (first, later, periods) in [
+        (slow_link, slow_link, MAX_PERIODS),
+        (10 * slow_link, 1000, 2),
+        (1000, 1000, 1),
+    ] {
+        let bob = connect(&small_pools(CALLS), "bob");
+        let _unsent = stall(&bob).await;
+        let mut watched = Watched::default();
+        bob.end_period(&mut watched);
+        for period in 0..periods {
+            assert!(!bob.abort.is_cancelled());
+            bob.record_progress(if period == 0 { first } else { later });
+            bob.end_period(&mut watched);
+        }
+        assert!(bob.abort.is_cancelled());
+    }
+}
+
+#[tokio::test]
+async fn bytes_in_both_directions_are_progress() {
+    let bob = connect(&small_pools(CALLS), "bob");
+    let (near, mut far) = duplex(64);
+    let mut near = Accepted::new(Box::new(near), peer(&bob), bob.abort.clone());
+    far.write_u64(1).await.unwrap();
+    near.read_u64().await.unwrap();
+    near.write_u32(1).await.unwrap();
+    let written = near.write_vectored(&[io::IoSlice::new(&[1])]).await;
+    assert_eq!(written.unwrap(), 1);
+    assert_eq!(bob.progress.load(Ordering::Relaxed), 8 + 4 + 1);
+}
+
+#[tokio::test]
+async fn a_large_reply_to_a_read_counts_only_for_its_user() {
+    let (pools, replies) = (small_pools(CALLS), pool("replies", TEST_MEMORY));
+    let gateway = connect(&pools, "gateway");
+    let read = |user: &str, bytes| {
+        let charge = gateway.begin_call().unwrap();
+        charge.resize(LARGE).unwrap();
+        charge.set_reader(&replies, user.to_owned());
+        charge.hold_reply(bytes).map(|()| charge)
+    };
+    let unsent = read("bob", replies.share()).unwrap();
+    assert_eq!(pools.memory.free(), TEST_MEMORY);
+    assert!(is_busy(&read("bob", LARGE).unwrap_err()));
+    read("bob", SMALL_CALL).unwrap();
+    read("ann", LARGE).unwrap();
+    drop(unsent);
+    assert_eq!(replies.free(), TEST_MEMORY);
 }
 
 #[tokio::test]

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use ozone_common::admission::{Admission, Busy};
 use ozone_proto::ADMISSION_CLIENT_VERSION;
-use ozone_proto::om::om_request::Body;
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerService;
 use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
 use ozone_proto::om::{self, OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse};
@@ -12,13 +10,12 @@ use ozone_rpc::server::{Charge, PeerInfo};
 use ozone_rpc::{CLUSTER_ID_HEADER, MEMBERS_HEADER};
 use ozone_security::guard::Guard;
 use ozone_security::identity::Role;
-use prost::Message;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::metadata::errors::InvalidMetadataValue;
 use tonic::{Request, Response, Status};
 
 use crate::ops;
-use crate::ops::operation::{Kind, Operation};
+use crate::ops::operation::Kind;
 use crate::replica::Replica;
 use crate::replica::members::ClientAddresses;
 use crate::request::checks::check_release;
@@ -26,9 +23,6 @@ use crate::request::handler::Handler;
 use crate::request::peer::Peer;
 use crate::request::serving::Serving;
 use crate::state::message::{build_response, client_predates};
-
-/// A smaller reply needs no permit, so a client that has stopped reading blocks only the large reads of its user.
-const LARGE_REPLY: usize = 16 << 10;
 
 /// The gRPC service for clients.
 pub(crate) struct OmService {
@@ -48,8 +42,7 @@ impl OzoneManagerService for OmService {
     ) -> Result<Response<OmResponse>, Status> {
         self.check_cluster(&request)?;
         let peer = peer_of(&self.guard, &request)?;
-        let charge = request.extensions().get::<Arc<Charge>>();
-        let charge = charge.filter(|it| it.is_large()).cloned();
+        let charge = request.extensions().get::<Arc<Charge>>().cloned();
         self.submit(peer, Box::new(request.into_inner()), charge)
             .await
     }
@@ -103,31 +96,29 @@ impl OmService {
     ) -> Result<Response<OmResponse>, Status> {
         let failed = |e| Status::internal(format!("the request handler failed: {e}"));
         let is_older = client_predates(&request, ADMISSION_CLIENT_VERSION);
-        let is_remote_read = !matches!(peer, Peer::InProcess)
-            && request.body.as_ref().map(ops::kind) == Some(Kind::Read);
+        let is_remote_read =
+            charge.is_some() && request.body.as_ref().map(ops::kind) == Some(Kind::Read);
         let reader = request.user_info.as_ref().filter(|_| is_remote_read);
         let reader = reader.map(|it| it.user_name().to_owned());
-        let is_cancellable = request.body.as_ref().is_some_and(Body::is_cancellable);
-        let mut response = Response::new(match check_release(&request) {
-            // The request goes on after its client has cancelled the call, so its memory must count until it ends.
-            Ok(()) if charge.is_some() && !is_cancellable => {
-                let handler = self.handler.clone();
-                let handled = tokio::spawn(async move {
-                    let _charge = charge;
-                    handler.handle(peer, request).await
-                });
-                handled.await.and_then(|it| it).map_err(failed)?
-            }
-            Ok(()) => self.handler.handle(peer, request).await.map_err(failed)?,
+        let large = charge.as_ref().filter(|it| it.is_large()).cloned();
+        let mut reply = match check_release(&request) {
+            Ok(()) => self
+                .handler
+                .handle(peer, request, large)
+                .await
+                .map_err(failed)?,
             Err(refusal) => build_response(&request, Err(refusal)),
-        });
-        if let Some(user) = reader {
-            charge_reply(&self.handler.pools.replies, &user, &mut response).await;
+        };
+        // A refusal may be that of a false user name.
+        if let Some((charge, user)) = charge.zip(reader)
+            && reply.status() == om::Status::Ok
+        {
+            charge.set_reader(&self.handler.pools.replies, user);
         }
-        if is_older && response.get_ref().status() == om::Status::Busy {
-            // For release 0.4.0, this status also means that the attempt had no effect and is to be repeated.
-            response.get_mut().set_status(om::Status::OmNotInitialized);
+        if is_older {
+            translate_busy(&mut reply);
         }
+        let mut response = Response::new(reply);
         let metadata = response.metadata_mut();
         metadata.insert(CLUSTER_ID_HEADER, self.cluster_id.clone());
         if let Some(members) = self.members.get(&self.replica) {
@@ -155,19 +146,10 @@ impl OmService {
     }
 }
 
-/// Counts a large reply to a read until it is sent, or replaces it by `BUSY`.
-async fn charge_reply(replies: &Admission, user: &str, response: &mut Response<OmResponse>) {
-    let size = response.get_ref().encoded_len();
-    // A refusal may be that of a false user name.
-    if size < LARGE_REPLY || response.get_ref().status() != om::Status::Ok {
-        return;
-    }
-    if let Ok(permit) = replies.acquire(user, size).await {
-        ozone_rpc::server::hold_until_sent(response, permit);
-    } else {
-        let reply = response.get_mut();
-        reply.set_status(om::Status::Busy);
-        (reply.body, reply.success, reply.message) = (None, Some(false), Some(Busy.to_string()));
+/// For release 0.4.0, `OM_NOT_INITIALIZED` also means that the attempt had no effect and is to be repeated.
+fn translate_busy(reply: &mut OmResponse) {
+    if reply.status() == om::Status::Busy {
+        reply.set_status(om::Status::OmNotInitialized);
     }
 }
 
@@ -207,22 +189,15 @@ impl OzoneManagerPeerService for PeerService {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn unsent_replies_make_the_om_busy_only_for_their_user() {
-        let replies = crate::replica::admission::Pools::new(1).replies.clone();
-        let _unsent = replies.try_acquire("bob", replies.share() - LARGE_REPLY * 3 / 2);
-        let mut kept = Vec::new();
-        for user in ["bob", "bob", "ann"] {
-            let mut response = Response::new(OmResponse {
-                status: om::Status::Ok.into(),
-                message: Some("x".repeat(LARGE_REPLY)),
-                ..Default::default()
-            });
-            charge_reply(&replies, user, &mut response).await;
-            kept.push(response);
-        }
-        let statuses: Vec<_> = kept.iter().map(|it| it.get_ref().status()).collect();
-        assert_eq!(statuses, [om::Status::Ok, om::Status::Busy, om::Status::Ok]);
+    #[test]
+    fn an_older_client_gets_a_status_that_it_retries_instead_of_busy() {
+        let statuses = [om::Status::Busy, om::Status::Ok].map(|status| {
+            let mut reply = OmResponse::default();
+            reply.set_status(status);
+            translate_busy(&mut reply);
+            reply.status()
+        });
+        assert_eq!(statuses, [om::Status::OmNotInitialized, om::Status::Ok]);
     }
 
     #[test]

@@ -97,7 +97,7 @@ pub(crate) struct User {
     pub(crate) caller: Caller,
     pub(crate) identity: ClientIdentity,
     pub(crate) channels: Arc<Channels>,
-    om: Channel,
+    pub(crate) om: Channel,
     client_id: [u8; 16],
     calls: AtomicU64,
 }
