@@ -129,6 +129,9 @@ impl Recalls {
 
     /// Answers the recalls that the last server has left open.
     pub(super) fn resume(self: &Arc<Self>) {
+        for data in self.inodes.open().iter().filter_map(|it| it.data_if_any()) {
+            data.delegation.lock().resume_append(self.clock.monotonic());
+        }
         let (ledger, session) = (self.queue.ledger(), self.sessions.current());
         for (id, record) in ledger.all::<RecallRecord>(Kind::Recall) {
             match record.recall.filter(|_| record.session == session.id()) {
@@ -268,8 +271,11 @@ impl Recalls {
     }
 
     fn is_appending(&self, inode: &Inode) -> bool {
-        let data = inode.data_if_any();
-        data.is_some_and(|data| data.delegation.lock().is_appending(self.clock.monotonic()))
+        inode.data_if_any().is_some_and(|data| {
+            let (mut delegation, now) = (data.delegation.lock(), self.clock.monotonic());
+            delegation.expire_append(now);
+            delegation.is_appending(now)
+        })
     }
 
     /// Sends the changes that rely on the delegation of a file, which is revoked.

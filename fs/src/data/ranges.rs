@@ -55,11 +55,11 @@ impl RangeDelegations {
     /// once instead. The caller holds `FileData::unadmitted`.
     pub(super) async fn acquire(&self, inode: &Inode, write: Write, attempts: u32) -> Result<bool> {
         let delegation = &inode.data().delegation;
+        // Near a quota and across a takeover, the parts are committed under the delegation.
+        if write.append && delegation.lock().is_appending(self.clock.monotonic()) {
+            return Ok(false);
+        }
         if write.mode() == WriteMode::AppendPart {
-            // Near a quota, the parts are committed under the delegation.
-            if delegation.lock().is_appending(self.clock.monotonic()) {
-                return Ok(false);
-            }
             if attempts >= ATTEMPTS {
                 self.clock.sleep(RETRY_DELAY).await;
             }

@@ -99,9 +99,12 @@ impl DataWriter {
 
     /// Admits a write that needs no asynchronous preparation. Returns `None` if it needs `Vfs::write`.
     pub(crate) fn admit_write(&self, write: Write) -> Result<Option<AdmittedWrite<'_>>> {
+        // First, because the checks of such a write need the row, which an inherited inode gets only in a task.
+        if write.from_mapping && self.has_no_witness(&*self.handles.file(write.handle)?, write) {
+            return Ok(None);
+        }
         let file = self.writable(write)?;
         if file.owners.get().is_some()
-            || self.has_no_witness(&file, write)
             || (write.kill_privileges && has_privileges(&file.inode))
             || (file.direct && (write.durable || has_capabilities(&file.inode)))
         {
@@ -171,11 +174,12 @@ impl DataWriter {
         data: &Bytes,
     ) -> Result<()> {
         let inode = &file.inode;
-        let (offset, memory) = match self.try_buffer(file, write, data) {
+        let has_witness = !self.has_no_witness(file, write);
+        let (offset, memory) = match self.try_buffer(file, write, data, has_witness) {
             Some(buffered) => buffered,
-            None => Box::pin(self.write_unadmitted(caller, file, write, data)).await?,
+            None => Box::pin(self.write_unadmitted(caller, file, write, data, has_witness)).await?,
         };
-        if self.has_no_witness(file, write) {
+        if !has_witness {
             let _changing = ChangeGuard::new(inode);
             Box::pin(self.flusher.queue_or_write_out(inode)).await;
         }
@@ -192,11 +196,13 @@ impl DataWriter {
     ///
     /// Suppose that a program maps a file, closes it, stores to it and exits. No further call could fail. So the reply waits
     /// until the pages are queued or committed, and after an earlier crash the kernel sends them again. The close of an
-    /// object does not always reach its handle.
+    /// object does not always reach its handle. The kernel writes the pages of all mappings through any one of their handles.
     fn has_no_witness(&self, file: &FileHandle, write: Write) -> bool {
         write.from_mapping
             && self.handles.are_recorded()
-            && (file.closing.load(Ordering::Relaxed) || file.owners.get().is_some())
+            && (file.closing.load(Ordering::Relaxed)
+                || file.inode.has_closing_handle()
+                || file.owners.get().is_some())
     }
 
     /// Buffers a write under a new delegation, or else commits it. Returns the same as [`Self::try_buffer`].
@@ -206,6 +212,7 @@ impl DataWriter {
         file: &FileHandle,
         write: Write,
         bytes: &Bytes,
+        has_witness: bool,
     ) -> Result<(u64, bool)> {
         let (inode, data) = (&file.inode, file.inode.data());
         // The kernel may keep a page locked until the reply to this write.
@@ -218,7 +225,7 @@ impl DataWriter {
         let buffering = async {
             for attempts in 0.. {
                 self.check_writable(file, write)?;
-                let buffered = self.try_buffer(file, write, bytes);
+                let buffered = self.try_buffer(file, write, bytes, has_witness);
                 if buffered.is_some() || !self.ranges.acquire(inode, write, attempts).await? {
                     return Ok(buffered);
                 }
@@ -249,13 +256,14 @@ impl DataWriter {
         file: &FileHandle,
         write: Write,
         data: &[u8],
+        has_witness: bool,
     ) -> Option<(u64, bool)> {
         let inode = &file.inode;
         let _admission = self.delegations.admit(inode, write, true)?;
         let memory = !self.dirty.budget().charge(write.length);
         let (wall_ns, now) = (self.clock.wall_ns(), self.clock.monotonic());
         let mut buffer = inode.data().buffer.lock();
-        if !self.has_no_witness(file, write) {
+        if has_witness {
             Change::hold_until_reply(inode.mark_unsent(&mut buffer));
         }
         let offset = position(inode, &buffer, write);
@@ -321,10 +329,7 @@ impl DataWriter {
             return Err(Errno::EPERM.into());
         }
         self.locks.check(file.inode.id)?;
-        file.check_not_evicted()?;
-        if !write.append {
-            file.check_no_loss()?;
-        }
+        file.check_write(write)?;
         let end = write.offset.checked_add(write.length as u64);
         if end.is_none_or(|end| i64::try_from(end).is_err()) {
             return Err(Errno::EFBIG.into());

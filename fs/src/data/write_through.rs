@@ -86,9 +86,7 @@ impl WriteThrough {
         self.flusher
             .write_out_locked(inode, data, &mut writer, Commit::All)
             .await;
-        if !write.append {
-            file.check_no_loss()?;
-        }
+        file.check_write(write)?;
         let offset = self.persist_write(file, &mut writer, write, bytes).await?;
         self.flusher.release_blocks(inode, &mut writer);
         drop(writer);
@@ -150,7 +148,7 @@ impl WriteThrough {
             ..Default::default()
         };
         self.locks.check(inode.id)?;
-        file.check_not_evicted()?;
+        file.check_write(write)?;
         let issued = inode.request_epoch();
         let found = self.committer.send_commit(inode, &change).await?;
         let size = found.row.as_ref().map_or(0, |row| row.size);
@@ -164,7 +162,7 @@ impl WriteThrough {
         match write.mode() {
             // Otherwise a recall has taken the delegation.
             WriteMode::AppendPart if delegation.is_appending(now) => {
-                delegation.continue_append(now)
+                delegation.continue_append(now, || inode.record_append())
             }
             WriteMode::Append => delegation.end_append(),
             _ => {}

@@ -90,9 +90,11 @@ impl Fuse {
                 }
                 is_full
             };
-            vfs.read_dir(&caller, fh.0, offset, P::PLUS, &mut sink)
-                .await?;
-            Ok(lookups)
+            let listed = vfs
+                .read_dir(&caller, fh.0, offset, P::PLUS, &mut sink)
+                .await;
+            numbering.record(fh.0, vfs.ledger());
+            listed.map(|()| lookups)
         };
         self.run(req, (P::OP, ino.0), reply, work, |reply, _| {
             if let Some(page) = reply.0.lock().take() {

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fuser::{Config, Session};
 use nix::errno::Errno;
-use nix::libc;
 use nix::unistd::Uid;
 use tokio::sync::Notify;
 
@@ -19,7 +18,7 @@ use crate::fuse::Fuse;
 use crate::fuse::gate::Gate;
 use crate::fuse::init::Protocol;
 use crate::fuse::kernel::request_resend;
-use crate::fuse::narrow_positions::NarrowPositions;
+use crate::fuse::read_buffer::{ReadBuffers, redirect};
 use crate::host::caller::Caller;
 use crate::ledger::{Kind, Ledger};
 
@@ -27,21 +26,14 @@ use crate::ledger::{Kind, Ledger};
 pub(crate) const RELOAD_XATTR: &str = "system.ozone.reload";
 
 /// The state of the adapter that outlasts its move into a session.
+#[derive(Default)]
 pub(crate) struct Handover {
     pub(super) gate: Arc<Gate>,
-    narrow: Arc<NarrowPositions>,
+    pub(crate) buffers: ReadBuffers,
     reload: Notify,
 }
 
 impl Handover {
-    pub(super) fn new(narrow: &Arc<NarrowPositions>) -> Self {
-        Self {
-            gate: Arc::default(),
-            narrow: narrow.clone(),
-            reload: Notify::new(),
-        }
-    }
-
     /// Precedes the first request of this server.
     pub(super) fn begin(&self, ledger: &Ledger, protocol: Protocol) {
         ledger.put(Kind::Protocol, 0, || protocol);
@@ -67,7 +59,6 @@ impl Handover {
     pub(crate) async fn finish(&self, ledger: &Ledger, readers: usize, path: &Path) {
         self.gate.close(readers, path).await;
         let ledger = ledger.current();
-        self.narrow.save(&ledger);
         if let Some(mut protocol) = ledger
             .get::<Protocol>(Kind::Protocol, 0)
             .filter(|it| !it.has_resend())
@@ -91,16 +82,7 @@ pub(crate) fn resume(
     kernel.send(&protocol.request())?;
     let acl = config.acl;
     let session = Session::from_fd(fuse, socket.into(), acl, config)?;
-    // SAFETY: takes no pointer. Both descriptors are open, and the second stays open for its owner.
-    #[allow(unsafe_code)]
-    let replaced = unsafe {
-        libc::dup3(
-            device.as_raw_fd(),
-            session.as_fd().as_raw_fd(),
-            libc::O_CLOEXEC,
-        )
-    };
-    Errno::result(replaced)?;
+    redirect(session.as_fd().as_raw_fd(), device.as_fd())?;
     if protocol.has_resend() {
         request_resend(device)?;
     }

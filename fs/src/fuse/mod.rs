@@ -63,7 +63,7 @@ impl Fuse {
             vfs,
             busy_poll,
             runtime: Handle::current(),
-            handover: Arc::new(Handover::new(&narrow)),
+            handover: Arc::default(),
             narrow,
             waits: Arc::default(),
         }
@@ -88,8 +88,11 @@ impl Filesystem for Fuse {
         self.run(req, ("lookup", parent.0), reply, work, reply::lookup);
     }
 
-    fn forget(&self, _: &Request, ino: INodeNo, nlookup: u64) {
-        self.run_forget(ino.0, nlookup);
+    fn forget(&self, req: &Request, ino: INodeNo, nlookup: u64) {
+        match ino.0 {
+            0 => self.handover.buffers.prepare(req),
+            node => self.run_forget(node, nlookup),
+        }
     }
 
     fn getattr(&self, req: &Request, ino: INodeNo, fh: Option<FileHandle>, reply: ReplyAttr) {

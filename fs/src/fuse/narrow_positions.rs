@@ -10,7 +10,7 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 use prost::Message;
 
-use crate::ledger::{Kind, Ledger};
+use crate::ledger::{Kind, Ledger, Record};
 
 /// Positions that a handle remembers. A seek to an older one starts the listing over.
 const CAPACITY: usize = 1 << 18;
@@ -21,44 +21,42 @@ const LAST: u64 = i32::MAX as u64;
 #[derive(Default)]
 pub(super) struct NarrowPositions(DashMap<u64, Numbering>);
 
-/// The record of a [`Window`]. It is empty except during a handover, so after a crash the listing starts over.
+/// The record of the positions in one reply.
 #[derive(Clone, PartialEq, Message)]
-struct WindowRecord {
+struct RunRecord {
     #[prost(uint64, tag = "1")]
-    evicted: u64,
-    #[prost(fixed64, repeated, tag = "2")]
+    handle: u64,
+    /// Number of earlier positions, modulo [`LAST`].
+    #[prost(uint64, tag = "2")]
+    start: u64,
+    #[prost(fixed64, repeated, tag = "3")]
     positions: Vec<u64>,
 }
 
 impl NarrowPositions {
     pub(super) fn restore(ledger: &Ledger) -> Self {
         let all = Self::default();
-        for (handle, record) in ledger.all::<WindowRecord>(Kind::Numbering) {
-            let window = Window {
-                evicted: record.evicted,
-                positions: record.positions.into(),
-            };
-            all.0
-                .insert(handle, Numbering(Some(Arc::new(Mutex::new(window)))));
-            ledger.put(Kind::Numbering, handle, WindowRecord::default);
+        for (handle, ()) in ledger.all(Kind::Numbering) {
+            all.open(handle, ledger);
+        }
+        for (id, run) in ledger.all::<RunRecord>(Kind::Numbered) {
+            let record = ledger.adopt(Kind::Numbered, id);
+            if let Some(window) = all.of(run.handle).0 {
+                let mut window = window.lock();
+                if window.positions.is_empty() {
+                    window.evicted = run.start;
+                }
+                for position in run.positions {
+                    window.push(position);
+                }
+                window.end_run(Some(record));
+            }
         }
         all
     }
 
-    pub(super) fn save(&self, ledger: &Ledger) {
-        for entry in self.0.iter() {
-            if let Some(window) = &entry.value().0 {
-                let window = window.lock();
-                ledger.replace(Kind::Numbering, *entry.key(), || WindowRecord {
-                    evicted: window.evicted,
-                    positions: window.positions.iter().copied().collect(),
-                });
-            }
-        }
-    }
-
     pub(super) fn open(&self, handle: u64, ledger: &Ledger) {
-        ledger.put(Kind::Numbering, handle, WindowRecord::default);
+        ledger.put(Kind::Numbering, handle, || ());
         self.0.insert(handle, Numbering(Some(Arc::default())));
     }
 
@@ -84,22 +82,60 @@ struct Window {
     /// Number of evicted positions, modulo [`LAST`].
     evicted: u64,
     positions: VecDeque<u64>,
+    /// Number of positions that this server has added, and that number at the end of the last run.
+    added: usize,
+    recorded: usize,
+    /// The records of the runs, each with the value of `added` at its end.
+    runs: VecDeque<(usize, Record)>,
+}
+
+impl Window {
+    /// Returns the offset of the new position.
+    fn push(&mut self, position: u64) -> u64 {
+        if self.positions.len() == CAPACITY {
+            self.positions.pop_front();
+            self.evicted = (self.evicted + 1) % LAST;
+        }
+        let offset = (self.evicted + self.positions.len() as u64) % LAST + 1;
+        self.positions.push_back(position);
+        self.added += 1;
+        offset
+    }
+
+    fn end_run(&mut self, record: Option<Record>) {
+        self.recorded = self.added;
+        self.runs.extend(record.map(|it| (self.added, it)));
+        let evicted = self
+            .runs
+            .partition_point(|(end, _)| end + CAPACITY <= self.added);
+        self.runs.drain(..evicted);
+    }
 }
 
 impl Numbering {
     /// Returns the offset that the program gets for `position`.
     pub(super) fn offset(&self, position: u64) -> u64 {
-        let Some(window) = &self.0 else {
-            return position;
-        };
+        self.0
+            .as_ref()
+            .map_or(position, |it| it.lock().push(position))
+    }
+
+    /// Precedes a reply with new offsets.
+    pub(super) fn record(&self, handle: u64, ledger: &Ledger) {
+        let Some(window) = &self.0 else { return };
         let mut window = window.lock();
-        if window.positions.len() == CAPACITY {
-            window.positions.pop_front();
-            window.evicted = (window.evicted + 1) % LAST;
+        if window.added > window.recorded {
+            let first = window
+                .positions
+                .len()
+                .saturating_sub(window.added - window.recorded);
+            let record = ledger.add(Kind::Numbered, || RunRecord {
+                handle,
+                start: (window.evicted + first as u64) % LAST,
+                positions: window.positions.range(first..).copied().collect(),
+            });
+            window.end_run(record);
         }
-        let offset = (window.evicted + window.positions.len() as u64) % LAST + 1;
-        window.positions.push_back(position);
-        offset
     }
 
     /// Reverses [`offset`](Self::offset).
@@ -133,5 +169,29 @@ mod tests {
             numbering.offset(90);
         }
         assert_eq!([LAST, 1].map(|offset| numbering.position(offset)), [0, 80]);
+    }
+
+    #[test]
+    fn offsets_survive_a_crash_and_their_records_are_bounded() {
+        let (ledger, run) = (
+            Ledger::open(Arc::new(tempfile::tempfile().unwrap())).unwrap(),
+            CAPACITY as u64 / 2,
+        );
+        let dead = NarrowPositions::default();
+        dead.open(7, &ledger);
+        let numbering = dead.of(7);
+        for offset in 1..=3 * run {
+            assert_eq!(numbering.offset(offset * 10), offset);
+            if offset.is_multiple_of(run) {
+                numbering.record(7, &ledger);
+            }
+        }
+        let ledger = ledger.freeze();
+        let next = NarrowPositions::restore(&ledger);
+        assert_eq!(next.of(7).position(3 * run), 30 * run);
+        assert_eq!(next.of(7).offset(5), 3 * run + 1);
+        assert_eq!(ledger.count(Kind::Numbered), 2);
+        next.close(7, &ledger);
+        assert_eq!(ledger.count(Kind::Numbered), 0);
     }
 }

@@ -24,7 +24,6 @@ use crate::fuse::call::{Call, Kind};
 use crate::fuse::convert::caller_of;
 use crate::fuse::interrupts::Interrupts;
 use crate::fuse::page_reads::PageReads;
-use crate::fuse::read_buffer;
 use crate::fuse::reply::{self, Grant, Grants, Refuse};
 use crate::kernel::invalidator::Invalidator;
 use crate::ledger::change::Change;
@@ -112,7 +111,7 @@ impl Fuse {
                     return;
                 }
             };
-            if let Some(handle) = change.as_ref().and_then(|it| it.earlier_handle()) {
+            if let Some(handle) = change.as_ref().and_then(|it| it.give_up_earlier_handle()) {
                 Box::pin(close_earlier_handle(&vfs, call, handle)).await;
             }
             match outcome {
@@ -120,8 +119,7 @@ impl Fuse {
                     if let Some((change, handle)) =
                         change.as_ref().zip(<R as Grants<T>>::handle(&done))
                     {
-                        change.record_handle(handle);
-                        vfs.record_handle(handle);
+                        change.record_handle(handle, || vfs.record_handle(handle));
                     }
                     respond(reply, done);
                 }
@@ -148,9 +146,6 @@ impl Fuse {
     ) {
         let (started, profiler) = (Instant::now(), self.profiler());
         let (vfs, running) = (self.vfs.get(), self.handover.gate.enter());
-        if vfs.ledger().is_kept() {
-            read_buffer::populate(req);
-        }
         let is_done = start(&self.runtime, vfs.supervisor(), call.0, async move {
             work.await;
             drop(running);

@@ -9,7 +9,7 @@ use futures::FutureExt;
 use crate::cache::write_buffer::request::Write;
 use crate::fuse::call::Call;
 use crate::fuse::convert::caller_of;
-use crate::fuse::{Fuse, read_buffer, reply};
+use crate::fuse::{Fuse, reply};
 use crate::ledger::change::is_resent;
 use crate::vfs::arguments::FileRange;
 
@@ -72,9 +72,6 @@ impl Fuse {
         let started = Instant::now();
         self.announce_transfer(data.len());
         let vfs = self.vfs.get();
-        if vfs.ledger().is_kept() {
-            read_buffer::populate(req);
-        }
         if vfs.supervisor().failure().is_some() {
             return reply.error(fuser::Errno::EIO);
         }

@@ -53,6 +53,16 @@ pub(crate) struct Effect {
     pub(crate) copied: u64,
     #[prost(bool, tag = "8")]
     pub(crate) is_create: bool,
+    /// The `handle` of a create may lack its record. The reply has then not been sent.
+    #[prost(bool, tag = "9")]
+    is_opening: bool,
+}
+
+impl Effect {
+    /// Whether only this record keeps the new file open, and an object unpublished. Later, that of its handle does.
+    pub(crate) fn awaits_handle(&self) -> bool {
+        self.is_create && (self.handle == 0 || self.is_opening)
+    }
 }
 
 /// The kinds of changes that can decide a request.
@@ -208,9 +218,12 @@ impl Change {
         self.request
     }
 
-    /// Returns the handle that an earlier server has opened for this request. The kernel has not received it.
-    pub(crate) fn earlier_handle(&self) -> Option<u64> {
-        Some(self.earlier.handle).filter(|handle| *handle != 0)
+    /// Returns the handle that an earlier server has opened for this request. The kernel has not received it, so the caller
+    /// must close it.
+    pub(crate) fn give_up_earlier_handle(&self) -> Option<u64> {
+        let handle = Some(self.earlier.handle).filter(|handle| *handle != 0)?;
+        self.record(|effect| effect.is_opening = effect.is_create);
+        Some(handle)
     }
 
     fn record(&self, change: impl FnOnce(&mut Effect)) {
@@ -232,8 +245,14 @@ impl Change {
         });
     }
 
-    pub(crate) fn record_handle(&self, handle: u64) {
-        self.record(|effect| effect.handle = handle);
+    /// Records the handle in the reply. `record_own` writes the record of the handle itself.
+    pub(crate) fn record_handle(&self, handle: u64, record_own: impl FnOnce()) {
+        let is_create = Step::Create.decides(self.op);
+        self.record(|effect| (effect.handle, effect.is_opening) = (handle, is_create));
+        record_own();
+        if is_create {
+            self.record(|effect| effect.is_opening = false);
+        }
     }
 }
 

@@ -64,8 +64,12 @@ pub(crate) enum Kind {
     Recall = 33,
     /// A page of listed names.
     Listing = 34,
-    /// The directory positions of a 32-bit program, by handle.
+    /// A directory that a 32-bit program has open, by handle.
     Numbering = 35,
+    /// The positions in one reply to such a program.
+    Numbered = 36,
+    /// The number of a file with an append whose further parts may follow.
+    Append = 37,
 }
 
 struct Shared {

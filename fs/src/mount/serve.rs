@@ -119,6 +119,7 @@ fn start(
     options: &MountOptions,
     inherited: Option<Inherited>,
 ) -> io::Result<Started> {
+    let handover = fuse.handover();
     let (session, number) = if let Some(Inherited {
         device,
         protocol,
@@ -149,8 +150,13 @@ fn start(
         number.clone(),
         vfs.nodes(),
     );
-    vfs.set_kernel(Arc::new(kernel.clone()));
-    let session = session.spawn()?;
+    let connect = || vfs.set_kernel(Arc::new(kernel.clone()));
+    let session = if vfs.ledger().is_kept() {
+        handover.buffers.spawn(session, options.threads, connect)?
+    } else {
+        connect();
+        session.spawn()?
+    };
     vfs.drop_inherited_pages();
     // A failure is only logged: the reaper matters only if the mount is killed.
     let reaper = options.reaper.as_ref().and_then(|program| {

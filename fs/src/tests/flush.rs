@@ -158,6 +158,72 @@ async fn mapped_pages_are_committed_before_their_reply_once_the_descriptor_is_cl
 }
 
 #[tokio::test]
+async fn mapped_pages_are_committed_before_their_reply_if_another_handle_has_no_descriptor() {
+    let ledger = Ledger::open(Arc::new(tempfile::tempfile().unwrap())).unwrap();
+    let it = Fixture::with_ledger(ledger).await;
+    let open = OpenFile::new(&it);
+    it.base.handles.open(&it.file, libc::O_RDWR);
+    it.file.begin_closing();
+    let (writer, page) = (&open.data.writer, Bytes::from_static(b"page"));
+    let write = Write {
+        from_mapping: true,
+        ..open.request(page.len())
+    };
+    assert!(writer.admit_write(write).unwrap().is_none());
+    let file = writer.writable(write).unwrap();
+    writer.write(&CALLER, &file, write, &page).await.unwrap();
+    assert_eq!(it.om.changes.lock().len(), 1);
+}
+
+#[tokio::test]
+async fn the_pages_of_a_closed_file_pass_after_a_crash_but_not_after_an_eviction() {
+    let it = Fixture::new().await;
+    let open = OpenFile::new(&it);
+    let passes = |from_mapping, offset| {
+        let write = Write {
+            from_mapping,
+            offset,
+            ..open.request(1)
+        };
+        open.data.writer.writable(write).is_ok()
+    };
+    it.file.record_crash();
+    assert!(!passes(true, 0));
+    it.file.begin_closing();
+    assert!(passes(true, 0) && !passes(false, 0) && !passes(true, 4096));
+    it.file.record_eviction();
+    it.file.record_crash();
+    assert!(!passes(true, 0));
+}
+
+#[tokio::test]
+async fn a_split_append_outlasts_its_server_and_ends_with_a_commit_of_its_last_part() {
+    let ledger = Ledger::open(Arc::new(tempfile::tempfile().unwrap())).unwrap();
+    let it = Fixture::with_ledger(ledger.clone()).await;
+    let (open, delegations) = (OpenFile::new(&it), &it.metadata.delegations);
+    let part = |length| Write {
+        append: true,
+        ..open.request(length)
+    };
+    assert!(delegations.admit(&it.file, part(1 << 20), false).is_some());
+    let ledger = ledger.freeze();
+    let [(id, FILE_ID)] = ledger.all::<u64>(Kind::Append)[..] else {
+        panic!("the append has no record");
+    };
+    let delegation = &it.file.data().delegation;
+    *delegation.lock() = Default::default();
+    delegation
+        .lock()
+        .inherit_append(ledger.adopt(Kind::Append, id));
+    assert!(delegation.lock().is_appending(super::LEASE));
+    let (writer, rest) = (&open.data.writer, Bytes::from_static(b"rest"));
+    let file = writer.writable(part(4)).unwrap();
+    writer.write(&CALLER, &file, part(4), &rest).await.unwrap();
+    assert_eq!(it.om.changes.lock().len(), 1);
+    assert_eq!(ledger.count(Kind::Append), 0);
+}
+
+#[tokio::test]
 async fn a_refused_commit_loses_the_data_and_fails_writes_until_it_is_reported() {
     let it = Fixture::new().await;
     let open = OpenFile::new(&it);

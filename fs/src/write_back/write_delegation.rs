@@ -85,13 +85,13 @@ impl WriteDelegations {
         let leased = self.may_buffer(inode, &bytes_for(inode, write));
         let (account, cost) = (inode.quota_account(), write_cost(inode, write.length));
         let (mut delegation, now) = (inode.data().delegation.lock(), self.clock.monotonic());
-        let finishes = finishing && write.append && delegation.is_appending(now);
+        let finishes = finishing && write.append && delegation.may_buffer_part(now);
         if !(leased || finishes) || !self.quotas.spend(account, cost) {
             return None;
         }
         delegation.used = now;
         match write.mode() {
-            WriteMode::AppendPart => delegation.continue_append(now),
+            WriteMode::AppendPart => delegation.continue_append(now, || inode.record_append()),
             WriteMode::Append => delegation.end_append(),
             _ => {}
         }
@@ -126,7 +126,7 @@ impl WriteDelegations {
             && delegation.covers(&needed)
             && self.leases.is_current(delegation.generation())
         {
-            delegation.continue_append(now);
+            delegation.continue_append(now, || inode.record_append());
         }
     }
 

@@ -13,6 +13,7 @@ use nix::errno::Errno;
 use crate::cache::inode::Inode;
 use crate::cache::listing::DirHandle;
 use crate::cache::numbers::next_handle;
+use crate::cache::write_buffer::request::Write;
 use crate::errno::Result;
 use crate::ledger::Ledger;
 
@@ -50,6 +51,27 @@ impl FileHandle {
         self.inode
             .unreported_failure(&self.failures_seen)
             .map_or(Ok(()), Err)
+    }
+
+    /// Fails if a loss forbids the write.
+    ///
+    /// Suppose that process A maps a file, closes it and stores to it, and a crash then loses a write of B. The kernel still has
+    /// the pages of A, and no call of A could report their refusal. So they pass, unless they would leave a gap.
+    pub(crate) fn check_write(&self, write: Write) -> Result<()> {
+        let inode = &self.inode;
+        if write.from_mapping
+            && inode.has_only_crashed_since(self.evictions)
+            && inode.has_closing_handle()
+            && !inode.is_in_object_store()
+            && write.offset <= inode.attr().size
+        {
+            return Ok(());
+        }
+        self.check_not_evicted()?;
+        match write.append {
+            true => Ok(()),
+            false => self.check_no_loss(),
+        }
     }
 
     /// Fails with the write-back error that this handle has not reported yet, if any.

@@ -18,6 +18,8 @@ pub(crate) struct Failures {
     reported: u64,
     /// The value of `count` at the last eviction.
     pub(super) at_eviction: u64,
+    /// So many of the last evictions were crashes of a server, which leave the session and its locks.
+    pub(super) crashes: u32,
     last: Option<FsError>,
 }
 
@@ -35,6 +37,8 @@ pub(super) struct FailuresRecord {
     errno: i32,
     #[prost(uint32, tag = "5")]
     pub(super) evictions: u32,
+    #[prost(uint32, tag = "6")]
+    crashes: u32,
 }
 
 impl Failures {
@@ -45,6 +49,7 @@ impl Failures {
             at_eviction: self.at_eviction,
             errno: self.last.as_ref().map_or(0, FsError::errno),
             evictions,
+            crashes: self.crashes,
         }
     }
 
@@ -53,6 +58,7 @@ impl Failures {
             count: record.count,
             reported: record.reported,
             at_eviction: record.at_eviction,
+            crashes: record.crashes,
             last: (record.errno != 0).then(|| Errno::from_raw(record.errno).into()),
         }
     }

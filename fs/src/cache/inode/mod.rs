@@ -384,8 +384,27 @@ impl Inode {
 
     /// Records that the file has lost changes or locks with the session. The handles that are open now fail from now on.
     pub(crate) fn record_eviction(&self) {
+        self.fail_handles(false);
+    }
+
+    /// Like [`record_eviction`](Self::record_eviction), for writes that have ended with a server.
+    pub(crate) fn record_crash(&self) {
+        self.record_failure(nix::errno::Errno::EIO.into());
+        self.fail_handles(true);
+    }
+
+    /// Whether crashes alone have failed a handle that was opened at this count of `evictions`.
+    pub(crate) fn has_only_crashed_since(&self, evictions: u32) -> bool {
+        let crashes = self.failures.get().map_or(0, |it| it.lock().crashes);
+        (1..=crashes).contains(&self.eviction_count().wrapping_sub(evictions))
+    }
+
+    fn fail_handles(&self, is_crash: bool) {
         self.evictions.fetch_add(1, Ordering::AcqRel);
-        self.change_failures(|failures| failures.at_eviction = failures.count());
+        self.change_failures(|failures| {
+            failures.at_eviction = failures.count();
+            failures.crashes = if is_crash { failures.crashes + 1 } else { 0 };
+        });
         let mut state = self.state.lock();
         (state.has_evicted_handle, state.cached) = (state.handles > 0, None);
     }

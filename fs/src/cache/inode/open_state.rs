@@ -199,6 +199,11 @@ impl Inode {
         state.closing = state.closing.saturating_sub(1);
     }
 
+    /// Whether a handle may be left with only a mapping.
+    pub(crate) fn has_closing_handle(&self) -> bool {
+        self.state.lock().closing > 0
+    }
+
     /// Whether the file is open only by handles that are being closed.
     pub(crate) fn only_closing(&self) -> bool {
         let state = self.state.lock();

@@ -152,6 +152,11 @@ impl Inode {
         buffer.mark(|| self.context.ledger.add(Kind::Unsent, || self.id))
     }
 
+    /// Precedes the first part of a split append.
+    pub(crate) fn record_append(&self) -> Option<Record> {
+        self.context.ledger.add(Kind::Append, || self.id)
+    }
+
     /// Follows the removal from the table.
     pub(super) fn remove_records(&self) {
         self.state.lock().is_detached = true;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ozone_client::model::RangeSet;
 
 use crate::cache::leases::RequestEpoch;
+use crate::ledger::Record;
 
 /// Assumption: the longest gap between two parts of one append.
 const PART_GAP: Duration = Duration::from_secs(3);
@@ -28,10 +29,14 @@ pub(crate) struct Delegation {
     append: Option<SplitAppend>,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct SplitAppend {
-    last_part: Duration,
+    /// `None` while no server takes the next part.
+    last_part: Option<Duration>,
     recalled: Option<Duration>,
+    /// Whether an earlier server has begun it.
+    is_inherited: bool,
+    _record: Option<Record>,
 }
 
 impl Delegation {
@@ -68,13 +73,49 @@ impl Delegation {
         }
     }
 
-    /// Records that a further part of an append may follow.
-    pub(crate) fn continue_append(&mut self, now: Duration) {
-        let current = self.append.filter(|_| self.is_appending(now));
-        self.append = Some(SplitAppend {
-            last_part: now,
-            recalled: current.and_then(|append| append.recalled),
+    /// Records that a further part of an append may follow. `record` tells the next server.
+    pub(crate) fn continue_append(
+        &mut self,
+        now: Duration,
+        record: impl FnOnce() -> Option<Record>,
+    ) {
+        self.expire_append(now);
+        let append = self.append.get_or_insert_with(|| SplitAppend {
+            last_part: None,
+            recalled: None,
+            is_inherited: false,
+            _record: record(),
         });
+        append.last_part = Some(now);
+    }
+
+    /// Continues the append of the last server. It does not expire before [`resume_append`](Self::resume_append).
+    pub(crate) fn inherit_append(&mut self, record: Record) {
+        self.append = Some(SplitAppend {
+            last_part: None,
+            recalled: None,
+            is_inherited: true,
+            _record: Some(record),
+        });
+    }
+
+    pub(crate) fn resume_append(&mut self, now: Duration) {
+        if let Some(append) = &mut self.append {
+            append.last_part.get_or_insert(now);
+        }
+    }
+
+    /// Ends an append whose next part is overdue. Must precede the return of the delegation, on which its record relies.
+    pub(crate) fn expire_append(&mut self, now: Duration) {
+        if !self.is_appending(now) {
+            self.end_append();
+        }
+    }
+
+    /// Whether the next part may be buffered without a lease. This server has seen no grant for an inherited append, so the OM
+    /// chooses the offsets of its parts.
+    pub(crate) fn may_buffer_part(&self, now: Duration) -> bool {
+        self.is_appending(now) && self.append.as_ref().is_some_and(|it| !it.is_inherited)
     }
 
     /// Records that no further part follows.
@@ -84,8 +125,8 @@ impl Delegation {
 
     /// Whether the next part of a split append is expected.
     pub(crate) fn is_appending(&self, now: Duration) -> bool {
-        self.append.is_some_and(|append| {
-            now < append.last_part + PART_GAP
+        self.append.as_ref().is_some_and(|append| {
+            append.last_part.is_none_or(|last| now < last + PART_GAP)
                 && append
                     .recalled
                     .is_none_or(|since| now < since + RECALL_DELAY)
@@ -115,11 +156,11 @@ mod tests {
     #[test]
     fn an_endless_append_delays_a_recall_for_a_bounded_time() {
         let (mut delegation, mut now) = (Delegation::default(), Duration::ZERO);
-        delegation.continue_append(now);
+        delegation.continue_append(now, || None);
         delegation.revoke(1, now);
         while now < RECALL_DELAY {
             assert!(delegation.is_appending(now));
-            delegation.continue_append(now);
+            delegation.continue_append(now, || None);
             now += PART_GAP / 2;
         }
         assert!(!delegation.is_appending(now));

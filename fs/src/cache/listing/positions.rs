@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use prost::Message;
 
 use crate::cache::listing::DOTS;
-use crate::ledger::{Kind, Ledger};
+use crate::ledger::{Kind, Ledger, Record};
 
 /// Size of the cache in bytes: about 130,000 names of 20 bytes.
 const CAPACITY: usize = 4 << 20;
@@ -23,13 +23,28 @@ pub(super) fn position_after(name: &[u8]) -> u64 {
 }
 
 /// The names of one page with their positions.
-#[derive(Default)]
 pub(super) struct PageIndex {
     /// The position after each name.
     pub(super) positions: Vec<u64>,
+    names: Names,
+    _record: Option<Record>,
+}
+
+/// The names of a page, and its record. With it, the next server continues a listing after an entry that was removed.
+#[derive(Clone, PartialEq, Message)]
+struct Names {
     /// Offset in `text` at which each name ends.
+    #[prost(fixed32, repeated, tag = "2")]
     ends: Vec<u32>,
+    #[prost(bytes = "vec", tag = "3")]
     text: Vec<u8>,
+}
+
+impl Names {
+    fn get(&self, index: usize) -> &[u8] {
+        let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
+        &self.text[start as usize..self.ends[index] as usize]
+    }
 }
 
 impl PageIndex {
@@ -38,18 +53,20 @@ impl PageIndex {
     }
 
     fn name(&self, index: usize) -> Bytes {
-        let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
-        Bytes::copy_from_slice(&self.text[start as usize..self.ends[index] as usize])
+        Bytes::copy_from_slice(self.names.get(index))
     }
 
     fn bytes(&self) -> usize {
-        size_of::<Self>() + self.positions.capacity() * 12 + self.text.capacity()
+        size_of::<Self>() + self.names.ends.capacity() * 12 + self.names.text.capacity()
     }
 }
 
 /// The cache from positions to names, shared by all handles of a mount. The oldest page is evicted first.
 #[derive(Default)]
-pub(crate) struct Positions(RwLock<PageQueue>);
+pub(crate) struct Positions {
+    cached: RwLock<PageQueue>,
+    ledger: Ledger,
+}
 
 #[derive(Default)]
 struct PageQueue {
@@ -57,41 +74,39 @@ struct PageQueue {
     bytes: usize,
 }
 
-/// The record of a page.
-#[derive(Clone, PartialEq, Message)]
-struct PageRecord {
-    #[prost(bytes = "bytes", repeated, tag = "1")]
-    names: Vec<Bytes>,
-}
-
 impl Positions {
-    /// Passes the cache to the next server, so that a listing continues after an entry that was removed.
-    pub(crate) fn save(&self, ledger: &Ledger) {
-        for (id, page) in (0..).zip(self.0.read().pages.iter().rev()) {
-            ledger.put(Kind::Listing, id, || PageRecord {
-                names: (0..page.ends.len()).map(|index| page.name(index)).collect(),
-            });
+    /// Begins with the pages of the last server.
+    pub(crate) fn new(ledger: Ledger) -> Self {
+        let this = Self {
+            cached: RwLock::default(),
+            ledger,
+        };
+        for (id, names) in this.ledger.all::<Names>(Kind::Listing) {
+            this.insert(names, Some(this.ledger.adopt(Kind::Listing, id)));
         }
-    }
-
-    pub(crate) fn restore(&self, ledger: &Ledger) {
-        for (id, page) in ledger.all::<PageRecord>(Kind::Listing) {
-            self.add(page.names.iter().map(|name| &name[..]));
-            ledger.remove(Kind::Listing, id);
-        }
+        this
     }
 
     /// Computes and caches the positions of a page.
     pub(super) fn add<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> Arc<PageIndex> {
-        let mut page = PageIndex::default();
+        let mut page = Names::default();
         for name in names {
-            page.positions.push(position_after(name));
             page.text.extend_from_slice(name);
             page.ends.push(page.text.len() as u32);
         }
         page.text.shrink_to_fit();
-        let page = Arc::new(page);
-        let mut cached = self.0.write();
+        let record = self.ledger.add(Kind::Listing, || page.clone());
+        self.insert(page, record)
+    }
+
+    fn insert(&self, names: Names, record: Option<Record>) -> Arc<PageIndex> {
+        let positions = (0..names.ends.len()).map(|index| position_after(names.get(index)));
+        let page = Arc::new(PageIndex {
+            positions: positions.collect(),
+            names,
+            _record: record,
+        });
+        let mut cached = self.cached.write();
         cached.bytes += page.bytes();
         cached.pages.push_front(page.clone());
         while cached.bytes > CAPACITY
@@ -104,7 +119,7 @@ impl Positions {
 
     /// The name before a position, if it is cached. Searches linearly: only a seek needs it.
     pub(super) fn name_before(&self, position: u64) -> Option<Bytes> {
-        let cached = self.0.read();
+        let cached = self.cached.read();
         cached
             .pages
             .iter()
@@ -126,5 +141,14 @@ mod tests {
             positions.add([&[0; 1024][..]].into_iter());
         }
         assert_eq!(cached(), None);
+    }
+
+    #[test]
+    fn the_names_of_positions_survive_a_crash() {
+        let ledger = Ledger::open(Arc::new(tempfile::tempfile().unwrap())).unwrap();
+        let dead = Positions::new(ledger.clone());
+        dead.add([&b"first"[..], b"removed"].into_iter());
+        let name = Positions::new(ledger.freeze()).name_before(position_after(b"removed"));
+        assert_eq!(name.as_deref(), Some(&b"removed"[..]));
     }
 }

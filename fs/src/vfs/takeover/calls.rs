@@ -47,8 +47,7 @@ pub(super) async fn settle(client: &Client, ledger: &Ledger) -> Vec<u64> {
             ledger.remove(Kind::Effect, request);
         } else {
             ledger.put(Kind::Effect, request, || effect);
-            // A handle has a record of its own, which keeps the file open until its release.
-            if effect.is_create && effect.handle == 0 {
+            if effect.awaits_handle() {
                 named.push(effect.object_id);
             }
         }
@@ -233,5 +232,25 @@ mod tests {
             let copied = Change::scope(resent, async { Change::copied_earlier() }).await;
             assert_eq!(copied.ok(), expected);
         }
+    }
+
+    #[test]
+    fn a_create_keeps_its_object_unpublished_whenever_its_handle_may_have_no_record() {
+        let awaits = |it: &Ledger| {
+            it.get::<Effect>(Kind::Effect, REQUEST)
+                .unwrap()
+                .awaits_handle()
+        };
+        let dead = Ledger::open(Arc::new(tempfile::tempfile().unwrap())).unwrap();
+        let first = Change::begin(&dead, REQUEST, "create").unwrap();
+        first.record_applied(5);
+        first.record_handle(1, || assert!(awaits(&dead)));
+        let ledger = dead.freeze();
+        assert!(!awaits(&ledger));
+        let resent = Change::begin(&ledger, REQUEST | (1 << 63), "create").unwrap();
+        assert_eq!(resent.give_up_earlier_handle(), Some(1));
+        assert!(awaits(&ledger));
+        resent.record_handle(2, || assert!(awaits(&ledger)));
+        assert!(!awaits(&ledger));
     }
 }

@@ -19,7 +19,6 @@ use crate::cache::alias::inode_of;
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::inode::Inode;
 use crate::cache::inode::record::DraftRecord;
-use crate::cache::listing::positions::Positions;
 use crate::data::flush::Flusher;
 use crate::data::publish::Publisher;
 use crate::disk_cache::DiskCache;
@@ -48,7 +47,6 @@ pub(super) struct Takeover {
     /// The restored inodes whose rows are still incomplete. `None` in the first server.
     inherited: Option<DashSet<u64>>,
     dirty: Arc<DirtyFiles>,
-    positions: Arc<Positions>,
     requests: Arc<Requests>,
     local_opens: Arc<LocalOpens>,
     flusher: Arc<Flusher>,
@@ -67,7 +65,6 @@ impl Takeover {
         Self {
             inherited: None,
             dirty: base.dirty.clone(),
-            positions: base.positions.clone(),
             requests: metadata.requests.clone(),
             local_opens: metadata.local_opens.clone(),
             flusher: data.flusher.clone(),
@@ -223,15 +220,13 @@ impl Vfs {
         if let Some(cache) = &self.disk_cache {
             cache.flush().await;
         }
-        takeover.positions.save(&self.ledger);
     }
 }
 
-/// Restores the handles, the drafts and the losses. Returns the drafts that no handle will publish, each with a pin.
+/// Restores the handles, the drafts, the split appends and the losses. Returns the drafts that no handle will publish, each with a pin.
 fn restore_files(base: &Base, named: &HashSet<u64>) -> Vec<Arc<Inode>> {
     let (ledger, mut unowned) = (&base.settings.ledger, Vec::new());
     base.snapshot_inodes.restore();
-    base.positions.restore(ledger);
     base.handles.restore(&base.inodes);
     for (id, record) in ledger.all::<DraftRecord>(Kind::Draft) {
         let Some(inode) = base.inodes.peek(id) else {
@@ -245,12 +240,17 @@ fn restore_files(base: &Base, named: &HashSet<u64>) -> Vec<Arc<Inode>> {
             unowned.push(inode);
         }
     }
+    for (id, file) in ledger.all::<u64>(Kind::Append) {
+        let record = ledger.adopt(Kind::Append, id);
+        if let Some(file) = base.inodes.peek(file).filter(|it| it.is_open()) {
+            file.data().delegation.lock().inherit_append(record);
+        }
+    }
     let unsent = ledger.all::<u64>(Kind::Unsent);
     let files = BTreeSet::from_iter(unsent.iter().map(|(_, file)| *file));
     for file in files.into_iter().filter_map(|id| base.inodes.peek(id)) {
         tracing::error!(inode = file.id, name = ?file.reference().name, "written data has ended with the last server and is lost");
-        file.record_failure(Errno::EIO.into());
-        file.record_eviction();
+        file.record_crash();
     }
     for (id, _) in unsent {
         ledger.remove(Kind::Unsent, id);
