@@ -9,6 +9,7 @@ use std::time::Duration;
 use fuser::{Config, Session, SessionACL};
 use futures::future::BoxFuture;
 use ozone_client::Client;
+use tokio::sync::oneshot;
 
 use crate::fuse::Fuse;
 use crate::fuse::busy_poll::BusyPoll;
@@ -26,12 +27,15 @@ use crate::vfs::epoch::CurrentVfs;
 ///
 /// If the `ledger` is not [new](crate::new_ledger), this takes over from its last server, which must be dead. The kernel must
 /// then send its INIT again, and after it the requests without a reply.
+///
+/// `handover` begins an upgrade. The sender in it is answered once the process may be killed without a loss.
 pub fn serve_device(
     client: Client,
     device: OwnedFd,
     ledger: Arc<File>,
     options: MountOptions,
     caches: Box<dyn Fn(NodeIds) -> Arc<dyn KernelCache> + Send>,
+    handover: oneshot::Receiver<oneshot::Sender<()>>,
 ) -> BoxFuture<'static, Result<(), MountError>> {
     Box::pin(async move {
         let name = PathBuf::from(&options.source);
@@ -57,6 +61,14 @@ pub fn serve_device(
             Session::from_fd(fuse, device, SessionACL::All, config)
                 .and_then(Session::run)
                 .map_err(|error| refused(&path, error))
+        });
+        let leaving = vfs.clone();
+        tokio::spawn(async move {
+            if let Ok(prepared) = handover.await {
+                leaving.get().prepare_handover().await;
+                // The caller may have stopped waiting.
+                let _ = prepared.send(());
+            }
         });
         let served = tokio::select! {
             served = serving => served,

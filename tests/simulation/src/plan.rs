@@ -81,7 +81,7 @@ choices!(Fault {
     Preemption: 70,
     /// A mount dies, and its reaper reports that.
     MountKill: 40,
-    /// The server of a mount dies, and the next one takes over.
+    /// The server of a mount dies or is upgraded, and the next one takes over.
     MountTakeover: 25,
     /// A mount stops for up to 1.5 s. Its leases last a second.
     ShortMountPause: 50,

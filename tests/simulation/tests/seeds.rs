@@ -132,7 +132,7 @@ const MARKS: &[(&str, &[&str])] = &[
     ),
     (
         "Mounts,Preemption,MountTakeover",
-        &["killed server", "resent request"],
+        &["killed server", "resent request", "upgraded server"],
     ),
     ("Mounts,MountPartition,Transfer", &["isolated mount"]),
     (

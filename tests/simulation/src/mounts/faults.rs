@@ -54,7 +54,8 @@ impl Mounts<'_> {
         match fault {
             Fault::MountKill => self.kill(victim, true).await,
             Fault::UnreportedMountKill => self.kill(victim, false).await,
-            Fault::MountTakeover => self.replace_server(victim).await,
+            Fault::MountTakeover if one_in(3) => self.upgrade_server(victim).await,
+            Fault::MountTakeover => self.crash_server(victim).await,
             Fault::MountEviction => self.silence_beyond_timeout(victim).await,
             Fault::ShortMountPause => {
                 let duration = up_to_ms(pick(&[300, 1500]));
@@ -129,14 +130,26 @@ impl Mounts<'_> {
     }
 
     /// Only the descriptors with lost writes may fail, and all locks must stay.
-    async fn replace_server(&self, victim: usize) {
+    async fn crash_server(&self, victim: usize) {
         trace::event("killed server", MOUNTS[victim]);
         self.begin_crash(victim, &[Errno::EIO], false);
+        self.replace_server(victim).await;
+        self.end_crash();
+    }
+
+    /// No call may fail.
+    async fn upgrade_server(&self, victim: usize) {
+        let prepared = self.mounts.borrow_mut()[victim].begin_handover();
+        prepared.await.expect("the server hands the mount over");
+        trace::event("upgraded server", MOUNTS[victim]);
+        self.replace_server(victim).await;
+    }
+
+    async fn replace_server(&self, victim: usize) {
         let guard = self.mounts.borrow_mut()[victim].kill_server();
         sleep(up_to_ms(pick(&[20, 500]))).await;
         let next = guard.start_server(&self.site).await;
         self.mounts.borrow_mut()[victim].set_server(next);
-        self.end_crash();
     }
 
     pub(super) async fn report_death(&self, client_id: [u8; 16]) {

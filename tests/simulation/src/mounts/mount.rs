@@ -49,6 +49,7 @@ pub(super) struct Server {
     /// The id with which it has connected. Only the first server keeps that.
     client_id: [u8; 16],
     ended: oneshot::Receiver<Result<(), MountError>>,
+    handover: Option<oneshot::Sender<oneshot::Sender<()>>>,
 }
 
 impl Guard {
@@ -62,12 +63,14 @@ impl Guard {
         let (exited, mut ended) = oneshot::channel();
         let (device, kernel) = (self.driver.open_device(), self.driver.clone());
         let (connected, client_id) = oneshot::channel();
+        let (handover, asked) = oneshot::channel();
         let process = Process::spawn(host.name(), self.skew, move || {
             preemption::runtime().block_on(async {
                 let client = Client::connect(config).await.expect("an OM replies");
                 connected.send(client.id()).expect("the start waits");
                 let caches = Box::new(move |nodes| kernel.caches(nodes));
-                let served = ozone_fs::serve_device(client, device, ledger, options, caches).await;
+                let served =
+                    ozone_fs::serve_device(client, device, ledger, options, caches, asked).await;
                 exited.send(served).expect("only an unmount ends a mount");
                 // As in a real exit, the remaining tasks are not dropped.
                 std::future::pending::<()>().await;
@@ -81,6 +84,7 @@ impl Guard {
             process,
             client_id: client_id.await.expect("the mount has connected"),
             ended,
+            handover: Some(handover),
         }
     }
 }
@@ -119,6 +123,14 @@ impl Mount {
             guard,
             server,
         }
+    }
+
+    /// The result completes once [`kill_server`](Self::kill_server) loses nothing.
+    pub(super) fn begin_handover(&mut self) -> oneshot::Receiver<()> {
+        let (sender, prepared) = oneshot::channel();
+        let handover = self.server.handover.take().expect("the first handover");
+        handover.send(sender).expect("the server is alive");
+        prepared
     }
 
     /// Kills only the server. Programs wait until the guard's next one is [set](Self::set_server).
