@@ -11,9 +11,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use ozone_fs::MountOptions;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::channel::{Channel, Message};
 use super::held::{Notes, OWN_PROGRAM, borrowed, is_connected};
@@ -28,6 +29,8 @@ const MAX_FAILURES: u32 = 10;
 const STABLE_TIME: Duration = Duration::from_secs(10);
 /// Pacing: the pause after a server that has never served. It doubles, up to 32 times this.
 const START_DELAY: Duration = Duration::from_millis(50);
+/// Deadline: a takeover of a `soft` mount gets at least this long, so that a busy host alone does not end the mount.
+const MIN_TAKEOVER_TIME: Duration = Duration::from_secs(10);
 
 /// A server process.
 struct Server {
@@ -67,6 +70,7 @@ enum Event {
     Candidate(Option<Message>),
     Stop,
     Reload,
+    Overdue,
 }
 
 struct Guard {
@@ -86,10 +90,29 @@ struct Guard {
     /// Servers in a row that have died early, and those at the end of that row that have never served.
     failures: u32,
     failed_starts: u32,
+    /// Set while a `soft` mount has no server that is ready. Only the end of the mount can then fail its calls.
+    deadline: Option<Instant>,
+    is_overdue: bool,
+}
+
+/// Returns the longest time for which calls may wait for a server.
+fn takeover_limit(args: &MountArgs) -> Result<Option<Duration>> {
+    let mut options = MountOptions::default();
+    for list in &args.options {
+        // The first server reports a wrong option.
+        let _ = options.apply(list);
+    }
+    if options.soft.is_some() && args.descriptor_store.is_some() {
+        bail!(
+            "a descriptor store lets calls wait without a limit: omit either -o soft or --descriptor-store"
+        );
+    }
+    Ok(options.soft.map(|soft| soft.max(MIN_TAKEOVER_TIME)))
 }
 
 /// Runs servers until the mount ends, or until a stop signal leaves it to the descriptor store.
 pub(crate) async fn run(args: &MountArgs) -> Result<ExitCode> {
+    let limit = takeover_limit(args)?;
     let stop = StopSignals::watch()?;
     let hangup = signal(SignalKind::hangup()).context("cannot install signal handlers")?;
     let (claim, held) = match &args.descriptor_store {
@@ -110,6 +133,8 @@ pub(crate) async fn run(args: &MountArgs) -> Result<ExitCode> {
         last_ready: None,
         failures: 0,
         failed_starts: 0,
+        deadline: None,
+        is_overdue: false,
     };
     let role = if guard.held.is_empty() {
         FIRST
@@ -124,6 +149,15 @@ pub(crate) async fn run(args: &MountArgs) -> Result<ExitCode> {
         if let Some(code) = guard.exit_code(&mut server).await? {
             return Ok(code);
         }
+        if guard.is_overdue {
+            guard.end(&mut server).await;
+            bail!(
+                "the mount has ended, because no server took it over within the time of -o soft: mount again when the cluster answers"
+            );
+        }
+        guard.deadline = guard
+            .deadline
+            .or_else(|| Instant::now().checked_add(limit?));
         let Some(next) = guard.successor(&server).await else {
             guard.end(&mut server).await;
             bail!(
@@ -176,6 +210,11 @@ impl Guard {
                 }
                 Event::Stop => self.pass_stop(server).await,
                 Event::Reload => self.wants_reload = true,
+                Event::Overdue => {
+                    (self.deadline, self.is_overdue) = (None, true);
+                    // It may have exited already.
+                    let _ = server.child.start_kill();
+                }
             }
             self.begin_reload(server);
         }
@@ -189,6 +228,11 @@ impl Guard {
             claim?.keep(held).await;
             None::<Event>
         };
+        let deadline = self.deadline;
+        let overdue = async {
+            sleep_until(deadline?).await;
+            Some(Event::Overdue)
+        };
         tokio::select! {
             biased;
             received = server.channel.receive() => Event::Server(received),
@@ -196,6 +240,7 @@ impl Guard {
             Some(received) = of_candidate => Event::Candidate(received.map(|(message, _)| message)),
             Some(()) = self.hangup.recv() => Event::Reload,
             Some(event) = keeping => event,
+            Some(event) = overdue => event,
         }
     }
 
@@ -204,6 +249,7 @@ impl Guard {
             Message::Prepared => server.is_prepared = true,
             Message::Released => self.release(server).await,
             Message::Ready => {
+                self.deadline = None;
                 (server.ready_at, self.last_ready) = (Some(Instant::now()), Some(server.pid));
                 if self.held.is_empty() {
                     self.held = descriptors;
