@@ -1,12 +1,13 @@
-//! The commands that `ozone up` suggests work for an unprivileged user.
+//! The commands that `ozone up` suggests, and the takeover of a mount, work for an unprivileged user.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use nix::unistd::User;
 use ozone_tests::cluster::copy_binary;
+use tempfile::TempDir;
 
 /// An unprivileged user that exists on every system.
 const USER: &str = "nobody";
@@ -36,8 +37,8 @@ fn as_user(home: &Path, script: &str) -> Output {
     command.output().expect("unshare, of util-linux")
 }
 
-#[test]
-fn an_unprivileged_user_can_start_and_use_a_cluster() {
+/// Returns a directory, the home of `USER` and the binary in it, and that user.
+fn install() -> (TempDir, PathBuf, PathBuf, User) {
     let scratch = tempfile::tempdir().unwrap();
     let (home, ozone) = (scratch.path().join("home"), scratch.path().join("ozone"));
     fs::set_permissions(scratch.path(), fs::metadata("/usr").unwrap().permissions()).unwrap();
@@ -46,6 +47,32 @@ fn an_unprivileged_user_can_start_and_use_a_cluster() {
     chown(&home, Some(user.uid.as_raw()), Some(user.gid.as_raw())).unwrap();
     // The build directory may be inaccessible to that user.
     copy_binary(&ozone);
+    (scratch, home, ozone, user)
+}
+
+#[test]
+fn a_mount_by_fusermount_survives_a_crash_and_the_next_server_unmounts_it() {
+    let (_scratch, home, ozone, _) = install();
+    let script = format!(
+        "mkdir mnt second; {0} up --auto-ports --datanodes 1 --dir data --mount mnt > summary 2>&1 & up=$!
+        trap 'kill -9 $up $guard 2>/dev/null || true' EXIT
+        for n in $(seq 600); do grep -q ^Ctrl-C summary && break; kill -0 $up || break; sleep 0.1; done
+        {0} mount $(sed -n 's/^ *OM *\\([^ ]*\\).*/\\1/p' summary) second & guard=$!
+        for n in $(seq 600); do ls -l /proc/$guard/fd | grep -q /fuse && break; sleep 0.1; done
+        set -ex; mkdir -p second/vol/bucket; exec 3> second/vol/bucket/file
+        echo old >&3; sync second/vol/bucket/file
+        kill -9 $(cat /proc/$guard/task/$guard/children); stat -f second >&2
+        echo new >&3; exec 3>&-
+        kill $guard; wait $guard; rmdir second; cat mnt/vol/bucket/file",
+        ozone.display()
+    );
+    let output = as_user(&home, &script);
+    assert!(output.stdout.ends_with(b"old\nnew\n"), "{output:?}");
+}
+
+#[test]
+fn an_unprivileged_user_can_start_and_use_a_cluster() {
+    let (_scratch, home, ozone, user) = install();
     let script = format!(
         "mkdir mnt; {} up --auto-ports --datanodes 1 --dir data --mount mnt > summary 2>&1 & up=$!
         trap 'kill -9 $up 2>/dev/null || true' EXIT

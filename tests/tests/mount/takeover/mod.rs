@@ -4,6 +4,7 @@ mod load;
 mod store;
 
 use std::fs::{self, File};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -179,6 +180,46 @@ fn a_write_that_a_crash_loses_fails_only_its_own_descriptor() {
     neighbour.run("write('new') or os.fsync(fd)");
     writer.eval("os.close(fd)");
     assert_eq!(writer.eval("start() or read()"), stored);
+}
+
+#[test]
+fn the_stores_to_a_closed_file_survive_a_crash_that_loses_the_write_of_another_process() {
+    let fixture = Fixture::start();
+    let mapper = lock_holder(&fixture.here("file"));
+    let writer = Program::open(&fixture.here("file"));
+    mapper.run("globals().update(mapped=__import__('mmap').mmap(fd, 3)) or os.close(fd)");
+    mapper.run("mapped.__setitem__(0, ord('O'))");
+    assert_eq!(writer.eval("os.pwrite(fd, b'lost', 1 << 20)"), "4");
+    fixture.crash();
+    mapper.eval("mapped.close()");
+    assert!(fs::read(fixture.there("file")).unwrap().starts_with(b"Old"));
+}
+
+#[test]
+fn a_remount_replaces_the_server() {
+    let fixture = Fixture::start();
+    let (holder, server) = (lock_holder(&fixture.here("file")), fixture.mount.pid());
+    let mut helper = Command::new(binary());
+    helper.arg0("mount.ozone").arg(fixture.cluster.om_address());
+    helper
+        .arg(fixture.mount.path())
+        .args(["-o", "remount,nosuid,nodev"]);
+    assert!(helper.status().unwrap().success());
+    fixture.await_successor(server);
+    assert_eq!(holder.eval("write('new') or os.fsync(fd) or read()"), "new");
+}
+
+#[test]
+fn a_soft_mount_ends_if_no_server_can_take_over() {
+    let mut cluster = Cluster::start(ClusterOptions::single_replica());
+    let mount = cluster.mount_again_with("soft=10");
+    await_device(mount.guard_pid());
+    cluster.kill9();
+    signal(mount.pid(), Signal::SIGKILL);
+    await_exit(mount.guard_pid()).unwrap();
+    wait_until("the mount is disconnected", || {
+        statvfs(mount.path()).err() == Some(Errno::ENOTCONN)
+    });
 }
 
 #[test]

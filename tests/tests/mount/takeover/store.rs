@@ -120,6 +120,17 @@ fn the_next_command_continues_a_mount_after_sigterm_and_sigkill() {
 }
 
 #[test]
+fn soft_is_refused_with_a_descriptor_store() {
+    let line = "mount om /missing -o soft --descriptor-store /missing/socket";
+    let output = Command::new(binary())
+        .args(line.split(' '))
+        .output()
+        .unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("omit either -o soft"), "{error}");
+}
+
+#[test]
 fn a_second_guard_and_other_options_are_refused_and_leave_the_mount() {
     let mut node = Node::start(ClusterOptions::single_replica());
     let holder = lock_holder(&node.here("file"));
