@@ -10,8 +10,8 @@ use crate::wire::access_mode::Mode;
 pub(crate) const APPLY_GROUP: &str = "applyFsGroup";
 
 /// The options of `ozone mount` that a volume may have. The others would lead out of its bucket, give privileges on the
-/// node, use the node's paths or ports, or hide the mount from pods.
-const MOUNT_OPTIONS: &str = "ro rw exec noexec nosuid nodev rights hard soft sync dirsync async direct_io ttl_ms \
+/// node, use the node's paths or ports, or hide the mount from pods. `soft` cannot hold while the driver restarts.
+const MOUNT_OPTIONS: &str = "ro rw exec noexec nosuid nodev rights hard sync dirsync async direct_io ttl_ms \
                              relatime noatime dirty_mb cached_inodes read_ahead_mb threads busy_poll_us read";
 
 /// A supported [`VolumeCapability`].
@@ -64,18 +64,23 @@ impl Access {
         Ok(Self { options, group })
     }
 
-    /// As in the mount, the later one of `ro` and `rw` counts.
     pub(crate) fn is_read_only(&self) -> bool {
-        let last = self.options.iter().rfind(|it| *it == "ro" || *it == "rw");
-        last.is_some_and(|it| it == "ro")
+        has_read_only(&self.options)
     }
 
-    /// Whether a bind mount can give this access to a mount with `options`. It can add only `ro`.
-    pub(crate) fn fits(&self, options: &[String]) -> bool {
+    /// Whether a mount with `options` gives this access. `ro` and `rw` may differ only for a pod that asks to read.
+    pub(crate) fn fits(&self, options: &[String], only_reads: bool) -> bool {
         let is_shared = |it: &&String| *it != "ro" && *it != "rw";
         let own = self.options.iter().filter(is_shared);
         own.eq(options.iter().filter(is_shared))
+            && (only_reads || self.is_read_only() == has_read_only(options))
     }
+}
+
+/// As in the mount, the later one of `ro` and `rw` counts.
+fn has_read_only(options: &[String]) -> bool {
+    let last = options.iter().rfind(|it| *it == "ro" || *it == "rw");
+    last.is_some_and(|it| it == "ro")
 }
 
 /// Refuses all keys but `known`, and those of Kubernetes itself. `kind` is "parameter" or "attribute".
@@ -134,8 +139,17 @@ mod tests {
     #[test]
     fn a_pod_gets_no_mount_that_lacks_its_options() {
         let wanted = access(Mode::MultiNodeReaderOnly, "noexec").unwrap();
-        assert!(wanted.fits(&["noexec".to_owned()]));
-        assert!(!wanted.fits(&["ro".to_owned()]));
+        assert!(wanted.fits(&["noexec".to_owned()], true));
+        assert!(!wanted.fits(&["ro".to_owned()], true));
+    }
+
+    #[test]
+    fn a_writable_and_a_read_only_volume_share_no_mount() {
+        let [writer, reader] = [Mode::MultiNodeMultiWriter, Mode::MultiNodeReaderOnly]
+            .map(|it| access(it, "noexec").unwrap());
+        assert!(!writer.fits(&reader.options, false));
+        assert!(!reader.fits(&writer.options, false));
+        assert!(writer.fits(&writer.options, false) && reader.fits(&reader.options, false));
     }
 
     #[test]

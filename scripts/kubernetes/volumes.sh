@@ -157,7 +157,9 @@ start_pod third restored 1003 3000
 kubectl exec third -- sh -ec 'echo third >>/data/file'
 equal "$(kubectl exec third -- cat /data/file)" $'first\nsecond\nthird'
 equal "$(kubectl exec second -- cat /data/file)" later
-kubectl delete pod second third
+start_pod root shared 0 2000
+refuses 'Read-only' kubectl exec root -- mkdir /data/.snapshot/tuesday
+kubectl delete pod second third root
 
 start_pod writer shared 1004 2000 "$WRITER"
 check_writer 'its start'

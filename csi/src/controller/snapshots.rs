@@ -1,5 +1,5 @@
-//! The snapshots of volumes. Each has the hold [`HOLD`] from its start. That marks it as the driver's, and keeps root in a
-//! pod from removing it by `rmdir`.
+//! The snapshots of volumes. Each has the hold [`HOLD`] from its start. That marks it as the driver's, and keeps root on
+//! other mounts from removing it by `rmdir`.
 
 use ozone_client::Objects;
 use ozone_client::objects::{BucketName, NewSnapshot, Page};

@@ -172,9 +172,9 @@ impl Plugin {
             )));
         };
         // The kubelet stages a handle once, even if several PersistentVolumes have it.
-        if !access.fits(&staged.options) {
+        if !access.fits(&staged.options, request.readonly) {
             return Err(CsiError::Refused(format!(
-                "this node has mounted {id} with the options {:?}: give all its PersistentVolumes the same mountOptions",
+                "this node has mounted {id} with the options {:?}: give all its PersistentVolumes the same mountOptions and accessModes",
                 staged.options
             )));
         }

@@ -141,6 +141,8 @@ impl Process {
         for option in &staged.options {
             command.arg("-o").arg(option);
         }
+        // A snapshot of root in a pod would hold data beyond the quota, and block the deletion of the volume.
+        command.args(["-o", "snapshots=ro"]);
         // In a group of its own, the process gets each signal once, from the plugin.
         command.stdin(Stdio::null()).process_group(0);
         // The process of a killed plugin must make room for that of the next one. The kernel may repeat this signal for

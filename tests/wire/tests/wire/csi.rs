@@ -290,13 +290,7 @@ async fn a_published_volume_outlasts_its_plugin_and_keeps_its_files() {
     let mut node = NodeClient::connect(plugin.address()).await.unwrap();
     let [staging, writer, reader] =
         ["staging", "writer", "reader"].map(|it| cluster.scratch().join(it));
-    let request = StageRequest {
-        volume_id: volume.volume_id.clone(),
-        staging_target_path: text(&staging),
-        volume_capability: Some(capability("")),
-        volume_context: volume.volume_context.clone(),
-    };
-    node.node_stage_volume(request).await.unwrap();
+    stage(&mut node, &volume, &staging).await;
     for (target, readonly, group) in [(&writer, false, GROUP), (&reader, true, GROUP + 1)] {
         let request = PublishRequest {
             volume_id: volume.volume_id.clone(),
@@ -338,16 +332,44 @@ async fn a_published_volume_outlasts_its_plugin_and_keeps_its_files() {
     assert!(pod.wait().unwrap().success());
 
     let mut node = NodeClient::connect(plugin.address()).await.unwrap();
-    remove_volume(&mut node, &volume, &staging, [&writer, &reader]).await;
+    remove_volume(&mut node, &volume, &staging, &[&writer, &reader]).await;
     assert_eq!(fs::read(bucket.join("log")).unwrap(), b"linelinelast");
     assert_eq!(fs::read(bucket.join("old/file")).unwrap(), b"old");
+}
+
+#[tokio::test]
+async fn root_in_a_pod_neither_takes_nor_deletes_snapshots() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let mut controller = Controller::start(&cluster).await;
+    let volume = controller.create("shared", None).await.unwrap();
+    cluster.sh("snapshot create claims/shared monday");
+    let _store = Listener::start(&cluster, "store.sock", "descriptor-store store.sock");
+    let plugin = Listener::node(&cluster);
+    let mut node = NodeClient::connect(plugin.address()).await.unwrap();
+    let staging = cluster.scratch().join("staging");
+    stage(&mut node, &volume, &staging).await;
+    let [monday, tuesday] = ["monday", "tuesday"].map(|it| staging.join(".snapshot").join(it));
+    assert_eq!(errno(fs::create_dir(tuesday)), Errno::EROFS);
+    assert_eq!(errno(fs::remove_dir(&monday)), Errno::EROFS);
+    assert!(monday.is_dir());
+    remove_volume(&mut node, &volume, &staging, &[]).await;
+}
+
+async fn stage(node: &mut NodeClient<Channel>, volume: &Volume, staging: &Path) {
+    let request = StageRequest {
+        volume_id: volume.volume_id.clone(),
+        staging_target_path: text(staging),
+        volume_capability: Some(capability("")),
+        volume_context: volume.volume_context.clone(),
+    };
+    node.node_stage_volume(request).await.unwrap();
 }
 
 async fn remove_volume(
     node: &mut NodeClient<Channel>,
     volume: &Volume,
     staging: &Path,
-    targets: [&PathBuf; 2],
+    targets: &[&Path],
 ) {
     let unstage = UnstageRequest {
         volume_id: volume.volume_id.clone(),
