@@ -32,7 +32,8 @@ services:
         # "prebuilt" uses the package from `make dist`.
         PACKAGE: ${PACKAGE:-compiled}
     hostname: node1
-    command: host run --address=node1 --managers=node1,node2,node3 --dir=/var/lib/ozone/host
+    # A new cluster begins only if all three volumes are empty, as after `down --volumes`.
+    command: host run --address=node1 --managers=node1,node2,node3 --dir=/var/lib/ozone/host --auto-create
     volumes: [node1:/var/lib/ozone]
     ports: ["127.0.0.1:9878:9878", "127.0.0.1:9888:9888"]
 
@@ -54,6 +55,7 @@ services:
     hostname: mount
     environment:
       OZONE_CLIENT_SECRET: ${OZONE_CLIENT_SECRET:-}
+      OZONE_MANAGER_PUBLIC_KEY: ${OZONE_MANAGER_PUBLIC_KEY:-}
     entrypoint: [tini, --, sh, -ec]
     command:
       - |

@@ -2,7 +2,7 @@
 # Follows docs/operations/kubernetes.md on a node in a sandbox: `scripts/kubernetes/test.sh BINARY [STEP...]`.
 # Needs root, and the tools of `scripts/setup.sh kubernetes`.
 #
-# The steps are: up image install s3 volumes outage lost_volume down. After a failure, the node stays until the next
+# The steps are: up image install s3 volumes outage lost_volume all_lost down. After a failure, the node stays until the next
 # `up` or `down`: repeat single steps, or look with `scripts/kubernetes/node.sh run kubectl get pods -A`.
 set -euo pipefail
 
@@ -66,6 +66,7 @@ END
   follow $GUIDE Install
   unset -f helm
   all_ready
+  kube wait --for condition=Complete job/ozone-create --timeout 5m
   refuses 'cannot shrink' helm upgrade ozone deploy/helm/ozone -n ozone --reuse-values --set managers.replicas=1 --dry-run=server
   equal "$(on ozone-manager-0 id -u)" 10001
   [[ $(kube logs ozone-manager-0) == *$'\nom: '* ]] || fail "the log of the pod lacks that of the OM"
@@ -100,18 +101,38 @@ outage() {
   equal "$(restarts)" "$before"
 }
 
+# The running pod keeps the renamed directory.
+empty_volume() {
+  local volume=/var/lib/volumes/$1
+  mv "$volume" "$(mktemp -d "$volume-lost.XXXX")"
+  command install -d -o 10001 -g 10001 "$volume"
+}
+
 lost_volume() {
-  local volume=/var/lib/volumes/ozone-manager-0 id=/var/lib/ozone/host/credentials/cluster-id before
+  local id=/var/lib/ozone/host/credentials/cluster-id before
   before=$(on ozone-manager-0 cat $id)
-  # The running pod keeps the renamed directory.
-  mv $volume "$(mktemp -d $volume-lost.XXXX)"
-  command install -d -o 10001 -g 10001 $volume
+  empty_volume ozone-manager-0
   kube delete pod ozone-manager-0
   all_ready
   equal "$(on ozone-manager-0 cat $id)" "$before"
   equal "$(on ozone-manager-0 ozone admin om roles | wc -l)" 3
   connect
   eventually has_content "${to_s3[@]}" $S3/work/file
+}
+
+creates_no_cluster() {
+  [[ $(kube logs ozone-manager-0) == *'it may have lost one'* ]]
+}
+
+# Not even a return to the revision that has created the cluster may create another.
+all_lost() {
+  local pod job
+  job=$(kube get job ozone-create -o 'jsonpath={.metadata.uid}')
+  for pod in "${PODS[@]}"; do empty_volume "$pod"; done
+  kube delete pod "${PODS[@]}" --grace-period 1
+  eventually creates_no_cluster
+  helm rollback ozone 1 -n ozone
+  equal "$(kube get job ozone-create -o 'jsonpath={.metadata.uid} {.status.succeeded}')" "$job 1"
 }
 
 show_logs() {
@@ -129,7 +150,7 @@ if [[ ${1:-} == --inside ]]; then
   "$2"
   exit
 fi
-(($#)) || set -- up image install s3 volumes outage lost_volume down
+(($#)) || set -- up image install s3 volumes outage lost_volume all_lost down
 for step in "$@"; do
   echo "kubernetes-test: $step ($SECONDS s)"
   case $step in
@@ -143,7 +164,7 @@ for step in "$@"; do
       $NODE load "$archive"
       ;;
     volumes) scripts/kubernetes/volumes.sh ;;
-    install | s3 | outage | lost_volume) $NODE run scripts/kubernetes/test.sh "$binary" --inside "$step" ;;
+    install | s3 | outage | lost_volume | all_lost) $NODE run scripts/kubernetes/test.sh "$binary" --inside "$step" ;;
     *) fail "unknown step $step" ;;
   esac
 done

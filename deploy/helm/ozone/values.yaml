@@ -5,6 +5,9 @@ image: ""
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []
 
+# Whether `helm install` begins a new cluster on empty volumes. With false, the pods wait, as for a restore.
+createCluster: true
+
 # Each runs SCM, the OM, a datanode, an S3 gateway and the console.
 managers:
   # 1 or 3.
@@ -56,7 +59,7 @@ tls:
   # Further host names in the generated one.
   hosts: []
 
-# Your own Secret, with accessKey, secretKey, manager and datanode, and optionally client and administrator.
+# Your own Secret, with accessKey, secretKey, manager, managerPublicKey and datanode, and optionally client and administrator.
 secretName: ""
 
 # For the files that settings name, such as the key of backups.

@@ -54,6 +54,12 @@ pub(crate) enum HostCommand {
     Remove(fleet::remove::RemoveArgs),
     /// Sets this host up from its options and environment, and runs its services in the foreground. For containers.
     Run(foreground::RunArgs),
+    /// Lets the empty hosts of `ozone host run --managers` create their cluster, and waits for it. Needs OZONE_MANAGER_SECRET.
+    Create {
+        /// The first of --managers.
+        #[arg(default_value = "127.0.0.1")]
+        manager: String,
+    },
     /// Starts services of this host, by default all.
     Start { services: Vec<Service> },
     /// Stops services of this host, by default all. Warns if the cluster needs them.
@@ -108,6 +114,7 @@ pub(crate) async fn run(command: HostCommand, config: Config) -> Result<ExitCode
             HostCommand::Remove(args) => fleet::remove::run(&args, config),
             HostCommand::Token(args) => token::run(&args, &host?),
             HostCommand::Run(args) => foreground::run(args, &config),
+            HostCommand::Create { manager } => foreground::create(&manager),
             HostCommand::Start { services } => {
                 let host = settings::fetch(&host?)?;
                 control::start(&host, &host.select(&services)?)

@@ -49,6 +49,8 @@ initContainers:
         valueFrom: {configMapKeyRef: {name: "{{ $cluster.release }}-hosts", key: managers}}
       - name: OZONE_{{ upper $kind }}_SECRET
         valueFrom: {secretKeyRef: {name: {{ $cluster.secretName | default $cluster.release | quote }}, key: {{ $kind }}}}
+      - name: OZONE_MANAGER_PUBLIC_KEY
+        valueFrom: {secretKeyRef: {name: {{ $cluster.secretName | default $cluster.release | quote }}, key: managerPublicKey}}
     securityContext: {allowPrivilegeEscalation: false{{ if eq $kind "administrator" }}, capabilities: {drop: [ALL]}{{ end }}}
     volumeMounts: [{name: cluster, mountPath: /var/lib/ozone}]
 {{- end }}

@@ -26,6 +26,14 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- join (index . 2) $names }}
 {{- end }}
 
+{{/* The public half of an Ed25519 key, both in DER and Base64. Helm computes it only as a part of a certificate. */}}
+{{- define "ozone.publicKey" -}}
+{{- $pem := printf "-----BEGIN PRIVATE KEY-----\n%s\n-----END PRIVATE KEY-----\n" (trim .) }}
+{{- $certificate := regexReplaceAll "-----[A-Z ]+-----|\n" (genCAWithKey "managers" 1 $pem).Cert "" | b64dec }}
+{{- $prefix := b64dec "MCowBQYDK2VwAyEA" }}
+{{- index (splitList $prefix $certificate) 1 | trunc 32 | print $prefix | b64enc }}
+{{- end }}
+
 {{/* An environment variable from the Secret. Takes the root, the variable, the key, and whether it is optional. */}}
 {{- define "ozone.secretVariable" -}}
 {{- $root := index . 0 -}}

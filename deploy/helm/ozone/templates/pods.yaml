@@ -94,6 +94,8 @@ spec:
             {{- include "ozone.secretVariable" (list $ "OZONE_ADMINISTRATOR_SECRET" "administrator" true) | nindent 12 }}
             {{- include "ozone.secretVariable" (list $ "OZONE_ACCESS_KEY" "accessKey" false) | nindent 12 }}
             {{- include "ozone.secretVariable" (list $ "OZONE_SECRET_KEY" "secretKey" false) | nindent 12 }}
+            {{- else }}
+            {{- include "ozone.secretVariable" (list $ "OZONE_MANAGER_PUBLIC_KEY" "managerPublicKey" false) | nindent 12 }}
             {{- end }}
           ports:
             - {name: host, containerPort: 9899}

@@ -10,7 +10,10 @@ metadata:
     helm.sh/resource-policy: keep
 data:
   accessKey: {{ $old.accessKey | default (b64enc "root") | quote }}
-  {{- range list "secretKey" "manager" "datanode" "client" "administrator" }}
+  {{- $private := $old.manager | default "" | b64dec | default (index (genPrivateKey "ed25519" | splitList "\n") 1) }}
+  manager: {{ b64enc $private | quote }}
+  managerPublicKey: {{ include "ozone.publicKey" $private | b64enc | quote }}
+  {{- range list "secretKey" "datanode" "client" "administrator" }}
   {{ . }}: {{ get $old . | default (randAlphaNum 40 | b64enc) | quote }}
   {{- end }}
 {{- end }}

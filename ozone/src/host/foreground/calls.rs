@@ -3,6 +3,7 @@
 //! A call and its answer are sealed with the secret of one kind of host, and travel by plain HTTP. The answer is sealed for
 //! the text of its call, which is new each time. So an eavesdropper can neither read a token, nor replay the answer
 //! "empty" that a datanode gave last year to make the first manager create a second cluster.
+//! A manager also [signs](super::manager_key) its answers.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -13,8 +14,10 @@ use ozone_common::config::HostPort;
 use ozone_common::http::fetch;
 use ozone_security::hosts::addresses_of;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
-use super::secret::Secret;
+use super::manager_key::PUBLIC_VARIABLE;
+use super::secret::{Kind, Secrets};
 use crate::host::block_on;
 
 /// The port of the calls and of the probes.
@@ -49,8 +52,15 @@ impl Phase {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Call {
     pub(super) time_ms: u64,
-    /// Set if the caller asks for an invitation.
-    pub(super) joining: Option<Joining>,
+    pub(super) request: Request,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Request {
+    Phase,
+    Invitation(Joining),
+    /// Lets this [`Answer::process`] create a cluster. A replay after the loss of its volume meets another process.
+    Creation(Uuid),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -63,7 +73,11 @@ pub(super) struct Joining {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Answer {
     pub(super) address: String,
+    /// New at each start.
+    pub(super) process: Uuid,
     pub(super) phase: Phase,
+    /// Whether the host is a manager of a cluster.
+    pub(super) is_managing: bool,
     pub(super) invitation: Option<Invitation>,
 }
 
@@ -74,9 +88,9 @@ pub(super) struct Invitation {
     pub(super) administrator: Option<String>,
 }
 
-/// Returns the phase of the server `host`. Blocks.
-pub(super) fn phase(secret: &Secret, host: &str) -> Result<Phase> {
-    let answer = call(secret, host, None, PHASE_TIMEOUT)?;
+/// Returns the phase of the server `host`, by the secret of `kind`. Blocks.
+pub(super) fn phase(secrets: &Secrets, kind: Kind, host: &str) -> Result<Phase> {
+    let answer = call(secrets, kind, host, Request::Phase)?;
     // A name may still resolve to an IP address that another container has taken.
     ensure!(
         answer.address == host,
@@ -87,30 +101,64 @@ pub(super) fn phase(secret: &Secret, host: &str) -> Result<Phase> {
 }
 
 /// Asks `manager` to admit the host `address`. Blocks.
-pub(super) fn invitation(secret: &Secret, manager: &str, address: &str) -> Result<Invitation> {
+pub(super) fn invitation(
+    secrets: &Secrets,
+    kind: Kind,
+    manager: &str,
+    address: &str,
+) -> Result<Invitation> {
     // A dead manager must not take the longer deadline.
-    call(secret, manager, None, PHASE_TIMEOUT)?;
-    let joining = Some(Joining {
+    call(secrets, kind, manager, Request::Phase)?;
+    let joining = Request::Invitation(Joining {
         address: address.to_owned(),
         ip: addresses_of(address).first().copied(),
     });
-    let answer = call(secret, manager, joining, INVITATION_TIMEOUT)?;
+    let answer = call(secrets, kind, manager, joining)?;
     answer
         .invitation
         .with_context(|| format!("{manager} is in no cluster yet"))
 }
 
-fn call(secret: &Secret, host: &str, joining: Option<Joining>, limit: Duration) -> Result<Answer> {
+/// Lets `manager` create a cluster, and fails until it is in one. Blocks.
+pub(super) fn creation(secrets: &Secrets, manager: &str) -> Result<()> {
+    let answer = call(secrets, Kind::Manager, manager, Request::Phase)?;
+    if answer.phase == Phase::Empty {
+        call(
+            secrets,
+            Kind::Manager,
+            manager,
+            Request::Creation(answer.process),
+        )?;
+    }
+    ensure!(
+        answer.is_managing,
+        "{manager} is in no cluster yet: its log has the reason"
+    );
+    Ok(())
+}
+
+fn call(secrets: &Secrets, kind: Kind, host: &str, request: Request) -> Result<Answer> {
+    let secret = secrets.get(kind)?;
+    let limit = match request {
+        Request::Invitation(_) => INVITATION_TIMEOUT,
+        Request::Phase | Request::Creation(_) => PHASE_TIMEOUT,
+    };
     let time_ms = SystemClock::new().wall_ms();
-    let sealed = secret.seal(CONTEXT, &Call { time_ms, joining })?;
+    let sealed = secret.seal(CONTEXT, &Call { time_ms, request })?;
     let url = format!("http://{}{PATH}?{sealed}", HostPort::new(host, PORT));
     let body = match block_on(fetch(&url, limit)) {
         Ok(body) => Some(body),
         Err(error) => error.body(),
     };
     let body = body.with_context(|| format!("{host} does not answer on port {PORT}"))?;
-    let answer = secret.open::<Result<Answer, String>>(&sealed, &String::from_utf8_lossy(&body));
-    answer
-        .with_context(|| format!("{host} has another {}, or none", secret.kind().variable()))?
+    let another_secret = || format!("{host} has another {}, or none", kind.variable());
+    ensure!(!body.is_empty(), another_secret());
+    let signed = String::from_utf8_lossy(&body);
+    let answer = secrets.managers.verify(&sealed, &signed).with_context(|| {
+        format!("{host} is no manager of this cluster: check --managers and {PUBLIC_VARIABLE}")
+    })?;
+    secret
+        .open::<Result<Answer, String>>(&sealed, answer)
+        .with_context(another_secret)?
         .map_err(|reason| anyhow!("{host} refuses: {reason}"))
 }

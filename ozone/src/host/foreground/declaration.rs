@@ -2,14 +2,15 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, ensure};
-use clap::{Args, ValueEnum};
+use clap::Args;
 use ozone_common::config::{Config, HostPort, source_of_route};
 use ozone_common::http::TLS_KEY;
 
-use super::secret::{Kind, Secret};
-use super::{until, variable};
+use super::secret::{Kind, Secrets};
+use super::until;
 use crate::host::service::Service;
 use crate::host::setup;
 use crate::host::site::{self, HostArgs, Plan};
@@ -33,7 +34,8 @@ const DEFAULTS_ALONE: [(&str, &str); 3] = [
 #[command(
     after_help = "A manager needs a key for S3 in OZONE_ACCESS_KEY and OZONE_SECRET_KEY. With --managers, each host needs \
     the secret of its kind: OZONE_MANAGER_SECRET, OZONE_DATANODE_SECRET, OZONE_CLIENT_SECRET or OZONE_ADMINISTRATOR_SECRET. \
-    A manager admits the kinds whose secrets it has. Each start replaces ozone-site.xml in OZONE_CONF_DIR by the values of --set."
+    A manager admits the kinds whose secrets it has. Other hosts also need OZONE_MANAGER_PUBLIC_KEY. \
+    Each start replaces ozone-site.xml in OZONE_CONF_DIR by the values of --set."
 )]
 pub(crate) struct RunArgs {
     /// The kind of this host.
@@ -46,6 +48,9 @@ pub(crate) struct RunArgs {
     /// For a manager: a file with the --address of each host of the kind datanode. It may change at any time.
     #[arg(long, value_name = "FILE", requires = "managers")]
     datanodes: Option<PathBuf>,
+    /// Does not wait for `ozone host create`. After the loss of all volumes, a new cluster then begins.
+    #[arg(long, requires = "managers")]
+    auto_create: bool,
     #[command(flatten)]
     host: HostArgs,
 }
@@ -53,17 +58,20 @@ pub(crate) struct RunArgs {
 /// This host and its cluster, as the operator has declared them.
 pub(super) struct Declaration {
     args: RunArgs,
-    secrets: Vec<Secret>,
+    /// Absent if this host is the whole cluster.
+    secrets: Option<Secrets>,
+    /// Whether the operator wants a new cluster. It does not outlast this process.
+    may_create: AtomicBool,
 }
 
 impl Declaration {
     pub(super) fn new(args: RunArgs) -> Result<Self> {
-        let mut secrets = Vec::new();
-        for &kind in Kind::value_variants() {
-            let text = variable(kind.variable());
-            secrets.extend(text.map(|it| Secret::new(kind, &it)).transpose()?);
-        }
-        let declared = Self { args, secrets };
+        let is_alone = args.managers.is_empty();
+        let declared = Self {
+            secrets: (!is_alone).then(|| Secrets::of(args.kind)).transpose()?,
+            may_create: AtomicBool::new(is_alone || args.auto_create),
+            args,
+        };
         declared.check()?;
         Ok(declared)
     }
@@ -74,10 +82,9 @@ impl Declaration {
             ensure!(is_manager, "name the managers with --managers");
             return Ok(());
         }
-        self.secret(self.kind())?;
         if self.args.datanodes.is_some() {
             ensure!(is_manager, "only a manager takes --datanodes");
-            self.secret(Kind::Datanode)?;
+            self.secrets()?.get(Kind::Datanode)?;
         }
         ensure!(
             !self.kind().is_server() || self.args.host.address.is_some(),
@@ -102,18 +109,18 @@ impl Declaration {
         named.unwrap_or_else(|| ALONE.to_string())
     }
 
-    pub(super) fn secrets(&self) -> &[Secret] {
-        &self.secrets
+    pub(super) fn secrets(&self) -> Result<&Secrets> {
+        self.secrets
+            .as_ref()
+            .context("name the managers with --managers")
     }
 
-    pub(super) fn secret(&self, kind: Kind) -> Result<&Secret> {
-        let found = self.secrets.iter().find(|it| it.kind() == kind);
-        found.with_context(|| {
-            format!(
-                "{} is not set: give the managers and each host of that kind one value from `openssl rand -hex 32`",
-                kind.variable()
-            )
-        })
+    pub(super) fn may_create(&self) -> bool {
+        self.may_create.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn allow_creation(&self) {
+        self.may_create.store(true, Ordering::Relaxed);
     }
 
     /// Whether this is the only host that may create the cluster.

@@ -3,6 +3,7 @@
 //! An empty volume does not tell a new cluster from a lost disk. So only the first manager creates a cluster, and only
 //! after each other server has answered that it is empty too. Suppose that the only manager loses its volume while a
 //! datanode is off. The datanode is silent at first, and later answers that it has data. The manager waits in both cases.
+//! After the loss of all volumes, no server can object. So the manager also waits for `ozone host create`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -86,13 +87,13 @@ fn find(
 ) -> Result<Option<(String, Invitation)>> {
     let mut reasons = BTreeSet::new();
     for manager in declared.other_managers()? {
-        match calls::invitation(declared.secret(declared.kind())?, &manager, address) {
+        match calls::invitation(declared.secrets()?, declared.kind(), &manager, address) {
             Ok(invitation) => return Ok(Some((manager, invitation))),
             Err(error) => reasons.insert(describe(&error)),
         };
     }
     if declared.is_first_manager()? {
-        match check_all_empty(declared, is_empty) {
+        match check_may_create(declared, is_empty) {
             Ok(()) => return Ok(None),
             Err(error) => reasons.insert(format!(
                 "this host creates no cluster, because {} (see \"Lost volumes\" in docs/operations/kubernetes.md)",
@@ -103,7 +104,7 @@ fn find(
     Err(anyhow!(Vec::from_iter(reasons).join("; ")))
 }
 
-fn check_all_empty(declared: &Declaration, is_empty: bool) -> Result<()> {
+fn check_may_create(declared: &Declaration, is_empty: bool) -> Result<()> {
     ensure!(is_empty, "it has a part of one");
     for (kind, hosts) in [
         (Kind::Manager, declared.other_managers()?),
@@ -111,11 +112,15 @@ fn check_all_empty(declared: &Declaration, is_empty: bool) -> Result<()> {
     ] {
         for host in hosts {
             ensure!(
-                calls::phase(declared.secret(kind)?, &host)? == Phase::Empty,
+                calls::phase(declared.secrets()?, kind, &host)? == Phase::Empty,
                 "{host} is not empty"
             );
         }
     }
+    ensure!(
+        declared.may_create(),
+        "it may have lost one: restore that, or run `ozone host create`"
+    );
     Ok(())
 }
 

@@ -19,8 +19,9 @@ use ozone_security::join::JoinTerms;
 use ozone_security::subtree::MountLimits;
 use parking_lot::Mutex;
 use tokio::time::timeout;
+use uuid::Uuid;
 
-use super::calls::{Answer, CONTEXT, Call, Invitation, Joining, PATH, PORT, Phase};
+use super::calls::{Answer, CONTEXT, Call, Invitation, Joining, PATH, PORT, Phase, Request};
 use super::declaration::Declaration;
 use super::secret::Kind;
 use crate::daemon::blocking;
@@ -38,6 +39,7 @@ const MAX_CALL_AGE_MS: u64 = 60_000;
 
 pub(super) struct Listener {
     declared: Arc<Declaration>,
+    process: Uuid,
     phase: Mutex<Phase>,
     /// Set once this host is a manager of a cluster.
     manager: OnceLock<Host>,
@@ -49,6 +51,7 @@ impl Listener {
     pub(super) async fn start(declared: Arc<Declaration>) -> Result<(Arc<Self>, HttpServer)> {
         let listener = Arc::new(Self {
             declared,
+            process: Uuid::new_v4(),
             phase: Mutex::new(Phase::NotReady),
             manager: OnceLock::new(),
             recent: Mutex::default(),
@@ -87,8 +90,19 @@ impl Listener {
 
     /// Blocks.
     fn answer(&self, kind: Kind, call: Call) -> Result<Answer> {
+        if let Request::Creation(process) = call.request {
+            ensure!(
+                kind == Kind::Manager && self.declared.is_first_manager()?,
+                "only the first of --managers creates a cluster: call that one, with {}",
+                Kind::Manager.variable()
+            );
+            ensure!(process == self.process, "it has restarted: repeat the call");
+            self.declared.allow_creation();
+        }
         let mut invitation = None;
-        if let Some((Joining { address, ip }, host)) = call.joining.zip(self.manager.get()) {
+        if let Request::Invitation(Joining { address, ip }) = call.request
+            && let Some(host) = self.manager.get()
+        {
             self.declared.check_listed(kind, &address)?;
             // SCM would refuse the join. A name server may still have the address of the previous container.
             ensure!(
@@ -101,7 +115,9 @@ impl Listener {
         }
         Ok(Answer {
             address: self.declared.address(),
+            process: self.process,
             phase: self.phase(),
+            is_managing: self.manager.get().is_some(),
             invitation,
         })
     }
@@ -117,8 +133,9 @@ async fn ready(State(listener): State<Arc<Listener>>) -> StatusCode {
 async fn receive(State(listener): State<Arc<Listener>>, uri: Uri) -> Result<String, StatusCode> {
     let sealed = uri.query().unwrap_or_default();
     let declared = listener.declared.clone();
-    let (secret, call) = declared
-        .secrets()
+    let secrets = declared.secrets().map_err(|_| StatusCode::FORBIDDEN)?;
+    let (secret, call) = secrets
+        .all()
         .iter()
         .find_map(|it| Some((it, it.open::<Call>(CONTEXT, sealed)?)))
         .ok_or(StatusCode::FORBIDDEN)?;
@@ -127,6 +144,7 @@ async fn receive(State(listener): State<Arc<Listener>>, uri: Uri) -> Result<Stri
     let answer = answer.flatten().map_err(|error| describe(&error));
     secret
         .seal(sealed, &answer)
+        .map(|it| secrets.managers.sign(sealed, &it))
         .map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)
 }
 

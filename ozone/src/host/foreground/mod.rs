@@ -5,6 +5,7 @@ mod calls;
 mod declaration;
 mod enrolment;
 mod listener;
+mod manager_key;
 mod s3_key;
 mod secret;
 mod turns;
@@ -21,6 +22,7 @@ use self::declaration::Declaration;
 pub(crate) use self::declaration::RunArgs;
 use self::listener::Listener;
 use self::s3_key::S3Key;
+use self::secret::{Kind, Secrets};
 use super::site::{Host, Plan};
 use super::{block_on, control, fleet, supervisor};
 use crate::daemon::blocking;
@@ -63,6 +65,13 @@ pub(super) fn run(args: RunArgs, given: &Config) -> Result<()> {
         control::stop(&host, &host.services())?;
     }
     outcome
+}
+
+/// `ozone host create`. Blocks.
+pub(super) fn create(manager: &str) -> Result<()> {
+    let secrets = Secrets::of(Kind::Manager)?;
+    until("the cluster", || calls::creation(&secrets, manager));
+    output::line(format_args!("ozone: {manager} is in a cluster"))
 }
 
 /// Starts the services, and reports their health until the host stops.

@@ -9,6 +9,8 @@ use ring::hmac;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::manager_key::ManagerKey;
+use super::variable;
 use crate::host::token;
 
 /// One recorded call lets an eavesdropper try guesses without a limit.
@@ -51,6 +53,40 @@ impl Kind {
     }
 }
 
+/// The keys in the environment of this host.
+pub(super) struct Secrets {
+    pub(super) managers: ManagerKey,
+    shared: Vec<Secret>,
+}
+
+impl Secrets {
+    /// Fails unless they suffice for a host of the kind `own`.
+    pub(super) fn of(own: Kind) -> Result<Self> {
+        let (managers, mut shared) = (ManagerKey::of(own)?, Vec::new());
+        for &kind in Kind::value_variants() {
+            let text = variable(kind.variable());
+            shared.extend(text.map(|it| Secret::new(kind, &it)).transpose()?);
+        }
+        let secrets = Self { managers, shared };
+        secrets.get(own)?;
+        Ok(secrets)
+    }
+
+    pub(super) fn all(&self) -> &[Secret] {
+        &self.shared
+    }
+
+    pub(super) fn get(&self, kind: Kind) -> Result<&Secret> {
+        let found = self.shared.iter().find(|it| it.kind == kind);
+        found.with_context(|| {
+            format!(
+                "{} is not set: give the managers and each host of that kind one value from `openssl rand -hex 32`",
+                kind.variable()
+            )
+        })
+    }
+}
+
 /// The key of one kind of host.
 pub(super) struct Secret {
     kind: Kind,
@@ -58,7 +94,7 @@ pub(super) struct Secret {
 }
 
 impl Secret {
-    pub(super) fn new(kind: Kind, text: &str) -> Result<Self> {
+    fn new(kind: Kind, text: &str) -> Result<Self> {
         let name = kind.variable();
         ensure!(
             text.len() >= MIN_SECRET_LEN,

@@ -44,7 +44,7 @@ pub(super) fn wait(declared: &Declaration, host: &Host, listener: &Listener) {
 }
 
 fn check(declared: &Declaration, host: &Host) -> Result<()> {
-    let phase = |kind, host: &str| calls::phase(declared.secret(kind).ok()?, host).ok();
+    let phase = |kind, host: &str| calls::phase(declared.secrets().ok()?, kind, host).ok();
     let (ready, absent): (Vec<_>, Vec<_>) = declared
         .other_managers()?
         .into_iter()

@@ -10,6 +10,8 @@ const AS_USER: &str =
     "OZONE_CONF_DIR=/var/lib/ozone/conf setpriv --reuid ozone --regid ozone --clear-groups";
 const RUN: &str = "ozone host run --dir /var/lib/ozone/host";
 const CLUSTER_ID: &str = "cat /var/lib/ozone/host/credentials/cluster-id";
+const PRIVATE_KEY: &str = "MC4CAQAwBQYDK2VwBCIEIETw2uW8Nrd3nY8Bg7oV3h3JDJ7shLF/Kof9Mbwj5eFc";
+const PUBLIC_KEY: &str = "MCowBQYDK2VwAyEATgjvlo3m1a4q4jYW6fT3mKVh5lyFBmw+hkDngNtWdDA=";
 
 fn address(host: usize) -> String {
     Subnet::Private.address(host).to_string()
@@ -17,9 +19,10 @@ fn address(host: usize) -> String {
 
 /// Returns the variables with the secrets of these kinds of hosts.
 fn secrets(kinds: &[&str]) -> String {
-    let variables = kinds
-        .iter()
-        .map(|kind| format!("OZONE_{kind}_SECRET={kind:-<32}"));
+    let variables = kinds.iter().map(|&kind| match kind {
+        "MANAGER" => format!("OZONE_MANAGER_SECRET={PRIVATE_KEY}"),
+        _ => format!("OZONE_{kind}_SECRET={kind:-<32} OZONE_MANAGER_PUBLIC_KEY={PUBLIC_KEY}"),
+    });
     Vec::from_iter(variables).join(" ")
 }
 
@@ -104,6 +107,45 @@ fn one_container_serves_only_the_holder_of_its_latest_key() {
 }
 
 #[test]
+fn the_only_server_creates_no_second_cluster_after_the_loss_of_its_volume() {
+    let mut hosts = Hosts::new(2);
+    let (manager, secret) = (address(1), secrets(&["MANAGER"]));
+    let start_manager = |hosts: &Hosts| {
+        let options = format!("--managers {manager} --address {manager}");
+        start(hosts, 1, &format!("{KEY} {secret}"), &options);
+    };
+    start_manager(&hosts);
+    hosts.run(
+        2,
+        &format!("{secret} timeout 240 ozone host create {manager}"),
+    );
+    hosts.run(1, CLUSTER_ID);
+
+    lose_volume(&mut hosts, 1);
+    start_manager(&hosts);
+    assert_waits(&hosts, 1, "it may have lost one");
+}
+
+#[test]
+fn a_holder_of_the_clients_secret_cannot_pose_as_their_manager() {
+    let hosts = Hosts::new(2);
+    let (impostor, secret) = (address(1), secrets(&["CLIENT"]));
+    let own_key = PRIVATE_KEY.replace('/', "+");
+    let variables = format!("{KEY} {secret} OZONE_MANAGER_SECRET={own_key}");
+    let options = format!("--managers {impostor} --address {impostor} --auto-create");
+    start(&hosts, 1, &variables, &options);
+    wait_until_ready(&hosts, 1);
+    start(
+        &hosts,
+        2,
+        &secret,
+        &format!("--managers {impostor} --kind client"),
+    );
+    wait_for_notice(&hosts, 2, "is no manager of this cluster");
+    hosts.run(2, &format!("! {CLUSTER_ID}"));
+}
+
+#[test]
 fn the_only_manager_creates_no_second_cluster_beside_its_datanode() {
     let mut hosts = Hosts::new(3);
     let [manager, datanode, stranger] = [1, 2, 3].map(address);
@@ -113,8 +155,9 @@ fn the_only_manager_creates_no_second_cluster_beside_its_datanode() {
             "{KEY} {}",
             secrets(&["MANAGER", "DATANODE", "ADMINISTRATOR"])
         );
-        let options =
-            format!("--managers {manager} --address {manager} --datanodes /srv/datanodes");
+        let options = format!(
+            "--managers {manager} --address {manager} --datanodes /srv/datanodes --auto-create"
+        );
         start(hosts, 1, &variables, &options);
     };
     let start_datanode = |hosts: &Hosts, host: usize| {
@@ -158,7 +201,10 @@ fn the_first_of_three_managers_rejoins_with_an_empty_volume_and_stops_in_turn() 
     let mut hosts = Hosts::new(3);
     let start_manager = |hosts: &Hosts, host: usize| {
         let variables = format!("{KEY} {}", secrets(&["MANAGER"]));
-        let options = format!("--managers /srv/managers --address {}", address(host));
+        let options = format!(
+            "--managers /srv/managers --auto-create --address {}",
+            address(host)
+        );
         start(hosts, host, &variables, &options);
     };
     let declare = |hosts: &Hosts, host: usize, count: usize| {
