@@ -6,10 +6,12 @@ use fuser::{InitFlags, KernelConfig};
 use prost::Message;
 
 use crate::fuse::locks;
+use crate::kernel::page_size;
 use crate::vfs::Vfs;
 
-/// Maximum size of a write request, in bytes.
-pub(super) const MAX_WRITE: u32 = 1 << 20;
+/// Maximum number of pages in a request. Each buffer of a `writev` takes at least one, whatever their size, so fewer would split
+/// a short append.
+const MAX_PAGES: usize = 256;
 /// Maximum number of outstanding background requests (read-ahead, releases).
 pub(super) const MAX_BACKGROUND: u16 = 1024;
 /// With this many, the kernel reads ahead only where a thread waits.
@@ -68,7 +70,7 @@ impl Protocol {
         let body = [
             self.major,
             self.minor,
-            MAX_WRITE,
+            max_write() as u32,
             flags as u32,
             (flags >> 32) as u32,
         ];
@@ -76,6 +78,11 @@ impl Protocol {
         request.resize(INIT_BYTES, 0);
         request
     }
+}
+
+/// Returns the maximum size of a write request, in bytes. fuser derives the limit of pages from it.
+pub(crate) fn max_write() -> usize {
+    MAX_PAGES * page_size()
 }
 
 /// Fails if the kernel lacks file locks or rejects a limit. All other capabilities are optional.
@@ -108,7 +115,7 @@ pub(super) fn negotiate(vfs: &Vfs, config: &mut KernelConfig) -> io::Result<()> 
     let direct_mmap = config.add_capabilities(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP);
     vfs.set_direct_mmap(direct_mmap.is_ok());
     let sizes = [
-        config.set_max_write(MAX_WRITE).is_ok(),
+        config.set_max_write(max_write() as u32).is_ok(),
         config.set_max_background(MAX_BACKGROUND).is_ok(),
         config
             .set_congestion_threshold(CONGESTION_THRESHOLD)

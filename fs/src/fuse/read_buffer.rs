@@ -16,7 +16,7 @@ use nix::errno::Errno;
 use nix::libc;
 use parking_lot::{Condvar, Mutex};
 
-use crate::fuse::init::MAX_WRITE;
+use crate::fuse::init::max_write;
 use crate::kernel::page_size;
 
 /// `FUSE_FORGET`, and the length of that request with its header.
@@ -108,7 +108,7 @@ fn populate(req: &Request) {
         // Fails before Linux 5.14, where an upgrade stops the readers first.
         libc::madvise(
             start,
-            MAX_WRITE as usize + 2 * page,
+            max_write() + 2 * page,
             libc::MADV_POPULATE_WRITE,
         )
     };
@@ -138,7 +138,7 @@ mod tests {
         fn statfs(&self, req: &Request, _: INodeNo, _: ReplyStatfs) {
             let header = std::ptr::from_ref(req).cast::<libc::c_void>().cast_mut();
             let (page, mut flags) = (
-                header.map_addr(|it| (it + MAX_WRITE as usize) & !(page_size() - 1)),
+                header.map_addr(|it| (it + max_write()) & !(page_size() - 1)),
                 0,
             );
             // SAFETY: the kernel writes one byte for one page.

@@ -19,6 +19,7 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use tokio::io::unix::AsyncFd;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::fuse::init::max_write;
 use crate::fuse::notify_threads::clone_device;
 
 /// The subcommand that runs the reaper. Its argument is the pid of the server.
@@ -26,8 +27,8 @@ pub const COMMAND: &str = "mount-reaper";
 /// The reaper's environment variable with the text from which it reports the death.
 pub const INPUT_ENV: &str = "OZONE_REAPER_INPUT";
 
-/// Larger than any request, in bytes.
-const REQUEST_BUFFER_SIZE: usize = (1 << 20) + (64 << 10);
+/// More than the headers of any request, in bytes.
+const HEADER_ROOM: usize = 64 << 10;
 /// `FUSE_FORGET`, `FUSE_INTERRUPT` and `FUSE_BATCH_FORGET` in the kernel's fuse.h.
 const NO_REPLY_OPCODES: [u32; 3] = [2, 36, 42];
 /// Size of an error reply (`fuse_out_header`), in bytes.
@@ -102,7 +103,7 @@ pub fn reap(server: i32) -> BoxFuture<'static, io::Result<()>> {
 
 /// Fails all requests until the connection ends.
 fn refuse(mut device: &File) {
-    let mut request = vec![0; REQUEST_BUFFER_SIZE];
+    let mut request = vec![0; max_write() + HEADER_ROOM];
     loop {
         match device.read(&mut request) {
             Ok(length) => {
