@@ -10,12 +10,13 @@ RELEASE := $(CARGO_TARGET_DIR)/release
 # `release` has no debug assertions, and runs faster.
 PROFILE ?= dev
 BIN := $(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)/ozone
+ARM_BIN := $(CARGO_TARGET_DIR)/aarch64-unknown-linux-gnu/$(PROFILE:dev=debug)/ozone
 # Small incremental builds spend much time in the kernel, so more jobs than cores keep these busy.
 TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --jobs $(shell expr 2 \* $$(nproc)))
 # Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
 BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
 
-.PHONY: help setup tools long-tools build test-binaries up demo manual dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance container-test kubernetes-test csi-test s3-clients one simulate soak bench bench-scm
+.PHONY: help setup tools long-tools build test-binaries up demo manual dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance container-test kubernetes-test csi-test aarch64 portability-test s3-clients one simulate soak bench bench-scm
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
@@ -23,10 +24,11 @@ help:
 	@echo 'make demo    run nine servers as separate processes, and kill the leaders during a copy'
 	@echo 'make test    set up, and run the checks and tests; without root, it names the tests that it skips'
 	@echo 'make long-test   run the tests of .config/long-tests.txt, which "make test" leaves out'
-	@echo 'make conformance   run the S3 clients, pjdfstest, fsx, the contract tests of Hadoop, Spark and DistCp, and the next three; needs root   (OPERATIONS=10000 SEED=)'
+	@echo 'make conformance   run the S3 clients, pjdfstest, fsx, the contract tests of Hadoop, Spark and DistCp, and the next four; needs root   (OPERATIONS=10000 SEED=)'
 	@echo 'make container-test   build the image, and run it with podman and Compose; needs root   (STEPS="up single compose down")'
 	@echo 'make kubernetes-test   install the charts on a node in a sandbox; needs root   (STEPS="up image install s3 volumes outage lost_volume down")'
 	@echo 'make csi-test   run csi-sanity against the CSI driver; needs root and Go'
+	@echo 'make portability-test   run on an old x86-64 and on Arm, in QEMU; needs root   (STEPS="el9 arm arm_kernel" OPTIMIZE=no)'
 	@echo 'make s3-clients   run only the S3 clients   (CLIENTS="mc rclone s5cmd s3fs dvc opentofu pgbackrest mount")'
 	@echo 'make upgrade-test   upgrade a cluster from the previous release, and go back; needs root   (OLD_BINARY=)'
 	@echo 'make erasure-test   run the POSIX, S3, crash and ageing tests and the drill on RS 3-2 with seven datanodes; needs root'
@@ -47,6 +49,8 @@ help:
 	@echo 'make docs    regenerate the references of metrics, commands and settings, and recon/openapi.json'
 	@echo 'make manual  build the manual in dist/out/manual'
 	@echo 'make dist    build a binary tarball and a Debian package in dist/out'
+	@echo '             PORTABLE=no   accepts a binary that needs newer libraries than those of Enterprise Linux 9'
+	@echo 'make aarch64   cross-compile the binary for Arm   (PROFILE=$(PROFILE))'
 	@echo 'make bench   benchmark the mount, Raft, snapshots and S3   (ARGS="--quick --minio FILE --older OZONE")'
 	@echo '             as root, first a cluster on a network   (ARGS="--only deployed"; "scripts/setup.sh peers" adds its peers)'
 	@echo 'make bench-scm   measure SCM with simulated datanodes   (DATANODES=10,100,1000 CONTAINERS=40000)'
@@ -82,7 +86,12 @@ manual:
 dist: setup manual
 	$(BUILD) --release -p ozone
 	@scripts/setup.sh dist
+	@[ "$(PORTABLE)" = no ] || scripts/portability/symbols.sh "$(RELEASE)/ozone"
 	HTML_MANUAL=dist/out/manual scripts/dist.sh "$(RELEASE)/ozone" dist/out
+
+aarch64:
+	@scripts/setup.sh aarch64
+	scripts/portability/cross.sh --profile $(PROFILE) $(TEST_CONFIG)
 
 lint: setup
 	cargo fmt --all --check
@@ -149,7 +158,11 @@ csi-test: root build
 	@scripts/setup.sh csi
 	@scripts/csi-test.sh "$(BIN)"
 
-conformance: root long-tools build s3-clients csi-test container-test kubernetes-test
+portability-test: root build aarch64
+	@scripts/setup.sh portability
+	@scripts/portability/test.sh "$(BIN)" "$(ARM_BIN)" $(STEPS)
+
+conformance: root long-tools build s3-clients csi-test container-test kubernetes-test portability-test
 	@scripts/setup.sh conformance
 	@scripts/conformance.sh "$(BIN)"
 	cargo nextest run --cargo-profile $(PROFILE) -p ozone-tests --test hadoop --run-ignored all --test-threads 2

@@ -7,10 +7,13 @@
 #
 # The libraries are cached by version, compiler and flags. `.cargo/native.toml`, which `.cargo/config.toml` includes,
 # points to them. If this script cannot build them, it removes that file, and cargo falls back to the crates' own builds.
+#
+# `scripts/native.sh ARCH` compiles them for another processor, and writes `.cargo/native-ARCH.toml` instead.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-readonly LINK=.cargo/native.toml
+readonly ARCH=${1:-$(uname -m)}
+readonly LINK=.cargo/native${1:+-$1}.toml
 readonly CACHE=${OZONE_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ozone-build}
 readonly UNITS=16
 # Features that only unused functions of the C interface refer to. The linker drops those functions. It reports an
@@ -18,7 +21,11 @@ readonly UNITS=16
 readonly UNUSED='^(tools/|table/adaptive/|utilities/(agg_merge|backup|blob_db|cache_dump|cassandra|debug|env_mirror|'\
 'fault_injection|leveldb_options|option_change|persistent_cache|secondary_index|simulator_cache|sorted_run|'\
 'transactions/(lock|optimistic|pessimistic|transaction|write)))'
-readonly MACHINE_FLAGS=(-O2 -march=x86-64-v3 -fPIC -w)
+# GCC 12 gave `condition_variable::wait` a new version, which Enterprise Linux 9 lacks. The two differ only for threads
+# that are cancelled, and RocksDB cancels none.
+readonly WAIT=_ZNSt18condition_variable4waitERSt11unique_lockISt5mutexE
+readonly COMMON_HEADER="#include \"db/db_impl/db_impl.h\"
+__asm__(\".symver $WAIT, $WAIT@GLIBCXX_3.4.11\");"
 
 # Prints a crate's source directory, from `cargo metadata`.
 source_of() {
@@ -34,7 +41,7 @@ leave_to_cargo() {
 
 # Prints RocksDB's compiler flags, one per line. They match the crate's build.rs for Linux.
 rocksdb_flags() {
-  printf '%s\n' "${MACHINE_FLAGS[@]}" -std=c++20 -mpclmul -ffunction-sections -fdata-sections -include cstdint \
+  printf '%s\n' "${machine_flags[@]}" ${cross:+"--target=$cross"} -std=c++20 -ffunction-sections -fdata-sections -include cstdint \
     -DLZ4=1 -DZSTD=1 -DNDEBUG=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX -DROCKSDB_PLATFORM_POSIX \
     -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT \
     -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT \
@@ -47,7 +54,8 @@ jemalloc_options() {
   local conf
   conf=$(sed -n 's/^JEMALLOC_SYS_WITH_MALLOC_CONF = "\(.*\)"$/\1/p' .cargo/config.toml)
   printf '%s\n' "--with-version=${jemalloc##*+}" --disable-cxx --enable-doc=no --enable-shared=no \
-    --disable-stats --with-private-namespace=_rjem_ "--with-malloc-conf=$conf" "CFLAGS=${MACHINE_FLAGS[*]}"
+    --disable-stats --with-private-namespace=_rjem_ "--with-malloc-conf=$conf" "CFLAGS=${machine_flags[*]}" \
+    "--with-lg-page=$page_bits" ${cross:+"--host=$cross"}
 }
 
 # Writes translation units of similar size that include the source files in order. Files with the same name go into
@@ -72,10 +80,10 @@ write_units() {
 build_rocksdb() {
   write_units "$1"
   rocksdb_flags >"$1/flags"
-  echo '#include "db/db_impl/db_impl.h"' >"$1/common.hpp"
+  echo "$COMMON_HEADER" >"$1/common.hpp"
   (cd "$1" && clang++ @flags -fpch-instantiate-templates common.hpp -o common.pch &&
     printf '%s\n' ./*.cc | xargs -P "$(nproc)" -I{} clang++ @flags -include-pch common.pch -c {} -o {}.o &&
-    ar crs librocksdb.a ./*.o)
+    "${cross:+$cross-}ar" crs librocksdb.a ./*.o)
 }
 
 build_jemalloc() {
@@ -98,12 +106,20 @@ build() {
 
 # Huge pages for the compilers.
 export GLIBC_TUNABLES=glibc.malloc.hugetlb=1
-[[ $(uname -sm) == 'Linux x86_64' ]] || leave_to_cargo "no flags are known for $(uname -sm)"
+case $(uname -s)-$ARCH in
+  Linux-x86_64) instructions=x86-64-v2 page_bits=12 ;;
+  # RocksDB uses the two extensions only after it has found them at run time. jemalloc also runs with smaller pages
+  # than it was built for, but not with larger ones.
+  Linux-aarch64) instructions=armv8-a+crc+crypto page_bits=16 ;;
+  *) leave_to_cargo "no flags are known for $(uname -s) on $ARCH" ;;
+esac
+machine_flags=(-O2 "-march=$instructions" -fPIC -w)
+[[ $ARCH == "$(uname -m)" ]] && cross='' || cross=$ARCH-linux-gnu
 command -v clang++ >/dev/null || leave_to_cargo "clang++ is not installed"
-metadata=$(cargo metadata --format-version 1 --filter-platform x86_64-unknown-linux-gnu)
+metadata=$(cargo metadata --format-version 1 --filter-platform "$ARCH-unknown-linux-gnu")
 rocksdb=$(source_of librocksdb-sys) && lz4=$(source_of lz4-sys) && zstd=$(source_of zstd-sys) &&
   jemalloc=$(source_of tikv-jemalloc-sys) || leave_to_cargo "their sources were not found"
-key=$({ clang++ --version; echo "$UNUSED"; rocksdb_flags; jemalloc_options; } | sha256sum | cut -c1-16)
+key=$({ clang++ --version; echo "$UNUSED$COMMON_HEADER"; rocksdb_flags; jemalloc_options; } | sha256sum | cut -c1-16)
 libraries=$CACHE/$key
 
 mkdir -p "$CACHE" && touch "$CACHE/lock" || leave_to_cargo "$CACHE is not writable (set OZONE_BUILD_CACHE)"

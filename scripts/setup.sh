@@ -11,6 +11,8 @@
 #   s3-clients   backup tools and other S3 clients
 #   containers   buildah, podman and Compose, without the tools of the build
 #   kubernetes   buildah, a node and Helm, without the tools of the build
+#   aarch64      a cross compiler, and Debian's libraries and kernel for that processor
+#   portability  QEMU, and the C and C++ libraries of Enterprise Linux 9
 #   soak         PostgreSQL and systemd
 #   bench, peers the tools of the benchmarks with CephFS, and all systems that they compare with
 set -euo pipefail
@@ -96,27 +98,48 @@ install_node() {
     fail "the console's tests need Node.js 20 or later, not $(node -v): install micromamba, or a newer Node.js"
 }
 
-# Installs packages from conda-forge in their own directory of the tools. Arguments: its name, a program, the packages.
+# Installs packages from conda-forge in their own directory of the tools. Arguments: its name, a file in it, the packages.
 install_environment() {
-  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/$1 program=$2
+  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/$1 file=$2
   shift 2
-  [[ ! -x $prefix/bin/$program ]] || return 0
-  command -v micromamba >/dev/null || fail "$program comes from conda-forge: install micromamba"
+  [[ ! -e $prefix/$file ]] || return 0
+  command -v micromamba >/dev/null || fail "${file##*/} comes from conda-forge: install micromamba"
   echo "installing: $*"
   micromamba create --quiet --yes --prefix "$prefix" -c conda-forge "$@"
 }
+
+# Unpacks Debian's packages for arm64 into a directory of the tools. apt gets a state of its own, because a second architecture
+# in the host's would tie the host's libraries to the versions of these.
+unpack_arm_packages() (
+  root=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/aarch64
+  [[ ! -d $root ]] || exit 0
+  echo "installing: libraries and a kernel for aarch64 in $root"
+  mkdir -p "${root%/*}"
+  work=$(mktemp -d "$root.XXXXXX")
+  trap 'rm -rf "$work"' EXIT
+  cd "$work"
+  mkdir -p lists/partial archives/partial
+  options=(-qq -o APT::Architecture=arm64 -o APT::Architectures=arm64 -o "APT::Sandbox::User=$(id -un)"
+    -o "Dir::State=$work" -o Dir::State::status=/dev/null -o "Dir::Cache=$work")
+  apt-get "${options[@]}" update
+  apt-get "${options[@]}" install --download-only --no-install-recommends libgssapi-krb5-2 libstdc++6 busybox-static
+  kernel=$(apt-cache "${options[@]}" pkgnames linux-image- | grep '[0-9]-arm64-16k$' | sort -V | tail -1)
+  apt-get "${options[@]}" download libkrb5-dev krb5-multidev "$kernel"
+  for package in ./*.deb archives/*.deb; do dpkg-deb --extract "$package" root; done
+  mv root "$root"
+)
 
 if [[ ${1:-} == containers || ${1:-} == kubernetes ]]; then
   install buildah curl debootstrap dpkg-dev iproute2 iptables openssl procps runc
 fi
 if [[ ${1:-} == containers ]]; then
   install aardvark-dns netavark podman
-  install_environment compose docker-compose docker-compose
+  install_environment compose bin/docker-compose docker-compose
   exit 0
 fi
 if [[ ${1:-} == kubernetes ]]; then
   install busybox-static conntrack containerd containernetworking-plugins dnsmasq-base jq protobuf-compiler
-  install_environment kubernetes kubelet kubernetes-{client,node,server}=1.34 etcd kubernetes-helm
+  install_environment kubernetes bin/kubelet kubernetes-{client,node,server}=1.34 etcd kubernetes-helm
   exit 0
 fi
 if [[ ${1:-} == manual ]]; then
@@ -126,8 +149,8 @@ fi
 command -v cargo >/dev/null || fail "a Rust toolchain is needed: install rustup, then run this again"
 [[ -e /dev/fuse ]] ||
   echo "setup: mounts need /dev/fuse: load the module (modprobe fuse), or run the container with --device /dev/fuse" >&2
-[[ $(uname -m) != x86_64 ]] || grep -qw avx2 /proc/cpuinfo ||
-  fail "this processor lacks AVX2: in a virtual machine, choose the CPU type 'host' or 'x86-64-v3'"
+[[ $(uname -m) != x86_64 ]] || grep -qw sse4_2 /proc/cpuinfo ||
+  fail "this processor lacks SSE 4.2: in a virtual machine, choose the CPU type 'host' or 'x86-64-v2'"
 install ca-certificates clang g++ libclang-dev libkrb5-dev pkgconf mold fuse3
 # fusermount3 cannot unmount without this link, which a system that has never booted lacks.
 [[ -e /etc/mtab ]] || ln -s ../proc/self/mounts /etc/mtab ||
@@ -151,6 +174,17 @@ fi
 if [[ $1 == s3-clients ]]; then
   install openssl pgbackrest postgresql
   scripts/s3-clients.sh --install
+  exit 0
+fi
+if [[ $1 == aarch64 ]]; then
+  install g++-aarch64-linux-gnu
+  rustup --quiet target add aarch64-unknown-linux-gnu
+  unpack_arm_packages
+  exit 0
+fi
+if [[ $1 == portability ]]; then
+  install cpio curl iproute2 qemu-system-arm qemu-user xz-utils
+  install_environment el9 lib/libstdc++.so.6 sysroot_linux-64=2.34 libstdcxx-ng=11 libgcc-ng=11 krb5=1.19
   exit 0
 fi
 if [[ $1 == soak ]]; then
