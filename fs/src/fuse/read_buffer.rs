@@ -106,11 +106,7 @@ fn populate(req: &Request) {
     #[allow(unsafe_code)]
     let _ = unsafe {
         // Fails before Linux 5.14, where an upgrade stops the readers first.
-        libc::madvise(
-            start,
-            max_write() + 2 * page,
-            libc::MADV_POPULATE_WRITE,
-        )
+        libc::madvise(start, max_write() + 2 * page, libc::MADV_POPULATE_WRITE)
     };
 }
 
