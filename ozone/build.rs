@@ -1,4 +1,4 @@
-//! Embeds the git revision in the binary.
+//! Embeds the git revision in the binary, and chooses its linker.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,6 +12,11 @@ fn main() {
     );
     let revision = git(&["rev-parse", "HEAD"]).unwrap_or_else(|| "unknown".to_owned());
     println!("cargo:rustc-env=OZONE_REVISION={revision}");
+    // With mold, the binary would need the libgcc of GCC 12: findings/mold-imports-unused-symbols.sh.
+    // Rust comes with lld for this target.
+    if std::env::var("TARGET").is_ok_and(|it| it == "x86_64-unknown-linux-gnu") {
+        println!("cargo:rustc-link-arg-bins=-fuse-ld=lld");
+    }
 }
 
 /// Returns the output of git, or `None` outside a clone or if git is not installed.

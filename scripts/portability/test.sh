@@ -41,6 +41,7 @@ stop() {
 create_buckets() {
   ozone s3 setsecret -s "$AWS_SECRET_ACCESS_KEY"
   ozone admin encryption create key
+  ozone sh volume create s3v
   ozone sh bucket create s3v/copies
   ozone sh bucket create --layout OBJECT_STORE s3v/objects
   ozone sh bucket create --type EC --replication rs-3-2-1024k s3v/stripes
