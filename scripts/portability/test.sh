@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
 # Runs `ozone` on emulated platforms: `test.sh BINARY ARM_BINARY [STEP...]`. Needs root. A failed run keeps its data and logs.
 #
-#   el9          a cluster and its mount on a Nehalem, with the C and C++ libraries of Enterprise Linux 9
+#   el9          a cluster and its gateway on a Nehalem, with the C and C++ libraries of Enterprise Linux 9
 #   arm          the same on a Cortex-A72, whose process has pages of 64 KiB on this host's kernel
 #   arm_kernel   a mount, its upgrade and its crash in a virtual machine, whose Arm kernel has pages of 16 KiB
+#
+# A mount needs a virtual machine: for a single process, QEMU lacks the ioctl that clones /dev/fuse.
 set -euo pipefail
 
-# The mounts and processes end with their namespaces, and so none outlasts a failure.
+# The processes end with their namespace, and so none outlasts a failure.
 if [[ -z ${IN_OWN_NAMESPACE:-} ]]; then
   IN_OWN_NAMESPACE=1 exec unshare --net --pid --kill-child --mount-proc "$0" "$@"
 fi
@@ -18,16 +20,17 @@ cd "$(dirname "$0")/../.."
 . scripts/steps.sh
 
 readonly TOOLS=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools
-readonly BUCKETS=(copies objects stripes encrypted)
+readonly BUCKETS=(copies objects stripes encrypted) S3=http://127.0.0.1:9878
 export AWS_ACCESS_KEY_ID=root AWS_SECRET_ACCESS_KEY=secret-of-the-test
 
 ozone() { "$binary" --conf "$work/data/conf/ozone-site.xml" "$@"; }
 has_started() { grep -q '^Ctrl-C stops it' "$work/cluster.log" || ! kill -0 "$cluster"; }
 
-# Starts the cluster with the command in the arguments.
+# Starts the cluster with the command in the arguments. QEMU cannot tell the users of connections, and no other user
+# reaches this network namespace.
 start() {
   : >"$work/cluster.log"
-  "$@" up --datanodes 5 --no-recon --dir "$work/data" --mount "$work/mnt" >>"$work/cluster.log" 2>&1 &
+  "$@" up --datanodes 5 --no-recon --allow-other-users --dir "$work/data" >>"$work/cluster.log" 2>&1 &
   cluster=$!
   eventually has_started
   kill -0 "$cluster" || fail "the cluster did not start: $(tail "$work/cluster.log")"
@@ -48,22 +51,15 @@ create_buckets() {
   ozone sh bucket create --bucketkey key s3v/encrypted
 } >/dev/null
 
-# Writes the file $1 in each bucket through the mount, and another by S3.
+# Writes the file $1 in each bucket.
 write_files() {
   local bucket
-  for bucket in "${BUCKETS[@]}"; do
-    dd if="$work/content" of="$work/mnt/s3v/$bucket/$1" bs=1M conv=fsync status=none
-    signed -T "$work/content" "http://127.0.0.1:9878/$bucket/$1-by-s3"
-  done
+  for bucket in "${BUCKETS[@]}"; do signed -T "$work/content" "$S3/$bucket/$1"; done
 }
 
-# Reads each of those files through the other interface.
 check_files() {
   local bucket
-  for bucket in "${BUCKETS[@]}"; do
-    signed "http://127.0.0.1:9878/$bucket/$1" | cmp "$work/content"
-    cmp "$work/content" "$work/mnt/s3v/$bucket/$1-by-s3"
-  done
+  for bucket in "${BUCKETS[@]}"; do signed "$S3/$bucket/$1" | cmp "$work/content"; done
 }
 
 # This host and the emulator in the arguments read each other's disks. They compute checksums, ciphers and parity with
@@ -108,7 +104,6 @@ initramfs() {
 }
 
 arm_kernel() {
-  local bucket
   start "$binary"
   create_buckets
   write_files native
@@ -116,11 +111,9 @@ arm_kernel() {
   timeout --foreground 1200 qemu-system-aarch64 -machine virt -cpu neoverse-n1 -smp 2 -m 2G -nographic -no-reboot \
     -netdev user,id=host -device virtio-net-pci,netdev=host,romfile= -kernel "$TOOLS"/aarch64/boot/vmlinuz-* \
     -initrd "$work/initramfs" -append "quiet panic=-1 -- ${BUCKETS[*]}" </dev/null >"$work/guest.log"
-  grep -q '^the guest has passed' "$work/guest.log" || fail "$(tail -40 "$work/guest.log")"
-  for bucket in "${BUCKETS[@]}"; do
-    cmp "$work/content" "$work/mnt/s3v/$bucket/emulated"
-  done
-  equal "$(xargs <"$work/mnt/s3v/copies/log")" 'HUP KILL end'
+  grep -q '^the guest has passed' "$work/guest.log" || fail "$(tail -60 "$work/guest.log")"
+  check_files emulated
+  equal "$(signed $S3/copies/log | xargs)" 'HUP KILL end'
 }
 
 ip link set lo up
