@@ -41,6 +41,8 @@ struct Server {
     ready_at: Option<Instant>,
     /// The message that has announced its exit.
     end: Option<Message>,
+    /// Whether a reload has killed it, which is no failure.
+    is_replaced: bool,
 }
 
 impl Server {
@@ -61,7 +63,13 @@ impl Server {
             is_prepared: false,
             ready_at: None,
             end: None,
+            is_replaced: false,
         })
+    }
+
+    fn kill(&mut self) {
+        // It may have exited already.
+        let _ = self.child.start_kill();
     }
 }
 
@@ -152,7 +160,7 @@ pub(crate) async fn run(args: &MountArgs) -> Result<ExitCode> {
         if guard.is_overdue {
             guard.end(&mut server).await;
             bail!(
-                "the mount has ended, because no server took it over within the time of -o soft: mount again when the cluster answers"
+                "the mount has ended, because no server took it over within the time of -o soft, and its uncommitted changes are lost: mount again when the cluster answers"
             );
         }
         guard.deadline = guard
@@ -186,8 +194,7 @@ impl Guard {
             .await
         {
             tracing::debug!(%error, "cannot pass the mount to a server");
-            // It may have exited already.
-            let _ = server.child.start_kill();
+            server.kill();
         }
         loop {
             match self.next_event(server).await {
@@ -212,8 +219,7 @@ impl Guard {
                 Event::Reload => self.wants_reload = true,
                 Event::Overdue => {
                     (self.deadline, self.is_overdue) = (None, true);
-                    // It may have exited already.
-                    let _ = server.child.start_kill();
+                    server.kill();
                 }
             }
             self.begin_reload(server);
@@ -284,21 +290,35 @@ impl Guard {
         self.stops += 1;
         let is_taking_over = server.ready_at.is_none() && !self.held.is_empty();
         if self.stops > 1 && (is_taking_over || self.claim.is_some()) {
-            // It may have exited already.
-            let _ = server.child.start_kill();
+            server.kill();
         } else if !is_taking_over {
             server.channel.tell(Message::Stop).await;
         }
-        self.candidate = None;
+        self.kill_candidate();
     }
 
-    /// Replaces a candidate that has not reached the cluster, which may have a wrong configuration.
-    fn begin_reload(&mut self, server: &Server) {
+    fn kill_candidate(&mut self) {
+        if let Some(mut candidate) = self.candidate.take() {
+            candidate.kill();
+        }
+    }
+
+    /// Also replaces a candidate or a successor that has not reached the cluster, which may have a wrong configuration.
+    fn begin_reload(&mut self, server: &mut Server) {
         let is_handing_over = self.candidate.as_ref().is_some_and(|it| it.is_prepared);
-        if !self.wants_reload || server.ready_at.is_none() || is_handing_over || self.stops > 0 {
+        if !self.wants_reload || is_handing_over || self.stops > 0 {
+            return;
+        }
+        if server.ready_at.is_none() {
+            if !server.is_prepared && self.last_ready.is_some() {
+                (self.wants_reload, server.is_replaced) = (false, true);
+                server.kill();
+            }
             return;
         }
         self.wants_reload = false;
+        self.kill_candidate();
+        tracing::info!(program = %self.installed.display(), "reloading: starting a new server");
         self.candidate = Server::spawn(&self.installed, UPGRADE, &self.held)
             .inspect_err(|error| {
                 tracing::error!(%error, program = %self.installed.display(), "cannot start a new server: the old one continues");
@@ -336,6 +356,8 @@ impl Guard {
             .filter(|_| !has_ended && (self.stops > 0 || is_refused))
         {
             tokio::select! {
+                // A further signal ends only a wait for the store. The death of a CSI plugin sends one for each of its threads.
+                biased;
                 () = claim.ensure(&self.held) => return Ok(code),
                 () = self.stop.recv() => {}
             }
@@ -357,22 +379,24 @@ impl Guard {
         if is_handover || last.ready_at.is_some_and(|at| at.elapsed() >= STABLE_TIME) {
             self.failures = 0;
         }
-        if !is_handover {
+        if !is_handover && !last.is_replaced {
             tracing::warn!(
                 pid = last.pid,
                 "the server of the mount has died: starting the next"
             );
             self.failures += 1;
         }
-        self.failed_starts = if last.ready_at.is_some() {
+        self.failed_starts = if last.ready_at.is_some() || last.is_replaced {
             0
         } else {
             self.failed_starts + 1
         };
         while self.failures < MAX_FAILURES {
-            if let Some(candidate) = self.candidate.take() {
+            if let Some(candidate) = self.candidate.take_if(|it| it.is_prepared) {
                 return Some(candidate);
             }
+            // Its configuration may have been wrong, and may be repaired by now.
+            self.kill_candidate();
             if self.failed_starts > 0 {
                 sleep(START_DELAY * (1 << self.failed_starts.min(5))).await;
             }

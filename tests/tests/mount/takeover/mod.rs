@@ -232,14 +232,47 @@ fn an_upgrade_keeps_buffered_writes() {
     assert_eq!(fs::read(fixture.there("file")).unwrap(), b"new");
 }
 
-#[test]
-fn a_mount_outlasts_an_installed_program_that_does_not_start() {
-    let fixture = Fixture::with(|cluster| {
+/// Returns a mount whose program and log are the files `ozone` and `log` of the scratch directory.
+fn with_installed_program() -> Fixture {
+    Fixture::with(|cluster| {
         copy_binary(&cluster.scratch().join("ozone"));
         let mut command = Command::new(cluster.scratch().join("ozone"));
         command.stderr(File::create(cluster.scratch().join("log")).unwrap());
         command
-    });
+    })
+}
+
+#[test]
+fn a_crash_or_a_reload_replaces_a_server_that_never_reaches_the_cluster() {
+    let fixture = with_installed_program();
+    let [installed, repaired, pid_file] =
+        ["ozone", "repaired", "ozone.pid"].map(|name| fixture.cluster.scratch().join(name));
+    for events in [
+        [Signal::SIGHUP, Signal::SIGKILL],
+        [Signal::SIGKILL, Signal::SIGHUP],
+    ] {
+        let server = fixture.mount.pid();
+        let cause = |event| match event {
+            Signal::SIGHUP => fixture.mount.signal(event),
+            _ => signal(server, event),
+        };
+        fs::rename(&installed, &repaired).unwrap();
+        fs::write(&pid_file, "").unwrap();
+        let script = "#!/bin/sh\necho $$ >\"$0.pid\"\nexec cat >/dev/null\n";
+        fs::write(&installed, script).unwrap();
+        fs::set_permissions(&installed, repaired.metadata().unwrap().permissions()).unwrap();
+        cause(events[0]);
+        let stuck = || fs::read_to_string(&pid_file).unwrap().trim().parse::<u32>();
+        wait_until("the stuck server starts", || stuck().is_ok());
+        fs::rename(&repaired, &installed).unwrap();
+        cause(events[1]);
+        fixture.await_successor(stuck().unwrap());
+    }
+}
+
+#[test]
+fn a_mount_outlasts_an_installed_program_that_does_not_start() {
+    let fixture = with_installed_program();
     let (holder, scratch) = (
         lock_holder(&fixture.here("file")),
         fixture.cluster.scratch(),

@@ -120,6 +120,21 @@ fn the_next_command_continues_a_mount_after_sigterm_and_sigkill() {
 }
 
 #[test]
+fn no_number_of_stop_signals_ends_a_mount_that_the_store_holds() {
+    let mut node = Node::start(ClusterOptions::single_replica());
+    let holder = lock_holder(&node.here("file"));
+    for _ in 0..8 {
+        let guard = node.guard.as_mut().unwrap();
+        while guard.try_wait().unwrap().is_none() {
+            signal(guard.id(), Signal::SIGTERM);
+            std::thread::yield_now();
+        }
+        node.start_guard();
+        holder.run("os.fstatvfs(fd) and None");
+    }
+}
+
+#[test]
 fn soft_is_refused_with_a_descriptor_store() {
     let line = "mount om /missing -o soft --descriptor-store /missing/socket";
     let output = Command::new(binary())
