@@ -2,7 +2,7 @@
 
 Usage: PROGRAM allowed|forbidden HERE THERE. The second argument says whether unsynced writes may be lost with EIO.
 """
-import contextlib, errno, fcntl, io, itertools, os, random, select, shutil, sqlite3, subprocess, sys, tarfile
+import contextlib, errno, fcntl, io, itertools, os, random, select, shutil, sqlite3, subprocess, sys, tarfile, time
 
 program, may_fail, mounts = sys.argv[1], sys.argv[2] == "allowed", sys.argv[3:]
 HERE, THERE = (f"{mount}/vol/bucket" for mount in mounts)
@@ -159,8 +159,13 @@ def snapshot_reader():
         assert os.listdir() == ["data"]
 
 
+def content_if_any(path):
+    with contextlib.suppress(FileNotFoundError):
+        return content(path)
+
+
 def objects():
-    """An object has all of one version."""
+    """An object has all of one version. After a failed close, mounts show its draft until the OM has the release."""
     here, there = (f"{mount}/vol/objects/dir" for mount in mounts)
     os.mkdir(here)
     stored = {}
@@ -171,8 +176,13 @@ def objects():
             with open(f"{here}/{name}", "wb", buffering=0) as file:
                 assert file.write(data[:50]) + file.write(data[50:]) == len(data)
             possible = [data]
-        stored[name] = content(f"{there}/{name}") if os.path.exists(f"{there}/{name}") else None
-        assert stored[name] in possible, (step, stored[name] and len(stored[name]))
+        deadline = time.monotonic() + 120
+        while (found := content_if_any(f"{there}/{name}")) not in possible:
+            is_draft = len(possible) > 1 and found is not None and data.startswith(found)
+            assert is_draft and time.monotonic() < deadline, (step, found and len(found))
+            # An open file keeps its draft.
+            time.sleep(0.5)
+        stored[name] = found
 
 
 globals()[program]()
