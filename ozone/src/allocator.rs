@@ -14,14 +14,20 @@ use std::ptr::null_mut;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// The smallest allocation in the shared arena. `OPTIONS` repeats it.
-const POOLED_BYTES: usize = 128 << 10;
+/// The smallest allocation in the shared arena, and the option that sets it. jemalloc ignores a threshold below four of its
+/// pages, which have 64 KiB on Arm.
+const THRESHOLD: (usize, &CStr) = if cfg!(target_arch = "aarch64") {
+    (256 << 10, c"oversize_threshold:262144")
+} else {
+    (128 << 10, c"oversize_threshold:131072")
+};
+const POOLED_BYTES: usize = THRESHOLD.0;
 /// That arena returns its free pages gradually over this time.
 const POOL_DECAY_MS: isize = 30_000;
 
 /// A C string, which jemalloc reads before the first allocation.
 #[unsafe(export_name = "malloc_conf")]
-static OPTIONS: &u8 = &c"oversize_threshold:131072".to_bytes_with_nul()[0];
+static OPTIONS: &u8 = &THRESHOLD.1.to_bytes_with_nul()[0];
 
 unsafe extern "C" {
     fn mallctl(
