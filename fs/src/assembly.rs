@@ -334,8 +334,14 @@ impl DataPath {
             &base.clock,
             &base.tasks,
         );
-        let background =
-            BackgroundFlusher::new(&base.dirty, &base.queue, &flusher, &base.clock, &base.tasks);
+        let background = BackgroundFlusher::new(
+            &base.inodes,
+            &base.dirty,
+            &base.queue,
+            &flusher,
+            &base.clock,
+            &base.tasks,
+        );
         let neighbours = Neighbours::new(&base.inodes, &base.sessions, &base.runtime);
         let reader = DataReader::new(&base.queue, &base.sessions, &metadata.requests, &neighbours);
         let write_through = WriteThrough::new(

@@ -258,7 +258,7 @@ impl Recalls {
         self.dirty.drain_admitted();
         // First, because the last part of an append moves its file from this list to the other.
         let mut files = self.inodes.open();
-        files.retain(|file| self.is_appending(file));
+        files.retain(|file| file.keep_or_expire_append(self.clock.monotonic()));
         self.dirty.drain_admitted();
         files.extend(self.dirty.files());
         let name = |file: Arc<Inode>| UnsentFile {
@@ -268,14 +268,6 @@ impl Recalls {
         UnsentFiles {
             files: files.into_iter().map(name).collect(),
         }
-    }
-
-    fn is_appending(&self, inode: &Inode) -> bool {
-        inode.data_if_any().is_some_and(|data| {
-            let (mut delegation, now) = (data.delegation.lock(), self.clock.monotonic());
-            delegation.expire_append(now);
-            delegation.is_appending(now)
-        })
     }
 
     /// Sends the changes that rely on the delegation of a file, which is revoked.
@@ -300,7 +292,7 @@ impl Recalls {
         let Some(data) = inode.data_if_any() else {
             return;
         };
-        while self.is_appending(inode) {
+        while inode.keep_or_expire_append(self.clock.monotonic()) {
             self.delegations.revoke(inode);
             self.clock.sleep(POLL_INTERVAL).await;
         }

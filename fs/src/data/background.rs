@@ -10,6 +10,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::inode::Inode;
+use crate::cache::inode::table::InodeTable;
 use crate::cache::write_buffer::Commit;
 use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
 use crate::session::tasks::Tasks;
@@ -77,6 +78,7 @@ impl Drop for FlushGuard {
 pub(crate) struct BackgroundFlusher {
     flushing: DashSet<u64>,
     permits: Semaphore,
+    inodes: Arc<InodeTable>,
     dirty: Arc<DirtyFiles>,
     queue: Arc<WriteBackQueue>,
     flusher: Arc<Flusher>,
@@ -86,6 +88,7 @@ pub(crate) struct BackgroundFlusher {
 
 impl BackgroundFlusher {
     pub(crate) fn new(
+        inodes: &Arc<InodeTable>,
         dirty: &Arc<DirtyFiles>,
         queue: &Arc<WriteBackQueue>,
         flusher: &Arc<Flusher>,
@@ -95,6 +98,7 @@ impl BackgroundFlusher {
         Arc::new(Self {
             flushing: DashSet::default(),
             permits: Semaphore::new(FLUSH_CONCURRENCY),
+            inodes: inodes.clone(),
             dirty: dirty.clone(),
             queue: queue.clone(),
             flusher: flusher.clone(),
@@ -111,6 +115,7 @@ impl BackgroundFlusher {
             if self.clock.monotonic() >= due {
                 self.begin_flush(Commit::Aged, |inode| self.flusher.is_aged(inode.data()));
                 self.flusher.close_idle_writers();
+                self.inodes.expire_appends(self.clock.monotonic());
                 metrics::gauge!(metric::FS_DIRTY_BYTES).set(self.dirty.budget().used() as f64);
                 due = self.clock.monotonic() + self.clock.until_tick(TICK);
             }

@@ -5,7 +5,6 @@
 //! Backpressure: over its limit of uncommitted data, the mount still buffers a write at once, but delays the reply.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -99,11 +98,12 @@ impl DataWriter {
 
     /// Admits a write that needs no asynchronous preparation. Returns `None` if it needs `Vfs::write`.
     pub(crate) fn admit_write(&self, write: Write) -> Result<Option<AdmittedWrite<'_>>> {
+        let file = self.handles.file(write.handle)?;
         // First, because the checks of such a write need the row, which an inherited inode gets only in a task.
-        if write.from_mapping && self.has_no_witness(&*self.handles.file(write.handle)?, write) {
+        if self.has_no_witness(&file, write) {
             return Ok(None);
         }
-        let file = self.writable(write)?;
+        self.begin_write(&file, write)?;
         if file.owners.get().is_some()
             || (write.kill_privileges && has_privileges(&file.inode))
             || (file.direct && (write.durable || has_capabilities(&file.inode)))
@@ -200,9 +200,7 @@ impl DataWriter {
     fn has_no_witness(&self, file: &FileHandle, write: Write) -> bool {
         write.from_mapping
             && self.handles.are_recorded()
-            && (file.closing.load(Ordering::Relaxed)
-                || file.inode.has_closing_handle()
-                || file.owners.get().is_some())
+            && (file.inode.has_closing_writer() || file.owners.get().is_some())
     }
 
     /// Buffers a write under a new delegation, or else commits it. Returns the same as [`Self::try_buffer`].
@@ -304,14 +302,19 @@ impl DataWriter {
 
     pub(crate) fn writable(&self, write: Write) -> Result<Arc<FileHandle>> {
         let file = self.handles.file(write.handle)?;
+        self.begin_write(&file, write).map(|()| file)
+    }
+
+    /// Checks a write, and records its effect on the kernel's pages and size.
+    fn begin_write(&self, file: &FileHandle, write: Write) -> Result<()> {
         if !file.direct || write.from_mapping {
             file.inode.note_page_write();
         }
-        self.check_writable(&file, write)
+        self.check_writable(file, write)
             .inspect_err(|_| file.inode.note_refused_write())?;
         file.inode
             .kernel_grew(write.offset.saturating_add(write.length as u64));
-        Ok(file)
+        Ok(())
     }
 
     fn check_writable(&self, file: &FileHandle, write: Write) -> Result<()> {

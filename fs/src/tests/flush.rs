@@ -150,7 +150,7 @@ async fn mapped_pages_are_committed_before_their_reply_once_the_descriptor_is_cl
     };
     writer.write(&CALLER, &file, write, &page).await.unwrap();
     assert_eq!(ledger.count(Kind::Unsent), 1);
-    file.closing.store(true, Ordering::Relaxed);
+    it.file.begin_closing(true);
     assert!(writer.admit_write(write).unwrap().is_none());
     writer.write(&CALLER, &file, write, &page).await.unwrap();
     assert_eq!(ledger.count(Kind::Unsent), 0);
@@ -163,7 +163,7 @@ async fn mapped_pages_are_committed_before_their_reply_if_another_handle_has_no_
     let it = Fixture::with_ledger(ledger).await;
     let open = OpenFile::new(&it);
     it.base.handles.open(&it.file, libc::O_RDWR);
-    it.file.begin_closing();
+    it.file.begin_closing(true);
     let (writer, page) = (&open.data.writer, Bytes::from_static(b"page"));
     let write = Write {
         from_mapping: true,
@@ -189,7 +189,7 @@ async fn the_pages_of_a_closed_file_pass_after_a_crash_but_not_after_an_eviction
     };
     it.file.record_crash();
     assert!(!passes(true, 0));
-    it.file.begin_closing();
+    it.file.begin_closing(true);
     assert!(passes(true, 0) && !passes(false, 0) && !passes(true, 4096));
     it.file.record_eviction();
     it.file.record_crash();
@@ -212,15 +212,47 @@ async fn a_split_append_outlasts_its_server_and_ends_with_a_commit_of_its_last_p
     };
     let delegation = &it.file.data().delegation;
     *delegation.lock() = Default::default();
-    delegation
-        .lock()
-        .inherit_append(ledger.adopt(Kind::Append, id));
+    it.file.inherit_append(ledger.adopt(Kind::Append, id));
     assert!(delegation.lock().is_appending(super::LEASE));
     let (writer, rest) = (&open.data.writer, Bytes::from_static(b"rest"));
     let file = writer.writable(part(4)).unwrap();
     writer.write(&CALLER, &file, part(4), &rest).await.unwrap();
     assert_eq!(it.om.changes.lock().len(), 1);
     assert_eq!(ledger.count(Kind::Append), 0);
+}
+
+#[tokio::test]
+async fn the_record_of_a_large_append_ends_while_its_file_is_open() {
+    let ledger = Ledger::open(Arc::new(tempfile::tempfile().unwrap())).unwrap();
+    let it = Fixture::with_ledger(ledger.clone()).await;
+    let (open, delegations) = (OpenFile::new(&it), &it.metadata.delegations);
+    let write = Write {
+        append: true,
+        ..open.request(1 << 20)
+    };
+    assert!(delegations.admit(&it.file, write, false).is_some());
+    it.base.inodes.expire_appends(it.base.clock.monotonic());
+    assert_eq!(ledger.count(Kind::Append), 1);
+    open.flush_in_background(&it);
+    until(|| {
+        it.clock.advance(WRITE_BACK_AGE / 10);
+        ledger.count(Kind::Append) == 0
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn mapped_pages_are_buffered_after_the_close_of_a_reader() {
+    let ledger = Ledger::open(Arc::new(tempfile::tempfile().unwrap())).unwrap();
+    let it = Fixture::with_ledger(ledger).await;
+    let open = OpenFile::new(&it);
+    it.base.handles.open(&it.file, libc::O_RDONLY);
+    it.file.begin_closing(false);
+    let write = Write {
+        from_mapping: true,
+        ..open.request(1)
+    };
+    assert!(open.data.writer.admit_write(write).unwrap().is_some());
 }
 
 #[tokio::test]

@@ -61,7 +61,7 @@ impl FileHandle {
         let inode = &self.inode;
         if write.from_mapping
             && inode.has_only_crashed_since(self.evictions)
-            && inode.has_closing_handle()
+            && inode.has_closing_writer()
             && !inode.is_in_object_store()
             && write.offset <= inode.attr().size
         {

@@ -67,7 +67,7 @@ impl Handle {
         }
         inode.add_handle(record.direct);
         if record.closing {
-            inode.begin_closing();
+            inode.begin_closing(record.writable);
         }
         if record.evictions != inode.eviction_count() {
             inode.note_evicted_handle();

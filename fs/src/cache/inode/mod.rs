@@ -14,6 +14,7 @@ pub(crate) mod table;
 mod write_delegation;
 pub(crate) mod writer_lock;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -72,6 +73,8 @@ pub(crate) fn children_of(dir: &wire::DirRef, id: u64) -> wire::DirRef {
 struct Context {
     leases: Arc<Leases>,
     ledger: Ledger,
+    /// The files that may have a split append. Locked last.
+    appending: Mutex<BTreeSet<u64>>,
 }
 
 pub(crate) struct Inode {

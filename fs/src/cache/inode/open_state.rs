@@ -1,5 +1,6 @@
 //! Tracks whether an inode is open, on this mount and at the OM. The OM keeps an unlinked file while it counts as open.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::cache::inode::Inode;
@@ -189,19 +190,26 @@ impl Inode {
     }
 
     /// Counts a handle on the first close of one of its descriptors.
-    pub(crate) fn begin_closing(&self) {
+    pub(crate) fn begin_closing(&self, writable: bool) {
+        if writable {
+            self.data().closing_writers.fetch_add(1, Ordering::AcqRel);
+        }
         self.state.lock().closing += 1;
     }
 
     /// Records the release of such a handle.
-    pub(crate) fn end_closing(&self) {
+    pub(crate) fn end_closing(&self, writable: bool) {
+        if writable {
+            self.data().closing_writers.fetch_sub(1, Ordering::AcqRel);
+        }
         let mut state = self.state.lock();
         state.closing = state.closing.saturating_sub(1);
     }
 
-    /// Whether a handle may be left with only a mapping.
-    pub(crate) fn has_closing_handle(&self) -> bool {
-        self.state.lock().closing > 0
+    /// Whether a writable handle may be left with only a mapping.
+    pub(crate) fn has_closing_writer(&self) -> bool {
+        self.data_if_any()
+            .is_some_and(|data| data.closing_writers.load(Ordering::Acquire) > 0)
     }
 
     /// Whether the file is open only by handles that are being closed.

@@ -154,6 +154,7 @@ impl Inode {
 
     /// Precedes the first part of a split append.
     pub(crate) fn record_append(&self) -> Option<Record> {
+        self.context.appending.lock().insert(self.id);
         self.context.ledger.add(Kind::Append, || self.id)
     }
 

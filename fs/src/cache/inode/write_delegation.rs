@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ozone_client::model::RangeSet;
 
+use crate::cache::inode::Inode;
 use crate::cache::leases::RequestEpoch;
 use crate::ledger::Record;
 
@@ -37,6 +38,24 @@ struct SplitAppend {
     /// Whether an earlier server has begun it.
     is_inherited: bool,
     _record: Option<Record>,
+}
+
+impl Inode {
+    /// Continues the split append of the last server.
+    pub(crate) fn inherit_append(&self, record: Record) {
+        self.data().delegation.lock().inherit_append(record);
+        self.context.appending.lock().insert(self.id);
+    }
+
+    /// Ends an overdue split append, and returns whether one is left. Must precede the return of the delegation, on which
+    /// its record relies.
+    pub(crate) fn keep_or_expire_append(&self, now: Duration) -> bool {
+        self.data_if_any().is_some_and(|data| {
+            let mut delegation = data.delegation.lock();
+            delegation.expire_append(now);
+            delegation.is_appending(now)
+        })
+    }
 }
 
 impl Delegation {
@@ -90,7 +109,7 @@ impl Delegation {
     }
 
     /// Continues the append of the last server. It does not expire before [`resume_append`](Self::resume_append).
-    pub(crate) fn inherit_append(&mut self, record: Record) {
+    fn inherit_append(&mut self, record: Record) {
         self.append = Some(SplitAppend {
             last_part: None,
             recalled: None,
@@ -105,8 +124,8 @@ impl Delegation {
         }
     }
 
-    /// Ends an append whose next part is overdue. Must precede the return of the delegation, on which its record relies.
-    pub(crate) fn expire_append(&mut self, now: Duration) {
+    /// Ends an append whose next part is overdue.
+    fn expire_append(&mut self, now: Duration) {
         if !self.is_appending(now) {
             self.end_append();
         }

@@ -28,8 +28,6 @@ use crate::kernel::page_size;
 const SETTLE_TIME: Duration = Duration::from_millis(50);
 /// Assumption: the time for a reading thread to take a reply and act on it.
 const HOLD_TIME: Duration = Duration::from_millis(250);
-/// The largest page size of common platforms, in bytes.
-const MAX_PAGE_SIZE: u64 = 64 << 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Marks a truncation as unanswered until dropped.
@@ -130,7 +128,7 @@ impl Invalidator {
     /// the kernel reads without read-ahead and so without a second attempt. That read must not fail.
     pub(crate) async fn before_partial_page(&self, inode: &Inode, written: u64) {
         let size = inode.attr().size;
-        let is_last_page = size.saturating_sub(written) < MAX_PAGE_SIZE;
+        let is_last_page = size.saturating_sub(written) < page_size() as u64;
         let suspect = self.clock.monotonic() < inode.data().end.lock().suspect_until;
         if is_last_page && suspect && inode.size_before_shrink() > size {
             self.settle(inode).await;

@@ -132,7 +132,7 @@ impl Opener {
     pub(super) async fn release(&self, handle: u64) -> Result<()> {
         let file = self.handles.remove_file(handle)?;
         if file.closing.load(Ordering::Relaxed) {
-            file.inode.end_closing();
+            file.inode.end_closing(file.writable);
         }
         self.drop_reference(&file.inode, Some(&file.failures_seen))
             .await;

@@ -243,7 +243,7 @@ fn restore_files(base: &Base, named: &HashSet<u64>) -> Vec<Arc<Inode>> {
     for (id, file) in ledger.all::<u64>(Kind::Append) {
         let record = ledger.adopt(Kind::Append, id);
         if let Some(file) = base.inodes.peek(file).filter(|it| it.is_open()) {
-            file.data().delegation.lock().inherit_append(record);
+            file.inherit_append(record);
         }
     }
     let unsent = ledger.all::<u64>(Kind::Unsent);

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dashmap::DashMap;
@@ -46,6 +47,7 @@ impl InodeTable {
         let context = Arc::new(Context {
             leases: leases.clone(),
             ledger,
+            appending: Default::default(),
         });
         let inodes = DashMap::new();
         inodes.insert(ROOT, Arc::new(Inode::new(location, root, context.clone())));
@@ -347,6 +349,16 @@ impl InodeTable {
         let cached = self.peek(dir)?.names().lock().find(&name, &self.leases);
         (cached == CachedName::Inode(inode.id) || (is_new && cached == CachedName::Unknown))
             .then_some(dir)
+    }
+
+    /// Ends the overdue split appends. The next server would delay a recall for each of their records.
+    pub(crate) fn expire_appends(&self, now: Duration) {
+        let mut files = std::mem::take(&mut *self.context.appending.lock());
+        files.retain(|id| {
+            self.peek(*id)
+                .is_some_and(|it| it.keep_or_expire_append(now))
+        });
+        self.context.appending.lock().append(&mut files);
     }
 
     /// Finds an inode with an unreported loss by location. Scans the whole table.

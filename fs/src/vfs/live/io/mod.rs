@@ -139,7 +139,7 @@ impl FileIo {
     pub(super) async fn flush(&self, handle: u64) -> Result<()> {
         let file = self.handles.file(handle)?;
         if !file.closing.swap(true, Ordering::Relaxed) {
-            file.inode.begin_closing();
+            file.inode.begin_closing(file.writable);
             if file.writable {
                 self.handles.update_record(handle);
             }
