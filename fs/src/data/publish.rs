@@ -10,7 +10,6 @@ use ozone_client::data::CONFIRM_AFTER;
 use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
 
 use crate::cache::dirty_files::DirtyFiles;
-use crate::cache::handles::FileHandle;
 use crate::cache::inode::Inode;
 use crate::cache::inode::draft::{Draft, Edit};
 use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
@@ -18,7 +17,7 @@ use crate::errno::Result;
 use crate::session::losses::Losses;
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
-use crate::wire::{InodeRow, PublishRequest};
+use crate::wire::PublishRequest;
 use crate::write_back::content::ContentWriteBack;
 use crate::write_back_queue::WriteBackQueue;
 
@@ -101,8 +100,7 @@ impl Publisher {
     }
 
     /// Like [`Self::publish`], also if only other mounts have changed the file. Their crash would take back what this one has read.
-    pub(crate) async fn publish_shared(&self, file: &FileHandle) -> Result<()> {
-        let inode = &file.inode;
+    pub(crate) async fn publish_shared(&self, inode: &Arc<Inode>) -> Result<()> {
         if has_draft(inode) || !inode.is_in_object_store() {
             return self.publish(inode).await;
         }
@@ -116,40 +114,11 @@ impl Publisher {
             session,
             ..Default::default()
         };
-        let publish = async {
-            if !file.writable {
-                self.check_not_abandoned(inode, session).await?;
-            }
-            self.send(inode, request).await
-        };
-        match Box::pin(publish).await {
+        match Box::pin(self.send(inode, request)).await {
             // A mount that may only read has nothing to make durable.
             Err(error) if error.is(Errno::EACCES) || error.is(Errno::EPERM) => Ok(()),
             outcome => outcome,
         }
-    }
-
-    /// Fails with EIO if the OM knows no writer of an open file's draft. A mount publishes before it releases a file, so
-    /// such a draft may lack writes, and must not replace the object.
-    async fn check_not_abandoned(&self, inode: &Inode, session: u64) -> Result<()> {
-        let _alone = exclude_edits(inode).await;
-        // Only the reply to an open reports other writers.
-        inode.mark_open_at_om_if_open();
-        let open = |location| self.sessions.namespace().open(location, session, false);
-        let found = self.requests.call_with_location(inode, open).await?;
-        let draft_version =
-            |row: &InodeRow| (!row.draft_key.is_empty()).then_some(row.data_version);
-        let version = found.row.as_ref().and_then(draft_version);
-        if version.is_none() || found.has_other_writer || has_draft(inode) {
-            return Ok(());
-        }
-        // The OM reads the row first, and the writer may have published and released the file since.
-        self.requests.refresh(inode).await?;
-        if inode.with_row(draft_version) != version {
-            return Ok(());
-        }
-        tracing::warn!(inode = inode.id, name = ?inode.reference().name, "the changes of the object have no known writer: close it to drop them, or fsync a writable descriptor to publish them");
-        Err(Errno::EIO.into())
     }
 
     /// Like [`Self::publish`], unless the file has a writer left. Gives up the changes after a failure: the OM discards their

@@ -203,26 +203,6 @@ fn small_drafts_in_an_object_store_end_with_their_session() {
 }
 
 #[test]
-fn the_fsync_of_a_reader_does_not_publish_an_abandoned_draft() {
-    let two = TwoMounts::start();
-    two.cluster
-        .succeed(&["sh", "bucket", "create", "vol/store", "--layout", "obs"]);
-    let [here, there] = [&two.here, &two.there].map(|it| it.with_file_name("store").join("file"));
-    let writer = open_old(&there);
-    writer.run("os.ftruncate(fd, 0)");
-    let reader = Program::start(&here, "start(os.O_RDONLY)");
-    assert_eq!(reader.eval("len(read())"), "0");
-    two.evict();
-    assert_eq!(writer.eval("os.fsync(fd)"), "EIO");
-    assert_eq!(reader.eval("os.fsync(fd)"), "EIO");
-    reader.run("os.close(fd)");
-    assert_eq!(
-        two.cluster.succeed(&["sh", "key", "cat", "vol/store/file"]),
-        "old"
-    );
-}
-
-#[test]
 fn an_evicted_mount_writes_again_to_an_object_that_another_mount_is_writing() {
     let two = TwoMounts::start();
     two.cluster

@@ -400,7 +400,7 @@ impl Tree for LiveTree {
     async fn fsync(&self, handle: u64) -> Result<()> {
         let file = self.handles.file(handle)?;
         // First, so that a queued publication shares the batch of the commit.
-        let published = self.publisher.publish_shared(&file).await;
+        let published = self.publisher.publish_shared(&file.inode).await;
         self.io.fsync(handle).await.and(published)
     }
 
