@@ -5,6 +5,11 @@
 # The base is this machine's release of Debian, from debootstrap. It is built once, and the image again after each change.
 set -euo pipefail
 
+# buildah can leave its storage mounted. The mounts end with their namespace.
+if [[ -z ${IMAGE_HAS_NAMESPACE:-} ]]; then
+  IMAGE_HAS_NAMESPACE=1 exec unshare --mount "$0" "$@"
+fi
+
 binary=$(realpath "${1:?usage: $0 BINARY}")
 cd "$(dirname "$0")/.."
 PATH=$PATH:/usr/sbin
