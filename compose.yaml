@@ -32,8 +32,8 @@ services:
         # "prebuilt" uses the package from `make dist`.
         PACKAGE: ${PACKAGE:-compiled}
     hostname: node1
-    # A new cluster begins only if all three volumes are empty, as after `down --volumes`.
-    command: host run --address=node1 --managers=node1,node2,node3 --dir=/var/lib/ozone/host --auto-create
+    # On empty volumes, the managers wait for `docker compose exec node1 ozone host create`.
+    command: host run --address=node1 --managers=node1,node2,node3 --dir=/var/lib/ozone/host
     volumes: [node1:/var/lib/ozone]
     ports: ["127.0.0.1:9878:9878", "127.0.0.1:9888:9888"]
 

@@ -100,6 +100,7 @@ compose() {
       case $word in --build) words+=(--no-build) ;; --wait) words+=(--detach) ;; *) words+=("$word") ;; esac
     done
     docker-compose "${words[@]}"
+    [[ $* == *--wait* ]] || return 0
     for node in node1 node2 node3; do eventually podman healthcheck run ozone-$node-1; done
   }
   follow containers.md 'Three managers with Compose'
@@ -115,6 +116,14 @@ compose() {
   docker compose --profile mount up --build --wait
   eventually has_content $S3/work/file
   eventually mount_has_content
+
+  # Lost volumes lead to no new cluster.
+  awaits_consent() {
+    [[ $(podman logs ozone-node1-1 2>&1) == *'it may have lost one'* ]]
+  }
+  docker-compose --profile mount down --volumes --timeout 0
+  docker compose up --build --detach
+  eventually awaits_consent
   kill $!
 }
 
