@@ -56,7 +56,7 @@ console:
 tls:
   # Your own Secret, with tls.crt and tls.key.
   secretName: ""
-  # Further host names in the generated one.
+  # Further host names or IP addresses in the generated one.
   hosts: []
 
 # Your own Secret, with accessKey, secretKey, manager, managerPublicKey and datanode, and optionally client and administrator.

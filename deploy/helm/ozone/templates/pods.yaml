@@ -1,8 +1,12 @@
+{{- /* A pod's label has 63 characters, for this name, "-datanode-", and a hash of 10. */}}
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,42}$" .Release.Name) }}
+{{- fail "choose another release name: it must begin with a letter, and have at most 43 characters and no dot" }}
+{{- end }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (print .Release.Name "-manager") }}
 {{- if gt (int (dig "spec" "replicas" 0 $running)) (int .Values.managers.replicas) }}
 {{- fail "managers.replicas cannot shrink: the remaining manager would have no quorum" }}
 {{- end }}
-{{- $settings := deepCopy .Values.settings }}
+{{- $settings := .Values.settings | default dict | deepCopy }}
 {{- if lt (add .Values.managers.replicas .Values.datanodes.replicas) 3 }}
 {{- $settings = merge $settings (dict "ozone.server.default.replication" "ONE" "ozone.scm.min.replication" "ONE") }}
 {{- end }}
@@ -80,8 +84,9 @@ spec:
             {{- else }}
             - --managers={{ include "ozone.hosts" (list $ "manager" ",") }}
             {{- end }}
+            {{- /* Kubernetes expands "$(NAME)" and "$$" in arguments. */}}
             {{- range $key, $value := $settings }}
-            - {{ printf "--set=%s=%v" $key $value | quote }}
+            - {{ printf "--set=%s=%v" $key $value | replace "$" "$$" | quote }}
             {{- end }}
           env:
             - name: POD_NAME

@@ -37,7 +37,17 @@ data:
 {{- else }}
 {{- $ca = genCA (print .Release.Name "-ca") 3650 }}
 {{- end }}
-{{- $own := genSignedCert (print .Release.Name "-s3") (list "127.0.0.1") $hosts 3650 $ca }}
+{{- /* Clients do not compare an address with the names of a certificate. */}}
+{{- $addresses := list "127.0.0.1" }}
+{{- $names := list }}
+{{- range $hosts }}
+{{- if regexMatch "^[0-9.]+$|:" . }}
+{{- $addresses = append $addresses . }}
+{{- else }}
+{{- $names = append $names . }}
+{{- end }}
+{{- end }}
+{{- $own := genSignedCert (print .Release.Name "-s3") $addresses $names 3650 $ca }}
 {{- $data = dict }}
 {{- range $key, $text := dict "hosts" (join "," $hosts) "ca.crt" $ca.Cert "ca.key" $ca.Key "tls.crt" $own.Cert "tls.key" $own.Key }}
 {{- $_ := set $data $key (b64enc $text) }}
