@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sys::statvfs::statvfs;
 use ozone_common::mount_table::{self, Mounted};
+use tokio::process::Command;
 
 use crate::error::{CsiError, Result, required};
 
@@ -109,16 +109,29 @@ pub(super) async fn mount_point(field: &str, text: &str) -> Result<PathBuf> {
     }
 }
 
-/// Waits until a server answers for the mount at `path`. Fails if its connection has ended.
-pub(super) async fn await_server(path: &Path) -> Result<()> {
-    blocking("use the mount", path, |path| match statvfs(path) {
-        Err(errno @ (Errno::ENOTCONN | Errno::ECONNABORTED)) => Err(errno.into()),
-        _ => Ok(()),
-    })
-    .await
+/// Waits until a server answers for the mount at `path`. Returns false if its connection has ended.
+///
+/// Another process asks. Once a server has read a request, not even SIGKILL ends the caller before the answer. A plugin
+/// that is killed with that server would keep its lock, and only the next plugin can start a server that answers.
+pub(super) async fn await_server(path: &Path) -> Result<bool> {
+    let mut stat = Command::new("stat");
+    stat.arg("-f").arg(path).env("LC_ALL", "C");
+    let output = stat.kill_on_drop(true).output().await;
+    let output = output.map_err(|error| CsiError::system("run `stat` on", path, error))?;
+    if output.status.code().is_none() {
+        let error = io::Error::other(output.status.to_string());
+        return Err(CsiError::system("run `stat` on", path, error));
+    }
+    let message = String::from_utf8_lossy(&output.stderr);
+    let ends = [Errno::ENOTCONN, Errno::ECONNABORTED];
+    Ok(!ends.iter().any(|it| message.contains(it.desc())))
 }
 
+/// A mount would follow a symbolic link, to a place where no later call finds it.
 pub(super) fn create_dir(path: &Path) -> io::Result<()> {
+    if path.is_symlink() {
+        return Err(io::Error::other("it is a symbolic link: remove it"));
+    }
     let created = DirBuilder::new().mode(0o750).create(path);
     allowing(ErrorKind::AlreadyExists, created)
 }
@@ -229,6 +242,12 @@ pub(super) async fn release(staging: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_symbolic_link_is_no_mount_point() {
+        create_dir(Path::new("/proc")).unwrap();
+        create_dir(Path::new("/proc/self")).unwrap_err();
+    }
 
     #[test]
     fn a_second_view_of_the_staging_path_is_no_bind_mount() {

@@ -1,7 +1,7 @@
 //! The node plugin. It stages a volume as one mount of its bucket, and publishes it to each pod as a bind mount.
 //!
 //! Any call on a mount waits while that has no server. So the plugin reads the mount table and asks the OM instead, and
-//! only [`kernel::await_server`] enters a mount.
+//! only the child process of [`kernel::await_server`] enters a mount.
 
 mod group;
 mod kernel;
@@ -124,7 +124,11 @@ impl Plugin {
                 self.mounts.add(wanted).await?;
             }
         }
-        kernel::await_server(&path).await?;
+        if !kernel::await_server(&path).await? {
+            return Err(CsiError::Failed(format!(
+                "the mount of {id} has lost its connection: the log of the node plugin has the reason"
+            )));
+        }
         Ok(Empty {})
     }
 
@@ -150,7 +154,7 @@ impl Plugin {
         let root = self.root_of(&id).await;
         if !root.is_err_and(|error| error.code() == Code::NotFound) {
             // A connection that has ended has no changes left.
-            let _ = kernel::await_server(&path).await;
+            kernel::await_server(&path).await?;
         }
         self.mounts.remove(&path).await?;
         Ok(Empty {})
