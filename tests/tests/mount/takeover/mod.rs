@@ -244,13 +244,15 @@ fn with_installed_program() -> Fixture {
 
 #[test]
 fn a_crash_or_a_reload_replaces_a_server_that_never_reaches_the_cluster() {
-    let fixture = with_installed_program();
-    let [installed, repaired, pid_file] =
-        ["ozone", "repaired", "ozone.pid"].map(|name| fixture.cluster.scratch().join(name));
     for events in [
         [Signal::SIGHUP, Signal::SIGKILL],
         [Signal::SIGKILL, Signal::SIGHUP],
     ] {
+        // A successor answers calls before the guard knows that it is ready. After a kill in between, the guard would run
+        // its own program instead of the installed one.
+        let fixture = with_installed_program();
+        let [installed, repaired, pid_file] =
+            ["ozone", "repaired", "ozone.pid"].map(|name| fixture.cluster.scratch().join(name));
         let server = fixture.mount.pid();
         let cause = |event| match event {
             Signal::SIGHUP => fixture.mount.signal(event),
