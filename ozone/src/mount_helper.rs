@@ -80,7 +80,7 @@ pub(crate) struct HelperArgs {
     _type: Option<String>,
     /// Options of `ozone mount`, plus conf=FILE (configuration file) and log=FILE (log of the running mount). Without
     /// log=FILE, the log goes to the journal under systemd and is discarded otherwise. remount changes ro, noexec,
-    /// nosuid and nodev of a running mount.
+    /// nosuid and nodev of a running mount, and replaces its server by the installed release.
     #[arg(short = 'o', value_name = "OPTIONS")]
     options: Vec<String>,
 }
@@ -159,9 +159,8 @@ fn mount(args: &HelperArgs) -> Result<(), HelperError> {
         enter(namespace).map_err(system(namespace.display()))?;
     }
     if options.remount {
-        let mut wanted = MountOptions::default();
-        wanted.apply(&options.mount.join(","))?;
-        return ozone_fs::remount(&args.directory, &wanted).map_err(HelperError::NotRemounted);
+        return ozone_fs::remount(&args.directory, &options.mount.join(","))
+            .map_err(HelperError::NotRemounted);
     }
     let mut child = command
         .spawn()

@@ -21,9 +21,12 @@ use crate::fuse::kernel::request_resend;
 use crate::fuse::read_buffer::{ReadBuffers, redirect};
 use crate::host::caller::Caller;
 use crate::ledger::{Kind, Ledger};
+use crate::vfs::Vfs;
 
 /// Reading this attribute asks for a new server.
 pub(crate) const RELOAD_XATTR: &str = "system.ozone.reload";
+/// Has the value of the option `snapshots`, which the mount table does not show.
+pub(crate) const SNAPSHOTS_XATTR: &str = "system.ozone.snapshots";
 
 /// The state of the adapter that outlasts its move into a session.
 #[derive(Default)]
@@ -42,8 +45,23 @@ impl Handover {
         }
     }
 
+    /// Serves the attributes that a remount reads. Returns `None` for all others.
+    pub(super) fn get_xattr(
+        &self,
+        vfs: &Vfs,
+        caller: &Caller,
+        name: &[u8],
+    ) -> Option<Result<Bytes>> {
+        match str::from_utf8(name).ok()? {
+            RELOAD_XATTR => Some(self.request_reload(caller)),
+            SNAPSHOTS_XATTR if vfs.has_read_only_snapshots() => Some(Ok("ro".into())),
+            SNAPSHOTS_XATTR => Some(Ok("rw".into())),
+            _ => None,
+        }
+    }
+
     /// Fails with EPERM for other users than root and the owner of the mount.
-    pub(super) fn request_reload(&self, caller: &Caller) -> Result<Bytes> {
+    fn request_reload(&self, caller: &Caller) -> Result<Bytes> {
         if ![0, Uid::effective().as_raw()].contains(&caller.uid) {
             return Err(Errno::EPERM.into());
         }

@@ -37,7 +37,7 @@ use tokio::runtime::Handle;
 use crate::fuse::busy_poll::BusyPoll;
 use crate::fuse::call::Call;
 use crate::fuse::convert::{caller_of, node_of, owned, rename_target, time};
-use crate::fuse::handover::{Handover, RELOAD_XATTR};
+use crate::fuse::handover::Handover;
 use crate::fuse::narrow_positions::NarrowPositions;
 use crate::fuse::reply::{done, xattr};
 use crate::host::processes::is_32_bit;
@@ -570,8 +570,8 @@ impl Filesystem for Fuse {
 
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
-        if name == RELOAD_XATTR.as_bytes() {
-            let work = std::future::ready(self.handover.request_reload(&caller));
+        if let Some(value) = self.handover.get_xattr(&vfs, &caller, &name) {
+            let work = std::future::ready(value);
             return self.run(req, ("getxattr", ino.0), reply, work, xattr(size));
         }
         let work = async move { vfs.get_xattr_for(&caller, vfs.ino(ino.0), &name).await };

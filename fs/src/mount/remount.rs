@@ -8,14 +8,14 @@ use nix::mount::MsFlags;
 use nix::sys::statvfs::{FsFlags, statvfs};
 use ozone_common::mount_table::mounted_at;
 
-use crate::fuse::handover::RELOAD_XATTR;
+use crate::fuse::handover::{RELOAD_XATTR, SNAPSHOTS_XATTR};
 use crate::mount::MountError;
 use crate::mount::options::MountOptions;
 
-/// Applies `ro`, `noexec`, `nosuid` and `nodev` or their opposites to the mount at `path`, and commits its buffered
-/// changes. All other options keep their values; `sync`, `rights=om` and `noallow_other` are refused unless they are in
-/// effect. Then asks the mount's guard for a new server, and does not wait for it. Blocks.
-pub fn remount(path: &Path, options: &MountOptions) -> Result<(), MountError> {
+/// Applies `ro`, `noexec`, `nosuid` and `nodev` or their opposites from `list` to the mount at `path`, and commits its buffered
+/// changes. All other options keep their values; `sync`, `rights=om`, `snapshots=ro` and `noallow_other` are refused unless
+/// they are in effect. Then asks the mount's guard for a new server, and does not wait for it. Blocks.
+pub fn remount(path: &Path, list: &str) -> Result<(), MountError> {
     let failed = |error: io::Error| MountError::Kernel {
         path: path.to_owned(),
         error,
@@ -32,7 +32,18 @@ pub fn remount(path: &Path, options: &MountOptions) -> Result<(), MountError> {
         stat.flags().contains(FsFlags::ST_SYNCHRONOUS),
         !mounted.default_permissions,
     );
+    // mount(8) omits `suid` and `dev`, which are its defaults but not those of this filesystem.
+    let mut options = MountOptions {
+        nosuid: stat.flags().contains(FsFlags::ST_NOSUID),
+        nodev: stat.flags().contains(FsFlags::ST_NODEV),
+        ..MountOptions::default()
+    };
+    options.apply(list)?;
     for (option, is_new) in [
+        (
+            "snapshots=ro",
+            options.read_only_snapshots && !has_read_only_snapshots(path),
+        ),
         ("sync", options.sync && !is_sync),
         ("rights=om", options.asks_om && !asks_om),
         ("noallow_other", !options.allow_other && mounted.allow_other),
@@ -58,4 +69,9 @@ pub fn remount(path: &Path, options: &MountOptions) -> Result<(), MountError> {
     // A mount of release 0.4.0 lacks the attribute.
     let _ = rustix::fs::getxattr(path, RELOAD_XATTR, &mut [0_u8; 1][..]);
     Ok(())
+}
+
+fn has_read_only_snapshots(path: &Path) -> bool {
+    let mut value = [0; 2];
+    rustix::fs::getxattr(path, SNAPSHOTS_XATTR, &mut value[..]).is_ok() && value == *b"ro"
 }

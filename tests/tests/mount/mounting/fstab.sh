@@ -19,11 +19,17 @@ mount -o remount,ro point
 refused touch point/dir/new
 refused mount -o remount,rw,rights=om point
 refused mount -o remount,noallow_other point
+refused mount -o remount,snapshots=ro point
 mount -T fstab -o remount,rw point
 touch point/dir/new
 sync point
 umount point
 test "$(ls point)" = hidden
+
+sbin/mount.ozone "$2:/vol/bucket" point -o suid,dev,snapshots=ro
+mount -o remount,snapshots=ro point
+refused grep -E "$PWD/point fuse.ozone .*(nosuid|nodev)" /proc/mounts
+umount point
 
 mkfifo pipe
 exec 7<>pipe

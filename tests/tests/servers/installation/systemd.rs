@@ -26,6 +26,13 @@ fn services_and_mounts_return_after_a_kill_a_reboot_and_a_power_cut() {
             &format!("test $({show} NRestarts) = 1; ozone host status"),
         );
     }
+    hosts.run(
+        4,
+        "exec 3>/mnt/ozone/s3v/work/open; echo before >&3
+         server=$(pgrep -nf '^[^ ]*ozone .*mount '); systemctl reload mnt-ozone.mount
+         timeout 300 tail --pid $server -f /dev/null
+         echo after >&3; exec 3>&-; test \"$(xargs </mnt/ozone/s3v/work/open)\" = 'before after'",
+    );
     let check = |name| format!("{CONTENT} | cmp - /mnt/ozone/s3v/work/{name}");
     for host in [1, 4] {
         // Without fsync: the shutdown must commit the file.
