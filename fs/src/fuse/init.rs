@@ -19,7 +19,7 @@ const CONGESTION_THRESHOLD: u16 = 48;
 
 /// `FUSE_INIT`, and the length of that request with its header.
 const INIT_OPCODE: u32 = 26;
-const INIT_BYTES: usize = 104;
+const INIT_BYTES: u32 = 104;
 /// If set, a build with debug assertions behaves as on a kernel before 6.9.
 const NO_RESEND_ENV: &str = "OZONE_TEST_NO_RESEND";
 
@@ -61,12 +61,7 @@ impl Protocol {
     /// Returns the INIT request.
     pub(super) fn request(&self) -> Vec<u8> {
         let flags = self.capabilities | InitFlags::FUSE_INIT_EXT.bits();
-        // `fuse_in_header` with the id 2, and `fuse_init_in`.
-        let mut request = [INIT_BYTES as u32, INIT_OPCODE]
-            .map(u32::to_ne_bytes)
-            .concat();
-        request.extend(2u64.to_ne_bytes());
-        request.resize(40, 0);
+        // `fuse_init_in`
         let body = [
             self.major,
             self.minor,
@@ -74,10 +69,18 @@ impl Protocol {
             flags as u32,
             (flags >> 32) as u32,
         ];
-        request.extend(body.map(u32::to_ne_bytes).concat());
-        request.resize(INIT_BYTES, 0);
-        request
+        request(INIT_OPCODE, INIT_BYTES, &body)
     }
+}
+
+/// Returns a request of `length` bytes: a `fuse_in_header` with the id 2, and `body`. All other fields are 0.
+pub(super) fn request(opcode: u32, length: u32, body: &[u32]) -> Vec<u8> {
+    let mut request = [length, opcode].map(u32::to_ne_bytes).concat();
+    request.extend(2u64.to_ne_bytes());
+    request.resize(40, 0);
+    request.extend(body.iter().flat_map(|it| it.to_ne_bytes()));
+    request.resize(length as usize, 0);
+    request
 }
 
 /// Returns the maximum size of a write request, in bytes. fuser derives the limit of pages from it.

@@ -16,7 +16,7 @@ use nix::errno::Errno;
 use nix::libc;
 use parking_lot::{Condvar, Mutex};
 
-use crate::fuse::init::max_write;
+use crate::fuse::init::{max_write, request};
 use crate::kernel::page_size;
 
 /// `FUSE_FORGET`, and the length of that request with its header.
@@ -55,13 +55,18 @@ impl ReadBuffers {
         sender.set_write_timeout(Some(START_TIMEOUT))?;
         redirect(number, socket.as_fd())?;
         let session = session.spawn()?;
-        let forget = request(FORGET_OPCODE, FORGET_BYTES);
+        let forget = request(FORGET_OPCODE, FORGET_BYTES, &[]);
         for _ in 0..readers {
             sender.send(&forget)?;
         }
         let mut state = self.state.lock();
         self.changed
             .wait_while_for(&mut state, |it| it.prepared < readers, START_TIMEOUT);
+        if state.prepared < readers {
+            return Err(io::Error::other(
+                "cannot start the readers of the mount: check the limit of threads, or lower -o threads",
+            ));
+        }
         redirect(number, device.as_fd())?;
         connected();
         state.may_read = true;
@@ -77,14 +82,6 @@ impl ReadBuffers {
         self.changed.notify_all();
         self.changed.wait_while(&mut state, |it| !it.may_read);
     }
-}
-
-/// Returns a request with the id 2, whose other fields are 0.
-fn request(opcode: u32, length: u32) -> Vec<u8> {
-    let mut request = [length, opcode].map(u32::to_ne_bytes).concat();
-    request.extend(2u64.to_ne_bytes());
-    request.resize(length as usize, 0);
-    request
 }
 
 /// Makes the descriptor of a live session a copy of `source`.
@@ -150,7 +147,7 @@ mod tests {
         // Version 7.40.
         let protocol = Protocol::decode(&[8, 7, 16, 40][..]).unwrap();
         kernel.send(&protocol.request()).unwrap();
-        kernel.send(&request(STATFS_OPCODE, 40)).unwrap();
+        kernel.send(&request(STATFS_OPCODE, 40, &[])).unwrap();
         let (buffers, (sender, results)) = (Arc::<ReadBuffers>::default(), mpsc::channel());
         let (probe, mut config) = (Probe(buffers.clone(), sender), Config::default());
         config.n_threads = Some(READERS);

@@ -172,7 +172,15 @@ pub(crate) async fn run(args: &MountArgs) -> Result<ExitCode> {
                 "the mount has ended, because {MAX_FAILURES} servers in a row have failed: see their errors in the log, and mount again"
             );
         };
-        server = next;
+        tokio::spawn(log_failure(std::mem::replace(&mut server, next).child));
+    }
+}
+
+/// Names the signal or the code that has ended a server. Its exit can come long after its death.
+async fn log_failure(mut server: Child) {
+    let pid = server.id();
+    if let Some(status) = server.wait().await.ok().filter(|it| !it.success()) {
+        tracing::warn!(pid, %status, "a server of the mount has exited");
     }
 }
 
