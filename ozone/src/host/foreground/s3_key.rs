@@ -65,8 +65,12 @@ impl S3Key {
         volume: &str,
         objects: &Objects,
     ) -> Result<()> {
-        objects.ensure_s3_volume(volume).await?;
-        objects.set_s3_secret(&self.id, &self.secret).await?;
+        // OMs whose disks are nearly full refuse both writes, and their gateways must still start.
+        let stored = objects.lookup_s3_secret(&self.id).await?;
+        if stored.secret_key() != self.secret {
+            objects.ensure_s3_volume(volume).await?;
+            objects.set_s3_secret(&self.id, &self.secret).await?;
+        }
         let Some(earlier) = earlier.filter(|it| *it != self.id) else {
             return Ok(());
         };
