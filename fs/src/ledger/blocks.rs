@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering, compiler_fence};
 
+use foldhash::fast::FixedState;
 use memmap2::{MmapOptions, MmapRaw};
 
 /// The file grows by this many bytes.
@@ -34,9 +35,10 @@ pub(super) type Key = (u8, u64);
 pub(super) struct Blocks {
     file: Arc<File>,
     segments: Vec<MmapRaw>,
+    /// The first blocks of free chains. A value is freed without a walk of its chain, which has left the processor's caches.
     free: Vec<u32>,
     /// The first block of each value.
-    index: HashMap<Key, u32>,
+    index: HashMap<Key, u32, FixedState>,
     /// The number of values by tag.
     counts: [u32; 256],
     sequence: u64,
@@ -50,7 +52,7 @@ impl Blocks {
             file,
             segments: Vec::new(),
             free: Vec::new(),
-            index: HashMap::new(),
+            index: HashMap::default(),
             counts: [0; 256],
             sequence: 0,
         };
@@ -100,7 +102,10 @@ impl Blocks {
         for block in self.index.values().flat_map(|first| self.chain(*first)) {
             is_used[block as usize] = true;
         }
-        self.free = (1..end).rev().filter(|it| !is_used[*it as usize]).collect();
+        for block in (1..end).rev().filter(|it| !is_used[*it as usize]) {
+            self.write(block, NEXT, &0u32.to_ne_bytes());
+            self.free.push(block);
+        }
     }
 
     /// Returns a number above the sequence numbers of all values.
@@ -175,6 +180,8 @@ impl Blocks {
     fn allocate(&mut self, next: u32) -> io::Result<u32> {
         loop {
             if let Some(block) = self.free.pop() {
+                self.free
+                    .extend(Some(self.next(block)).filter(|it| *it != 0));
                 self.write(block, NEXT, &next.to_ne_bytes());
                 return Ok(block);
             }
@@ -187,11 +194,7 @@ impl Blocks {
 
     fn release(&mut self, first: u32) {
         self.set_tag(first, 0);
-        let mut block = first;
-        while block != 0 {
-            self.free.push(block);
-            block = self.next(block);
-        }
+        self.free.push(first);
     }
 
     fn grow(&mut self) -> io::Result<()> {

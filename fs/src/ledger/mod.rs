@@ -77,11 +77,20 @@ struct Shared {
     /// Only the [`Ledger`]s with this number have access.
     era: u64,
     has_failed: bool,
+    /// The last record. Its memory serves the next.
+    encoded: Vec<u8>,
 }
 
 impl Shared {
-    fn put(&mut self, kind: Kind, id: u64, value: &[u8]) {
-        if let Err(error) = self.blocks.put((kind as u8, id), value)
+    fn put(&mut self, kind: Kind, id: u64, record: &impl Message) {
+        self.encoded.clear();
+        // Fails only for a buffer that cannot grow.
+        let _ = record.encode(&mut self.encoded);
+        self.put_encoded(kind, id);
+    }
+
+    fn put_encoded(&mut self, kind: Kind, id: u64) {
+        if let Err(error) = self.blocks.put((kind as u8, id), &self.encoded)
             && !std::mem::replace(&mut self.has_failed, true)
         {
             tracing::error!(%error, "cannot extend the ledger: the mount will end with this server");
@@ -109,6 +118,7 @@ impl Ledger {
             blocks: Blocks::open(file)?,
             era: 0,
             has_failed: false,
+            encoded: Vec::new(),
         };
         Ok(Self {
             shared: Some(Arc::new(Mutex::new(shared))),
@@ -165,7 +175,7 @@ impl Ledger {
     /// Adds or replaces a record. Callers that may race for one record hold a lock of their own.
     pub(crate) fn put<M: Message>(&self, kind: Kind, id: u64, record: impl FnOnce() -> M) {
         if self.is_kept() {
-            let value = record().encode_to_vec();
+            let value = record();
             self.with(|shared| shared.put(kind, id, &value));
         }
     }
@@ -173,7 +183,7 @@ impl Ledger {
     /// Like [`put`](Self::put), but adds no record.
     pub(crate) fn replace<M: Message>(&self, kind: Kind, id: u64, record: impl FnOnce() -> M) {
         if self.is_kept() {
-            let value = record().encode_to_vec();
+            let value = record();
             self.with(|shared| {
                 if shared.blocks.contains((kind as u8, id)) {
                     shared.put(kind, id, &value);
@@ -184,7 +194,7 @@ impl Ledger {
 
     /// Adds a record under the [`next_id`](Self::next_id).
     pub(crate) fn add<M: Message>(&self, kind: Kind, record: impl FnOnce() -> M) -> Option<Record> {
-        let value = self.is_kept().then(|| record().encode_to_vec())?;
+        let value = self.is_kept().then(record)?;
         let id = self.with(|shared| {
             let id = shared.blocks.next_sequence();
             shared.put(kind, id, &value);
