@@ -12,6 +12,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use fuser::Request;
+use futures::future::BoxFuture;
 use metrics::Histogram;
 use ozone_common::supervisor::{Supervisor, panic_message};
 use ozone_common::{metric, request};
@@ -69,7 +70,7 @@ impl Fuse {
         T: Send + 'static,
         W: Future<Output = Result<T>> + Send + 'static,
     {
-        // The future takes kilobytes. Boxing avoids copying it on each move.
+        // Each level of calls copies its future. So frequent requests also box their rare calls to the OM, which take kilobytes.
         let (call, work): (Call, _) = (call.into(), Box::pin(work));
         let (current, waits) = (self.vfs.clone(), self.waits.clone());
         let (vfs, thread, id) = (current.get(), caller_of(req).pid, req.request_id());
@@ -135,17 +136,13 @@ impl Fuse {
                 pages.finish();
             }
         };
-        self.start(req, (call.op, call.node), task);
+        self.start(req, (call.op, call.node), Box::pin(task));
     }
 
-    fn start(
-        &self,
-        req: &Request,
-        call: (&'static str, u64),
-        work: impl Future<Output = ()> + Send + 'static,
-    ) {
-        let (started, profiler) = (Instant::now(), self.profiler());
+    /// Not generic, so that all requests share its code in the processor's caches.
+    fn start(&self, req: &Request, call: (&'static str, u64), work: BoxFuture<'static, ()>) {
         let (vfs, running) = (self.vfs.get(), self.handover.gate.enter());
+        let (started, profiler) = (Instant::now(), profiler_of(&vfs));
         let is_done = start(&self.runtime, vfs.supervisor(), call.0, async move {
             work.await;
             drop(running);
@@ -180,18 +177,17 @@ impl Fuse {
         });
     }
 
-    /// Returns the profiler if it records.
-    pub(super) fn profiler(&self) -> Option<Arc<Profiler>> {
-        let vfs = self.vfs.get();
-        vfs.profiler().is_on().then(|| vfs.profiler().clone())
-    }
-
     /// Called before a read or write of `bytes`.
     pub(super) fn announce_transfer(&self, bytes: usize) {
         if bytes >= BULK_BYTES {
             self.busy_poll.before_bulk_request();
         }
     }
+}
+
+/// Returns the profiler if it records.
+pub(super) fn profiler_of(vfs: &Vfs) -> Option<Arc<Profiler>> {
+    vfs.profiler().is_on().then(|| vfs.profiler().clone())
 }
 
 /// Fetches the rows of the nodes that the request has from an earlier server.

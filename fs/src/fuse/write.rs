@@ -9,6 +9,7 @@ use futures::FutureExt;
 use crate::cache::write_buffer::request::Write;
 use crate::fuse::call::Call;
 use crate::fuse::convert::caller_of;
+use crate::fuse::start::{profiler_of, record_latency};
 use crate::fuse::{Fuse, reply};
 use crate::ledger::change::is_resent;
 use crate::vfs::arguments::FileRange;
@@ -89,7 +90,7 @@ impl Fuse {
                     if let Some(reply) = reply.take() {
                         reply.written(size);
                     }
-                    super::start::record_latency((call.op, call.node), started, self.profiler());
+                    record_latency((call.op, call.node), started, profiler_of(&vfs));
                 });
                 return match delay.zip(reply) {
                     Some((delay, reply)) => self.run(req, call, reply, delay.map(Ok), respond),

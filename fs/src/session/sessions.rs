@@ -156,7 +156,7 @@ impl Sessions {
             "the OM has ended the session: unsent changes and locks are lost, and a new session begins"
         );
         self.eviction.drop_unsent();
-        let session = session.resume(&self.description).await?;
+        let session = Box::pin(session.resume(&self.description)).await?;
         // Late replies may have brought object ids meanwhile.
         self.eviction.drop_unsent();
         record(&self.ledger, &session);
@@ -182,7 +182,7 @@ impl Sessions {
     /// Renews the session now, and announces the open files if the OM requests them.
     pub(crate) async fn probe(&self) {
         // After a timeout, the next request detects an expiry.
-        let _ = tokio::time::timeout(PROBE_TIMEOUT, self.current().probe()).await;
+        let _ = tokio::time::timeout(PROBE_TIMEOUT, Box::pin(self.current().probe())).await;
     }
 
     /// Returns the session even if it has expired, for requests about state that ends with it.

@@ -145,7 +145,7 @@ impl Attributes {
         let may_lock = request.mode.is_some_and(|mode| mode & 0o222 == 0);
         if changes.size.is_some() || changes.mtime.is_some() || may_lock {
             // A later commit of buffered data would override this change, or meet an object lock.
-            self.flusher.write_out(&inode).await;
+            Box::pin(self.flusher.write_out(&inode)).await;
         }
         if changes.size.is_some() {
             request.locking_session = match file {
@@ -153,12 +153,12 @@ impl Attributes {
                 None => self.lock_manager.locking_session(inode.id).await?,
             };
             let _resize = self.invalidator.begin_resize(caller, &inode).await;
-            self.apply(caller, &inode, request).await?;
+            Box::pin(self.apply(caller, &inode, request)).await?;
             inode.dismiss_failures(obsolete);
             drop(truncation);
             inode.await_pages().await;
         } else {
-            self.apply(caller, &inode, request).await?;
+            Box::pin(self.apply(caller, &inode, request)).await?;
             if changes.uid.is_some() {
                 inode.owner_was_set();
             }

@@ -187,9 +187,8 @@ impl Creator {
         let change = self.own_changes.changing_name(&parent, name);
         let issued = parent.request_epoch();
         let creating = self.releases.begin_create();
-        let created = self
-            .send_create(caller, &parent, &request, (&change, issued))
-            .await?;
+        let created =
+            Box::pin(self.send_create(caller, &parent, &request, (&change, issued))).await?;
         let delegated = created.inode.as_ref().is_some_and(|found| found.delegated);
         let has_row = created.inode.as_ref().is_some_and(|it| it.row_delegated);
         let attrs = self.entries.register_entry(
@@ -208,7 +207,7 @@ impl Creator {
         let opened = if created.existed {
             // Opening can wait for a revocation, which must not wait for this reply.
             inode.kernel_view.lock().offered = false;
-            self.open_existing(caller, &inode, flags, creating).await
+            Box::pin(self.open_existing(caller, &inode, flags, creating)).await
         } else {
             Ok(self.handles.opened_new(&session, &inode, flags))
         };
