@@ -31,6 +31,11 @@ fn the_data_of_release_0_4_opens_unchanged_and_takes_writes() {
     assert_opens("0.4.0", 5);
 }
 
+#[test]
+fn the_data_of_release_0_5_opens_unchanged_and_takes_writes() {
+    assert_opens("0.5.0", 5);
+}
+
 /// The archive is `om-layout-7` after the steps of "Older data" in docs/operations/upgrades.md.
 #[test]
 fn older_data_opens_once_release_0_4_has_upgraded_it() {
@@ -93,8 +98,10 @@ fn assert_opens(name: &str, datanodes: u16) {
 
     cluster.restart();
     assert_unchanged();
-    let doctor = cluster.doctor();
-    doctor.cures(&doctor.finds("upgrade_pending", &[]));
+    if name != env!("CARGO_PKG_VERSION") {
+        let doctor = cluster.doctor();
+        doctor.cures(&doctor.finds("upgrade_pending", &[]));
+    }
     cluster.kill9();
     cluster.restart();
     assert_unchanged();
