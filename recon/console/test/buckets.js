@@ -62,12 +62,15 @@ await runSteps({
       await tab.button('Add a rule').click();
       await tab.submit('Save', { Name, Prefix: `${Name}/`, 'Delete files after': '30' });
     }
+    const deleteDrafts = await tab.button('Delete the rule drafts').elementHandle();
     await tab.button('Change the rule logs').click();
     await tab.fill({ 'Delete files after': '90' });
     await tab.see('lifecycle set /team/plain --id logs --prefix logs/ --expire 90', tab.dialog);
     await tab.inspect('lifecycle-rule');
     await tab.submit('Save');
-    await tab.button('Delete the rule drafts').click();
+    await tab.see('Deletes files after 90 days', tab.card('Lifecycle'));
+    assert.equal(await deleteDrafts.getAttribute('aria-label'), 'Delete the rule drafts');
+    await deleteDrafts.click();
     await tab.submit('Delete');
     await tab.button('Delete the rule drafts').waitFor({ state: 'detached' });
     await tab.see('Deletes files after 90 days', tab.card('Lifecycle'));

@@ -97,9 +97,11 @@ export function Lifecycle({ path, bucket }: { path: string; bucket: Bucket }) {
       </div>
     ), 'actions'],
   ];
+  // A changed rule becomes the last. In that order, another rule's button would move under the pointer.
+  const rows = (bucket.lifecycle ?? []).toSorted((a, b) => a.options.id.localeCompare(b.options.id));
   return (
     <Card title="Lifecycle" tools={<Button kind="small" icon="plus" onClick={() => editRule(path, bucket)}>Add a rule</Button>}>
-      <Table columns={columns} rows={bucket.lifecycle ?? []} empty={bucket.lifecycle ? 'No rule deletes or converts files by their age.' : 'You may not see the rules.'} />
+      <Table columns={columns} rows={rows} rowKey={(rule) => rule.options.id} empty={bucket.lifecycle ? 'No rule deletes or converts files by their age.' : 'You may not see the rules.'} />
     </Card>
   );
 }
