@@ -187,6 +187,8 @@ impl Container {
         let mut parents = trash.parent().into_iter().chain(self.dir.parent());
         parents
             .try_for_each(|parent| disk.sync_dir(parent))
-            .map_err(|error| self.sync_failed(&error))
+            .map_err(|error| self.sync_failed(&error))?;
+        *self.occupant.lock() = None;
+        Ok(())
     }
 }

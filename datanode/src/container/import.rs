@@ -22,7 +22,7 @@ use crate::error::{OpError, OpResult};
 use crate::rows::{BlockRow, Change, Counters};
 use crate::storage_dirs::{chunks_dir, descriptor_path};
 use crate::unit::Unit;
-use crate::volume::Volume;
+use crate::volume::{Occupant, Volume};
 
 /// How long the files of an interrupted import stay.
 const KEPT_FOR: Duration = Duration::from_secs(3600);
@@ -31,6 +31,7 @@ const KEPT_FOR: Duration = Duration::from_secs(3600);
 #[derive(Debug)]
 pub struct ContainerImport {
     volume: Arc<Volume>,
+    _occupant: Occupant,
     dir: PathBuf,
     descriptor: Descriptor,
     expected_blocks: u64,
@@ -73,6 +74,10 @@ impl ContainerImport {
         let unit = (header.unit != 0)
             .then(|| Unit::parse(header.scheme.as_ref(), header.unit.cast_unsigned()))
             .transpose()?;
+        let occupant = volume.admit().ok_or_else(|| {
+            let text = format!("volume {} is draining", volume.dir().display());
+            OpError::new(Code::IoException, text)
+        })?;
         let dir = volume.layout().incoming(id);
         let disk = volume.disk();
         let created = create_dir_durably(&**disk, &chunks_dir(&dir))
@@ -100,6 +105,7 @@ impl ContainerImport {
         Ok(Self {
             kept: Self::kept_files(&volume, id),
             volume,
+            _occupant: occupant,
             dir,
             descriptor,
             expected_blocks,

@@ -82,6 +82,7 @@ impl Container {
             id: descriptor.id,
             dir,
             volume: volume.clone(),
+            occupant: Mutex::new(Some(volume.occupy())),
             layout: Box::new(layout),
             descriptor: Mutex::new(descriptor),
             descriptor_write_lock: Mutex::default(),

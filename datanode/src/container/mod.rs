@@ -54,7 +54,7 @@ use repair::Gap;
 
 use crate::error::{OpError, OpResult};
 use crate::rows::{BlockDb, BlockRow, Counters};
-use crate::volume::{Lane, Volume};
+use crate::volume::{Lane, Occupant, Volume};
 
 /// A container with this many tombstones is closed, which removes them.
 const MAX_TOMBSTONES: u64 = 65_536;
@@ -125,6 +125,8 @@ pub struct Container {
     id: i64,
     dir: PathBuf,
     volume: Arc<Volume>,
+    /// `None` once the files are erased: a request may hold the container for much longer.
+    occupant: Mutex<Option<Occupant>>,
     layout: Box<dyn ContainerLayout>,
     descriptor: Mutex<Descriptor>,
     /// Held while the descriptor is written to disk. Locked after `rows_lock`.

@@ -183,13 +183,7 @@ async fn disks(storage: Arc<Storage>) -> Vec<StorageReport> {
         let Ok(volumes) = storage.volumes() else {
             return Ok(Vec::new());
         };
-        Ok(volumes.reports(|volume| {
-            let mut report = volume.report(storage.containers().used_on(volume));
-            if let Some(drain) = &mut report.drain {
-                drain.containers = storage.containers().list_on(volume).len() as u64;
-            }
-            report
-        }))
+        Ok(volumes.reports(|volume| volume.report(storage.containers().used_on(volume))))
     });
     // Fails only at shutdown, when no report is needed.
     reports.await.unwrap_or_default()

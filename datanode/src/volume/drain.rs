@@ -1,6 +1,12 @@
 //! The mark of a volume that takes no containers, and whose containers move to the others.
+//!
+//! An operator pulls a disk as soon as it is reported as drained. So the report counts more than the containers in service: the
+//! original of a move that a client still reads, a duplicate, and an import that began before the mark.
+
+use std::sync::Arc;
 
 use ozone_common::disk::replace_file;
+use ozone_proto::scm::DiskDrain;
 
 use super::Volume;
 use crate::error::{OpError, OpResult};
@@ -9,7 +15,35 @@ use crate::storage_dirs::HDDS;
 /// In [`HDDS`], so that the mark leaves with the disk.
 pub(super) const DRAIN_FILE: &str = "draining";
 
+/// Stands for one replica that is on a volume, or on its way there. The volume is not drained while one exists.
+#[derive(Debug)]
+pub(crate) struct Occupant {
+    _counted: Arc<()>,
+}
+
 impl Volume {
+    /// Counts a replica that is already on the disk.
+    pub(crate) fn occupy(&self) -> Occupant {
+        Occupant {
+            _counted: self.occupants.clone(),
+        }
+    }
+
+    /// Counts a new replica, before its first write. Returns `None` if the volume is draining.
+    pub(crate) fn admit(&self) -> Option<Occupant> {
+        let drain = self.drain.lock();
+        drain.is_none().then(|| self.occupy())
+    }
+
+    /// Returns the progress of a drain. Does no I/O.
+    pub(super) fn drain_report(&self) -> Option<DiskDrain> {
+        let obstacle = self.drain.lock().clone()?;
+        Some(DiskDrain {
+            containers: Arc::strong_count(&self.occupants) as u64 - 1,
+            obstacle,
+        })
+    }
+
     pub(crate) fn is_draining(&self) -> bool {
         self.drain.lock().is_some()
     }

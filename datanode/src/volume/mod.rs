@@ -18,11 +18,12 @@ use ozone_common::disk::{Disk, OpenMode, create_dir_durably};
 use ozone_common::metric;
 use ozone_kv::BlockCache;
 use ozone_proto::hdds::datanode::Result as Code;
-use ozone_proto::scm::{DiskDrain, StorageReport};
+use ozone_proto::scm::StorageReport;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+pub(crate) use self::drain::Occupant;
 use self::fence::{DISPLACED, FencedDisk};
 use self::io::IoLanes;
 pub(crate) use self::io::{Lane, run_blocking};
@@ -83,6 +84,8 @@ pub struct Volume {
     footprint: Mutex<Footprint>,
     /// Set while the volume is draining: the reason why a container cannot leave, or an empty text.
     drain: Mutex<Option<String>>,
+    /// Each [`Occupant`] holds a reference.
+    occupants: Arc<()>,
     /// The container id at which the next check continues. Locked during a check.
     check_cursor: Arc<tokio::sync::Mutex<i64>>,
     /// Also the claim on the storage id, so it must be dropped after `db`.
@@ -227,6 +230,7 @@ impl Volume {
             failed: CancellationToken::new(),
             footprint: Mutex::default(),
             drain: Mutex::new(is_draining.then(String::new)),
+            occupants: Arc::default(),
             check_cursor: Arc::default(),
             dir,
         })
@@ -398,10 +402,7 @@ impl Volume {
             metadata,
             slack,
             daily_growth: 0,
-            drain: self.drain.lock().clone().map(|obstacle| DiskDrain {
-                containers: 0,
-                obstacle,
-            }),
+            drain: self.drain_report(),
             adopted_ms: self.adoption.at_ms,
             replaces: self.adoption.replaces.clone(),
         }

@@ -50,14 +50,16 @@ impl ContainerSet {
         has_won
     }
 
+    /// Returns the ids of the duplicates on a volume.
+    pub(crate) fn duplicates_on(&self, volume: &Arc<Volume>) -> Vec<i64> {
+        let all = self.duplicates.lock();
+        let here = all.values().filter(|it| Arc::ptr_eq(&it.volume, volume));
+        here.map(|it| it.id).collect()
+    }
+
     /// Takes the duplicates on a volume into service whose other replica is gone, or has turned out to be worse.
     pub(crate) fn promote_duplicates(&self, volume: &Arc<Volume>) {
-        let all: Vec<_> = self.duplicates.lock().values().cloned().collect();
-        for id in all
-            .iter()
-            .filter(|it| Arc::ptr_eq(&it.volume, volume))
-            .map(|it| it.id)
-        {
+        for id in self.duplicates_on(volume) {
             let is_promoted = self.id_locks.run(id, || {
                 let duplicate = self.duplicates.lock().remove(&id);
                 duplicate.is_some_and(|it| it.volume.failure().is_none() && self.keep_better(it))
@@ -84,12 +86,14 @@ impl ContainerSet {
     /// Erases the duplicate of a replica whose data has just been verified.
     pub(crate) fn erase_duplicate(&self, verified: &Arc<Container>) {
         self.id_locks.run(verified.id, || {
-if !self.covers_duplicate(verified) { return; }
-let duplicate = self.duplicates.lock().remove(&verified.id);
-if let Some(duplicate) = duplicate {
-let erased = duplicate.destroy(true).is_ok();
-tracing::warn!(container = verified.id, dir = %duplicate.dir.display(), erased, "found a duplicate replica");
-}
-});
+            if !self.covers_duplicate(verified) {
+                return;
+            }
+            let duplicate = self.duplicates.lock().remove(&verified.id);
+            if let Some(duplicate) = duplicate {
+                let (dir, erased) = (duplicate.dir.display(), duplicate.destroy(true).is_ok());
+                tracing::warn!(container = verified.id, %dir, erased, "found a duplicate replica");
+            }
+        });
     }
 }

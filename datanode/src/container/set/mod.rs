@@ -127,7 +127,13 @@ impl ContainerSet {
             let text = format!("container {} already exists on this datanode", new.id);
             return Err(OpError::new(Code::ContainerExists, text));
         }
-        let volume = self.choose_volume(volumes, new)?;
+        // A drain can begin right after the choice.
+        let (volume, _occupant) = loop {
+            let volume = self.choose_volume(volumes, new)?;
+            if let Some(occupant) = volume.admit() {
+                break (volume, occupant);
+            }
+        };
         let create = || Container::create(&volume, new);
         let container = Arc::new(volume.creations().watch(create)?);
         self.all.insert(new.id, container.clone());

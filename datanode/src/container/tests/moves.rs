@@ -1,5 +1,7 @@
 //! The switch of a replica to its copy on another volume.
 
+use ozone_proto::scm::ImportHeader;
+
 use super::*;
 
 /// Returns two volumes with the same closed container, and a set that has the first.
@@ -32,6 +34,55 @@ fn a_request_that_holds_the_original_still_reads_and_loses_no_deletion() {
         Code::InvalidContainerState
     );
     assert_eq!(set.get(1).unwrap().delete_blocks(1, &[5]).unwrap(), 2048);
+}
+
+/// Begins a drain of a disk whose fixture holds no container any longer. Returns a reader of its count.
+fn drain(disk: &mut Fixture) -> impl Fn() -> u64 + use<> {
+    disk.set = ContainerSet::default();
+    let volume = disk.volumes.as_ref().unwrap().choose(0).unwrap();
+    volume.set_draining(true).unwrap();
+    move || volume.report(0).drain.unwrap().containers
+}
+
+#[test]
+fn a_disk_is_not_drained_until_the_original_of_its_last_move_is_erased() {
+    let ([mut old, new], set) = twins();
+    let left = drain(&mut old);
+    let (_held, moving) = (set.get(1).unwrap(), set.begin_move(1).unwrap());
+    moving.switch_to(stored(&new).unwrap()).unwrap();
+    assert_eq!(left(), 1);
+    moving.erase_original().unwrap();
+    assert_eq!(left(), 0);
+}
+
+#[test]
+fn a_disk_is_not_drained_while_it_has_a_duplicate() {
+    let ([_old, mut new], set) = twins();
+    set.adopt(stored(&new).unwrap());
+    let left = drain(&mut new);
+    assert_eq!(left(), 1);
+    set.erase_duplicate(&set.get(1).unwrap());
+    assert_eq!(left(), 0);
+}
+
+#[test]
+fn a_drain_waits_for_an_earlier_import_and_refuses_a_later_one() {
+    let mut disk = Fixture::real();
+    let volume = disk.volumes.as_ref().unwrap().choose(0).unwrap();
+    let begin = |container_id| {
+        let header = ImportHeader {
+            container_id,
+            state: State::Closed.name().to_owned(),
+            ..ImportHeader::default()
+        };
+        ContainerImport::begin(volume.clone(), &header)
+    };
+    let import = begin(1).unwrap();
+    let left = drain(&mut disk);
+    assert_eq!(left(), 1);
+    begin(2).unwrap_err();
+    let _imported = import.finish().unwrap();
+    assert_eq!(left(), 1);
 }
 
 #[test]

@@ -103,7 +103,10 @@ impl DiskBalancer {
 
     /// Returns false if a container cannot leave. Heartbeats ask SCM to close the open ones.
     async fn drain(&self, volume: &Arc<Volume>) -> bool {
-        let mut obstacle = String::new();
+        let duplicate = self.storage.containers().duplicates_on(volume).pop();
+        let mut obstacle = duplicate.map_or_else(String::new, |id| {
+            format!("container {id} stays until the scanner has verified it on another disk")
+        });
         for container in self.storage.containers().list_on(volume) {
             let (id, state, bytes) = (
                 container.id(),
