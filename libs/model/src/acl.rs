@@ -221,6 +221,19 @@ impl Acl {
         self
     }
 
+    /// Takes from each named user and group the bits that `lost` returns for it.
+    pub(crate) fn without_named_bits(mut self, lost: impl Fn(Class) -> u32) -> Self {
+        for entry in &mut self.0 {
+            let class = match entry.tag {
+                USER => Class::User(entry.id),
+                GROUP => Class::Group(entry.id),
+                _ => continue,
+            };
+            entry.permissions &= !(lost(class) as u16);
+        }
+        self
+    }
+
     /// Whether the ACL of `row` grants the `rwx` bits in `wanted` to a user other than the owner.
     pub fn allows(
         &self,

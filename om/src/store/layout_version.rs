@@ -94,6 +94,8 @@ pub enum Feature {
     Users,
     /// Quotas count held snapshots, and the shared blocks of versions once. Each bucket has its own limit of snapshots.
     Charges,
+    /// A chmod also takes the bits of other users from the grantees of native entries.
+    CopiedBits,
 }
 
 impl Feature {
@@ -104,6 +106,7 @@ impl Feature {
             | Self::AuthenticatedEncryption
             | Self::BlockedCustomerKeys
             | Self::Charges
+            | Self::CopiedBits
             | Self::Drafts
             | Self::Eviction
             | Self::ExpectedOwner

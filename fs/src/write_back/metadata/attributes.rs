@@ -49,6 +49,9 @@ impl MetadataWriteBack {
             if inode.with_row(|row| request.expected_uid.is_some_and(|uid| uid != row.uid)) {
                 return None;
             }
+            if inode.with_row(|row| affects_native_entries(request, row)) {
+                return None;
+            }
             if request
                 .size
                 .is_some_and(|size| !self.content.prepare_truncation(inode, size))
@@ -96,6 +99,16 @@ fn may_need_privileges(request: &SetAttrRequest) -> bool {
     request.uid.or(request.gid).or(request.mode).is_some() || !request.set_xattrs.is_empty()
 }
 
+/// Whether the OM derives new permissions from the native entries of `row`. Its result depends on its layout, and on the order
+/// of chown and chmod, which [`merge`] does not keep.
+fn affects_native_entries(request: &SetAttrRequest, row: &InodeRow) -> bool {
+    let changes_bits = request
+        .mode
+        .is_some_and(|mode| (mode ^ row.mode) & 0o077 != 0);
+    let changes_group = request.gid.is_some_and(|gid| gid != row.gid);
+    (changes_bits || changes_group) && row.acls.iter().any(|entry| !entry.is_default)
+}
+
 /// Adds `request` to the queued change `last` of the same inode, if both set only times, owner and permissions. `tar`
 /// and `cp -p` make three such calls for each file.
 fn merge(last: &mut Part, request: &SetAttrRequest, time_ns: u64) -> bool {
@@ -108,7 +121,9 @@ fn merge(last: &mut Part, request: &SetAttrRequest, time_ns: u64) -> bool {
     let Some(Change::SetAttr(earlier)) = &mut last.change.change else {
         return false;
     };
-    if !is_simple(earlier) || !is_simple(request) {
+    // A mode can have a lasting effect: it detaches a directory from the rights of its parent, for example.
+    let replaces_mode = earlier.mode.zip(request.mode).is_some_and(|(a, b)| a != b);
+    if !is_simple(earlier) || !is_simple(request) || replaces_mode {
         return false;
     }
     if request.uid.is_some() {

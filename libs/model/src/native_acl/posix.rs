@@ -44,6 +44,12 @@ pub trait NativeAcl {
 
     /// Moves the rights of the owning group to `gid`. Native entries stay with the group that they name.
     fn change_group(&mut self, gid: u32);
+
+    /// Precedes a chmod to `mode`: takes back the bits that the grantees of native entries had only as other users.
+    ///
+    /// Ann gives Bob the right to list a directory with the mode 777. His POSIX entry gets `rwx`, because it replaces the bits
+    /// of other users. After her `chmod 770`, it must have `r-x`.
+    fn revoke_copied_bits(&mut self, mode: u32);
 }
 
 impl NativeAcl for InodeRow {
@@ -193,6 +199,23 @@ impl NativeAcl for InodeRow {
         if std::mem::replace(&mut self.gid, gid) != gid && access_entries(self).next().is_some() {
             project(self, kept);
         }
+    }
+
+    fn revoke_copied_bits(&mut self, mode: u32) {
+        let Some(acl) = self.acl(acl::ACCESS) else {
+            return;
+        };
+        // A bit that leaves the mask counts too: the native entry may go with it, and nothing would mark the copy any longer.
+        let removed = self.mode & !mode;
+        let revoked = self.mode & 7 & (removed | removed >> 3);
+        let acl = acl.without_named_bits(|class| {
+            let own = access_entries(self).filter(|entry| class_of(self, entry) == Some(class));
+            let granted = own.map(|entry| bits_for(self, entry.grants()));
+            granted
+                .reduce(|a, b| a | b)
+                .map_or(0, |bits| revoked & !bits)
+        });
+        self.set_access_acl(&acl);
     }
 }
 

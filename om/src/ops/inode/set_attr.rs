@@ -150,7 +150,11 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     let was_directory =
         matches!(&found.slot, Slot::Key { name, .. } if markers::is_directory(name, &row));
     if let Some(mode) = request.mode {
-        row.chmod(caller.mode(&row, mode));
+        let mode = caller.mode(&row, mode);
+        if !row.acls.is_empty() && apply.command.layout.has(Feature::CopiedBits) {
+            row.revoke_copied_bits(mode);
+        }
+        row.chmod(mode);
         if !caller.ordinary || row.owner == caller.user {
             row.set_closed(false);
         }

@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
-use super::{ADMIN, OTHER, OWNER, Secure};
+use super::{ADMIN, OTHER, OWNER, Secure, script_as};
 
 /// Starts a cluster with the bucket `vol/bucket`, which the other user may enter and list.
 fn shared_bucket() -> Secure {
@@ -47,6 +47,51 @@ fn new_keys_inherit_default_entries_of_buckets_and_prefixes() {
     put("after/deep/key");
     assert!(secure.may_in_mount(OWNER, "echo > vol/bucket/mounted"));
     assert!(may_read("after/deep/key") && may_read("mounted") && !may_read("before"));
+}
+
+#[test]
+fn a_chmod_that_shuts_out_other_users_leaves_a_grantee_only_its_entry() {
+    let secure = shared_bucket();
+    for (dir, modes) in [("once", "770"), ("twice", "707 770")] {
+        let dir = format!("vol/bucket/{dir}");
+        assert!(secure.may_in_mount(ADMIN, &format!("mkdir -m 777 {dir}")));
+        secure.ok(ADMIN, &format!("sh key addacl -a user:{OTHER}:rl {dir}/"));
+        let may_create = |name: &str| {
+            [
+                secure.may(OTHER, &format!("sh key put {dir}/{name}-put input")),
+                secure.may_in_mount(OTHER, &format!("touch {dir}/{name}")),
+            ]
+        };
+        assert_eq!(may_create("before"), [true; 2]);
+        let script = format!("for mode in {modes}; do chmod $mode {dir}; done");
+        assert!(secure.may_in_mount(ADMIN, &script));
+        assert_eq!(may_create("after"), [false; 2], "{modes}");
+        assert!(secure.may_in_mount(OTHER, &format!("ls {dir}")));
+    }
+}
+
+#[test]
+fn buffering_does_not_change_the_effect_of_chown_and_chmod_on_native_entries() {
+    let secure = shared_bucket();
+    let bucket = secure.cluster.mountpoint().join("vol/bucket");
+    for (n, first) in [format!("chown {OWNER}:"), "chmod 700".into()]
+        .iter()
+        .enumerate()
+    {
+        let [buffered, synced] = ["true", "sync"].map(|between| {
+            let dir = format!("vol/bucket/{between}{n}");
+            let script = format!("mkdir -m 770 {dir} && chown {OTHER}: {dir}");
+            assert!(secure.may_in_mount(ADMIN, &script));
+            secure.ok(ADMIN, &format!("sh key addacl -a user:{OTHER}:rl {dir}/"));
+            secure.cluster.await_delegation(&bucket);
+            let script = format!("cd {dir} && {first} . && {between} . && chmod 777 .");
+            assert!(secure.may_in_mount(ADMIN, &script));
+            let posix = script_as(ADMIN, &bucket, &format!("getfacl -c {between}{n}")).output();
+            let native = secure.ok(ADMIN, &format!("sh key getacl {dir}/"));
+            (String::from_utf8(posix.unwrap().stdout).unwrap(), native)
+        });
+        assert_eq!(buffered, synced, "{first}");
+    }
 }
 
 #[test]
