@@ -6,6 +6,7 @@
 mod directory_delegation;
 pub(crate) mod part;
 pub(crate) mod record;
+mod sharing;
 pub(crate) mod trailing_create;
 pub(crate) mod upload;
 
@@ -14,7 +15,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::admission::SHARED_PERIOD;
 use ozone_common::clock::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -27,6 +27,7 @@ use crate::host::caller::Caller;
 use crate::ledger::Ledger;
 use crate::write_back_queue::directory_delegation::Delegations;
 use crate::write_back_queue::part::Part;
+use crate::write_back_queue::sharing::Sharing;
 use crate::write_back_queue::trailing_create::TrailingCreate;
 
 /// Capacity of the queue. Further changes wait for room.
@@ -66,10 +67,7 @@ struct State {
     last_cancelled: u64,
     /// Sequence number of the last urgent part, and the time at which it becomes due.
     urgent: (u64, Duration),
-    /// The uid of the last change that had a caller.
-    last_user: Option<u32>,
-    /// The end of the period in which users count as sharing the queue.
-    shared_until: Duration,
+    sharing: Sharing,
     /// Whether no further change may be queued.
     is_closed: bool,
 }
@@ -141,14 +139,9 @@ impl QueueGuard<'_> {
     }
 
     pub(crate) fn push(&mut self, mut part: Part) {
-        if let Some(Caller { uid, .. }) = part.caller
-            && self
-                .state
-                .last_user
-                .replace(uid)
-                .is_some_and(|it| it != uid)
-        {
-            self.state.shared_until = self.now + SHARED_PERIOD;
+        if let Some(Caller { uid, .. }) = part.caller {
+            let (number, settled) = (self.state.added + 1, self.state.settled);
+            self.state.sharing.arrive(uid, number, settled, self.now);
         }
         part.write_record(self.ledger);
         self.append(part);
@@ -257,7 +250,7 @@ impl WriteBackQueue {
             is_content,
             now,
         });
-        let batch = match now < state.shared_until {
+        let batch = match state.sharing.is_shared(now) {
             true => SHARED_BATCH_PARTS,
             false => BATCH_PARTS,
         };
@@ -316,11 +309,12 @@ impl WriteBackQueue {
 
     /// Waits while the queue is full, or long for a shared one, but not beyond a batch that cannot be sent.
     pub(crate) async fn wait_for_room(&self) {
-        let (is_full, added, shared_until) = {
+        let now = self.clock.monotonic();
+        let (is_full, added, is_shared) = {
             let state = self.state.lock();
-            (state.is_full(), state.added, state.shared_until)
+            (state.is_full(), state.added, state.sharing.is_shared(now))
         };
-        if self.clock.monotonic() < shared_until {
+        if is_shared {
             // Only for earlier changes, so that a flood cannot starve this call. The change itself meets any failure.
             let _ = self.drain_through(added.saturating_sub(SHARED_PARTS)).await;
             return;

@@ -2,6 +2,7 @@ use std::task::Poll;
 
 use futures::poll;
 use nix::errno::Errno;
+use ozone_common::admission::SHARED_PERIOD;
 use ozone_common::clock::ManualClock;
 use tokio::sync::oneshot;
 
@@ -94,7 +95,7 @@ async fn the_queue_stays_short_while_users_share_it() {
     let queue = &fixture.write_back;
     let flood = || (0..2 * SHARED_PARTS).all(|_| fixture.add(1));
     assert!(flood() && poll!(Box::pin(queue.wait_for_room())).is_ready());
-    assert!(fixture.add(2));
+    assert!(fixture.add(2) && fixture.add(1));
     let mut room = Box::pin(queue.wait_for_room());
     assert!(poll!(&mut room).is_pending());
     assert_eq!(queue.take().1.len() as u64, 2 * SHARED_PARTS);
@@ -104,6 +105,21 @@ async fn the_queue_stays_short_while_users_share_it() {
     assert!(poll!(Box::pin(queue.wait_for_room())).is_pending());
     fixture.clock.advance(SHARED_PERIOD);
     assert!(poll!(Box::pin(queue.wait_for_room())).is_ready());
+}
+
+#[tokio::test]
+async fn users_who_follow_each_other_keep_the_long_queue() {
+    let fixture = fixture();
+    let queue = &fixture.write_back;
+    assert!(fixture.add(1));
+    for uid in [2, 1, 2] {
+        assert!((0..2 * SHARED_PARTS).all(|_| fixture.add(uid)));
+        assert!(poll!(Box::pin(queue.wait_for_room())).is_ready());
+        queue.send_aged(Duration::ZERO);
+        while !queue.take().1.is_empty() {
+            queue.complete_batch();
+        }
+    }
 }
 
 #[tokio::test]
