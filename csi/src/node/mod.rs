@@ -124,11 +124,7 @@ impl Plugin {
                 self.mounts.add(wanted).await?;
             }
         }
-        if !kernel::await_server(&path).await? {
-            return Err(CsiError::Failed(format!(
-                "the mount of {id} has lost its connection: the log of the node plugin has the reason"
-            )));
-        }
+        check_served(&id, &path).await?;
         Ok(Empty {})
     }
 
@@ -196,6 +192,7 @@ impl Plugin {
             let namespace = self.cluster.client().await?.namespace();
             group::apply(namespace, &self.calls, &id, gid).await?;
         }
+        check_served(&id, &staging).await?;
         kernel::bind(&staging, &target, is_read_only).await?;
         Ok(Empty {})
     }
@@ -246,6 +243,16 @@ impl Plugin {
             usage: [Some(bytes), names].into_iter().flatten().collect(),
         })
     }
+}
+
+/// Waits for the server of a staged volume. Fails if its connection has ended.
+async fn check_served(id: &VolumeId, staging: &Path) -> Result<()> {
+    if kernel::await_server(staging).await? {
+        return Ok(());
+    }
+    Err(CsiError::Failed(format!(
+        "the mount of {id} has lost its connection: the log of the node plugin has the reason"
+    )))
 }
 
 fn usage(unit: Unit, total: u64, used: u64, available: u64) -> VolumeUsage {

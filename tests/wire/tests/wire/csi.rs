@@ -398,7 +398,9 @@ async fn a_plugin_that_is_killed_while_it_waits_for_a_mount_has_a_successor() {
 
 /// Returns a file in `/proc` of all threads of a process.
 fn of_threads(pid: i32, name: &str) -> String {
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    // The process may have exited.
+    let listing = fs::read_dir(format!("/proc/{pid}/task"));
+    let threads = listing.into_iter().flatten().flatten();
     let texts = threads.filter_map(|it| fs::read_to_string(it.path().join(name)).ok());
     texts.collect::<Vec<_>>().join(" ")
 }
