@@ -66,9 +66,11 @@ impl S3Key {
         objects: &Objects,
     ) -> Result<()> {
         // OMs whose disks are nearly full refuse both writes, and their gateways must still start.
+        if objects.info_volume(volume).await.is_err() {
+            objects.ensure_s3_volume(volume).await?;
+        }
         let stored = objects.lookup_s3_secret(&self.id).await?;
         if stored.secret_key() != self.secret {
-            objects.ensure_s3_volume(volume).await?;
             objects.set_s3_secret(&self.id, &self.secret).await?;
         }
         let Some(earlier) = earlier.filter(|it| *it != self.id) else {
