@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use fuser::Request;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 use metrics::Histogram;
 use ozone_common::supervisor::{Supervisor, panic_message};
 use ozone_common::{metric, request};
@@ -139,16 +139,15 @@ impl Fuse {
         self.start(req, (call.op, call.node), Box::pin(task));
     }
 
-    /// Not generic, so that all requests share its code in the processor's caches.
+    /// Starts `work`, and counts it for the gate and the metrics.
     fn start(&self, req: &Request, call: (&'static str, u64), work: BoxFuture<'static, ()>) {
         let (vfs, running) = (self.vfs.get(), self.handover.gate.enter());
         let (started, profiler) = (Instant::now(), profiler_of(&vfs));
-        let is_done = start(&self.runtime, vfs.supervisor(), call.0, async move {
-            work.await;
+        let counted = work.map(move |()| {
             drop(running);
             record_latency(call, started, profiler);
         });
-        if is_done {
+        if start(&self.runtime, vfs.supervisor(), call.0, counted) {
             self.busy_poll.after_reply(req.pid(), started);
         }
         self.handover.gate.before_read();
@@ -263,9 +262,9 @@ fn start(
     runtime: &Handle,
     supervisor: &Supervisor,
     op: &'static str,
-    work: impl Future<Output = ()> + Send + 'static,
+    work: impl Future<Output = ()> + Send + Unpin + 'static,
 ) -> bool {
-    let mut work = Box::pin(request::begin_fast("mount", op, Box::pin(work)));
+    let mut work = Box::pin(request::begin_fast("mount", op, work));
     let _runtime = runtime.enter();
     if supervisor.failure().is_some() {
         drop(work);
@@ -309,10 +308,11 @@ mod tests {
         let (respond, replies) = mpsc::channel();
         let reply = Reply(respond);
         let supervisor = Supervisor::default();
-        start(&Handle::current(), &supervisor, "test", async move {
+        let work = async move {
             let _reply = reply;
             panic!("a fault");
-        });
+        };
+        start(&Handle::current(), &supervisor, "test", work.boxed());
         assert!(replies.try_recv().is_ok());
         assert_eq!(supervisor.failure(), None);
     }
@@ -321,16 +321,16 @@ mod tests {
     async fn the_panic_of_a_lasting_task_drops_waiting_and_later_replies() {
         let (runtime, supervisor) = (Handle::current(), Supervisor::default());
         let (reply, waiting) = oneshot::channel::<()>();
-        start(&runtime, &supervisor, "waiting", async move {
+        let work = async move {
             let _reply = reply;
             std::future::pending().await
-        });
+        };
+        start(&runtime, &supervisor, "waiting", work.boxed());
         supervisor.spawn::<()>("faulty", async { panic!("a fault") });
         assert!(waiting.await.is_err());
         let (reply, later) = oneshot::channel();
-        start(&runtime, &supervisor, "later", async move {
-            reply.send(()).unwrap()
-        });
+        let work = async move { reply.send(()).unwrap() };
+        start(&runtime, &supervisor, "later", work.boxed());
         assert!(later.await.is_err());
     }
 }

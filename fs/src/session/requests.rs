@@ -51,10 +51,14 @@ impl Requests {
         F: Fn(Namespace) -> Fut,
         Fut: Future<Output = Result<T, ClientError>>,
     {
-        // The OM refuses the changes of an evicted session.
-        self.sessions.ensure_open().await?;
-        self.queue.drain().await?;
-        self.callers.call_as(caller, call).await
+        // The box keeps kilobytes out of the futures of requests that are mostly served from memory.
+        Box::pin(async {
+            // The OM refuses the changes of an evicted session.
+            self.sessions.ensure_open().await?;
+            self.queue.drain().await?;
+            self.callers.call_as(caller, call).await
+        })
+        .await
     }
 
     /// Returns the session that a change through `file` must name, so that a later eviction fences it. Fails with EIO

@@ -44,7 +44,7 @@ pub(crate) struct FileData {
     pub(crate) retry: Mutex<Option<tokio::sync::oneshot::Sender<bool>>>,
     /// Whether a flush has timed out, and the OM may still apply its commit.
     pub(crate) may_commit_late: AtomicBool,
-    /// Number of writable handles with a closed descriptor.
+    /// Number of writable handles with a closed descriptor. Beside the count of all such handles, it would enlarge every inode.
     pub(super) closing_writers: AtomicU32,
     /// Whether a program has called fsync on the file.
     pub(crate) was_synced: AtomicBool,

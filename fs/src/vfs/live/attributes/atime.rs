@@ -36,7 +36,7 @@ impl Attributes {
             .write_back
             .queue_set_attr(caller, &inode, &request)
             .await
-            && let Err(error) = Box::pin(self.apply(caller, &inode, request)).await
+            && let Err(error) = self.apply(caller, &inode, request).await
         {
             tracing::debug!(ino, %error, "access time not updated");
         }

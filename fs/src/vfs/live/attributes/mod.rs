@@ -153,12 +153,12 @@ impl Attributes {
                 None => self.lock_manager.locking_session(inode.id).await?,
             };
             let _resize = self.invalidator.begin_resize(caller, &inode).await;
-            Box::pin(self.apply(caller, &inode, request)).await?;
+            self.apply(caller, &inode, request).await?;
             inode.dismiss_failures(obsolete);
             drop(truncation);
             inode.await_pages().await;
         } else {
-            Box::pin(self.apply(caller, &inode, request)).await?;
+            self.apply(caller, &inode, request).await?;
             if changes.uid.is_some() {
                 inode.owner_was_set();
             }
@@ -206,7 +206,7 @@ impl Attributes {
         };
         let issued = inode.request_epoch();
         let change = self.own_changes.changing_inode(inode, caller.pid);
-        let found = self.requests.call_with_location(inode, call).await;
+        let found = Box::pin(self.requests.call_with_location(inode, call)).await;
         change.record_outcome(&found);
         let found = found?;
         let version = found.row.as_ref().map(|row| row.data_version);

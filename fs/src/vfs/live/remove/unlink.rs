@@ -44,11 +44,13 @@ impl Remover {
         let change = self.own_changes.changing_name(&parent, name);
         let issued = parent.request_epoch();
         let pages = parent.names().lock().pages();
-        let reply = Box::pin(self.requests.drain_and_call(caller, |ns| {
-            let request = request.clone();
-            async move { ns.unlink(request).await }
-        }))
-        .await;
+        let reply = self
+            .requests
+            .drain_and_call(caller, |ns| {
+                let request = request.clone();
+                async move { ns.unlink(request).await }
+            })
+            .await;
         change.record_outcome(&reply);
         let epoch = self.leases.next_epoch();
         match &reply {
