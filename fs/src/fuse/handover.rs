@@ -21,12 +21,11 @@ use crate::fuse::kernel::request_resend;
 use crate::fuse::read_buffer::{ReadBuffers, redirect};
 use crate::host::caller::Caller;
 use crate::ledger::{Kind, Ledger};
-use crate::vfs::Vfs;
 
 /// Reading this attribute asks for a new server.
 pub(crate) const RELOAD_XATTR: &str = "system.ozone.reload";
-/// Has the value of the option `snapshots`, which the mount table does not show.
-pub(crate) const SNAPSHOTS_XATTR: &str = "system.ozone.snapshots";
+/// Has the restrictions of the mount that the mount table does not show.
+pub(crate) const RESTRICTIONS_XATTR: &str = "system.ozone.restrictions";
 
 /// The state of the adapter that outlasts its move into a session.
 #[derive(Default)]
@@ -34,9 +33,18 @@ pub(crate) struct Handover {
     pub(super) gate: Arc<Gate>,
     pub(crate) buffers: ReadBuffers,
     reload: Notify,
+    restrictions: Bytes,
 }
 
 impl Handover {
+    /// `restrictions` is the value of [`RESTRICTIONS_XATTR`].
+    pub(crate) fn new(restrictions: String) -> Self {
+        Self {
+            restrictions: restrictions.into(),
+            ..Self::default()
+        }
+    }
+
     /// Precedes the first request of this server.
     pub(super) fn begin(&self, ledger: &Ledger, protocol: Protocol) {
         ledger.put(Kind::Protocol, 0, || protocol);
@@ -46,25 +54,16 @@ impl Handover {
     }
 
     /// Serves the attributes that a remount reads. Returns `None` for all others.
-    pub(super) fn get_xattr(
-        &self,
-        vfs: &Vfs,
-        caller: &Caller,
-        name: &[u8],
-    ) -> Option<Result<Bytes>> {
+    pub(super) fn get_xattr(&self, caller: &Caller, name: &[u8]) -> Option<Result<Bytes>> {
         match str::from_utf8(name).ok()? {
             RELOAD_XATTR => Some(self.request_reload(caller)),
-            SNAPSHOTS_XATTR if vfs.has_read_only_snapshots() => Some(Ok("ro".into())),
-            SNAPSHOTS_XATTR => Some(Ok("rw".into())),
+            RESTRICTIONS_XATTR => Some(check_owner(caller).map(|()| self.restrictions.clone())),
             _ => None,
         }
     }
 
-    /// Fails with EPERM for other users than root and the owner of the mount.
     fn request_reload(&self, caller: &Caller) -> Result<Bytes> {
-        if ![0, Uid::effective().as_raw()].contains(&caller.uid) {
-            return Err(Errno::EPERM.into());
-        }
+        check_owner(caller)?;
         self.reload.notify_one();
         Ok(Bytes::new())
     }
@@ -84,6 +83,14 @@ impl Handover {
             protocol.is_drained = true;
             ledger.put(Kind::Protocol, 0, || protocol);
         }
+    }
+}
+
+/// Fails with EPERM for other users than root and the owner of the mount.
+fn check_owner(caller: &Caller) -> Result<()> {
+    match [0, Uid::effective().as_raw()].contains(&caller.uid) {
+        true => Ok(()),
+        false => Err(Errno::EPERM.into()),
     }
 }
 

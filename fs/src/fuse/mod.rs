@@ -57,13 +57,17 @@ pub(crate) struct Fuse {
 
 impl Fuse {
     /// Must be called within the runtime that is to run the requests.
-    pub(crate) fn new(vfs: Arc<CurrentVfs>, busy_poll: Arc<BusyPoll>) -> Self {
+    pub(crate) fn new(
+        vfs: Arc<CurrentVfs>,
+        busy_poll: Arc<BusyPoll>,
+        restrictions: String,
+    ) -> Self {
         let narrow = Arc::new(NarrowPositions::restore(vfs.get().ledger()));
         Self {
             vfs,
             busy_poll,
             runtime: Handle::current(),
-            handover: Arc::default(),
+            handover: Arc::new(Handover::new(restrictions)),
             narrow,
             waits: Arc::default(),
         }
@@ -570,7 +574,7 @@ impl Filesystem for Fuse {
 
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
-        if let Some(value) = self.handover.get_xattr(&vfs, &caller, &name) {
+        if let Some(value) = self.handover.get_xattr(&caller, &name) {
             let work = std::future::ready(value);
             return self.run(req, ("getxattr", ino.0), reply, work, xattr(size));
         }

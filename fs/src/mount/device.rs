@@ -56,7 +56,10 @@ pub fn serve_device(
         config.n_threads = Some(options.threads);
         // Never enabled: simulated time does not pass while a thread polls.
         let busy_poll = Arc::new(BusyPoll::new(options.threads, Duration::ZERO));
-        let (fuse, path) = (Fuse::new(vfs.clone(), busy_poll), name.clone());
+        let (fuse, path) = (
+            Fuse::new(vfs.clone(), busy_poll, String::new()),
+            name.clone(),
+        );
         let serving = blocking(move || {
             Session::from_fd(fuse, device, SessionACL::All, config)
                 .and_then(Session::run)

@@ -8,13 +8,13 @@ use nix::mount::MsFlags;
 use nix::sys::statvfs::{FsFlags, statvfs};
 use ozone_common::mount_table::mounted_at;
 
-use crate::fuse::handover::{RELOAD_XATTR, SNAPSHOTS_XATTR};
+use crate::fuse::handover::{RELOAD_XATTR, RESTRICTIONS_XATTR};
 use crate::mount::MountError;
 use crate::mount::options::MountOptions;
 
 /// Applies `ro`, `noexec`, `nosuid` and `nodev` or their opposites from `list` to the mount at `path`, and commits its buffered
-/// changes. All other options keep their values; `sync`, `rights=om`, `snapshots=ro` and `noallow_other` are refused unless
-/// they are in effect. Then asks the mount's guard for a new server, and does not wait for it. Blocks.
+/// changes. All other options keep their values; `sync`, `rights=om`, `snapshots=ro`, `subdir` and `noallow_other` are refused
+/// unless they are in effect. Then asks the mount's guard for a new server, and does not wait for it. Blocks.
 pub fn remount(path: &Path, list: &str) -> Result<(), MountError> {
     let failed = |error: io::Error| MountError::Kernel {
         path: path.to_owned(),
@@ -39,10 +39,14 @@ pub fn remount(path: &Path, list: &str) -> Result<(), MountError> {
         ..MountOptions::default()
     };
     options.apply(list)?;
+    let running = read_restrictions(path).unwrap_or_default();
+    // The option is relative to the path in the mount's source.
+    let has_subdir = Path::new(&running.subdir).ends_with(options.subdir.trim_matches('/'));
     for (option, is_new) in [
+        ("subdir", !has_subdir),
         (
             "snapshots=ro",
-            options.read_only_snapshots && !has_read_only_snapshots(path),
+            options.read_only_snapshots && !running.read_only_snapshots,
         ),
         ("sync", options.sync && !is_sync),
         ("rights=om", options.asks_om && !asks_om),
@@ -71,7 +75,25 @@ pub fn remount(path: &Path, list: &str) -> Result<(), MountError> {
     Ok(())
 }
 
-fn has_read_only_snapshots(path: &Path) -> bool {
-    let mut value = [0; 2];
-    rustix::fs::getxattr(path, SNAPSHOTS_XATTR, &mut value[..]).is_ok() && value == *b"ro"
+/// Returns the value of [`RESTRICTIONS_XATTR`]. The path comes last, because it may have commas.
+pub(super) fn unlisted_restrictions(options: &MountOptions) -> String {
+    let snapshots = if options.read_only_snapshots {
+        "ro"
+    } else {
+        "rw"
+    };
+    format!("snapshots={snapshots},subdir={}", options.subdir)
+}
+
+/// Returns `None` for a mount of release 0.4.0.
+fn read_restrictions(path: &Path) -> Option<MountOptions> {
+    let mut value = vec![0; 64 << 10];
+    let length = rustix::fs::getxattr(path, RESTRICTIONS_XATTR, &mut value[..]).ok()?;
+    let text = str::from_utf8(&value[..length]).ok()?;
+    let (list, subdir) = text.split_once(",subdir=")?;
+    let mut options = MountOptions {
+        subdir: subdir.to_owned(),
+        ..MountOptions::default()
+    };
+    options.apply(list).ok().map(|()| options)
 }

@@ -23,6 +23,7 @@ use crate::mount::connection::Connection;
 use crate::mount::epochs::Epochs;
 use crate::mount::options::MountOptions;
 use crate::mount::reaper::Reaper;
+use crate::mount::remount::unlisted_restrictions;
 use crate::mount::takeover::record_mount_point;
 use crate::mount::{MountError, MountedFs, blocking, mountpoint, refused};
 use crate::profile;
@@ -68,7 +69,8 @@ impl Mounting {
         } = self;
         let readers = options.threads;
         let busy_poll = Arc::new(BusyPoll::new(readers, options.busy_poll));
-        let fuse = Fuse::new(vfs.clone(), busy_poll.clone());
+        let restrictions = unlisted_restrictions(&options);
+        let fuse = Fuse::new(vfs.clone(), busy_poll.clone(), restrictions);
         let (handover, at, first) = (fuse.handover(), path.clone(), vfs.get());
         let Started {
             session,

@@ -127,11 +127,6 @@ impl Vfs {
         snapshot_bits(root).is_some()
     }
 
-    /// Whether the mount has `snapshots=ro`.
-    pub(crate) fn has_read_only_snapshots(&self) -> bool {
-        self.trees.snapshots.is_read_only
-    }
-
     fn directory(&self, ino: u64) -> Result<Directory> {
         Ok(match TreeKind::of_inode(ino) {
             TreeKind::Snapshots => Directory::Snapshots(ino),

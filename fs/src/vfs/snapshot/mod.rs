@@ -44,7 +44,7 @@ pub(crate) struct SnapshotTree {
     snapshots: Arc<SnapshotInodes>,
     ttl: Duration,
     asks_om: bool,
-    pub(super) is_read_only: bool,
+    is_read_only: bool,
     queue: Arc<WriteBackQueue>,
     inodes: Arc<InodeTable>,
     positions: Arc<Positions>,

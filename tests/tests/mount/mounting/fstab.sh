@@ -20,14 +20,15 @@ refused touch point/dir/new
 refused mount -o remount,rw,rights=om point
 refused mount -o remount,noallow_other point
 refused mount -o remount,snapshots=ro point
+refused mount -o remount,subdir=dir point
 mount -T fstab -o remount,rw point
 touch point/dir/new
 sync point
 umount point
 test "$(ls point)" = hidden
 
-sbin/mount.ozone "$2:/vol/bucket" point -o suid,dev,snapshots=ro
-mount -o remount,snapshots=ro point
+sbin/mount.ozone "$2:/vol" point -o suid,dev,snapshots=ro,subdir=bucket
+mount -o remount,snapshots=ro,subdir=bucket point
 refused grep -E "$PWD/point fuse.ozone .*(nosuid|nodev)" /proc/mounts
 umount point
 
