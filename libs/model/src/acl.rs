@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use ozone_proto::namespace::{InodeKind, InodeRow, XAttr};
 
-use crate::native_acl::{NativeAcl, trim_native_acl};
+use crate::native_acl::{CopiedBits, NativeAcl, trim_native_acl};
 
 /// Attribute with the ACL that access is checked against.
 pub const ACCESS: &[u8] = b"system.posix_acl_access";
@@ -271,7 +271,7 @@ pub trait PosixAcl {
     fn chmod(&mut self, mode: u32);
 
     /// Restricts the mode of a new inode by the default ACL of its directory, which it inherits, or else by `umask`.
-    fn inherit_permissions(&mut self, directory: &Self, umask: u32);
+    fn inherit_permissions(&mut self, directory: &Self, umask: u32, copied: CopiedBits);
 }
 
 impl PosixAcl for InodeRow {
@@ -295,14 +295,14 @@ impl PosixAcl for InodeRow {
         }
     }
 
-    fn inherit_permissions(&mut self, directory: &Self, umask: u32) {
+    fn inherit_permissions(&mut self, directory: &Self, umask: u32, copied: CopiedBits) {
         if self.kind() == InodeKind::Symlink {
             return;
         }
         if directory.acls.iter().any(|entry| entry.is_default) {
             let requested = self.mode;
             self.mode &= !(umask & 0o777);
-            return self.inherit_native_acl(&directory.acls, requested);
+            return self.inherit_native_acl(&directory.acls, requested, copied);
         }
         let Some(acl) = directory.acl(DEFAULT) else {
             self.mode &= !(umask & 0o777);

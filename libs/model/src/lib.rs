@@ -17,7 +17,7 @@ mod redundancy;
 pub use acl::PosixAcl;
 pub use key_kind::KeyKind;
 pub use lock::LockRules;
-pub use native_acl::NativeAcl;
+pub use native_acl::{CopiedBits, NativeAcl};
 pub use quota::{BucketQuota, ContentUsage};
 pub use range_set::RangeSet;
 pub use redundancy::{CellRange, Copies, Redundancy, Scheme, UnitIndex, UnsupportedRedundancy};

@@ -180,7 +180,7 @@ pub(crate) fn init_container(
 ) -> Result<()> {
     row.uid = apply.command.owner_uid.unwrap_or(row.uid);
     if parent.acls.iter().any(|entry| entry.is_default) {
-        row.inherit_native_acl(&parent.acls, 0o777);
+        row.inherit_native_acl(&parent.acls, 0o777, apply.command.layout.copied_bits());
     }
     add_requested(row, &entries(requested))
 }
@@ -221,19 +221,20 @@ pub(crate) fn inherit(
         false => namespace::directory(apply, dir)?.row,
     };
     inherit_group(row, &parent);
+    let copied = apply.command.layout.copied_bits();
     let sources = [rules::prefix_acl(&rules, key), &parent.acls];
     match sources
         .into_iter()
         .find(|list| list.iter().any(|entry| entry.is_default))
     {
-        Some(inherited) => row.inherit_native_acl(inherited, requested),
+        Some(inherited) => row.inherit_native_acl(inherited, requested, copied),
         None if follows_default_acl(&parent) => {
             // As in acl(5), the default ACL replaces the umask.
             row.mode |= requested & 0o666;
-            row.inherit_permissions(&parent, 0);
+            row.inherit_permissions(&parent, 0, copied);
         }
         None if dir.is_object_store() => {}
-        None => row.inherit_permissions(&parent, 0),
+        None => row.inherit_permissions(&parent, 0, copied),
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use ozone_common::version_file::NodeType;
+use ozone_model::CopiedBits;
 use ozone_proto::encryption::Suite;
 use ozone_proto::om::LeaderContext;
 
@@ -24,6 +25,14 @@ impl LayoutVersion {
     /// Returns whether commands of this layout follow the rules of `feature`.
     pub const fn has(self, feature: Feature) -> bool {
         self.0 >= feature.layout().0
+    }
+
+    pub(crate) fn copied_bits(self) -> CopiedBits {
+        if self.has(Feature::CopiedBits) {
+            CopiedBits::Revoked
+        } else {
+            CopiedBits::Kept
+        }
     }
 
     /// Returns the constructions that encrypt new data.
@@ -94,7 +103,7 @@ pub enum Feature {
     Users,
     /// Quotas count held snapshots, and the shared blocks of versions once. Each bucket has its own limit of snapshots.
     Charges,
-    /// A chmod also takes the bits of other users from the grantees of native entries.
+    /// A new mode also takes the bits of other users from the grantees of native entries.
     CopiedBits,
 }
 

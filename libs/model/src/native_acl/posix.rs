@@ -16,6 +16,18 @@ const W: u32 = 2;
 const X: u32 = 1;
 const STICKY: u32 = 0o1000;
 
+/// What a new mode does to the bits that the grantee of a native entry has only as one of the other users.
+///
+/// Ann gives Bob the right to list a directory with the mode 777. His POSIX entry gets `rwx`, because it replaces the bits of
+/// other users. After her `chmod 770`, it must have `r-x`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopiedBits {
+    /// As in release 0.4.0, whose commands must keep their results.
+    Kept,
+    /// The grantee loses them with the other users.
+    Revoked,
+}
+
 /// The rights on an inode, and the changes of its native ACL.
 pub trait NativeAcl {
     /// Returns whether the caller owns the inode, by name or by uid.
@@ -37,7 +49,7 @@ pub trait NativeAcl {
     fn edit_native_acl(&mut self, edit: AclEdit<'_>) -> bool;
 
     /// Adds the DEFAULT entries among `inherited` to a new inode, as far as the `requested` mode allows.
-    fn inherit_native_acl(&mut self, inherited: &[AclEntry], requested: u32);
+    fn inherit_native_acl(&mut self, inherited: &[AclEntry], requested: u32, copied: CopiedBits);
 
     /// Drops the native entries that the POSIX ACL in the attribute `name` replaces when it is set or removed.
     fn yield_to_posix_acl(&mut self, name: &[u8]);
@@ -45,11 +57,8 @@ pub trait NativeAcl {
     /// Moves the rights of the owning group to `gid`. Native entries stay with the group that they name.
     fn change_group(&mut self, gid: u32);
 
-    /// Precedes a chmod to `mode`: takes back the bits that the grantees of native entries had only as other users.
-    ///
-    /// Ann gives Bob the right to list a directory with the mode 777. His POSIX entry gets `rwx`, because it replaces the bits
-    /// of other users. After her `chmod 770`, it must have `r-x`.
-    fn revoke_copied_bits(&mut self, mode: u32);
+    /// Like [`PosixAcl::chmod`], for a mode that a user has chosen.
+    fn change_mode(&mut self, mode: u32, copied: CopiedBits);
 }
 
 impl NativeAcl for InodeRow {
@@ -156,7 +165,7 @@ impl NativeAcl for InodeRow {
         (&self.acls, self.mode, &self.xattrs) != (&before.0, before.1, &before.2)
     }
 
-    fn inherit_native_acl(&mut self, inherited: &[AclEntry], requested: u32) {
+    fn inherit_native_acl(&mut self, inherited: &[AclEntry], requested: u32, copied: CopiedBits) {
         let kept = residual_bits(self);
         for entry in inherited.iter().filter(|entry| entry.is_default) {
             let access = AclEntry {
@@ -170,7 +179,7 @@ impl NativeAcl for InodeRow {
             }
         }
         project(self, kept);
-        self.chmod(self.mode & (requested | 0o7700));
+        self.change_mode(self.mode & (requested | 0o7700), copied);
         if is_directory(self) && self.acls.iter().any(|entry| entry.is_default) {
             project_defaults(self);
         }
@@ -201,22 +210,31 @@ impl NativeAcl for InodeRow {
         }
     }
 
-    fn revoke_copied_bits(&mut self, mode: u32) {
-        let Some(acl) = self.acl(acl::ACCESS) else {
-            return;
-        };
-        // A bit that leaves the mask counts too: the native entry may go with it, and nothing would mark the copy any longer.
-        let removed = self.mode & !mode;
-        let revoked = self.mode & 7 & (removed | removed >> 3);
-        let acl = acl.without_named_bits(|class| {
-            let own = access_entries(self).filter(|entry| class_of(self, entry) == Some(class));
-            let granted = own.map(|entry| bits_for(self, entry.grants()));
-            granted
-                .reduce(|a, b| a | b)
-                .map_or(0, |bits| revoked & !bits)
-        });
-        self.set_access_acl(&acl);
+    fn change_mode(&mut self, mode: u32, copied: CopiedBits) {
+        if copied == CopiedBits::Revoked && !self.acls.is_empty() {
+            revoke_copied_bits(self, mode);
+        }
+        self.chmod(mode);
     }
+}
+
+fn revoke_copied_bits(row: &mut InodeRow, mode: u32) {
+    let Some(acl) = row.acl(acl::ACCESS) else {
+        return;
+    };
+    let mut after = row.clone();
+    trim_native_acl(&mut after, mode);
+    let acl = acl.without_named_bits(|class| {
+        // Without its native entry, no later chmod would recognize the copy.
+        let kept = if has_entry(&after, class) { mode } else { 0 };
+        let revoked = row.mode & !kept & 7;
+        let own = access_entries(row).filter(|entry| class_of(row, entry) == Some(class));
+        let granted = own.map(|entry| bits_for(row, entry.grants()));
+        granted
+            .reduce(|a, b| a | b)
+            .map_or(0, |bits| revoked & !bits)
+    });
+    row.set_access_acl(&acl);
 }
 
 fn is_directory(row: &InodeRow) -> bool {

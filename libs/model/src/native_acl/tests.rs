@@ -111,7 +111,7 @@ fn default_entries_are_inherited_within_the_requested_mode() {
     parent.edit_native_acl(AclEdit::Add(&entry("user:n2:rw[DEFAULT]")));
     let child = |kind, mode| {
         let mut row = inode(kind, mode);
-        row.inherit_permissions(&parent, 0o027);
+        row.inherit_permissions(&parent, 0o027, CopiedBits::Revoked);
         shown(&row)
     };
     assert_eq!(
@@ -230,5 +230,32 @@ fn random_acls_match_the_model_and_the_kernel_grants_no_more() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn a_grantee_loses_the_bits_of_other_users_also_after_its_entry() {
+    for (copied, may_read) in [(CopiedBits::Kept, true), (CopiedBits::Revoked, false)] {
+        let mut row = inode(InodeKind::File, 0o666);
+        row.edit_native_acl(AclEdit::Add(&entry("user:n2:w")));
+        row.change_mode(0o644, copied);
+        row.change_mode(0o640, copied);
+        assert_eq!(row.rights_of(&user(2, &[])) & READ != 0, may_read);
+    }
+}
+
+#[test]
+fn a_grantee_inherits_no_right_of_everyone_that_the_new_mode_excludes() {
+    let mut parent = inode(InodeKind::Directory, 0o755);
+    for text in ["world::rw[DEFAULT]", "user:n2:r[DEFAULT]"] {
+        parent.edit_native_acl(AclEdit::Add(&entry(text)));
+    }
+    for (copied, rights) in [
+        (CopiedBits::Kept, READ | WRITE),
+        (CopiedBits::Revoked, READ),
+    ] {
+        let mut row = inode(InodeKind::File, 0o660);
+        row.inherit_permissions(&parent, 0, copied);
+        assert_eq!(row.rights_of(&user(2, &[])) & (READ | WRITE), rights);
     }
 }

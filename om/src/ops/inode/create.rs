@@ -241,6 +241,7 @@ fn inherit(
         } else {
             request.umask
         },
+        apply.command.layout.copied_bits(),
     );
     as_key
 }

@@ -150,11 +150,7 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     let was_directory =
         matches!(&found.slot, Slot::Key { name, .. } if markers::is_directory(name, &row));
     if let Some(mode) = request.mode {
-        let mode = caller.mode(&row, mode);
-        if !row.acls.is_empty() && apply.command.layout.has(Feature::CopiedBits) {
-            row.revoke_copied_bits(mode);
-        }
-        row.chmod(mode);
+        row.change_mode(caller.mode(&row, mode), apply.command.layout.copied_bits());
         if !caller.ordinary || row.owner == caller.user {
             row.set_closed(false);
         }

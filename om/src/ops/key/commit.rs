@@ -416,7 +416,11 @@ fn create_directory(
     if is_shared && apply.command.private && parent.owner != row.owner {
         new_objects::give_to_bucket_owner(&mut row, &bucket);
     }
-    row.inherit_permissions(&parent, apply.command.umask());
+    row.inherit_permissions(
+        &parent,
+        apply.command.umask(),
+        apply.command.layout.copied_bits(),
+    );
     if is_shared {
         new_objects::follow_parent(apply, &mut row);
     }

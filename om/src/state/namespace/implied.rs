@@ -1,8 +1,8 @@
 //! Implicit directories, which an upload has created as the parents of its key. S3 does not list them, and removes them
 //! with their last key, until they are configured or used as directories.
 
-use ozone_model::PosixAcl;
 use ozone_model::acl;
+use ozone_model::{CopiedBits, PosixAcl};
 use ozone_proto::namespace::{DirRef, InodeRow, LocationRow};
 
 use super::Slot;
@@ -46,7 +46,7 @@ fn has_first_rights(row: &InodeRow, parent: &InodeRow) -> bool {
             acls: Vec::new(),
             ..row.clone()
         };
-        new.inherit_permissions(parent, *umask);
+        new.inherit_permissions(parent, *umask, CopiedBits::Revoked);
         if row.follows_parent {
             new.chmod(new.mode | 0o001);
         }
