@@ -125,7 +125,7 @@ pub struct Container {
     id: i64,
     dir: PathBuf,
     volume: Arc<Volume>,
-    /// `None` once the files are erased: a request may hold the container for much longer.
+    /// `None` once the files are gone: a request may hold the container for much longer.
     occupant: Mutex<Option<Occupant>>,
     layout: Box<dyn ContainerLayout>,
     descriptor: Mutex<Descriptor>,

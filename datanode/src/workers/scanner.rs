@@ -102,8 +102,9 @@ impl Worker for Scanner {
             .retain(|id, _| set.find(*id).is_some_and(|container| is_open(&container)));
         let mut files_due = Duration::ZERO;
         let mut containers = set.list_on(&volume);
-        // Otherwise restarts could keep a round from ever reaching the last ones.
-        containers.sort_by_cached_key(|it| it.descriptor().data_scan_ms);
+        // Otherwise restarts could keep a round from ever reaching the last ones. A drain may wait for a duplicate.
+        containers
+            .sort_by_cached_key(|it| (!set.covers_duplicate(it), it.descriptor().data_scan_ms));
         let stored = containers.iter().map(|it| it.counters().bytes).sum();
         let began = self.clock.monotonic();
         self.round = Round::new(self.configured_rate, stored, self.interval);

@@ -196,6 +196,7 @@ impl ContainerSet {
             if is_gone(&container.dir) {
                 // Its paths and rows may soon belong to a new replica.
                 container.mark_vanished(State::Deleted);
+                *container.occupant.lock() = None;
                 self.remove_lost(&container);
             } else if container.state() != State::Unhealthy {
                 container.mark_vanished(State::Unhealthy);

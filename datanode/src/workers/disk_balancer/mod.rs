@@ -105,7 +105,10 @@ impl DiskBalancer {
     async fn drain(&self, volume: &Arc<Volume>) -> bool {
         let duplicate = self.storage.containers().duplicates_on(volume).pop();
         let mut obstacle = duplicate.map_or_else(String::new, |id| {
-            format!("container {id} stays until the scanner has verified it on another disk")
+            format!(
+                "a duplicate of container {id} stays until the scanner (hdds.container.scrub.enabled) has found its data \
+                 on another disk: SCM does not count it, so unmount the disk if only duplicates are left and fsck passes"
+            )
         });
         for container in self.storage.containers().list_on(volume) {
             let (id, state, bytes) = (
