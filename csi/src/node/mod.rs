@@ -179,6 +179,7 @@ impl Plugin {
             )));
         }
         let is_read_only = request.readonly || access.is_read_only() || source.is_read_only;
+        check_served(&id, &staging).await?;
         if let Some(found) = table.at(&target) {
             if found.mount.device == source.mount.device && found.is_read_only == is_read_only {
                 return Ok(Empty {});
@@ -192,7 +193,6 @@ impl Plugin {
             let namespace = self.cluster.client().await?.namespace();
             group::apply(namespace, &self.calls, &id, gid).await?;
         }
-        check_served(&id, &staging).await?;
         kernel::bind(&staging, &target, is_read_only).await?;
         Ok(Empty {})
     }
