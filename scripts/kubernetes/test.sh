@@ -124,6 +124,14 @@ creates_no_cluster() {
   [[ $(kube logs ozone-manager-0) == *'it may have lost one'* ]]
 }
 
+# Deletes the Job, and lets a rollback with these options restore it.
+repeat_job() {
+  kube delete job ozone-create --cascade=foreground
+  helm rollback ozone 1 -n ozone "$@"
+  kube wait --for condition=Complete job/ozone-create --timeout 5m
+  [[ $(kube logs job/ozone-create) == *'creates no cluster'* ]] || fail "the rollback has created a second cluster"
+}
+
 # Not even a return to the revision that has created the cluster may create another.
 all_lost() {
   local pod job
@@ -131,8 +139,15 @@ all_lost() {
   for pod in "${PODS[@]}"; do empty_volume "$pod"; done
   kube delete pod "${PODS[@]}" --grace-period 1
   eventually creates_no_cluster
-  helm rollback ozone 1 -n ozone
+  helm upgrade ozone deploy/helm/ozone -n ozone --reuse-values
+  helm rollback ozone 1 -n ozone --no-hooks
   equal "$(kube get job ozone-create -o 'jsonpath={.metadata.uid} {.status.succeeded}')" "$job 1"
+  repeat_job --no-hooks
+  # A release that has had no upgrade still has the consent.
+  kube create configmap ozone-create --from-literal consent=true
+  repeat_job
+  eventually creates_no_cluster
+  [[ ! -e /var/lib/volumes/ozone-manager-0/host/credentials/cluster-id ]] || fail "the first manager has a second cluster"
 }
 
 show_logs() {

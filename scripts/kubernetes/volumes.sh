@@ -130,6 +130,10 @@ all_are_ready() {
     kubectl wait --for condition=Ready pods --selector 'app.kubernetes.io/name in (ozone, ozone-csi)' --timeout 10s
 }
 
+plugin_image() {
+  kubectl get daemonset ozone-csi-node -o 'jsonpath={.spec.template.spec.containers[0].image}'
+}
+
 has_no_mounts() {
   [[ -z $(findmnt -rn -t fuse.ozone) ]]
 }
@@ -167,7 +171,14 @@ ctr images tag --force $IMAGE localhost/ozone:next
 IMAGE=localhost/ozone:next
 helm upgrade ozone deploy/helm/ozone --namespace ozone --reset-then-reuse-values --set image=$IMAGE --wait
 check_writer 'the upgrade of the cluster'
+# The old plugin must stay for as long as its node lacks the new image.
+refuses 'pre-upgrade hooks failed' command helm upgrade ozone-csi deploy/helm/ozone-csi --namespace ozone --reuse-values \
+  --set image=localhost/ozone:absent --timeout 10s
+equal "$(plugin_image)" localhost/ozone:test
+check_writer 'a pull that does not end'
 follow $GUIDE 'Upgrades and failures'
+equal "$(plugin_image)" $IMAGE
+equal "$(kubectl get pods --selector app.kubernetes.io/component=pull -o name)" ''
 check_writer 'the upgrade of the driver'
 replace statefulset/ozone-manager ozone-manager-0
 replace statefulset/ozone-datanode ozone-datanode-0

@@ -18,8 +18,14 @@ template:
       - name: create
         image: {{ .Values.image | quote }}
         imagePullPolicy: {{ .Values.imagePullPolicy }}
-        args: [host, create, {{ .Release.Name }}-manager-0.{{ include "ozone.domain" . }}]
+        command: [tini, --, sh, -c]
+        args:
+          - |
+            [ -z "$CONSENT" ] || exec ozone host create {{ .Release.Name }}-manager-0.{{ include "ozone.domain" . }}
+            echo 'this Job creates no cluster without the consent of helm install: see "Lost volumes" in docs/operations/kubernetes.md'
         env:
+          - name: CONSENT
+            valueFrom: {configMapKeyRef: {name: {{ .Release.Name }}-create, key: consent, optional: true}}
           # The image's directory is on a volume, which this pod lacks.
           - {name: OZONE_CONF_DIR, value: /tmp}
           {{- include "ozone.secretVariable" (list . "OZONE_MANAGER_SECRET" "manager" false) | nindent 10 }}
@@ -28,13 +34,38 @@ template:
         securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 {{- end }}
 {{- $name := print .Release.Name "-create" }}
-{{- $spec := lookup "batch/v1" "Job" .Release.Namespace $name | dig "metadata" "annotations" "ozone/spec" "" }}
+{{- $job := lookup "batch/v1" "Job" .Release.Namespace $name }}
+{{- $spec := dig "metadata" "annotations" "ozone/spec" "" $job }}
 {{- if and .Release.IsInstall .Values.createCluster }}
 {{- $spec = $spec | default (include "ozone.creation" . | fromYaml | toJson) }}
+---
+# A rollback restores a deleted Job, but not this hook, without which the Job does nothing.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {{- include "ozone.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-install
+data: {consent: "true"}
+{{- end }}
+{{- /* This lookup is empty only in `helm template`, whose output must not have two objects with one name. */}}
+{{- if lookup "batch/v1" "Job" .Release.Namespace "" }}
+{{- $isCreating := and $job (not (dig "status" "succeeded" 0 $job)) }}
+---
+# Deletes the consent. An upgrade does so too, because a later rollback may skip the hooks.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  annotations:
+    helm.sh/hook: pre-rollback,pre-delete{{ if not $isCreating }},pre-upgrade{{ end }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}
 {{- if $spec }}
+---
 # Kubernetes never repeats a completed Job, so pods that lose all volumes get no second cluster.
-# Each revision keeps the Job as it was installed: a rollback would otherwise run it again.
+# Each revision keeps the Job as it was installed, because its pod template is immutable.
 apiVersion: batch/v1
 kind: Job
 metadata:
