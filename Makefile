@@ -16,7 +16,7 @@ TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --
 # Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
 BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
 
-.PHONY: help setup tools long-tools build test-binaries up demo manual dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance container-test kubernetes-test csi-test aarch64 portability-test s3-clients one simulate soak bench bench-scm
+.PHONY: help setup tools long-tools build test-binaries up demo manual dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance conformance-tools posix-test hadoop-test container-test kubernetes-test csi-test aarch64 portability-test s3-clients one simulate soak bench bench-scm
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
@@ -162,9 +162,17 @@ portability-test: root build aarch64
 	@scripts/setup.sh portability
 	@scripts/portability/test.sh "$(BIN)" "$(ARM_BIN)" $(STEPS)
 
-conformance: root long-tools build s3-clients csi-test container-test kubernetes-test portability-test
+# A failed suite does not stop the others. Make names each failure, and fails at the end.
+conformance: root
+	@$(MAKE) --no-print-directory --keep-going long-tools s3-clients csi-test container-test kubernetes-test portability-test posix-test hadoop-test
+
+conformance-tools: long-tools
 	@scripts/setup.sh conformance
+
+posix-test: root conformance-tools build
 	@scripts/conformance.sh "$(BIN)"
+
+hadoop-test: root conformance-tools build
 	cargo nextest run --cargo-profile $(PROFILE) -p ozone-tests --test hadoop --run-ignored all --test-threads 2
 
 upgrade-test: root tools build
