@@ -1,7 +1,7 @@
 //! Detects that several users change files at the same time (docs/adr/0087).
 //!
 //! Two users meet when one queues a change behind an unanswered change of the other. Root makes a directory, and Ann then
-//! unpacks into it: they meet once, and nobody waits behind Ann. Bob floods the queue, and Ann saves a file: they meet before
+//! unpacks into it: they meet once, and no call waits behind Ann. Bob floods the queue, and Ann saves a file: they meet before
 //! her change and again after it. So only a second meeting within [`SHARED_PERIOD`] counts.
 
 use std::time::Duration;

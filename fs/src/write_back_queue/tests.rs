@@ -108,7 +108,7 @@ async fn the_queue_stays_short_while_users_share_it() {
 }
 
 #[tokio::test]
-async fn users_who_follow_each_other_keep_the_long_queue() {
+async fn consecutive_users_keep_the_long_queue() {
     let fixture = fixture();
     let queue = &fixture.write_back;
     assert!(fixture.add(1));

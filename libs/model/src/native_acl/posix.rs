@@ -16,9 +16,9 @@ const W: u32 = 2;
 const X: u32 = 1;
 const STICKY: u32 = 0o1000;
 
-/// What a new mode does to the bits that the grantee of a native entry has only as one of the other users.
+/// The effect of a new mode on the bits that the grantee of a native entry has only as one of the other users.
 ///
-/// Ann gives Bob the right to list a directory with the mode 777. His POSIX entry gets `rwx`, because it replaces the bits of
+/// Ann gives Bob the right to list a directory with the mode 777. The POSIX entry gets `rwx`, because it replaces the bits of
 /// other users. After her `chmod 770`, it must have `r-x`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopiedBits {
