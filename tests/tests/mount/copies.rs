@@ -20,9 +20,11 @@ const MIB: usize = 1 << 20;
 const SIZE: usize = 2 * MIB;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Returns the number of replicas of [`SIZE`] bytes on all datanodes.
+/// Returns the number of replicas of [`SIZE`] bytes on all datanodes. Their buckets must name a number of copies, because the
+/// default may be stripes.
 fn replicas(cluster: &Cluster) -> u64 {
-    let data = (1..=3).map(|n| cluster.dir().join(format!("datanode-{n}/data")));
+    let data = (1..).map(|n| cluster.dir().join(format!("datanode-{n}/data")));
+    let data = data.take_while(|data| data.exists());
     data.map(|data| blocks::used(&data) / SIZE as u64).sum()
 }
 
@@ -105,9 +107,9 @@ fn no_interface_stores_a_copy_again() {
     let cluster = Cluster::start(ClusterOptions::default());
     let (s3, content) = (S3::of(&cluster, "root"), bytes(1, SIZE));
     cluster.sh("volume create s3v");
-    cluster.sh("bucket create s3v/tree");
-    cluster.sh("bucket create s3v/flat --layout OBJECT_STORE");
-    cluster.sh("bucket create s3v/other");
+    cluster.sh("bucket create s3v/tree -t RATIS -r THREE");
+    cluster.sh("bucket create s3v/flat -t RATIS -r THREE --layout OBJECT_STORE");
+    cluster.sh("bucket create s3v/other -t RATIS -r THREE");
     let mut copies = Vec::new();
     // `ozone fs` does not open object stores.
     for (bucket, tools) in [("tree", &Tool::ALL[..]), ("flat", &Tool::ALL[1..])] {
@@ -142,7 +144,7 @@ fn a_copy_has_the_redundancy_the_secrets_and_the_quota_of_its_bucket() {
     let volume = cluster.mountpoint().join("s3v");
     cluster.sh("volume create s3v");
     cluster.sh("bucket create s3v/one -t RATIS -r ONE");
-    cluster.sh("bucket create s3v/three");
+    cluster.sh("bucket create s3v/three -t RATIS -r THREE");
     cluster.sh("bucket create s3v/secret -t RATIS -r ONE --enforcegdpr=true");
     cluster.sh("bucket create s3v/small -t RATIS -r ONE --space-quota 3MB");
     let source = volume.join("one/key");

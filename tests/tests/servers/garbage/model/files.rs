@@ -71,6 +71,18 @@ impl Files {
         self.scatter("plain/image", MAX_LENGTH);
     }
 
+    /// Leaves whole stripes dead, and too little other garbage for a rewrite. A datanode trims no part of a stripe.
+    pub(super) fn provoke_trim_of_stripes(&mut self) {
+        let data = bytes(2, 36 * MIB);
+        self.change("plain/long", "write 12 stripes", |file, content, _| {
+            file.write_all_at(&data, 0).unwrap();
+            file.sync_all().unwrap();
+            place(content, 0, &data);
+        });
+        self.punch("plain/long", 9 * MIB..18 * MIB);
+        self.close_all();
+    }
+
     pub(super) fn step(&mut self) {
         let (name, source) = (
             self.any_name(),

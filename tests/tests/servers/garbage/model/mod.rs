@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::thread;
 
-use ozone_tests::Daemons;
 use ozone_tests::cluster::binary;
 use ozone_tests::content::{number, rng, rounds};
 use ozone_tests::fsck::FsckOutcome;
 use ozone_tests::power::PowerDisk;
 use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemons, erasure};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -107,6 +107,9 @@ fn files_and_snapshots_equal_a_model_through_compaction_kills_and_power_cuts() {
     let counters = ["trimmed", "copied", "deleted"].map(|it| format!("datanode_{it}_bytes_total"));
     let before = counters.each_ref().map(|it| cluster.datanode_metric(it));
     user.run(Files::provoke_collection);
+    if erasure::is_default() {
+        user.run(Files::provoke_trim_of_stripes);
+    }
     for (counter, before) in counters.iter().zip(before) {
         wait_for(TIMEOUT, || {
             (cluster.datanode_metric(counter) > before)
