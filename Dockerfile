@@ -7,7 +7,7 @@ ARG PACKAGE=compiled
 ARG BASE=debian:${DEBIAN}-slim
 
 FROM rust:1.95.0-${DEBIAN} AS compiled
-RUN apt-get update && apt-get install -y --no-install-recommends clang libclang-dev libkrb5-dev mold
+RUN apt-get update && apt-get install -y --no-install-recommends clang libclang-dev libkrb5-dev
 # Use the image's toolchain, without the extra components in rust-toolchain.toml.
 ENV RUSTUP_TOOLCHAIN=1.95.0
 WORKDIR /src

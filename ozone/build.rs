@@ -1,22 +1,24 @@
-//! Embeds the git revision in the binary, and chooses its linker.
+//! Embeds the git revision in a release. Other builds have none, so that a commit recompiles nothing.
 
 use std::path::Path;
 use std::process::Command;
 
 fn main() {
-    // Git appends to this file at every commit and checkout.
-    let log = git(&["rev-parse", "--git-path", "logs/HEAD"]).filter(|log| Path::new(log).exists());
-    println!(
-        "cargo:rerun-if-changed={}",
-        log.as_deref().unwrap_or("build.rs")
-    );
-    let revision = git(&["rev-parse", "HEAD"]).unwrap_or_else(|| "unknown".to_owned());
+    println!("cargo:rerun-if-changed=build.rs");
+    let is_release = std::env::var("PROFILE").is_ok_and(|it| it == "release");
+    let revision = is_release.then(watch_revision).flatten();
+    let revision = revision.as_deref().unwrap_or("unknown");
     println!("cargo:rustc-env=OZONE_REVISION={revision}");
-    // With mold, the binary would need the libgcc of GCC 12: findings/mold-imports-unused-symbols.sh.
-    // Rust comes with lld for this target.
-    if std::env::var("TARGET").is_ok_and(|it| it == "x86_64-unknown-linux-gnu") {
-        println!("cargo:rustc-link-arg-bins=-fuse-ld=lld");
+}
+
+/// Returns the revision, and makes cargo run this script again when it changes.
+fn watch_revision() -> Option<String> {
+    // Git appends to this file at every commit and checkout.
+    let log = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
+    if Path::new(&log).exists() {
+        println!("cargo:rerun-if-changed={log}");
     }
+    git(&["rev-parse", "HEAD"])
 }
 
 /// Returns the output of git, or `None` outside a clone or if git is not installed.

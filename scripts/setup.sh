@@ -151,7 +151,7 @@ command -v cargo >/dev/null || fail "a Rust toolchain is needed: install rustup,
   echo "setup: mounts need /dev/fuse: load the module (modprobe fuse), or run the container with --device /dev/fuse" >&2
 [[ $(uname -m) != x86_64 ]] || grep -qw sse4_2 /proc/cpuinfo ||
   fail "this processor lacks SSE 4.2: in a virtual machine, choose the CPU type 'host' or 'x86-64-v2'"
-install ca-certificates clang g++ libclang-dev libkrb5-dev pkgconf mold fuse3
+install ca-certificates clang g++ libclang-dev libkrb5-dev pkgconf fuse3
 # fusermount3 cannot unmount without this link, which a system that has never booted lacks.
 [[ -e /etc/mtab ]] || ln -s ../proc/self/mounts /etc/mtab ||
   echo "setup: only root can unmount without /etc/mtab: run 'ln -s ../proc/self/mounts /etc/mtab' as root" >&2

@@ -14,7 +14,7 @@ pub(crate) const DRIVER: &str = "ozone.csi";
 
 pub(crate) struct Driver;
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl Identity for Driver {
     async fn get_plugin_info(&self, _: Request<Empty>) -> Reply<GetPluginInfoResponse> {
         Ok(Response::new(GetPluginInfoResponse {

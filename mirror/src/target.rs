@@ -1,8 +1,8 @@
 //! The rounds of a mirror, for any kind of target: take and hold a snapshot, send it, and release the previous one.
 
-use async_trait::async_trait;
 use ozone_client::proto::MirrorRound;
 use ozone_client::wire::om::Status;
+use ozone_macros::boxed_async;
 use sha2::{Digest, Sha256};
 
 use crate::bucket::{Bucket, hold_of, number_of};
@@ -13,7 +13,7 @@ use crate::source::Round;
 use crate::verify::Findings;
 
 /// The receiving end of a mirror. It alone records which round is complete.
-#[async_trait]
+#[boxed_async]
 pub(crate) trait Target: Send {
     /// Returns the [id of the mirror](id_of).
     fn id(&self) -> String;

@@ -1,7 +1,6 @@
 //! `ozone`: one binary for every server, the embedded cluster, the mount and the command line.
 
 mod admin;
-mod allocator;
 mod conf;
 mod csi;
 mod daemon;
@@ -238,7 +237,7 @@ fn main() -> ExitCode {
     if let Err(error) = ozone_common::descriptors::raise_limit() {
         eprintln!("cannot raise the limit on open files: {error}: set it with `ulimit -n`");
     }
-    if let Err(error) = allocator::pool_large_buffers() {
+    if let Err(error) = ozone_allocator::pool_large_buffers() {
         eprintln!("cannot pool large buffers: {error}: remove oversize_threshold from MALLOC_CONF");
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread()

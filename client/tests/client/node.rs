@@ -328,7 +328,7 @@ impl FakeNode {
 
 struct Service(Arc<FakeNode>);
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl XceiverClientProtocolService for Service {
     type sendStream = UnboundedReceiverStream<Result<ContainerCommandResponseProto, Status>>;
 

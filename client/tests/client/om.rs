@@ -425,7 +425,7 @@ impl FakeOm {
 
 struct Service(Arc<Mutex<Option<Arc<FakeOm>>>>);
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl OzoneManagerService for Service {
     async fn submit_request(
         &self,

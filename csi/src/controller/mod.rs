@@ -143,7 +143,7 @@ impl Plugin {
     }
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl Controller for Plugin {
     async fn controller_get_capabilities(
         &self,

@@ -266,7 +266,7 @@ fn usage(unit: Unit, total: u64, used: u64, available: u64) -> VolumeUsage {
     }
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl Node for Plugin {
     async fn node_get_capabilities(&self, _: Request<Empty>) -> Reply<NodeCapabilities> {
         let kinds = [

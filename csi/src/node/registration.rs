@@ -56,7 +56,7 @@ struct Registrar {
     refusals: mpsc::Sender<String>,
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl Registration for Registrar {
     async fn get_info(&self, _: Request<Empty>) -> Reply<PluginInfo> {
         Ok(Response::new(PluginInfo {

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::checksum::crc32c;
 use ozone_common::disk::{Disk, replace_file};
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_proto::scm::ScmPosition;
 use parking_lot::Mutex;
 use prost::Message;
@@ -80,7 +80,7 @@ impl WitnessWriter {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for WitnessWriter {
     fn name(&self) -> String {
         "SCM position".to_owned()

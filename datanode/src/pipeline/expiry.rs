@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use tokio_util::sync::CancellationToken;
 
 use super::Pipelines;
@@ -32,7 +32,7 @@ impl RowExpiry {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for RowExpiry {
     fn name(&self) -> String {
         "closed pipelines".to_owned()

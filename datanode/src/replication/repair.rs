@@ -8,10 +8,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::ranges::from_sorted_bounds;
 use ozone_proto::scm::ListCommitsRequest;
@@ -39,7 +39,7 @@ pub(crate) struct Repairer {
     clock: Arc<dyn Clock>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for Repairer {
     fn name(&self) -> String {
         Self::NAME.to_owned()

@@ -142,7 +142,7 @@ fn status(error: &OpError) -> Status {
     }
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl DatanodePeerService for PeerService {
     async fn sync_block(
         &self,

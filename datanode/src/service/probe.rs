@@ -24,7 +24,7 @@ pub(crate) struct ProbeService {
     clock: Arc<dyn Clock>,
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl DatanodeMonitorService for ProbeService {
     async fn probe(
         &self,

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::clock::Clock;
 use ozone_common::disk::Disk;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use tokio_util::sync::CancellationToken;
 
 use crate::storage::Storage;
@@ -64,7 +64,7 @@ impl FootprintMeter {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for FootprintMeter {
     fn name(&self) -> String {
         match &self.part {

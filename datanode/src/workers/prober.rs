@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use ozone_common::clock::TICK;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_rpc::liveness::PROBE_AFTER;
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +33,7 @@ impl Prober {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for Prober {
     fn name(&self) -> String {
         "peer probes".to_owned()

@@ -7,10 +7,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::clock::Clock;
 use ozone_common::rate::RateLimit;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -78,7 +78,7 @@ pub(crate) struct Scanner {
     open_scans_ms: HashMap<i64, u64>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for Scanner {
     fn name(&self) -> String {
         format!("scanner of {}", self.slot.dir().display())

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use async_trait::async_trait;
 use futures::StreamExt;
 use ozone_common::clock::Clock;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use tokio_util::sync::CancellationToken;
 
 use crate::container::{Container, ContainerImport, on_container};
@@ -41,7 +41,7 @@ impl Sweeper {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for Sweeper {
     fn name(&self) -> String {
         "idle blocks".to_owned()

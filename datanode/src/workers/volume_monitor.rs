@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::clock::Clock;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::blocking;
+use ozone_macros::boxed_async;
 use tokio_util::sync::CancellationToken;
 
 use crate::container::Loaded;
@@ -39,7 +39,7 @@ pub(crate) struct VolumeMonitor {
     clock: Arc<dyn Clock>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for VolumeMonitor {
     fn name(&self) -> String {
         format!("monitor of {}", self.slot.dir().display())

@@ -245,7 +245,7 @@ impl FakeScm {
     }
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl ScmDatanodeService for FakeScm {
     async fn register(
         &self,

@@ -131,7 +131,7 @@ impl FakeOm {
     }
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl OzoneManagerService for FakeOm {
     async fn submit_request(
         &self,

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use jiff::Timestamp;
 use ozone_common::clock::Clock;
 use ozone_common::config::Config;
 use ozone_common::supervisor;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_proto::backup::{BackupInfo, BackupReport, Coverage, Losses, Reason};
 use ozone_raft::{Checkpoint, DISK_RESERVE, Group, RaftError};
 use parking_lot::Mutex;
@@ -434,7 +434,7 @@ impl Schedule {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for Schedule {
     fn name(&self) -> String {
         "backup".to_owned()

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use ozone_common::audit::Pending;
+use ozone_macros::boxed_async;
 use ozone_proto::backup::backup_service_server::{BackupService, BackupServiceServer};
 use ozone_proto::backup::{
     BackupInfo, BackupList, Coverage, CreateRequest, GetCoverageRequest, ListRequest, VerifyRequest,
@@ -15,7 +15,7 @@ use crate::error::BackupError;
 use crate::member::Backups;
 
 /// A server's check of callers.
-#[async_trait]
+#[boxed_async]
 pub trait Admission: Send + Sync + 'static {
     /// Fails unless the caller administers backups.
     async fn admit_to_backups(&self, request: &Request<()>) -> Result<(), Status>;
@@ -50,7 +50,7 @@ impl From<BackupError> for Status {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl BackupService for Service {
     async fn create(
         &self,

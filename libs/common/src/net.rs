@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use ozone_macros::boxed_async;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -27,7 +27,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> ByteStream for T {}
 /// A type-erased connection.
 pub type BoxStream = Box<dyn ByteStream>;
 
-#[async_trait]
+#[boxed_async]
 pub trait Net: fmt::Debug + Send + Sync {
     /// Connects to `host:port`.
     async fn connect(&self, address: &str) -> io::Result<BoxStream>;
@@ -37,7 +37,7 @@ pub trait Net: fmt::Debug + Send + Sync {
 }
 
 /// A bound listener. Dropping it closes it.
-#[async_trait]
+#[boxed_async]
 pub trait NetListener: Send + Sync {
     /// Waits for the next connection and returns it with the peer's address.
     async fn accept(&self) -> io::Result<(BoxStream, SocketAddr)>;
@@ -74,7 +74,7 @@ fn configure(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)
 }
 
-#[async_trait]
+#[boxed_async]
 impl Net for TcpNet {
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         let stream = TcpStream::connect(address).await?;
@@ -86,14 +86,16 @@ impl Net for TcpNet {
         let listener = TcpListener::bind(address).await?;
         // Tokio has set a backlog of 128, which the burst of one client fills.
         rustix::net::listen(&listener, BACKLOG)?;
-        Ok(Box::new(listener))
+        Ok(Box::new(Listener(listener)))
     }
 }
 
-#[async_trait]
-impl NetListener for TcpListener {
+struct Listener(TcpListener);
+
+#[boxed_async]
+impl NetListener for Listener {
     async fn accept(&self) -> io::Result<(BoxStream, SocketAddr)> {
-        let (stream, peer) = TcpListener::accept(self).await?;
+        let (stream, peer) = self.0.accept().await?;
         configure(&stream)?;
         // Otherwise the idle connection of a host that has vanished keeps its descriptor forever.
         rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
@@ -101,7 +103,7 @@ impl NetListener for TcpListener {
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        TcpListener::local_addr(self)
+        self.0.local_addr()
     }
 }
 

@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
@@ -41,7 +41,7 @@ pub enum Next {
 }
 
 /// A background loop.
-#[async_trait]
+#[boxed_async]
 pub trait Worker: Send + 'static {
     /// Returns a name that is unique in the process.
     fn name(&self) -> String;
@@ -249,7 +249,7 @@ mod tests {
         done: usize,
     }
 
-    #[async_trait]
+    #[boxed_async]
     impl Worker for Scripted {
         fn name(&self) -> String {
             "scripted".to_owned()
@@ -320,7 +320,7 @@ mod tests {
 
     struct Faulty;
 
-    #[async_trait]
+    #[boxed_async]
     impl Worker for Faulty {
         fn name(&self) -> String {
             "faulty".to_owned()

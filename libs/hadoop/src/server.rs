@@ -5,13 +5,13 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ozone_common::admission::{self, Admission};
 use ozone_common::audit::shortened;
 use ozone_common::net::BoxStream;
+use ozone_macros::boxed_async;
 use ozone_rpc::server::Protocol;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -42,7 +42,7 @@ pub struct CallId {
 }
 
 /// A protocol with one method.
-#[async_trait]
+#[boxed_async]
 pub trait Service: Send + Sync + 'static {
     /// The full name of the protocol's Java interface.
     const PROTOCOL: &'static str;
@@ -61,9 +61,7 @@ pub trait Service: Send + Sync + 'static {
 
     /// Whether the credentials of the handshake have ended. The connection then closes before its next call, so that
     /// the client authenticates with its newest ones.
-    async fn has_expired(&self, _peer: &Self::Peer) -> bool {
-        false
-    }
+    async fn has_expired(&self, peer: &Self::Peer) -> bool;
 
     /// Executes a call, and returns the encoded reply. It runs to its end even if the client disconnects.
     async fn call(

@@ -33,7 +33,7 @@ impl OwnUserNet {
     }
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl Net for OwnUserNet {
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         TcpNet.connect(address).await
@@ -52,7 +52,7 @@ struct OwnUserListener {
     refusals: Arc<Semaphore>,
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl NetListener for OwnUserListener {
     async fn accept(&self) -> io::Result<(BoxStream, SocketAddr)> {
         let server = self.local_addr()?;

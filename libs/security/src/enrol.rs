@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::supervisor;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_rpc::channel::ClientIdentity;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -311,7 +311,7 @@ impl RenewalWorker {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for RenewalWorker {
     fn name(&self) -> String {
         "certificate".to_owned()

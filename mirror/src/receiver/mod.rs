@@ -11,7 +11,6 @@ use std::collections::HashSet;
 use std::future::ready;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::TryStreamExt;
@@ -20,6 +19,7 @@ use ozone_client::proto::{DirRef, MirrorPhase, MirrorRound, MirrorState};
 use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::om::{BucketInfo, Status, StorageTypeProto};
 use ozone_client::wire::settings::{ObjectLock, TypedSetting, Versioning};
+use ozone_macros::boxed_async;
 
 use self::changes::Plan;
 pub(crate) use self::state::Fence;
@@ -399,7 +399,7 @@ impl<'a> Receiver<'a> {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Target for Receiver<'_> {
     fn id(&self) -> String {
         self.id.clone()

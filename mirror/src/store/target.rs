@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use clap::Args;
 use futures::StreamExt;
 use object_store::{Error, ObjectStore};
@@ -11,6 +10,7 @@ use ozone_client::proto::{MirrorPhase, MirrorRound, MirrorState};
 use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::settings::{Encryption, TypedSetting};
 use ozone_common::units::parse_duration_with_unit;
+use ozone_macros::boxed_async;
 
 use super::collect;
 use super::connection::Store;
@@ -172,7 +172,7 @@ impl StoreTarget {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Target for StoreTarget {
     fn id(&self) -> String {
         self.head.manifest.mirror.clone()

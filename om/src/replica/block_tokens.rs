@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use ozone_common::clock::Clock;
 use ozone_common::ids::BlockId;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_proto::hdds::Pipeline;
 use ozone_proto::monitor::LoadOrigin;
 use ozone_proto::namespace::Secret;
@@ -325,7 +325,7 @@ impl KeySource {
 /// Fetches the secret keys from SCM periodically.
 pub struct KeyRefresh(pub Arc<Tokens>);
 
-#[async_trait]
+#[boxed_async]
 impl Worker for KeyRefresh {
     fn name(&self) -> String {
         "secret-keys".to_owned()

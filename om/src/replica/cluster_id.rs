@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::version_file::{FILE_NAME, VersionFile};
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_proto::hdds::block::GetScmInfoResponseProto;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -117,7 +117,7 @@ pub(crate) async fn check_at_startup(blocks: &Blocks) -> Result<()> {
 /// Repeats the cluster check until SCM replies.
 pub(crate) struct ClusterWatch(pub(crate) Arc<Replica>);
 
-#[async_trait]
+#[boxed_async]
 impl Worker for ClusterWatch {
     fn name(&self) -> String {
         "cluster".to_owned()

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_security::data_keys::{DataKeys, KEY_LEN, is_encrypted};
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
@@ -102,7 +102,7 @@ impl Replica {
 /// Keeps the keys of this OM and of SCM equal.
 pub(crate) struct KeyExchange(pub(crate) Arc<Replica>);
 
-#[async_trait]
+#[boxed_async]
 impl Worker for KeyExchange {
     fn name(&self) -> String {
         "data-keys".to_owned()

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use ozone_common::audit::AuditLog;
 use ozone_proto::epoch::Position;
 use ozone_proto::om::om_request::Body;
@@ -9,7 +10,7 @@ use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::server::Charge;
 use ozone_security::identity::Role;
-use tokio::task::{JoinError, JoinHandle};
+use tokio::task::JoinError;
 
 use crate::ops::credentials::delegation_tokens;
 use crate::ops::operation::Operation;
@@ -63,20 +64,22 @@ impl Handler {
 
     /// Executes a request. Refusals and faults are part of the response. Fails only if the request's task panics or
     /// the runtime stops.
-    pub(crate) async fn handle(
+    pub(crate) fn handle(
         &self,
         peer: Peer,
         request: Box<OmRequest>,
         charge: Option<Arc<Charge>>,
-    ) -> Result<OmResponse, JoinError> {
-        let mut response = self.dispatch(&peer, request, charge).await?;
-        // The client repeats the call at the next leader, whose retry cache has any effect of this attempt.
-        if matches!(response.status(), Status::InternalError | Status::NoSpace)
-            && Box::pin(self.replica.group.should_fail_over()).await
-        {
-            response.set_status(Status::RatisError);
-        }
-        Ok(response)
+    ) -> BoxFuture<'_, Result<OmResponse, JoinError>> {
+        Box::pin(async move {
+            let mut response = self.dispatch(&peer, request, charge).await?;
+            // The client repeats the call at the next leader, whose retry cache has any effect of this attempt.
+            if matches!(response.status(), Status::InternalError | Status::NoSpace)
+                && Box::pin(self.replica.group.should_fail_over()).await
+            {
+                response.set_status(Status::RatisError);
+            }
+            Ok(response)
+        })
     }
 
     async fn dispatch(
@@ -190,10 +193,11 @@ async fn run_until_interrupted(
     let (cmd_type, trace_id) = (request.cmd_type, request.trace_id.clone());
     let run = async {
         if request.body.as_ref().is_some_and(Body::is_cancellable) {
-            return Ok(entry.finish(ticket.scope(Box::pin(runner.run(request))).await));
+            return Ok(entry.finish(ticket.scope(runner.run(request)).await));
         }
         // Use a separate task, so that a disconnecting client cannot cancel a write halfway.
-        spawn_run(runner.clone(), request, entry, ticket).await
+        let runner = runner.clone();
+        tokio::spawn(ticket.scope(async move { entry.finish(runner.run(request).await) })).await
     };
     tokio::select! {
         biased;
@@ -207,16 +211,4 @@ async fn run_until_interrupted(
     };
     let unknown = ozone_raft::RaftError::LeaderChanged { leader: None };
     Ok(build_response(&header, Err(unknown.into())))
-}
-
-/// A function of its own, so that the large future is no part of its caller's state.
-fn spawn_run(
-    runner: Arc<Runner>,
-    request: Box<OmRequest>,
-    entry: Entry,
-    ticket: Ticket,
-) -> JoinHandle<OmResponse> {
-    let work = async move { entry.finish(runner.run(request).await) };
-    // The runtime moves a task several times before it runs.
-    tokio::spawn(ticket.scope(Box::pin(work)))
 }

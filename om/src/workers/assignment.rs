@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
+use ozone_macros::boxed_async;
 use ozone_proto::namespace::{AssignmentStep, DirRef, SettleCompactionRequest};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -26,7 +26,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Assigner(pub(crate) Arc<Runner>);
 
-#[async_trait]
+#[boxed_async]
 impl Worker for Assigner {
     fn name(&self) -> String {
         "redundancy-assignment".to_owned()

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_proto::namespace::AdvanceClockRequest;
 use ozone_proto::om::om_request::Body;
 use tokio_util::sync::CancellationToken;
@@ -48,7 +48,7 @@ impl ClockTicker {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for ClockTicker {
     fn name(&self) -> String {
         "clock".to_owned()

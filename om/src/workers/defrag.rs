@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use tokio_util::sync::CancellationToken;
 
 use crate::replica::state::OmState;
@@ -34,7 +34,7 @@ impl DefragmentSnapshots {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for DefragmentSnapshots {
     fn name(&self) -> String {
         "defragment-snapshots".to_owned()

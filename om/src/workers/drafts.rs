@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
+use ozone_macros::boxed_async;
 
 use ozone_proto::namespace::DraftRow;
 use ozone_proto::om::om_request::Body;
@@ -64,7 +64,7 @@ impl DraftCleanup {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for DraftCleanup {
     fn name(&self) -> String {
         "drafts".to_owned()

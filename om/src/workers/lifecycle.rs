@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::EncodeKey;
+use ozone_macros::boxed_async;
 use ozone_proto::monitor::lifecycle_stall::{Cause, Failure};
 use ozone_proto::namespace::{ApplyLifecycleRequest, BucketRow};
 use ozone_proto::om::om_request::Body;
@@ -35,7 +35,7 @@ pub(crate) struct LifecycleWorker {
     pub(crate) day: Duration,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for LifecycleWorker {
     fn name(&self) -> String {
         "lifecycle".to_owned()

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::ids::BlockId;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_model::Redundancy;
 use ozone_proto::namespace::{BlockRedundancy, MissingCopies, SettleCompactionRequest};
 use ozone_proto::om::om_request::Body;
@@ -85,7 +85,7 @@ impl MissingCopySearch {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for MissingCopySearch {
     fn name(&self) -> String {
         "missing-copies".to_owned()

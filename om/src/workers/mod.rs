@@ -31,10 +31,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::{EncodeKey, Keys, Table};
+use ozone_macros::boxed_async;
 use ozone_model::RangeSet;
 use ozone_proto::namespace::{CloseSessionRequest, DeletedRow, FreedBlockRow, PurgeRequest};
 use ozone_proto::om::om_request::Body;
@@ -94,7 +94,7 @@ pub struct SessionWatch {
     pub last_check: Option<Duration>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for SessionWatch {
     fn name(&self) -> String {
         "session-watch".to_owned()
@@ -128,7 +128,7 @@ pub struct Reclaim {
     pub due: Duration,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for Reclaim {
     fn name(&self) -> String {
         "reclaim".to_owned()

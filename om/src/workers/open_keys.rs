@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::EncodeKey;
+use ozone_macros::boxed_async;
 use ozone_proto::namespace::PurgeRequest;
 use ozone_proto::om::om_request::Body;
 use tokio_util::sync::CancellationToken;
@@ -30,7 +30,7 @@ pub struct OpenKeyCleanup {
     pub age: Duration,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for OpenKeyCleanup {
     fn name(&self) -> String {
         "open-keys".to_owned()

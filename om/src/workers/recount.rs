@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_proto::namespace::{CorrectUsageRequest, DirRef, OwnerUsage};
 use ozone_proto::om::om_request::Body;
 use tokio::sync::mpsc;
@@ -21,7 +21,7 @@ const PAGE: usize = 256;
 /// Recounts the buckets that `ozone repair om quota` has marked, and those of an older layout.
 pub(crate) struct Recount(pub(crate) Arc<Runner>);
 
-#[async_trait]
+#[boxed_async]
 impl Worker for Recount {
     fn name(&self) -> String {
         "recount".to_owned()

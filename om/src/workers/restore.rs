@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::FutureExt;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
+use ozone_macros::boxed_async;
 use ozone_proto::ids::BucketId;
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
@@ -42,7 +42,7 @@ struct Pace {
 
 pub(crate) struct Restorer(pub(crate) Arc<Runner>);
 
-#[async_trait]
+#[boxed_async]
 impl Worker for Restorer {
     fn name(&self) -> String {
         "restore".to_owned()

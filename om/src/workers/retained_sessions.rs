@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::ids::SessionId;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_proto::namespace::{CloseSessionRequest, SessionRow};
 use ozone_proto::om::om_request::Body;
 use tokio_util::sync::CancellationToken;
@@ -25,7 +25,7 @@ pub struct RetainedSessions {
     pub retention: Duration,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for RetainedSessions {
     fn name(&self) -> String {
         "retained-sessions".to_owned()

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
+use ozone_macros::boxed_async;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{EncryptS3SecretsRequest, EncryptedS3Secret};
 use ozone_security::data_keys::is_encrypted;
@@ -27,7 +27,7 @@ const INTERVAL: Duration = Duration::from_secs(3600);
 
 pub(crate) struct EncryptSecrets(pub(crate) Arc<Runner>);
 
-#[async_trait]
+#[boxed_async]
 impl Worker for EncryptSecrets {
     fn name(&self) -> String {
         "encrypt-secrets".to_owned()

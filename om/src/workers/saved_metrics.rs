@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::disk::{Disk, replace_file};
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
+use ozone_macros::boxed_async;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{OmError, Result};
@@ -66,7 +66,7 @@ pub fn count_keys(rows: &impl Rows) -> Result<u64> {
     Ok(keys)
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for SavedMetrics {
     fn name(&self) -> String {
         "saved-metrics".to_owned()

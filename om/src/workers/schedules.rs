@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_proto::ids::BucketId;
 use ozone_proto::monitor::OverdueSchedule;
 use ozone_proto::namespace::{BucketRow, DueBucket, TakeScheduledSnapshotsRequest};
@@ -73,7 +73,7 @@ pub(crate) struct Scheduler {
     buckets: HashMap<BucketId, Progress>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for Scheduler {
     fn name(&self) -> String {
         "snapshot-schedules".to_owned()
@@ -173,7 +173,7 @@ impl Scheduler {
             return true;
         }
         let request = internal_request(Body::TakeScheduledSnapshots(request));
-        let response = Box::pin(self.runner.run(request.into())).await;
+        let response = self.runner.run(request.into()).await;
         let is_applied = response.success();
         let refusals = match response.body {
             Some(Reply::TakeScheduledSnapshots(reply)) => reply.refusals,

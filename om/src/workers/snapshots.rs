@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
+use ozone_macros::boxed_async;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::ReclaimSnapshotRequest;
 use ozone_proto::om::om_request::Body;
@@ -30,7 +30,7 @@ pub struct ReclaimSnapshots {
     pub interval: Duration,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for ReclaimSnapshots {
     fn name(&self) -> String {
         "reclaim-snapshots".to_owned()

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::config::{Config, ConfigError};
 use ozone_common::trash;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
+use ozone_macros::boxed_async;
 use ozone_model::hadoop::trash::{CURRENT, TRASH, checkpoint_name, is_expired};
 use ozone_proto::namespace::{BucketRow, DirRef};
 use ozone_proto::om::om_request::Body;
@@ -199,7 +199,7 @@ fn directories(rows: &impl Rows, dir: Option<DirRef>) -> Result<Vec<(String, Dir
     Ok(found)
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for EmptyTrash {
     fn name(&self) -> String {
         "empty-trash".to_owned()

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::EncodeKey;
+use ozone_macros::boxed_async;
 use ozone_proto::namespace::{MultipartRow, PurgeRequest};
 use ozone_proto::om::om_request::Body;
 use ozone_tables::UploadKey;
@@ -29,7 +29,7 @@ pub struct UploadCleanup {
     pub age: Duration,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for UploadCleanup {
     fn name(&self) -> String {
         "multipart-uploads".to_owned()

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
+use ozone_macros::boxed_async;
 use ozone_proto::namespace::DirRef;
 use ozone_tables::WriteLeaseKey;
 use tokio_util::sync::CancellationToken;
@@ -31,7 +31,7 @@ pub(crate) struct WriteLeaseWatch {
     after: Option<WriteLeaseKey>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for WriteLeaseWatch {
     fn name(&self) -> String {
         "write-leases".to_owned()

@@ -35,7 +35,7 @@ struct Scm {
     unavailable: Arc<AtomicBool>,
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl ScmBlockLocationProtocolService for Scm {
     async fn send(
         &self,

@@ -40,7 +40,7 @@ struct Scm {
     requests: Arc<Mutex<Vec<Type>>>,
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl ScmBlockLocationProtocolService for Scm {
     async fn send(
         &self,

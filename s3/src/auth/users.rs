@@ -215,7 +215,7 @@ async fn caller(user: &str) -> S3Result<Caller> {
     named.map_err(|error| s3_error!(error, InternalError))
 }
 
-#[async_trait::async_trait]
+#[ozone_macros::boxed_async]
 impl S3Auth for Users {
     async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
         Ok(self.find(access_key).await?.secret.clone())

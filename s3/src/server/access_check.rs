@@ -68,7 +68,7 @@ pub(super) async fn admit(
 /// Checks and admits a request before its body is read, and reserves memory for an XML body.
 pub(crate) struct AccessCheck(pub(crate) Gateway);
 
-#[async_trait::async_trait]
+#[ozone_macros::boxed_async]
 impl S3Access for AccessCheck {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let signed = request.uri().clone();

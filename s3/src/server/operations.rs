@@ -26,7 +26,7 @@ fn completed<T>(mut request: S3Request<T>) -> S3Request<T> {
 macro_rules! operations {
     ($($name:ident($input:ty) -> $output:ty => $method:ident [$($parameter:literal)*];)*
      + $($other:literal [$($of_other:literal)*];)*) => {
-        #[async_trait::async_trait]
+        #[ozone_macros::boxed_async]
         impl S3 for Gateway {
             $(async fn $name(&self, request: S3Request<$input>) -> HandlerResult<$output> {
                 self.$method(completed(request)).await

@@ -29,7 +29,7 @@ const SUBRESOURCES: [&str; 6] = [
 /// and a [`FirstPass`].
 pub(crate) struct CustomRoute(pub(crate) Gateway);
 
-#[async_trait::async_trait]
+#[ozone_macros::boxed_async]
 impl S3Route for CustomRoute {
     fn is_match(
         &self,

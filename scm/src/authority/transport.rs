@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::clock::Clock;
 use ozone_common::rng::Rng;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_security::credentials::CredentialError;
 use ozone_security::enrol::renewal_due;
 use ozone_security::live::LiveCredentials;
@@ -104,7 +104,7 @@ impl CertificateRenewal {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for CertificateRenewal {
     fn name(&self) -> String {
         "certificate".to_owned()

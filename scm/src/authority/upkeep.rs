@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_security::credentials::from_pem;
 use ozone_security::identity::Role;
 use ozone_security::settings::local_hostname;
@@ -111,7 +111,7 @@ impl AuthorityUpkeep {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for AuthorityUpkeep {
     fn name(&self) -> String {
         "authority".to_owned()

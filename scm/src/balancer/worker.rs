@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::clock::Clock;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_proto::scm::BalancerRun;
 use tokio_util::sync::CancellationToken;
 
@@ -39,7 +39,7 @@ pub(crate) struct BalancerWorker {
     not_before: Duration,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for BalancerWorker {
     fn name(&self) -> String {
         Job::Balancer.name().to_owned()

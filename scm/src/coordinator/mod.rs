@@ -17,12 +17,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use ozone_common::clock::Clock;
 use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_common::rng::Rng;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_model::Redundancy;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_security::secret_keys::{SecretKey, SecretKeys};
@@ -83,7 +83,7 @@ pub(crate) struct Coordinator {
     rotated_at: Option<ContainerId>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for Coordinator {
     fn name(&self) -> String {
         Job::Coordinator.name().to_owned()

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::clock::Clock;
 use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::blocking;
+use ozone_macros::boxed_async;
 use ozone_proto::hdds::LifeCycleState;
 use ozone_proto::scm::{
     DeleteBlocks, DeletedBlocksTransaction, TrimBlocks, TrimTransaction, command::Body,
@@ -65,7 +65,7 @@ pub(crate) struct BlockDeletion {
     batch: u64,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for BlockDeletion {
     fn name(&self) -> String {
         Job::BlockDeletion.name().to_owned()

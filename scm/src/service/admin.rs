@@ -58,7 +58,7 @@ pub(crate) struct AdminService {
     audit: Option<AuditLog>,
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl ScmAdminService for AdminService {
     async fn list_certificates(
         &self,
@@ -468,7 +468,7 @@ const CONSOLE_CHANGES: &[&str] = &[
     "STOP_BALANCER",
 ];
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl ozone_backup::Admission for AdminService {
     fn audit_backup(&self, op: &str, request: &Request<CreateRequest>) -> Option<Pending> {
         self.audit(op, request)

@@ -62,7 +62,7 @@ pub(crate) struct BlockService {
     started_ns: u64,
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl ScmBlockLocationProtocolService for BlockService {
     async fn send(
         &self,

@@ -20,7 +20,7 @@ pub(crate) struct DatanodeService {
     heartbeats: Arc<Heartbeats>,
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl ScmDatanodeService for DatanodeService {
     async fn register(
         &self,

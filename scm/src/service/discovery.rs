@@ -97,7 +97,7 @@ fn admit(report: &ServiceReport, role: Role, hosts: &BTreeSet<String>) -> Option
     })
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl DiscoveryService for Discovery {
     async fn get_members(
         &self,

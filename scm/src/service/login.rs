@@ -87,7 +87,7 @@ fn exchange(issuer: &Issuer, ticket: Accepted) -> anyhow::Result<(Summary, Login
     Ok((issued.summary()?, ticket.reply(&issued.to_bundle())?))
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl ScmLoginService for LoginService {
     async fn login(
         &self,

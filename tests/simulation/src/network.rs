@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use ozone_client::ClientConfig;
 use ozone_common::config::Config;
 use ozone_common::net::{BoxStream, Net, NetListener};
+use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
@@ -192,7 +192,7 @@ pub(crate) fn client_config(host: Host, site: &Config) -> ClientConfig {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Net for Interface {
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         let address: SocketAddr = address.parse().map_err(io::Error::other)?;
@@ -225,7 +225,7 @@ struct Listener {
     queue: tokio::sync::Mutex<mpsc::UnboundedReceiver<Accepted>>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl NetListener for Listener {
     async fn accept(&self) -> io::Result<Accepted> {
         let accepted = self.queue.lock().await.recv().await;

@@ -9,12 +9,14 @@ const FOUNDATIONS: &[&str] = &[
     "proto", "common", "kv", "rpc", "raft", "security", "tables", "model", "blockio", "hadoop",
     "backup",
 ];
+/// These serve only the build, so every crate may name them.
+const BUILD: &[&str] = &["workspace-hack", "macros"];
 const ANYTHING: &[&str] = &["ozone", "tests-wire", "simulation"];
 
 /// Crates of this workspace that `name` may depend on; `None` when any.
 fn allowed(name: &str) -> Option<&'static [&'static str]> {
     match name {
-        "workspace-hack" | "cipher" | "common" | "s3-client" => Some(&[]),
+        "workspace-hack" | "macros" | "allocator" | "cipher" | "common" | "s3-client" => Some(&[]),
         "lease-model" => Some(&["model"]),
         "proto" => Some(&["cipher"]),
         "tables" => Some(&["proto", "common", "kv"]),
@@ -95,8 +97,7 @@ fn short(name: &str) -> &str {
 /// Returns the dependencies in `uses` that break the rules.
 fn violations(crate_name: &str, uses: &[String], ours: &[String]) -> Vec<String> {
     let mut found = Vec::new();
-    // Every crate names `workspace-hack`, which has no code.
-    for used in uses.iter().filter(|used| short(used) != "workspace-hack") {
+    for used in uses.iter().filter(|used| !BUILD.contains(&short(used))) {
         if ours.iter().any(|name| name == short(used)) {
             let allowed = allowed(crate_name);
             if allowed.is_some_and(|allowed| !allowed.contains(&short(used))) {

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod async_methods;
 mod config_keys;
 mod docs;
 mod features;

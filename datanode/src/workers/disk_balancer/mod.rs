@@ -6,10 +6,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::clock::Clock;
 use ozone_common::rate::RateLimit;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_proto::scm::ReplicaState;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -43,7 +43,7 @@ pub(crate) struct DiskBalancer {
     failed: HashSet<i64>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for DiskBalancer {
     fn name(&self) -> String {
         "disk balancer".to_owned()

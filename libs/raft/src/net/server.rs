@@ -134,7 +134,7 @@ async fn append_stream(
         .boxed())
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl wire::raft_service_server::RaftService for RaftService {
     type AppendStream = BoxStream<'static, Result<wire::AppendReply, Status>>;
 

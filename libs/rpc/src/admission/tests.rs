@@ -30,7 +30,7 @@ const LARGE: usize = TEST_MEMORY / 40;
 /// Replies with as many bytes as the request's version says.
 struct Om;
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl OzoneManagerService for Om {
     async fn submit_request(
         &self,

@@ -8,10 +8,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use ozone_common::config::{Config, ConfigError};
 use ozone_common::http::TLS_KEY;
 use ozone_common::net::{BoxStream, Net, NetListener};
+use ozone_macros::boxed_async;
 use rustls::ServerConfig;
 use tokio_rustls::TlsAcceptor;
 
@@ -85,7 +85,7 @@ struct TlsNet {
     tls: Arc<ServerConfig>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Net for TlsNet {
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         self.net.connect(address).await
@@ -103,7 +103,7 @@ struct TlsListener {
     acceptor: TlsAcceptor,
 }
 
-#[async_trait]
+#[boxed_async]
 impl NetListener for TlsListener {
     async fn accept(&self) -> io::Result<(BoxStream, SocketAddr)> {
         let (stream, peer) = self.socket.accept().await?;

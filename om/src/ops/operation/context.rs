@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use futures::future::BoxFuture;
+use ozone_macros::boxed_async;
 use ozone_proto::namespace::{CreateRequest, OpenHolders};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -13,12 +14,12 @@ use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::leader::grants::Grantor;
 use crate::leader::pending::{EntryName, PendingGuard};
-use crate::state::message::{check_mount_release, internal_request};
+use crate::state::message::internal_request;
 use crate::state::principal::Principal;
 use crate::store::View;
 
 /// Appends the OM's own commands to the Raft log. All methods that propose fail once the tenure has ended.
-#[async_trait]
+#[boxed_async]
 pub(crate) trait Proposer: Sync {
     /// Proposes the request. Returns its reply once no other session caches the old state.
     async fn propose(&self, request: OmRequest) -> Result<OmResponse>;
@@ -30,15 +31,17 @@ pub(crate) trait Proposer: Sync {
     async fn would_accept(&self, request: OmRequest) -> Result<Vec<bool>>;
 
     /// Proposes a command in the name of the OM. A refusal is an error.
-    async fn propose_checked(&self, body: Body) -> Result<Option<Reply>> {
-        let response = self.propose(internal_request(body)).await?;
-        if response.success() {
-            return Ok(response.body);
-        }
-        Err(OmError::refused(
-            response.status(),
-            response.message.unwrap_or_default(),
-        ))
+    fn propose_checked(&self, body: Body) -> BoxFuture<'_, Result<Option<Reply>>> {
+        Box::pin(async move {
+            let response = self.propose(internal_request(body)).await?;
+            if response.success() {
+                return Ok(response.body);
+            }
+            Err(OmError::refused(
+                response.status(),
+                response.message.unwrap_or_default(),
+            ))
+        })
     }
 }
 
@@ -137,11 +140,6 @@ impl<'a> Prepare<'a> {
         if opens.silence(self.session, self.leader.now()).is_some() {
             opens.opened(self.session, inode);
         }
-    }
-
-    /// See [`check_mount_release`].
-    pub(crate) fn check_mount_release(&self) -> Result<()> {
-        check_mount_release(self.request)
     }
 
     /// Reserves no further quota in the bucket for buffered changes.

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::config::Config;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
+use ozone_macros::boxed_async;
 use ozone_proto::encryption::{KeyStatus, MasterKeySource, NamedKey, WrappingKey};
 use ozone_proto::om::Status;
 use ozone_tables::NamedKeyId;
@@ -244,7 +244,7 @@ impl KeyCheck {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for KeyCheck {
     fn name(&self) -> String {
         "encryption-keys".to_owned()

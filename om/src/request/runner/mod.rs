@@ -16,6 +16,7 @@ mod tails;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use ozone_proto::ids::BucketId;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -65,7 +66,12 @@ impl Runner {
 
     /// Executes one request. Errors are returned in the response. The end of the tenure abandons the request: its
     /// client repeats it at the next leader.
-    pub async fn run(&self, request: Box<OmRequest>) -> OmResponse {
+    pub fn run(&self, request: Box<OmRequest>) -> BoxFuture<'_, OmResponse> {
+        // Each caller would otherwise compile its own copy of all verbs.
+        Box::pin(self.run_in_tenure(request))
+    }
+
+    async fn run_in_tenure(&self, request: Box<OmRequest>) -> OmResponse {
         let work = async {
             let execute = std::pin::pin!(self.execute_confirmed(&request));
             tokio::select! {

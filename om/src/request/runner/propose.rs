@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use ozone_macros::boxed_async;
 use ozone_proto::namespace::Change;
 use ozone_proto::om::{LeaderContext, OmRequest, OmResponse};
 use prost::Message;
@@ -21,7 +21,7 @@ use crate::request::targets::RequestTargets;
 use crate::state::message::session_of;
 use crate::store::layout_version::{Feature, LayoutVersion};
 
-#[async_trait]
+#[boxed_async]
 impl Proposer for Runner {
     async fn propose(&self, mut request: OmRequest) -> Result<OmResponse> {
         let session = session_of(&request);

@@ -76,7 +76,7 @@ fn unavailable(error: OmError) -> Status {
     Status::unavailable(error.message())
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl OmMonitorService for MonitorService {
     async fn inspect(
         &self,
@@ -165,7 +165,7 @@ impl OmMonitorService for MonitorService {
     }
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl Admission for MonitorService {
     fn audit_backup(&self, op: &str, request: &Request<CreateRequest>) -> Option<Pending> {
         let log = self.audit.as_ref()?;

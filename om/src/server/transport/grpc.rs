@@ -34,7 +34,7 @@ pub(crate) struct OmService {
     cluster_id: AsciiMetadataValue,
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl OzoneManagerService for OmService {
     async fn submit_request(
         &self,
@@ -51,7 +51,7 @@ impl OzoneManagerService for OmService {
 /// The service for clients in the OM's own process. No listener may serve it.
 pub(crate) struct InProcessService(pub(crate) Arc<OmService>);
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl OzoneManagerService for InProcessService {
     async fn submit_request(
         &self,
@@ -168,7 +168,7 @@ fn peer_of<T>(guard: &Guard, request: &Request<T>) -> Result<Peer, Status> {
 /// The gRPC service for other OMs.
 pub(crate) struct PeerService(pub(crate) Serving);
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl OzoneManagerPeerService for PeerService {
     async fn read_index(
         &self,

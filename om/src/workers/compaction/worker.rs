@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use ozone_blockio::{BlockConfig, Datanodes, block_replicas};
 use ozone_common::ids::BlockId;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
+use ozone_macros::boxed_async;
 use ozone_proto::hdds::block::Purpose;
 use ozone_proto::hdds::datanode::BlockData;
 use ozone_proto::namespace::{SettleCompactionRequest, SurveyedBlock, Urgency};
@@ -88,7 +88,7 @@ pub(crate) struct Compactor {
     _stop: DropGuard,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for Compactor {
     fn name(&self) -> String {
         "compaction".to_owned()

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use ozone_blockio::{BlockConfig, Datanodes, write_block};
 use ozone_common::backoff::Backoff;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use ozone_model::Redundancy;
 use ozone_proto::namespace::PackInlineRequest;
 use ozone_proto::om::om_request::Body;
@@ -94,7 +94,7 @@ impl Pass {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for InlinePacker {
     fn name(&self) -> String {
         "inline-packing".to_owned()

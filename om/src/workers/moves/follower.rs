@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use ozone_common::ids::BlockId;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::{EncodeKey, Keys};
+use ozone_macros::boxed_async;
 use ozone_model::RangeSet;
 use ozone_proto::epoch::WitnessOmRequest;
 use ozone_proto::namespace::{Following, JournalStep};
@@ -49,7 +49,7 @@ pub(crate) struct MoveFollower {
     due: Duration,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for MoveFollower {
     fn name(&self) -> String {
         "follow-moves".to_owned()

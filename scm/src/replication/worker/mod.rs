@@ -11,10 +11,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use ozone_common::clock::{Clock, JumpDetector};
 use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_macros::boxed_async;
 use tokio_util::sync::CancellationToken;
 
 use super::backlog::{Backlog, Ticket};
@@ -92,7 +92,7 @@ pub(crate) struct Replicator {
     tasks: Tasks,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Worker for Replicator {
     fn name(&self) -> String {
         Job::Replication.name().to_owned()

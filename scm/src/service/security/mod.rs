@@ -48,7 +48,7 @@ pub(crate) struct SecurityService {
     audit: Option<AuditLog>,
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl ScmSecurityService for SecurityService {
     async fn get_trust_list(
         &self,
@@ -134,7 +134,7 @@ impl ScmSecurityService for SecurityService {
     }
 }
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl ScmPeerService for SecurityService {
     async fn sign_with_root(
         &self,

@@ -174,7 +174,7 @@ impl<'a> Call<'a> {
     }
 
     async fn send(&self, request: Box<OmRequest>) -> Result<Reply> {
-        match Box::pin(self.handler.handle(self.peer.clone(), request, None)).await {
+        match self.handler.handle(self.peer.clone(), request, None).await {
             Ok(response) => outcome(response),
             Err(error) if error.is_cancelled() => Err(ozone_raft::RaftError::ShuttingDown.into()),
             Err(error) => Err(OmError::refused(

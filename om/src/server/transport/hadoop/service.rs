@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use ozone_common::metric;
 use ozone_hadoop::om::{self as wire, Type as Verb};
 use ozone_hadoop::{CallId, Handshake, RpcError, Service};
+use ozone_macros::boxed_async;
 use ozone_proto::om::Status;
 use ozone_security::tls::Transport;
 
@@ -98,7 +98,7 @@ impl HadoopService {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Service for HadoopService {
     const PROTOCOL: &'static str = "org.apache.hadoop.ozone.om.protocol.OzoneManagerProtocol";
     const METHOD: &'static str = "submitRequest";

@@ -16,7 +16,7 @@ use crate::secure::TIMEOUT;
 /// The request `wait` needs a permit of the semaphore.
 struct Echo(Arc<Semaphore>);
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl Service for Echo {
     const PROTOCOL: &'static str = PROTOCOL;
     const METHOD: &'static str = METHOD;
@@ -24,6 +24,10 @@ impl Service for Echo {
 
     async fn authenticate(&self, handshake: &mut Handshake) -> Result<(), RpcError> {
         handshake.context().await.map(drop)
+    }
+
+    async fn has_expired(&self, _peer: &()) -> bool {
+        false
     }
 
     async fn call(&self, _peer: &(), _id: CallId, request: Bytes) -> Result<Vec<u8>, RpcError> {

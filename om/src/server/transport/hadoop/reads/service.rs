@@ -10,7 +10,7 @@ use crate::replica::Replica;
 
 pub(crate) struct MapService(pub(crate) Arc<Replica>);
 
-#[tonic::async_trait]
+#[ozone_macros::boxed_async]
 impl VirtualBlockService for MapService {
     async fn get_map(&self, request: Request<GetMapRequest>) -> Result<Response<MapPage>, Status> {
         let page = self.0.virtual_map(&request.into_inner()).await;

@@ -3,6 +3,8 @@
 //! jemalloc gives each thread an arena, and returns free memory to the system within a second. A stream allocates on
 //! changing threads and in bursts, so most of its buffers would be fresh pages. Large allocations therefore share one
 //! arena that keeps its pages longer. That includes the buffers of hyper and h2, which no pool of ours could reach.
+//!
+//! Each allocation calls code of this crate, so it is no part of the binary's crate, which `dev` does not optimise.
 
 #![allow(unsafe_code)]
 
@@ -40,7 +42,7 @@ unsafe extern "C" {
 }
 
 /// Makes the shared arena keep its pages. Fails if `MALLOC_CONF` has turned that arena off.
-pub(crate) fn pool_large_buffers() -> io::Result<()> {
+pub fn pool_large_buffers() -> io::Result<()> {
     // Its first allocation creates the arena, whose index follows those of the threads.
     drop(std::hint::black_box(Vec::<u8>::with_capacity(POOLED_BYTES)));
     let arena: c_uint = control(c"opt.narenas", None)?;
