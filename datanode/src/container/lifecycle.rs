@@ -107,9 +107,12 @@ impl Container {
         self.change_descriptor(|descriptor| descriptor.state = descriptor.state.max(state))
     }
 
-    /// Advances the state of a container whose block directory is gone, in memory only.
+    /// Advances the state of a container whose block directory is gone, in memory only. A deleted one has left its disk.
     pub(super) fn mark_vanished(&self, state: State) {
         tracing::error!(dir = %self.dir.display(), "the block directory of a container is gone");
+        if state == State::Deleted {
+            *self.occupant.lock() = None;
+        }
         let mut descriptor = self.descriptor.lock();
         descriptor.state = descriptor.state.max(state);
     }

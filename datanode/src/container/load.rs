@@ -70,10 +70,7 @@ fn load(volume: &Arc<Volume>, id: i64) -> Option<Container> {
         Err(error) if is_partially_created(volume, id) => {
             tracing::info!(container = id, %error, "removing a partially created container");
             let container = Container::assemble(volume, unhealthy(id), Counters::default());
-            if let Err(error) = container.erase() {
-                tracing::warn!(container = id, %error, "cannot remove a partially created container");
-            }
-            return None;
+            return finish_removal(container);
         }
         Err(error) => {
             tracing::error!(container = id, %error, "container descriptor is damaged");
@@ -87,15 +84,20 @@ fn load(volume: &Arc<Volume>, id: i64) -> Option<Container> {
     });
     let container = Container::assemble(volume, descriptor, counters);
     if deleted {
-        if let Err(error) = container.erase() {
-            tracing::warn!(container = id, %error, "cannot finish the removal of a container");
-        }
-        return None;
+        return finish_removal(container);
     }
     if let Err(error) = container.recover() {
         tracing::error!(container = id, %error, "container cannot be recovered");
         container.descriptor.lock().state = State::Unhealthy;
     }
+    Some(container)
+}
+
+/// Returns the container as deleted if its files stay. The set then counts it, and repeats the erasure.
+fn finish_removal(container: Container) -> Option<Container> {
+    let error = container.erase().err()?;
+    tracing::warn!(container = container.id, %error, "cannot finish the removal of a container");
+    container.descriptor.lock().state = State::Deleted;
     Some(container)
 }
 

@@ -76,9 +76,18 @@ impl VolumeSet {
     /// Picks the healthy volume with the most free space, which must be at least `bytes`. A stalled volume is the last
     /// resort.
     pub fn choose(&self, bytes: u64) -> OpResult<Arc<Volume>> {
+        self.choose_among(bytes, |_| true)
+    }
+
+    /// Like [`Self::choose`], among the volumes that are `eligible`.
+    pub(crate) fn choose_among(
+        &self,
+        bytes: u64,
+        eligible: impl Fn(&Volume) -> bool,
+    ) -> OpResult<Arc<Volume>> {
         let healthy = self
             .iter()
-            .filter(|v| v.failure().is_none() && !v.is_draining());
+            .filter(|v| v.failure().is_none() && !v.is_draining() && eligible(v));
         let (stalled, working): (Vec<_>, Vec<_>) = healthy.partition(|v| v.is_stalled());
         let best = working.into_iter().max_by_key(|v| v.free_space());
         let best = best.or(stalled.first().cloned());

@@ -91,18 +91,14 @@ impl Worker for Scanner {
         };
         let set = self.storage.containers().clone();
         let (shared, here) = (set.clone(), volume.clone());
-        let promoted = run_blocking(move || {
-            shared.promote_duplicates(&here);
-            Ok(())
-        });
-        if let Err(error) = promoted.await {
-            tracing::warn!(%error, "cannot compare duplicate replicas");
+        if let Err(error) = run_blocking(move || shared.review_duplicates(&here)).await {
+            tracing::warn!(%error, "cannot erase a duplicate replica");
         }
         self.open_scans_ms
             .retain(|id, _| set.find(*id).is_some_and(|container| is_open(&container)));
         let mut files_due = Duration::ZERO;
         let mut containers = set.list_on(&volume);
-        // Otherwise restarts could keep a round from ever reaching the last ones. A drain may wait for a duplicate.
+        // Otherwise restarts could keep a round from ever reaching the last ones. A duplicate wastes space.
         containers
             .sort_by_cached_key(|it| (!set.covers_duplicate(it), it.descriptor().data_scan_ms));
         let stored = containers.iter().map(|it| it.counters().bytes).sum();
@@ -124,7 +120,8 @@ impl Worker for Scanner {
                 self.open_scans_ms
                     .insert(container.id(), self.clock.wall_ms());
             }
-            match volume.unless_failed(self.scan(&container, shutdown)).await {
+            let scan = volume.unless_failed(self.scan(&container));
+            match shutdown.run_until_cancelled(scan).await.flatten() {
                 None => break,
                 Some(Ok(())) => {}
                 Some(Err(error)) => {
@@ -172,70 +169,47 @@ impl Scanner {
         self.clock.wall_ms() >= scanned.unwrap_or(0).saturating_add(interval)
     }
 
-    async fn scan(
-        &mut self,
-        container: &Arc<Container>,
-        shutdown: &CancellationToken,
-    ) -> OpResult<()> {
-        let was_open = is_open(container);
-        let mut start = 0;
-        let mut good = true;
-        loop {
-            let page =
-                on_container(container, Lane::Read, move |c| c.blocks(start, PAGE_SIZE)).await?;
-            let Some((last, _)) = page.last().copied() else {
-                break;
-            };
-            for (local, _) in page {
-                good &= self.scan_block(container, local, shutdown).await?;
-                if shutdown.is_cancelled() {
-                    return Ok(());
-                }
-            }
-            let Some(next) = last.checked_add(1) else {
-                break;
-            };
-            start = next;
-        }
-        if good && self.storage.containers().covers_duplicate(container) {
-            let (set, verified) = (self.storage.containers().clone(), container.clone());
-            run_blocking(move || {
-                set.erase_duplicate(&verified);
-                Ok(())
-            })
-            .await?;
-        }
-        if good && !was_open {
+    async fn scan(&mut self, container: &Arc<Container>) -> OpResult<()> {
+        let (was_open, round) = (is_open(container), &mut self.round);
+        let pace = |bytes, started| round.record(bytes, started);
+        if verify(&self.storage, container, pace).await? && !was_open {
             let now = self.clock.wall_ms();
             on_container(container, Lane::Sync, move |c| c.set_scanned(now)).await?;
         }
         Ok(())
     }
+}
 
-    /// Returns false if the block is damaged.
-    async fn scan_block(
-        &mut self,
-        container: &Arc<Container>,
-        local: i64,
-        shutdown: &CancellationToken,
-    ) -> OpResult<bool> {
-        let chunks = on_container(container, Lane::Read, move |c| c.chunks(local)).await?;
-        for chunk in chunks {
-            let (bytes, started) = (chunk.live_len(), Instant::now());
-            if !self.storage.verify_chunk(container, local, chunk).await? {
-                return Ok(false);
-            }
-            let due = self.round.record(bytes, started);
-            if due <= Instant::now() && !shutdown.is_cancelled() {
-                continue;
-            }
-            tokio::select! {
-                () = shutdown.cancelled() => return Ok(true),
-                () = sleep_until(due) => {}
+/// Reads all data of a replica, and returns whether it is intact. If so, erases the duplicates that it covers. `pace`
+/// takes the bytes and the start of a read, and returns the time of the next one. Cancel safe.
+pub(super) async fn verify(
+    storage: &Storage,
+    container: &Arc<Container>,
+    mut pace: impl FnMut(u64, Instant) -> Instant,
+) -> OpResult<bool> {
+    let (mut next, mut good) = (Some(0), true);
+    while let Some(start) = next {
+        let page = on_container(container, Lane::Read, move |c| c.blocks(start, PAGE_SIZE)).await?;
+        next = page.last().and_then(|(last, _)| last.checked_add(1));
+        for (local, _) in page {
+            for chunk in on_container(container, Lane::Read, move |c| c.chunks(local)).await? {
+                let (bytes, started) = (chunk.live_len(), Instant::now());
+                if !storage.verify_chunk(container, local, chunk).await? {
+                    good = false;
+                    break;
+                }
+                let due = pace(bytes, started);
+                if due > Instant::now() {
+                    sleep_until(due).await;
+                }
             }
         }
-        Ok(true)
     }
+    if good && storage.containers().covers_duplicate(container) {
+        let (set, verified) = (storage.containers().clone(), container.clone());
+        run_blocking(move || set.erase_duplicates(&verified)).await?;
+    }
+    Ok(good)
 }
 
 #[cfg(test)]

@@ -1,9 +1,12 @@
-//! Two replicas of one container on a datanode, after a disk has returned. All methods that change the set block.
+//! Several replicas of one container on a datanode, after a disk has returned or an erasure has failed.
+//!
+//! All methods that change the set block.
 
 use std::sync::Arc;
 
 use super::ContainerSet;
 use crate::container::{Container, State};
+use crate::error::OpResult;
 use crate::volume::Volume;
 
 fn is_whole(replica: &Container) -> bool {
@@ -21,6 +24,16 @@ fn rank(replica: &Container) -> (bool, u64, bool, bool, u64) {
     )
 }
 
+/// Whether a whole `replica` has all data of `duplicate`, by their metadata.
+fn covers(replica: &Container, duplicate: &Container) -> bool {
+    duplicate.dir != replica.dir
+        && duplicate.state() != State::Deleted
+        && duplicate
+            .unit()
+            .is_none_or(|unit| Some(unit) == replica.unit())
+        && duplicate.counters().bcsid <= replica.counters().bcsid
+}
+
 impl ContainerSet {
     /// Adds a loaded or imported container. Of two replicas with the same id, the higher commit sequence id wins, then a
     /// closed replica. The other becomes a duplicate.
@@ -34,66 +47,119 @@ impl ContainerSet {
     /// Returns whether `new` has won.
     fn keep_better(&self, new: Arc<Container>) -> bool {
         let id = new.id;
-        let (winner, loser, has_won) = match self.find(id) {
-            Some(old) if rank(&old) >= rank(&new) => (old, Some(new), false),
-            old => {
-                self.all.insert(id, new.clone());
-                (new, old, true)
-            }
+        let old = self.find(id);
+        let has_won =
+            new.state() != State::Deleted && old.as_ref().is_none_or(|old| rank(old) < rank(&new));
+        let loser = match has_won {
+            true => self.all.insert(id, new),
+            false => Some(new),
         };
-        let mut duplicates = self.duplicates.lock();
-        if let Some(loser) =
-            loser.filter(|it| it.dir != winner.dir && it.volume.failure().is_none())
-        {
-            duplicates.insert(id, loser);
+        if let Some(loser) = loser {
+            self.add_duplicate(loser);
         }
         has_won
     }
 
-    /// Returns the ids of the duplicates on a volume.
-    pub(crate) fn duplicates_on(&self, volume: &Arc<Volume>) -> Vec<i64> {
-        let all = self.duplicates.lock();
-        let here = all.values().filter(|it| Arc::ptr_eq(&it.volume, volume));
-        here.map(|it| it.id).collect()
+    /// Whether the files of a replica out of service can be used. A new replica may have taken their paths.
+    fn has_own_files(&self, replica: &Container) -> bool {
+        replica.volume.failure().is_none()
+            && self.find(replica.id).is_none_or(|it| it.dir != replica.dir)
     }
 
-    /// Takes the duplicates on a volume into service whose other replica is gone, or has turned out to be worse.
-    pub(crate) fn promote_duplicates(&self, volume: &Arc<Volume>) {
-        for id in self.duplicates_on(volume) {
-            let is_promoted = self.id_locks.run(id, || {
-                let duplicate = self.duplicates.lock().remove(&id);
-                duplicate.is_some_and(|it| it.volume.failure().is_none() && self.keep_better(it))
-            });
-            if is_promoted {
-                self.mark_changed(id);
-            }
+    pub(super) fn add_duplicate(&self, replica: Arc<Container>) {
+        let mut duplicates = self.duplicates.lock();
+        if self.has_own_files(&replica) {
+            duplicates.entry(replica.id).or_default().push(replica);
         }
+    }
+
+    /// Returns whether `replica` was a duplicate.
+    pub(super) fn remove_duplicate(&self, replica: &Arc<Container>) -> bool {
+        let mut duplicates = self.duplicates.lock();
+        let mut list = duplicates.remove(&replica.id).unwrap_or_default();
+        let removed = list.extract_if(.., |it| Arc::ptr_eq(it, replica)).count();
+        if !list.is_empty() {
+            duplicates.insert(replica.id, list);
+        }
+        removed > 0
+    }
+
+    fn duplicates_of(&self, id: i64) -> Vec<Arc<Container>> {
+        self.duplicates.lock().get(&id).cloned().unwrap_or_default()
+    }
+
+    /// Returns the duplicates on a volume.
+    pub(crate) fn duplicates_on(&self, volume: &Arc<Volume>) -> Vec<Arc<Container>> {
+        let all = self.duplicates.lock();
+        let here = all
+            .values()
+            .flatten()
+            .filter(|it| Arc::ptr_eq(&it.volume, volume));
+        here.cloned().collect()
+    }
+
+    /// Returns the replica of a container on a volume, whether it is in service or a duplicate.
+    pub(crate) fn replica_on(&self, id: i64, volume: &Volume) -> Option<Arc<Container>> {
+        let mut all = self.find(id).into_iter().chain(self.duplicates_of(id));
+        all.find(|it| it.volume.storage_id() == volume.storage_id())
+    }
+
+    /// Takes the duplicates on a volume into service whose other replica is gone, or has turned out to be worse. Repeats
+    /// the erasures that have failed, and returns the error of one that fails again.
+    pub(crate) fn review_duplicates(&self, volume: &Arc<Volume>) -> OpResult<()> {
+        let mut outcome = Ok(());
+        for duplicate in self.duplicates_on(volume) {
+            let id = duplicate.id;
+            self.id_locks.run(id, || {
+                if !self.remove_duplicate(&duplicate) || !self.has_own_files(&duplicate) {
+                    return;
+                }
+                if duplicate.state() == State::Deleted {
+                    if let Err(error) = self.discard(duplicate) {
+                        outcome = Err(error);
+                    }
+                } else if self.keep_better(duplicate) {
+                    self.mark_changed(id);
+                }
+            });
+        }
+        outcome
+    }
+
+    /// Erases a replica that the set does not list. After a failure it is a duplicate, so that its disk is not drained.
+    pub(super) fn discard(&self, replica: Arc<Container>) -> OpResult<()> {
+        let erased = replica.destroy(true);
+        erased.inspect_err(|_| self.add_duplicate(replica))
+    }
+
+    pub(crate) fn is_in_service(&self, replica: &Arc<Container>) -> bool {
+        self.find(replica.id)
+            .is_some_and(|it| Arc::ptr_eq(&it, replica))
     }
 
     /// Whether `replica` is in service and, by its metadata, has all data of a duplicate.
     pub(crate) fn covers_duplicate(&self, replica: &Arc<Container>) -> bool {
-        let duplicate = self.duplicates.lock().get(&replica.id).cloned();
-        duplicate.is_some_and(|it| {
-            it.dir != replica.dir
-                && it.unit().is_none_or(|unit| Some(unit) == replica.unit())
-                && it.counters().bcsid <= replica.counters().bcsid
-        }) && is_whole(replica)
-            && self
-                .find(replica.id)
-                .is_some_and(|it| Arc::ptr_eq(&it, replica))
+        self.duplicates_of(replica.id)
+            .iter()
+            .any(|it| covers(replica, it))
+            && is_whole(replica)
+            && self.is_in_service(replica)
     }
 
-    /// Erases the duplicate of a replica whose data has just been verified.
-    pub(crate) fn erase_duplicate(&self, verified: &Arc<Container>) {
+    /// Erases the duplicates that a replica covers, whose data has just been verified.
+    pub(crate) fn erase_duplicates(&self, verified: &Arc<Container>) -> OpResult<()> {
         self.id_locks.run(verified.id, || {
             if !self.covers_duplicate(verified) {
-                return;
+                return Ok(());
             }
-            let duplicate = self.duplicates.lock().remove(&verified.id);
-            if let Some(duplicate) = duplicate {
-                let (dir, erased) = (duplicate.dir.display(), duplicate.destroy(true).is_ok());
-                tracing::warn!(container = verified.id, %dir, erased, "found a duplicate replica");
+            for duplicate in self.duplicates_of(verified.id) {
+                if covers(verified, &duplicate) && self.remove_duplicate(&duplicate) {
+                    let dir = duplicate.dir.display();
+                    tracing::warn!(container = verified.id, %dir, "erasing a duplicate replica");
+                    self.discard(duplicate)?;
+                }
             }
-        });
+            Ok(())
+        })
     }
 }

@@ -22,8 +22,9 @@ use crate::volume::{Volume, VolumeSet};
 #[derive(Debug, Default)]
 pub struct ContainerSet {
     all: DashMap<i64, Arc<Container>>,
-    /// Second replicas on other volumes, which are kept until the scanner has verified the first.
-    duplicates: Mutex<HashMap<i64, Arc<Container>>>,
+    /// Replicas out of service. Each stays until the one in service is verified, and its own erasure has succeeded.
+    /// No list is empty.
+    duplicates: Mutex<HashMap<i64, Vec<Arc<Container>>>>,
     /// Serializes the creation and removal of each container.
     id_locks: IdLocks,
     /// Locked before `id_locks`.
@@ -173,9 +174,10 @@ impl ContainerSet {
 
     /// Reports the containers of a failed volume as lost, and closes their files. Blocking.
     pub(crate) fn remove_all_on(&self, volume: &Arc<Volume>) {
-        self.duplicates
-            .lock()
-            .retain(|_, it| !Arc::ptr_eq(&it.volume, volume));
+        self.duplicates.lock().retain(|_, list| {
+            list.retain(|it| !Arc::ptr_eq(&it.volume, volume));
+            !list.is_empty()
+        });
         for container in self.list_on(volume) {
             self.remove_lost(&container);
         }
@@ -196,7 +198,6 @@ impl ContainerSet {
             if is_gone(&container.dir) {
                 // Its paths and rows may soon belong to a new replica.
                 container.mark_vanished(State::Deleted);
-                *container.occupant.lock() = None;
                 self.remove_lost(&container);
             } else if container.state() != State::Unhealthy {
                 container.mark_vanished(State::Unhealthy);

@@ -8,6 +8,7 @@ use ozone_proto::hdds::datanode::Result as Code;
 use super::{ContainerSet, ImportGuard};
 use crate::container::{Container, ExportGuard};
 use crate::error::{OpError, OpResult};
+use crate::volume::Volume;
 
 /// A running move. It defers block deletions, and keeps imports away from the paths of both replicas.
 pub(crate) struct VolumeMove {
@@ -17,12 +18,17 @@ pub(crate) struct VolumeMove {
 }
 
 impl ContainerSet {
-    pub(crate) fn begin_move(self: &Arc<Self>, id: i64) -> OpResult<VolumeMove> {
+    /// Begins to move a replica, which may be a duplicate. Fails if `target` has a replica of the same container.
+    pub(crate) fn begin_move(
+        self: &Arc<Self>,
+        original: Arc<Container>,
+        target: &Volume,
+    ) -> OpResult<VolumeMove> {
+        let id = original.id;
         self.id_locks.run(id, || {
-            let original = self.get(id)?;
-            if self.duplicates.lock().contains_key(&id) || !self.importing.lock().insert(id) {
-                let text =
-                    format!("container {id} is on two disks until the scanner has verified it");
+            if self.replica_on(id, target).is_some() || !self.importing.lock().insert(id) {
+                let target = target.dir().display();
+                let text = format!("container {id} is already on {target}, or is being imported");
                 return Err(OpError::new(Code::ContainerExists, text));
             }
             Ok(VolumeMove {
@@ -42,7 +48,7 @@ impl VolumeMove {
         &self.original
     }
 
-    /// Takes `copy` into service. Erases it and fails if the original has changed or gone meanwhile.
+    /// Puts `copy` in the place of the original. Erases it and fails if the original has changed or gone meanwhile.
     pub(crate) fn switch_to(&self, copy: Container) -> OpResult<()> {
         let (set, original, id) = (&self.reservation.set, &self.original, copy.id);
         let content = |it: &Container| {
@@ -57,18 +63,25 @@ impl VolumeMove {
         };
         set.id_locks.run(id, || {
             let _rows_guard = original.rows_lock.lock();
-            let is_current = set.find(id).is_some_and(|it| Arc::ptr_eq(&it, original));
+            let current = set.replica_on(id, &original.volume);
+            let is_current = current.is_some_and(|it| Arc::ptr_eq(&it, original));
+            let copy = Arc::new(copy);
             if !is_current || content(original) != content(&copy) || copy.check_readable().is_err()
             {
-                copy.destroy(true)?;
+                set.discard(copy)?;
                 let text = format!("container {id} has changed during its move");
                 return Err(OpError::new(Code::InvalidContainerState, text));
             }
             // Never decremented. A DeleteBlocks command may have looked up the original just before the switch. Marking
             // the original as exporting defers the command, so SCM resends it and it reaches the copy.
             original.exports.fetch_add(1, Ordering::AcqRel);
-            set.all.insert(id, Arc::new(copy));
-            set.mark_changed(id);
+            if set.is_in_service(original) {
+                set.all.insert(id, copy);
+                set.mark_changed(id);
+            } else {
+                set.remove_duplicate(original);
+                set.add_duplicate(copy);
+            }
             Ok(())
         })
     }
@@ -81,12 +94,11 @@ impl VolumeMove {
 
     /// Ends a move after [`Self::switch_to`].
     pub(crate) fn erase_original(self) -> OpResult<()> {
-        let id = self.original.id;
-        let serving = self.reservation.set.find(id);
+        let (set, id) = (&self.reservation.set, self.original.id);
         assert!(
-            serving.is_none_or(|it| !Arc::ptr_eq(&it, &self.original)),
+            !set.is_in_service(&self.original),
             "no copy has replaced container {id}"
         );
-        self.original.destroy(true)
+        set.discard(self.original.clone())
     }
 }

@@ -139,9 +139,9 @@ fn of_two_replicas_on_one_datanode_the_stale_one_is_kept_until_the_other_is_veri
     here.set
         .adopt(load_volume(closed.volume()).unwrap().remove(0));
     assert_eq!(here.set.get(1).unwrap().dir, closed.dir);
-    here.set.promote_duplicates(stale.volume());
+    here.set.review_duplicates(stale.volume()).unwrap();
     assert!(stale.dir.exists());
-    here.set.erase_duplicate(&here.container());
+    here.set.erase_duplicates(&here.container()).unwrap();
     assert!(closed.dir.exists() && !stale.dir.exists());
 }
 
@@ -153,6 +153,10 @@ fn a_container_whose_directory_is_gone_is_no_longer_reported() {
     fixture.set.remove_vanished(container.volume(), 0, 1);
     assert_eq!(container.state(), State::Unhealthy);
     std::fs::remove_dir_all(&container.dir).unwrap();
+    container.volume().set_draining(true).unwrap();
+    let left = || container.volume().report(0).drain.unwrap().containers;
+    assert_eq!(left(), 1);
     fixture.set.remove_vanished(container.volume(), 0, 1);
     assert!(fixture.set.report_all().is_empty());
+    assert_eq!(left(), 0);
 }

@@ -2,7 +2,7 @@
 
 mod plan;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +14,9 @@ use ozone_proto::scm::ReplicaState;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::container::State;
-use crate::error::OpResult;
+use super::scanner::verify;
+use crate::container::{Container, State};
+use crate::error::{OpError, OpResult};
 use crate::options::BalanceSettings;
 use crate::pipeline::Pipelines;
 use crate::replication::Replicator;
@@ -103,41 +104,66 @@ impl DiskBalancer {
 
     /// Returns false if a container cannot leave. Heartbeats ask SCM to close the open ones.
     async fn drain(&self, volume: &Arc<Volume>) -> bool {
-        let duplicate = self.storage.containers().duplicates_on(volume).pop();
-        let mut obstacle = duplicate.map_or_else(String::new, |id| {
-            format!(
-                "a duplicate of container {id} stays until the scanner (hdds.container.scrub.enabled) has found its data \
-                 on another disk: SCM does not count it, so unmount the disk if only duplicates are left and fsck passes"
-            )
-        });
-        for container in self.storage.containers().list_on(volume) {
-            let (id, state, bytes) = (
-                container.id(),
-                container.state(),
-                container.counters().bytes,
-            );
-            drop(container);
+        let set = self.storage.containers();
+        let (shared, here) = (set.clone(), volume.clone());
+        let mut outcome = run_blocking(move || shared.review_duplicates(&here)).await;
+        let replicas = [set.list_on(volume), set.duplicates_on(volume)];
+        let ids = BTreeSet::from_iter(replicas.into_iter().flatten().map(|it| it.id()));
+        for id in ids {
             if !volume.is_draining() || volume.failure().is_some() {
                 break;
             }
-            if state == State::Unhealthy {
-                obstacle =
-                    format!("container {id} is damaged, and stays until SCM has replaced it");
-            } else if matches!(state, State::Closed | State::QuasiClosed) {
-                let storage = self.storage.clone();
-                let target = run_blocking(move || storage.volumes()?.choose(bytes)).await;
-                let moved = match target {
-                    Ok(target) => self.move_container(id, target).await,
-                    Err(error) => Err(error),
-                };
-                if let Err(error) = moved {
-                    obstacle = error.message;
-                }
-            }
+            outcome = outcome.and(self.evacuate(id, volume).await);
         }
-        let is_clear = obstacle.is_empty();
-        volume.set_drain_obstacle(obstacle);
+        let is_clear = outcome.is_ok();
+        volume.set_drain_obstacle(outcome.err().map(|it| it.message).unwrap_or_default());
         is_clear
+    }
+
+    /// Erases the replica on `volume` if it is a redundant duplicate, or else moves it.
+    async fn evacuate(&self, id: i64, volume: &Volume) -> OpResult<()> {
+        let set = self.storage.containers();
+        if let Some(serving) = set.find(id).filter(|it| set.covers_duplicate(it)) {
+            verify(&self.storage, &serving, |_, started| started).await?;
+        }
+        let Some(replica) = set.replica_on(id, volume) else {
+            return Ok(());
+        };
+        let is_duplicate = !set.is_in_service(&replica);
+        let blocked = |reason: &str| {
+            let remedy = match is_duplicate {
+                true => {
+                    "SCM does not count this duplicate, so unmount the disk if only duplicates are left and `ozone admin fsck --deep` passes"
+                }
+                false => "add a disk, or decommission the datanode",
+            };
+            Err(OpError::internal(format!(
+                "container {id} {reason}: {remedy}"
+            )))
+        };
+        match replica.state() {
+            State::Closed | State::QuasiClosed => {}
+            _ if is_duplicate => {
+                return blocked("is damaged or unclosed here, and no other disk has the same data");
+            }
+            State::Unhealthy => {
+                let text =
+                    format!("container {id} is damaged, and stays until SCM has replaced it");
+                return Err(OpError::internal(text));
+            }
+            State::Open | State::Closing | State::Deleted => return Ok(()),
+        }
+        let others = working_volumes(&self.storage, false);
+        if !others.is_empty() && others.iter().all(|it| set.replica_on(id, it).is_some()) {
+            return blocked("has another unit or a damaged replica on each other disk");
+        }
+        drop(others);
+        let (storage, bytes) = (self.storage.clone(), replica.counters().bytes);
+        let target = run_blocking(move || {
+            let is_free = |it: &Volume| storage.containers().replica_on(id, it).is_none();
+            storage.volumes()?.choose_among(bytes, is_free)
+        });
+        self.move_replica(replica, target.await?).await.map(drop)
     }
 
     /// Makes one move if any helps, and returns its bytes.
@@ -167,26 +193,25 @@ impl DiskBalancer {
         let Some((id, target, failed)) = planned.await? else {
             return Ok(None);
         };
-        let moved = self.move_container(id, target).await;
+        let replica = self.storage.containers().get(id)?;
+        let moved = self.move_replica(replica, target).await;
         self.failed = failed;
         self.failed.extend(moved.is_err().then_some(id));
         moved.map(Some)
     }
 
     /// Returns the size of the container in bytes.
-    async fn move_container(&self, id: i64, target: Arc<Volume>) -> OpResult<u64> {
+    async fn move_replica(&self, replica: Arc<Container>, target: Arc<Volume>) -> OpResult<u64> {
+        let (id, to) = (replica.id(), target.clone());
         let (storage, pipelines) = (self.storage.clone(), self.pipelines.clone());
         let moving = run_blocking(move || {
-            let moving = storage.containers().begin_move(id)?;
+            let moving = storage.containers().begin_move(replica, &to)?;
             // No log may be replayed into the original afterwards.
             pipelines.check_replayed(Some(&**moving.original()))?;
             pipelines.flush()?;
             Ok(moving)
         })
         .await?;
-        if moving.original().volume().storage_id() == target.storage_id() {
-            return Ok(0);
-        }
         let copy = self
             .replicator
             .copy_to_volume(moving.original(), &target)
