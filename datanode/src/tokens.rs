@@ -174,6 +174,7 @@ impl Tokens {
         let block = block_of(container, local);
         let token = token.unwrap_or_default();
         let now_ms = self.clock.wall_ms();
+        let has_keys = *self.has_keys.borrow();
         let verified = self
             .verifier
             .verify_text(token, block, access.mode(), now_ms)
@@ -195,6 +196,11 @@ impl Tokens {
                 })
             });
         verified.map_err(|error| {
+            // Clients take this code for an outage: they try another datanode, or a new token.
+            if !has_keys {
+                let text = "this datanode has no keys for block tokens until it has registered with SCM: try again";
+                return OpError::new(Code::BlockTokenVerificationFailed, text);
+            }
             metrics::counter!(metric::DATANODE_TOKEN_REJECTIONS).increment(1);
             OpError::new(Code::BlockTokenVerificationFailed, error.to_string())
         })
@@ -208,5 +214,31 @@ impl Tokens {
         access: Access,
     ) -> OpResult<()> {
         self.check_block(token, container, 0, access).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_common::clock::ManualClock;
+
+    use super::*;
+
+    #[test]
+    fn a_token_is_not_called_forged_before_its_key_has_arrived() {
+        let [signer, restarted] = [(); 2].map(|()| Tokens::new(Arc::new(ManualClock::new(10))));
+        let key = |id: u8| ozone_proto::scm::SecretKey {
+            id: vec![id; 16].into(),
+            created_ms: id.into(),
+            expires_ms: 1000,
+            key: vec![id; 32].into(),
+        };
+        signer.update_keys(&[key(2)]);
+        let token = signer.read_token("om", block_of(1, 1));
+        let check = || restarted.check_block(token.as_deref(), 1, 1, Access::Read);
+        assert!(check().unwrap_err().message.contains("registered with SCM"));
+        restarted.update_keys(&[key(1)]);
+        assert!(!check().unwrap_err().message.contains("forged"));
+        restarted.update_keys(&[key(1), key(2)]);
+        check().unwrap();
     }
 }

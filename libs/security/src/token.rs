@@ -69,9 +69,14 @@ pub enum TokenError {
     /// The token cannot be parsed as a block token.
     #[error("malformed block token: {reason}")]
     Malformed { reason: String },
-    /// The token was not signed with a trusted key.
-    #[error("forged block token: {0}")]
-    Forged(Forgery),
+    /// The signing key is of another cluster, has expired, or has not arrived yet.
+    #[error(
+        "block token has the unknown or expired key {0}: get a new token, and check that the datanode reaches SCM"
+    )]
+    UnknownKey(Uuid),
+    /// The signature does not match the content.
+    #[error("forged block token: invalid signature")]
+    Forged,
     /// The token has expired.
     #[error("block token of {owner} expired at {expired_ms} (now {now_ms}, ms since the epoch)")]
     Expired {
@@ -119,17 +124,6 @@ pub enum TokenError {
         /// The requested mode.
         mode: AccessMode,
     },
-}
-
-/// The reason why signature verification failed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Forgery {
-    /// The signing key is unknown or has expired.
-    #[error("no trusted key {0}")]
-    UnknownKey(Uuid),
-    /// The signature does not match the content.
-    #[error("invalid signature")]
-    BadMac,
 }
 
 /// The claims of a block token.
@@ -349,9 +343,9 @@ impl TokenVerifier {
         let id = id.ok_or_else(|| malformed("no secret key id"))?;
         let keys = self.keys.keys();
         let key = keys.get(id).filter(|key| !key.is_expired(now_ms));
-        let key = key.ok_or(TokenError::Forged(Forgery::UnknownKey(id)))?;
+        let key = key.ok_or(TokenError::UnknownKey(id))?;
         if !key.verify(identifier, &token.password) {
-            return Err(TokenError::Forged(Forgery::BadMac));
+            return Err(TokenError::Forged);
         }
         Ok(proto)
     }
@@ -449,22 +443,16 @@ mod tests {
     }
 
     #[test]
-    fn token_signed_with_an_untrusted_key_is_forged() {
+    fn token_signed_with_an_untrusted_key_is_refused() {
         let foreign = verify(&secret().sign(&key(2)));
-        assert_eq!(
-            foreign,
-            Err(TokenError::Forged(Forgery::UnknownKey(key(2).id)))
-        );
+        assert_eq!(foreign, Err(TokenError::UnknownKey(key(2).id)));
         let mut same_id = key(2);
         same_id.id = key(1).id;
         let forged = verify(&secret().sign(&same_id));
-        assert_eq!(forged, Err(TokenError::Forged(Forgery::BadMac)));
+        assert_eq!(forged, Err(TokenError::Forged));
         let token = secret().sign(&key(1));
         let late = verifier().verify_token(&token, BLOCK, AccessMode::Read, NOW + 3_600_000);
-        assert!(matches!(
-            late,
-            Err(TokenError::Forged(Forgery::UnknownKey(_)))
-        ));
+        assert!(matches!(late, Err(TokenError::UnknownKey(_))));
     }
 
     #[test]
@@ -480,7 +468,7 @@ mod tests {
             changed.password[at / 8] ^= 1 << (at % 8);
             assert_eq!(
                 verify(&changed),
-                Err(TokenError::Forged(Forgery::BadMac)),
+                Err(TokenError::Forged),
                 "password bit {at}"
             );
         }
