@@ -11,7 +11,9 @@ use ozone_tests::content::{self, bytes, write_durably};
 use ozone_tests::s3::S3;
 use ozone_tests::shell::{errno, run};
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, blocks, ozone_fs};
+use ozone_tests::{
+    Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, blocks, erasure, ozone_fs,
+};
 use rand::prelude::*;
 
 use crate::queued_names::within_requests;
@@ -20,12 +22,16 @@ const MIB: usize = 1 << 20;
 const SIZE: usize = 2 * MIB;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Returns the number of replicas of [`SIZE`] bytes on all datanodes. Their buckets must name a number of copies, because the
-/// default may be stripes.
+/// Returns the room that [`SIZE`] bytes take by default, in replicas. As a stripe, they are two cells and two of parity.
+fn redundancy() -> u64 {
+    if erasure::is_default() { 2 } else { 3 }
+}
+
+/// Returns the room of all blocks, in replicas of [`SIZE`] bytes.
 fn replicas(cluster: &Cluster) -> u64 {
     let data = (1..).map(|n| cluster.dir().join(format!("datanode-{n}/data")));
     let data = data.take_while(|data| data.exists());
-    data.map(|data| blocks::used(&data) / SIZE as u64).sum()
+    data.map(|data| blocks::used(&data)).sum::<u64>() / SIZE as u64
 }
 
 fn await_replicas(cluster: &Cluster, count: u64) {
@@ -107,9 +113,9 @@ fn no_interface_stores_a_copy_again() {
     let cluster = Cluster::start(ClusterOptions::default());
     let (s3, content) = (S3::of(&cluster, "root"), bytes(1, SIZE));
     cluster.sh("volume create s3v");
-    cluster.sh("bucket create s3v/tree -t RATIS -r THREE");
-    cluster.sh("bucket create s3v/flat -t RATIS -r THREE --layout OBJECT_STORE");
-    cluster.sh("bucket create s3v/other -t RATIS -r THREE");
+    cluster.sh("bucket create s3v/tree");
+    cluster.sh("bucket create s3v/flat --layout OBJECT_STORE");
+    cluster.sh("bucket create s3v/other");
     let mut copies = Vec::new();
     // `ozone fs` does not open object stores.
     for (bucket, tools) in [("tree", &Tool::ALL[..]), ("flat", &Tool::ALL[1..])] {
@@ -134,7 +140,7 @@ fn no_interface_stores_a_copy_again() {
     for copy in copies {
         assert_content(&copy, &content);
     }
-    await_replicas(&cluster, 2 * 3);
+    await_replicas(&cluster, 2 * redundancy());
 }
 
 #[test]
@@ -144,12 +150,13 @@ fn a_copy_has_the_redundancy_the_secrets_and_the_quota_of_its_bucket() {
     let volume = cluster.mountpoint().join("s3v");
     cluster.sh("volume create s3v");
     cluster.sh("bucket create s3v/one -t RATIS -r ONE");
-    cluster.sh("bucket create s3v/three -t RATIS -r THREE");
+    cluster.sh("bucket create s3v/usual");
     cluster.sh("bucket create s3v/secret -t RATIS -r ONE --enforcegdpr=true");
     cluster.sh("bucket create s3v/small -t RATIS -r ONE --space-quota 3MB");
     let source = volume.join("one/key");
     write_durably(&source, &content).unwrap();
-    for (prefix, total) in [("three/key", 1 + 12), ("secret/key", 1 + 12 + 4)] {
+    let usual = 1 + 4 * redundancy();
+    for (prefix, total) in [("usual/key", usual), ("secret/key", usual + 4)] {
         for tool in Tool::ALL {
             assert_content(&tool.copy(&cluster, &s3, "one/key", prefix), &content);
         }
