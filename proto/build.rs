@@ -121,21 +121,25 @@ fn verb_entry(field: &str, number: i32) -> String {
     format!("    {variant} = {number} => {code},\n")
 }
 
-/// Returns the table of `src/request_shape.rs`, for all methods without a stream.
+/// Returns the table of `src/request_shape.rs`, for all methods without a stream and for container commands.
 fn request_shapes(pool: &DescriptorPool) -> String {
     let (mut shapes, mut arms) = (BTreeMap::new(), String::new());
+    let mut command = String::new();
     for service in pool.services() {
         for method in service.methods() {
             if !method.is_client_streaming() && !method.is_server_streaming() {
                 let path = format!("/{}/{}", service.full_name(), method.name());
                 let shape = add_shape(&method.input(), &mut shapes);
                 arms += &format!("{path:?} => Some({shape}.as_slice()),\n");
+            } else if method.input().name() == "ContainerCommandRequestProto" {
+                let shape = add_shape(&method.input(), &mut shapes);
+                command = format!("pub(super) static COMMAND: &[Field] = &{shape};\n");
             }
         }
     }
     let shapes: String = shapes.into_values().collect();
     let signature = "pub(super) fn fields_of(path: &str) -> Option<&'static [Field]>";
-    format!("{shapes}{signature} {{ match path {{\n{arms}_ => None }} }}\n")
+    format!("{shapes}{command}{signature} {{ match path {{\n{arms}_ => None }} }}\n")
 }
 
 /// Adds the statics for `message` and the messages in it. Returns the name of the former.

@@ -65,6 +65,14 @@ impl RequestShape {
         })
     }
 
+    /// Returns the shape of each message in a stream of container commands.
+    pub fn of_command() -> Self {
+        Self {
+            fields: table::COMMAND,
+            is_for_om: false,
+        }
+    }
+
     /// Whether a request, which may be incomplete, begins like a heartbeat to the OM.
     pub fn is_heartbeat(self, mut request: &[u8]) -> bool {
         const TYPES: [u64; 2] = [Type::KeepAlive as u64, Type::RenewLeases as u64];

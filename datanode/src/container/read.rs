@@ -185,6 +185,19 @@ impl ReadPlan {
         self.runs.is_empty()
     }
 
+    /// Returns the bytes of piece `index`.
+    pub(crate) fn piece_len(&self, index: usize) -> u64 {
+        let (start, end) = self.runs.get(index).map_or((0, 0), Run::range);
+        end - start
+    }
+
+    /// Returns the bytes of memory that the plan takes.
+    pub(crate) fn footprint(&self) -> usize {
+        let chunks = self.runs.chunk_by(|a, b| a.chunk.offset == b.chunk.offset);
+        let checksums: usize = chunks.map(|runs| runs[0].chunk.crcs.len()).sum();
+        self.runs.capacity() * size_of::<Run>() + checksums
+    }
+
     /// Returns the chunk that contains piece `index`.
     pub fn chunk(&self, index: usize) -> Option<&Chunk> {
         self.runs.get(index).map(|run| &run.chunk)

@@ -15,6 +15,7 @@ mod hadoop;
 mod list_block;
 mod list_stored;
 mod measure_block;
+pub(crate) mod memory;
 mod origin;
 mod progress;
 mod put_block;
@@ -22,6 +23,7 @@ mod read_block;
 mod read_chunk;
 mod read_container;
 mod read_ranges;
+mod responses;
 mod sequence;
 mod write_chunk;
 
@@ -30,6 +32,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ozone_blockio::Datanodes;
+use ozone_common::admission::Permit;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_common::request::proceed;
@@ -42,12 +45,14 @@ use ozone_proto::hdds::datanode::{
 use ozone_proto::monitor::LoadOrigin;
 use ozone_rpc::channel::Channels;
 use ozone_rpc::load::Work;
-use tokio::sync::{Semaphore, mpsc};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use self::gather::Gatherer;
 use self::hadoop::read::VirtualBlocks;
 use self::hadoop::write::PendingChunks;
 pub(crate) use self::origin::Caller;
+pub(crate) use self::responses::ResponseSender;
 pub(crate) use self::sequence::{Sequencer, Turn};
 use crate::container::ContainerSet;
 use crate::error::{OpError, OpResult};
@@ -55,11 +60,10 @@ use crate::peer::Peers;
 use crate::pipeline::{Committer, Pipelines};
 use crate::storage::Storage;
 use crate::tokens::{Access, Grant, Tokens, block_of};
+use crate::volume::Volume;
 
 /// Each copy holds its block in memory. The OM sends two on average, and those may wait for a hung disk elsewhere.
 const CONCURRENT_COPIES: usize = 4;
-
-pub(crate) type ResponseSender = mpsc::Sender<ContainerCommandResponseProto>;
 
 /// The context of one command.
 pub(crate) struct Call {
@@ -76,6 +80,8 @@ pub(crate) struct Call {
     /// The response template, without result and body.
     head: ContainerCommandResponseProto,
     responses: ResponseSender,
+    /// The memory for the data of the next response.
+    reserved: Mutex<Option<Permit>>,
 }
 
 impl Call {
@@ -158,7 +164,8 @@ impl Call {
             addressee: String::new(),
             head: ContainerCommandResponseProto::default(),
             // A write in the background must not keep the client's stream open.
-            responses: mpsc::channel(1).0,
+            responses: self.responses.detached(),
+            reserved: Mutex::default(),
         })
     }
 
@@ -167,12 +174,21 @@ impl Call {
         uuid::Uuid::parse_str(&self.addressee).is_ok_and(|id| id != self.datanode())
     }
 
+    /// Waits for the memory for the data of the next response, as [`ResponseSender::reserve`] does.
+    async fn reserve(&self, volume: Option<&Volume>, bytes: u64) -> OpResult<()> {
+        *self.reserved.lock() = None;
+        let permit = self.responses.reserve(volume, bytes).await?;
+        *self.reserved.lock() = Some(permit);
+        Ok(())
+    }
+
     /// Sends a non-final part of the response. Returns false if the client has disconnected.
     pub(crate) async fn send_part(&self, body: Response) -> bool {
         let mut part = self.head.clone();
         part.set_result(Code::Success);
         part.body = Some(body);
-        self.responses.send(part).await.is_ok()
+        let reserved = self.reserved.lock().take();
+        self.responses.send(part, reserved).await
     }
 }
 
@@ -270,6 +286,7 @@ async fn execute(
         addressee: request.datanode_uuid,
         head,
         responses,
+        reserved: Mutex::default(),
     };
     let outcome = match request.body {
         Some(body) => {
@@ -304,7 +321,9 @@ async fn execute(
     }
     record_duration(name, took);
     // The client may have disconnected; the command has taken effect regardless.
-    let _ = call.responses.send(response).await;
+    call.responses
+        .send(response, call.reserved.into_inner())
+        .await;
 }
 
 /// Returns the response to a command that does not run.

@@ -9,6 +9,7 @@ use ozone_proto::hdds::datanode::{ContainerCommandResponseProto, Result as Code,
 use tokio::time::{Instant, sleep};
 
 use super::Call;
+use super::responses::disconnected;
 use crate::error::OpError;
 use crate::peer::MAX_QUEUE_TIME;
 
@@ -36,7 +37,7 @@ pub(super) async fn report(call: &Call) -> OpError {
                 Type::WriteChunk | Type::ReadBlock | Type::ReadRanges
             )
         {
-            return OpError::new(Code::IoException, "the client disconnected");
+            return disconnected();
         }
         if call.dispatcher.storage.makes_progress(container) {
             let report = ContainerCommandResponseProto {
@@ -45,7 +46,7 @@ pub(super) async fn report(call: &Call) -> OpError {
                 ..call.head.clone()
             };
             // Waits for room, because responses to later commands are no progress for this one. The caller may be gone.
-            let _ = call.responses.send(report).await;
+            call.responses.send(report, None).await;
         }
     }
     std::future::pending().await

@@ -13,6 +13,7 @@ use ozone_proto::hdds::datanode::{
 use ozone_rpc::load::Work;
 
 use super::Call;
+use super::responses::disconnected;
 use crate::container::{Container, Piece, ReadPlan, on_container};
 use crate::error::{OpError, OpResult};
 use crate::tokens::Access;
@@ -23,6 +24,8 @@ use crate::volume::Lane;
 const DEFAULT_PIECE_BYTES: u64 = 1 << 20;
 const MIN_PIECE_BYTES: u64 = 64 << 10;
 const MAX_PIECE_BYTES: u64 = 16 << 20;
+/// The bytes by which usual checksum windows extend a range. A read with larger ones reserves its memory again.
+const WINDOW_MARGIN: u64 = 64 << 10;
 
 pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult<Response> {
     let block = request.block_id;
@@ -50,6 +53,8 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
     } else {
         Delivery::Whole
     };
+    let reserved = delivery.memory(piece.min(end - request.offset) + WINDOW_MARGIN);
+    call.reserve(Some(container.volume()), reserved).await?;
     // Most reads have one piece, and so switch threads only once.
     let (plan, first, striped_length) = on_container(&container, Lane::Read, move |container| {
         let row = container.readable_block(local, bcsid)?;
@@ -63,31 +68,34 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
             striped_length = Some(length);
         }
         let plan = container.plan_read(local, row, range, piece)?;
-        let first = (!plan.is_empty()).then(|| delivery.load(container, &plan, 0));
+        let fits = !plan.is_empty() && delivery.memory(plan.piece_len(0)) <= reserved;
+        let first = fits.then(|| delivery.load(container, &plan, 0));
         Ok((Arc::new(plan), first, striped_length))
     })
     .await?;
-    let Some(first) = first else {
+    if plan.is_empty() {
         return Ok(empty(request.offset, striped_length));
-    };
+    }
+    let _plan_memory = call.responses.hold(container.volume(), plan.footprint())?;
     let reader = Reader {
         call,
         container,
         local,
         plan,
+        delivery,
         striped_length,
     };
-    let mut part = reader.response(0, first).await?;
+    let mut part = match first {
+        Some(first) => reader.response(0, first).await?,
+        None => reader.read(0).await?,
+    };
     for index in 1..reader.plan.len() {
         let volume = reader.container.volume();
         if volume.unless_failed(call.send_part(part)).await != Some(true) {
             volume.check_healthy()?;
-            return Err(OpError::new(Code::IoException, "the client disconnected"));
+            return Err(disconnected());
         }
-        let plan = reader.plan.clone();
-        let load = move |container: &Container| delivery.load(container, &plan, index);
-        let loaded = on_container(&reader.container, Lane::Read, load).await;
-        part = reader.response(index, loaded).await?;
+        part = reader.read(index).await?;
     }
     Ok(part)
 }
@@ -136,6 +144,14 @@ enum Delivery {
 type Loaded = (Piece, Option<u64>);
 
 impl Delivery {
+    /// Returns the memory that a piece of so many `bytes` takes.
+    fn memory(self, bytes: u64) -> u64 {
+        match self {
+            Self::Whole | Self::Masked(..) => bytes,
+            Self::InPlace => 0,
+        }
+    }
+
     /// Blocking.
     fn load(self, container: &Container, plan: &ReadPlan, index: usize) -> OpResult<Loaded> {
         Ok(match self {
@@ -156,10 +172,23 @@ struct Reader<'a> {
     container: Arc<Container>,
     local: i64,
     plan: Arc<ReadPlan>,
+    delivery: Delivery,
     striped_length: Option<u64>,
 }
 
 impl Reader<'_> {
+    /// Waits for the memory of a piece, and reads it.
+    async fn read(&self, index: usize) -> OpResult<Response> {
+        let (plan, delivery) = (self.plan.clone(), self.delivery);
+        let bytes = delivery.memory(plan.piece_len(index));
+        self.call
+            .reserve(Some(self.container.volume()), bytes)
+            .await?;
+        let load = move |container: &Container| delivery.load(container, &plan, index);
+        let loaded = on_container(&self.container, Lane::Read, load).await;
+        self.response(index, loaded).await
+    }
+
     /// Counts a piece, and builds its response.
     async fn response(&self, index: usize, loaded: OpResult<Loaded>) -> OpResult<Response> {
         if loaded.is_err() {

@@ -39,6 +39,7 @@ pub(super) async fn run(call: &Call, request: ReadChunkRequestProto) -> OpResult
 async fn read_stored(call: &Call, block: DatanodeBlockId, range: (u64, u64)) -> OpResult<Bytes> {
     call.authorize_block(&block, Access::Read)?;
     let container = call.containers().holder_of(&block)?;
+    call.reserve(Some(container.volume()), range.1).await?;
     let (local, bcsid) = (block.local_id, block.block_commit_sequence_id());
     let traffic = call.dispatcher.storage.traffic();
     traffic.count_on_disk(container.volume(), Work::Read(range.1));

@@ -35,10 +35,16 @@ pub(super) async fn run(call: &Call, request: ReadRangesRequest) -> OpResult<Res
         ))
     })?;
     let block = request.block_id;
+    let bytes: u64 = ranges.iter().map(|it| it.end - it.start).sum();
     let data = if let Some(units) = call.authorize_block(&block, Access::AsClient)?.units {
+        // Decoding reads the same range of several units.
+        call.reserve(None, bytes * units.members.len() as u64)
+            .await?;
         Box::pin(decode(call, block, *units, &ranges)).await?
     } else {
         call.authorize_block(&block, Access::Read)?;
+        let container = call.containers().holder_of(&block)?;
+        call.reserve(Some(container.volume()), bytes).await?;
         call.dispatcher.gatherer.read_local(block, ranges).await?
     };
     metrics::counter!(metric::DATANODE_READ_BYTES).increment(data.len() as u64);

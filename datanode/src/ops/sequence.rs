@@ -1,13 +1,13 @@
 //! Orders the requests of one stream that write the same block. All other requests run concurrently.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use tokio::sync::oneshot;
 
 /// Assigns turns in arrival order.
 #[derive(Debug, Default)]
 pub(crate) struct Sequencer {
-    queues: HashMap<(i64, i64), BlockQueue>,
+    queues: BTreeMap<(i64, i64), BlockQueue>,
 }
 
 #[derive(Debug, Default)]
@@ -47,12 +47,15 @@ impl Sequencer {
         }
     }
 
-    /// Removes the queues of blocks without running requests.
-    pub(crate) fn prune(&mut self) {
-        self.queues.retain(|_, queue| {
-            queue.unfinished.retain_mut(is_pending);
-            !queue.unfinished.is_empty()
-        });
+    /// Removes the queue of a block unless it has running requests.
+    pub(crate) fn prune(&mut self, container: i64, local: i64) {
+        let Some(queue) = self.queues.get_mut(&(container, local)) else {
+            return;
+        };
+        queue.unfinished.retain_mut(is_pending);
+        if queue.unfinished.is_empty() {
+            self.queues.remove(&(container, local));
+        }
     }
 }
 
@@ -127,7 +130,8 @@ mod tests {
         let mut sequencer = Sequencer::default();
         drop(sequencer.enter(1, 1, false));
         let _open = sequencer.enter(1, 2, false);
-        sequencer.prune();
+        sequencer.prune(1, 1);
+        sequencer.prune(1, 2);
         assert_eq!(sequencer.queues.len(), 1);
     }
 }

@@ -13,7 +13,7 @@ use ozone_raft::{ChannelConnect, HostConfig, RaftHost};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::server::ServerHandle;
 use ozone_security::guard::Guard;
-use ozone_security::identity::Role;
+use ozone_security::identity::{Role, client_name};
 use ozone_security::tls::Transport;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -25,6 +25,7 @@ use crate::error::StartError;
 use crate::heartbeat::{Executor, HeartbeatParts, Reporter, Witness};
 use crate::join::{DataDirs, Join};
 use crate::ops::Dispatcher;
+use crate::ops::memory::Memory;
 use crate::options::{DatanodeOptions, Settings};
 use crate::peer::Peers;
 use crate::pipeline::{Pipelines, RowExpiry};
@@ -257,6 +258,7 @@ impl<'a> Assembly<'a> {
         let guard = |roles| Guard::new(&self.transport.cluster_id, roles);
         let commands = ClientService::new(
             self.build_dispatcher(),
+            Memory::new(self.settings.data_dirs.len()),
             self.tokens.clone(),
             guard(BLOCK_CALLERS),
             self.shutdown.clone(),
@@ -283,8 +285,12 @@ impl<'a> Assembly<'a> {
         (
             listeners
                 .client
+                .naming_clients(client_name)
                 .serve(Routes::new(commands).add_service(probes)),
-            listeners.peer.serve(Routes::new(peers).add_service(raft)),
+            listeners
+                .peer
+                .naming_clients(client_name)
+                .serve(Routes::new(peers).add_service(raft)),
         )
     }
 

@@ -1,50 +1,21 @@
-//! Limits the commands of one stream, and the chunks that all streams hold in memory (docs/adr/0065-flow-control.md).
+//! Limits the commands of one stream (docs/adr/0065-flow-control.md).
 //!
 //! Commands queue for their disk, so a hung disk holds up no other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use dashmap::DashMap;
-use ozone_common::admission::counted;
-use ozone_proto::hdds::datanode::Result as Code;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore, oneshot};
-
-use crate::error::{OpError, OpResult};
 
 /// Running reads of a stream on each disk, and its running other commands there.
 const MAX_RUNNING: usize = 32;
 /// The requests of a stream's unfinished commands. Further commands wait in the network.
 const MAX_STREAM_BYTES: usize = 256 << 20;
 /// A smaller request counts as this many bytes, which bounds the number of tasks.
-const MIN_REQUEST_BYTES: usize = 16 << 10;
-/// The chunks of all streams for one disk. This is the full credit of 64 senders.
-const MAX_DISK_BYTES: usize = 1 << 30;
+pub(super) const MIN_REQUEST_BYTES: usize = 16 << 10;
 
 /// A storage id, or `None` for the containers that are not on this datanode.
 type Disk = Option<String>;
-
-/// The memory for received chunks. No chunk waits for it, so it can cause no deadlock between pipelines.
-#[derive(Default)]
-pub(super) struct ChunkMemory(DashMap<Disk, Arc<Semaphore>>);
-
-impl ChunkMemory {
-    /// Counts `data` until its last reference is dropped. Fails if the share of `disk` is used up.
-    pub(super) fn count(&self, disk: &Disk, data: &mut Bytes) -> OpResult<()> {
-        let share = || Arc::new(Semaphore::new(MAX_DISK_BYTES));
-        let free = self.0.entry(disk.clone()).or_insert_with(share).clone();
-        let length = u32::try_from(data.len()).unwrap_or(u32::MAX);
-        let permit = free.try_acquire_many_owned(length).map_err(|_| {
-            let disk = disk.as_deref().unwrap_or("of a new container");
-            let mib = MAX_DISK_BYTES >> 20;
-            let text = format!("{mib} MiB of chunks wait for the disk {disk}: retry later");
-            OpError::new(Code::IoException, text)
-        })?;
-        *data = counted(std::mem::take(data), permit);
-        Ok(())
-    }
-}
 
 pub(super) struct Admission {
     room: Arc<Semaphore>,
@@ -149,23 +120,5 @@ mod tests {
         assert!(second.as_mut().now_or_never().is_none());
         let _first = first.start().now_or_never().unwrap();
         assert!(second.now_or_never().is_some());
-    }
-
-    #[test]
-    fn a_disk_refuses_chunks_beyond_its_share_until_their_data_is_dropped() {
-        let (memory, chunk) = (ChunkMemory::default(), Bytes::from(vec![0; 1 << 20]));
-        let receive = |disk: &str| {
-            let mut data = chunk.clone();
-            let outcome = memory.count(&Some(disk.to_owned()), &mut data);
-            outcome.map(|()| data).map_err(|error| error.code)
-        };
-        let mut held = Vec::from_iter(std::iter::from_fn(|| receive("hung").ok()));
-        assert_eq!(held.len(), MAX_DISK_BYTES / chunk.len());
-        assert!(receive("healthy").is_ok());
-        let forwarded = held[0].clone();
-        drop(held.swap_remove(0));
-        assert_eq!(receive("hung").err(), Some(Code::IoException));
-        drop(forwarded);
-        assert!(receive("hung").is_ok());
     }
 }

@@ -3,6 +3,7 @@
 //! A command must be for one block, and have a client's token for that block. The command itself checks the token's mode
 //! and ranges. The token is verified before the command is decoded, which can take a hundred times its size in memory.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,10 +11,11 @@ use ozone_proto::hdds::datanode::container_command_request_proto::Body as Reques
 use ozone_proto::hdds::datanode::{
     ContainerCommandRequestProto, ContainerCommandResponseProto, DatanodeBlockId, Result as Code,
 };
-use ozone_rpc::server::Probation;
+use ozone_rpc::server::{AdmittedStream, Probation};
 use prost::Message;
 use tonic::Status;
 
+use super::command::Command;
 use crate::error::{OpError, OpResult};
 use crate::ops::ResponseSender;
 use crate::tokens::{Access, Tokens};
@@ -88,6 +90,7 @@ fn needs_certificate() -> OpError {
 
 /// Decodes the commands of one stream.
 pub(crate) struct Authorizer {
+    pub(crate) address: IpAddr,
     pub(crate) tokens: Arc<Tokens>,
     pub(crate) probation: Arc<Probation>,
     pub(crate) responses: ResponseSender,
@@ -96,9 +99,10 @@ pub(crate) struct Authorizer {
 impl Authorizer {
     fn authorize(
         &self,
+        stream: &AdmittedStream,
         outline: &Outline,
         message: Bytes,
-    ) -> OpResult<ContainerCommandRequestProto> {
+    ) -> OpResult<Command> {
         let block = outline.block().ok_or_else(needs_certificate)?;
         self.tokens.check_block(
             outline
@@ -109,23 +113,30 @@ impl Authorizer {
             block.local_id,
             Access::AsClient,
         )?;
-        let request = ContainerCommandRequestProto::decode(message)
-            .map_err(|error| OpError::malformed(error.to_string()))?;
+        let identified = stream.connection().identify(&self.address);
+        identified.map_err(|error| OpError::new(Code::IoException, error.to_string()))?;
+        let command = Command::decode(stream, message).map_err(|status| match status.code() {
+            tonic::Code::Unavailable => OpError::new(Code::IoException, status.message()),
+            _ => OpError::malformed(status.message()),
+        })?;
         // Of several bodies in a message, the last one counts.
-        if block_of(&request) != Some(block) {
+        if block_of(&command.request) != Some(block) {
             return Err(needs_certificate());
         }
         self.probation.pass();
-        Ok(request)
+        Ok(command)
     }
 
     /// Responds to an unauthorized command itself, and then fails.
-    pub(crate) fn decode(&self, message: Bytes) -> Result<ContainerCommandRequestProto, Status> {
+    pub(super) fn decode(
+        &self,
+        stream: &AdmittedStream,
+        message: Bytes,
+    ) -> Result<Command, Status> {
         let outline = Outline::decode(&message[..])
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        self.authorize(&outline, message).map_err(|error| {
-            // The client may have disconnected, or stopped reading.
-            let _ = self.responses.try_send(ContainerCommandResponseProto {
+        self.authorize(stream, &outline, message).map_err(|error| {
+            self.responses.refuse(ContainerCommandResponseProto {
                 cmd_type: outline.cmd_type,
                 call_id: outline.call_id,
                 result: error.code.into(),

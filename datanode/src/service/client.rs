@@ -5,19 +5,18 @@
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use ozone_common::admission::{Permit, counted};
 use ozone_proto::hdds::datanode::ContainerCommandRequestProto;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
 use ozone_proto::hdds::datanode::xceiver_client_protocol_service_server::SERVICE_NAME;
-use ozone_rpc::messages::{self, COMMANDS_PATH, Incoming};
-use ozone_rpc::server::PeerInfo;
+use ozone_rpc::messages::{self, COMMANDS_PATH, HasPayload, Incoming};
+use ozone_rpc::server::{AdmittedStream, PeerInfo};
 use ozone_security::guard::Guard;
 use ozone_security::identity::{Role, SUPERUSER};
-use prost::Message;
-use tokio::sync::mpsc;
+use parking_lot::Mutex;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -25,15 +24,13 @@ use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 
-use super::admission::{Admission, ChunkMemory};
+use super::admission::Admission;
 use super::anonymous::Authorizer;
+use super::command::Command;
+use crate::error::OpResult;
+use crate::ops::memory::{self, DiskMemory, Memory};
 use crate::ops::{Caller, Dispatcher, ResponseSender, Sequencer, Turn, is_read, refusal};
 use crate::tokens::Tokens;
-
-/// Responses buffered for a slow client before its commands pause.
-const RESPONSE_QUEUE_CAPACITY: usize = 8;
-/// Commands between cleanups of the sequencer.
-const PRUNE_INTERVAL: u64 = 1024;
 
 /// Admits a stream by the certificate of its connection, or else each command by its token.
 #[derive(Clone)]
@@ -47,13 +44,14 @@ impl ClientService {
     /// `guard` checks the callers that have a certificate.
     pub(crate) fn new(
         dispatcher: Arc<Dispatcher>,
+        memory: Memory,
         tokens: Arc<Tokens>,
         guard: Guard,
         shutdown: CancellationToken,
     ) -> Self {
         let streams = Streams {
             dispatcher,
-            memory: Arc::default(),
+            memory: Arc::new(memory),
             shutdown,
         };
         Self {
@@ -69,8 +67,10 @@ impl ClientService {
         }
         let request = tonic::Request::from_http(request);
         let peer = request.extensions().get::<PeerInfo>();
-        let probation = peer.and_then(|peer| peer.probation.clone());
-        let address = peer.map_or(Ipv4Addr::LOCALHOST.into(), |peer| peer.address.ip());
+        let (peer, connection) = peer
+            .and_then(|peer| Some((peer, peer.connection.as_ref()?)))
+            .ok_or_else(|| Status::internal("the call has not come through a listener"))?;
+        let (probation, address) = (peer.probation.clone(), peer.address.ip());
         let only_user = if let Some(probation) = &probation {
             probation
                 .admit_call()
@@ -82,18 +82,22 @@ impl ClientService {
                 .filter(|it| matches!(it.role, Role::Client | Role::Token) && it.id != SUPERUSER)
                 .map(|it| Arc::from(it.id))
         };
-        let (responses, queue) = mpsc::channel(RESPONSE_QUEUE_CAPACITY);
+        let memory = &self.streams.memory;
+        let stream = memory.streams.admit(connection)?;
+        let (responses, queue) = ResponseSender::new(stream.clone(), memory.clone());
         let commands = Commands {
             caller: Caller { address, only_user },
-            messages: Incoming::new(request.into_inner()),
+            messages: Incoming::admitted(request.into_inner(), stream.clone()),
+            stream: stream.clone(),
             authorizer: probation.map(|probation| Authorizer {
+                address,
                 tokens: self.tokens.clone(),
                 probation,
                 responses: responses.clone(),
             }),
         };
         tokio::spawn(serve(self.streams.clone(), commands, responses));
-        Ok(messages::respond(ReceiverStream::new(queue)))
+        Ok(messages::respond(stream, ReceiverStream::new(queue)))
     }
 }
 
@@ -119,16 +123,16 @@ impl Service<http::Request<Body>> for ClientService {
 struct Commands {
     caller: Caller,
     messages: Incoming,
+    stream: Arc<AdmittedStream>,
     /// Present if the caller has no certificate.
     authorizer: Option<Authorizer>,
 }
 
 impl Commands {
-    async fn next(&mut self) -> Result<Option<ContainerCommandRequestProto>, Status> {
+    async fn next(&mut self) -> Result<Option<Command>, Status> {
         let decode = |message| match &self.authorizer {
-            Some(authorizer) => authorizer.decode(message),
-            None => ContainerCommandRequestProto::decode(message)
-                .map_err(|error| Status::invalid_argument(error.to_string())),
+            Some(authorizer) => authorizer.decode(&self.stream, message),
+            None => Command::decode(&self.stream, message),
         };
         self.messages.message().await?.map(decode).transpose()
     }
@@ -138,21 +142,20 @@ impl Commands {
 #[derive(Clone)]
 struct Streams {
     dispatcher: Arc<Dispatcher>,
-    memory: Arc<ChunkMemory>,
+    memory: Arc<Memory>,
     shutdown: CancellationToken,
 }
 
 async fn serve(streams: Streams, mut commands: Commands, responses: ResponseSender) {
     let mut admission = Admission::new();
-    let mut sequencer = Sequencer::default();
-    let mut count = 0u64;
+    let sequencer = Arc::new(Mutex::new(Sequencer::default()));
     loop {
         let next = tokio::select! {
             () = streams.shutdown.cancelled() => return,
             next = commands.next() => next,
         };
-        let mut request = match next {
-            Ok(Some(request)) => request,
+        let Command { mut request, bytes } = match next {
+            Ok(Some(command)) => command,
             Ok(None) => return,
             Err(status) => {
                 tracing::debug!(%status, "command stream broke");
@@ -160,26 +163,29 @@ async fn serve(streams: Streams, mut commands: Commands, responses: ResponseSend
             }
         };
         let disk = streams.dispatcher.disk_of(request.container_id);
-        if let Some(Request::WriteChunk(write)) = &mut request.body
-            && let Some(data) = &mut write.data
-            && let Err(error) = streams.memory.count(&disk, data)
-        {
-            // The client may have disconnected.
-            let _ = responses.send(refusal(request, error)).await;
-            continue;
-        }
+        let (pools, client) = (
+            streams.memory.of(disk.as_deref()),
+            commands.stream.connection().client(),
+        );
+        let permit = match charge(&pools, client, &mut request, bytes) {
+            Ok(permit) => permit,
+            Err(error) => {
+                responses.refuse(refusal(request, error));
+                continue;
+            }
+        };
         let reads = request.body.as_ref().is_some_and(is_read);
-        let Ok(ticket) = admission.admit(disk, reads, request.encoded_len()).await else {
+        let Ok(ticket) = admission.admit(disk, reads, bytes).await else {
             return;
         };
-        let turn = enter(&mut sequencer, &request);
-        count += 1;
-        if count.is_multiple_of(PRUNE_INTERVAL) {
-            sequencer.prune();
-        }
+        let (container, written) = (request.container_id, written_block(&request));
+        let turn = written.map_or_else(Turn::default, |(local, barrier)| {
+            sequencer.lock().enter(container, local, barrier)
+        });
         let (dispatcher, responses) = (streams.dispatcher.clone(), responses.clone());
-        let caller = commands.caller.clone();
+        let (caller, sequencer) = (commands.caller.clone(), sequencer.clone());
         tokio::spawn(async move {
+            let _permit = permit;
             let _running = tokio::select! {
                 biased;
                 running = ticket.start() => running,
@@ -187,15 +193,33 @@ async fn serve(streams: Streams, mut commands: Commands, responses: ResponseSend
             };
             // Allocates the large future only now, because many commands may wait.
             Box::pin(dispatcher.handle(caller, request, turn, responses)).await;
+            if let Some((local, _)) = written {
+                sequencer.lock().prune(container, local);
+            }
         });
     }
 }
 
-fn enter(sequencer: &mut Sequencer, request: &ContainerCommandRequestProto) -> Turn {
-    let (local, barrier) = match &request.body {
-        Some(Request::WriteChunk(write)) => (write.block_id.local_id, write.block.is_some()),
-        Some(Request::PutBlock(put)) => (put.block_data.block_id.local_id, true),
-        _ => return Turn::default(),
+/// Counts the `bytes` of a request. The data of a chunk shares the permit, because it can outlive its command.
+fn charge(
+    pools: &DiskMemory,
+    client: &str,
+    request: &mut ContainerCommandRequestProto,
+    bytes: usize,
+) -> OpResult<Arc<Permit>> {
+    let Some(data) = request.payload() else {
+        return memory::take(&pools.commands, client, bytes).map(Arc::new);
     };
-    sequencer.enter(request.container_id, local, barrier)
+    let permit = Arc::new(memory::take(&pools.chunks, client, bytes)?);
+    *data = counted(std::mem::take(data), permit.clone());
+    Ok(permit)
+}
+
+/// Returns the local id of the block that a request writes, and whether the request is a barrier.
+fn written_block(request: &ContainerCommandRequestProto) -> Option<(i64, bool)> {
+    match request.body.as_ref()? {
+        Request::WriteChunk(write) => Some((write.block_id.local_id, write.block.is_some())),
+        Request::PutBlock(put) => Some((put.block_data.block_id.local_id, true)),
+        _ => None,
+    }
 }

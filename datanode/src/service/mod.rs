@@ -3,6 +3,7 @@
 mod admission;
 mod anonymous;
 mod client;
+mod command;
 mod peer;
 mod probe;
 mod short_circuit;

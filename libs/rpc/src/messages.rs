@@ -6,6 +6,7 @@
 //! page boundary. A chunk of whole pages therefore arrives aligned for direct I/O.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut, Bytes};
@@ -13,6 +14,7 @@ use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderValue, Method, Uri, Version};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
+use ozone_common::admission::{Permit, counted};
 use ozone_common::disk::DIRECT_IO_ALIGNMENT;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Command;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
@@ -26,6 +28,7 @@ use tonic::{Code, Status};
 use tower::ServiceExt;
 
 use crate::MAX_MESSAGE;
+use crate::admission::{AdmittedStream, Transfer};
 
 /// The method that carries container commands.
 pub const COMMANDS_PATH: &str = "/hadoop.hdds.datanode.XceiverClientProtocolService/send";
@@ -88,13 +91,48 @@ pub async fn call(
     Ok(Incoming::new(response.into_body()))
 }
 
-/// Returns a server's answer to such a call, which succeeds when `responses` ends.
+/// An encoded response, which counts for its client until it has left the buffers of the connection.
+#[derive(Debug)]
+pub struct Encoded(Batch);
+
+impl Encoded {
+    /// `reserved` is the memory that the service has set aside for the message, if any. The stream is charged the rest.
+    /// Fails if that does not fit, or if the message exceeds [`MAX_MESSAGE`].
+    pub fn new(
+        stream: &AdmittedStream,
+        message: impl HasPayload,
+        reserved: Option<Permit>,
+    ) -> Result<Self, Status> {
+        let mut batch = Batch::default();
+        message.append_to(&mut batch)?;
+        let mut bytes = batch.frame.len() + batch.payload.as_ref().map_or(0, Bytes::len);
+        if let Some(mut reserved) = reserved {
+            reserved.resize(reserved.cost().min(bytes));
+            bytes -= reserved.cost();
+            batch.permits.push(reserved);
+        }
+        batch.permits.push(stream.hold_response(bytes)?);
+        Ok(Self(batch))
+    }
+}
+
+/// Returns a server's answer to a [`call`], which ends after `responses`.
 pub fn respond(
-    responses: impl Stream<Item: HasPayload> + Send + Unpin + 'static,
+    stream: Arc<AdmittedStream>,
+    responses: impl Stream<Item = Encoded> + Send + Unpin + 'static,
 ) -> http::Response<Body> {
-    let mut success = HeaderMap::new();
-    success.insert("grpc-status", HeaderValue::from_static("0"));
-    let frames = Outgoing::new(responses).chain(tokio_stream::once(Ok(Frame::trailers(success))));
+    let sending = stream.clone();
+    // The time in the service's queue does not count as a transfer.
+    let responses = responses.map(move |Encoded(batch)| Batch {
+        transfer: Some(sending.connection().begin_transfer()),
+        ..batch
+    });
+    let end = tokio_stream::once(stream).map(|stream| {
+        let mut trailers = HeaderMap::new();
+        stream.status().add_header(&mut trailers)?;
+        Ok::<_, Status>(Frame::trailers(trailers))
+    });
+    let frames = Outgoing::new(responses).chain(end);
     let mut response = http::Response::new(Body::new(StreamBody::new(frames)));
     response.headers_mut().insert(CONTENT_TYPE, GRPC);
     response
@@ -139,6 +177,55 @@ fn encode<M: HasPayload>(mut message: M, frame: &mut Vec<u8>) -> Result<Option<B
     Ok(payload)
 }
 
+/// Encoded messages that leave together.
+#[derive(Debug, Default)]
+struct Batch {
+    frame: Vec<u8>,
+    /// The end of the last message.
+    payload: Option<Bytes>,
+    permits: Vec<Permit>,
+    /// Only at a server.
+    transfer: Option<Transfer>,
+}
+
+impl Batch {
+    /// Returns the frame and the payload. The later one keeps the permits.
+    fn into_frames(self) -> (Bytes, Option<Bytes>) {
+        let (mut frame, mut payload) = (Bytes::from(self.frame), self.payload);
+        if let Some(transfer) = self.transfer {
+            let last = payload.as_mut().unwrap_or(&mut frame);
+            *last = counted(std::mem::take(last), (self.permits, transfer));
+        }
+        (frame, payload)
+    }
+}
+
+/// A message, or encoded messages.
+trait Append {
+    /// `batch` must have no payload yet.
+    fn append_to(self, batch: &mut Batch) -> Result<(), Status>;
+}
+
+impl<M: HasPayload> Append for M {
+    fn append_to(self, batch: &mut Batch) -> Result<(), Status> {
+        batch.payload = encode(self, &mut batch.frame)?;
+        Ok(())
+    }
+}
+
+impl Append for Batch {
+    fn append_to(self, batch: &mut Batch) -> Result<(), Status> {
+        if batch.frame.is_empty() {
+            *batch = self;
+        } else {
+            batch.frame.extend_from_slice(&self.frame);
+            batch.payload = self.payload;
+            batch.permits.extend(self.permits);
+        }
+        Ok(())
+    }
+}
+
 /// The frames of a stream of messages. It takes a message only when the connection has room.
 struct Outgoing<S> {
     /// `None` after its end.
@@ -155,26 +242,28 @@ impl<S> Outgoing<S> {
     }
 }
 
-impl<S: Stream<Item: HasPayload> + Unpin> Stream for Outgoing<S> {
+impl<S: Stream<Item: Append> + Unpin> Stream for Outgoing<S> {
     type Item = Result<Frame<Bytes>, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if let Some(payload) = self.payload.take() {
             return Poll::Ready(Some(Ok(Frame::data(payload))));
         }
-        let mut frame = Vec::new();
-        while self.payload.is_none()
-            && frame.len() < BATCH_BYTES
+        let mut batch = Batch::default();
+        while batch.payload.is_none()
+            && batch.frame.len() < BATCH_BYTES
             && let Some(messages) = &mut self.messages
         {
             match Pin::new(messages).poll_next(cx) {
-                Poll::Ready(Some(message)) => self.payload = encode(message, &mut frame)?,
+                Poll::Ready(Some(message)) => message.append_to(&mut batch)?,
                 Poll::Ready(None) => self.messages = None,
-                Poll::Pending if frame.is_empty() => return Poll::Pending,
+                Poll::Pending if batch.frame.is_empty() => return Poll::Pending,
                 Poll::Pending => break,
             }
         }
-        Poll::Ready((!frame.is_empty()).then(|| Ok(Frame::data(frame.into()))))
+        let (frame, payload) = batch.into_frames();
+        self.payload = payload;
+        Poll::Ready((!frame.is_empty()).then(|| Ok(Frame::data(frame))))
     }
 }
 
@@ -184,13 +273,24 @@ pub struct Incoming {
     body: Body,
     /// The unread part of the latest frame.
     frame: Bytes,
+    /// Only at a server.
+    stream: Option<Arc<AdmittedStream>>,
 }
 
 impl Incoming {
-    pub fn new(body: Body) -> Self {
+    fn new(body: Body) -> Self {
         Self {
             body,
             frame: Bytes::new(),
+            stream: None,
+        }
+    }
+
+    /// Returns the requests of a client. Each counts for `stream` until it is complete, and fails if it does not fit.
+    pub fn admitted(body: Body, stream: Arc<AdmittedStream>) -> Self {
+        Self {
+            stream: Some(stream),
+            ..Self::new(body)
         }
     }
 
@@ -200,6 +300,10 @@ impl Incoming {
         if !self.has_data().await? {
             return Ok(None);
         }
+        let _transfer = self
+            .stream
+            .as_ref()
+            .map(|it| it.connection().begin_transfer());
         let mut prefix = [0; PREFIX_BYTES];
         self.read(PREFIX_BYTES, &mut prefix[..]).await?;
         let [0, length @ ..] = prefix else {
@@ -209,6 +313,11 @@ impl Incoming {
         };
         let length = u32::from_be_bytes(length) as usize;
         check_length(length)?;
+        let _memory = self
+            .stream
+            .as_ref()
+            .map(|it| it.hold_request(length))
+            .transpose()?;
         let alignment = if length > MAX_COPIED_BYTES {
             DIRECT_IO_ALIGNMENT
         } else {

@@ -22,7 +22,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
-pub use crate::admission::{Charge, Connection, is_busy};
+pub use crate::admission::{AdmittedStream, Charge, Connection, StreamMemory, is_busy};
 pub use crate::probation::Probation;
 pub use crate::stream::PeerInfo;
 

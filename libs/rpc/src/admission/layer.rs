@@ -1,4 +1,4 @@
-//! Charges the request and the reply of each call to its connection's client. Methods with streams have their own limits.
+//! Charges the request and the reply of each call to its connection's client. The service of a stream admits that itself.
 
 use std::convert::Infallible;
 use std::pin::Pin;

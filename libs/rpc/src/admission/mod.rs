@@ -7,6 +7,7 @@
 //! part that Bob must leave, and small calls need no memory from the pool. Then the listener closes the connection.
 
 mod layer;
+mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +23,7 @@ use tonic::Status;
 use tonic::metadata::MetadataValue;
 
 pub(crate) use self::layer::AdmissionLayer;
+pub use self::stream::{AdmittedStream, StreamMemory};
 
 const CONNECTIONS: usize = 65_536;
 /// Idle connections never return their permits, so a client gets far less than the usual part of the pool.
@@ -80,21 +82,22 @@ impl Pools {
     }
 
     /// Admits a connection that ends when `abort` is cancelled. Anonymous connections have no `client`. Their probation
-    /// bounds their number, and their calls share one account.
+    /// bounds their number, and their calls share one account, until [`Connection::identify`].
     pub(crate) fn connect(
         self: &Arc<Self>,
         client: Option<String>,
         abort: CancellationToken,
     ) -> io::Result<Arc<Connection>> {
-        let place = client.as_deref().map(|it| self.place_for(it)).transpose()?;
         let connection = Arc::new(Connection {
             pools: self.clone(),
-            client: client.unwrap_or_default(),
+            client: OnceLock::new(),
             period: Mutex::default(),
             progress: AtomicUsize::new(0),
             abort: abort.clone(),
-            _place: place,
         });
+        if let Some(client) = client {
+            connection.identify(&client)?;
+        }
         let watch = close_when_stalled(Arc::downgrade(&connection));
         tokio::spawn(abort.run_until_cancelled_owned(watch));
         Ok(connection)
@@ -112,7 +115,7 @@ impl Pools {
 }
 
 /// Held while the server waits for a client to send a request or to take a reply.
-type Transfer = Arc<()>;
+pub(crate) type Transfer = Arc<()>;
 
 /// The transfers that began before the current period.
 #[derive(Default)]
@@ -126,17 +129,40 @@ struct Watched {
 #[derive(Debug)]
 pub struct Connection {
     pools: Arc<Pools>,
-    client: String,
+    /// The name of the account, and its permit for this connection.
+    client: OnceLock<(String, Permit)>,
     /// Shared by the transfers that are not [`Watched`] yet, so that a call needs no timer.
     period: Mutex<Transfer>,
     /// The bytes sent and received in the current period. All count, because a transfer may wait behind any of them.
     progress: AtomicUsize,
     abort: CancellationToken,
-    _place: Option<Permit>,
 }
 
 impl Connection {
-    fn begin_transfer(&self) -> Transfer {
+    /// Counts an anonymous connection for `client` from now on. Fails if that client has too many connections.
+    pub fn identify(&self, client: &dyn std::fmt::Display) -> io::Result<()> {
+        if self.client.get().is_none() {
+            let client = client.to_string();
+            let place = self.pools.place_for(&client)?;
+            self.client.get_or_init(|| (client, place));
+        }
+        Ok(())
+    }
+
+    /// Returns the name of the client's account, which is empty while the connection is anonymous.
+    pub fn client(&self) -> &str {
+        self.client.get().map_or("", |(name, _)| name)
+    }
+
+    /// Ends all calls, which returns their permits, and logs the reason.
+    pub fn close(&self, reason: &str) {
+        if !self.abort.is_cancelled() {
+            tracing::warn!(client = self.client(), reason, "closed a connection");
+            self.abort.cancel();
+        }
+    }
+
+    pub(crate) fn begin_transfer(&self) -> Transfer {
         self.period.lock().clone()
     }
 
@@ -152,15 +178,13 @@ impl Connection {
             watched.transfers = std::mem::take(&mut *self.period.lock());
             watched.periods = 0;
         } else if progress < MIN_PROGRESS || watched.periods >= MAX_PERIODS {
-            let client = self.client.as_str();
-            tracing::warn!(client, "closed a connection with a stalled call");
-            self.abort.cancel();
+            self.close("a call has stalled");
         }
     }
 
     fn begin_call(self: &Arc<Self>) -> Result<Arc<Charge>, Busy> {
         let calls = &self.pools.calls;
-        let place = calls.try_acquire(&self.client, 1);
+        let place = calls.try_acquire(self.client(), 1);
         Ok(Arc::new(Charge {
             _place: place.ok_or_else(|| calls.refuse())?,
             connection: self.clone(),
@@ -231,7 +255,7 @@ impl Charge {
             *memory = None;
             return Ok(());
         }
-        let (pool, client) = (&self.connection.pools.memory, &self.connection.client);
+        let (pool, client) = (&self.connection.pools.memory, self.connection.client());
         let permit =
             memory.get_or_insert_with(|| match self.is_heartbeat.load(Ordering::Relaxed) {
                 true => pool.empty(&format!("{client}\0")),

@@ -2,6 +2,8 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use ozone_common::net::TcpNet;
+use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
+use ozone_proto::hdds::datanode::{ContainerCommandResponseProto, ReadBlockResponseProto};
 use ozone_proto::namespace::{BatchPart, BatchRequest};
 use ozone_proto::om::ozone_manager_service_client::OzoneManagerServiceClient;
 use ozone_proto::om::ozone_manager_service_server::{
@@ -20,6 +22,7 @@ use tower::{Layer, Service};
 use super::*;
 use crate::channel::{Channels, ClientIdentity};
 use crate::failover::{Classify, Verdict};
+use crate::messages::{Encoded, Incoming, respond};
 use crate::server::{Listener, ListenerIdentity, PeerInfo};
 use crate::stream::Accepted;
 
@@ -284,4 +287,83 @@ async fn a_listener_serves_a_large_request_and_refuses_one_of_empty_items() {
     empty_items.body = Some(ozone_proto::om::om_request::Body::Batch(batch));
     let refusal = om.submit_request(empty_items).await.unwrap_err();
     assert_eq!(refusal.code(), Code::OutOfRange, "{refusal}");
+}
+
+fn is_closed_as_stalled(connection: &Connection) -> bool {
+    let mut watched = Watched::default();
+    connection.end_period(&mut watched);
+    connection.end_period(&mut watched);
+    connection.abort.is_cancelled()
+}
+
+/// Returns a stream's requests, which stay open after `wire`.
+fn arriving(stream: &Arc<AdmittedStream>, wire: Bytes) -> Incoming {
+    let first = tokio_stream::once(Ok::<_, Status>(Frame::data(wire)));
+    let body = Body::new(StreamBody::new(first.chain(tokio_stream::pending())));
+    Incoming::admitted(body, stream.clone())
+}
+
+fn is_pending(future: std::pin::Pin<&mut impl Future>) -> bool {
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    future.poll(&mut context).is_pending()
+}
+
+#[tokio::test]
+async fn an_unfinished_message_blocks_only_the_large_messages_of_its_client() {
+    let (pools, memory) = (small_pools(CALLS), StreamMemory::new(TEST_MEMORY, 0));
+    let [bob, ann] = ["bob", "ann"].map(|it| memory.admit(&connect(&pools, it)).unwrap());
+    let [whole, small] = [TEST_MEMORY * 9 / 20, 100].map(|it| framed(&request(it, 0)));
+    let mut unfinished = arriving(&bob, whole.slice(..8));
+    let mut unfinished = Box::pin(unfinished.message());
+    assert!(is_pending(unfinished.as_mut()));
+    arriving(&bob, small).message().await.unwrap();
+    arriving(&bob, whole.clone()).message().await.unwrap_err();
+    assert_eq!(bob.status().code(), Code::Unavailable);
+    let mut idle = arriving(&ann, whole.clone());
+    idle.message().await.unwrap();
+    let mut idle = Box::pin(idle.message());
+    assert!(is_pending(idle.as_mut()));
+    assert!(is_closed_as_stalled(bob.connection()) && !is_closed_as_stalled(ann.connection()));
+    drop(unfinished);
+    arriving(&bob, whole).message().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_response_of_a_stream_counts_until_its_last_frame_is_taken() {
+    for (bytes, frames) in [(LARGE, 1), (TEST_MEMORY, 2)] {
+        let (pools, memory) = (small_pools(CALLS), StreamMemory::new(0, bytes * 9 / 4));
+        let [bob, ann] = ["bob", "ann"].map(|it| memory.admit(&connect(&pools, it)).unwrap());
+        let response = ContainerCommandResponseProto {
+            body: Some(Reply::ReadBlock(ReadBlockResponseProto {
+                data: vec![0; bytes].into(),
+                ..Default::default()
+            })),
+            ..Default::default()
+        };
+        let encode = |to: &AdmittedStream, reserved| Encoded::new(to, response.clone(), reserved);
+        let responses = tokio_stream::once(encode(&bob, None).unwrap());
+        let (mut body, mut unread) = (respond(bob.clone(), responses).into_body(), None);
+        for _ in 0..frames {
+            unread = body.frame().await;
+        }
+        assert!(encode(&bob, None).is_err());
+        encode(&bob, pools.memory.try_acquire("bob", bytes)).unwrap();
+        encode(&ann, None).unwrap();
+        assert!(is_closed_as_stalled(bob.connection()));
+        drop(unread);
+        encode(&bob, None).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn streams_and_identified_connections_count_for_their_client() {
+    let (pools, memory) = (small_pools(8), StreamMemory::new(0, 0));
+    let identified = |name: &str| {
+        let connection = pools.connect(None, CancellationToken::new()).unwrap();
+        connection.identify(&name).ok().map(|()| connection)
+    };
+    let bob = Vec::from_iter((0..9).filter_map(|_| identified("bob")));
+    let streams = Vec::from_iter((0..9).filter_map(|_| memory.admit(&bob[0]).ok()));
+    assert_eq!((bob.len(), streams.len()), (7, 7));
+    memory.admit(&identified("ann").unwrap()).unwrap();
 }

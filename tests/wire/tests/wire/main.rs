@@ -29,4 +29,5 @@ mod secure;
 mod sessions;
 mod snapshot_changes;
 mod snapshot_owners;
+mod streams;
 mod tokens;

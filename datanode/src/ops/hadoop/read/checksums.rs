@@ -15,14 +15,18 @@ use super::layout::{Layout, PlannedChunk};
 use super::reader::{Attempt, Reader};
 use crate::chunk::Chunk;
 use crate::error::OpResult;
+use crate::ops::Call;
 
 const CONCURRENT_READS: usize = 4;
 
 /// Returns all chunks of the block.
-pub(super) async fn chunks(reader: &Reader<'_>) -> OpResult<Vec<Chunk>> {
+pub(super) async fn chunks(call: &Call, reader: &Reader<'_>) -> OpResult<Vec<Chunk>> {
     let (window, planned) = layout(reader).await?.into_chunks();
     let mut chunks = Vec::with_capacity(planned.len());
     for group in planned.chunks(CONCURRENT_READS) {
+        let unknown = group.iter().filter(|chunk| chunk.crcs.is_none());
+        let bytes = unknown.map(|it| it.range.end - it.range.start).sum();
+        call.reserve(None, bytes).await?;
         let work: Vec<_> = group
             .iter()
             .map(|chunk| complete(reader, chunk, window))

@@ -86,7 +86,9 @@ pub(crate) async fn describe(call: &Call, block: DatanodeBlockId) -> OpResult<Bl
         cache.insert(reader.id, cell.clone(), 0);
         cell
     });
-    let chunks = cell.get_or_try_init(|| checksums::chunks(&reader)).await?;
+    let chunks = cell
+        .get_or_try_init(|| checksums::chunks(call, &reader))
+        .await?;
     let weight = chunks
         .iter()
         .map(|chunk| size_of::<Chunk>() + chunk.crcs.len())
@@ -127,5 +129,6 @@ pub(crate) async fn read(call: &Call, block: DatanodeBlockId, part: &ChunkInfo) 
     } else {
         retries.check(call, &reader.block)?;
     }
+    call.reserve(None, part.len).await?;
     reader.read(offset..end).await
 }
