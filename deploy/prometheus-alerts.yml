@@ -1,32 +1,32 @@
 # Alerts for the findings of `ozone doctor`, which Recon exports (docs/operations/monitoring.md). A new rule of the doctor needs no
-# change here. Add this file to `rule_files`, and scrape `/prom` of Recon and of each server.
+# change here. Each Recon exports all findings, so `max without (instance)` makes one alert of them.
 groups:
   - name: ozone
     rules:
       - alert: OzoneCritical
-        expr: recon_findings{severity="critical"} > 0
+        expr: max without (instance) (recon_findings{severity="critical"}) > 0
         # An election or a restart ends sooner.
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: "Reads or writes fail: {{ $labels.rule }}"
+          summary: "Reads or writes fail: {{ $labels.rule }}{{ with $labels.object }}, {{ . }}{{ end }}"
           description: "`ozone doctor` names the cause, the effect and the next command."
       - alert: OzoneWarning
-        expr: recon_findings{severity="warning"} > 0
+        expr: max without (instance) (recon_findings{severity="warning"}) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "Work waits or data is at risk: {{ $labels.rule }}"
+          summary: "Work waits or data is at risk: {{ $labels.rule }}{{ with $labels.object }}, {{ . }}{{ end }}"
           description: "`ozone doctor` names the cause, the effect and the next command."
       - alert: OzoneNotice
-        expr: recon_findings{severity="notice"} > 0
+        expr: max without (instance) (recon_findings{severity="notice"}) > 0
         for: 1h
         labels:
           severity: info
         annotations:
-          summary: "Worth knowing: {{ $labels.rule }}"
+          summary: "Worth knowing: {{ $labels.rule }}{{ with $labels.object }}, {{ . }}{{ end }}"
           description: "`ozone doctor` names the cause, the effect and the next command."
       - alert: OzoneReconDown
         expr: absent(recon_findings)
@@ -35,12 +35,12 @@ groups:
           severity: warning
         annotations:
           summary: "Recon exports no findings, so no other alert of this group can fire"
-          description: "Run `systemctl status ozone-recon`. `ozone doctor` works without Recon."
+          description: "Run `ozone host status` on the managers, and check the key of Prometheus. `ozone doctor` works without Recon."
       - alert: OzoneReconBehind
         expr: recon_lag_seconds > 60
         for: 15m
         labels:
           severity: info
         annotations:
-          summary: "Recon's copy of the namespace is {{ $value | humanizeDuration }} old"
+          summary: "The copy of the namespace in Recon {{ $labels.instance }} is {{ $value | humanizeDuration }} old"
           description: "The log of Recon names the cause. If it compares its rows again and again, raise ozone.om.change.feed.size."

@@ -39,6 +39,7 @@ fill() {
   cp -rT --no-preserve=mode deploy "$prefix/share/ozone"
   # Messages name pages by their paths in the source tree.
   install -d "$prefix/share/doc/ozone"
+  install -D -m 644 -t "$prefix/share/ozone" deploy/prometheus-alerts.yml deploy/grafana-dashboard.json
   cp -r --no-preserve=mode docs "$prefix/share/doc/ozone"
   [[ -z $html ]] || cp -r --no-preserve=mode "$html" "$prefix/share/doc/ozone/html"
 }

@@ -3,15 +3,13 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ozone_common::supervisor;
-use ozone_proto::GRANTS_CLIENT_VERSION;
-use ozone_proto::encryption::Suite;
 use ozone_proto::namespace::{
     BlockLocation, BlockSource, CloseSessionRequest, KeepAliveRequest, KeepAliveResponse,
-    OpenSessionRequest, OpenSessionResponse, RenewLeasesRequest, RenewLeasesResponse,
+    MountCounts, OpenSessionRequest, OpenSessionResponse, RenewLeasesRequest, RenewLeasesResponse,
     ReturnDelegationRequest,
 };
 use ozone_proto::om::om_request::Body as Request;
@@ -32,8 +30,6 @@ pub struct Session {
     id: u64,
     lease: Duration,
     expired: AtomicBool,
-    /// The OM has announced authenticated encryption.
-    authenticates: AtomicBool,
     /// Send time of the last acknowledged keepalive.
     renewed: Mutex<Instant>,
     /// Object ids of open files. Shared with the session that resumes this one.
@@ -43,6 +39,7 @@ pub struct Session {
     readers: tokio::sync::Mutex<HashMap<u64, usize>>,
     keepalive_task: Mutex<Option<AbortHandle>>,
     pools: Mutex<Vec<Arc<BlockPool>>>,
+    counts: OnceLock<fn() -> MountCounts>,
 }
 
 impl Session {
@@ -56,12 +53,12 @@ impl Session {
     }
 
     /// Continues the session `id` of the process that `client` [succeeds](Client::succeed). Sends no request, so the session
-    /// may have expired. It must be renewed before its first writer starts, to learn the encryption.
+    /// may have expired.
     pub fn adopt(client: &Client, id: u64, lease: Duration) -> Arc<Self> {
         let opened = OpenSessionResponse {
             session: id,
             lease_ms: u64::try_from(lease.as_millis()).unwrap_or(u64::MAX),
-            authenticates: false,
+            authenticates: true,
         };
         Self::run(
             client.namespace().om().clone(),
@@ -109,7 +106,12 @@ impl Session {
                 ));
             }
         };
-        Ok(Self::run(om, &response, sent, expired))
+        let session = Self::run(om, &response, sent, expired);
+        if !response.authenticates {
+            session.close().await;
+            return Err(ClientError::outdated_oms());
+        }
+        Ok(session)
     }
 
     fn run(
@@ -123,12 +125,12 @@ impl Session {
             id: response.session,
             lease: Duration::from_millis(response.lease_ms.max(1)),
             expired: AtomicBool::new(false),
-            authenticates: AtomicBool::new(response.authenticates),
             renewed: Mutex::new(sent),
             opens: expired.map(|old| old.opens.clone()).unwrap_or_default(),
             readers: tokio::sync::Mutex::default(),
             keepalive_task: Mutex::default(),
             pools: Mutex::default(),
+            counts: expired.map(|old| old.counts.clone()).unwrap_or_default(),
         });
         let keepalive_task = supervisor::spawn(
             "keepalive",
@@ -143,17 +145,14 @@ impl Session {
         self.id
     }
 
+    /// Adds the result of `counts` to each keepalive of this session and its successors.
+    pub fn report(&self, counts: fn() -> MountCounts) {
+        self.counts.get_or_init(|| counts);
+    }
+
     /// Returns the silence after which the session may expire.
     pub fn lease(&self) -> Duration {
         self.lease
-    }
-
-    /// Returns the encryption for new writers.
-    pub(crate) fn suite(&self) -> Suite {
-        match self.authenticates.load(Ordering::Relaxed) {
-            true => Suite::Authenticated,
-            false => Suite::Legacy,
-        }
     }
 
     /// Records an open file, to be announced to a new OM leader.
@@ -246,8 +245,8 @@ impl Session {
         pool
     }
 
-    /// Returns the present location of one of the session's blocks, or `None` if the OM is too old.
-    pub(crate) async fn locate_block(&self, block: &BlockSource) -> Result<Option<BlockLocation>> {
+    /// Returns the present location of one of the session's blocks.
+    pub(crate) async fn locate_block(&self, block: &BlockSource) -> Result<BlockLocation> {
         self.check()?;
         let namespace = Namespace::new(self.om.clone());
         namespace.locate_block(self.id, block).await
@@ -331,13 +330,6 @@ impl Session {
             .call_within(Request::RenewLeases(request), self.lease)
             .await?
         {
-            // It would take delegations back without a recall.
-            Some(Response::RenewLeases(response)) if response.protocol < GRANTS_CLIENT_VERSION => {
-                Err(ClientError::protocol(
-                    "OM",
-                    "the leader is too old for this mount: upgrade the OMs first",
-                ))
-            }
             Some(Response::RenewLeases(response)) => Ok(response),
             _ => Err(ClientError::protocol(
                 "OM",
@@ -359,6 +351,7 @@ impl Session {
             announcing,
             open_files: opens,
             lists_holdings: false,
+            counts: self.counts.get().map(|counts| counts()),
         };
         self.send_keep_alive(request).await
     }
@@ -372,8 +365,6 @@ impl Session {
         match response {
             Ok(Some(Response::KeepAlive(response))) => {
                 *self.renewed.lock() = sent;
-                self.authenticates
-                    .fetch_or(response.authenticates, Ordering::Relaxed);
                 Ok(response)
             }
             Ok(_) => Err(ClientError::protocol(

@@ -10,6 +10,7 @@
 mod assembly;
 mod cache;
 mod coherence;
+mod counts;
 mod data;
 mod disk_cache;
 mod errno;

@@ -105,11 +105,8 @@ impl Connection {
             return Ok(reply);
         }
         if head.uri.path() == "/prom" {
-            let text = telemetry::metrics_handle().map(telemetry::render_metrics);
-            return Ok(reply::typed(
-                "text/plain; version=0.0.4",
-                text.unwrap_or_default(),
-            ));
+            let text = telemetry::render_metrics().await;
+            return Ok(reply::typed(telemetry::METRICS_TYPE, text));
         }
         let (has_body, is_read) = (!body.is_end_stream(), head.method == Method::GET);
         let body = RequestBody::new(

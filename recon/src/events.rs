@@ -60,7 +60,8 @@ impl Timeline {
 
     fn push(&mut self, at_ms: u64, source: &str, severity: Option<Severity>, text: &str) {
         self.events.push_back(Event {
-            id: self.last_id() + 1,
+            // An id is the cursor of a page, which another Recon may serve.
+            id: at_ms.max(self.last_id() + 1),
             at_ms,
             source: source.to_owned(),
             severity,
@@ -221,6 +222,7 @@ mod tests {
 
     fn finding(problem: &str) -> Finding {
         Finding {
+            object: String::new(),
             rule: "disk_full",
             severity: Severity::Warning,
             problem: problem.to_owned(),
@@ -254,6 +256,15 @@ mod tests {
         timeline.add_evictions(2, &[]);
         timeline.add_evictions(3, &reported);
         assert_eq!(timeline.events.len(), 1);
+    }
+
+    #[test]
+    fn an_id_marks_the_same_time_in_a_longer_history() {
+        let (mut long, mut short) = (Timeline::default(), Timeline::default());
+        long.push(1000, "recon", None, "");
+        long.push(2000, "leader", None, "");
+        short.push(2000, "leader", None, "");
+        assert_eq!(long.last_id(), short.last_id());
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod error;
 mod events;
 mod history;
 pub mod hosts;
+mod metrics;
 mod mirror;
 mod recon;
 mod server;

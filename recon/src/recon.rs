@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use ozone_client::{Client, ClientConfig, ClientError};
 use ozone_common::clock::tick;
-use ozone_common::metric;
 use ozone_common::supervisor;
 use ozone_proto::monitor::{FollowRequest, FollowResponse};
 use parking_lot::Mutex;
@@ -14,7 +13,6 @@ use tokio::sync::{Notify, OnceCell};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Freshness, Meter, Observation, Probe, Rates, Service};
-use crate::doctor::{Diagnosis, Severity, rule_names};
 use crate::events::EventLog;
 use crate::history::History;
 use crate::mirror::{self, Mirror};
@@ -179,13 +177,7 @@ impl Recon {
                 self.pause(SAMPLE_INTERVAL).await;
             }
         };
-        let gauges = async {
-            loop {
-                self.export(&self.seen());
-                self.pause(SAMPLE_INTERVAL).await;
-            }
-        };
-        tokio::join!(oms, scms, mirror, surveys, events, gauges, self.sample());
+        tokio::join!(oms, scms, mirror, surveys, events, self.sample());
     }
 
     fn is_idle(&self) -> bool {
@@ -353,42 +345,6 @@ impl Recon {
             *self.rates.lock() = rates;
             sleep(SAMPLE_INTERVAL.saturating_sub(started.elapsed())).await;
         }
-    }
-
-    /// Sets the gauges of `/prom`.
-    fn export(&self, seen: &Observation) {
-        let findings = Diagnosis::of(seen).findings;
-        for (rule, severity) in
-            rule_names().flat_map(|rule| Severity::ALL.map(|severity| (rule, severity)))
-        {
-            let count = findings
-                .iter()
-                .filter(|it| (it.rule, it.severity) == (rule, severity))
-                .count();
-            metrics::gauge!(metric::RECON_FINDINGS, "rule" => rule, "severity" => severity.as_str()).set(count as f64);
-        }
-        // Without SCM these figures are unknown, not 0.
-        let known = |value: f64| seen.status().map_or(f64::NAN, |_| value);
-        let space = seen.storage();
-        let kinds = ["capacity", "blocks", "metadata", "logs", "reserved", "free"].into_iter();
-        for (kind, bytes) in kinds.zip([
-            space.capacity,
-            space.blocks,
-            space.metadata,
-            space.logs,
-            space.reserved,
-            space.free,
-        ]) {
-            metrics::gauge!(metric::RECON_STORAGE_BYTES, "kind" => kind).set(known(bytes as f64));
-        }
-        for state in ["HEALTHY", "STALE", "DEAD"] {
-            let count = seen
-                .datanodes()
-                .filter(|node| node.0.health == state)
-                .count();
-            metrics::gauge!(metric::RECON_DATANODES, "state" => state).set(known(count as f64));
-        }
-        metrics::gauge!(metric::RECON_LAG_SECONDS).set(self.lag());
     }
 
     /// Takes the last changes, so that a restart of the whole cluster needs no comparison.

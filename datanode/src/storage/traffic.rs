@@ -29,6 +29,11 @@ impl Traffic {
 
     /// Counts one read or write on `volume`.
     pub(crate) fn count_on_disk(&self, volume: &Volume, bytes: Work) {
+        match bytes {
+            Work::Request => {}
+            Work::Read(bytes) => volume.io().metrics.read.increment(bytes),
+            Work::Written(bytes) => volume.io().metrics.written.increment(bytes),
+        }
         let dir = volume.dir().to_string_lossy();
         for work in [Work::Request, bytes] {
             self.load.count([Source::Disk(&dir)], work);

@@ -3,10 +3,13 @@
 //! Reads, writes and fsyncs have separate thread limits, so a slow fsync never delays the start of a read, and many
 //! fsyncs can overlap.
 
+use std::path::Path;
 use std::sync::Arc;
+use std::time::Instant;
 
 use tokio::sync::Semaphore;
 
+use super::disk_metrics::DiskMetrics;
 use super::stall::{StallLimit, Watchdog};
 use crate::error::{OpError, OpResult};
 
@@ -26,10 +29,11 @@ pub enum Lane {
 pub struct IoLanes {
     /// Threads and watchdog of each [`Lane`].
     lanes: [(Arc<Semaphore>, Arc<Watchdog>); 3],
+    pub(crate) metrics: DiskMetrics,
 }
 
 impl IoLanes {
-    pub(crate) fn new(limit: &StallLimit) -> Self {
+    pub(crate) fn new(dir: &Path, limit: &StallLimit) -> Self {
         let lane = |threads| {
             (
                 Arc::new(Semaphore::new(threads)),
@@ -39,6 +43,7 @@ impl IoLanes {
         let (read, write, sync) = (lane(32), lane(16), lane(64));
         Self {
             lanes: [read, write, sync],
+            metrics: DiskMetrics::new(dir),
         }
     }
 
@@ -63,10 +68,14 @@ impl IoLanes {
         let (threads, watchdog) = self.lanes[lane as usize].clone();
         let permit = threads.acquire_owned().await;
         let permit = permit.map_err(|_| OpError::internal("shutting down"))?;
+        let latency = self.metrics.latencies[lane as usize].clone();
         // The thread holds the permit. Otherwise cancelled callers would let a stalled disk exhaust the thread pool.
         let work = move || {
             let _permit = permit;
-            watchdog.watch(work)
+            let began = Instant::now();
+            let done = watchdog.watch(work);
+            latency.record(began.elapsed());
+            done
         };
         match ozone_kv::blocking(work).await {
             Ok(done) => done,

@@ -1,5 +1,6 @@
 //! The data volumes of a datanode: identity, health and free space (docs/adr/0018-disk-identities.md).
 
+mod disk_metrics;
 mod drain;
 mod fence;
 mod io;
@@ -221,7 +222,7 @@ impl Volume {
             disk: fence.clone(),
             fence,
             db,
-            io: IoLanes::new(&settings.stall),
+            io: IoLanes::new(&dir, &settings.stall),
             creations,
             sync_times: SyncTimes::new(settings.stall.clock.clone()),
             reserve: settings.reserve,

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use dashmap::DashSet;
 use ozone_common::clock::Clock;
-use ozone_common::metric;
 use tokio::sync::{Semaphore, watch};
 
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::write_buffer::Commit;
+use crate::counts;
 use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
 use crate::session::tasks::Tasks;
 use crate::settings::TICK;
@@ -116,7 +116,7 @@ impl BackgroundFlusher {
                 self.begin_flush(Commit::Aged, |inode| self.flusher.is_aged(inode.data()));
                 self.flusher.close_idle_writers();
                 self.inodes.expire_appends(self.clock.monotonic());
-                metrics::gauge!(metric::FS_DIRTY_BYTES).set(self.dirty.budget().used() as f64);
+                counts::set_dirty(self.dirty.budget().used());
                 due = self.clock.monotonic() + self.clock.until_tick(TICK);
             }
             let wait = due.saturating_sub(self.clock.monotonic());

@@ -5,6 +5,7 @@ pub(crate) mod busy_poll;
 mod call;
 mod convert;
 mod dir;
+pub(crate) mod feed;
 mod gate;
 pub(crate) mod handover;
 pub(crate) mod init;
@@ -13,6 +14,7 @@ pub(crate) mod kernel;
 mod locks;
 mod narrow_positions;
 pub(crate) mod notify_threads;
+mod old_kernel;
 mod page_reads;
 mod read_buffer;
 mod reply;
@@ -34,6 +36,7 @@ use fuser::{
 };
 use tokio::runtime::Handle;
 
+use crate::counts;
 use crate::fuse::busy_poll::BusyPoll;
 use crate::fuse::call::Call;
 use crate::fuse::convert::{caller_of, node_of, owned, rename_target, time};
@@ -41,12 +44,14 @@ use crate::fuse::handover::Handover;
 use crate::fuse::narrow_positions::NarrowPositions;
 use crate::fuse::reply::{done, xattr};
 use crate::host::processes::is_32_bit;
+use crate::profile::recording::{Profiler, note_bytes};
 use crate::vfs::arguments::{Changes, FileRange, Name, NewNode};
 use crate::vfs::epoch::CurrentVfs;
 use crate::wire::{InodeKind, XAttr};
 
 /// Serves the [`CurrentVfs`] to the kernel.
 pub(crate) struct Fuse {
+    pub(crate) profiler: Arc<Profiler>,
     vfs: Arc<CurrentVfs>,
     runtime: Handle,
     narrow: Arc<NarrowPositions>,
@@ -63,13 +68,15 @@ impl Fuse {
         restrictions: String,
     ) -> Self {
         let narrow = Arc::new(NarrowPositions::restore(vfs.get().ledger()));
+        let handover = Arc::new(Handover::new(restrictions));
         Self {
             vfs,
             busy_poll,
             runtime: Handle::current(),
-            handover: Arc::new(Handover::new(restrictions)),
             narrow,
-            waits: Arc::default(),
+            waits: Arc::new(start::Waits::new(handover.gate.interrupts.clone())),
+            profiler: Arc::default(),
+            handover,
         }
     }
 
@@ -120,6 +127,9 @@ impl Filesystem for Fuse {
         _: fuser::StatxMask,
         reply: fuser::ReplyStatx,
     ) {
+        if old_kernel::is_imitated() {
+            return reply.error(Errno::ENOSYS);
+        }
         let vfs = self.vfs.get();
         let work = async move { vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await };
         self.run(req, ("statx", ino.0), reply, work, reply::statx);
@@ -335,6 +345,9 @@ impl Filesystem for Fuse {
         _: Owner,
         reply: ReplyCreate,
     ) {
+        if old_kernel::is_imitated() {
+            return reply.error(Errno::ENOSYS);
+        }
         let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
         let work = async move {
@@ -366,7 +379,11 @@ impl Filesystem for Fuse {
             }
         };
         let call = Call::read(ino.0, offset, size, owner.is_none());
-        self.run(req, call, reply, work, |reply, data| reply.data(&data));
+        self.run(req, call, reply, work, |reply, data| {
+            note_bytes(data.len() as u64, 0);
+            counts::add_read(data.len());
+            reply.data(&data);
+        });
     }
 
     fn write(

@@ -14,10 +14,13 @@ use std::time::Instant;
 use fuser::Request;
 use futures::future::{BoxFuture, FutureExt};
 use metrics::Histogram;
+use ozone_client::timesheet::Measurement;
 use ozone_common::supervisor::{Supervisor, panic_message};
 use ozone_common::{metric, request};
 use tokio::runtime::Handle;
 
+use crate::cache::alias::inode_of;
+use crate::counts;
 use crate::errno::Result;
 use crate::fuse::Fuse;
 use crate::fuse::abandoned::{Abandoned, Listing};
@@ -28,7 +31,7 @@ use crate::fuse::page_reads::PageReads;
 use crate::fuse::reply::{self, Grant, Grants, Refuse};
 use crate::kernel::invalidator::Invalidator;
 use crate::ledger::change::Change;
-use crate::profile::Profiler;
+use crate::profile::recording::Sample;
 use crate::vfs::Vfs;
 
 /// Copying this much takes longer than waking another reader.
@@ -43,6 +46,13 @@ pub(super) struct Waits {
 }
 
 impl Waits {
+    pub(super) fn new(interrupts: Interrupts) -> Self {
+        Self {
+            interrupts,
+            ..Self::default()
+        }
+    }
+
     /// Completes when no program needs the reply any longer. Returns a listing if the work must continue.
     async fn unwanted(&self, thread: Option<NonZeroU32>, call: Call) -> Option<Listing<'_>> {
         match (thread, call.kind) {
@@ -141,16 +151,19 @@ impl Fuse {
 
     /// Starts `work`, and counts it for the gate and the metrics.
     fn start(&self, req: &Request, call: (&'static str, u64), work: BoxFuture<'static, ()>) {
-        let (vfs, running) = (self.vfs.get(), self.handover.gate.enter());
-        let (started, profiler) = (Instant::now(), profiler_of(&vfs));
+        let (vfs, work) = (self.vfs.get(), self.handover.admit(work));
+        let work = match self.sample(req, &vfs, call) {
+            Some(sample) => sample.observe(work),
+            None => work,
+        };
+        let started = Instant::now();
         let counted = work.map(move |()| {
-            drop(running);
-            record_latency(call, started, profiler);
+            record_latency(call.0, started);
         });
         if start(&self.runtime, vfs.supervisor(), call.0, counted) {
             self.busy_poll.after_reply(req.pid(), started);
         }
-        self.handover.gate.before_read();
+        self.handover.gate.before_read(req.request_id());
     }
 
     /// Runs a step that needs no task. Its panic fails the mount, and must not end this reader: the end of the session
@@ -182,11 +195,20 @@ impl Fuse {
             self.busy_poll.before_bulk_request();
         }
     }
-}
 
-/// Returns the profiler if it records.
-pub(super) fn profiler_of(vfs: &Vfs) -> Option<Arc<Profiler>> {
-    vfs.profiler().is_on().then(|| vfs.profiler().clone())
+    /// Returns `None` unless a profile counts the request.
+    pub(super) fn sample(
+        &self,
+        req: &Request,
+        vfs: &Vfs,
+        (op, node): (&'static str, u64),
+    ) -> Option<Sample> {
+        if !Measurement::is_running() {
+            return None;
+        }
+        self.profiler
+            .sample(&caller_of(req), op, vfs.nodes().ino(inode_of(node)))
+    }
 }
 
 /// Fetches the rows of the nodes that the request has from an earlier server.
@@ -237,19 +259,13 @@ async fn discard(vfs: &Vfs, call: Call, grant: Grant) {
     }
 }
 
-pub(super) fn record_latency(
-    (op, node): (&'static str, u64),
-    started: Instant,
-    profiler: Option<Arc<Profiler>>,
-) {
+pub(super) fn record_latency(op: &'static str, started: Instant) {
     thread_local! {
         /// Finding a histogram in the registry costs more than many requests.
         static HISTOGRAMS: RefCell<BTreeMap<&'static str, Histogram>> = RefCell::default();
     }
     let took = started.elapsed();
-    if let Some(profiler) = profiler {
-        profiler.record((op, node), took);
-    }
+    counts::add_call(op, took);
     HISTOGRAMS.with_borrow_mut(|histograms| {
         let register = || metrics::histogram!(metric::FS_REQUEST_SECONDS, "op" => op);
         histograms.entry(op).or_insert_with(register).record(took);

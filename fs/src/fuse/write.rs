@@ -5,13 +5,16 @@ use std::time::Instant;
 use bytes::Bytes;
 use fuser::{FileHandle, LockOwner, OpenFlags, ReplyWrite, Request, WriteFlags};
 use futures::FutureExt;
+use ozone_client::timesheet::Waited;
 
 use crate::cache::write_buffer::request::Write;
+use crate::counts;
 use crate::fuse::call::Call;
 use crate::fuse::convert::caller_of;
-use crate::fuse::start::{profiler_of, record_latency};
+use crate::fuse::start::record_latency;
 use crate::fuse::{Fuse, reply};
 use crate::ledger::change::is_resent;
+use crate::profile::recording::note_bytes;
 use crate::vfs::arguments::FileRange;
 
 /// Longest copy of one request, in bytes. The reply counts them in 32 bits.
@@ -56,7 +59,10 @@ impl Fuse {
             ("copy_file_range", ino.0),
             reply,
             work,
-            |reply, copied| reply.written(u32::try_from(copied).unwrap_or(u32::MAX)),
+            |reply, copied| {
+                note_bytes(copied, copied);
+                reply.written(u32::try_from(copied).unwrap_or(u32::MAX));
+            },
         );
     }
 
@@ -72,11 +78,16 @@ impl Fuse {
         let size = u32::try_from(data.len()).unwrap_or(u32::MAX);
         let started = Instant::now();
         self.announce_transfer(data.len());
+        counts::add_written(data.len());
         let vfs = self.vfs.get();
         if vfs.supervisor().failure().is_some() {
             return reply.error(fuser::Errno::EIO);
         }
-        let respond = move |reply: ReplyWrite, ()| reply.written(size);
+        let respond = move |reply: ReplyWrite, ()| {
+            note_bytes(0, size.into());
+            reply.written(size);
+        };
+        let sample = self.sample(req, &vfs, (call.op, call.node));
         let is_plain =
             !is_resent(req.request_id().0) && self.waits.abandoned.changes_before(&call).is_empty();
         let admitted = match is_plain {
@@ -87,16 +98,19 @@ impl Fuse {
             Ok(Some(file)) => {
                 let mut reply = Some(reply);
                 let delay = vfs.buffer_write(file, data, || {
+                    if let Some(sample) = sample {
+                        sample.finish((0, size.into()), Waited::default());
+                    }
                     if let Some(reply) = reply.take() {
                         reply.written(size);
                     }
-                    record_latency((call.op, call.node), started, profiler_of(&vfs));
+                    record_latency(call.op, started);
                 });
                 return match delay.zip(reply) {
                     Some((delay, reply)) => self.run(req, call, reply, delay.map(Ok), respond),
                     None => {
                         self.busy_poll.after_reply(req.pid(), started);
-                        self.handover.gate.before_read();
+                        self.handover.gate.before_read(req.request_id());
                     }
                 };
             }

@@ -26,6 +26,7 @@ use ozone_client::Client;
 use ozone_common::supervisor::TaskPanic;
 use tokio::sync::watch;
 
+use crate::counts;
 use crate::disk_cache::DiskCache;
 use crate::errno::FsError;
 use crate::fuse::handover::Handover;
@@ -274,11 +275,13 @@ async fn open_disk_cache(
 fn settings(path: &Path, options: &MountOptions, ledger: Ledger) -> Settings {
     // The session outlasts its servers.
     let process = if options.has_guard {
+        counts::include_process();
         std::os::unix::process::parent_id()
     } else {
         std::process::id()
     };
     let host = nix::unistd::gethostname().unwrap_or_default();
+    // Recon takes the labels of its metrics from this form.
     let description = format!(
         "mount {} on {} (pid {})",
         path.display(),

@@ -10,6 +10,7 @@ use parking_lot::RwLock;
 use prost::Message;
 
 use crate::cache::inode::Inode;
+use crate::counts;
 use crate::errno::Result;
 use crate::ledger::{Kind, Ledger};
 use crate::session::eviction::Eviction;
@@ -94,6 +95,7 @@ impl Sessions {
             record(&ledger, &session);
             session
         };
+        session.report(counts::report);
         let number = Arc::new(AtomicU64::new(session.id()));
         Ok(Self {
             client: client.clone(),

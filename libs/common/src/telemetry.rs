@@ -8,10 +8,11 @@ use std::path::PathBuf;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
+use crate::metric::{COUNT_BOUNDS, LATENCY_BOUNDS, process_page};
 use crate::rotating_file::RotatingFile;
 use crate::supervisor;
 
@@ -32,6 +33,9 @@ pub const LOG_LEVEL_ENV: &str = "OZONE_LOGLEVEL";
 /// - foyer logs every unreadable page. The mount counts them.
 pub const DEFAULT_LEVEL: &str =
     "info,openraft=error,openraft::raft=off,fuser::mnt=error,s3s=off,foyer=off";
+
+/// The content type of Prometheus' text format.
+pub const METRICS_TYPE: &str = "text/plain; version=0.0.4";
 
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -97,7 +101,12 @@ pub fn metrics_handle() -> Result<&'static PrometheusHandle, TelemetryError> {
     static HANDLE: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
     HANDLE
         .get_or_init(|| {
-            let recorder = PrometheusBuilder::new().build_recorder();
+            let times = Matcher::Suffix("_seconds".to_owned());
+            let builder = PrometheusBuilder::new().set_buckets(&COUNT_BOUNDS).ok()?;
+            let builder = builder
+                .set_buckets_for_metric(times, &LATENCY_BOUNDS)
+                .ok()?;
+            let recorder = builder.build_recorder();
             let handle = recorder.handle();
             metrics::set_global_recorder(recorder).ok()?;
             start_upkeep(handle.clone());
@@ -122,10 +131,16 @@ fn start_upkeep(handle: PrometheusHandle) {
     }
 }
 
-/// Renders all metrics in the Prometheus text format.
-pub fn render_metrics(handle: &PrometheusHandle) -> String {
-    handle.run_upkeep();
-    handle.render()
+/// Renders the metrics of this process in the format [`METRICS_TYPE`].
+pub async fn render_metrics() -> String {
+    let render = || {
+        let recorded = metrics_handle().map(PrometheusHandle::render);
+        format!("{}{}", recorded.unwrap_or_default(), process_page())
+    };
+    // It fails only while the runtime shuts down.
+    tokio::task::spawn_blocking(render)
+        .await
+        .unwrap_or_default()
 }
 
 fn filter(options: &LogOptions) -> Result<EnvFilter, TelemetryError> {
@@ -213,11 +228,17 @@ mod tests {
         assert!(matches!(writer(&file), Err(TelemetryError::LogFile { .. })));
     }
 
-    #[test]
-    fn counters_are_rendered() {
-        let handle = metrics_handle().unwrap();
+    #[tokio::test]
+    async fn counters_histograms_and_the_process_are_rendered() {
+        metrics_handle().unwrap();
         metrics::counter!("telemetry_test_total", "op" => "x").increment(3);
-        let text = render_metrics(handle);
+        metrics::histogram!("telemetry_test_seconds").record(0.002);
+        let text = render_metrics().await;
+        assert!(
+            text.contains("telemetry_test_seconds_bucket{le=\"0.0025\"} 1"),
+            "{text}"
+        );
+        assert!(text.contains("\nprocess_open_fds "), "{text}");
         assert!(text.contains("telemetry_test_total{op=\"x\"} 3"), "{text}");
     }
 }

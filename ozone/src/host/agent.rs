@@ -9,7 +9,7 @@ use ozone_common::clock::{Clock, SystemClock};
 use ozone_proto::scm::{ServiceOrder, ServiceReport};
 use tokio::process::Command;
 
-use super::service::Service;
+use super::service::{Service, port};
 use super::site::Host;
 use super::{control, settings};
 use crate::daemon::blocking;
@@ -31,16 +31,19 @@ pub(super) struct Agent {
 impl Agent {
     /// Returns `None` unless `service` is one of `host`.
     pub(super) fn new(host: &Host, service: Service) -> Option<Self> {
+        let key = service.http_keys().first();
+        let metrics_port = key.and_then(|key| port(&host.config, key).ok());
         host.runs(service).then(|| Self {
             host: host.clone(),
             service,
-            program: std::env::current_exe().unwrap_or_else(|_| "ozone".into()),
+            program: crate::program::installed(),
             report: ServiceReport {
                 host: host.address.clone(),
                 service: service.to_string(),
                 started_ms: SystemClock::new().wall_ms(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 settings: Some(settings::running(&host.config)),
+                metrics_port: metrics_port.unwrap_or(0).into(),
                 ..Default::default()
             },
         })

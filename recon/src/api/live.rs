@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::StreamExt;
-use ozone_common::config::{Config, ConfigError, om_nodes, scm_nodes};
 use ozone_common::http::fetch;
 use ozone_common::trace::{self, Span};
-use ozone_proto::address::HTTP_PORT;
 
 use super::replies::live::{Activity, Mount, Role, Server, SlowRequest, Traces, Waiter};
 use super::{ApiError, Call, Result};
-use crate::cluster::{Load, Member, Observation};
+use crate::cluster::{Load, Member};
 use crate::doctor::{Diagnosis, Report};
 use crate::events::Event;
 use crate::history::Point;
+use crate::hosts::DATANODE;
+use crate::metrics::targets;
 
 const SPANS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The servers that are asked for their spans: at most, and at a time.
@@ -106,37 +106,12 @@ pub(super) async fn load(call: Call) -> Result<Load> {
     Ok(Load::measure(&call.app.recon.probe, &seen).await)
 }
 
-/// Returns the HTTP addresses of the servers. The OMs and SCMs are at the hosts of their client addresses.
-fn http_addresses(
-    config: &Config,
-    seen: &Observation,
-) -> std::result::Result<Vec<String>, ConfigError> {
-    let mut addresses = Vec::new();
-    for (nodes, key) in [
-        (om_nodes(config)?, "ozone.om.http-address"),
-        (scm_nodes(config)?, "ozone.scm.http-address"),
-    ] {
-        for node in nodes {
-            addresses.push(
-                node.address
-                    .with_port(config.get_address(&node.key(config, key))?.port)
-                    .to_string(),
-            );
-        }
-    }
-    let running = seen.datanodes().filter(|node| !node.is_silent());
-    addresses.extend(
-        running
-            .filter_map(|node| node.0.datanode.as_ref()?.address(HTTP_PORT))
-            .take(MAX_SERVERS),
-    );
-    Ok(addresses)
-}
-
 /// The newest sampled requests that have reached a server, with the spans that the servers still have.
 pub(super) async fn traces(call: Call) -> Result<Traces> {
-    let addresses =
-        http_addresses(&call.app.config, &call.seen()).map_err(ApiError::unavailable)?;
+    let mut servers = targets(&call.app.config, &call.seen()).map_err(ApiError::unavailable)?;
+    servers.retain(|it| it.service != "s3g");
+    servers.sort_by_key(|it| it.service == DATANODE);
+    let addresses = Vec::from_iter(servers.into_iter().take(MAX_SERVERS).map(|it| it.address));
     let ask = |address: String| async move {
         let body = fetch(&format!("http://{address}/spans"), SPANS_TIMEOUT)
             .await

@@ -8,6 +8,8 @@ mod rules;
 mod tests;
 mod tolerance;
 
+use std::fmt::Display;
+
 use ozone_common::names::printable;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -48,6 +50,10 @@ pub struct Finding {
     /// The name of the rule's file.
     pub rule: &'static str,
     pub severity: Severity,
+    /// The host, server, disk, bucket or mount that has the problem; empty for the cluster. It identifies an alert, so it
+    /// must not change while the problem lasts.
+    #[serde(skip)]
+    pub object: String,
     pub problem: String,
     pub cause: String,
     /// On users.
@@ -71,12 +77,24 @@ impl Finding {
         Self {
             rule: "",
             severity,
+            object: empty(),
             problem: sentence(problem),
             cause: empty(),
             effect: empty(),
             command: empty(),
             action: None,
         }
+    }
+
+    fn about(self, object: impl Display) -> Self {
+        Self {
+            object: printable(&object.to_string()),
+            ..self
+        }
+    }
+
+    fn about_disk(self, server: impl Display, dir: &str) -> Self {
+        self.about(format_args!("disk {dir} of {server}"))
     }
 
     fn cause(self, text: impl Into<String>) -> Self {

@@ -1,8 +1,11 @@
 //! The HTTP front of Recon: the console's files, sign-in, and the checks that every request passes.
 
+mod cookie;
 mod key_cache;
+mod prometheus;
 mod session;
 mod share;
+mod sign_outs;
 #[cfg(test)]
 mod tests;
 mod visitor;
@@ -23,6 +26,7 @@ use ozone_security::origin::Proxies;
 pub(crate) use self::key_cache::KeyCache;
 pub(crate) use self::session::Sessions;
 pub(crate) use self::share::SharedFile;
+pub(crate) use self::sign_outs::SignOuts;
 pub(crate) use self::visitor::Visitor;
 use crate::api::openapi::{self, Route, Verb};
 use crate::api::replies::Json;
@@ -72,9 +76,12 @@ pub(crate) struct App {
     /// Whether security is on.
     pub(crate) secure: bool,
     pub(crate) has_tls: bool,
+    /// Where users reach the console, if it has a public name.
+    pub(crate) public_url: Option<String>,
     pub(crate) proxies: Proxies,
     pub(crate) keys: Arc<KeyCache>,
     pub(crate) sessions: Sessions,
+    pub(crate) sign_outs: Arc<SignOuts>,
     pub(crate) shares: api::RecentShares,
     pub(crate) audit: Option<AuditLog>,
 }
@@ -108,6 +115,8 @@ pub(crate) fn router(app: App, monitoring: Router) -> Router {
         )
     };
     let routes = router
+        .route("/prom", get(prometheus::scrape))
+        .route("/prom/targets", get(prometheus::discover))
         .nest(openapi::ROOT, openapi::router(api_routes()))
         .with_state(app.clone())
         .merge(monitoring)
@@ -123,8 +132,6 @@ async fn guard_monitoring(request: Request, next: Next) -> Response {
         .unwrap_or_default();
     let admitted = match request.uri().path() {
         "/health" => Ok(()),
-        // As in Apache Ozone. Prometheus then needs no administrator's key.
-        "/prom" => visitor.check_sees_anything(),
         _ => visitor.check_sees_cluster(),
     };
     match admitted {

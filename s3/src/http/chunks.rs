@@ -8,7 +8,6 @@ use futures::{StreamExt, TryStreamExt, stream};
 use http::HeaderMap;
 use http_body_util::{BodyDataStream, StreamBody};
 use hyper::body::Frame;
-use ozone_common::gateway::RequestBody;
 use s3s::Body;
 
 /// Maximum size of a forwarded unsigned chunk, in bytes.
@@ -35,7 +34,10 @@ struct ChunkLimiter {
 }
 
 /// Wraps an `aws-chunked` body to bound its chunk size. Other bodies are unchanged.
-pub(crate) fn bounded(headers: &HeaderMap, body: RequestBody) -> Body {
+pub(crate) fn bounded(
+    headers: &HeaderMap,
+    body: impl hyper::body::Body<Data = Bytes, Error = hyper::Error> + Send + 'static,
+) -> Body {
     let mode = headers
         .get("x-amz-content-sha256")
         .map(|mode| mode.as_bytes());

@@ -14,6 +14,7 @@ use crate::gateway::Gateway;
 use crate::http::uri::parameters;
 use crate::http::{address, allowed_headers};
 use crate::server::charge::Charge;
+use crate::server::observe::Observer;
 use crate::server::operations;
 
 /// The operations that an ACL or a policy can open to unsigned requests, besides GetObject and HeadObject.
@@ -77,6 +78,9 @@ impl S3Access for AccessCheck {
             .extensions_mut()
             .get::<Signer>()
             .map(|it| it.0.clone());
+        if let Some((name, _)) = operations::find(request.s3_op().name()) {
+            Observer::name(request.extensions_mut(), name);
+        }
         let operation = request.s3_op().name();
         let bytes = xml_digests::size(request.method(), &uri, request.headers());
         if request.credentials().is_none()

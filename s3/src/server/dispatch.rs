@@ -23,6 +23,7 @@ use crate::http::chunks;
 use crate::http::uri::bucket_of;
 use crate::object::names::AnyBucketName;
 use crate::server::access_check::AccessCheck;
+use crate::server::observe::{Counted, Observer};
 use crate::server::preflight;
 use crate::server::raw_headers::{self, FirstPass};
 use crate::server::route::CustomRoute;
@@ -52,12 +53,14 @@ impl Dispatcher {
     pub(super) async fn answer(
         &self,
         request: Parts,
-        body: RequestBody,
+        body: Counted<RequestBody>,
     ) -> S3Result<Response<Body>> {
         let granted = self.gateway.cors_headers(&request).await?;
         let response = if request.method == Method::OPTIONS {
+            Observer::name(&request.extensions, "Options");
             cors::answer_options(&request, &granted)
         } else if form::is_form(&request) {
+            Observer::name(&request.extensions, "PostObject");
             Box::pin(self.form(request, Body::http_body_unsync(body))).await
         } else {
             self.operation(request, body).await
@@ -73,7 +76,11 @@ impl Dispatcher {
         form.finish(self.call(request, file).await?)
     }
 
-    async fn operation(&self, mut request: Parts, body: RequestBody) -> S3Result<Response<Body>> {
+    async fn operation(
+        &self,
+        mut request: Parts,
+        body: Counted<RequestBody>,
+    ) -> S3Result<Response<Body>> {
         if let Some(refusal) = region::error_response(&request) {
             return Ok(refusal);
         }

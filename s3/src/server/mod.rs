@@ -4,6 +4,7 @@ mod access_check;
 mod audit;
 mod charge;
 mod dispatch;
+mod observe;
 mod operations;
 mod preflight;
 mod raw_headers;
@@ -24,7 +25,6 @@ use ozone_common::config::Config;
 use ozone_common::gateway::{
     Listener, Memory, NoResponse, RequestBody, ResponsePending, Server, StartError,
 };
-use ozone_common::metric;
 use ozone_common::net::Net;
 use ozone_common::request;
 use s3s::{Body, S3Error};
@@ -39,6 +39,7 @@ use crate::http::xml;
 use crate::server::audit::Audit;
 use crate::server::charge::Charge;
 use crate::server::dispatch::Dispatcher;
+use crate::server::observe::{Counted, Observer};
 
 const ADDRESS_KEY: &str = "ozone.s3g.http-address";
 
@@ -86,11 +87,11 @@ pub fn start<'a>(
 
 async fn handle(
     service: Arc<Dispatcher>,
-    request: Request<Incoming>,
+    mut request: Request<Incoming>,
     response_pending: ResponsePending,
     audit: Option<Audit>,
-) -> Result<Response<Body>, NoResponse> {
-    let started = Instant::now();
+) -> Result<Response<Counted<Body>>, NoResponse> {
+    let (started, observer) = (Instant::now(), Observer::begin(request.extensions_mut()));
     let (method, target) = (request.method().clone(), request.uri().path().to_owned());
     let date = signature::date(&request);
     let work = async {
@@ -106,7 +107,7 @@ async fn handle(
         let expects = parts.headers.contains_key(http::header::EXPECT);
         let body = RequestBody::new(body, expects, response_pending.clone());
         let response = match resolved {
-            Ok(()) => service.answer(parts, body).await,
+            Ok(()) => service.answer(parts, observer.received(body)).await,
             Err(refusal) => Err(refusal),
         };
         let response = response.or_else(S3Error::to_http_response);
@@ -137,16 +138,14 @@ async fn handle(
         response
     };
     let response = request::begin("s3", work).await;
+    observer.finish(response.status(), started.elapsed());
     if is_outcome_unknown(&response) {
         tracing::error!("closing the S3 connection: the outcome of a change is unknown");
         return Err(NoResponse);
     }
     // Shutdown does not wait for a streamed body: it may take long, and the client detects truncation.
     response_pending.set(response.body().bytes().is_some());
-    let status = response.status().as_u16().to_string();
-    metrics::counter!(metric::S3_REQUESTS, "status" => status).increment(1);
-    metrics::histogram!(metric::S3_REQUEST_SECONDS).record(started.elapsed().as_secs_f64());
-    Ok(response)
+    Ok(response.map(|body| observer.sent(body)))
 }
 
 fn add_common_headers(response: &mut Response<Body>) {

@@ -130,10 +130,17 @@ operations! {
          "response-cache-control" "response-content-disposition" "response-content-encoding"];
 }
 
+/// Returns the name and the query parameters of a supported operation.
+pub(super) fn find(operation: &str) -> Option<(&'static str, &'static [&'static str])> {
+    OPERATIONS.iter().find_map(|&(input, known)| {
+        let name = input.strip_suffix("Input")?;
+        (name == operation).then_some((name, known))
+    })
+}
+
 /// Rejects an operation or query parameter that is not in [`OPERATIONS`].
 pub(crate) fn check(operation: &str, uri: &Uri) -> S3Result<()> {
-    let is_requested = |(input, _): &&(&str, _)| input.strip_suffix("Input") == Some(operation);
-    let Some((_, known)) = OPERATIONS.iter().find(is_requested) else {
+    let Some((_, known)) = find(operation) else {
         let message = format!("{operation} is not implemented");
         return Err(error_with_message(S3ErrorCode::NotImplemented, message));
     };

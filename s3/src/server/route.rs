@@ -11,6 +11,7 @@ use crate::http::uri::{bucket_and_key, has_parameter, is_sts, parameters};
 use crate::http::{address, allowed_headers};
 use crate::server::access_check::admit;
 use crate::server::charge::Charge;
+use crate::server::observe::Observer;
 use crate::server::operations;
 use crate::server::raw_headers::FirstPass;
 use crate::subresource::{encryption, unconfigured};
@@ -24,6 +25,24 @@ const SUBRESOURCES: [&str; 6] = [
     "torrent",
     "uploadId",
 ];
+
+/// These names stand for several operations each.
+const STS: &str = "Sts";
+const UNCONFIGURED: &str = "Unconfigured";
+
+fn operation_of(method: &Method, uri: &Uri) -> &'static str {
+    match *method {
+        _ if is_sts(method, uri) => STS,
+        _ if unconfigured::is_match(method, uri) => UNCONFIGURED,
+        Method::HEAD => "HeadObject",
+        Method::PUT if encryption::is_match(method, uri) => "PutBucketEncryption",
+        _ if encryption::is_match(method, uri) => "GetBucketEncryption",
+        _ if versions::is_listing(method, uri) => "ListObjectVersions",
+        _ if has_parameter(uri, "attributes") => "GetObjectAttributes",
+        _ if has_parameter(uri, "annotation") => "ListObjectAnnotations",
+        _ => "GetObject",
+    }
+}
 
 /// The custom route for reads of objects, ListObjectVersions, AssumeRole, [`encryption`], [`unconfigured`] subresources
 /// and a [`FirstPass`].
@@ -76,25 +95,16 @@ impl S3Route for CustomRoute {
             return Ok(pass.end(request));
         }
         let user = self.0.users.name(request.credentials.as_ref());
+        let operation = operation_of(&request.method, &request.uri);
+        Observer::name(&request.extensions, operation);
         let is_listing = versions::is_listing(&request.method, &request.uri);
         admit(&request.extensions, &user, &request.uri, is_listing).await?;
         Charge::assign(&request.extensions, self.0.memory.of(&user), None);
-        if is_sts(&request.method, &request.uri) {
-            return self.0.sts(request).await;
+        match operation {
+            STS => return self.0.sts(request).await,
+            UNCONFIGURED => return self.0.unconfigured(&request).await,
+            _ => {}
         }
-        if unconfigured::is_match(&request.method, &request.uri) {
-            return self.0.unconfigured(&request).await;
-        }
-        let (method, uri) = (&request.method, &request.uri);
-        let operation = match *method {
-            Method::HEAD => "HeadObject",
-            Method::PUT if encryption::is_match(method, uri) => "PutBucketEncryption",
-            _ if encryption::is_match(method, uri) => "GetBucketEncryption",
-            _ if versions::is_listing(method, uri) => "ListObjectVersions",
-            _ if has_parameter(uri, "attributes") => "GetObjectAttributes",
-            _ if has_parameter(uri, "annotation") => "ListObjectAnnotations",
-            _ => "GetObject",
-        };
         operations::check(operation, &request.uri)?;
         allowed_headers::check(operation, &request.method, &request.headers)?;
         match operation {

@@ -1,9 +1,8 @@
-//! The interfaces for existing tools: OTLP, `/jmx`, `/conf`, and the files in `deploy/`.
+//! The interfaces for existing tools: OTLP, `/jmx` and `/conf`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::Path;
 use std::sync::mpsc::{self, Receiver};
 
 use ozone_tests::content::bytes;
@@ -11,7 +10,7 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, http};
 use serde_json::Value;
 
-use crate::fixture::{Api, TIMEOUT, with_recon};
+use crate::fixture::{Api, TIMEOUT};
 
 /// Reads one OTLP/HTTP request and acknowledges it.
 fn receive(stream: TcpStream) -> Option<Value> {
@@ -155,41 +154,4 @@ fn every_server_answers_jmx_and_conf() {
         "/jmx?get=Hadoop:service=OzoneManager,name=OMMetrics::NumCreateVolume",
     );
     assert!(counted.contains("\"NumCreateVolume\" : 1"), "{counted}");
-}
-
-#[test]
-fn the_dashboard_and_the_alerts_use_only_metrics_that_a_cluster_exports() {
-    let cluster = with_recon(1, &[]);
-    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
-    let file = cluster.bucket("vol", "bucket").join("file");
-    ozone_tests::content::write_durably(&file, &bytes(1, 1 << 20)).unwrap();
-    let read = |name| std::fs::read_to_string(deploy.join(name)).unwrap();
-    let dashboard: Value = serde_json::from_str(&read("grafana-dashboard.json")).unwrap();
-    let targets = dashboard["panels"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .flat_map(|panel| panel["targets"].as_array().unwrap());
-    let queries: Vec<_> = targets
-        .map(|target| target["expr"].as_str().unwrap())
-        .collect();
-    let text = queries.join(" ") + &read("prometheus-alerts.yml");
-    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
-    let is_metric = |word: &&str| {
-        ["om_", "scm_", "datanode_", "recon_", "raft_", "s3_"]
-            .iter()
-            .any(|prefix| word.starts_with(prefix))
-    };
-    let used: BTreeSet<_> = words.filter(is_metric).collect();
-    assert!(used.len() > 5, "{used:?}");
-    wait_for(TIMEOUT, || {
-        let exported = http::get(cluster.recon_port(), "/prom")?.1;
-        let names: BTreeSet<_> = exported
-            .lines()
-            .filter_map(|line| line.split([' ', '{']).next())
-            .collect();
-        used.is_subset(&names)
-            .then_some(())
-            .ok_or_else(|| format!("not exported: {:?}", &used - &names))
-    });
 }

@@ -115,8 +115,8 @@ const FS: &[&str] = &[
     "tests",
     "mount",
     "fuse",
-    "vfs",
     "profile",
+    "vfs",
     "assembly",
     "coherence",
     "locks",
@@ -132,6 +132,7 @@ const FS: &[&str] = &[
     "ledger",
     "errno",
     "wire",
+    "counts",
 ];
 
 /// Returns the length of the comment, string or character literal at the start of `text`.

@@ -7,17 +7,23 @@ use super::{product_sources, root};
 
 #[test]
 fn the_code_records_exactly_the_metrics_of_the_table() {
-    let table = fs::read_to_string(root().join("libs/common/src/metric.rs")).unwrap();
+    let table = fs::read_to_string(root().join("libs/common/src/metric/mod.rs")).unwrap();
     // The unit tests of `common` record metrics of their own.
     let sources = product_sources(&|path| {
         !path.starts_with("libs/common/")
             || path == "libs/common/src/audit.rs"
+            || path == "libs/common/src/metric/process.rs"
             || path == "libs/common/src/admission/mod.rs"
     });
+    // A `Page` takes the kind from the table.
+    let named: BTreeSet<_> = sources
+        .split("metric::")
+        .filter_map(|rest| rest.split([',', ')']).next())
+        .collect();
     for (kind, call) in [
         ("Counter", "counter!("),
         ("Gauge", "gauge!("),
-        ("Summary", "histogram!("),
+        ("Histogram", "histogram!("),
     ] {
         let rows = table
             .lines()
@@ -31,6 +37,7 @@ fn the_code_records_exactly_the_metrics_of_the_table() {
             .map(|name| name.trim().trim_start_matches("metric::"))
             .collect();
         assert!(!declared.is_empty());
-        assert_eq!(recorded, declared);
+        assert_eq!(&recorded - &declared, BTreeSet::new(), "not a {kind}");
+        assert_eq!(&declared - &named, BTreeSet::new(), "never recorded");
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{Config, ConfigError, Entry, Kind, Source, keys, xml};
+use super::{Config, ConfigError, Entry, Kind, Source, keys, public, xml};
 use crate::names::validate_volume_name;
 
 /// Values by key.
@@ -36,7 +36,7 @@ const CRITICAL: &[&str] = &[
     "administrators", ".acl.", ".security.", ".kerberos.", ".proxyuser.", ".trusted.", ".protection", ".x509.", ".secret.",
     ".token.", ".tls.", ".encryption.", ".backup.", ".audit.", ".lifecycle.", ".trash.", ".expire.", ".hold.", ".freed.",
     ".default.replication", ".min.replication", ".volume.name", ".access.mode", "httpfs.hosts",
-    ".session.lifetime", ".tracing.endpoint",
+    ".session.lifetime", ".tracing.endpoint", ".metrics.users", ".public.",
 ];
 
 const ALL: &[&str] = &["scm", "datanode", "om", "s3g", "recon", "httpfs", "mount"];
@@ -177,7 +177,7 @@ pub fn changed(current: &Values, set: &Values, unset: &[String]) -> Result<Value
     Ok(values)
 }
 
-fn refusal(key: &str, reason: impl Into<String>) -> ConfigError {
+pub(super) fn refusal(key: &str, reason: impl Into<String>) -> ConfigError {
     ConfigError::NotForCluster {
         key: key.to_owned(),
         reason: reason.into(),
@@ -222,6 +222,7 @@ fn check_one(key: &str, value: &str) -> Result<(), ConfigError> {
 }
 
 fn check_together(config: &Config) -> Result<(), ConfigError> {
+    public::hosts(config)?;
     for &(low, high) in ORDERED {
         let is_ordered = if low.ends_with(".size") {
             config.get_size(low)? <= config.get_size(high)?

@@ -135,6 +135,9 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.host.services", "", Kind::List, "The services that `ozone host start` runs."),
     KeySpec::new("ozone.host.dir", "", Kind::Text, "Holds this host's `credentials`, which commands use unless a client file is set, and without systemd its `log` and `run`."),
     KeySpec::new("ozone.host.web.dir", "", Kind::Text, "The directory of the gateways and the console on such a host. They run as its owner."),
+    KeySpec::new("ozone.host.public.s3.address", "", Kind::Text, "IP[:PORT] on which `ozone s3g` also listens. Default port: that of its public name."),
+    KeySpec::new("ozone.host.public.console.address", "", Kind::Text, "Likewise for `ozone recon`. Default: the public IP address of S3."),
+    KeySpec::new("ozone.host.public.certificate.file", "", Kind::Text, "The certificate chain and the key for the public names, as `ozone host publish` has copied them."),
     KeySpec::new("ozone.host.members.file", "", Kind::Text, "The included file that lists the OMs and SCMs. Servers and mounts keep it up to date."),
 
     // The OM.
@@ -222,7 +225,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.scm.container.size", "5GB", Kind::Size, "Size at which a container is closed.").above_zero(),
     KeySpec::new("ozone.scm.block.size", "256MB", Kind::Size, "Largest block.").above_zero(),
     KeySpec::new("ozone.scm.chunk.size", "4MB", Kind::Size, "Largest chunk that a client writes at a time.").above_zero(),
-    KeySpec::new("ozone.scm.stale.node.interval", "5m", Kind::Duration, "Time without heartbeats after which a datanode gets no new data.").above_zero(),
+    KeySpec::new("ozone.scm.stale.node.interval", "5m", Kind::Duration, "Time without heartbeats after which SCM replaces the pipelines of a datanode. New blocks avoid it much sooner.").above_zero(),
     KeySpec::new("ozone.scm.dead.node.interval", "10m", Kind::Duration, "Time without heartbeats after which a datanode's containers are re-replicated.").above_zero(),
     KeySpec::new("ozone.scm.heartbeat.thread.interval", "3s", Kind::Duration, "How often the SCM checks for missed heartbeats.").above_zero(),
     KeySpec::new("ozone.scm.datanode.pipeline.limit", "2", Kind::Int, "Maximum number of three-way pipelines of one datanode."),
@@ -313,6 +316,7 @@ pub const KEYS: &[KeySpec] = &[
     // Recon and tracing.
     KeySpec::address("ozone.recon.http-address", "127.0.0.1:9888", 9888, "Address of Recon's API and console."),
     KeySpec::dirs("ozone.recon.db.dir", "ozone.metadata.dirs", "recon", "Recon's copy of the namespace, and its event history. It can be deleted while Recon is stopped."),
+    KeySpec::new("ozone.recon.metrics.users", "prometheus", Kind::List, "Users whose console keys read all metrics and scrape targets of Recon, as administrators do."),
     KeySpec::new("ozone.recon.session.lifetime", "8h", Kind::Duration, "How long a sign-in to the console lasts.").above_zero(),
     KeySpec::new("ozone.doctor.muted", "", Kind::List, "The rules whose notices `ozone doctor mute` has muted. The cluster's value needs no restart, and no host overrides it."),
     KeySpec::new("ozone.tracing.enabled", "false", Kind::Bool, "Whether sampled traces are exported.").alias(&["hdds.tracing.enabled"]),
@@ -341,6 +345,8 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("hdds.datanode.disk.balancer.max.disk.throughputInMBPerSec", "10", Kind::Int, "Average rate at which a datanode balances its disks.").above_zero(),
 
     // HTTPS.
+    KeySpec::new("ozone.web.public.s3.name", "", Kind::Text, "NAME[:PORT] under which users reach S3. See `ozone host publish`."),
+    KeySpec::new("ozone.web.public.console.name", "", Kind::Text, "Likewise for the console. Default: the name of S3, and port 9888."),
     KeySpec::new("ozone.web.tls.enabled", "false", Kind::Bool, "Whether the S3 gateway, HttpFS and the console serve only HTTPS, at their usual addresses."),
     KeySpec::new("ozone.web.tls.certificate.file", "", Kind::Text, "Their certificate chain as PEM, reloaded on change. Default: the certificate that the process has from the cluster's CA."),
     KeySpec::new("ozone.web.tls.key.file", "", Kind::Text, "The private key of that chain as PEM, if it is in another file."),

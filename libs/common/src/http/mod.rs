@@ -2,6 +2,7 @@
 
 mod client;
 mod monitoring;
+mod public;
 
 use std::future::Future;
 use std::io;
@@ -13,12 +14,14 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::connect_info::Connected;
 use axum::http::StatusCode;
+use axum::routing::get;
 use axum::serve::IncomingStream;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 pub use self::client::{FetchError, fetch};
-pub use self::monitoring::{Monitoring, json_response, query};
+pub use self::monitoring::{Monitoring, json_response, metrics_response, query};
+pub use self::public::with_public_address;
 use crate::config::{UnsafeListener, check_listener, listener_hint};
 use crate::net::{BoxStream, Net, NetListener};
 use crate::supervisor;
@@ -133,7 +136,13 @@ impl HttpServer {
         address: SocketAddr,
         daemon: Monitoring,
     ) -> Result<Self, HttpError> {
-        Self::start(net, (address, daemon.secure), daemon.routes()?).await
+        let (secure, metrics) = (daemon.secure, get(|| metrics_response("")));
+        Self::start(
+            net,
+            (address, secure),
+            daemon.routes()?.route("/prom", metrics),
+        )
+        .await
     }
 
     /// Returns the bound address, with the actual port.

@@ -42,19 +42,21 @@ pub fn json_response(body: impl ToString) -> Response {
         .into_response()
 }
 
+/// Returns the response to `/prom`: the metrics of this process, and then the text `more`.
+pub async fn metrics_response(more: &str) -> Response {
+    let text = telemetry::render_metrics().await + more;
+    ([(header::CONTENT_TYPE, telemetry::METRICS_TYPE)], text).into_response()
+}
+
 impl Monitoring {
-    /// Fails if the metrics recorder cannot be installed.
+    /// Returns all routes but `/prom`. Fails if the metrics recorder cannot be installed.
     pub fn routes(self) -> Result<Router, HttpError> {
-        let (metrics, this) = (telemetry::metrics_handle()?, Arc::new(self));
+        telemetry::metrics_handle()?;
+        let this = Arc::new(self);
         let (health, jmx, conf) = (this.clone(), this.clone(), this);
-        let prom = move || async move {
-            let text = telemetry::render_metrics(metrics);
-            ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text)
-        };
         let beans =
-            move |uri: Uri| async move { jmx.jmx(&uri, &telemetry::render_metrics(metrics)).await };
+            move |uri: Uri| async move { jmx.jmx(&uri, &telemetry::render_metrics().await).await };
         Ok(Router::new()
-            .route("/prom", get(prom))
             .route("/health", get(move || async move { health.health().await }))
             .route("/jmx", get(beans))
             .route("/conf", get(move |uri: Uri| async move { conf.conf(&uri) }))

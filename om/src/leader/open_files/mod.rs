@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dashmap::DashMap;
-use ozone_proto::namespace::{DirRef, InodeRef};
+use ozone_common::metric::{LATENCY_BOUNDS, MOUNT_CALLS};
+use ozone_proto::namespace::{DirRef, InodeRef, MountCounts};
 
 #[derive(Default)]
 struct SessionState {
@@ -27,6 +28,8 @@ struct SessionState {
     is_stale: bool,
     /// The version of its last heartbeat, or 0.
     protocol: u32,
+    /// From its last keepalive.
+    counts: Option<MountCounts>,
 }
 
 impl SessionState {
@@ -234,6 +237,26 @@ impl OpenFiles {
         self.sessions
             .get(&session)
             .map_or(0, |state| state.protocol)
+    }
+
+    /// Keeps the statistics of a mount, unless they are larger than those of a real one.
+    pub(crate) fn set_counts(&self, session: u64, counts: &MountCounts) {
+        let fits = counts.calls.len() <= MOUNT_CALLS.len()
+            && counts
+                .calls
+                .iter()
+                .all(|it| it.counts.len() <= LATENCY_BOUNDS.len() + 1);
+        if fits && let Some(mut state) = self.sessions.get_mut(&session) {
+            state.counts = Some(counts.clone());
+        }
+    }
+
+    /// Returns the statistics of the sessions whose last keepalive came at `since` or later.
+    pub(crate) fn counts(&self, since: Duration) -> Vec<(u64, MountCounts)> {
+        let heard = self.sessions.iter().filter(|it| it.last_seen >= since);
+        heard
+            .filter_map(|it| Some((*it.key(), it.counts.clone()?)))
+            .collect()
     }
 
     /// Returns the live sessions that `client` has opened.

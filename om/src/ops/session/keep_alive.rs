@@ -15,7 +15,6 @@ use crate::leader::Leader;
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::ops::session::orphans::Orphans;
 use crate::state::target::Target;
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// Most open files, and most open blocks, in one reply.
@@ -57,6 +56,9 @@ impl LeaderOperation for KeepAliveRequest {
         let Some(must_announce) = leader.open_files.keep_alive(session, leader.now()) else {
             return Err(refuse::session(session));
         };
+        if let Some(counts) = &self.counts {
+            leader.open_files.set_counts(session, counts);
+        }
         if self.announcing {
             leader.open_files.announced(session, &self.open_files);
             let orphans = Orphans::new(leader, ctx.proposer);
@@ -66,7 +68,7 @@ impl LeaderOperation for KeepAliveRequest {
         }
         let mut response = KeepAliveResponse {
             reannounce: must_announce && !self.announcing,
-            authenticates: leader.common_layout().has(Feature::AuthenticatedEncryption),
+            authenticates: true,
             ..Default::default()
         };
         if self.lists_holdings {

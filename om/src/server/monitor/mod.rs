@@ -2,6 +2,7 @@
 //! waits for a mount.
 
 mod keys;
+mod metrics;
 mod mirrors;
 mod space;
 
@@ -19,7 +20,8 @@ use ozone_proto::monitor::load_row::Source;
 use ozone_proto::monitor::om_monitor_service_server::{OmMonitorService, OmMonitorServiceServer};
 use ozone_proto::monitor::{
     AdministratorKeys, FollowRequest, FollowResponse, GetLoadRequest, GetLoadResponse,
-    InspectRequest, LeaderReport, OmReport, ReplicaReport, StandingRequest, StandingResponse,
+    GetMetricsRequest, GetMetricsResponse, InspectRequest, LeaderReport, OmReport, ReplicaReport,
+    StandingRequest, StandingResponse,
 };
 use ozone_proto::namespace::DirRef;
 use ozone_raft::Directories;
@@ -67,6 +69,7 @@ pub(crate) struct MonitorService {
     /// The parts of the leader's report. Both read the database, and the second scans tables.
     clients: Sampler<LeaderReport>,
     space: Sampler<LeaderReport>,
+    metrics: Sampler<GetMetricsResponse>,
     /// The age from which a multipart upload is reported.
     stale_upload_age: Duration,
     max_mirror_lag: Duration,
@@ -154,6 +157,19 @@ impl OmMonitorService for MonitorService {
         Ok(Response::new(GetLoadResponse { load, bucket_paths }))
     }
 
+    async fn get_metrics(
+        &self,
+        request: Request<GetMetricsRequest>,
+    ) -> Result<Response<GetMetricsResponse>, Status> {
+        self.admit(&request).await?;
+        let leader = self.serving.runner().map(|runner| runner.leader.clone());
+        let leader = leader.ok_or_else(|| ozone_rpc::failover::not_leader(None))?;
+        let busy = request.into_inner().busy_buckets;
+        let read = self.read(move |store| metrics::report(&leader, &store.view(), &busy));
+        let report = self.metrics.get(read).await.map(Response::new);
+        report.ok_or_else(|| Status::unavailable("the OM has not read its buckets yet: try again"))
+    }
+
     async fn get_standing(
         &self,
         request: Request<StandingRequest>,
@@ -224,6 +240,7 @@ impl MonitorService {
             ),
             clients: Sampler::default(),
             space: Sampler::default(),
+            metrics: Sampler::default(),
             stale_upload_age: expiry.map_err(crate::server::start)? / 4,
             max_mirror_lag: options
                 .config
@@ -352,9 +369,10 @@ impl MonitorService {
         }
     }
 
-    fn read<F>(&self, query: F) -> impl Future<Output = Option<LeaderReport>> + use<F>
+    fn read<T, F>(&self, query: F) -> impl Future<Output = Option<T>> + use<T, F>
     where
-        F: FnOnce(&Store) -> Result<LeaderReport> + Send + 'static,
+        T: Send + 'static,
+        F: FnOnce(&Store) -> Result<T> + Send + 'static,
     {
         let replica = self.replica.clone();
         async move {

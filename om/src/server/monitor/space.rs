@@ -7,7 +7,7 @@ use ozone_kv::Keys;
 use ozone_model::Redundancy;
 use ozone_proto::ids::BucketId;
 use ozone_proto::monitor::{ConversionReport, QuotaReport, SnapshotSpace, StaleUploads};
-use ozone_proto::namespace::SnapshotRow;
+use ozone_proto::namespace::{Amount, BucketRow, SnapshotRow};
 
 use super::millis;
 use crate::error::Result;
@@ -24,18 +24,26 @@ pub(super) const MAX_ROWS: usize = 100_000;
 pub(super) const MAX_REPORTED: usize = 100;
 const REPORTED_QUOTA_PERCENT: u128 = 90;
 
+/// Returns the amount that the quota of a bucket counts.
+pub(super) fn charged(rows: &impl Rows, bucket: &BucketRow) -> Result<Amount> {
+    let held = match bucket.quota().space {
+        Some(_) => held::beyond_usage(rows, bucket)?.space,
+        None => 0,
+    };
+    Ok(Amount {
+        space: bucket.used_bytes + held,
+        names: bucket.used_namespace,
+    })
+}
+
 pub(super) fn quotas(rows: &impl Rows) -> Result<Vec<QuotaReport>> {
     let mut reports = Vec::new();
     for (key, value) in tables::BUCKET.scan_encoded(rows, &Keys::all(), MAX_ROWS)? {
         let bucket = tables::BUCKET.decode(&value)?;
-        let quota = bucket.quota();
-        let held = match quota.space {
-            Some(_) => held::beyond_usage(rows, &bucket)?.space,
-            None => 0,
-        };
+        let (used, quota) = (charged(rows, &bucket)?, bucket.quota());
         for (of_names, used, limit) in [
-            (false, bucket.used_bytes + held, quota.space),
-            (true, bucket.used_namespace, quota.names),
+            (false, used.space, quota.space),
+            (true, used.names, quota.names),
         ] {
             let limit = limit.filter(|limit| {
                 u128::from(used) * 100 >= u128::from(*limit) * REPORTED_QUOTA_PERCENT

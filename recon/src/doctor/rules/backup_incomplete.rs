@@ -22,6 +22,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         let problem = format!("blocks were freed, but no backup of {member} records the deletion or move of their data");
         is_outdated.then(|| {
             Finding::new(Warning, problem)
+                .about(member)
                 .cause("backups were turned off or failed while space was short, or most OMs had one while this OM was down, slow or failed to take one")
                 .effect("a restore from its backups may lose files: `ozone admin backup list` says which")
                 .command("ozone admin backup create")

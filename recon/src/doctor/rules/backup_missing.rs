@@ -39,6 +39,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         };
         Some(
             Finding::new(if report.enabled { Warning } else { Notice }, problem)
+                .about(member)
                 .cause(cause)
                 .effect("if all members lose their metadata, the changes without a backup are lost. While backups fail, moved and deleted data keeps its space")
                 .command("ozone admin backup create"),

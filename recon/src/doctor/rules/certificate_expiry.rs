@@ -45,20 +45,21 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         });
     authority
         .into_iter()
-        .chain(servers.iter().filter_map(overdue))
+        .chain(servers.iter().filter_map(|it| overdue(seen, it)))
         .chain(seen.https.as_ref().map(https))
         .collect()
 }
 
-fn overdue((name, server): &(String, &ServerReport)) -> Option<Finding> {
+fn overdue(seen: &Observation, (name, server): &(String, &ServerReport)) -> Option<Finding> {
     let certificate = server
         .certificate
         .filter(|it| it.expires_ms < it.authority_expires_ms)?;
     let left = certificate.expires_ms.saturating_sub(server.wall_ms);
     let finding = Finding::new(Warning, format!("the certificate of {name} expires in {}", time(left)))
+        .about(name)
         .cause("it has not been renewed: SCM's security service cannot be reached, or hdds.x509.renew.grace.duration is too short")
         .effect(EFFECT)
-        .command(format!("journalctl -u 'ozone-*' -g certificate   # on the host of {name}"));
+        .command(super::show_log(seen, "*", name));
     (left < SERVER_NOTICE_MS.min(certificate.lifetime_ms / OVERDUE_DIVISOR)).then_some(finding)
 }
 
@@ -69,6 +70,7 @@ fn https(certificate: &Expiring) -> Finding {
         seconds => format!("expires in {}", time(seconds * 1000)),
     };
     Finding::new(Warning, format!("the HTTPS certificate in {file} {state}"))
+        .about(&file)
         .cause(format!("the cluster does not renew {CERTIFICATE_FILE}"))
         .effect("clients of S3, HttpFS and the console refuse an expired certificate")
         .command(format!(

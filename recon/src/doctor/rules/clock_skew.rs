@@ -47,6 +47,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                     time(offset.abs_diff(median))
                 ),
             )
+            .about(&server)
             .cause("its host does not synchronise its time with the other servers")
             .effect(
                 "files get wrong times, and tokens, S3 signatures and certificates may be refused",

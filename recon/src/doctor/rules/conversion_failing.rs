@@ -27,6 +27,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             },
             problem,
         )
+        .about(bucket)
         .cause(conversion.failure.clone())
         .effect("the data keeps its present redundancy and disk use. The OM tries again")
         .command(format!("ozone admin compact {}", quoted(bucket)))

@@ -35,9 +35,10 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             };
             let service = member.service.word();
             Finding::new(severity, format!("the database of {member} is corrupt"))
+                .about(member)
                 .cause(report.corruption.clone())
                 .effect(effect)
-                .command(format!("journalctl -e -u ozone-{service}   # on its host"))
+                .command(super::show_log(seen, service, member))
         })
         .collect()
 }

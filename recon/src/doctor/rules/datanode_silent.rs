@@ -16,9 +16,10 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .map(|node| {
             let left = time(dead_after.saturating_sub(node.0.silent_ms));
             Finding::new(Warning, format!("{node} has sent no heartbeat for {}", time(node.0.silent_ms)))
+                .about(node)
                 .cause("its process is stopped or paused, or it cannot reach SCM")
                 .effect(format!("reads use the other copies or units, if enough are left. SCM replaces its copies in {left}"))
-                .command(format!("systemctl restart ozone-datanode   # on the host of {node}"))
+                .command(super::control(seen, "restart", "datanode", node))
         })
         .collect()
 }

@@ -10,11 +10,10 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     failed
         .map(|(node, failure)| {
             Finding::new(Warning, format!("{node} cannot be reached for data"))
+                .about(node)
                 .cause(failure)
                 .effect("its copies do not count, and new data may get too few")
-                .command(format!(
-                    "journalctl -u ozone-datanode -n 50   # on the host of {node}"
-                ))
+                .command(super::show_log(seen, "datanode", node))
         })
         .collect()
 }

@@ -14,6 +14,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 Warning,
                 format!("the disk {} of {node} has failed", disk.location),
             )
+            .about_disk(node, &disk.location)
             .cause(format!("the datanode reports: {}", disk.failure))
             .effect("its copies count as lost, and SCM replaces them where it can. The datanode uses a new or remounted disk there without a restart")
             .command(format!(

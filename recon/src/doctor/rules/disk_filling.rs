@@ -22,6 +22,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                     disk.location
                 ),
             )
+            .about_disk(node, &disk.location)
             .cause(format!(
                 "it loses {} a day, and has {} left; {}",
                 size(disk.daily_growth),

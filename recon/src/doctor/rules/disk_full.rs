@@ -32,6 +32,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 severity,
                 format!("the disk {} of {node} is full", disk.location),
             )
+            .about_disk(node, &disk.location)
             .cause(format!(
                 "{}; {} stay free for hdds.datanode.volume.min.free.space",
                 space_owner(disk),

@@ -21,6 +21,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 size(disk.remaining)
             ),
         )
+        .about_disk(node, &disk.location)
         .cause(space_owner(disk))
         .effect("writes fail once too few datanodes have room for all copies. `ozone disk add` adds a disk")
         .command(super::free_space(node, disk))

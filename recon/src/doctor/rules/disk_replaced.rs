@@ -18,6 +18,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 Notice,
                 format!("the disk {} of {node} is new", disk.location),
             )
+            .about_disk(node, &disk.location)
             .cause(format!(
                 "the directory of disk {} was empty {} ago",
                 disk.replaces,

@@ -28,6 +28,7 @@ fn finding(server: &str, disk: &Timing, warning_ms: u64) -> Option<Finding> {
     let problem = format!("the disk {} of {server} is slow", disk.name);
     let cause = format!("a durable write takes {ms} ms: the device is busy, throttled or failing");
     let finding = Finding::new(slowness(ms, warning_ms)?, problem)
+        .about_disk(server, &disk.name)
         .cause(cause)
         .effect("writes that need this server take that much longer")
         .command(format!("iostat -x 1 3   # on the host of {server}"));

@@ -13,6 +13,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     blocked
         .map(|node| {
             Finding::new(Warning, format!("the drain of {node} cannot finish"))
+                .about(node)
                 .cause("too few other datanodes are in service to take its copies")
                 .effect("it must not be switched off. Add a datanode, or take it back")
                 .command(format!("ozone admin datanode recommission {}", node.uuid()))

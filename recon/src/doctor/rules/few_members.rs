@@ -10,6 +10,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         let members = seen.leader(service)?.report.as_ref().ok()?.members.len();
         (hosts >= 3 && members < 3).then(|| {
             Finding::new(Warning, format!("the {service} service has only {members} of 3 members"))
+                .about(service)
                 .cause(format!("datanodes run on {hosts} hosts, but no further {service} was added after the installation or a recovery"))
                 .effect("the loss of one host can stop the cluster")
                 .command(format!("ozone host token manager   # without `ozone init`: ozone {} --bootstrap", service.word()))

@@ -75,6 +75,7 @@ fn of_host(seen: &Observation, host: &HostInfo) -> Finding {
             Warning,
             format!("the removal of the host {address} is unfinished"),
         )
+        .about(address)
         .cause("`ozone host remove` still runs, or was interrupted")
         .command(format!("ozone host remove {address}"))
     } else {
@@ -86,6 +87,7 @@ fn of_host(seen: &Observation, host: &HostInfo) -> Finding {
             .filter(|ms| *ms > 0);
         let silence = time(silences.min().unwrap_or(0));
         Finding::new(Warning, format!("the host {address} is down"))
+            .about(address)
             .cause(format!("its services ({names}) have been silent for at least {silence}: they are stopped, or the host is off or cut off"))
             .command(format!("ozone host start   # on {address}. If it is lost for good: ozone host remove {address}"))
     };

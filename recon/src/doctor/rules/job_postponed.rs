@@ -32,6 +32,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         findings.extend(mount.postponed_jobs.iter().map(|job| {
             let (problem, effect) = describe(job);
             Finding::new(Warning, problem)
+                .about(&mount.description)
                 .cause(why_not_returned(seen, mount.session))
                 .effect(effect)
                 .command(evict(mount.session))

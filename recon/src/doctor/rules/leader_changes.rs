@@ -36,14 +36,16 @@ fn finding(seen: &Observation, service: Service) -> Option<Finding> {
     let unit = service.word();
     let finding = match losses.iter().min_by_key(|(_, it)| it.age_ms) {
         None => Finding::new(Notice, problem)
+            .about(service)
             .cause("a leader has stopped, or has handed over")
             .command(format!("ozone admin {unit} roles")),
         Some((member, loss)) => {
             let is_unstable = losses.len() >= WARNING_LOSSES && loss.age_ms < CALM_MS;
             let count = counted(losses.len() as u64, "time");
             Finding::new(if is_unstable { Warning } else { Notice }, problem)
+                .about(service)
                 .cause(format!("a running leader has lost its role {count}, last {member}: it was paused or cut off, or lacked CPU"))
-                .command(format!("uptime; journalctl -u ozone-{unit} -n 50   # on the host of {member}"))
+                .command(format!("uptime; {}", super::show_log(seen, unit, member)))
         }
     };
     Some(finding.effect("requests wait during each election"))

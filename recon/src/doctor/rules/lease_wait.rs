@@ -27,6 +27,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                     wait.path
                 ),
             )
+            .about(seen.client(wait.holder))
             .cause(why_not_returned(seen, wait.holder))
             .effect(format!("requests for that path wait until {until}"))
             .command(evict(wait.holder))

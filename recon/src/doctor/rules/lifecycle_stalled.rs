@@ -33,6 +33,7 @@ fn finding(stall: &LifecycleStall) -> Option<Finding> {
             let severity = if stall.age_ms < WARNING_AGE_MS { Notice } else { Warning };
             let problem = format!("lifecycle rules have failed for {}, now in {}", time(stall.age_ms), failure.bucket);
             Finding::new(severity, problem)
+                .about(&failure.bucket)
                 .cause(failure.error.clone())
                 .effect(EFFECT)
                 .command(format!("ozone sh bucket lifecycle list {}", quoted(&failure.bucket)))

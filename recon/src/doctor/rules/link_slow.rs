@@ -80,6 +80,7 @@ fn finding(server: &str, links: &Links) -> Option<Finding> {
     let cause =
         format!("a round trip takes {times}: the link is long or full, or a host lacks CPU");
     let finding = Finding::new(*severity, problem)
+        .about(server)
         .cause(cause)
         .effect("writes and failovers that use such a link take longer")
         .command(format!("ss -ti; uptime   # on the host of {server}"));

@@ -28,6 +28,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                     wait.path
                 ),
             )
+            .about(seen.client(wait.holder))
             .cause(format!(
                 "process {} holds it, through {}",
                 wait.holder_pid,

@@ -24,6 +24,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                     time(report.stalled_ms)
                 ),
             )
+            .about(member)
             .cause(format!(
                 "the disk of its log or database hangs or is overloaded: {}",
                 directories(report)

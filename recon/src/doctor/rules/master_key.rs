@@ -11,6 +11,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             let first = report.unavailable_keys.first()?;
             let keys = counted(report.unavailable_keys.len() as u64, "encryption key");
             let finding = Finding::new(Critical, format!("{member} cannot unwrap {keys}"))
+                .about(member)
                 .cause(format!("key {}: {}", first.name, first.problem))
                 .effect("reads and writes of their files fail at this OM, at the latest after its restart")
                 .command("ozone admin encryption list");

@@ -33,11 +33,11 @@ fn of_member(seen: &Observation, member: &Member) -> Option<Finding> {
             member.service
         ),
     };
-    let finding = Finding::new(Warning, format!("{member} is out of service"));
+    let finding = Finding::new(Warning, format!("{member} is out of service")).about(member);
     Some(
         finding
             .cause(failure.to_string())
             .effect(effect)
-            .command(super::restart(member)),
+            .command(super::restart(seen, member)),
     )
 }

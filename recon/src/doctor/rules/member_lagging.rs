@@ -17,9 +17,10 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             };
             let unit = member.service.word();
             Finding::new(Warning, format!("{member} does not follow the leader"))
+                .about(member)
                 .cause(cause)
                 .effect("the service survives one failure less")
-                .command(format!("journalctl -u ozone-{unit} -n 50   # on the host of {member}"))
+                .command(super::show_log(seen, unit, member))
         })
         .collect()
 }

@@ -34,6 +34,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 severity,
                 format!("the metadata disk of {member} is nearly full"),
             )
+            .about_disk(member, &dir.path)
             .cause(format!(
                 "the filesystem of {} has {} of {} free",
                 dir.path,

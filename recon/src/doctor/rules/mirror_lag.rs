@@ -28,6 +28,7 @@ fn finding(om: &LeaderReport, mirror: &MirrorLag) -> Finding {
             mirror.skipped
         );
         let finding = Finding::new(Warning, problem)
+            .about(bucket)
             .effect("the target has older copies or none. Each round names and retries them");
         return match mirror.is_target {
             true => finding
@@ -39,7 +40,7 @@ fn finding(om: &LeaderReport, mirror: &MirrorLag) -> Finding {
         };
     }
     let problem = format!("a mirror {side} {bucket} lags by {}", time(mirror.lag_ms));
-    let finding = Finding::new(Warning, problem);
+    let finding = Finding::new(Warning, problem).about(bucket);
     if mirror.is_released {
         return finding
             .cause(format!(

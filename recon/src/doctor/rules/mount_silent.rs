@@ -39,6 +39,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                     time(mount.silent_ms)
                 ),
             )
+            .about(&mount.description)
             .cause("its process is paused or killed, or its host is suspended or cut off")
             .effect(effect)
             .command(evict(mount.session))

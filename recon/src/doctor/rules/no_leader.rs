@@ -34,6 +34,7 @@ fn of_service(seen: &Observation, service: Service) -> Option<Finding> {
     if let Some(survivor) = survivor.filter(|_| 2 * empty >= members.len()) {
         return Some(
             Finding::new(Critical, format!("no {service} leads"))
+                .about(service)
                 .cause(format!(
                     "{empty} of {} members have lost their data, so {survivor} has no quorum",
                     members.len()
@@ -47,12 +48,12 @@ fn of_service(seen: &Observation, service: Service) -> Option<Finding> {
     let (cause, command) = match members.iter().find(|member| member.report.is_err()) {
         Some(failed) if survivor.is_some() && 2 * (failures.len() + empty) >= members.len() => (
             format!("{}. If a majority is lost for good, see `{recover}` on a survivor", failures.join("; ")),
-            super::restart(failed),
+            super::restart(seen, failed),
         ),
-        Some(failed) => (failures.join("; "), super::restart(failed)),
+        Some(failed) => (failures.join("; "), super::restart(seen, failed)),
         None => (
             "all members run, but elect no leader: they cannot reach one another, their logs conflict, or an election is in progress".to_owned(),
-            format!("journalctl -u ozone-{} -n 50   # on each member", service.word()),
+            super::show_log(seen, service.word(), "each member"),
         ),
     };
     let effect = match service {
@@ -61,6 +62,7 @@ fn of_service(seen: &Observation, service: Service) -> Option<Finding> {
     };
     Some(
         Finding::new(Critical, format!("no {service} leads"))
+            .about(service)
             .cause(cause)
             .effect(effect)
             .command(command),

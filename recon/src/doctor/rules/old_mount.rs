@@ -1,6 +1,6 @@
 //! A mount speaks an older protocol.
 
-use ozone_proto::{CLIENT_VERSION, GRANTS_CLIENT_VERSION};
+use ozone_proto::CLIENT_VERSION;
 
 use crate::cluster::Observation;
 use crate::doctor::Finding;
@@ -12,8 +12,9 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .filter(|mount| (1..CLIENT_VERSION).contains(&mount.protocol))
         .map(|mount| {
             Finding::new(Notice, format!("{} runs an older release", mount.description))
+                .about(&mount.description)
                 .cause(format!("it has protocol {} instead of {CLIENT_VERSION}: it was not mounted again after an upgrade", mount.protocol))
-                .effect(if mount.protocol < GRANTS_CLIENT_VERSION { "the OM refuses it" } else { "it lacks the fixes of this release" })
+                .effect("it lacks the fixes of this release")
                 .command("umount MOUNTPOINT && mount MOUNTPOINT   # on its host, after the upgrade there")
         })
         .collect()

@@ -7,6 +7,10 @@ use crate::doctor::Severity::{Notice, Warning};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let restart = match seen.scms.is_installed {
+        true => "ozone host restart",
+        false => "systemctl restart 'ozone-*'",
+    };
     let members = seen
         .replicas()
         .map(|(member, report)| (member.to_string(), report.server.as_ref()));
@@ -29,9 +33,10 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .map(|(name, server)| {
             let release = server.map_or("an older release".to_owned(), |server| format!("release {}", server.version));
             Finding::new(Notice, format!("{name} runs {release}, and this program is {VERSION}"))
+                .about(&name)
                 .cause("an upgrade is not finished")
                 .effect("features that all servers must support stay off, and this report may lack some of its problems")
-                .command(format!("apt install ./ozone_*.deb && systemctl restart 'ozone-*'   # on the host of {name}"))
+                .command(format!("apt install ./ozone_*.deb && {restart}   # on the host of {name}"))
         })
         .chain(seen.members().filter(|member| member.report == Err(Failure::Old)).map(without_report))
         .collect()
@@ -44,6 +49,7 @@ fn without_report(member: &Member) -> Finding {
         Service::Scm => "ozone.scm.client.address",
     };
     Finding::new(Warning, format!("{member} answers, but has no report"))
+        .about(member)
         .cause("it runs an older release, and an upgrade is not finished; or another service has this port")
         .effect("this report lacks its problems")
         .command(format!("ozone getconf confKey {key}   # if that is right, upgrade the server"))

@@ -25,6 +25,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 Warning,
                 format!("{node} does not follow pipeline {pipelines}"),
             )
+            .about(node)
             .cause(
                 "it is off, its disk is slow or has failed, or it cannot reach the other members",
             )

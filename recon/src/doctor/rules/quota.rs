@@ -41,6 +41,7 @@ fn of_bucket(quota: &QuotaReport) -> Finding {
         severity,
         format!("the bucket {} {state} its {option} quota", quota.bucket),
     )
+    .about(&quota.bucket)
     .cause(format!(
         "it uses {} of {}",
         show(quota.used),

@@ -19,6 +19,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let has_racks = seen.expected_datanodes().any(has_rack);
     let finding = |node| {
         Finding::new(Warning, format!("{node} has no rack, although others have one"))
+            .about(node)
             .cause("it does not set ozone.rack, and no table or script of SCM names it")
             .effect(format!("SCM takes {DEFAULT_RACK} for a separate rack, so all copies may share a real one. Name its rack, and restart it"))
             .command("ozone admin printTopology --order")

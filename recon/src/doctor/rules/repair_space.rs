@@ -51,6 +51,7 @@ fn finding(seen: &Observation) -> Option<Finding> {
         size(free)
     );
     let finding = Finding::new(Warning, problem)
+        .about(host)
         .cause(cause)
         .effect("a repair would fill the disks, and still lack copies. Add disks with `ozone disk add`, or delete data")
         .command("ozone admin namespace du --replica /");

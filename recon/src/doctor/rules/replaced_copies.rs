@@ -18,6 +18,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 Notice,
                 format!("replaced directories take {bytes} beside {member}"),
             )
+            .about(member)
             .cause("they may hold the only copy of changes or keys, so nothing removes them")
             .effect("they take space on the metadata disk")
             .command(format!(

@@ -26,6 +26,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 Warning,
                 format!("{name} has missed the revocation of a certificate"),
             )
+            .about(name)
             .cause("it cannot reach the security service of SCM's leader")
             .effect("it still serves the holder of that certificate")
             .command(format!(

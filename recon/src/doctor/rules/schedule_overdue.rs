@@ -30,6 +30,7 @@ fn finding(overdue: &OverdueSchedule) -> Finding {
         severity,
         format!("the snapshot schedule of {subject} has been overdue for {age}"),
     )
+    .about(&overdue.bucket)
     .cause(overdue.error.clone())
     .effect("changes since the last snapshot cannot be restored")
     .command(command)

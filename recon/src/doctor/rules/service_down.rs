@@ -62,6 +62,7 @@ fn of_service(seen: &Observation, down: &DownHosts, watched: &Watched) -> Option
     }
     let hosts = silent.join(", ");
     let finding = Finding::new(severity, format!("{} is down on {hosts}", watched.title))
+        .about(format_args!("{} on {hosts}", watched.name))
         .cause("its process is stopped or paused, or it cannot reach SCM")
         .effect(effect)
         .command(format!(

@@ -9,6 +9,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     counts.retain(|_, count| *count > 1);
     let finding = |(host, count)| {
         Finding::new(Warning, format!("{count} datanodes share the host {host}"))
+            .about(host)
             .cause("SCM counts their copies as independent, and may keep several or all copies of a file there")
             .effect(
                 "the loss of this host can lose data or stop writes. Decommission all of them but one; \

@@ -31,6 +31,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                     size(stored)
                 ),
             )
+            .about(bucket)
             .cause(format!(
                 "they keep files that have been deleted or overwritten since; {freed}"
             ))

@@ -34,6 +34,7 @@ fn finding(bucket: &str, pending: &PendingConversion) -> Option<Finding> {
             survives(to)
         );
         Finding::new(Notice, problem)
+            .about(bucket)
             .cause(format!(
                 "they are stored as {from}, and are not yet converted to {to}"
             ))
