@@ -3,8 +3,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# 0.4.0
-readonly COMMIT=1c2839f7
+# 0.5.0
+readonly COMMIT=2538fa42
 readonly DIR=${CARGO_TARGET_DIR:-$PWD/target}/release-$COMMIT
 
 if [[ ! -x $DIR/ozone ]]; then

@@ -522,22 +522,17 @@ impl Namespace {
         Ok(blocks)
     }
 
-    /// Returns the present location of a block that the session has not released, or `None` if the OM is too old.
-    pub async fn locate_block(
-        &self,
-        session: u64,
-        block: &BlockSource,
-    ) -> Result<Option<BlockLocation>> {
+    /// Returns the present location of a block that the session has not released.
+    pub async fn locate_block(&self, session: u64, block: &BlockSource) -> Result<BlockLocation> {
         let request = LocateBlockRequest {
             session,
             container: block.container,
             local: block.local,
         };
-        let located: Result<_> = async { call!(self.om, LocateBlock, request) }.await;
-        match located {
-            Err(error) if error.om_status() == Some(Status::InvalidRequest) => Ok(None),
-            located => Ok(located?.location),
-        }
+        let located = call!(self.om, LocateBlock, request)?;
+        located
+            .location
+            .ok_or_else(|| ClientError::protocol("OM", "LocateBlock response has no location"))
     }
 
     /// Reports that the session has finished writing to these blocks.

@@ -19,7 +19,7 @@ use crate::error::StartError;
 /// The newest supported layout version of a data volume.
 pub const LAYOUT_VERSION: u32 = 1;
 /// The newest layout of SCM whose commands this software follows.
-pub(crate) const MAX_SCM_LAYOUT: u32 = 9;
+pub(crate) const MAX_SCM_LAYOUT: u32 = 10;
 /// The top-level directory inside a data directory.
 pub const HDDS: &str = "hdds";
 /// A file with which the operator accepts a data directory that has failed or has lost its filesystem. It acts once.

@@ -141,7 +141,6 @@ impl Cluster {
     }
 
     async fn following(&self) -> Result<Option<FollowProgress>> {
-        // An OM of release 0.4.0 knows this query too.
         let reply = self.ask_om(Query::Uses(BlockList::default())).await?;
         Ok(reply.following)
     }
@@ -205,10 +204,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the unreadable files of earlier checks. An OM of release 0.4.0 refuses the query, and has none.
-    pub(crate) async fn lost_files(&self) -> Vec<LostFile> {
-        let reply = self.call_om(Query::Lost(ListLostFiles {})).await;
-        reply.unwrap_or_default().lost
+    /// Returns the unreadable files of earlier checks.
+    pub(crate) async fn lost_files(&self) -> Result<Vec<LostFile>> {
+        Ok(self.call_om(Query::Lost(ListLostFiles {})).await?.lost)
     }
 
     pub(crate) async fn record_lost_files(&self, update: RecordLostFilesRequest) -> Result<()> {

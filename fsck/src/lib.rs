@@ -95,7 +95,7 @@ pub fn check<'a>(
             eprintln!("The restored OM may not have found all moved data yet: {problem}");
         }
         // Read first, so that this check does not clear the later findings of another.
-        let known = cluster.lost_files().await;
+        let known = cluster.lost_files().await?;
         let outcome = Check::new(args, &cluster, report).run().await;
         if !args.dry_run
             && let Some(update) = report.lost_files(known, outcome.is_ok())

@@ -374,12 +374,6 @@ async fn warn_of_settings(source: &Bucket) -> Result<()> {
         .objects()
         .bucket_setting::<Lifecycle>(&source.volume, &source.name)
         .await;
-    let policy = source
-        .client
-        .objects()
-        .bucket_policy(&source.volume, &source.name)
-        .await
-        .unwrap_or_default();
     let root = source
         .client
         .objects()
@@ -392,11 +386,6 @@ async fn warn_of_settings(source: &Bucket) -> Result<()> {
         (
             "directory quotas",
             quota_mode.is_ok_and(|(mode, _)| mode == QuotaMode::Directories),
-        ),
-        // An OM of release 0.4.0 does not list them.
-        (
-            "prefix ACLs",
-            policy.has_prefix_acls() && policy.prefix_acls.is_empty(),
         ),
     ] {
         if exists {

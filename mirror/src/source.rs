@@ -251,14 +251,7 @@ impl<'a> Round<'a> {
             adds_versions: next.has_versions && base.is_some_and(|it| !it.has_versions),
             adds_locks: next.has_locks && base.is_some_and(|it| !it.has_locks),
         };
-        let has_flags = request.versions || request.adds_locks;
-        let page = source.client.objects().list_changes_with(request).await?;
-        if has_flags && !page.knows_versions {
-            return Err(MirrorError::Refused(format!(
-                "the OM of {source} cannot list versions and locks: upgrade it, or go without them with --waive versions,locks"
-            )));
-        }
-        Ok(page)
+        Ok(source.client.objects().list_changes_with(request).await?)
     }
 
     /// Returns the entries that `select` takes from the changes.

@@ -106,21 +106,11 @@ pub use generated::ozone::scm;
 pub use request_shape::RequestShape;
 
 /// Version of the protocol between clients and the OM. An OM serves newer clients too, except for unknown requests.
-pub const CLIENT_VERSION: u32 = GRANTS_CLIENT_VERSION;
-/// The first version whose mounts return their delegations (docs/adr/0068). Older mounts and OMs refuse to work with it.
-pub const GRANTS_CLIENT_VERSION: u32 = 8;
-/// The first version whose clients know the status `BUSY` (docs/adr/0087).
-pub const ADMISSION_CLIENT_VERSION: u32 = 8;
-/// The first version whose clients know the authenticated formats of encryption (docs/adr/0072).
-pub const AUTHENTICATION_CLIENT_VERSION: u32 = 8;
-/// The first version whose clients encrypt the blocks of buckets with a default encryption. It is that of release 0.4.0,
-/// and the oldest that the OM serves over gRPC.
-pub const ENCRYPTION_CLIENT_VERSION: u32 = 6;
-/// The first version whose clients encrypt and decrypt the blocks of GDPR buckets.
-pub const GDPR_CLIENT_VERSION: u32 = 5;
+pub const CLIENT_VERSION: u32 = 9;
+/// The oldest version that the OM serves over gRPC: that of release 0.5.0.
+pub const OLDEST_CLIENT_VERSION: u32 = 8;
 
-/// A fencing token that no stamp voids. Mounts of release 0.4.0 send it with stores to a shared mapping, which have
-/// no quota reserved either.
+/// A fencing token that no stamp voids. Its change has no quota reserved.
 pub const UNFENCED: u64 = u64::MAX;
 /// The fencing token of a change that was buffered under a delegation. No stamp voids it.
 pub const BUFFERED: u64 = UNFENCED - 1;

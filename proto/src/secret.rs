@@ -25,10 +25,10 @@ const FOR_SUCCESSOR_SALT: &[u8] = b"ozone successor salt";
 /// The length of the salt before a sealed successor.
 const SALT_BYTES: usize = 16;
 
-/// The constructions with which new data is written. Readers accept both.
+/// The constructions of encrypted data. Readers accept both.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Suite {
-    /// Those of release 0.4.0, until an upgrade is finalized.
+    /// Those of the data that release 0.4.0 has written.
     Legacy,
     /// Those of docs/adr/0072.
     #[default]

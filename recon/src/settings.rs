@@ -91,7 +91,7 @@ pub fn differences(report: &ScmReport) -> Vec<Difference> {
 
 /// Returns the services that may run, but have not reported their settings, each as `SERVICE on HOST`.
 ///
-/// SCM's record alone would lack the servers of release 0.4.0, and name those that have left.
+/// SCM's record alone would lack the servers that have never reported, and name those that have left.
 pub fn unreported(seen: &Observation) -> Vec<String> {
     let mut reported = BTreeSet::new();
     for host in seen.scm().into_iter().flat_map(|it| &it.hosts) {

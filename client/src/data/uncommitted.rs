@@ -36,13 +36,10 @@ pub(crate) async fn confirm(writer: &mut FileWriter, extents: &[Extent]) -> Resu
     let reads = Vec::from_iter(probes.iter().map(|probe| read(writer, *probe, 1)));
     let reads = stream::iter(reads).buffer_unordered(CONCURRENCY);
     let mut retries = Retries::new(writer.allocator().env.config.data_deadline);
-    // Without a present location, a failure proves nothing, and a wait may never end.
     if retries
         .attempt(reads.try_collect::<Vec<_>>())
         .await
         .is_err()
-        && let Some(first) = probes.first()
-        && !matches!(relocate(writer, first).await, Ok(false))
     {
         for probe in probes {
             read_relocated(writer, probe, 1, &mut retries).await?;
@@ -61,7 +58,7 @@ async fn read_relocated(
 ) -> Result<Bytes> {
     loop {
         let outcome = match relocate(writer, &block).await {
-            Ok(_) => retries.attempt(read(writer, block, length)).await,
+            Ok(()) => retries.attempt(read(writer, block, length)).await,
             Err(error) => Err(error),
         };
         match outcome {
@@ -117,12 +114,9 @@ fn read(
     })
 }
 
-/// Returns false for an OM of release 0.4.0. The block then keeps the location of its allocation.
-async fn relocate(writer: &mut FileWriter, block: &BlockSource) -> Result<bool> {
+async fn relocate(writer: &mut FileWriter, block: &BlockSource) -> Result<()> {
     let session = writer.allocator().session.clone();
-    let Some(found) = session.locate_block(block).await? else {
-        return Ok(false);
-    };
+    let found = session.locate_block(block).await?;
     *location(writer, block)? = Arc::new(LocatedBlock::new(&found)?);
-    Ok(true)
+    Ok(())
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use ozone_blockio::{BlockAllocator, BlockWriter, LocatedBlock};
 use ozone_model::Scheme;
-use ozone_proto::encryption::Suite;
 use ozone_proto::namespace::BlockSource;
 use ozone_proto::om::Status;
 use parking_lot::Mutex;
@@ -37,10 +36,6 @@ impl BlockAllocator for SessionAllocator {
 
     fn check(&self) -> Result<()> {
         self.session.check()
-    }
-
-    fn suite(&self) -> Suite {
-        self.session.suite()
     }
 
     fn is_fatal(error: &ClientError) -> bool {

@@ -182,11 +182,7 @@ impl Objects {
             ServiceListRequest::default()
         )?;
         if !response.encrypts() {
-            let message = "the OMs are older than this client supports: upgrade all servers to release 0.4.0, and run its `ozone admin upgrade finalize`";
-            return Err(ClientError::om(
-                ozone_proto::om::Status::NotSupportedOperation,
-                message,
-            ));
+            return Err(ClientError::outdated_oms());
         }
         Ok(response.service_info)
     }

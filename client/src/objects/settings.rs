@@ -52,7 +52,7 @@ impl Objects {
     }
 
     /// Replaces a setting by the result of `edit`, where `None` stands for a setting that is not set. If another client
-    /// changes it meanwhile, `edit` runs again. The OM notices such a change only after the finalization of its upgrade.
+    /// changes it meanwhile, `edit` runs again.
     pub async fn edit_bucket_setting<T: TypedSetting, E: From<ClientError>>(
         &self,
         volume: &str,

@@ -34,8 +34,7 @@ impl Objects {
         call!(self, HoldSnapshot, HoldSnapshot, request).map(drop)
     }
 
-    /// Records in the undated hold of a mirror how many files of the snapshot it has skipped. The OM ignores the count
-    /// until its upgrade from 0.4.0 is finalized.
+    /// Records in the undated hold of a mirror how many files of the snapshot it has skipped.
     pub async fn note_skipped_files(
         &self,
         of: BucketName<'_>,

@@ -33,13 +33,6 @@ async fn a_small_flush_takes_one_request_and_only_the_first_closes_the_block_fil
 }
 
 #[tokio::test]
-async fn a_datanode_that_ignores_the_commit_of_a_chunk_gets_a_put_block() {
-    let cluster = Cluster::start(&[3]).await;
-    cluster.nodes[0].is_old.store(true, SeqCst);
-    assert_eq!(append(&cluster).await, [2; 4]);
-}
-
-#[tokio::test]
 async fn small_flushes_move_to_a_new_leader_without_repeating_a_chunk() {
     let cluster = Cluster::start(&[3]).await;
     *cluster.nodes[0].leader.lock() = Some("node-2".into());

@@ -51,7 +51,7 @@ pub(crate) struct FakeNode {
     pub(crate) eofs: AtomicU64,
     pub(crate) reads: AtomicU64,
     pub(crate) load_queries: AtomicU64,
-    /// The answer to those queries. A datanode of 0.4.0 has none.
+    /// The answer to those queries.
     pub(crate) load: Mutex<Option<DiskLoad>>,
 
     /// Number of chunks until the datanode crashes; negative for never.
@@ -72,8 +72,6 @@ pub(crate) struct FakeNode {
     pub(crate) behind: AtomicI64,
     /// Never replies to a read or a chunk.
     pub(crate) silent: AtomicBool,
-    /// Ignores the commit that a chunk carries, as release 0.4.0 does.
-    pub(crate) is_old: AtomicBool,
 }
 
 impl FakeNode {
@@ -191,7 +189,6 @@ impl FakeNode {
         let has_quorum = response.stored.len() > self.peers.lock().len() / 2;
         if let Some(commit) = write.commit
             && has_quorum
-            && !self.is_old.load(SeqCst)
         {
             let put = PutBlockRequestProto {
                 block_data: BlockData {

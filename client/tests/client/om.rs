@@ -221,7 +221,7 @@ impl FakeOm {
                 })
             }
             Request::OpenSession(_) => ResponseBody::OpenSession(OpenSessionResponse {
-                authenticates: true,
+                authenticates: !*self.is_older.lock(),
                 session: 77,
                 lease_ms: self.lease_ms.load(SeqCst),
             }),

@@ -3,16 +3,14 @@
 //! SCM repeats a trim until both steps have succeeded. A window never comes back to life, so a replica may also adopt
 //! the dead windows of another (docs/adr/0024-trimmed-blocks.md).
 
-use std::fs::{File, TryLockError};
 use std::io;
 use std::ops::Range;
 
 use ozone_common::disk::DiskFile;
-use ozone_proto::hdds::datanode::Result as Code;
 
 use super::Container;
 use crate::chunk::{Chunk, dead_ranges};
-use crate::error::{OpError, OpResult};
+use crate::error::OpResult;
 use crate::rows::Change;
 
 impl Container {
@@ -28,15 +26,6 @@ impl Container {
         }
         let failed = |error: io::Error| self.io_failed("open block in", &error);
         let file = self.layout.modify_block(local).map_err(failed)?;
-        if let Some(file) = &file
-            && is_locked(&**file).map_err(failed)?
-        {
-            let text = format!(
-                "block {}/{local}: a mount of 0.4.0 holds its file: upgrade that mount",
-                self.id
-            );
-            return Err(OpError::new(Code::InvalidContainerState, text));
-        }
         let (chunks, freed) =
             self.record_dead(transaction, local, first.start..last.end, ranges)?;
         self.db().sync()?;
@@ -103,20 +92,5 @@ impl Container {
             range.start,
             range.end,
         )?))
-    }
-}
-
-/// Whether another open file holds an `flock`.
-///
-/// A datanode of 0.4.0 gave mounts locked descriptors, which they read without checksums. Such a mount may keep its
-/// descriptor while the datanode is upgraded, and would then take a hole for data.
-fn is_locked(file: &dyn DiskFile) -> io::Result<bool> {
-    let Some(descriptor) = file.descriptor() else {
-        return Ok(false);
-    };
-    match File::from(descriptor.try_clone_to_owned()?).try_lock() {
-        Ok(()) => Ok(false),
-        Err(TryLockError::WouldBlock) => Ok(true),
-        Err(TryLockError::Error(error)) => Err(error),
     }
 }

@@ -80,9 +80,6 @@ impl Reporter {
             server: Some(self.transport.report(self.clock.wall_ms())),
             heartbeat_interval_ms: u64::try_from(self.interval.as_millis()).unwrap_or(u64::MAX),
             started_ms: self.started_ms,
-            // An SCM of 0.4.0 asks for both.
-            supports_trim: true,
-            supports_disk_drain: true,
             max_layout_version: MAX_SCM_LAYOUT,
             heartbeat_ticket,
             repairing,

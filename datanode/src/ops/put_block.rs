@@ -3,7 +3,6 @@
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
     GetCommittedBlockLengthResponseProto, PutBlockRequestProto, PutBlockResponseProto,
-    Result as Code,
 };
 
 use super::{Call, committed_length};
@@ -50,11 +49,6 @@ pub(super) async fn commit(
         return commit_unit(call, request, chunks).await;
     }
 
-    if request.short_circuit == Some(true) {
-        // A client of 0.4.0 got the block file before this datanode was upgraded. It now sends those chunks again.
-        let text = "short-circuit writes are not supported: send the chunks with WriteChunk";
-        return Err(OpError::new(Code::ChunkFileInconsistency, text));
-    }
     let base = new_proposal(call, block.local_id, chunks, grant.is_staged);
     let proposal = Proposal {
         size: size.unwrap_or(base.size),

@@ -236,7 +236,7 @@ impl PipelineStateMachine {
         if is_first || (container.is_full() && !was_full) {
             storage.containers().mark_changed(container.id());
         }
-        // The commit is stored all the same, as 0.4.0 does, so that the replicas stay equal.
+        // The commit is stored all the same, so that the replicas stay equal.
         if done.late {
             return Err(super::measure::finalized(container.id(), local));
         }

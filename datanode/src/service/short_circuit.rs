@@ -112,7 +112,6 @@ impl ShortCircuitService {
     }
 
     async fn open(&self, request: &LocalRequest) -> OpResult<Arc<dyn DiskFile>> {
-        // A client of 0.4.0 also asks for files to write or to map. After a refusal it uses the network.
         if !matches!(request.body, Some(Body::OpenForRead(_))) {
             let text = "this socket only opens block files for verified reads: use gRPC";
             return Err(OpError::new(Code::UnsupportedRequest, text));

@@ -254,39 +254,3 @@ async fn blocks_are_listed_in_order_and_echo_returns_its_payload() {
         Code::UnsupportedRequest
     );
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_short_circuit_write_is_refused_and_succeeds_over_the_network() {
-    use std::os::unix::fs::FileExt;
-
-    let fixture = Fixture::new().await;
-    let mut client = fixture.client().await;
-    let bytes = data(2 << 20, 1);
-    let (first, second) = bytes.split_at(1 << 20);
-    client.store(BLOCK, first).await;
-    let container = fixture.datanode.containers().get(BLOCK.0).unwrap();
-    let file = std::fs::File::options()
-        .write(true)
-        .open(container.block_path(BLOCK.1));
-    file.unwrap().write_all_at(second, 1 << 20).unwrap();
-    let chunks = vec![chunk_info(0, first), chunk_info(1 << 20, second)];
-    let put = PutBlockRequestProto {
-        block_data: BlockData {
-            block_id: block_id(BLOCK.0, BLOCK.1),
-            chunks: chunks.clone(),
-            ..Default::default()
-        },
-        short_circuit: Some(true),
-        ..Default::default()
-    };
-    let request = client.request(Type::PutBlock, BLOCK, Request::PutBlock(put));
-    assert_eq!(
-        client.call(request).await.result(),
-        Code::ChunkFileInconsistency
-    );
-    assert!(client.read(BLOCK, 0, None).await.unwrap() == first);
-
-    client.write(BLOCK, 1 << 20, second).await.unwrap();
-    client.put(BLOCK, chunks).await.unwrap();
-    assert!(client.read(BLOCK, 0, None).await.unwrap() == bytes);
-}

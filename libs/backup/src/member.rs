@@ -41,8 +41,6 @@ pub struct State {
     pub index: Option<u64>,
     /// The backups that refer to freed data.
     pub losses: Losses,
-    /// Whether the database still has the layout of release 0.4.0, which frees data without a record.
-    pub frees_unrecorded: bool,
     /// The stored keys of encryption at rest. A backup with others may need a master key that has been retired.
     pub wrapped_keys: Vec<String>,
 }
@@ -173,11 +171,7 @@ impl Backups {
                 epoch: state.epoch,
                 index: state.index.unwrap_or(index),
                 // Commands were applied while the checkpoint was taken.
-                end_index: if state.frees_unrecorded {
-                    0
-                } else {
-                    (this.member.state)().index.unwrap_or(index) + 1
-                },
+                end_index: (this.member.state)().index.unwrap_or(index) + 1,
                 losses: Some(state.losses),
                 members,
                 keys_digest: keys.digest(&state.wrapped_keys),

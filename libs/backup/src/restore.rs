@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use ozone_common::disk::{Disk, RealDisk, set_aside};
-use ozone_common::version_file::FILE_NAME;
+use ozone_common::version_file::{FILE_NAME, VersionError, VersionFile};
 
-use crate::error::{Result, at};
+use crate::error::{BackupError, Result, at};
 use crate::series::{Backup, Series};
 use crate::source::{DB, KEYS, ServerDirs, VERSION};
 
@@ -20,6 +20,13 @@ pub struct Restore {
 
 fn staging(dir: &Path) -> PathBuf {
     dir.with_extension("restoring")
+}
+
+/// Finalizes the copy of a backup from before the oldest layout that servers open.
+fn raise_layout(dir: &Path) -> std::result::Result<(), VersionError> {
+    VersionFile::read(&RealDisk, dir)?.map_or(Ok(()), |file| {
+        VersionFile::raise_layout(&RealDisk, dir, file.node_type.oldest_layout())
+    })
 }
 
 impl Restore {
@@ -61,7 +68,12 @@ impl Restore {
         self.clear_staging()?;
         let extract = |(folder, dir): &(String, PathBuf)| {
             self.series
-                .extract(&self.backup, folder, &staging(dir), progress)
+                .extract(&self.backup, folder, &staging(dir), progress)?;
+            if folder == VERSION {
+                raise_layout(&staging(dir))
+                    .map_err(|error| BackupError::Invalid(error.to_string()))?;
+            }
+            Ok(())
         };
         self.folders
             .iter()

@@ -29,8 +29,18 @@ pub enum NodeType {
 }
 
 impl NodeType {
-    /// The oldest layout that this software opens: that of release 0.4.0 (docs/adr/0061).
+    /// The oldest layout that this software opens: that of release 0.5.0 (docs/adr/0061).
     pub const fn oldest_layout(self) -> u32 {
+        match self {
+            Self::Om => 17,
+            Self::Scm => 9,
+            Self::Datanode => 1,
+        }
+    }
+
+    /// The oldest layout of a backup that this software restores: that of release 0.4.0. A backup has no log, and a
+    /// finalization converts no row, so its restore only raises the layout.
+    pub const fn oldest_backup_layout(self) -> u32 {
         match self {
             Self::Om => 16,
             Self::Scm => 8,
@@ -130,7 +140,7 @@ pub enum VersionError {
     },
     /// The data layout is older than this release supports.
     #[error(
-        "{}: layoutVersion is {found}, but this release needs layout {oldest} or later: start release 0.4.0 on the \
+        "{}: layoutVersion is {found}, but this release needs layout {oldest} or later: start release 0.5.0 on the \
          data, and run its `ozone admin upgrade finalize` (\"Older data\" in docs/operations/upgrades.md)", path.display()
     )]
     OlderLayout {
@@ -364,7 +374,7 @@ mod tests {
             cluster_id: "CID-2a3f36e8-506f-40eb-986e-bb79d188fd55".to_owned(),
             uuid: "fa1376f0-23ad-4cda-93d6-0c9fd79c7ae3".parse().unwrap(),
             c_time: 1_771_013_425_196,
-            layout_version: 8,
+            layout_version: 9,
             extra: BTreeMap::from([("primaryScmNodeId".to_owned(), "scm 1=ä:\\".to_owned())]),
         }
     }
@@ -405,30 +415,30 @@ mod tests {
     fn foreign_and_newer_data_is_refused_with_both_values() {
         let (dir, file) = (Path::new("/d"), sample());
         let id = file.cluster_id.clone();
-        file.check(dir, NodeType::Scm, &id, 8).unwrap();
-        file.check(dir, NodeType::Scm, "", 9).unwrap();
+        file.check(dir, NodeType::Scm, &id, 9).unwrap();
+        file.check(dir, NodeType::Scm, "", 10).unwrap();
         let text = file.check(dir, NodeType::Scm, "CID-x", 0).unwrap_err();
         let text = text.to_string();
         assert!(text.contains(&id) && text.contains("CID-x"), "{text}");
-        assert!(file.check(dir, NodeType::Om, &id, 8).is_err());
+        assert!(file.check(dir, NodeType::Om, &id, 9).is_err());
         let newer = VersionFile {
-            layout_version: 9,
+            layout_version: 10,
             ..file
         };
         let text = newer.check(dir, NodeType::Scm, &id, 4).unwrap_err();
         let text = text.to_string();
-        assert!(text.contains('9') && text.contains('4'), "{text}");
+        assert!(text.contains("10") && text.contains('4'), "{text}");
     }
 
     #[test]
     fn older_data_is_refused_with_the_release_that_upgrades_it() {
         let older = VersionFile {
-            layout_version: 7,
+            layout_version: 8,
             ..sample()
         };
         let refused = older.check(Path::new("/d"), NodeType::Scm, "", 9);
         let text = refused.unwrap_err().to_string();
-        for words in ["/d/VERSION", "is 7", "layout 8", "release 0.4.0"] {
+        for words in ["/d/VERSION", "is 8", "layout 9", "release 0.5.0"] {
             assert!(text.contains(words), "{text}");
         }
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use ozone_proto::namespace::{InodeKind, InodeRow, XAttr};
 
-use crate::native_acl::{CopiedBits, NativeAcl, trim_native_acl};
+use crate::native_acl::{CopiedBits, NativeAcl, revoke_copied_bits, trim_native_acl};
 
 /// Attribute with the ACL that access is checked against.
 pub const ACCESS: &[u8] = b"system.posix_acl_access";
@@ -234,6 +234,17 @@ impl Acl {
         self
     }
 
+    /// Returns the bits in the entry of a named user or group, before the mask.
+    pub(crate) fn named_bits(&self, class: Class) -> Option<u16> {
+        let key = match class {
+            Class::User(id) => (USER, id),
+            Class::Group(id) => (GROUP, id),
+            Class::OwningGroup | Class::Other => return None,
+        };
+        let entry = self.0.iter().find(|it| (it.tag, it.id) == key)?;
+        Some(entry.permissions)
+    }
+
     /// Whether the ACL of `row` grants the `rwx` bits in `wanted` to a user other than the owner.
     pub fn allows(
         &self,
@@ -268,10 +279,10 @@ pub trait PosixAcl {
     fn set_access_acl(&mut self, acl: &Acl);
 
     /// Sets the mode and the entries of the access ACL that correspond to it. The native ACL loses the same rights as the mode.
-    fn chmod(&mut self, mode: u32);
+    fn chmod(&mut self, mode: u32, copied: CopiedBits);
 
     /// Restricts the mode of a new inode by the default ACL of its directory, which it inherits, or else by `umask`.
-    fn inherit_permissions(&mut self, directory: &Self, umask: u32, copied: CopiedBits);
+    fn inherit_permissions(&mut self, directory: &Self, umask: u32);
 }
 
 impl PosixAcl for InodeRow {
@@ -287,7 +298,10 @@ impl PosixAcl for InodeRow {
         }
     }
 
-    fn chmod(&mut self, mode: u32) {
+    fn chmod(&mut self, mode: u32, copied: CopiedBits) {
+        if copied == CopiedBits::Revoked {
+            revoke_copied_bits(self, mode);
+        }
         trim_native_acl(self, mode);
         self.mode = mode & 0o7777;
         if let Some(acl) = self.acl(ACCESS) {
@@ -295,14 +309,14 @@ impl PosixAcl for InodeRow {
         }
     }
 
-    fn inherit_permissions(&mut self, directory: &Self, umask: u32, copied: CopiedBits) {
+    fn inherit_permissions(&mut self, directory: &Self, umask: u32) {
         if self.kind() == InodeKind::Symlink {
             return;
         }
         if directory.acls.iter().any(|entry| entry.is_default) {
             let requested = self.mode;
             self.mode &= !(umask & 0o777);
-            return self.inherit_native_acl(&directory.acls, requested, copied);
+            return self.inherit_native_acl(&directory.acls, requested);
         }
         let Some(acl) = directory.acl(DEFAULT) else {
             self.mode &= !(umask & 0o777);

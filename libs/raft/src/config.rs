@@ -62,6 +62,8 @@ pub struct ServiceConfig {
 pub struct LayoutConfig {
     /// The layout of a service that this member founds.
     pub initial: u32,
+    /// The oldest layout that this member can apply.
+    pub oldest: u32,
     /// The directory of this member's `VERSION` file, if it has one.
     pub version_dir: Option<PathBuf>,
 }
@@ -88,6 +90,7 @@ impl LayoutConfig {
         };
         Ok(Self {
             initial,
+            oldest: first,
             version_dir: Some(version_dir),
         })
     }

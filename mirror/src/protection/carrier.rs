@@ -121,6 +121,10 @@ impl Carrier {
 
     async fn carry(&self, fence: &mut Fence<'_>, step: Step) -> Result<Refusals> {
         let (bucket, recorded) = (fence.bucket, fence.existing()?.carried);
+        if recorded.is_none() {
+            // An older layout has written the state. If the OMs still have it, they get no session.
+            bucket.client.session().await?;
+        }
         let (target, mut source) = (Protections::read(bucket).await?, self.source.clone());
         source
             .grants
@@ -131,21 +135,7 @@ impl Carrier {
         if source.prefixes.iter().any(is_revoked) {
             source.prefixes.clone_from(&target.prefixes);
         }
-        let (mut waived, mut refusals) = (bucket.waived.clone(), Refusals::new());
-        for (kind, name) in SETTINGS {
-            let needs_layout = matches!(name, Protection::Versions | Protection::Locks);
-            if needs_layout
-                && recorded.is_none()
-                && source.setting(kind).is_some()
-                && !waived.contains(&name)
-            {
-                refusals.push((
-                    name,
-                    "its cluster needs release 0.5, and `ozone admin upgrade finalize`".to_owned(),
-                ));
-                waived.push(name);
-            }
-        }
+        let (waived, mut refusals) = (&bucket.waived, Refusals::new());
         if (source.enforces_acls, target.enforces_acls) == (Some(true), Some(false)) {
             let reason =
                 "every user of its cluster could read it: set ozone.acl.enabled to true there";
@@ -176,7 +166,7 @@ impl Carrier {
             source: &source,
             target: &target,
             carried: &carried,
-            waived: &waived,
+            waived,
             step: allowed,
         }
         .decide();

@@ -9,12 +9,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use clap::ValueEnum;
-use ozone_client::proto::check_access_request::Target;
-use ozone_client::proto::{
-    CarriedSettings, CheckAccessRequest, CheckAccessResponse, CheckedRight, InodeRow, MirrorRound,
-    PrefixAcl, ReadDirRequest,
-};
-use ozone_client::wire::om::Status;
+use ozone_client::ClientError;
+use ozone_client::proto::{CarriedSettings, InodeRow, MirrorRound, PrefixAcl};
 use ozone_client::wire::settings::{BucketSetting, SettingKind};
 use prost::Message;
 
@@ -107,10 +103,7 @@ impl Protections {
             ))
         })?;
         (found.prefixes, found.enforces_acls) = (rules.prefix_acls, rules.enforces_acls);
-        if found.enforces_acls.is_none() {
-            found.enforces_acls = Some(probe_acls(bucket).await?);
-        }
-        if found.enforces_acls == Some(true) {
+        if found.enforces_acls.ok_or_else(ClientError::outdated_oms)? {
             found.volume = Some(VolumeAccess::read(bucket).await?);
         }
         found.prefixes.sort_by(|a, b| a.prefix.cmp(&b.prefix));
@@ -182,32 +175,6 @@ impl Protections {
     }
 }
 
-/// Returns whether an OM of release 0.4.0 enforces ACLs. It does not report that, but refuses to check a right without them.
-async fn probe_acls(bucket: &Bucket) -> Result<bool> {
-    let objects = bucket.client.objects();
-    let root = objects.bucket_dir(&bucket.volume, &bucket.name).await?;
-    let request = CheckAccessRequest {
-        right: CheckedRight::List.into(),
-        target: Some(Target::Listing(ReadDirRequest {
-            dir: Some(root),
-            ..Default::default()
-        })),
-        ..Default::default()
-    };
-    has_checked(bucket.client.namespace().check_access(request).await)
-}
-
-fn has_checked(reply: ozone_client::Result<CheckAccessResponse>) -> Result<bool> {
-    match reply {
-        Ok(_) => Ok(true),
-        Err(error) => match error.om_status() {
-            Some(Status::PermissionDenied) => Ok(true),
-            Some(Status::InvalidRequest) => Ok(false),
-            _ => Err(error.into()),
-        },
-    }
-}
-
 /// Removes the waived protections from the row of a file. Returns whether the file still travels.
 pub(crate) fn strip(row: &mut InodeRow, waived: &[Protection]) -> bool {
     row.lock.take_if(|_| waived.contains(&Protection::Locks));
@@ -217,23 +184,4 @@ pub(crate) fn strip(row: &mut InodeRow, waived: &[Protection]) -> bool {
         .object_version
         .take_if(|_| waived.contains(&Protection::Versions));
     version.is_none_or(|it| it.key.is_empty())
-}
-
-#[cfg(test)]
-mod tests {
-    use ozone_client::ClientError;
-
-    use super::*;
-
-    #[test]
-    fn an_om_that_refuses_to_check_a_right_enforces_no_acls() {
-        let after = |status| {
-            let message = String::new();
-            has_checked(Err(ClientError::Om { status, message })).ok()
-        };
-        assert!(has_checked(Ok(CheckAccessResponse::default())).unwrap());
-        assert_eq!(after(Status::PermissionDenied), Some(true));
-        assert_eq!(after(Status::InvalidRequest), Some(false));
-        assert_eq!(after(Status::BucketNotFound), None);
-    }
 }

@@ -51,7 +51,7 @@ impl Plan {
         );
         let mut pages = round.changes();
         let (mut replaced, mut named) = (Vec::new(), HashSet::new());
-        let has_drafts = writer.is_some_and(Writer::has_drafts);
+        let has_drafts = writer.is_some();
         while let Some(page) = pages.try_next().await? {
             round
                 .meter

@@ -44,7 +44,6 @@ pub(super) struct Writer {
     token: u64,
     meter: Arc<Meter>,
     turns: Arc<Semaphore>,
-    has_drafts: bool,
     /// The source's object ids of the files that the target has, but cannot serve.
     damaged: Arc<HashSet<u64>>,
     /// The damaged files whose copies have the size and the times of the source.
@@ -84,17 +83,15 @@ impl Writer {
         meter: Arc<Meter>,
         torn: Option<Torn>,
     ) -> Self {
-        let has_drafts = fence.state.as_ref().is_some_and(|it| it.has_drafts);
         Self {
             client: fence.bucket.client.clone(),
             root,
             token: fence.token(),
             meter,
             turns: Semaphore::new(LARGE_FILES).into(),
-            has_drafts,
             damaged: Arc::default(),
             unmarked: Arc::default(),
-            skips: has_drafts && torn.is_some(),
+            skips: torn.is_some(),
             torn: torn.unwrap_or_default(),
             waived: fence.bucket.waived.clone(),
             opened: Arc::default(),
@@ -140,12 +137,8 @@ impl Writer {
         Some(placed)
     }
 
-    pub(super) fn has_drafts(&self) -> bool {
-        self.has_drafts
-    }
-
     fn replaces(&self, entry: &Entry) -> bool {
-        self.has_drafts && !entry.has_base && entry.row.kind() == InodeKind::File
+        !entry.has_base && entry.row.kind() == InodeKind::File
     }
 
     async fn call(&self, request: ReceiveRequest) -> Result<ReceiveResponse> {

@@ -34,7 +34,6 @@ use self::place::{BUCKET, Place};
 pub(crate) use self::views::{AsOf, Remembered, Visible};
 use crate::access::rights::{NeedVisitor, Right};
 use crate::error::{OmError, Result};
-use crate::store::layout_version::Feature;
 
 use crate::state::principal::Principal;
 use crate::state::target::Target;
@@ -135,10 +134,8 @@ impl Principal {
         let Some(place) = found else {
             return Ok(Filter::default());
         };
-        let is_current = self.layout.has(Feature::MarkerModes);
         let right = match right {
-            Right::Replace if is_current && place.target.is_none() => return Ok(Filter::default()),
-            Right::SetMode if !is_current => return Ok(Filter::default()),
+            Right::Replace if place.target.is_none() => return Ok(Filter::default()),
             Right::Replace => Right::Delete,
             other => other,
         };

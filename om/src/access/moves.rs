@@ -16,7 +16,6 @@ use super::{policy, rules};
 use crate::error::{OmError, Result};
 use crate::state::namespace;
 use crate::state::principal::Principal;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -27,8 +26,7 @@ impl Principal {
     /// Checks the rename of a directory, after the rights on each of its names.
     pub(super) fn check_move(&self, from: &Place, to: &Place, rows: &dyn Rows) -> Result<()> {
         self.check_checkpoint_move(from, to)?;
-        if self.layout.has(Feature::MarkerModes)
-            && self.may_gain_grants(from, to)
+        if self.may_gain_grants(from, to)
             && self.decide(Right::Move, None, from)? != Ground::Authority
         {
             self.check_entries(&rows, from)?;

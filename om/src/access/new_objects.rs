@@ -2,7 +2,7 @@
 
 use ozone_model::acl;
 use ozone_model::native_acl::AclEdit;
-use ozone_model::{NativeAcl, PosixAcl};
+use ozone_model::{CopiedBits, NativeAcl, PosixAcl};
 use ozone_proto::namespace::{AclEntry, AclType, BucketRow, DirRef, InodeRow, RequestFacts};
 use ozone_proto::om::{KeyArgs, OzoneAclInfo};
 
@@ -180,7 +180,7 @@ pub(crate) fn init_container(
 ) -> Result<()> {
     row.uid = apply.command.owner_uid.unwrap_or(row.uid);
     if parent.acls.iter().any(|entry| entry.is_default) {
-        row.inherit_native_acl(&parent.acls, 0o777, apply.command.layout.copied_bits());
+        row.inherit_native_acl(&parent.acls, 0o777);
     }
     add_requested(row, &entries(requested))
 }
@@ -188,7 +188,7 @@ pub(crate) fn init_container(
 /// Opens a new directory of keys to the users of its parent. Ozone checks no directory on the way to a key.
 pub(crate) fn follow_parent(apply: &Apply<'_>, row: &mut InodeRow) {
     if apply.command.private {
-        row.chmod(row.mode | 0o001);
+        row.chmod(row.mode | 0o001, CopiedBits::Kept);
         row.follows_parent = true;
     }
 }
@@ -221,20 +221,19 @@ pub(crate) fn inherit(
         false => namespace::directory(apply, dir)?.row,
     };
     inherit_group(row, &parent);
-    let copied = apply.command.layout.copied_bits();
     let sources = [rules::prefix_acl(&rules, key), &parent.acls];
     match sources
         .into_iter()
         .find(|list| list.iter().any(|entry| entry.is_default))
     {
-        Some(inherited) => row.inherit_native_acl(inherited, requested, copied),
+        Some(inherited) => row.inherit_native_acl(inherited, requested),
         None if follows_default_acl(&parent) => {
             // As in acl(5), the default ACL replaces the umask.
             row.mode |= requested & 0o666;
-            row.inherit_permissions(&parent, 0, copied);
+            row.inherit_permissions(&parent, 0);
         }
         None if dir.is_object_store() => {}
-        None => row.inherit_permissions(&parent, 0, copied),
+        None => row.inherit_permissions(&parent, 0),
     }
     Ok(())
 }

@@ -19,7 +19,6 @@ use crate::state::namespace::{
 use crate::state::principal::Principal;
 use crate::state::target::Target;
 use crate::state::{limits, snapshots};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -159,15 +158,11 @@ impl Place {
                 }
             }
         };
-        if let Some(root) = place.flat_root
-            && principal.layout.has(Feature::MarkerModes)
-        {
+        if let Some(root) = place.flat_root {
             place.add_markers(rows, &root)?;
         }
-        if principal.layout.has(Feature::MirroredProtections) {
-            place.close_outdated(right);
-            place.close_stage(right);
-        }
+        place.close_outdated(right);
+        place.close_stage(right);
         Ok(Some(place.without_suspended_grants()))
     }
 

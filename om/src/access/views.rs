@@ -14,7 +14,6 @@ use crate::error::{OmError, Result};
 use crate::state::content::etag;
 use crate::state::namespace::{self, Slot, StoredInode, key_path, markers};
 use crate::state::principal::Principal;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -103,7 +102,6 @@ struct EncryptionOfRow {
 /// secret digests.
 pub(crate) struct Visible<'a> {
     rows: &'a dyn Rows,
-    layout: LayoutVersion,
     /// `None` if the caller's rights are not checked.
     filter: Option<(&'a Principal, Filter)>,
     /// By directory id.
@@ -113,14 +111,9 @@ pub(crate) struct Visible<'a> {
 }
 
 impl<'a> Visible<'a> {
-    pub(crate) fn new(
-        rows: &'a dyn Rows,
-        filter: Option<(&'a Principal, Filter)>,
-        layout: LayoutVersion,
-    ) -> Self {
+    pub(crate) fn new(rows: &'a dyn Rows, filter: Option<(&'a Principal, Filter)>) -> Self {
         Self {
             rows,
-            layout,
             filter,
             decided: RefCell::default(),
             last_shown: RefCell::default(),
@@ -141,7 +134,7 @@ impl<'a> Visible<'a> {
         let hides_tags = filter.is_some_and(|it| it.hides_tags);
         // The read itself reports a corrupt row.
         let is_secret = EncryptionOfRow::decode(&value[..])
-            .is_ok_and(|it| etag::is_secret(it.encryption.as_ref(), self.layout));
+            .is_ok_and(|it| etag::is_secret(it.encryption.as_ref()));
         if hides_tags || is_secret {
             let mut row = tables::INODE.decode_value(value)?;
             if hides_tags {
@@ -150,7 +143,7 @@ impl<'a> Visible<'a> {
             if is_secret && filter.is_some_and(|it| !it.may_read) {
                 row.checksum = None;
             }
-            etag::conceal(&mut row, self.layout);
+            etag::conceal(&mut row);
             *value = row.encode_to_vec();
         }
         Ok(())
@@ -208,10 +201,7 @@ impl<'a> Visible<'a> {
 
     /// Returns the length of the first directory above a key of an object store into which the listing must not descend.
     fn hidden_prefix(&self, key: &[u8]) -> Result<Option<usize>> {
-        let Some((principal, listing)) = self
-            .listing()
-            .filter(|_| self.layout.has(Feature::MarkerModes))
-        else {
+        let Some((principal, listing)) = self.listing() else {
             return Ok(None);
         };
         let mut last = self.last_shown.borrow_mut();

@@ -22,7 +22,6 @@ use crate::state::apply::Apply;
 use crate::state::encryption::key_id;
 use crate::state::limits;
 use crate::state::principal::Principal;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 const MAX_NAME: usize = 128;
@@ -35,9 +34,7 @@ pub(crate) async fn check_user(
     principal: Option<&Principal>,
     leader: &Leader,
 ) -> Result<()> {
-    // Before the finalization, no administrator can grant the right.
-    let is_open = name == leader.keyring.name_or_default("")
-        || !leader.common_layout().has(Feature::KeyUsers);
+    let is_open = name == leader.keyring.name_or_default("");
     let Some(Principal { identity, .. }) = principal.filter(|it| it.is_bound_by_acls() && !is_open)
     else {
         return Ok(());
@@ -219,13 +216,6 @@ impl Operation for StoreNamedKeyRequest {
 impl WriteOperation for StoreNamedKeyRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        match self.grant {
-            Some(_) => Feature::KeyUsers.layout(),
-            None => LayoutVersion::FIRST,
-        }
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

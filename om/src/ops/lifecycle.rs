@@ -21,7 +21,6 @@ use crate::state::lifecycle::{self, Action, Schedule, scan};
 use crate::state::namespace::{self, markers, versions};
 use crate::state::target::Target;
 use crate::state::{assignment, clock};
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for ApplyLifecycleRequest {
@@ -107,7 +106,6 @@ impl WriteOperation for ApplyLifecycleRequest {
                 }
                 Some(Action::Expire)
                     if rank.is_current()
-                        && apply.command.layout.has(Feature::MarkerModes)
                         && markers::protects_keys(apply, &root, key.as_bytes(), &found.row)? => {}
                 Some(Action::Expire) => {
                     if !rank.is_current() {

@@ -1,16 +1,14 @@
 //! Checks that the leader makes before it prepares a request.
 
+use ozone_proto::OLDEST_CLIENT_VERSION;
 use ozone_proto::ids::BucketId;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, Status};
-use ozone_proto::{ENCRYPTION_CLIENT_VERSION, GDPR_CLIENT_VERSION};
 
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{Operation, RowBound, WriteOperation};
 use crate::request::targets::{self, ByName, RequestTargets};
-use crate::state::message::client_predates;
-use crate::state::target::Target;
 
 /// Maximum number of items in one command. Each touches a few rows, and a thousand take milliseconds.
 const MAX_CHANGES: usize = 20_000;
@@ -29,13 +27,8 @@ pub fn check_size(body: &Body) -> Result<()> {
     }
 }
 
-/// Whether the request comes from the Java client, which would take ciphertext for content.
-pub(crate) fn is_from_old_client(request: &OmRequest) -> bool {
-    client_predates(request, GDPR_CLIENT_VERSION)
-}
-
-/// Refuses an old client's request if it names a GDPR bucket. The client may still list the buckets of a volume.
-pub(crate) async fn check_old_client(body: &Body, leader: &Leader) -> Result<()> {
+/// Refuses a Hadoop client's request if it names a GDPR bucket. The client may still list the buckets of a volume.
+pub(crate) async fn check_hadoop_client(body: &Body, leader: &Leader) -> Result<()> {
     let mut named = RequestTargets::of(body);
     named
         .by_name
@@ -49,37 +42,17 @@ pub(crate) async fn check_old_client(body: &Body, leader: &Leader) -> Result<()>
     Err(OmError::refused(Status::NotSupportedOperation, message))
 }
 
-/// Refuses a gRPC client from before release 0.4.0. It would write plain blocks to an encrypted bucket, and take the
-/// current version of a key for its null version.
+/// Refuses a gRPC client from before release 0.5.0. It would take authenticated ciphertext for AES-CTR, and its mount
+/// would return no delegation.
 pub(crate) fn check_release(request: &OmRequest) -> Result<()> {
-    if !client_predates(request, ENCRYPTION_CLIENT_VERSION) {
+    if request.version.is_none_or(|it| it >= OLDEST_CLIENT_VERSION) {
         return Ok(());
     }
     let message = format!(
-        "the client has protocol {}, but this OM needs {ENCRYPTION_CLIENT_VERSION}: upgrade the client to release 0.4.0 or later",
+        "the client has protocol {}, but this OM needs {OLDEST_CLIENT_VERSION}: upgrade the client to release 0.5.0 or later",
         request.version()
     );
     Err(OmError::refused(Status::NotSupportedOperation, message))
-}
-
-/// Refuses a mount's change in an object store, before the layout has drafts.
-pub(super) fn check_outside_object_stores(body: &Body) -> Result<()> {
-    let mut is_inside = false;
-    body.targets(&mut |target| {
-        let dir = match target {
-            Target::Entry(dir, _) | Target::EntryInBucket(dir, _) => dir.copied(),
-            Target::Inode(inode) => inode.and_then(|it| it.dir),
-            _ => None,
-        };
-        is_inside |= dir.is_some_and(|dir| dir.is_object_store());
-    });
-    if is_inside {
-        return Err(OmError::refused(
-            Status::ReadOnly,
-            "mounts change object stores only after the upgrade is finalized: finalize it, or write by S3",
-        ));
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use futures::FutureExt;
 use ozone_proto::encryption::{CallerKeys, FileEncryption, KeyKind, Suite, WrappingKey};
 use ozone_proto::namespace::{BucketRow, CommitRequest, DirRef, Extent, InodeRef, InodeRow};
 use ozone_proto::om::{KeyArgs, OmRequest, OmResponse};
-use ozone_proto::{AUTHENTICATION_CLIENT_VERSION, ENCRYPTION_CLIENT_VERSION};
 
 use crate::error::{Result, refuse, unless_refused};
 use crate::leader::Leader;
@@ -14,9 +13,8 @@ use crate::ops::operation::{Content, Proposer, ReadOperation, WriteOperation};
 use crate::replica::Replica;
 use crate::replica::keyring::extents::conceal;
 use crate::replica::keyring::shared_windows::shares_window;
-use crate::state::content::extents::in_block;
-use crate::state::encryption::{client_too_old, customer_key_needed, default_in, default_of};
-use crate::state::message::client_predates;
+use crate::state::encryption::{customer_key_needed, default_in, default_of};
+use crate::state::message::is_from_hadoop_client;
 use crate::state::namespace::{self, key_path};
 use crate::state::open_keys::OpenedKey;
 use crate::state::principal::Principal;
@@ -40,7 +38,6 @@ pub(super) async fn conceal_request(
         leader,
         proposer,
         keys: keys.map(|it| *it).unwrap_or_default(),
-        is_old_client: client_predates(request, AUTHENTICATION_CLIENT_VERSION),
         last_bucket: None,
         principal,
     };
@@ -64,8 +61,8 @@ pub(super) async fn reveal_response(
     let keys = request.context.as_ref().and_then(|it| it.keys.as_ref());
     let row = map.inode.as_ref().and_then(|it| it.row.as_ref());
     let customer = row.and_then(|row| row.encryption.as_ref()?.unlock(&keys?.read_key));
-    // Only Hadoop clients get here with such a version. Datanodes decrypt for them, so they receive no token of a stored block.
-    let reads_blocks = !client_predates(request, ENCRYPTION_CLIENT_VERSION);
+    // Datanodes decrypt for Hadoop clients, so these receive no token of a stored block.
+    let reads_blocks = !is_from_hadoop_client(request);
     let is_confined = request
         .leader_context
         .as_ref()
@@ -77,20 +74,9 @@ pub(super) async fn reveal_response(
                 .neighbours
                 .iter()
                 .any(|it| it.extents.iter().any(shares_window)));
-    // An older client would take the windows for AES-CTR, and return noise.
-    let is_too_new = |extents: &[Extent]| {
-        reads_blocks
-            && client_predates(request, AUTHENTICATION_CLIENT_VERSION)
-            && extents
-                .iter()
-                .any(|it| in_block(it).is_some() && it.framing().has_tags())
-    };
-    if is_too_new(&map.extents) {
-        return Err(client_too_old());
-    }
     replica.reveal(&mut map.extents, customer).await?;
     for mut file in std::mem::take(&mut map.neighbours) {
-        if !is_too_new(&file.extents) && replica.reveal(&mut file.extents, None).await.is_ok() {
+        if replica.reveal(&mut file.extents, None).await.is_ok() {
             map.neighbours.push(file);
         }
     }
@@ -107,8 +93,6 @@ struct Concealer<'a> {
     keys: CallerKeys,
     /// Set if a checked caller has sent `keys`.
     principal: Option<Box<Principal>>,
-    /// The client knows only [`Suite::Legacy`].
-    is_old_client: bool,
     /// The id and the default of a bucket, for the further parts of a batch.
     last_bucket: Option<(u64, Encryption)>,
 }
@@ -262,14 +246,10 @@ impl Concealer<'_> {
             ..Default::default()
         };
         if KeyKind::try_from(kind).map_err(|_| refuse::not_supported())? == KeyKind::Customer {
-            let suite = self.leader.common_layout().suite();
-            encryption.uses_hkdf = suite == Suite::Authenticated;
-            if encryption.uses_hkdf && self.is_old_client {
-                return Err(client_too_old());
-            }
+            encryption.uses_hkdf = true;
             let mut salt = [0; 32];
             self.leader.rng.fill(&mut salt);
-            let key = WrappingKey::of_customer(&self.keys.write_key, &salt, suite)
+            let key = WrappingKey::of_customer(&self.keys.write_key, &salt, Suite::Authenticated)
                 .ok_or_else(customer_key_needed)?;
             (encryption.salt, encryption.check) = (Bytes::copy_from_slice(&salt), key.check());
         } else {
@@ -295,17 +275,6 @@ impl Concealer<'_> {
                 "only the OM wraps secrets and encrypts inline data",
             ));
         }
-        if extents.iter().any(|it| it.secret().is_some()) {
-            match leader.common_layout().suite() {
-                Suite::Authenticated if self.is_old_client => return Err(client_too_old()),
-                Suite::Legacy if extents.iter().any(|it| it.framing().has_tags()) => {
-                    return Err(refuse::invalid(
-                        "authenticated encryption needs `ozone admin upgrade finalize`",
-                    ));
-                }
-                _ => {}
-            }
-        }
         let key = match encryption {
             Some(it) if it.is_customer() => it
                 .unlock(&self.keys.write_key)
@@ -320,6 +289,6 @@ impl Concealer<'_> {
             }
             None => return Ok(()),
         };
-        conceal(extents, &key, leader.common_layout().suite(), &*leader.rng)
+        conceal(extents, &key, &*leader.rng)
     }
 }

@@ -109,9 +109,8 @@ impl Handler {
             Err(busy) => return Ok(entry.finish(build_response(&request, Err(busy)))),
         };
         if let Some(decided) = &mut request.leader_context {
-            // The check of a read needs these too.
+            // The check of a read needs it too.
             decided.time_ns = Some(self.replica.clock.wall_ns());
-            decided.layout_version = Some(self.replica.common_layout().0);
         }
         let runner = self.serving.runner_soon(&self.replica).await;
         if let Peer::Hadoop {

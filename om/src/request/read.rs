@@ -20,7 +20,6 @@ use crate::state::principal::Principal;
 use crate::state::snapshots;
 use crate::state::snapshots::reads::split;
 use crate::state::target::Target;
-use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
 use crate::store::{Store, View};
 
@@ -31,8 +30,8 @@ pub(crate) async fn read_live(
     prepared: Box<Body>,
     principal: Option<Arc<Principal>>,
 ) -> Result<Reply> {
-    let (checked, layout) = (principal.clone(), replica.common_layout());
-    let read = move |rows: &View<'_>| read_checked(&prepared, checked.as_deref(), rows, layout);
+    let checked = principal.clone();
+    let read = move |rows: &View<'_>| read_checked(&prepared, checked.as_deref(), rows);
     let mut reply = on_view(replica, body.row_bound(), read).await?;
     body.complete(&mut reply, replica, principal.as_deref())
         .await?;
@@ -47,12 +46,11 @@ pub(crate) async fn read_recorded(
     principal: Option<Arc<Principal>>,
     bytes: Range<u64>,
 ) -> Result<(Result<Reply>, Footprint)> {
-    let layout = replica.common_layout();
     let (bound, mut lists_keys) = (prepared.row_bound(), false);
     prepared.targets(&mut |target| lists_keys |= matches!(target, Target::Key(..)));
     let read = move |rows: &View<'_>| {
         let recorder = Recorder::new(rows, !lists_keys);
-        match read_checked(&prepared, principal.as_deref(), &recorder, layout) {
+        match read_checked(&prepared, principal.as_deref(), &recorder) {
             Err(fault) if !fault.is_refusal() => Err(fault),
             Err(refusal) => Ok((Err(refusal), recorder.into_footprint(&NO_BYTES))),
             reply => Ok((reply, recorder.into_footprint(&bytes))),
@@ -65,17 +63,13 @@ pub(crate) fn read_checked(
     body: &Body,
     principal: Option<&Principal>,
     rows: &dyn Rows,
-    layout: LayoutVersion,
 ) -> Result<Reply> {
     let Some(principal) = principal else {
-        return ops::read(body, &Visible::new(rows, None, layout));
+        return ops::read(body, &Visible::new(rows, None));
     };
     let rows = Remembered::new(rows);
     let filter = check_rights(principal, body, &rows)?;
-    ops::read(
-        body,
-        &Visible::new(&rows, Some((principal, filter)), layout),
-    )
+    ops::read(body, &Visible::new(&rows, Some((principal, filter))))
 }
 
 pub(crate) async fn on_view<T: Send + 'static>(
@@ -143,7 +137,6 @@ async fn read_checkpoint(
     replica: &Replica,
     principal: Option<Arc<Principal>>,
 ) -> Result<Reply> {
-    let layout = replica.common_layout();
     let (mut original, state) = (body.clone(), replica.state.clone());
     let query = move |store: &Store| -> Result<Reply> {
         let live = store.view();
@@ -171,7 +164,7 @@ async fn read_checkpoint(
         })?;
         original.read_snapshot(
             names,
-            &Visible::new(&checkpoint, principal.as_deref().zip(filter), layout),
+            &Visible::new(&checkpoint, principal.as_deref().zip(filter)),
         )
     };
     match body.row_bound() {

@@ -112,7 +112,7 @@ fn check_supported(index: u64, layout: LayoutVersion) -> Result<()> {
     let remedy = if layout > last {
         "start a newer release"
     } else if layout < first {
-        "upgrade all OMs with release 0.4.0 first (\"Older data\" in docs/operations/upgrades.md)"
+        "upgrade all OMs with release 0.5.0 first (\"Older data\" in docs/operations/upgrades.md)"
     } else {
         return Ok(());
     };
@@ -399,7 +399,7 @@ mod tests {
     fn a_command_of_an_unsupported_layout_stops_the_replica() {
         for (layout, remedy) in [
             (LayoutVersion::CURRENT.0 + 1, "start a newer release"),
-            (LayoutVersion::FIRST.0 - 1, "release 0.4.0"),
+            (LayoutVersion::FIRST.0 - 1, "release 0.5.0"),
         ] {
             let dir = tempfile::tempdir().unwrap();
             let layout_version = Some(layout);

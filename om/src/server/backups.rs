@@ -12,7 +12,6 @@ use crate::error::Result;
 use crate::replica::{Replica, keyring};
 use crate::server::start;
 use crate::state::content::{block_usage, move_journal};
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::storage_dirs::StorageDirs;
 
 /// Starts the scheduled backups.
@@ -22,7 +21,7 @@ pub(super) fn schedule(
     replica: &Replica,
     workers: &Workers,
 ) -> Result<Arc<Backups>> {
-    let (state, group) = (replica.state.clone(), replica.group.clone());
+    let state = replica.state.clone();
     let member = Member {
         service: "om",
         id: version.uuid,
@@ -49,7 +48,6 @@ pub(super) fn schedule(
                     moved: unrecorded.unwrap_or(0),
                     epoch: position.epoch,
                 },
-                frees_unrecorded: !LayoutVersion(group.common_layout()).has(Feature::KeptDeletions),
                 wrapped_keys: keys.into_iter().flatten().map(|it| it.wrapped).collect(),
             }
         }),

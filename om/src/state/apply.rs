@@ -23,7 +23,6 @@ use crate::state::snapshots::change_log::{self, Changed};
 use crate::state::usage::{self, PendingUsage};
 use crate::state::{mirror, object_lock};
 use crate::store::BatchOverlay;
-use crate::store::layout_version::Feature;
 use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -119,7 +118,7 @@ impl CommandContext {
         let mut apply = self.begin(rows);
         let response = operation(&mut apply)?;
         namespace::prefixes::notices::settle(&mut apply)?;
-        // Before the refusals below, because replicas of release 0.4.0 have that order.
+        // Before the refusals below, because all replicas must have one order.
         check(&apply.changes)?;
         let checked = apply.changes.len();
         mirror::guard(&apply)?;
@@ -337,13 +336,11 @@ impl Apply<'_> {
 
     /// Records a change of a noncurrent version or a delete marker, for mirrors.
     pub(crate) fn log_version_change(&mut self, inode: InodeKey) {
-        if self.command.layout.has(Feature::MirroredProtections) {
-            self.changed.push(Changed {
-                inode,
-                name: None,
-                is_implied: false,
-            });
-        }
+        self.changed.push(Changed {
+            inode,
+            name: None,
+            is_implied: false,
+        });
     }
 
     /// Writes an inode's row to its slot, and records the change for leases and snapshot diffs.

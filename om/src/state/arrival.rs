@@ -9,13 +9,12 @@ use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::etag;
 use crate::state::namespace::{self, key_path};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
 /// Records that the inode gets a name or new content. The caller must store `row`.
 pub(crate) fn record(apply: &Apply<'_>, row: &mut InodeRow) {
-    if apply.command.layout.has(Feature::Arrivals) && !apply.is_mirror {
+    if !apply.is_mirror {
         // The versions of a burst run ahead of the clock.
         let version_ms = row.object_version.as_ref().map_or(0, |it| it.time_ms);
         row.arrival_ms = apply.command.now().wall_ms.max(version_ms);
@@ -26,19 +25,14 @@ pub(crate) fn record(apply: &Apply<'_>, row: &mut InodeRow) {
 /// metadata if the edit `empties` the file.
 pub(crate) fn record_edit(apply: &Apply<'_>, row: &mut InodeRow, empties: bool) {
     record(apply, row);
-    if apply.command.layout.has(Feature::Arrivals) {
-        // The digest is bound to its data version.
-        row.metadata
-            .retain(|pair| pair.key == etag::KEY || !(empties || pair.describes_content()));
-    }
+    // The digest is bound to its data version.
+    row.metadata
+        .retain(|pair| pair.key == etag::KEY || !(empties || pair.describes_content()));
 }
 
 /// Returns the arrival of an inode that a mirror has received. As in S3's replication, it is that of the source.
 pub(crate) fn of_mirrored(apply: &Apply<'_>, source: &InodeRow) -> u64 {
-    match apply.command.layout.has(Feature::Arrivals) {
-        true => source.arrival_ms.min(apply.command.now().wall_ms),
-        false => 0,
-    }
+    source.arrival_ms.min(apply.command.now().wall_ms)
 }
 
 /// Returns the latest arrival among the directories above `key`, or 0. Their move gives each key below a new name.

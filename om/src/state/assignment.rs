@@ -97,19 +97,6 @@ pub(crate) fn changed_during(
     Ok(change.to.filter(|_| upload.object_id < change.next_id))
 }
 
-/// Returns the redundancy that an unfinished assignment has yet to give to `file`.
-pub(crate) fn awaited_by(
-    rows: &impl Rows,
-    root: &DirRef,
-    file: &InodeRow,
-) -> Result<Option<Replication>> {
-    if !tables::ASSIGNMENT.contains(rows, &AssignmentKey::new(root.bucket()))? {
-        return Ok(None);
-    }
-    let change = last_change(rows, root)?;
-    Ok(change.to.filter(|_| lacks(file, &change)))
-}
-
 fn last_change(rows: &impl Rows, root: &DirRef) -> Result<RedundancyChange> {
     Ok(conversion::of_bucket(rows, root.bucket())?
         .change

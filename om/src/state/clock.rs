@@ -12,7 +12,6 @@ use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::namespace::ROW_VERSION;
 use crate::state::{history, lifecycle};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -36,7 +35,7 @@ pub(crate) fn is_watched(rows: &impl Rows) -> Result<bool> {
     Ok(!now.has_reached(deadline) || lifecycle::is_in_use(rows)?)
 }
 
-/// Whether a gap of the clock has a meaning. Before [`Feature::GuardedClock`], leaders let an unused clock stand still.
+/// Whether a gap of the clock has a meaning. Release 0.4.0 has let an unused clock stand still.
 pub(crate) fn is_ticking(rows: &impl Rows) -> Result<bool> {
     Ok(find(rows)?.is_some_and(|row| row.always_ticks) || lifecycle::is_in_use(rows)?)
 }
@@ -66,9 +65,7 @@ pub(crate) fn start(apply: &mut Apply<'_>) -> Result<()> {
     if is_ticking(apply)? {
         return Ok(());
     }
-    // In older layouts, only a confirmation ends the gap of such a clock.
-    let confirms = !apply.command.layout.has(Feature::GuardedClock);
-    tick(apply, confirms)
+    tick(apply, false)
 }
 
 /// Stores the time of the command. Trusts it if it is plausible, or if the caller `confirms` it.
@@ -92,19 +89,16 @@ pub(crate) fn advance(apply: &mut Apply<'_>, deadline: Option<Moment>) -> Result
 }
 
 fn ticked(apply: &Apply<'_>, confirms: bool) -> Result<ClockRow> {
-    let (now, is_guarded) = (
-        apply.command.now(),
-        apply.command.layout.has(Feature::GuardedClock),
-    );
+    let now = apply.command.now();
     let old = find(apply)?.unwrap_or(ClockRow {
-        only_ticks: is_guarded,
+        only_ticks: true,
         ..Default::default()
     });
-    let starts = is_guarded && !is_ticking(apply)?;
+    let starts = !is_ticking(apply)?;
     let is_trusted = confirms || starts || doubt_ms(apply, now)? == 0;
     let unproven_since_ms = if confirms {
         None
-    } else if is_guarded && !old.always_ticks {
+    } else if !old.always_ticks {
         // No row is older than the service, so the date of its founding bounds the error.
         let is_plausible = |founded_ms| implausible_ms(founded_ms, now.wall_ms, 0) == 0;
         (!history::founded_ms(apply)?.is_some_and(is_plausible)).then_some(now.uptime_ms)
@@ -116,7 +110,7 @@ fn ticked(apply: &Apply<'_>, confirms: bool) -> Result<ClockRow> {
         unproven_since_ms,
         now: Some(now),
         trusted: if is_trusted { Some(now) } else { old.trusted },
-        always_ticks: old.always_ticks || is_guarded,
+        always_ticks: true,
         ..old
     })
 }

@@ -97,10 +97,3 @@ pub(crate) fn not_authentic() -> OmError {
     let message = "the file's encrypted data in the OM fails authentication: restore the file from a snapshot or a backup";
     OmError::refused(Status::MetadataError, message)
 }
-
-/// The client lacks the formats of a finalized cluster.
-pub(crate) fn client_too_old() -> OmError {
-    let message =
-        "authenticated encryption needs release 0.5 or later: upgrade the client or the gateway";
-    OmError::refused(Status::NotSupportedOperation, message)
-}

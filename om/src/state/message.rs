@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
-use ozone_proto::{ENCRYPTION_CLIENT_VERSION, GRANTS_CLIENT_VERSION};
 use prost::Message;
 
 use crate::error::{OmError, Result};
@@ -28,21 +27,12 @@ pub(crate) fn client_of(request: &OmRequest) -> &Bytes {
     client.unwrap_or(&NO_CLIENT)
 }
 
-/// Whether the client has a protocol before `version`. The OM's own requests have none.
-pub(crate) fn client_predates(request: &OmRequest, version: u32) -> bool {
-    request.version.is_some_and(|it| it < version)
-}
+/// The protocol version of the Java client. gRPC refuses it.
+pub(crate) const HADOOP_CLIENT_VERSION: u32 = 3;
 
-/// Refuses the request of a mount that would not return its delegations.
-pub(crate) fn check_mount_release(request: &OmRequest) -> Result<()> {
-    if !client_predates(request, GRANTS_CLIENT_VERSION) {
-        return Ok(());
-    }
-    let message = format!(
-        "the mount has protocol {}, but this OM needs {GRANTS_CLIENT_VERSION}: unmount it, upgrade it, and mount it again",
-        request.version()
-    );
-    Err(OmError::refused(Status::NotSupportedOperation, message))
+/// Whether the request comes from the Java client, which knows none of our encryption.
+pub(crate) fn is_from_hadoop_client(request: &OmRequest) -> bool {
+    request.version == Some(HADOOP_CLIENT_VERSION)
 }
 
 /// Returns the request's identity in the retry cache; `None` for the OM's own requests.
@@ -88,7 +78,7 @@ fn status_for(request: &OmRequest, status: Status) -> Status {
         Status::BucketEncryptionKeyNotFound
         | Status::MasterKeyUnavailable
         | Status::CustomerKeyNeeded
-            if client_predates(request, ENCRYPTION_CLIENT_VERSION) =>
+            if is_from_hadoop_client(request) =>
         {
             Status::AccessDenied
         }

@@ -10,7 +10,6 @@ use ozone_tables::{BucketIdKey, BucketMirror};
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, drafts};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -148,13 +147,11 @@ fn check_roots(apply: &Apply<'_>) -> Result<()> {
         if let Some(new) = new.filter(is_fenced)
             && let Some(old) =
                 tables::BUCKET.get(apply.rows.base(), &tables::BUCKET.decode_key(key)?)?
-            && (old
+            && old
                 .inode
                 .as_ref()
                 .zip(new.inode.as_ref())
                 .is_some_and(|(old, new)| !old.has_rights_of(new))
-                || (old.object_lock != new.object_lock
-                    && !apply.command.layout.has(Feature::MirroredProtections)))
         {
             check(new.mirror.as_deref())?;
         }

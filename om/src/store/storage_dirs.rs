@@ -153,7 +153,7 @@ impl StorageDirs {
         };
         Err(OmError::Start(format!(
             "{}: the log has commands of layout {layout}, but this release needs layout {} or later: finalize with \
-             release 0.4.0, and run it once with `--set ozone.om.ratis.log.max.size=1B \
+             release 0.5.0, and run it once with `--set ozone.om.ratis.log.max.size=1B \
              --set ozone.om.ratis.segment.size=1KB`, which purges them (\"Older data\" in docs/operations/upgrades.md)",
             log.display(),
             LayoutVersion::FIRST
@@ -281,7 +281,7 @@ mod tests {
         let expected = format!("needs layout {}", LayoutVersion::FIRST);
         for refused in [init(), dirs.version(&RealDisk)] {
             let text = refused.unwrap_err().to_string();
-            for words in ["layoutVersion is 1", &expected, "release 0.4.0"] {
+            for words in ["layoutVersion is 1", &expected, "release 0.5.0"] {
                 assert!(text.contains(words), "{text}");
             }
         }

@@ -13,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
 use crate::state::clock;
-use crate::store::layout_version::Feature;
 
 /// Pacing: the pause between two looks at the wall clock.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -68,13 +67,13 @@ impl Worker for ClockTicker {
             return Ok(Next::Now);
         }
         let (now, expiry) = (leader.moment(), leader.expiry.clone());
-        let always_ticks = leader.common_layout().has(Feature::GuardedClock);
         let checked = leader.read_cached(move |rows| {
             let last = clock::last_tick(rows)?;
             // A jump in either direction is stored at once: the return from a clock that was behind is a gap too.
             let passed_ms = now.wall_ms.abs_diff(last.wall_ms);
             let is_due = (passed_ms >= TICK_MS && clock::is_watched(rows)?)
-                || (always_ticks && (passed_ms >= IDLE_TICK_MS || !clock::is_ticking(rows)?));
+                || passed_ms >= IDLE_TICK_MS
+                || !clock::is_ticking(rows)?;
             Ok((is_due, expiry.doubt_ms(rows)? > 0))
         });
         let (is_due, is_in_doubt) = checked.await?;

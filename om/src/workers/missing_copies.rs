@@ -15,12 +15,9 @@ use crate::error::Result;
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
 use crate::state::content::missing_copies;
-use crate::store::layout_version::Feature;
 
 /// References in one step.
 const PAGE: usize = 1000;
-/// Pacing: the interval between looks for the finalization.
-const INTERVAL: Duration = Duration::from_secs(1);
 /// Pacing: the pause after a search that could not judge every block.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -93,9 +90,6 @@ impl Worker for MissingCopySearch {
 
     async fn work(&mut self, _gate: &CancellationToken) -> Result<Next, WorkError> {
         let leader = &self.runner.leader;
-        if !leader.common_layout().has(Feature::MissingCopies) {
-            return Ok(Next::Tick(INTERVAL));
-        }
         if !leader
             .read_cached(|rows| missing_copies::is_search_due(rows))
             .await?

@@ -3,7 +3,6 @@
 use ozone_model::Redundancy;
 use ozone_om::state::namespace;
 use ozone_om::state::usage::recount;
-use ozone_om::store::layout_version::LayoutVersion;
 use ozone_om::tables;
 use ozone_proto::namespace::{
     CommitRequest, DirRef, Extent, HoldSnapshotRequest, InodeKind, InodeRef, LinkRequest,
@@ -347,16 +346,22 @@ fn versions_of_an_older_layout_count_in_full_until_a_neighbour_changes() {
     let mut rig = Rig::new();
     set_versioning(&mut rig.om, true);
     let map = vec![rig.write(0, 10)];
-    let old = Some(LayoutVersion::FIRST.0);
-    for (layout, used) in [(old, 10), (old, 20), (None, 10)] {
-        rig.om.layout = layout;
+    for _ in 0..2 {
         assert_eq!(rig.put_map("bucket", "log", map.clone()), Status::Ok);
-        assert_eq!(rig.used(), used);
     }
+    let mut credit = 0;
+    rig.om
+        .edit(tables::VERSION_CREDIT, |_, row| credit += row.0);
+    crate::old_rows::clear(&rig.om, tables::VERSION_CREDIT);
+    rig.om
+        .edit(tables::BUCKET, |_, row| row.used_bytes += credit);
+    assert_eq!(rig.used(), 20);
+    assert_eq!(rig.put_map("bucket", "log", map), Status::Ok);
+    assert_eq!(rig.used(), 10);
 }
 
 #[test]
-fn the_limit_of_snapshots_applies_to_each_bucket_after_the_finalization() {
+fn the_limit_of_snapshots_applies_to_each_bucket() {
     let mut rig = Rig::new();
     let bucket_info = BucketInfo {
         volume_name: "vol".into(),
@@ -365,17 +370,15 @@ fn the_limit_of_snapshots_applies_to_each_bucket_after_the_finalization() {
     };
     let create = Body::CreateBucketRequest(CreateBucketRequest { bucket_info });
     assert!(rig.om.call(create).success());
-    let (old, refused) = (Some(LayoutVersion::FIRST.0), Status::InvalidSnapshotError);
-    for (layout, bucket, status) in [
-        (None, "bucket", Status::Ok),
-        (None, "bucket", Status::Ok),
-        (None, "bucket", refused),
-        (old, "other", refused),
-        (None, "other", Status::Ok),
-        (None, "other", Status::Ok),
-        (None, "other", refused),
+    let refused = Status::InvalidSnapshotError;
+    for (bucket, status) in [
+        ("bucket", Status::Ok),
+        ("bucket", Status::Ok),
+        ("bucket", refused),
+        ("other", Status::Ok),
+        ("other", Status::Ok),
+        ("other", refused),
     ] {
-        rig.om.layout = layout;
         let step = rig.om.log.len() as i64;
         let mut body = snapshot(&format!("step-{step}"));
         if let Body::CreateSnapshotRequest(request) = &mut body {

@@ -3,12 +3,11 @@
 use std::path::Path;
 
 use ozone_common::ids::BlockId;
-use ozone_om::store::layout_version::LayoutVersion;
 use ozone_om::tables;
 use ozone_om::workers::{Horizon, deletable_blocks};
 use ozone_proto::namespace::{CommitRequest, Inode, InodeKind};
+use ozone_proto::om::OmRequest;
 use ozone_proto::om::om_request::Body;
-use ozone_proto::om::{OmRequest, Status};
 use ozone_raft::StateMachine;
 
 use crate::support::{Om, extent};
@@ -63,15 +62,4 @@ fn a_reference_count_that_is_too_low_halts_apply_and_frees_nothing() {
     om.log(request).unwrap_err();
     assert!(om.state.corruption().unwrap().contains("has counted 10"));
     assert_eq!(om.dump(), before);
-}
-
-#[test]
-fn a_command_of_the_previous_release_is_applied_without_the_check_of_references() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut om, file, session) = with_file(dir.path());
-    om.edit(tables::BLOCK_REF, |_, row| row.bytes = 10);
-    om.layout = Some(LayoutVersion::FIRST.0);
-    let overwritten = om.commit(&file, session, vec![extent(0, 50, 2, 0)]);
-    assert_eq!(overwritten.status(), Status::Ok);
-    assert_eq!(om.state.corruption(), None);
 }

@@ -199,11 +199,10 @@ fn the_first_guarded_tick_ignores_a_clock_that_stood_still_and_later_ones_do_not
     const DAY_MS: u64 = 86_400_000;
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
-    for (layout, day, trusted_day) in [(16, 1, 1), (16, 50, 1), (17, 90, 90), (17, 130, 90)] {
+    for (day, trusted_day) in [(1, 1), (90, 90), (130, 90)] {
         let tick = OmRequest {
             leader_context: Some(LeaderContext {
                 time_ns: Some(day * DAY_MS * 1_000_000),
-                layout_version: Some(layout),
                 ..Default::default()
             }),
             body: Some(Body::AdvanceClock(AdvanceClockRequest::default())),
@@ -213,6 +212,14 @@ fn the_first_guarded_tick_ignores_a_clock_that_stood_still_and_later_ones_do_not
         let row = tables::CLOCK.get(&*om.state.store().unwrap(), &ozone_tables::ClockKey);
         let row = row.unwrap().unwrap();
         assert_eq!(row.trusted.unwrap().wall_ms, trusted_day * DAY_MS);
-        assert_eq!((row.always_ticks, row.only_ticks), (layout == 17, false));
+        assert_eq!((row.always_ticks, row.only_ticks), (true, day == 1));
+        if day == 1 {
+            // As in layout 16.
+            crate::old_rows::edit_row(&om, tables::CLOCK, &ozone_tables::ClockKey, |row| {
+                (row.always_ticks, row.only_ticks) = (false, false)
+            });
+        } else {
+            assert!(row.unproven_since_ms.is_some(), "day {day}");
+        }
     }
 }

@@ -1,6 +1,5 @@
 //! Deleted data that waits for a backup, and the list of unreadable files.
 
-use ozone_om::store::layout_version::LayoutVersion;
 use ozone_om::tables;
 use ozone_om::workers::{Horizon, deletable_blocks};
 use ozone_proto::fsck::{LostFile, MAX_LOST_FILES, RecordLostFilesRequest};
@@ -70,14 +69,14 @@ fn a_new_leader_treats_a_block_whose_move_is_in_a_backup_as_only_deleted() {
 }
 
 #[test]
-fn a_block_of_the_previous_layout_has_no_lifetime_and_does_not_wait() {
+fn a_block_of_layout_16_has_no_lifetime_and_does_not_wait() {
     let dir = tempfile::tempdir().unwrap();
     let (mut om, file, session) = with_file(dir.path());
-    om.layout = Some(LayoutVersion::FIRST.0);
     om.block(session, 3);
     om.commit(&file, session, vec![extent(100, 100, 3, 0)]);
     om.release(session, 3);
     om.commit(&file, session, vec![extent(100, 100, 2, 0)]);
+    om.edit(tables::FREED_BLOCK, |_, row| (row.born, row.died) = (0, 0));
     let store = om.state.store().unwrap();
     let due = deletable_blocks(&*store, 0..0, Horizon::default(), 10).unwrap();
     assert_eq!((due.entries[0].1.born, due.entries[0].1.died), (0, 0));

@@ -1,6 +1,6 @@
-//! Gives rows the form of layouts before 0.4.0. Finalization converts nothing, so a supported cluster may hold them.
+//! Gives rows the form of layouts before 0.5.0. Finalization converts nothing, so a supported cluster may hold them.
 
-use ozone_kv::{KeyCodec, Keys, Table, ValueCodec};
+use ozone_kv::{EncodeKey, KeyCodec, Keys, Table, ValueCodec};
 use ozone_om::tables;
 use ozone_proto::namespace::BlockRefRow;
 use ozone_tables::GarbageKey;
@@ -55,7 +55,33 @@ pub(crate) fn split_change_log(om: &Om) {
     });
 }
 
-fn clear<K: KeyCodec, V: ValueCodec>(om: &Om, table: Table<K, V>) {
+/// With single copies that await no conversion, as in layout 16.
+pub(crate) fn forget_missing_copies(om: &Om) {
+    om.edit(tables::BLOCK_REF, |_, row| row.wanted = None);
+    edit_row(om, tables::GARBAGE, &GarbageKey, |row| {
+        row.copies_checked = false
+    });
+    clear(om, tables::UNCONVERTED);
+    clear(om, tables::UNCONVERTED_DUE);
+    clear(om, tables::CONVERSION);
+    clear(om, tables::SPARSE_BLOCK);
+}
+
+pub(crate) fn edit_row<K: EncodeKey, V: ValueCodec>(
+    om: &Om,
+    table: Table<K, V>,
+    key: &K,
+    change: impl FnOnce(&mut V),
+) {
+    let store = om.state.store().unwrap();
+    let mut row = table.get(&*store, key).unwrap().unwrap();
+    change(&mut row);
+    let mut changes = store.overlay();
+    table.put(&mut changes, key, &row);
+    store.write(changes).unwrap();
+}
+
+pub(crate) fn clear<K: KeyCodec, V: ValueCodec>(om: &Om, table: Table<K, V>) {
     remove(om, table, |_| true);
 }
 

@@ -1,7 +1,10 @@
 //! Requests that a client or its kernel has prepared before another client's change.
 
-use ozone_om::ops;
+use ozone_model::acl::{ACCESS, Acl, Tag};
+use ozone_model::native_acl::{AclEdit, READ};
+use ozone_model::{NativeAcl, PosixAcl};
 use ozone_om::store::layout_version::LayoutVersion;
+use ozone_om::{ops, tables};
 use ozone_proto::namespace::*;
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
@@ -119,7 +122,7 @@ fn requests_for_a_replaced_directory_do_not_reach_its_successor() {
 }
 
 #[test]
-fn a_chmod_that_a_chown_has_overtaken_fails_once_the_layout_is_finalized() {
+fn a_chmod_that_a_chown_has_overtaken_fails() {
     let temporary = tempfile::tempdir().unwrap();
     let mut om = Om::open(temporary.path());
     let (root, session) = om.bucket();
@@ -134,36 +137,29 @@ fn a_chmod_that_a_chown_has_overtaken_fails_once_the_layout_is_finalized() {
         })
     };
     assert_eq!(om.call(change(Some(8), None)).status(), Status::Ok);
-    for (layout, uid, expected) in [
-        (LayoutVersion::FIRST, 7, Status::Ok),
-        (LayoutVersion::CURRENT, 7, Status::PermissionDenied),
-        (LayoutVersion::CURRENT, 8, Status::Ok),
-    ] {
-        om.layout = Some(layout.0);
+    for (uid, expected) in [(7, Status::PermissionDenied), (8, Status::Ok)] {
         assert_eq!(
             om.call_as(session, change(None, Some(uid))).status(),
             expected,
-            "{layout} {uid}"
+            "{uid}"
         );
     }
 }
 
 #[test]
-fn a_setting_changes_only_from_its_expected_value_after_the_finalization() {
+fn a_setting_changes_only_from_its_expected_value() {
     let temporary = tempfile::tempdir().unwrap();
     let mut om = Om::open(temporary.path());
     object_store(&mut om);
     let [on, off] = [true, false].map(|enabled| BucketSetting::from(Versioning { enabled }));
-    let (unset, old) = (BucketSetting::default(), Some(LayoutVersion::FIRST.0));
-    for (layout, expected, status) in [
-        (None, &off, Status::AtomicWriteConflict),
-        (None, &unset, Status::Ok),
-        (None, &unset, Status::AtomicWriteConflict),
-        (None, &off, Status::AtomicWriteConflict),
-        (None, &on, Status::Ok),
-        (old, &off, Status::Ok),
+    let unset = BucketSetting::default();
+    for (expected, status) in [
+        (&off, Status::AtomicWriteConflict),
+        (&unset, Status::Ok),
+        (&unset, Status::AtomicWriteConflict),
+        (&off, Status::AtomicWriteConflict),
+        (&on, Status::Ok),
     ] {
-        om.layout = layout;
         let body = Body::SetBucketSetting(SetBucketSettingRequest {
             volume: "vol".into(),
             bucket: "bucket".into(),
@@ -172,5 +168,41 @@ fn a_setting_changes_only_from_its_expected_value_after_the_finalization() {
             expected: Some(expected.clone()),
         });
         assert_eq!(om.call(body).status(), status, "{expected:?}");
+    }
+}
+
+#[test]
+fn setfacl_revokes_the_copied_bits_that_it_repeats_once_the_layout_is_finalized() {
+    for (layout, expected) in [(LayoutVersion::FIRST, 6), (LayoutVersion::CURRENT, 4)] {
+        let temporary = tempfile::tempdir().unwrap();
+        let mut om = Om::open(temporary.path());
+        om.layout = Some(layout.0);
+        let (root, _) = om.bucket();
+        let file = om.create(root, "file", InodeKind::File);
+        let grant = AclEntry {
+            id: Some(77),
+            ..AclEntry::new(AclType::User, "bob", READ)
+        };
+        let mut entries = std::collections::BTreeMap::new();
+        om.edit(tables::FILE, |_, row| {
+            row.mode = 0o666;
+            row.edit_native_acl(AclEdit::Add(&grant));
+            entries.extend(row.acl(ACCESS).unwrap().entries());
+        });
+        entries.insert(Tag::Other, 0);
+        let reply = om.call(Body::SetAttr(SetAttrRequest {
+            r#ref: file.r#ref,
+            mode: Some(0o660),
+            set_xattrs: vec![Acl::from_entries(&entries).unwrap().attribute(ACCESS)],
+            ..Default::default()
+        }));
+        let Some(Reply::SetAttr(reply)) = reply.body else {
+            panic!("{reply:?}")
+        };
+        entries.insert(Tag::User(77), expected);
+        assert_eq!(
+            reply.inode.unwrap().row.unwrap().acl(ACCESS),
+            Acl::from_entries(&entries)
+        );
     }
 }

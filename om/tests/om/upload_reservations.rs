@@ -60,7 +60,7 @@ fn the_reservation_of_an_upload_pays_for_its_key_and_for_no_other() {
 }
 
 #[test]
-fn an_inline_upload_outlives_its_session_only_in_the_older_layout() {
+fn an_inline_upload_ends_with_its_session() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let session = object_store_and_session(&mut om);
@@ -81,9 +81,7 @@ fn an_inline_upload_outlives_its_session_only_in_the_older_layout() {
         reserve_upload(&mut om, &upload, Some(3)),
         Err(Status::SessionExpired)
     );
-    assert_eq!(put_with(&mut om, upload.clone()), Status::SessionExpired);
-    om.layout = Some(16);
-    assert_eq!(put_with(&mut om, upload), Status::Ok);
+    assert_eq!(put_with(&mut om, upload), Status::SessionExpired);
 }
 
 #[test]

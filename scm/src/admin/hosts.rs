@@ -18,7 +18,7 @@ use crate::lock::Mutex;
 use crate::log::Log;
 use crate::node::is_decommission;
 use crate::state::machine::Store;
-use crate::state::ops::hosts::{HOSTS_VERSION, HostRecord, MAX_HOSTS};
+use crate::state::ops::hosts::{HostRecord, MAX_HOSTS};
 use crate::state::ops::{Command, SetHost};
 use crate::state::rows::uuid_bytes;
 use crate::work::WorkQueue;
@@ -137,7 +137,7 @@ impl Hosts {
             (heard.report, heard.at) = (report, now);
             heard.pending(now).cloned()
         });
-        if is_due && self.log.layout() >= HOSTS_VERSION {
+        if is_due {
             let set = SetHost {
                 address,
                 added: Some(HostRecord {

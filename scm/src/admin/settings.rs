@@ -62,7 +62,7 @@ impl SettingsAdmin {
         if found.revision > 0 || found.values.is_empty() {
             return Some(found);
         }
-        // The next call tries again, as after the finalization of an upgrade.
+        // The next call tries again.
         let _ = self.propose(0, found.values, "root".to_owned()).await;
         current(&self.settings, &self.store)
     }

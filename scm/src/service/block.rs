@@ -288,7 +288,6 @@ impl BlockService {
             record: model.om_witness().record.clone(),
             outdated: model.om_witness().scm_epoch != model.epoch().number,
             started_ns: self.started_ns,
-            unsupported: false,
             suspends_deletion: Some(model.suspension().is_some()),
             scm_epoch: Some(model.epoch().number),
         })
@@ -442,14 +441,13 @@ impl BlockService {
         absent: &[NodeView],
     ) -> Option<hdds::Pipeline> {
         let mut replicas = self.replicas.of(container);
-        let is_healthy = |id| self.nodes.view(id).is_some_and(|node| node.is_usable());
-        replicas.sort_by_key(|replica| {
+        replicas.sort_by_cached_key(|replica| {
             let behind = replica.sequence_id < container.sequence_id;
             let is_damaged_unit =
                 replica.unit.is_some() && replica.state == ReplicaState::ReplicaUnhealthy;
             (
                 replica.unit,
-                !is_healthy(replica.node),
+                self.cluster.is_silent(replica.node),
                 behind || is_damaged_unit,
                 replica.node,
             )

@@ -245,7 +245,7 @@ fn an_upgrade_that_is_not_finalized_is_a_notice() {
     let mut options = options(1);
     options
         .properties
-        .push(("ozone.om.init.default.layout.version", "16"));
+        .push(("ozone.om.init.default.layout.version", "17"));
     let cluster = start(options);
     let found = cluster
         .doctor()

@@ -143,12 +143,8 @@ fn a_start_with_a_clock_that_is_ahead_empties_no_trash_until_the_date_is_confirm
 }
 
 #[test]
-fn an_upgrade_under_a_clock_that_is_ahead_proves_no_age_until_the_date_is_confirmed() {
-    let mut options = options(1);
-    options
-        .properties
-        .push(("ozone.om.init.default.layout.version", "16"));
-    let mut cluster = start(options);
+fn a_clock_that_is_ahead_proves_no_age_until_the_date_is_confirmed() {
+    let mut cluster = start(options(1));
     store_key(&cluster);
     let user = cluster.succeed(&["fs", "-stat", "%u", "/vol/bucket"]);
     let trash = format!("/vol/bucket/.Trash/{}", user.trim());
@@ -156,15 +152,6 @@ fn an_upgrade_under_a_clock_that_is_ahead_proves_no_age_until_the_date_is_confir
     cluster.kill9(Daemon::Om);
     let clock = start_with_clock(&mut cluster, Daemon::Om);
     clock.shift(40 * 24);
-    wait_for(TIMEOUT, || {
-        let output = cluster.ozone(&["admin", "upgrade", "finalize"]);
-        let is_done = output.status.success();
-        is_done.then_some(()).ok_or(format!("{output:?}"))
-    });
-    // The first rule starts the clock, unless it ticks already.
-    cluster.succeed(&Vec::from_iter(
-        "sh bucket lifecycle set /vol/bucket --id all --expire 3000".split(' '),
-    ));
     let outlasts_expunge = || {
         cluster.succeed(&["fs", "-D", "fs.trash.interval=60", "-expunge"]);
         cluster.succeed(&["fs", "-ls", &trash]).contains("200101")

@@ -26,34 +26,50 @@ fn unpack(name: &str, datanodes: u16) -> Cluster {
     cluster
 }
 
+/// The archive is `0.4.0` after `tests/data/upgrade.sh`.
 #[test]
-fn the_data_of_release_0_4_opens_unchanged_and_takes_writes() {
-    assert_opens("0.4.0", 5);
+fn the_data_of_release_0_4_opens_once_release_0_5_has_upgraded_it() {
+    assert_opens(unpack("0.4.0-by-0.5.0", 5), "0.4.0");
+}
+
+#[test]
+fn a_backup_with_the_layouts_of_release_0_4_restores_lost_servers() {
+    let cluster = unpack("0.4.0-by-0.5.0", 5);
+    let dir = cluster.dir().to_str().unwrap();
+    let backups = format!("{dir}/unfinalized-backups");
+    for service in ["scm", "om"] {
+        fs::remove_dir_all(cluster.dir().join(service)).unwrap();
+        let restore = [
+            "admin", "backup", "restore", service, "--dir", dir, "--from", &backups,
+        ];
+        run(cluster.dir(), binary().to_str().unwrap(), &restore);
+    }
+    assert_opens(cluster, "0.4.0");
 }
 
 #[test]
 fn the_data_of_release_0_5_opens_unchanged_and_takes_writes() {
-    assert_opens("0.5.0", 5);
+    assert_opens(unpack("0.5.0", 5), "0.5.0");
 }
 
-/// The archive is `om-layout-7` after the steps of "Older data" in docs/operations/upgrades.md.
+/// A cluster of OM layout 7, which releases 0.4.0 and 0.5.0 have upgraded.
 #[test]
-fn older_data_opens_once_release_0_4_has_upgraded_it() {
-    assert_opens("0.4.0-upgraded", 3);
+fn older_data_opens_once_each_release_has_upgraded_it() {
+    assert_opens(unpack("layout-7-by-0.5.0", 3), "layout-7");
 }
 
 #[test]
 fn older_directories_and_logs_are_refused_untouched() {
-    let mut cluster = unpack("om-layout-7", 3);
-    assert_refused_untouched(&mut cluster, &["layoutVersion is 7", "release 0.4.0"]);
+    let mut cluster = unpack("0.4.0", 5);
+    assert_refused_untouched(&mut cluster, &["layoutVersion is 16", "release 0.5.0"]);
 
     // A finalization raises this number, and leaves the commands in the log.
     let file = cluster.dir().join("om/data/om/current/VERSION");
     let text = fs::read_to_string(&file).unwrap();
-    fs::write(file, text.replace("layoutVersion=7", "layoutVersion=16")).unwrap();
+    fs::write(file, text.replace("layoutVersion=16", "layoutVersion=17")).unwrap();
     assert_refused_untouched(
         &mut cluster,
-        &["the log has commands of layout", "release 0.4.0"],
+        &["the log has commands of layout", "release 0.5.0"],
     );
 }
 
@@ -77,8 +93,9 @@ fn assert_refused_untouched(cluster: &mut Cluster, words: &[&str]) {
     assert_eq!(changed, None);
 }
 
-fn assert_opens(name: &str, datanodes: u16) {
-    let (stored, mut cluster) = (stored(), unpack(name, datanodes));
+/// `name` is that of the stored description.
+fn assert_opens(mut cluster: Cluster, name: &str) {
+    let stored = stored();
     let description = stored.join(format!("{name}.txt"));
     let paths = [
         stored.join("describe.sh"),
@@ -98,7 +115,9 @@ fn assert_opens(name: &str, datanodes: u16) {
 
     cluster.restart();
     assert_unchanged();
-    if name != env!("CARGO_PKG_VERSION") {
+    let status = cluster.ozone(&["admin", "upgrade", "status", "--json"]);
+    let status: serde_json::Value = serde_json::from_slice(&status.stdout).unwrap();
+    if status["state"] != "FINALIZED" {
         let doctor = cluster.doctor();
         doctor.cures(&doctor.finds("upgrade_pending", &[]));
     }

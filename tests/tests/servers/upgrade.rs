@@ -45,8 +45,8 @@ fn wait_for_state(cluster: &Daemons, state: &str) -> Value {
 /// Asserts that SCM and the OM still use the layouts of the previous release.
 fn assert_unfinalized(cluster: &Daemons) {
     let status = wait_for_state(cluster, "FINALIZATION_REQUIRED");
-    assert_eq!(status["layouts"][0]["finalized"], 8, "{status}");
-    assert_eq!(status["layouts"][1]["finalized"], 16, "{status}");
+    assert_eq!(status["layouts"][0]["finalized"], 9, "{status}");
+    assert_eq!(status["layouts"][1]["finalized"], 17, "{status}");
 }
 
 pub(crate) fn finalize(cluster: &Daemons) {
@@ -73,8 +73,8 @@ fn assert_fails(cluster: &Daemons, args: &[&str], words: &str) {
 fn the_layouts_wait_for_a_finalization_that_all_members_answer() {
     let options = DaemonOptions {
         properties: vec![
-            ("ozone.om.init.default.layout.version", "16"),
-            ("hdds.scm.init.default.layout.version", "8"),
+            ("ozone.om.init.default.layout.version", "17"),
+            ("hdds.scm.init.default.layout.version", "9"),
         ],
         ..DaemonOptions::single_replica()
     };
@@ -91,7 +91,7 @@ fn the_layouts_wait_for_a_finalization_that_all_members_answer() {
     cluster.signal(Daemon::OmNode(3), Signal::SIGCONT);
     wait_for(TIMEOUT, || {
         let plan = cluster.ozone(&["admin", "upgrade", "finalize", "--dry-run"]);
-        let is_printed = String::from_utf8_lossy(&plan.stdout).contains("the OM layout from 16 to");
+        let is_printed = String::from_utf8_lossy(&plan.stdout).contains("the OM layout from 17 to");
         is_printed.then_some(()).ok_or_else(|| format!("{plan:?}"))
     });
     assert_unfinalized(&cluster);
@@ -245,19 +245,6 @@ fn assert_protected_objects(cluster: &Daemons, s3: &S3) {
     assert_eq!(other.call("GET", "/flat/private/file", b"").status, 403);
 }
 
-/// Asserts that a mount of `binary` ends with a message that has `words`.
-fn assert_mount_refused(cluster: &mut Daemons, binary: Option<&PathBuf>, words: &str) {
-    cluster.set_binary(binary.cloned());
-    let earlier = cluster.log(Daemon::Mount).len();
-    cluster.spawn(Daemon::Mount);
-    let status = wait_for(TIMEOUT, || {
-        let status = cluster.ended(Daemon::Mount);
-        status.ok_or("the mount is not refused".to_owned())
-    });
-    let log = cluster.log(Daemon::Mount).split_off(earlier);
-    assert!(!status.success() && log.contains(words), "{status}: {log}");
-}
-
 /// Kills and restarts the servers of one host.
 fn restart_host(cluster: &mut Scms, n: usize, load: &Load) {
     cluster.kill9(n);
@@ -283,10 +270,7 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
     write_protected_objects(&cluster.daemons, &gateway.s3);
     let load = Load::start(&cluster.daemons, gateway.s3.clone());
     for (binary, snapshot) in [(None, "new"), (Some(&old), "old"), (None, "again")] {
-        cluster.daemons.stop(Daemon::Mount);
-        if binary.is_none() {
-            assert_mount_refused(&mut cluster.daemons, None, "upgrade the OMs");
-        }
+        // The mount of the other release works throughout.
         cluster.daemons.set_binary(binary.cloned());
         for n in ALL {
             if binary.is_none() {
@@ -294,12 +278,9 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
             }
             restart_host(&mut cluster, n, &load);
         }
-        if binary.is_none() {
-            assert_mount_refused(&mut cluster.daemons, Some(&old), "mount it again");
-            cluster.daemons.set_binary(None);
-        }
-        cluster.daemons.start_one(Daemon::Mount);
         write!(open_log().unwrap(), "{snapshot} ").unwrap();
+        cluster.daemons.stop(Daemon::Mount);
+        cluster.daemons.start_one(Daemon::Mount);
         cluster
             .daemons
             .succeed(&["sh", "snapshot", "create", "s3v/bucket", snapshot]);
@@ -329,7 +310,7 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
     assert_refused(&cluster.daemons.refused(om), &["start a newer version"]);
     wait_for(TIMEOUT, || {
         let layout = cluster.version(2, "layoutVersion");
-        (layout != "8").then_some(()).ok_or(layout)
+        (layout != "9").then_some(()).ok_or(layout)
     });
     cluster.kill9(2);
     let scm = Refused::from(&cluster.ozone(2, &["scm"]));

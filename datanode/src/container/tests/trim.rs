@@ -111,23 +111,6 @@ fn a_trim_that_a_power_cut_interrupts_is_completed_by_its_repetition() {
 }
 
 #[test]
-fn a_block_file_that_an_older_mount_has_locked_defers_a_trim() {
-    let mut fixture = Fixture::real();
-    let bytes = with_block(&fixture);
-    let shared = std::fs::File::open(block_file(&fixture, 7)).unwrap();
-    shared.lock_shared().unwrap();
-    fixture.restart();
-    let container = fixture.container();
-    assert_eq!(
-        container.trim_block(1, 7, &RANGES).unwrap_err().code,
-        Code::InvalidContainerState
-    );
-    assert!(read(&container, 7, (0, None)).unwrap() == bytes);
-    drop(shared);
-    container.trim_block(1, 7, &RANGES).unwrap();
-}
-
-#[test]
 fn a_container_with_too_many_tombstones_asks_to_be_closed() {
     let fixture = Fixture::real();
     let container = fixture.container();

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use dashmap::DashMap;
 use nix::errno::Errno;
 use ozone_client::FileReader;
-use ozone_client::model::PosixAcl;
+use ozone_client::model::{CopiedBits, PosixAcl};
 use parking_lot::Mutex;
 use prost::Message;
 
@@ -217,7 +217,10 @@ impl SnapshotInodes {
         };
         row.xattrs
             .retain(|xattr| xattr.name == ozone_client::acl::ACCESS);
-        row.chmod(snapshots_mode(row.mode, dir.parent_id == dir.bucket_id));
+        row.chmod(
+            snapshots_mode(row.mode, dir.parent_id == dir.bucket_id),
+            CopiedBits::Revoked,
+        );
         let found = wire::Inode {
             r#ref: Some(location),
             row: Some(row),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ozone_client::acl;
-use ozone_client::model::PosixAcl;
+use ozone_client::model::{CopiedBits, PosixAcl};
 use ozone_client::wire::BUFFERED;
 
 use crate::cache::inode::Inode;
@@ -172,7 +172,7 @@ fn change(row: &mut InodeRow, request: &SetAttrRequest, time_ns: u64) {
         return;
     }
     if let Some(mode) = request.mode {
-        row.chmod(mode);
+        row.chmod(mode, CopiedBits::Revoked);
     }
     row.uid = request.uid.unwrap_or(row.uid);
     row.gid = request.gid.unwrap_or(row.gid);

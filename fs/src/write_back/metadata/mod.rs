@@ -9,7 +9,7 @@ mod names;
 use std::sync::Arc;
 
 use ozone_client::Session;
-use ozone_client::model::{CopiedBits, PosixAcl};
+use ozone_client::model::PosixAcl;
 use ozone_common::clock::Clock;
 
 use crate::cache::attr::AttrReply;
@@ -226,7 +226,7 @@ impl MetadataWriteBack {
     ) -> Result<(AttrReply, Option<Opened>)> {
         let (time_ns, issued) = (self.clock.wall_ns(), parent.request_epoch());
         let mut row = new_row(&request, time_ns);
-        parent.with_row(|dir| row.inherit_permissions(dir, request.umask, CopiedBits::Revoked));
+        parent.with_row(|dir| row.inherit_permissions(dir, request.umask));
         let found = wire::Inode {
             r#ref: Some(wire::InodeRef {
                 dir: request.dir,

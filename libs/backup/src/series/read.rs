@@ -57,11 +57,16 @@ impl Series {
             return Ok(());
         };
         let name = Path::new(&backup.info.id);
-        let checked = VersionFile::parse(&name.join(FILE_NAME), &content)
-            .and_then(|file| file.check_not_older(name));
-        checked.map_err(|error| {
-            BackupError::Invalid(format!("restore this backup with release 0.4.0: {error}"))
-        })
+        let file = VersionFile::parse(&name.join(FILE_NAME), &content)
+            .map_err(|error| BackupError::Invalid(error.to_string()))?;
+        let (found, oldest) = (file.layout_version, file.node_type.oldest_backup_layout());
+        if found >= oldest {
+            return Ok(());
+        }
+        Err(BackupError::Invalid(format!(
+            "{}: layoutVersion is {found}, but this release restores layout {oldest} or later: restore it with release 0.4.0",
+            backup.info.id
+        )))
     }
 
     /// Returns the content of a small file, or `None` if it is missing or damaged.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_model::Scheme;
-use ozone_proto::encryption::Suite;
 use ozone_proto::namespace::BlockSource;
 
 use crate::error::BlockError;
@@ -17,9 +16,6 @@ pub trait BlockAllocator: Send + Sync {
 
     /// Fails if the blocks are no longer reserved, so that further writes would be lost.
     fn check(&self) -> Result<(), Self::Error>;
-
-    /// Returns the newest encryption that the cluster accepts.
-    fn suite(&self) -> Suite;
 
     /// Whether no later allocation can succeed after `error`.
     fn is_fatal(error: &Self::Error) -> bool;

@@ -44,7 +44,6 @@ pub(super) struct Chunk {
 #[derive(Debug)]
 struct Stream {
     secret: Secret,
-    suite: Suite,
     /// The first unused position. It only grows, so no nonce repeats.
     position: u64,
 }
@@ -52,14 +51,14 @@ struct Stream {
 impl Stream {
     /// Appends a run of `length` bytes to `chunk`, and returns its secret.
     fn encrypt(&mut self, parts: &[Bytes], length: u64, chunk: &mut Vec<u8>) -> Secret {
-        let secret = self
-            .secret
-            .for_run(self.suite, self.position, chunk.len() as u64, length);
+        let secret = self.secret.for_run(
+            Suite::Authenticated,
+            self.position,
+            chunk.len() as u64,
+            length,
+        );
         secret.encrypt(parts.iter().map(|part| &part[..]), chunk);
-        self.position = match self.suite {
-            Suite::Legacy => self.position + length,
-            Suite::Authenticated => secret.windows_end.next_multiple_of(WINDOW),
-        };
+        self.position = secret.windows_end.next_multiple_of(WINDOW);
         secret
     }
 }
@@ -77,12 +76,11 @@ pub(super) struct ChunkBuilder {
 }
 
 impl ChunkBuilder {
-    /// Encrypts all further chunks. A key never changes its suite.
-    pub(super) fn ensure_encrypted(&mut self, suite: Suite, draw: impl FnOnce() -> Secret) {
+    /// Encrypts all further chunks.
+    pub(super) fn ensure_encrypted(&mut self, draw: impl FnOnce() -> Secret) {
         if self.stream.is_none() {
             self.stream = Some(Stream {
                 secret: draw(),
-                suite,
                 position: 0,
             });
             for (file_offset, data) in self.take_parts() {
@@ -92,12 +90,14 @@ impl ChunkBuilder {
     }
 
     pub(super) fn has_tags(&self) -> bool {
-        self.suite() == Suite::Authenticated
+        self.stream.is_some()
     }
 
     /// Plain data has the lengths of [`Suite::Legacy`].
     fn suite(&self) -> Suite {
-        self.stream.as_ref().map_or(Suite::Legacy, |it| it.suite)
+        self.stream
+            .as_ref()
+            .map_or(Suite::Legacy, |_| Suite::Authenticated)
     }
 
     /// Returns the length of the content.
@@ -257,15 +257,13 @@ mod tests {
 
     #[test]
     fn appends_and_overwrites_never_repeat_a_part_of_the_keystream() {
-        for suite in [Suite::Legacy, Suite::Authenticated] {
-            let (mut builder, mut seen) = (ChunkBuilder::default(), HashSet::new());
-            for (file_offset, length) in [(0, 32), (32, 32), (0, 32), (0, 4080), (4080, 9600)] {
-                builder.push(file_offset, bytes(length, 0));
-                builder.ensure_encrypted(suite, || Secret::generate(|| 7));
-                builder.push(1 << 20, bytes(length, 0));
-                let chunk = builder.build(1, 4096).data;
-                assert!(chunk.chunks(16).all(|it| seen.insert(it.to_vec())));
-            }
+        let (mut builder, mut seen) = (ChunkBuilder::default(), HashSet::new());
+        for (file_offset, length) in [(0, 32), (32, 32), (0, 32), (0, 4080), (4080, 9600)] {
+            builder.push(file_offset, bytes(length, 0));
+            builder.ensure_encrypted(|| Secret::generate(|| 7));
+            builder.push(1 << 20, bytes(length, 0));
+            let chunk = builder.build(1, 4096).data;
+            assert!(chunk.chunks(16).all(|it| seen.insert(it.to_vec())));
         }
     }
 

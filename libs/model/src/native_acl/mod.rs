@@ -12,8 +12,8 @@ use ozone_proto::namespace::{AclEntry, AclType};
 pub use ozone_proto::acl_entry::{
     ALL, CREATE, DELETE, EVERY, LIST, NONE, READ, READ_ACL, WRITE, WRITE_ACL, network, s3,
 };
-pub(crate) use posix::trim_native_acl;
 pub use posix::{CopiedBits, NativeAcl};
+pub(crate) use posix::{revoke_copied_bits, trim_native_acl};
 
 /// The uid and gid of users that the OM's host does not know. It matches no caller: such users count by name.
 pub const UNMAPPED: u32 = u32::MAX - 1;

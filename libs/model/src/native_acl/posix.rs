@@ -22,7 +22,7 @@ const STICKY: u32 = 0o1000;
 /// other users. After her `chmod 770`, it must have `r-x`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopiedBits {
-    /// As in release 0.4.0, whose commands must keep their results.
+    /// For a mode that only adds bits, and for commands that must keep their results.
     Kept,
     /// The grantee loses them with the other users.
     Revoked,
@@ -49,7 +49,7 @@ pub trait NativeAcl {
     fn edit_native_acl(&mut self, edit: AclEdit<'_>) -> bool;
 
     /// Adds the DEFAULT entries among `inherited` to a new inode, as far as the `requested` mode allows.
-    fn inherit_native_acl(&mut self, inherited: &[AclEntry], requested: u32, copied: CopiedBits);
+    fn inherit_native_acl(&mut self, inherited: &[AclEntry], requested: u32);
 
     /// Drops the native entries that the POSIX ACL in the attribute `name` replaces when it is set or removed.
     fn yield_to_posix_acl(&mut self, name: &[u8]);
@@ -57,8 +57,10 @@ pub trait NativeAcl {
     /// Moves the rights of the owning group to `gid`. Native entries stay with the group that they name.
     fn change_group(&mut self, gid: u32);
 
-    /// Like [`PosixAcl::chmod`], for a mode that a user has chosen.
-    fn change_mode(&mut self, mode: u32, copied: CopiedBits);
+    /// Returns the access ACL to store in place of `new`, without the [`CopiedBits`] that it only repeats.
+    ///
+    /// `setfacl` sends all entries to change one. The native entries end with that, so no later change would recognize a copy.
+    fn without_copied_bits(&self, new: Acl) -> Acl;
 }
 
 impl NativeAcl for InodeRow {
@@ -165,7 +167,7 @@ impl NativeAcl for InodeRow {
         (&self.acls, self.mode, &self.xattrs) != (&before.0, before.1, &before.2)
     }
 
-    fn inherit_native_acl(&mut self, inherited: &[AclEntry], requested: u32, copied: CopiedBits) {
+    fn inherit_native_acl(&mut self, inherited: &[AclEntry], requested: u32) {
         let kept = residual_bits(self);
         for entry in inherited.iter().filter(|entry| entry.is_default) {
             let access = AclEntry {
@@ -179,7 +181,7 @@ impl NativeAcl for InodeRow {
             }
         }
         project(self, kept);
-        self.change_mode(self.mode & (requested | 0o7700), copied);
+        self.chmod(self.mode & (requested | 0o7700), CopiedBits::Revoked);
         if is_directory(self) && self.acls.iter().any(|entry| entry.is_default) {
             project_defaults(self);
         }
@@ -210,29 +212,54 @@ impl NativeAcl for InodeRow {
         }
     }
 
-    fn change_mode(&mut self, mode: u32, copied: CopiedBits) {
-        if copied == CopiedBits::Revoked && !self.acls.is_empty() {
-            revoke_copied_bits(self, mode);
-        }
-        self.chmod(mode);
+    fn without_copied_bits(&self, new: Acl) -> Acl {
+        let Some(old) = self.acl(acl::ACCESS).filter(|old| *old != new) else {
+            return new;
+        };
+        new.clone().without_named_bits(|class| {
+            let is_repeated = old.named_bits(class) == new.named_bits(class);
+            if is_repeated {
+                copied_bits(self, class)
+            } else {
+                0
+            }
+        })
     }
 }
 
-fn revoke_copied_bits(row: &mut InodeRow, mode: u32) {
-    let Some(acl) = row.acl(acl::ACCESS) else {
+/// Returns the bits of other users that the native entries of `class` do not grant, or 0 without such entries.
+fn copied_bits(row: &InodeRow, class: Class) -> u32 {
+    let granted = entries_of(row, class).map(|entry| bits_for(row, entry.grants()));
+    granted
+        .reduce(|a, b| a | b)
+        .map_or(0, |bits| row.mode & 7 & !bits)
+}
+
+/// Removes the [`CopiedBits`] that the new `mode` ends. Must precede [`trim_native_acl`].
+pub(crate) fn revoke_copied_bits(row: &mut InodeRow, mode: u32) {
+    if row.acls.is_empty() {
+        return;
+    }
+    let changes = |old: u32| (old ^ mode) & 0o077 != 0;
+    let Some(acl) = row
+        .acl(acl::ACCESS)
+        .filter(|acl| changes(row.mode) || changes(acl.mode()))
+    else {
         return;
     };
-    let mut after = row.clone();
-    trim_native_acl(&mut after, mode);
+    let stays = |entry: &AclEntry| {
+        let mut after = entry.clone();
+        remove_rights(&mut after, lost_rights(row, entry, mode));
+        !changes(row.mode) || after.rights != 0
+    };
     let acl = acl.without_named_bits(|class| {
         // Without its native entry, no later chmod would recognize the copy.
-        let kept = if has_entry(&after, class) { mode } else { 0 };
-        let revoked = row.mode & !kept & 7;
-        let own = access_entries(row).filter(|entry| class_of(row, entry) == Some(class));
-        let granted = own.map(|entry| bits_for(row, entry.grants()));
-        granted
-            .reduce(|a, b| a | b)
-            .map_or(0, |bits| revoked & !bits)
+        let kept = if entries_of(row, class).any(stays) {
+            mode
+        } else {
+            0
+        };
+        copied_bits(row, class) & !kept
     });
     row.set_access_acl(&acl);
 }
@@ -288,8 +315,12 @@ fn access_entries(row: &InodeRow) -> impl Iterator<Item = &AclEntry> {
     row.acls.iter().filter(|entry| !entry.is_default)
 }
 
+fn entries_of(row: &InodeRow, class: Class) -> impl Iterator<Item = &AclEntry> {
+    access_entries(row).filter(move |entry| class_of(row, entry) == Some(class))
+}
+
 fn has_entry(row: &InodeRow, class: Class) -> bool {
-    access_entries(row).any(|entry| class_of(row, entry) == Some(class))
+    entries_of(row, class).next().is_some()
 }
 
 /// Returns the bits that native entries give to `class`, or with `None` to the grantees without a class.
@@ -454,18 +485,23 @@ pub(crate) fn trim_native_acl(row: &mut InodeRow, mode: u32) {
     row.follows_parent = false;
     let mut entries = std::mem::take(&mut row.acls);
     for entry in entries.iter_mut().filter(|entry| !entry.is_default) {
-        let shift = if class_of(row, entry) == Some(Class::Other) {
-            0
-        } else {
-            3
-        };
-        let (old, new) = (row.mode >> shift & 7, mode >> shift & 7);
-        let mut lost = rights_for(row, old) & !rights_for(row, new);
-        if lost & WRITE != 0 {
-            lost |= CREATE | DELETE | WRITE_ACL;
-        }
-        remove_rights(entry, if new == 0 { ALL } else { lost });
+        let lost = lost_rights(row, entry, mode);
+        remove_rights(entry, lost);
     }
     entries.retain(|entry| entry.rights != 0);
     row.acls = entries;
+}
+
+fn lost_rights(row: &InodeRow, entry: &AclEntry, mode: u32) -> u32 {
+    let shift = if class_of(row, entry) == Some(Class::Other) {
+        0
+    } else {
+        3
+    };
+    let (old, new) = (row.mode >> shift & 7, mode >> shift & 7);
+    let mut lost = rights_for(row, old) & !rights_for(row, new);
+    if lost & WRITE != 0 {
+        lost |= CREATE | DELETE | WRITE_ACL;
+    }
+    if new == 0 { ALL } else { lost }
 }

@@ -96,12 +96,12 @@ fn chmod_takes_native_rights_away() {
     let entries = ["user:n2:a", "user:stranger:rw", "anonymous::r"].map(entry);
     row.edit_native_acl(AclEdit::Set(&entries));
     assert_eq!(row.mode, 0o664);
-    row.chmod(0o744);
+    row.chmod(0o744, CopiedBits::Revoked);
     assert_eq!(
         row.acls,
         ["user:n2:rlx", "user:stranger:r", "anonymous::r"].map(entry)
     );
-    row.chmod(0o600);
+    row.chmod(0o600, CopiedBits::Revoked);
     assert_eq!(shown(&row), "user:n1:a");
 }
 
@@ -111,7 +111,7 @@ fn default_entries_are_inherited_within_the_requested_mode() {
     parent.edit_native_acl(AclEdit::Add(&entry("user:n2:rw[DEFAULT]")));
     let child = |kind, mode| {
         let mut row = inode(kind, mode);
-        row.inherit_permissions(&parent, 0o027, CopiedBits::Revoked);
+        row.inherit_permissions(&parent, 0o027);
         shown(&row)
     };
     assert_eq!(
@@ -238,8 +238,8 @@ fn a_grantee_loses_the_bits_of_other_users_also_after_its_entry() {
     for (copied, may_read) in [(CopiedBits::Kept, true), (CopiedBits::Revoked, false)] {
         let mut row = inode(InodeKind::File, 0o666);
         row.edit_native_acl(AclEdit::Add(&entry("user:n2:w")));
-        row.change_mode(0o644, copied);
-        row.change_mode(0o640, copied);
+        row.chmod(0o644, copied);
+        row.chmod(0o640, copied);
         assert_eq!(row.rights_of(&user(2, &[])) & READ != 0, may_read);
     }
 }
@@ -250,12 +250,28 @@ fn a_grantee_inherits_no_right_of_everyone_that_the_new_mode_excludes() {
     for text in ["world::rw[DEFAULT]", "user:n2:r[DEFAULT]"] {
         parent.edit_native_acl(AclEdit::Add(&entry(text)));
     }
-    for (copied, rights) in [
-        (CopiedBits::Kept, READ | WRITE),
-        (CopiedBits::Revoked, READ),
+    let mut row = inode(InodeKind::File, 0o660);
+    row.inherit_permissions(&parent, 0);
+    assert_eq!(row.rights_of(&user(2, &[])) & (READ | WRITE), READ);
+}
+
+#[test]
+fn a_posix_acl_that_repeats_the_entry_of_a_grantee_drops_its_copied_bits() {
+    use crate::acl::{ACCESS, Acl, Class};
+    let mut row = inode(InodeKind::File, 0o666);
+    row.edit_native_acl(AclEdit::Add(&entry("user:n2:r")));
+    let grantee = Class::User(2);
+    for (class, bits, expected) in [
+        (Class::Other, 0, 4),
+        (Class::User(3), 4, 4),
+        (grantee, 7, 7),
+        (grantee, 6, 6),
     ] {
-        let mut row = inode(InodeKind::File, 0o660);
-        row.inherit_permissions(&parent, 0, copied);
-        assert_eq!(row.rights_of(&user(2, &[])) & (READ | WRITE), rights);
+        let mut classes = row.acl(ACCESS).unwrap().class_bits();
+        classes.insert(class, bits);
+        let stored = row
+            .without_copied_bits(Acl::from_classes(6, &classes, 0))
+            .class_bits();
+        assert_eq!((stored[&grantee], stored[&class]), (expected, bits));
     }
 }

@@ -21,7 +21,13 @@ impl Group {
     fn recorded_layout(&self) -> Option<u32> {
         let stored = self.membership();
         let layouts = stored.nodes().map(|(_, info)| info.layout_version);
-        layouts.filter(|layout| *layout != 0).min()
+        let recorded = layouts.filter(|layout| *layout != 0).min()?;
+        // The restore of an older backup leaves one member, which continues with the oldest layout that it can apply.
+        let sole = self
+            .service
+            .config()
+            .filter(|_| stored.nodes().count() == 1);
+        Some(recorded.max(sole.map_or(0, |config| config.layout.oldest)))
     }
 
     /// Returns the finalized layout, which all members can apply. It is 0 outside of a service.

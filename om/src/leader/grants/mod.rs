@@ -140,9 +140,9 @@ impl Grants {
             .for_each(|row| table.inherit_session(row, now));
     }
 
-    /// Registers a new session that will renew leases. With `is_listed`, its row must list the buckets of its delegations.
-    pub(crate) fn session_opened(&self, session: u64, is_listed: bool) {
-        self.table.lock().open_session(session, is_listed);
+    /// Registers a new session that will renew leases. Its row must list the buckets of its delegations.
+    pub(crate) fn session_opened(&self, session: u64) {
+        self.table.lock().open_session(session);
     }
 
     /// Drops the grants of an ended session, and wakes the requests that wait for it.

@@ -56,7 +56,7 @@ pub(super) fn take_over(grants: &Grants, sessions: &[u64], buckets: Option<&[u64
 
 /// Registers a session and acknowledges its initial cache reset. Returns the last sequence number.
 pub(super) async fn attach(grants: &Grants, clock: &ManualClock, session: u64) -> u64 {
-    grants.session_opened(session, false);
+    grants.session_opened(session);
     let first = renew(grants, clock, session, 0).await;
     assert!(first.invalidate_all);
     let quiet = renew(grants, clock, session, first.seq).await;

@@ -11,7 +11,6 @@ use crate::error::{Result, refuse};
 use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::lost_files;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 /// The named entries, and one for the rest of each depth of check.
@@ -34,10 +33,6 @@ impl Operation for RecordLostFilesRequest {
 impl WriteOperation for RecordLostFilesRequest {
     fn space(&self) -> Space {
         Space::takes_if(!self.found.is_empty())
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::LostFiles.layout()
     }
 
     fn validate(&self) -> Result<()> {

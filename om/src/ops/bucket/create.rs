@@ -27,7 +27,6 @@ use crate::state::namespace::{self, ROW_VERSION, Slot};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
 use crate::state::usage::{limits as quotas, users};
-use crate::store::layout_version::LayoutVersion;
 use crate::tables;
 
 /// The properties of a new bucket.
@@ -123,10 +122,6 @@ impl WriteOperation for CreateBucketRequest {
             settings::prepare(value, ctx).await?;
         }
         Ok(())
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        settings::since_layout(&self.bucket_info.settings)
     }
 
     fn lease_effects(&self) -> LeaseEffects {

@@ -17,9 +17,8 @@ use crate::ops::compaction::settle::adopt_if_sealed;
 use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::{block_refs, block_usage, conversion, move_journal, relocation};
+use crate::state::limits;
 use crate::state::namespace::locations;
-use crate::state::{limits, snapshots};
-use crate::store::layout_version::Feature;
 
 impl Operation for RewriteExtentsRequest {
     type Reply = RewriteExtentsResponse;
@@ -62,18 +61,10 @@ impl WriteOperation for RewriteExtentsRequest {
         }
         let is_single = conversion::stored_as(apply, block)? == Some(Redundancy::ONE.into());
         move_journal::queue(apply, self, is_single);
-        let relocates = apply.command.layout.has(Feature::Relocation);
-        let mut bucket = None;
         let file_of =
             |range: &MovedRange| FileId::new(BucketId(range.bucket_id), ObjectId(range.object_id));
         for ranges in self.ranges.chunk_by(|a, b| file_of(a) == file_of(b)) {
             let file = file_of(&ranges[0]);
-            // Without relocation, a new snapshot keeps the old source, so the copy would only add to it.
-            if !relocates
-                && snapshots::newest_before(apply, file.bucket, apply.index)? > Some(self.read_at)
-            {
-                continue;
-            }
             let mut live = locations::find_file(apply, file)?;
             // The bucket may have changed again during the copy.
             if let Some(found) = &live
@@ -82,19 +73,13 @@ impl WriteOperation for RewriteExtentsRequest {
             {
                 live = None;
             }
-            if live.is_some() {
-                bucket = Some(file.bucket);
-            }
             relocation::move_file(apply, file, live, &target, ranges)?;
         }
-        if relocates {
-            // A block that a clone shares must not displace the clone's own partial stripe.
-            let owner = BucketId(self.owner);
-            let exists = locations::get(apply, owner.root(), BucketId::NONE)?.is_some();
-            bucket = (exists && block_refs::is_referenced(apply, block)?).then_some(owner);
-        }
-        if let Some(bucket) = bucket {
-            conversion::note_partial_stripe(apply, bucket, &target)?;
+        // A block that a clone shares must not displace the clone's own partial stripe.
+        let owner = BucketId(self.owner);
+        let exists = locations::get(apply, owner.root(), BucketId::NONE)?.is_some();
+        if exists && block_refs::is_referenced(apply, block)? {
+            conversion::note_partial_stripe(apply, owner, &target)?;
         }
         Ok(RewriteExtentsResponse {})
     }

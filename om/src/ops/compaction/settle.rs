@@ -16,7 +16,6 @@ use crate::state::content::{
     block_refs, block_usage, conversion, fragmented_files, missing_copies, move_journal, resurvey,
 };
 use crate::state::namespace::{self, ROW_VERSION, locations};
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for SettleCompactionRequest {
@@ -39,14 +38,11 @@ impl WriteOperation for SettleCompactionRequest {
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
-        let relocates = apply.command.layout.has(Feature::Relocation);
-        if relocates && self.resurvey {
+        if self.resurvey {
             resurvey::advance(apply)?;
         }
         for block in &self.blocks {
-            if relocates {
-                block_refs::release_unread(apply, block)?;
-            }
+            block_refs::release_unread(apply, block)?;
             block_usage::settle(apply, block)?;
         }
         for file in &self.files {

@@ -147,7 +147,7 @@ pub(super) fn reply(
     Ok(CopyKeyResponse {
         encryption: key.and_then(|row| row.encryption.as_deref().cloned()),
         modification_time: u64::try_from(apply.time_ms()).ok(),
-        etag: key.map(|row| etag::shown(row, apply.command.layout)),
+        etag: key.map(etag::shown),
         version_id: key.and_then(versions::id_in_reply),
         expiry: key.map_or(Ok(None), |row| {
             lifecycle::expiry(apply, &root, &to.key_name, row)
@@ -179,21 +179,21 @@ pub(super) fn source(args: &KeyArgs, rows: &Apply<'_>) -> Result<(FileId, Stored
     let found = key_path::resolve(rows, &root, &args.key_name)?;
     let (_, _, found) = found.ok_or_else(|| key_path::not_found(&args.key_name))?;
     page::check_file(&found.row)?;
-    etag::check_conditions(args, Some(&found.row), rows.command.layout)?;
+    etag::check_conditions(args, Some(&found.row))?;
     Ok((FileId::of(&root, &found.row), found))
 }
 
 /// Sets the checksum, metadata and tags of the copy, from the source or from the request.
-fn attributes(request: &CopyKeyRequest, source: &InodeRow, row: &mut InodeRow, apply: &Apply<'_>) {
+fn attributes(request: &CopyKeyRequest, source: &InodeRow, row: &mut InodeRow) {
     let requested = request.key_args.checksum.clone();
     row.checksum = requested.or_else(|| etag::checksum(source));
-    let digest = etag::metadata(source, apply.command.layout);
+    let digest = etag::metadata(source);
     let digest = digest.into_iter().filter(|pair| pair.key == etag::KEY);
     if request.replace_metadata() {
         row.metadata = request.key_args.metadata.clone();
         row.metadata.extend(digest);
     } else {
-        row.metadata = etag::metadata(source, apply.command.layout);
+        row.metadata = etag::metadata(source);
     }
     row.tags = match request.replace_tags() {
         true => request.key_args.tags.clone(),
@@ -207,11 +207,11 @@ fn update_metadata(
     found: StoredInode,
     apply: &mut Apply<'_>,
 ) -> Result<InodeRow> {
-    etag::check_conditions(&request.key_args, Some(&found.row), apply.command.layout)?;
+    etag::check_conditions(&request.key_args, Some(&found.row))?;
     let mut row = found.row;
     encryption::check_allowed(apply, &request.key_args, row.encryption.as_deref())?;
     let source = row.clone();
-    attributes(request, &source, &mut row, apply);
+    attributes(request, &source, &mut row);
     if row.tags != source.tags {
         new_objects::check_tagging(apply, &request.key_args)?;
     }
@@ -250,7 +250,7 @@ pub(super) fn new_key(
         new_objects::check_copied_tags(apply, args, source)?;
     }
     let mut new = new_inode(args, &bucket, apply)?;
-    attributes(request, source, &mut new, apply);
+    attributes(request, source, &mut new);
     new.uploaded = etag::parts(source);
     Ok((root, new))
 }

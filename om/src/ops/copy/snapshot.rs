@@ -22,7 +22,6 @@ use crate::state::namespace::{self, key_path};
 use crate::state::principal::Principal;
 use crate::state::snapshots;
 use crate::state::target::Target;
-use crate::store::layout_version::Feature;
 
 /// Returns the first page of `range` of a file in a snapshot.
 pub(super) async fn page_of_inode(
@@ -62,7 +61,6 @@ pub(super) async fn page_of_key(
 ) -> Result<SourcePage> {
     let (state, principal) = (ctx.leader.state.clone(), ctx.principal());
     let source = Box::new(request.source.clone());
-    let layout = ctx.leader.common_layout();
     let copies_tags = !request.replace_tags() && request.key_args.multipart_upload_id.is_none();
     ctx.leader.tenure.read_barrier().await?;
     let page = ctx.leader.read(move |store| {
@@ -79,7 +77,7 @@ pub(super) async fn page_of_key(
         let root = namespace::root_of(&checkpoint, &snapshot.volume, &snapshot.bucket)?;
         let (_, _, found) = key_path::resolve(&checkpoint, &root, key)?
             .ok_or_else(|| key_path::not_found(&source.key_name))?;
-        etag::check_conditions(&source, Some(&found.row), layout)?;
+        etag::check_conditions(&source, Some(&found.row))?;
         if copies_tags && !found.row.tags.is_empty() {
             check_read(principal.as_ref(), target, Some(READ_TAGS), &rows)?;
         }
@@ -94,7 +92,7 @@ pub(super) async fn page_of_key(
 pub(super) fn still_pinned(page: Option<&SourcePage>, apply: &Apply<'_>) -> Result<SourcePage> {
     let page = page.ok_or_else(|| refuse::invalid("the command lacks the page of its source"))?;
     snapshots::at(apply, BucketId(page.bucket_id), page.snapshot)?;
-    if apply.command.layout.has(Feature::Relocation) && !is_in_place(page, apply)? {
+    if !is_in_place(page, apply)? {
         return Err(page::cannot_share("compaction has just moved the source"));
     }
     Ok(page.clone())

@@ -30,7 +30,6 @@ use crate::state::namespace::ROW_VERSION;
 use crate::state::principal::Principal;
 use crate::state::target::Target;
 use crate::state::usage;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -85,10 +84,6 @@ impl WriteOperation for SetUserRequest {
     /// The user that fills the disk can still be disabled or limited.
     fn space(&self) -> Space {
         Space::takes_if(self.disabled.is_none() && self.max_space.or(self.max_names).is_none())
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Users.layout()
     }
 
     fn validate(&self) -> Result<()> {

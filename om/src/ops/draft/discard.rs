@@ -23,7 +23,6 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, drafts};
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 /// Commands of one eviction that are in flight at a time.
@@ -120,10 +119,6 @@ impl Operation for DiscardDraftRequest {
 impl WriteOperation for DiscardDraftRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Drafts.layout()
     }
 
     fn lease_effects(&self) -> LeaseEffects {

@@ -19,7 +19,6 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, Slot, StoredInode, unlink};
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 /// Precedes each change of the content of `file`, in any layout.
@@ -91,10 +90,6 @@ impl Operation for KeepForDownloadsRequest {
 impl WriteOperation for KeepForDownloadsRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Drafts.layout()
     }
 
     fn lease_effects(&self) -> LeaseEffects {

@@ -26,7 +26,6 @@ use crate::state::namespace::{
     self, Slot, StoredInode, bucket_layout, drafts, locations, versions,
 };
 use crate::state::{object_lock, usage};
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// So many copied inline bytes weigh as much as one extent, towards the limit of a batch.
@@ -34,10 +33,7 @@ const BYTES_PER_ITEM: u64 = 256;
 
 /// Whether the command treats the bucket of `dir` as a tree with drafts. Other clients than mounts write whole keys.
 pub(crate) fn applies(apply: &Apply<'_>, dir: &DirRef) -> bool {
-    dir.is_object_store()
-        && dir.parent_id == dir.bucket_id
-        && apply.command.session != 0
-        && apply.command.layout.has(Feature::Drafts)
+    dir.is_object_store() && dir.parent_id == dir.bucket_id && apply.command.session != 0
 }
 
 /// Returns the inode whose content the command may change in place. `empties` is whether it will remove all content.

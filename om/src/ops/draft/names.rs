@@ -1,7 +1,7 @@
 //! Create, Link, Unlink, Rename and SetAttr of a mount in an object store. A name is a whole key, or the prefix of a directory.
 
 use ozone_model::prefixes::split;
-use ozone_model::{PosixAcl, acl};
+use ozone_model::{CopiedBits, PosixAcl, acl};
 use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, DraftRow, Inode, InodeKind, InodeRef, InodeRow,
     LinkRequest, LinkResponse, RenameRequest, RenameResponse, SetAttrRequest, SetAttrResponse,
@@ -20,6 +20,7 @@ use crate::state::content::etag;
 use crate::state::namespace::markers;
 use crate::state::namespace::{self, Slot, StoredInode, bucket_layout, drafts, prefixes, unlink};
 use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// The digest of no bytes.
@@ -128,7 +129,7 @@ fn put_marker(
     prefix: &[u8],
     mut row: InodeRow,
 ) -> Result<InodeRow> {
-    etag::set(&mut row, EMPTY_MD5, apply.command.layout);
+    etag::set(&mut row, EMPTY_MD5);
     forget_emptied(apply, root, prefix)?;
     super::install(apply, root, prefix, &mut row, None)?;
     apply.touch_directory(root, 0)?;
@@ -186,7 +187,12 @@ pub(crate) fn set_directory_attr(
             // A new time gives the directory no rights of its own.
             row.kept = request.mode.or(request.uid).or(request.gid).is_some();
             if !row.kept {
-                row.chmod(row.mode & 0o666);
+                let copied = if apply.command.layout.has(Feature::CopiedAclBits) {
+                    CopiedBits::Revoked
+                } else {
+                    CopiedBits::Kept
+                };
+                row.chmod(row.mode & 0o666, copied);
             }
             markers::check_claim(apply, root, prefix, &row)?;
             match old {

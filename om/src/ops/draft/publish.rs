@@ -13,7 +13,6 @@ use crate::state::apply::Apply;
 use crate::state::content::etag;
 use crate::state::namespace::{self, drafts};
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 impl Operation for PublishRequest {
     type Reply = PublishResponse;
@@ -51,10 +50,6 @@ impl Operation for PublishRequest {
 impl WriteOperation for PublishRequest {
     fn space(&self) -> Space {
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Drafts.layout()
     }
 
     fn lease_effects(&self) -> LeaseEffects {
@@ -111,7 +106,7 @@ pub(super) fn publish(
     if let Some(md5) =
         md5.filter(|_| record.has_one_writer && record.session == apply.command.session)
     {
-        etag::set(row, md5, apply.command.layout);
+        etag::set(row, md5);
     }
     super::settle_rights(apply, root, &name, row, record.base_id != 0)?;
     // No client has seen a copy that this command has made.

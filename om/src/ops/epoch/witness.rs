@@ -76,10 +76,6 @@ impl<'a> Witness<'a> {
             ));
         }
         let found = self.ask(WitnessOmRequest::default()).await?;
-        if found.unsupported {
-            // This SCM cannot suspend deletion.
-            return Err(OmError::Scm("its layout is older than that of release 0.4.0: run `ozone admin upgrade finalize` with that release".to_owned()));
-        }
         if let Some(reason) = self.find_loss(&found, *known).await? {
             self.begin_epoch(found.record.clone(), reason, &mut known)
                 .await?;

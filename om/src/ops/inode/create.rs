@@ -241,7 +241,6 @@ fn inherit(
         } else {
             request.umask
         },
-        apply.command.layout.copied_bits(),
     );
     as_key
 }

@@ -3,7 +3,6 @@
 pub mod batch;
 pub mod commit;
 pub mod create;
-pub mod fence;
 pub(crate) mod get_attr;
 pub(crate) mod get_extents;
 pub(crate) mod incremental_truncate;

@@ -16,7 +16,6 @@ use crate::state::content::block_refs::Referrer;
 use crate::state::content::{block_usage, file_map};
 use crate::state::namespace::{self, unlink};
 use crate::state::{open_keys, usage};
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for PurgeRequest {
@@ -69,7 +68,7 @@ pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeRespo
             totals.freed_move = totals.freed_move.max(request.freed_move);
         })?;
     }
-    if request.freed_deletion > 0 && apply.command.layout.has(Feature::KeptDeletions) {
+    if request.freed_deletion > 0 {
         block_usage::update_totals(apply, |totals| {
             totals.freed_deletion = totals.freed_deletion.max(request.freed_deletion);
         })?;

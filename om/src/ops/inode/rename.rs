@@ -28,7 +28,6 @@ use crate::state::namespace::{
 use crate::state::object_lock;
 use crate::state::target::Target;
 use crate::state::{limits, usage};
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for RenameRequest {
@@ -365,7 +364,7 @@ fn attach(
     id: u64,
     mut row: InodeRow,
 ) -> Result<()> {
-    row.has_moved = dir.is_object_store() && apply.command.layout.has(Feature::Drafts);
+    row.has_moved = dir.is_object_store();
     apply.name_changed(dir, name);
     let directory = namespace::is_dir(&row);
     row_key(apply, dir, name, directory)?.put(&mut apply.rows, &row);

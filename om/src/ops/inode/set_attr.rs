@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use ozone_model::acl::{self, Acl};
-use ozone_model::{ContentUsage, NativeAcl, PosixAcl};
+use ozone_model::acl::{self, Acl, Tag};
+use ozone_model::{ContentUsage, CopiedBits, NativeAcl, PosixAcl};
 use ozone_proto::namespace::{InodeKind, InodeRow, SetAttrRequest, SetAttrResponse, XAttr};
 use ozone_proto::om::Status;
 use ozone_tables::FileId;
@@ -25,7 +25,7 @@ use crate::state::namespace::{self, Slot, implied, markers, prefixes, unlink};
 use crate::state::object_lock;
 use crate::state::target::Target;
 use crate::state::usage::users;
-use crate::store::layout_version::Feature;
+use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// Maximum bytes of an inode's extended attribute names and values: 16 times the limit of ext4 with 4 KiB blocks.
 const MAX_XATTR_BYTES: usize = 64 << 10;
@@ -56,7 +56,7 @@ impl Operation for SetAttrRequest {
             .iter()
             .map(|it| &it.name)
             .chain(&self.remove_xattrs);
-        if self.mode.is_some() || names.any(|name| acl::is_acl(name)) {
+        if self.mode.is_some() || self.group_bits != 0 || names.any(|name| acl::is_acl(name)) {
             visit(Right::SetMode, Target::Inode(self.r#ref.as_ref()));
         }
         if let Access::Right(right) = self.access() {
@@ -86,6 +86,13 @@ impl WriteOperation for SetAttrRequest {
         Space::takes_if(!self.set_xattrs.is_empty() || !(frees || permits))
     }
 
+    fn since_layout(&self) -> LayoutVersion {
+        match self.group_bits {
+            0 => LayoutVersion::FIRST,
+            _ => Feature::GroupBits.layout(),
+        }
+    }
+
     fn validate(&self) -> Result<()> {
         limits::check_label(&self.owner_name)
     }
@@ -102,7 +109,7 @@ impl WriteOperation for SetAttrRequest {
     fn lease_effects(&self) -> LeaseEffects {
         LeaseEffects {
             content: self.size.is_some(),
-            acl: self.mode.is_some() || item_count(self) > 0,
+            acl: self.mode.is_some() || self.group_bits != 0 || item_count(self) > 0,
             ..LeaseEffects::system_call_in(self.r#ref.as_ref().and_then(|inode| inode.dir))
         }
     }
@@ -117,9 +124,38 @@ pub(super) fn item_count(request: &SetAttrRequest) -> usize {
     request.set_xattrs.len() + request.remove_xattrs.len()
 }
 
+/// Adds `bits` for the owning group. Named users and groups gain nothing from the wider mask.
+fn grant_to_group(row: &mut InodeRow, bits: u32) {
+    if bits == 0 {
+        return;
+    }
+    let old = row
+        .acl(acl::ACCESS)
+        .unwrap_or_else(|| Acl::of_mode(row.mode));
+    let unmasked = bits & !(old.mode() >> 3);
+    let entries = old.entries().map(|(tag, own)| match tag {
+        Tag::OwningGroup | Tag::Mask => (tag, own | bits),
+        Tag::User(_) | Tag::Group(_) => (tag, own & !unmasked),
+        Tag::Owner | Tag::Other => (tag, own),
+    });
+    if let Some(new) = Acl::from_entries(&entries.collect()) {
+        row.set_access_acl(&new);
+    }
+}
+
 pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrResponse> {
     super::commit::check_session(apply, request.locking_session)?;
     let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
+    // A batch does not check the layout of its parts.
+    let group_bits = match apply.command.layout.has(Feature::GroupBits) {
+        true => request.group_bits & 7,
+        false => 0,
+    };
+    if group_bits != 0 && (apply.command.caller.ordinary || dir.is_object_store()) {
+        return Err(refuse::invalid(
+            "group_bits needs a privileged caller and a filesystem bucket: set an ACL instead",
+        ));
+    }
     let found = match request.size.filter(|_| !request.accessed) {
         Some(size) => draft::writable(apply, location, size == 0)?,
         None => namespace::find(apply, location)?,
@@ -129,10 +165,10 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
             return Err(refuse::stale(location.object_id));
         }
         prefixes::check_known(apply, dir, prefix, request.known_dir)?;
-        check_expected_owner(request, &found.row, apply.command)?;
+        check_expected_owner(request, &found.row)?;
         return draft::names::set_directory_attr(request, dir, prefix, apply);
     }
-    check_expected_owner(request, &found.row, apply.command)?;
+    check_expected_owner(request, &found.row)?;
     let mut row = found.row;
     if request.accessed {
         row.atime_ns = apply.time_ns;
@@ -149,8 +185,11 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     check_fencing(request, &mut row, apply.command)?;
     let was_directory =
         matches!(&found.slot, Slot::Key { name, .. } if markers::is_directory(name, &row));
+    let access_acl = new_access_acl(request, &row, apply.command);
+    // Before the mode widens the mask for all entries.
+    grant_to_group(&mut row, group_bits);
     if let Some(mode) = request.mode {
-        row.change_mode(caller.mode(&row, mode), apply.command.layout.copied_bits());
+        row.chmod(caller.mode(&row, mode), CopiedBits::Revoked);
         if !caller.ordinary || row.owner == caller.user {
             row.set_closed(false);
         }
@@ -165,13 +204,18 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
         set_owner_name(apply, &found.slot, &mut row, owner)?;
     }
     row.change_group(request.gid.unwrap_or(row.gid));
+    // The bits of a native entry have stayed with the former group.
+    grant_to_group(&mut row, group_bits);
     set_xattrs(request, &mut row)?;
+    if let Some(acl) = access_acl {
+        row.set_access_acl(&acl);
+    }
     if let Slot::Key { dir, name } = &found.slot {
         // Any writer may send the present mode.
         if request.mode.is_some()
             && (!apply.command.caller.ordinary || row.owner == apply.command.caller.user)
         {
-            markers::adopt(apply, name, &mut row);
+            markers::adopt(name, &mut row);
         }
         if !was_directory {
             markers::check_claim(apply, dir, name, &row)?;
@@ -205,13 +249,9 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
 
 /// Suppose that mount A admits a chmod by the owner Bob, and root gives the file to Ann on mount B. If the chown is applied
 /// first, the chmod must fail.
-fn check_expected_owner(
-    request: &SetAttrRequest,
-    row: &InodeRow,
-    command: &CommandContext,
-) -> Result<()> {
+fn check_expected_owner(request: &SetAttrRequest, row: &InodeRow) -> Result<()> {
     match request.expected_uid {
-        Some(uid) if uid != row.uid && command.layout.has(Feature::ExpectedOwner) => {
+        Some(uid) if uid != row.uid => {
             let message = format!("uid {uid} no longer owns inode {}", row.object_id);
             Err(OmError::refused(Status::PermissionDenied, message))
         }
@@ -311,6 +351,22 @@ fn resize(
     apply.account_content(dir, slot, before, row)?;
     row.mtime_ns = apply.time_ns;
     Ok(())
+}
+
+/// Returns the access ACL of the request, corrected for the native entries that it replaces in `row`.
+fn new_access_acl(
+    request: &SetAttrRequest,
+    row: &InodeRow,
+    command: &CommandContext,
+) -> Option<Acl> {
+    if row.acls.is_empty() || !command.layout.has(Feature::CopiedAclBits) {
+        return None;
+    }
+    let xattr = request
+        .set_xattrs
+        .iter()
+        .rfind(|it| it.name == acl::ACCESS)?;
+    Some(row.without_copied_bits(Acl::parse(&xattr.value)?))
 }
 
 fn set_xattrs(request: &SetAttrRequest, row: &mut InodeRow) -> Result<()> {

@@ -31,7 +31,6 @@ use crate::state::namespace::{self, key_path, markers, versions};
 use crate::state::object_lock;
 use crate::state::open_keys::OpenedKey;
 use crate::state::target::Target;
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for CommitKeyRequest {
@@ -179,7 +178,7 @@ pub(crate) fn publish(
     let dir = create_parents(apply, root, path, args)?;
     let name = path[path.len() - 1];
     let old = namespace::child(apply, &dir, name)?;
-    etag::check_conditions(args, old.as_ref().map(|old| &old.row), apply.command.layout)?;
+    etag::check_conditions(args, old.as_ref().map(|old| &old.row))?;
     let is_conditional = args.expected_e_tag.is_some() || args.expected_data_generation.is_some();
     if is_conditional && namespace::drafts::at(apply, &dir, name)?.is_some() {
         let message = format!(
@@ -254,14 +253,13 @@ fn settle_marker(
     row: &mut InodeRow,
     apply: &Apply<'_>,
 ) -> Result<()> {
-    let has_modes = apply.command.layout.has(Feature::MarkerModes);
-    if let Some(old) = old.filter(|old| has_modes && markers::is_directory(name, old)) {
+    if let Some(old) = old.filter(|old| markers::is_directory(name, old)) {
         keep_rights(row, old, true);
         (row.mode, row.kept) = (old.mode, old.kept);
         return Ok(());
     }
     if args.mode.is_some() {
-        markers::adopt(apply, name, row);
+        markers::adopt(name, row);
     }
     markers::check_claim(apply, root, name, row)
 }
@@ -416,11 +414,7 @@ fn create_directory(
     if is_shared && apply.command.private && parent.owner != row.owner {
         new_objects::give_to_bucket_owner(&mut row, &bucket);
     }
-    row.inherit_permissions(
-        &parent,
-        apply.command.umask(),
-        apply.command.layout.copied_bits(),
-    );
+    row.inherit_permissions(&parent, apply.command.umask());
     if is_shared {
         new_objects::follow_parent(apply, &mut row);
     }

@@ -20,7 +20,6 @@ use crate::state::namespace::{self, ROW_VERSION, key_path};
 use crate::state::open_keys::OpenedKey;
 use crate::state::reads::key_info;
 use crate::state::redundancy::{self, RequestedRedundancy};
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -63,13 +62,6 @@ impl WriteOperation for CreateKeyRequest {
 
     fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
         &mut self.key_args.acls
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        match self.file.is_some_and(|it| it.any_layout()) {
-            true => Feature::JavaKeys.layout(),
-            false => LayoutVersion::FIRST,
-        }
     }
 
     fn needs_early_check(&self) -> bool {

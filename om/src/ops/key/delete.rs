@@ -83,11 +83,7 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
             let message = format!("Key {key} has a delete marker");
             return Err(OmError::refused(Status::EtagMismatch, message));
         }
-        etag::check_conditions(
-            args,
-            found.as_ref().map(|(.., it)| &it.row),
-            apply.command.layout,
-        )?;
+        etag::check_conditions(args, found.as_ref().map(|(.., it)| &it.row))?;
         return Ok(DeleteKeyResponse {
             delete_marker: delete_versioned(
                 apply,
@@ -102,7 +98,7 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
     if request.as_object() {
         let object = Object::find(apply, &root, &args.key_name)?
             .ok_or_else(|| key_path::not_found(&args.key_name))?;
-        etag::check_conditions(args, Some(&object.found.row), apply.command.layout)?;
+        etag::check_conditions(args, Some(&object.found.row))?;
         let emptied = object.remove(apply, request.holders.as_ref())?;
         prune(apply, &root, [emptied].into())?;
         return Ok(DeleteKeyResponse::default());

@@ -1,7 +1,6 @@
 //! PutKey: creates and publishes a key in one command. In a filesystem bucket, a trailing slash creates a directory.
 
-use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{DirRef, Extent, InodeRow, RequestFacts};
+use ozone_proto::namespace::{DirRef, InodeRow, RequestFacts};
 use ozone_proto::om::{KeyArgs, OzoneAclInfo, PutKeyRequest, PutKeyResponse, Status};
 
 use super::commit::{create_parents, store_key};
@@ -22,7 +21,6 @@ use crate::state::limits;
 use crate::state::namespace::{self, bucket_layout, key_path, versions};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::{lifecycle, object_lock};
-use crate::store::layout_version::Feature;
 
 impl Operation for PutKeyRequest {
     type Reply = PutKeyResponse;
@@ -108,12 +106,7 @@ pub(crate) fn apply_over(
     fill: impl FnOnce(InodeRow, &DirRef, &mut Apply<'_>) -> Result<InodeRow>,
 ) -> Result<PutKeyResponse> {
     let args = &request.key_args;
-    // In release 0.4.0, the bytes of an inline upload outlive the session of its reservation.
-    let is_inline = |extent: &Extent| !matches!(extent.source, Some(Source::Block(_)));
-    let may_outlive = args.upload() != 0 && !apply.command.layout.has(Feature::Eviction);
-    if !(may_outlive && args.key_locations.is_empty() && args.extents.iter().all(is_inline)) {
-        inode::commit::check_session(apply, args.session())?;
-    }
+    inode::commit::check_session(apply, args.session())?;
     let mut bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     reserve_upload::redeem(args, &mut bucket, apply);
     let root = namespace::bucket_root(&bucket);
@@ -126,7 +119,7 @@ pub(crate) fn apply_over(
         let new = fill(new, &root, apply)?;
         object_id = Some(new.object_id);
         let row = store_key(args, &root, new, apply)?;
-        etag = etag::opaque(&row, apply.command.layout);
+        etag = etag::opaque(&row);
         (
             versions::id_in_reply(&row),
             lifecycle::expiry(apply, &root, &args.key_name, &row)?,
@@ -154,11 +147,7 @@ fn directory(args: &KeyArgs, root: &DirRef, apply: &mut Apply<'_>) -> Result<()>
     }
     let mut path = key_path::split(root, &args.key_name)?;
     let found = key_path::resolve(apply, root, &args.key_name)?.map(|(_, _, found)| found);
-    etag::check_conditions(
-        args,
-        found.as_ref().map(|found| &found.row),
-        apply.command.layout,
-    )?;
+    etag::check_conditions(args, found.as_ref().map(|found| &found.row))?;
     let is_new = found.is_none();
     if found.is_some_and(|found| !namespace::is_dir(&found.row)) {
         return Err(OmError::refused(

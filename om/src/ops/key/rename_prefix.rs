@@ -18,7 +18,6 @@ use crate::state::apply::Apply;
 use crate::state::namespace::{self, bucket_layout, flat, prefixes};
 use crate::state::target::Target;
 use crate::store::Store;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -65,17 +64,14 @@ impl WriteOperation for RenamePrefixRequest {
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         let root = namespace::dir_of(self.root.as_ref())?;
         check_session(ctx, self.session)?;
-        if ctx.command.layout.has(Feature::Drafts) {
-            prefixes::check_known_parent(ctx, root, self.from.as_bytes(), self.known_from_dir)?;
-            prefixes::check_known_parent(ctx, root, self.to.as_bytes(), self.known_to_dir)?;
-        }
+        prefixes::check_known_parent(ctx, root, self.from.as_bytes(), self.known_from_dir)?;
+        prefixes::check_known_parent(ctx, root, self.to.as_bytes(), self.known_to_dir)?;
         check_target(self, root, ctx)?;
-        if self.session != 0 && ctx.command.layout.has(Feature::Drafts) {
+        if self.session != 0 {
             prefixes::parent(ctx, root, self.to.as_bytes())?;
         }
         let keys = names_below(ctx, root, &self.from, MAX_KEYS + 1)?;
-        let checks_first = ctx.command.layout.has(Feature::MarkerModes);
-        if let Some(principal) = ctx.command.principal.as_ref().filter(|_| checks_first) {
+        if let Some(principal) = &ctx.command.principal {
             // While the markers are still above their keys.
             for key in &keys {
                 principal.check_need(
@@ -98,7 +94,7 @@ impl WriteOperation for RenamePrefixRequest {
             if let Some(principal) = &ctx.command.principal {
                 let needs = |visit: NeedVisitor<'_>| {
                     rename.needs(&mut |right, target| {
-                        if !(checks_first && right == Right::Move) {
+                        if right != Right::Move {
                             visit(right, target);
                         }
                     })
@@ -107,7 +103,7 @@ impl WriteOperation for RenamePrefixRequest {
             }
             draft::names::move_key(&rename, root, ctx)?;
         }
-        if !keys.is_empty() && ctx.command.layout.has(Feature::Drafts) {
+        if !keys.is_empty() {
             prefixes::keep_parent(ctx, root, self.from.as_bytes(), self.session)?;
         }
         Ok(RenamePrefixResponse {

@@ -12,7 +12,6 @@ use crate::state::content::file_map::{self, Change};
 use crate::state::content::{etag, extents, packing_queue};
 use crate::state::limits;
 use crate::state::namespace::{self, StoredInode, locations, unlink};
-use crate::store::layout_version::Feature;
 
 /// Adds data to a file that is incomplete in the round that `began`.
 pub(super) fn write(
@@ -66,16 +65,11 @@ pub(super) fn write(
 
 /// Closes a file with old bytes, if its rights or its path change with its content: the new ones may not fit those bytes.
 /// Returns whether it has done so.
-pub(super) fn close_outdated(
-    apply: &Apply<'_>,
-    row: &mut InodeRow,
-    source: &InodeRow,
-    has_moved: bool,
-) -> bool {
+pub(super) fn close_outdated(row: &mut InodeRow, source: &InodeRow, has_moved: bool) -> bool {
     let is_same = (row.mode & 0o7777, row.uid, row.gid)
         == (source.mode & 0o7777, source.uid, source.gid)
         && (&row.acls, &row.xattrs) == (&source.acls, &source.xattrs);
-    let closes = (has_moved || !is_same) && apply.command.layout.has(Feature::MirroredProtections);
+    let closes = has_moved || !is_same;
     if closes {
         row.mode &= if row.uid == source.uid { 0o700 } else { 0 };
         row.acls.clear();
@@ -97,7 +91,7 @@ pub(super) fn close_old_copy(
     if let Some(StoredInode { slot, mut row }) = copy
         && row.kind == source.kind
         && (row.nlink <= 1 || row.btime_ns == source.btime_ns)
-        && close_outdated(apply, &mut row, source, has_moved)
+        && close_outdated(&mut row, source, has_moved)
     {
         apply.store(&slot, &row)?;
     }
@@ -119,7 +113,7 @@ pub(super) fn with_attributes(apply: &Apply<'_>, row: InodeRow, source: &InodeRo
         xattrs: source.xattrs.clone(),
         acls: source.acls.clone(),
         tags: source.tags.clone(),
-        metadata: etag::metadata(source, apply.command.layout),
+        metadata: etag::metadata(source),
         uploaded: etag::parts(source),
         checksum: etag::checksum(source),
         implied: source.implied,
@@ -128,7 +122,7 @@ pub(super) fn with_attributes(apply: &Apply<'_>, row: InodeRow, source: &InodeRo
         preallocated: source.preallocated.min(limits::MAX_FILE),
         ..row
     };
-    row.set_closed(source.is_closed() && apply.command.layout.has(Feature::MirroredProtections));
+    row.set_closed(source.is_closed());
     etag::bind(&mut row);
     row
 }

@@ -24,7 +24,6 @@ use crate::state::namespace::{
     self, Slot, StoredInode, bucket_layout, drafts, prefixes, unlink, versions,
 };
 use crate::state::{encryption, mirror, object_lock, usage};
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// Drafts that one command discards.
@@ -43,16 +42,14 @@ pub(super) struct Objects<'a> {
 
 impl<'a> Objects<'a> {
     /// Returns `None` for a bucket whose files change in place.
-    pub(super) fn of(apply: &Apply<'_>, bucket: &'a BucketRow, began: u64) -> Option<Self> {
+    pub(super) fn of(bucket: &'a BucketRow, began: u64) -> Option<Self> {
         let root = namespace::bucket_root(bucket);
-        (root.is_object_store() && apply.command.layout.has(Feature::MirroredProtections)).then(
-            || Self {
-                bucket,
-                root,
-                began,
-                stage: mirror::stage_name(bucket) + "/",
-            },
-        )
+        root.is_object_store().then(|| Self {
+            bucket,
+            root,
+            began,
+            stage: mirror::stage_name(bucket) + "/",
+        })
     }
 
     /// Takes an object from its key. A version stays there, behind a delete marker.
@@ -280,7 +277,7 @@ impl<'a> Objects<'a> {
             return Ok(());
         };
         history::set_damaged(&mut row, true);
-        close_outdated(apply, &mut row, source, false);
+        close_outdated(&mut row, source, false);
         apply.store(&slot, &row)
     }
 
@@ -327,7 +324,7 @@ impl<'a> Objects<'a> {
                 drafts::at(apply, &self.root, &self.staged_name(source.object_id))?
         {
             drafts::take(apply, &self.root, &mut row)?;
-            close_outdated(apply, &mut row, source, true);
+            close_outdated(&mut row, source, true);
             if !entry.replaces {
                 row.receipt = receipt(false, entry.keeps_content);
                 return Ok(row);

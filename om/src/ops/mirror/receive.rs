@@ -15,7 +15,6 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::namespace;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// The weight of an entry in the row bound, besides its path and its extents.
 const ENTRY_COST: usize = 20;
@@ -62,13 +61,6 @@ impl WriteOperation for ReceiveRequest {
         Space::takes_if(!self.placed.is_empty() || !self.data.is_empty())
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        match self.locked.is_empty() && self.removed.is_empty() {
-            true => LayoutVersion::FIRST,
-            false => Feature::MirroredProtections.layout(),
-        }
-    }
-
     fn validate(&self) -> Result<()> {
         let mut rows = self
             .placed
@@ -109,7 +101,7 @@ impl WriteOperation for ReceiveRequest {
             .began;
         apply.is_mirror = true;
         let (mut tree, mut reply) = (Tree::new(&bucket, began), ReceiveResponse::default());
-        let objects = Objects::of(apply, &bucket, began);
+        let objects = Objects::of(&bucket, began);
         for entry in &self.staged {
             match &objects {
                 Some(objects) => objects.stage(apply, entry)?,

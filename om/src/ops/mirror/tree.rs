@@ -24,7 +24,6 @@ use crate::ops::inode::{link, rename};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, StoredInode, bucket_layout, unlink, versions};
 use crate::state::{encryption, mirror};
-use crate::store::layout_version::Feature;
 
 /// Staged entries that one command removes.
 const SWEEP: usize = 500;
@@ -106,7 +105,7 @@ impl<'a> Tree<'a> {
         }
         let missing = || refuse::not_found(&entry.path);
         let at = self.resolve(apply, &entry.path)?.ok_or_else(missing)?;
-        if entry.replaces && source.kind() == InodeKind::File && self.has_drafts(apply) {
+        if entry.replaces && source.kind() == InodeKind::File && self.has_drafts() {
             let draft = self.replace(apply, &at, source)?;
             if draft.is_some() && entry.is_skipped {
                 // The mirror reports a skip only to close the copy, which may have the mode 0 already.
@@ -135,7 +134,7 @@ impl<'a> Tree<'a> {
         match self.receipt(&found.row).filter(|it| !it.is_complete) {
             None => self.complete(apply, found, source).map(|()| None),
             Some(receipt) => {
-                if !receipt.is_new && close_outdated(apply, &mut found.row, source, has_moved) {
+                if !receipt.is_new && close_outdated(&mut found.row, source, has_moved) {
                     apply.store(&found.slot, &found.row)?;
                 }
                 Ok(Some(self.incomplete(&at, &found.row)))
@@ -147,7 +146,7 @@ impl<'a> Tree<'a> {
     pub(super) fn publish(&mut self, apply: &mut Apply<'_>, data: &ReceivedData) -> Result<()> {
         if let Some(source) = data.row.as_ref().filter(|it| it.kind() == InodeKind::File)
             && !data.path.is_empty()
-            && self.has_drafts(apply)
+            && self.has_drafts()
         {
             let at = self
                 .resolve(apply, &data.path)?
@@ -162,8 +161,8 @@ impl<'a> Tree<'a> {
     }
 
     /// The drafts of an object store are not in its stage.
-    fn has_drafts(&self, apply: &Apply<'_>) -> bool {
-        !self.root.is_object_store() && apply.command.layout.has(Feature::SkippedFiles)
+    fn has_drafts(&self) -> bool {
+        !self.root.is_object_store()
     }
 
     /// Returns the draft of a file while it needs data. Afterwards gives it the name.

@@ -14,7 +14,6 @@ use crate::ops::snapshot::restore::job;
 use crate::state::apply::Apply;
 use crate::state::target::Target;
 use crate::state::{mirror, namespace, snapshots};
-use crate::store::layout_version::Feature;
 
 /// Most changes in a bucket rewrite its row.
 const MAX_STATE_BYTES: usize = 4096;
@@ -70,8 +69,10 @@ impl WriteOperation for UpdateMirrorRequest {
             if !mirror::is_fenced(&bucket) {
                 check_fenceable(apply, &bucket, state)?;
             }
-            settle_protections(apply, &bucket, state);
-            admit_skips(apply, &bucket, state)?;
+            check_skips(&bucket, state)?;
+            let carried = bucket.mirror.as_ref().and_then(|it| it.carried.clone());
+            state.carried = Some(state.carried.take().or(carried).unwrap_or_default());
+            state.has_drafts = true;
             state.token = apply.index;
             if state.began == 0 {
                 state.began = apply.index;
@@ -93,27 +94,8 @@ impl WriteOperation for UpdateMirrorRequest {
     }
 }
 
-/// Keeps the record of the carried settings. In an older layout, drops the fields that other replicas may not know.
-fn settle_protections(apply: &Apply<'_>, bucket: &BucketRow, state: &mut MirrorState) {
-    if apply.command.layout.has(Feature::MirroredProtections) {
-        let old = bucket.mirror.as_ref().and_then(|it| it.carried.clone());
-        state.carried = Some(state.carried.take().or(old).unwrap_or_default());
-        return;
-    }
-    state.carried = None;
-    for round in state.complete.iter_mut().chain(&mut state.pending) {
-        (round.has_versions, round.has_locks) = (false, false);
-    }
-}
-
-/// Refuses a command of release 0.4.0 that has dropped the count of skipped files: later rounds would patch their old copies.
-fn admit_skips(apply: &Apply<'_>, bucket: &BucketRow, state: &mut MirrorState) -> Result<()> {
-    state.has_drafts = apply.command.layout.has(Feature::SkippedFiles);
-    if !state.has_drafts {
-        for round in state.complete.iter_mut().chain(&mut state.pending) {
-            round.skipped = 0;
-        }
-    }
+/// Refuses a state that has dropped the count of skipped files: later rounds would patch their old copies.
+fn check_skips(bucket: &BucketRow, state: &MirrorState) -> Result<()> {
     let stored = bucket.mirror.as_ref().and_then(|it| it.complete.as_ref());
     match stored.zip(state.complete.as_ref()) {
         Some((old, new)) if old.snapshot == new.snapshot && old.skipped > 0 && new.skipped == 0 => {
@@ -142,12 +124,6 @@ fn check_fenceable(apply: &Apply<'_>, bucket: &BucketRow, state: &MirrorState) -
             format!("{}/{} {reason}", bucket.volume, bucket.name),
         ))
     };
-    if bucket.object_lock.is_some() && !apply.command.layout.has(Feature::MirroredProtections) {
-        return refused(
-            Status::InvalidBucketState,
-            "has object lock, so a mirror cannot change it: finalize the upgrade, or name a new bucket",
-        );
-    }
     if job::find(apply, bucket.id())?.is_some_and(|it| it.is_running()) {
         return refused(
             Status::InvalidBucketState,

@@ -35,7 +35,6 @@ use crate::state::limits::MAX_PARTS;
 use crate::state::namespace::{self, ROW_VERSION, key_path, unlink, versions};
 use crate::state::reads::uploads::find;
 use crate::state::{limits, usage};
-use crate::store::layout_version::LayoutVersion;
 use crate::tables;
 
 /// Minimum size in bytes of every part except the last.
@@ -299,20 +298,16 @@ pub fn complete(
     end(&upload, apply)?;
     Ok(MultipartUploadCompleteResponse {
         expiry: lifecycle::expiry(apply, &upload.root, &args.key_name, &row)?,
-        ..completed(args, &row, apply.command.layout)
+        ..completed(args, &row)
     })
 }
 
-fn completed(
-    args: &KeyArgs,
-    row: &InodeRow,
-    layout: LayoutVersion,
-) -> MultipartUploadCompleteResponse {
+fn completed(args: &KeyArgs, row: &InodeRow) -> MultipartUploadCompleteResponse {
     MultipartUploadCompleteResponse {
         volume: Some(args.volume_name.clone()),
         bucket: Some(args.bucket_name.clone()),
         key: Some(args.key_name.clone()),
-        hash: Some(etag::shown(row, layout)),
+        hash: Some(etag::shown(row)),
         version_id: versions::id_in_reply(row),
         expiry: None,
     }
@@ -333,7 +328,7 @@ fn already_completed(
         let same = uploaded.is_some_and(|uploaded| uploaded.upload_id == id);
         same && !id.is_empty() && stored_digest(&row.metadata) == digest(args)
     });
-    Ok(created.map(|row| completed(args, &row, rows.command.layout)))
+    Ok(created.map(|row| completed(args, &row)))
 }
 
 /// Returns the part sizes, run-length encoded.

@@ -25,7 +25,6 @@ use crate::state::namespace;
 use crate::state::object_lock;
 use crate::state::reads::listing;
 use crate::state::target::Target;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -160,10 +159,9 @@ async fn may_buffer(page: &ReadDirRequest, ctx: &Serve<'_>) -> Result<bool> {
         page.clone(),
         page.dir.unwrap_or_default(),
     );
-    let has_drafts = ctx.leader.common_layout().has(Feature::Drafts);
     let allowed = ctx.leader.read_cached(move |rows| {
         listing::listed_directory(&page, rows)?;
-        if dir.is_object_store() && !(has_drafts && is_predictable(rows, &dir)?) {
+        if dir.is_object_store() && !is_predictable(rows, &dir)? {
             return Ok(false);
         }
         namespace::check_reachable(rows, &dir, &mut HashSet::new())?;

@@ -20,7 +20,6 @@ use crate::state::message::internal_request;
 use crate::state::reads::inode;
 use crate::state::target::Target;
 use crate::state::{mirror, namespace};
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 impl Operation for DelegateRangeRequest {
@@ -148,10 +147,6 @@ impl WriteOperation for UpdateSessionRequest {
         Space::Frees
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::Eviction.layout()
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         let id = SessionId(self.session);
         if let Some(mut row) = tables::SESSION.get(ctx, &id)? {
@@ -185,10 +180,9 @@ pub(crate) async fn record(
 
 /// Removes the buckets without delegations from the rows of the sessions.
 pub(crate) async fn clear_records(leader: &Leader, proposer: &dyn Proposer) -> Result<()> {
-    let may_list = leader.common_layout().has(Feature::Eviction);
     leader
         .grants
-        .clear_records(may_list, |command| propose(proposer, command))
+        .clear_records(|command| propose(proposer, command))
         .await
 }
 

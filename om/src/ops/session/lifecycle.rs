@@ -15,14 +15,13 @@ use ozone_tables::{OpenBlockKey, SessionOrphanKey, SessionScoped};
 use crate::access::rights::{Access, Mounts};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
-use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs;
 use crate::state::namespace::{ROW_VERSION, unlink};
 use crate::state::retry_cache::RetryCache;
 use crate::state::target::Target;
 use crate::state::{limits, retained_sessions};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -60,13 +59,6 @@ impl WriteOperation for OpenSessionRequest {
         limits::check_label(&self.description)
     }
 
-    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        match self.without_leases {
-            true => Ok(()),
-            false => ctx.check_mount_release(),
-        }
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         let client = ctx.command.client;
         open(self, client.as_ref().map_or(&[], |id| id.as_slice()), ctx)
@@ -88,8 +80,7 @@ impl WriteOperation for OpenSessionRequest {
         if self.without_leases {
             opens.set_only_downloads(reply.session);
         } else {
-            let is_listed = leader.common_layout().has(Feature::Eviction);
-            leader.grants.session_opened(reply.session, is_listed);
+            leader.grants.session_opened(reply.session);
         }
         if self.resume != 0 {
             opens.session_resumed(reply.session);
@@ -257,7 +248,7 @@ pub fn open(
         },
     };
     // Without a list, the next leader would wait for this session in every bucket.
-    if !row.without_leases && apply.command.layout.has(Feature::Eviction) {
+    if !row.without_leases {
         row.delegated_buckets.get_or_insert_default();
     }
     let id = row.id;
@@ -265,7 +256,7 @@ pub fn open(
     Ok(OpenSessionResponse {
         session: id,
         lease_ms: LEASE_MS,
-        authenticates: apply.command.layout.has(Feature::AuthenticatedEncryption),
+        authenticates: true,
     })
 }
 

@@ -23,7 +23,6 @@ use crate::state::apply::Apply;
 use crate::state::locks::{bucket_locks, conflict, file_locks, reply};
 use crate::state::namespace::ROW_VERSION;
 use crate::state::target::Target;
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// Locks and delegations of one session. While a mount returns a delegation, the table holds old and new locks.
@@ -90,9 +89,6 @@ impl WriteOperation for SetLocksRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        // An OM of release 0.4.0 would check other rights.
-        self.file
-            .take_if(|_| !ctx.leader.common_layout().has(Feature::Drafts));
         locks::prepare_set(self, ctx.leader).await;
         Ok(())
     }

@@ -21,7 +21,6 @@ use crate::state::namespace::{self, ROW_VERSION};
 use crate::state::snapshots;
 use crate::state::target::Target;
 use crate::state::usage::held;
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for CreateSnapshotRequest {
@@ -167,18 +166,16 @@ pub(crate) fn insert(
         index: apply.index,
         created_ms: apply.time_ms(),
         deleted_ms: 0,
-        logs_versions: apply.command.layout.has(Feature::MirroredProtections),
+        logs_versions: true,
         referenced_bytes: held::snapshot_space(apply, bucket)?,
         written: held::on_snapshot(apply, bucket)?,
         is_undercounted: held::is_undercounted(apply, bucket)?,
         inode: bucket.inode.clone(),
         ..Default::default()
     };
-    if apply.command.layout.has(Feature::SnapshotSizes) {
-        let size = bucket.accounting.as_ref().map_or(0, |it| it.size);
-        row.size = Some(size.cast_unsigned().min(i64::MAX.cast_unsigned()));
-        row.replication = bucket.replication.or(apply.command.default_replication);
-    }
+    let size = bucket.accounting.as_ref().map_or(0, |it| it.size);
+    row.size = Some(size.cast_unsigned().min(i64::MAX.cast_unsigned()));
+    row.replication = bucket.replication.or(apply.command.default_replication);
     apply.put(tables::SNAPSHOT_INFO, &key, &row);
     let index = SnapshotIndexKey::new(BucketId(row.bucket_id), NewestFirst(row.index));
     apply.put(tables::SNAPSHOT, &index, &key);

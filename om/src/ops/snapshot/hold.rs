@@ -15,7 +15,6 @@ use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteO
 use crate::state::apply::Apply;
 use crate::state::snapshots::{self, holds};
 use crate::state::target::Target;
-use crate::store::layout_version::Feature;
 
 /// The longest dated hold of an administrator: 100 years.
 const LONGEST: Duration = Duration::from_secs(36_525 * 86_400);
@@ -71,7 +70,6 @@ impl WriteOperation for HoldSnapshotRequest {
         let mut row = snapshots::find(apply, &self.volume, &self.bucket, &self.snapshot)?;
         holds::place(apply, &mut row, &self.hold, self.until_ms)?;
         if self.skipped > 0
-            && apply.command.layout.has(Feature::SkippedFiles)
             && let Some(hold) = row.holds.iter_mut().find(|it| it.name == self.hold)
         {
             hold.skipped = self.skipped;

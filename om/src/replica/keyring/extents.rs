@@ -12,15 +12,12 @@ use crate::replica::Replica;
 use crate::state::encryption::{customer_key_needed, not_authentic};
 
 /// Wraps the secrets of blocks, and encrypts inline data.
-pub(crate) fn conceal(
-    extents: &mut [Extent],
-    key: &WrappingKey,
-    suite: Suite,
-    rng: &dyn Rng,
-) -> Result<()> {
+pub(crate) fn conceal(extents: &mut [Extent], key: &WrappingKey, rng: &dyn Rng) -> Result<()> {
     for extent in extents {
         match &mut extent.source {
-            Some(Source::Block(block)) => block.secret = block.secret.map(|it| key.wrap(it, suite)),
+            Some(Source::Block(block)) => {
+                block.secret = block.secret.map(|it| key.wrap(it, Suite::Authenticated))
+            }
             Some(Source::Inline(inline)) => {
                 let (content, mut stored) = (take_data(inline)?, Vec::new());
                 if content.len() as u64 != extent.length {
@@ -28,11 +25,16 @@ pub(crate) fn conceal(
                         "inline data must match its extent's length",
                     ));
                 }
-                let secret = Secret::generate(|| rng.u64()).for_run(suite, 0, 0, extent.length);
+                let secret = Secret::generate(|| rng.u64()).for_run(
+                    Suite::Authenticated,
+                    0,
+                    0,
+                    extent.length,
+                );
                 secret.encrypt([&content[..]], &mut stored);
                 put_data(inline, stored.into());
                 inline.offset = 0;
-                inline.secret = Some(Box::new(key.wrap(secret, suite)));
+                inline.secret = Some(Box::new(key.wrap(secret, Suite::Authenticated)));
             }
             None => {}
         }

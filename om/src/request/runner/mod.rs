@@ -17,7 +17,6 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use ozone_proto::ids::BucketId;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
@@ -35,18 +34,16 @@ use crate::ops::operation::{
 };
 use crate::ops::session::delegations;
 use crate::ops::session::orphans::Orphans;
-use crate::replica::members::check_layout;
 use crate::request::activity::Activity;
 use crate::request::runner::revoke::Applied;
 use crate::request::targets::RequestTargets;
 use crate::request::{authorize, checks, disk_space, encryption, read};
 use crate::state::message::{
-    build_response, check_mount_release, client_of, decode, is_ordinary, session_of,
+    build_response, client_of, decode, is_from_hadoop_client, is_ordinary, session_of,
 };
 use crate::state::principal::Principal;
 use crate::state::snapshots;
 use crate::state::target::Target;
-use crate::store::layout_version::Feature;
 
 /// Maximum number of attempts for a lookup that keeps racing with unlinks.
 const MAX_LOOKUP_ATTEMPTS: u32 = 4;
@@ -112,19 +109,9 @@ impl Runner {
                 request.version(),
             );
         }
-        // An older mount may still close its session.
-        let has_leases = |id: &u64| *id != 0 && self.leader.open_files.has_leases(*id);
-        if has_leases(&session_of(request))
-            || (body.is_heartbeat() && targets.sessions.iter().any(has_leases))
-        {
-            check_mount_release(request)?;
-        }
-        if request.leader_context.is_some_and(|it| it.for_any_user()) {
-            check_layout(self.leader.common_layout(), Feature::RootSquash.layout())?;
-        }
         authorize::authorize(request, access, &self.leader).await?;
-        if checks::is_from_old_client(request) {
-            Box::pin(checks::check_old_client(body, &self.leader)).await?;
+        if is_from_hadoop_client(request) {
+            Box::pin(checks::check_hadoop_client(body, &self.leader)).await?;
         }
         let principal = Principal::of(request).map(Arc::new);
         if kind == Kind::Write && targets.snapshot.is_some() {
@@ -162,10 +149,6 @@ impl Runner {
         let guard = self
             .enter(body, targets, session_of(request), principal.is_some())
             .await?;
-        if kind == Kind::Write && has_leases(&guard.session()) && self.lacks_drafts(guard.buckets())
-        {
-            checks::check_outside_object_stores(body)?;
-        }
         let opens = body.opens();
         let open = opens.map(|(session, id)| self.leader.open_files.begin_open(session, id));
         let mut rounds = 0;
@@ -313,12 +296,6 @@ impl Runner {
         Ok(())
     }
 
-    /// Whether one of the buckets is an object store whose changes still follow release 0.4.0, and so notify no directory.
-    fn lacks_drafts(&self, buckets: &[u64]) -> bool {
-        buckets.iter().any(|id| BucketId(*id).is_object_store())
-            && !self.leader.common_layout().has(Feature::Drafts)
-    }
-
     /// Refuses to act for a session that another client has opened.
     fn check_sessions(&self, request: &OmRequest, targets: &RequestTargets) -> Result<()> {
         let client = client_of(request);
@@ -342,7 +319,7 @@ impl Runner {
         reply: &mut Reply,
     ) {
         let (grants, session) = (&self.leader.grants, guard.session());
-        if session == 0 || self.lacks_drafts(guard.buckets()) {
+        if session == 0 {
             return;
         }
         let Some(leasable) = body.leasable(reply) else {

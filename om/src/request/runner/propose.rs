@@ -19,7 +19,7 @@ use crate::request::runner::revoke::Applied;
 use crate::request::state_machine;
 use crate::request::targets::RequestTargets;
 use crate::state::message::session_of;
-use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::store::layout_version::LayoutVersion;
 
 #[boxed_async]
 impl Proposer for Runner {
@@ -93,8 +93,7 @@ impl Runner {
             replication: Some(self.leader.default_replication.into()),
             layout_version: Some(layout.0),
             tenure: Some(self.leader.tenure_id),
-            needs_session: (session_of(request) != 0 && layout.has(Feature::Eviction))
-                .then_some(true),
+            needs_session: (session_of(request) != 0).then_some(true),
             private: self.leader.admins.enforces_acls.then_some(true),
             ..decided
         });

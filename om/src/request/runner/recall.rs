@@ -13,8 +13,8 @@ use crate::leader::grants::{AccessGuard, Scope};
 use crate::leader::waits::Wait;
 use crate::ops;
 use crate::ops::operation::Operation;
-use crate::request::checks;
 use crate::request::runner::{Runner, client_body};
+use crate::state::message::is_from_hadoop_client;
 use crate::state::principal::Principal;
 
 /// Pacing: how often a waiting request reports its holders.
@@ -58,7 +58,7 @@ impl Runner {
                 return Ok(());
             }
             if !is_job(request) {
-                if waited >= ATTEMPT_WAIT && !checks::is_from_old_client(request) {
+                if waited >= ATTEMPT_WAIT && !is_from_hadoop_client(request) {
                     let message =
                         "another client has not sent its changes yet: see `ozone client list`";
                     return Err(OmError::refused(Status::Timeout, message));

@@ -11,7 +11,6 @@ use crate::ops::operation::Proposer;
 use crate::ops::session::eviction::{Cause, evict};
 use crate::ops::session::orphans::Orphans;
 use crate::ops::session::{delegations, lifecycle};
-use crate::store::layout_version::Feature;
 
 /// Pacing: how often the row of a dormant session is updated during the retention time.
 const DORMANCY_RECORDS: u32 = 100;
@@ -49,15 +48,13 @@ impl Runner {
                 }
             }
         }
-        if leader.common_layout().has(Feature::Eviction) {
-            for (session, dormancy) in open_files.take_dormancies(retention / DORMANCY_RECORDS) {
-                let command = UpdateSessionRequest {
-                    session,
-                    dormant_ms: Some(dormancy.as_millis() as u64),
-                    ..Default::default()
-                };
-                delegations::propose(self, command).await?;
-            }
+        for (session, dormancy) in open_files.take_dormancies(retention / DORMANCY_RECORDS) {
+            let command = UpdateSessionRequest {
+                session,
+                dormant_ms: Some(dormancy.as_millis() as u64),
+                ..Default::default()
+            };
+            delegations::propose(self, command).await?;
         }
         delegations::clear_records(leader, self).await
     }

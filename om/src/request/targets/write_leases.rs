@@ -11,7 +11,6 @@ use crate::state::content::write_lease::WriteLease;
 use crate::state::namespace::{self, key_path};
 use crate::state::principal::Principal;
 use crate::state::target::Target;
-use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
 
 /// Returns the leases of the files that a read shows, or that a write names.
@@ -23,7 +22,7 @@ pub(crate) fn of(
     let recorder = Recorder::new(rows, false);
     let mut errors = Vec::new();
     if ops::kind(body) == Kind::Read {
-        errors.extend(read_checked(body, principal, &recorder, LayoutVersion::CURRENT).err());
+        errors.extend(read_checked(body, principal, &recorder).err());
     } else {
         body.targets(&mut |target| errors.extend(read_target(target, &recorder).err()));
     }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ozone_proto::ADMISSION_CLIENT_VERSION;
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerService;
 use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
 use ozone_proto::om::{self, OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse};
@@ -22,7 +21,7 @@ use crate::request::checks::check_release;
 use crate::request::handler::Handler;
 use crate::request::peer::Peer;
 use crate::request::serving::Serving;
-use crate::state::message::{build_response, client_predates};
+use crate::state::message::build_response;
 
 /// The gRPC service for clients.
 pub(crate) struct OmService {
@@ -95,13 +94,12 @@ impl OmService {
         charge: Option<Arc<Charge>>,
     ) -> Result<Response<OmResponse>, Status> {
         let failed = |e| Status::internal(format!("the request handler failed: {e}"));
-        let is_older = client_predates(&request, ADMISSION_CLIENT_VERSION);
         let is_remote_read =
             charge.is_some() && request.body.as_ref().map(ops::kind) == Some(Kind::Read);
         let reader = request.user_info.as_ref().filter(|_| is_remote_read);
         let reader = reader.map(|it| it.user_name().to_owned());
         let large = charge.as_ref().filter(|it| it.is_large()).cloned();
-        let mut reply = match check_release(&request) {
+        let reply = match check_release(&request) {
             Ok(()) => self
                 .handler
                 .handle(peer, request, large)
@@ -114,9 +112,6 @@ impl OmService {
             && reply.status() == om::Status::Ok
         {
             charge.set_reader(&self.handler.pools.replies, user);
-        }
-        if is_older {
-            translate_busy(&mut reply);
         }
         let mut response = Response::new(reply);
         let metadata = response.metadata_mut();
@@ -143,13 +138,6 @@ impl OmService {
         let metadata = status.metadata_mut();
         metadata.insert(CLUSTER_ID_HEADER, self.cluster_id.clone());
         status
-    }
-}
-
-/// For release 0.4.0, `OM_NOT_INITIALIZED` also means that the attempt had no effect and is to be repeated.
-fn translate_busy(reply: &mut OmResponse) {
-    if reply.status() == om::Status::Busy {
-        reply.set_status(om::Status::OmNotInitialized);
     }
 }
 
@@ -188,17 +176,6 @@ impl OzoneManagerPeerService for PeerService {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_older_client_gets_a_status_that_it_retries_instead_of_busy() {
-        let statuses = [om::Status::Busy, om::Status::Ok].map(|status| {
-            let mut reply = OmResponse::default();
-            reply.set_status(status);
-            translate_busy(&mut reply);
-            reply.status()
-        });
-        assert_eq!(statuses, [om::Status::OmNotInitialized, om::Status::Ok]);
-    }
 
     #[test]
     fn only_a_plaintext_connection_needs_no_certificate() {

@@ -150,13 +150,14 @@ pub(crate) fn live_bytes(pieces: &[Piece]) -> u64 {
         .sum()
 }
 
+/// The format of new ciphertext.
+const SUITE: Suite = Suite::Authenticated;
+
 /// The means to encrypt content again.
 #[derive(Default)]
 pub struct Keys {
     /// Named keys by their id.
     pub available: BTreeMap<u64, WrappingKey>,
-    /// The format of the new ciphertext.
-    pub suite: Suite,
 }
 
 /// A range of a block that is copied as a whole.
@@ -253,7 +254,6 @@ pub struct NewBlock {
     pub sources: Vec<Extent>,
     /// The length of the block. It differs from that of the sources if encryption changes their windows.
     pub length: u64,
-    suite: Suite,
     owner: u64,
     moves: Vec<MovedRange>,
     streams: Vec<Stream>,
@@ -261,13 +261,6 @@ pub struct NewBlock {
 }
 
 impl NewBlock {
-    fn new(suite: Suite) -> Self {
-        Self {
-            suite,
-            ..Self::default()
-        }
-    }
-
     /// Returns the length of the sources.
     fn gathered(&self) -> u64 {
         self.sources.last().map_or(0, extents::end)
@@ -291,7 +284,7 @@ impl NewBlock {
         let length = match run.key {
             Some(key) => {
                 let before = self.continued(&rest, key);
-                self.suite.capacity(self.suite.stored_length(before) + room) - before
+                SUITE.capacity(SUITE.stored_length(before) + room) - before
             }
             None if rest.framing().has_tags() && stored.end - stored.start > room => {
                 (room / WINDOW * WINDOW_CONTENT).saturating_sub(rest.offset - stored.start)
@@ -304,7 +297,6 @@ impl NewBlock {
     /// Keeps later content out of a short last window, so that a stripe has the length that it would have alone.
     fn end_window(&mut self) {
         if let Some(stream) = self.streams.last_mut()
-            && self.suite == Suite::Authenticated
             && !stream.length.is_multiple_of(WINDOW_CONTENT)
         {
             stream.next = None;
@@ -383,10 +375,8 @@ impl NewBlock {
         });
         let (start, length) = (stream.offset, stream.length);
         self.streams.push(stream);
-        self.length = start + self.suite.stored_length(length);
-        let framing = Framing::of(Some(
-            &Secret::default().for_run(self.suite, 0, start, length),
-        ));
+        self.length = start + SUITE.stored_length(length);
+        let framing = Framing::of(Some(&Secret::default().for_run(SUITE, 0, start, length)));
         (framing.advance(start, before), framing)
     }
 
@@ -395,8 +385,8 @@ impl NewBlock {
         let mut changes = Vec::new();
         for stream in self.streams.drain(..) {
             let new =
-                Secret::generate(|| rng.u64()).for_run(self.suite, 0, stream.offset, stream.length);
-            let wrapped = stream.key.wrap(new, self.suite);
+                Secret::generate(|| rng.u64()).for_run(SUITE, 0, stream.offset, stream.length);
+            let wrapped = stream.key.wrap(new, SUITE);
             for (range, old) in self.moves[stream.moves].iter_mut().zip(stream.old_secrets) {
                 range.sealed_secret = old.seal_successor(&wrapped);
                 range.secret = Some(wrapped);
@@ -444,13 +434,13 @@ pub fn lay_out(pieces: Vec<Piece>, scheme: Option<Scheme>, keys: &Keys) -> Vec<N
         (whole.owner, whole.is_live, whole.file, whole.file_offset)
     });
     let groups = match scheme {
-        Some(scheme) => stripes(&runs, scheme.stripe_bytes(), keys.suite),
+        Some(scheme) => stripes(&runs, scheme.stripe_bytes()),
         None => runs.into_iter().map(|run| vec![run]).collect(),
     };
     let is_whole = |length: u64| scheme.is_none_or(|it| length.is_multiple_of(it.stripe_bytes()));
     let (mut blocks, mut last_bucket) = (Vec::<NewBlock>::new(), None);
     for group in groups {
-        let mut alone = NewBlock::new(keys.suite);
+        let mut alone = NewBlock::default();
         group.iter().for_each(|run| alone.push(run));
         let bucket = group[0].whole.owner;
         let is_same_bucket = last_bucket.replace(bucket) == Some(bucket);
@@ -475,9 +465,9 @@ pub fn lay_out(pieces: Vec<Piece>, scheme: Option<Scheme>, keys: &Keys) -> Vec<N
 
 /// Cuts the runs into stripes of `stripe_bytes`. One ends early with its bucket, or at the limits of a copy. The next
 /// stripe may be in another block, so padding takes the place of a window that does not fit.
-fn stripes<'k>(runs: &[Run<'k>], stripe_bytes: u64, suite: Suite) -> Vec<Vec<Run<'k>>> {
+fn stripes<'k>(runs: &[Run<'k>], stripe_bytes: u64) -> Vec<Vec<Run<'k>>> {
     let (mut stripes, mut sources) = (Vec::<Vec<Run<'_>>>::new(), BTreeSet::new());
-    let mut filled = NewBlock::new(suite);
+    let mut filled = NewBlock::default();
     for run in runs {
         let mut from = 0;
         while from < run.whole.length {
@@ -491,7 +481,7 @@ fn stripes<'k>(runs: &[Run<'k>], stripe_bytes: u64, suite: Suite) -> Vec<Vec<Run
             };
             let mut stripe = stripes.pop_if(is_open).unwrap_or_default();
             if stripe.is_empty() {
-                filled = NewBlock::new(suite);
+                filled = NewBlock::default();
                 sources.clear();
             }
             let part = filled.fit(run, from, stripe_bytes);
@@ -548,7 +538,7 @@ fn runs(pieces: Vec<Piece>, keys: &Keys) -> Vec<Run<'_>> {
             joined.push(Run::new(piece, keys));
         }
     }
-    let (mut runs, empty) = (Vec::new(), NewBlock::new(keys.suite));
+    let (mut runs, empty) = (Vec::new(), NewBlock::default());
     for run in joined {
         let mut from = 0;
         while let Some(part) = empty.fit(&run, from, BLOCK_BYTES) {

@@ -26,7 +26,6 @@ use crate::state::content::{block_refs, extents, file_map};
 use crate::state::namespace::locations;
 use crate::state::snapshots;
 use crate::store::checkpoints::Checkpoints;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -72,8 +71,6 @@ struct Finding {
     live: u64,
     pieces: Vec<Piece>,
     snapshots: SnapshotUse,
-    /// Whether snapshots follow moves.
-    relocates: bool,
     is_shared: bool,
     is_in_doubt: bool,
     is_unmeasured: bool,
@@ -87,9 +84,8 @@ pub fn survey(
     checkpoints: &Checkpoints,
     blocks: &[(BlockId, Option<u64>)],
     is_thorough: bool,
-    layout: LayoutVersion,
 ) -> Result<Vec<Verdict>> {
-    find(rows, checkpoints, blocks, None, layout)?
+    find(rows, checkpoints, blocks, None)?
         .into_iter()
         .map(|(block, finding)| finding.decide(rows, block, is_thorough))
         .collect()
@@ -121,7 +117,7 @@ pub(crate) fn snapshot_pieces(
     blocks: impl IntoIterator<Item = BlockId>,
 ) -> Result<Vec<Piece>> {
     let blocks = Vec::from_iter(blocks.into_iter().map(|block| (block, None)));
-    let (mut findings, _, past) = find_references(rows, &blocks, None, LayoutVersion::CURRENT)?;
+    let (mut findings, _, past) = find_references(rows, &blocks, None)?;
     read_snapshots(rows, checkpoints, past, &mut findings);
     let movable = findings.values().filter(|it| it.snapshots.can_follow());
     Ok(movable.flat_map(|it| it.snapshots.pieces()).collect())
@@ -134,8 +130,8 @@ pub(crate) fn kept_bytes(
     block: BlockId,
     without: Option<(BucketId, u64)>,
 ) -> Result<u64> {
-    let (blocks, layout) = ([(block, None)], LayoutVersion::CURRENT);
-    match find(rows, checkpoints, &blocks, without, layout)?.remove(&block) {
+    let blocks = [(block, None)];
+    match find(rows, checkpoints, &blocks, without)?.remove(&block) {
         Some(finding) if finding.has_failed => Err(OmError::Storage(
             "the checkpoint of a snapshot cannot be read: see the OM's log".into(),
         )),
@@ -149,9 +145,8 @@ fn find(
     checkpoints: &Checkpoints,
     blocks: &[(BlockId, Option<u64>)],
     without: Option<(BucketId, u64)>,
-    layout: LayoutVersion,
 ) -> Result<Findings> {
-    let (mut findings, live, past) = find_references(rows, blocks, without, layout)?;
+    let (mut findings, live, past) = find_references(rows, blocks, without)?;
     read_live(rows, live, &mut findings)?;
     read_snapshots(rows, checkpoints, past, &mut findings);
     Ok(findings)
@@ -162,7 +157,6 @@ fn find_references(
     rows: &impl Rows,
     blocks: &[(BlockId, Option<u64>)],
     without: Option<Snapshot>,
-    layout: LayoutVersion,
 ) -> Result<(Findings, Referrers, BTreeMap<Snapshot, Referrers>)> {
     let since = block_usage::totals(rows)?.since;
     let (mut findings, mut live, mut references) = (Findings::new(), Referrers::new(), 0);
@@ -177,7 +171,6 @@ fn find_references(
             length: row.length.max(length.unwrap_or(0)),
             trimmed: block_usage::trimmed(rows, block)?,
             is_unmeasured: row.unmeasured && length.is_none(),
-            relocates: layout.has(Feature::Relocation),
             ..Default::default()
         };
         let mut referrers =
@@ -315,9 +308,7 @@ fn read_snapshot(
         }
         for block in unseen {
             findings.entry(block).and_modify(|it| {
-                let has_moved = it.relocates
-                    && found.is_some()
-                    && it.snapshots.add_absence(&it.row, file, index);
+                let has_moved = found.is_some() && it.snapshots.add_absence(&it.row, file, index);
                 it.is_in_doubt |= !has_moved;
             });
         }
@@ -358,7 +349,7 @@ impl Finding {
     fn depends_on_snapshots(&self) -> bool {
         let is_all_live = self.live > 0 && self.live + self.row.trimmed >= self.length;
         let may_move = !is_all_live || self.snapshots.may_lack_copies(&self.row);
-        self.may_shrink() || (self.relocates && !self.is_in_doubt && may_move)
+        self.may_shrink() || (!self.is_in_doubt && may_move)
     }
 
     /// Whether the block has bytes that are neither known to be needed nor trimmed.
@@ -417,7 +408,7 @@ impl Finding {
         let is_movable = !self.is_in_doubt
             && self.needed.bytes() > 0
             && self.pieces.len() <= MAX_PIECES
-            && (!has_snapshots || (self.relocates && self.snapshots.can_follow()));
+            && (!has_snapshots || self.snapshots.can_follow());
         let is_retry = self.row.urgency() == Urgency::Retry;
         let dead = self.dead(if is_movable && !is_retry {
             MIN_TRIM

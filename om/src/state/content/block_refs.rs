@@ -25,7 +25,6 @@ use crate::state::content::{block_usage, conversion, extents, relocation};
 use crate::state::namespace::ROW_VERSION;
 use crate::state::snapshots;
 use crate::state::snapshots::span::SnapshotSpan;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -178,8 +177,7 @@ impl RefChange {
 /// while other extents of the file still use it.
 fn referenced_bytes(apply: &Apply<'_>, block: BlockId, counted: u64, change: i64) -> Result<u64> {
     // A trial has no consistent view.
-    let is_checked = !apply.is_trial() && apply.command.layout.has(Feature::ReferenceChecks);
-    if is_checked && change < 0 && counted < change.unsigned_abs() {
+    if !apply.is_trial() && change < 0 && counted < change.unsigned_abs() {
         return Err(OmError::Inconsistent(format!(
             "a file releases {} bytes of block {block}, but has counted {counted}",
             change.unsigned_abs()
@@ -424,11 +422,7 @@ fn free_if_unused(apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
         bytes: block_usage::stored(&usage),
         moved: usage.moved,
         born: usage.born,
-        died: if was_never_used {
-            0
-        } else {
-            block_usage::lifetime_index(apply)
-        },
+        died: if was_never_used { 0 } else { apply.index },
     };
     let key = FreedBlockKey::new(u64::try_from(row.freed_ms).unwrap_or(0), block);
     apply.put(tables::FREED_BLOCK, &key, &row);

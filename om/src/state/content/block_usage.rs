@@ -24,7 +24,6 @@ use crate::state::apply::Apply;
 use crate::state::content::move_journal::{self, LOST_BIRTH};
 use crate::state::limits::MAX_BLOCK;
 use crate::state::namespace::ROW_VERSION;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -54,14 +53,14 @@ pub(crate) fn update_totals(
 ) -> Result<()> {
     let old = totals(apply)?;
     let mut new = old;
-    if new.journal_since.is_none() && apply.command.layout.has(Feature::MoveJournal) {
+    if new.journal_since.is_none() {
         let has_older_blocks = old.since > 0 || !old.backfilled;
         new.journal_since = Some(if has_older_blocks { apply.index } else { 0 });
     }
     if new.since == 0 {
         new.since = apply.index;
-        new.resurveyed = apply.command.layout.has(Feature::Relocation);
-        new.copies_checked = old.backfilled && apply.command.layout.has(Feature::MissingCopies);
+        new.resurveyed = true;
+        new.copies_checked = old.backfilled;
     }
     edit(&mut new);
     if new != old {
@@ -185,15 +184,6 @@ fn collectable(row: &BlockRow) -> u64 {
     }
 }
 
-/// Returns the log index for a birth or a death of data in this command, or 0 if its layout records none.
-pub(super) fn lifetime_index(apply: &Apply<'_>) -> u64 {
-    if apply.command.layout.has(Feature::KeptDeletions) {
-        apply.index
-    } else {
-        0
-    }
-}
-
 /// Starts to count a new block.
 pub(super) fn open(
     apply: &mut Apply<'_>,
@@ -201,7 +191,7 @@ pub(super) fn open(
     redundancy: Option<Redundancy>,
 ) -> Result<()> {
     let old = find(apply, block)?;
-    let born = old.map_or(lifetime_index(apply), |it| it.born);
+    let born = old.map_or(apply.index, |it| it.born);
     let old = old.unwrap_or_default();
     let replication = redundancy.map(Into::into);
     replace(
@@ -498,7 +488,7 @@ fn trim(apply: &mut Apply<'_>, block: BlockId, row: &mut BlockRow, dead: &RangeS
         bytes,
         moved: row.moved,
         born: row.born,
-        died: lifetime_index(apply),
+        died: apply.index,
     };
     let key = FreedRangesKey::new(apply.time_ms().cast_unsigned(), apply.index, block);
     apply.put(tables::FREED_RANGES, &key, &ranges);

@@ -19,7 +19,6 @@ use crate::state::apply::Apply;
 use crate::state::content::block_usage;
 use crate::state::namespace::ROW_VERSION;
 use crate::state::redundancy;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -78,14 +77,14 @@ pub(crate) fn wanted(
     // Only a change of the bucket lowers a number of copies: a new default of the cluster must not drop any.
     let is_due = needs.scheme().is_some()
         || has.is_some_and(|it| it.scheme().is_some())
-        || is_single_copy(apply, has)
+        || is_single_copy(has)
         || of_bucket(apply, bucket)?.change.is_some();
     Ok(is_due.then(|| needs.into()))
 }
 
 /// Whether any conversion of a block that `has` this redundancy is a repair.
-fn is_single_copy(apply: &Apply<'_>, has: Option<Redundancy>) -> bool {
-    has == Some(Redundancy::ONE) && apply.command.layout.has(Feature::MissingCopies)
+fn is_single_copy(has: Option<Redundancy>) -> bool {
+    has == Some(Redundancy::ONE)
 }
 
 /// Counts the change of a live reference.
@@ -126,7 +125,7 @@ pub(super) fn count(
         row = at_end(apply, row, Urgency::Later);
     }
     replace(apply, block, queued, (row.bytes > 0).then_some(row))?;
-    if before == 0 && after > 0 && is_single_copy(apply, redundancy::named(from)) {
+    if before == 0 && after > 0 && is_single_copy(redundancy::named(from)) {
         hasten(apply, block, Urgency::Soon)?;
     }
     Ok(())

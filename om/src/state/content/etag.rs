@@ -12,7 +12,6 @@ use ozone_proto::om::{KeyArgs, Status};
 
 use crate::error::{OmError, Result};
 use crate::state::namespace::{self, key_path};
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// Metadata key of the digest, as in Apache Ozone.
 pub const KEY: &str = "ETag";
@@ -26,8 +25,8 @@ pub fn bind(row: &mut InodeRow) {
 }
 
 /// Gives the present content the digest `md5`, in hex.
-pub(crate) fn set(row: &mut InodeRow, md5: &str, layout: LayoutVersion) {
-    row.metadata = metadata(row, layout);
+pub(crate) fn set(row: &mut InodeRow, md5: &str) {
+    row.metadata = metadata(row);
     row.metadata.retain(|pair| pair.key != KEY);
     row.metadata.push(KeyValue {
         key: KEY.to_owned(),
@@ -62,13 +61,13 @@ fn derived(row: &InodeRow, parts: u64) -> String {
 }
 
 /// Whether the digests of a file with this encryption are secret.
-pub(crate) fn is_secret(encryption: Option<&FileEncryption>, layout: LayoutVersion) -> bool {
-    layout.has(Feature::OpaqueEtags) && encryption.is_some_and(|it| it.kind() != KeyKind::Default)
+pub(crate) fn is_secret(encryption: Option<&FileEncryption>) -> bool {
+    encryption.is_some_and(|it| it.kind() != KeyKind::Default)
 }
 
 /// Returns the ETag that replaces a secret digest. Clients take the number of parts from its end.
-pub(crate) fn opaque(row: &InodeRow, layout: LayoutVersion) -> Option<String> {
-    is_secret(row.encryption.as_deref(), layout).then(|| {
+pub(crate) fn opaque(row: &InodeRow) -> Option<String> {
+    is_secret(row.encryption.as_deref()).then(|| {
         let parts = of(row)
             .rsplit_once('-')
             .and_then(|(_, parts)| parts.parse().ok());
@@ -77,13 +76,13 @@ pub(crate) fn opaque(row: &InodeRow, layout: LayoutVersion) -> Option<String> {
 }
 
 /// The ETag for clients.
-pub(crate) fn shown(row: &InodeRow, layout: LayoutVersion) -> String {
-    opaque(row, layout).unwrap_or_else(|| of(row))
+pub(crate) fn shown(row: &InodeRow) -> String {
+    opaque(row).unwrap_or_else(|| of(row))
 }
 
 /// Replaces a secret digest in the copy of a row.
-pub(crate) fn conceal(row: &mut InodeRow, layout: LayoutVersion) {
-    if let Some(etag) = opaque(row, layout) {
+pub(crate) fn conceal(row: &mut InodeRow) {
+    if let Some(etag) = opaque(row) {
         for pair in row.metadata.iter_mut().filter(|pair| pair.key == KEY) {
             pair.value = Some(etag.clone());
         }
@@ -92,11 +91,11 @@ pub(crate) fn conceal(row: &mut InodeRow, layout: LayoutVersion) {
 
 /// Returns the row's metadata, without a stale digest. Also omits the descriptions of the content that an edit under
 /// release 0.4.0 has left behind.
-pub fn metadata(row: &InodeRow, layout: LayoutVersion) -> Vec<KeyValue> {
+pub fn metadata(row: &InodeRow) -> Vec<KeyValue> {
     let mut metadata = row.metadata.clone();
     if !is_bound(row) {
-        let is_edited = layout.has(Feature::Arrivals) && !namespace::is_dir(row);
-        metadata.retain(|pair| !(pair.key == KEY || (is_edited && pair.describes_content())));
+        let is_file = !namespace::is_dir(row);
+        metadata.retain(|pair| !(pair.key == KEY || (is_file && pair.describes_content())));
     }
     metadata
 }
@@ -122,11 +121,7 @@ pub fn expected_generation(args: &KeyArgs) -> Option<u64> {
 }
 
 /// Refuses a conditional request if `existing` does not meet its preconditions.
-pub fn check_conditions(
-    args: &KeyArgs,
-    existing: Option<&InodeRow>,
-    layout: LayoutVersion,
-) -> Result<()> {
+pub fn check_conditions(args: &KeyArgs, existing: Option<&InodeRow>) -> Result<()> {
     if args.expected_data_generation == Some(MUST_NOT_EXIST) && existing.is_some() {
         let message = format!("Key {} exists", args.key_name);
         return Err(OmError::refused(Status::KeyAlreadyExists, message));
@@ -137,7 +132,7 @@ pub fn check_conditions(
     let Some(row) = existing else {
         return Err(key_path::not_found(&args.key_name));
     };
-    if expected == "*" || shown(row, layout) == *expected {
+    if expected == "*" || shown(row) == *expected {
         return Ok(());
     }
     let message = format!("Key {} has a different ETag", args.key_name);
@@ -162,7 +157,7 @@ mod tests {
         };
         bind(&mut row);
         assert_eq!(of(&row), "abc");
-        assert_eq!(metadata(&row, LayoutVersion::CURRENT).len(), 2);
+        assert_eq!(metadata(&row).len(), 2);
         for changed in [
             InodeRow {
                 size: 6,
@@ -174,8 +169,7 @@ mod tests {
             },
         ] {
             assert!(of(&changed).ends_with("-0"));
-            assert!(metadata(&changed, LayoutVersion::CURRENT).is_empty());
-            assert_eq!(metadata(&changed, LayoutVersion::FIRST).len(), 1);
+            assert!(metadata(&changed).is_empty());
         }
     }
 }

@@ -1,7 +1,7 @@
-//! The stamps by which release 0.4.0 fenced buffered changes (docs/adr/0007). Its logs and its OMs need the same results.
+//! The stamps that fence buffered changes (docs/adr/0007). Replicas of release 0.5.0 write them, so all must.
 //!
 //! An inode has one stamp for its content and one for its attributes. Apply refuses a change if another client has set
-//! the stamp after the index in the change's token. Newer mounts send [`ozone_proto::BUFFERED`], which always passes.
+//! the stamp after the index in the change's token. Mounts send [`ozone_proto::BUFFERED`], which always passes.
 
 use ozone_proto::namespace::WriteStamp;
 use ozone_proto::om::Status;

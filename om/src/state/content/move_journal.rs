@@ -27,7 +27,6 @@ use crate::state::content::block_refs::{self, Referrer};
 use crate::state::content::{block_usage, conversion, file_map, lost_files, relocation};
 use crate::state::namespace::{ROW_VERSION, locations, unlink};
 use crate::state::{history, limits};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -128,18 +127,13 @@ pub(crate) fn records_of(
 
 /// Queues the records of a rewrite. `is_single`: its block has one copy.
 pub(crate) fn queue(apply: &mut Apply<'_>, rewrite: &RewriteExtentsRequest, is_single: bool) {
-    if apply.command.layout.has(Feature::MoveJournal) {
-        let key = QueuedMovesKey::new(apply.index);
-        let records = records_of(rewrite, apply.index, is_single);
-        apply.put(tables::QUEUED_MOVES, &key, &MoveRecords { records });
-    }
+    let key = QueuedMovesKey::new(apply.index);
+    let records = records_of(rewrite, apply.index, is_single);
+    apply.put(tables::QUEUED_MOVES, &key, &MoveRecords { records });
 }
 
 /// Must accompany the start of an epoch.
 pub(crate) fn begin_following(apply: &mut Apply<'_>) -> Result<()> {
-    if !apply.command.layout.has(Feature::MoveJournal) {
-        return Ok(());
-    }
     let mut row = state(apply)?;
     // The tenure has already raised the index of this command above the lost ones. The last freed move precedes them.
     let since = block_usage::totals(apply)?.freed_move;
@@ -155,9 +149,6 @@ pub(crate) fn begin_following(apply: &mut Apply<'_>) -> Result<()> {
 
 /// Applies a step of the leader.
 pub(crate) fn advance(apply: &mut Apply<'_>, step: &JournalStep) -> Result<()> {
-    if !apply.command.layout.has(Feature::MoveJournal) {
-        return Ok(());
-    }
     let mut row = state(apply)?;
     update_blocks(apply, step, &mut row.bytes)?;
     if step.dequeued > 0 {

@@ -10,18 +10,14 @@ use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::block_usage;
 use crate::state::snapshots;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
 /// Blocks that one command queues.
 const PAGE: usize = 1000;
 
-/// Whether a command of this layout has blocks to queue.
-pub fn is_due(rows: &impl Rows, layout: LayoutVersion) -> Result<bool> {
-    if !layout.has(Feature::Relocation) {
-        return Ok(false);
-    }
+/// Whether there are blocks to queue.
+pub fn is_due(rows: &impl Rows) -> Result<bool> {
     Ok(tables::RESURVEY.any(rows, &Keys::all())?
         || (!block_usage::totals(rows)?.resurveyed
             && tables::PINNED_BLOCK.any(rows, &Keys::all())?))
@@ -30,9 +26,7 @@ pub fn is_due(rows: &impl Rows, layout: LayoutVersion) -> Result<bool> {
 /// Begins a pass over the blocks that the snapshots of a bucket pin.
 pub(crate) fn begin(apply: &mut Apply<'_>, bucket: BucketId) -> Result<()> {
     // A survey in flight may add the first pin. The worker settles it before it advances the pass.
-    if apply.command.layout.has(Feature::Relocation)
-        && (bucket == BucketId::NONE || snapshots::any(apply, bucket)?)
-    {
+    if bucket == BucketId::NONE || snapshots::any(apply, bucket)? {
         apply.put(
             tables::RESURVEY,
             &ResurveyKey::new(bucket),
@@ -44,9 +38,7 @@ pub(crate) fn begin(apply: &mut Apply<'_>, bucket: BucketId) -> Result<()> {
 
 /// Ends the pass of a deleted bucket. With background compaction off, nothing else would.
 pub(crate) fn forget(apply: &mut Apply<'_>, bucket: BucketId) {
-    if apply.command.layout.has(Feature::Relocation) {
-        apply.delete(tables::RESURVEY, &ResurveyKey::new(bucket));
-    }
+    apply.delete(tables::RESURVEY, &ResurveyKey::new(bucket));
 }
 
 /// Queues the next blocks.

@@ -46,9 +46,9 @@ fn has_first_rights(row: &InodeRow, parent: &InodeRow) -> bool {
             acls: Vec::new(),
             ..row.clone()
         };
-        new.inherit_permissions(parent, *umask, CopiedBits::Revoked);
+        new.inherit_permissions(parent, *umask);
         if row.follows_parent {
-            new.chmod(new.mode | 0o001);
+            new.chmod(new.mode | 0o001, CopiedBits::Kept);
         }
         new.mode == row.mode
             && new.acls == row.acls

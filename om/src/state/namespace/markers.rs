@@ -9,7 +9,6 @@ use ozone_proto::om::Status;
 use super::versions;
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 
 /// Whether the key `name` is such a directory. No name in a filesystem bucket is.
@@ -133,10 +132,7 @@ pub(crate) fn check_new_rights(
 /// Also holds for a mount: its kernel checks only the directory above, and knows nothing of the keys below a marker.
 fn is_checked(apply: &Apply<'_>) -> bool {
     let command = apply.command;
-    command.private
-        && command.layout.has(Feature::MarkerModes)
-        && !command.is_internal
-        && !command.caller.is_root()
+    command.private && !command.is_internal && !command.caller.is_root()
 }
 
 fn check_owner(
@@ -158,6 +154,6 @@ fn check_owner(
 }
 
 /// Makes the mode that a user has given to the key `name` count for the keys below it.
-pub(crate) fn adopt(apply: &Apply<'_>, name: &[u8], row: &mut InodeRow) {
-    row.kept |= name.ends_with(b"/") && apply.command.layout.has(Feature::MarkerModes);
+pub(crate) fn adopt(name: &[u8], row: &mut InodeRow) {
+    row.kept |= name.ends_with(b"/");
 }

@@ -488,7 +488,7 @@ fn find_by_id(
         }));
     }
     match directory_by_id(rows, volume, bucket, id)? {
-        // Logs of release 0.4.0 rely on not finding the keys that it has renamed.
+        // No replica finds a key that release 0.4.0 has renamed.
         None => Ok(locations::find(rows, volume, bucket, id)?
             .filter(|it| !bucket.is_object_store() || it.row.has_moved)),
         found => Ok(found),

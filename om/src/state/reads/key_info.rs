@@ -14,7 +14,6 @@ use ozone_proto::om::{
 
 use crate::state::content::etag;
 use crate::state::namespace;
-use crate::store::layout_version::LayoutVersion;
 
 /// The full name of a key.
 #[derive(Clone, Copy)]
@@ -71,7 +70,7 @@ pub fn of(names: Names<'_>, row: InodeRow, inode_ref: Option<Inode>) -> KeyInfo 
 
 /// Returns the metadata of a key. The GDPR flag follows from the bucket, whatever a client has stored.
 fn metadata(row: &InodeRow, inode: Option<&Inode>) -> Vec<KeyValue> {
-    let mut metadata = etag::metadata(row, LayoutVersion::CURRENT);
+    let mut metadata = etag::metadata(row);
     metadata.retain(|pair| pair.key != GDPR_FLAG);
     let dir = inode.and_then(|inode| inode.r#ref.as_ref()?.dir);
     if dir.is_some_and(|dir| dir.bucket().is_gdpr()) && !namespace::is_dir(row) {

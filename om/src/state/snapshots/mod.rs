@@ -26,7 +26,6 @@ use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::namespace;
 use crate::store::checkpoints::id;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -134,8 +133,8 @@ pub(crate) fn count_at_limit(
     limit: u64,
 ) -> Result<Option<u64>> {
     let total = count(apply)?;
-    if total < limit || !apply.command.layout.has(Feature::Charges) {
-        return Ok((total >= limit).then_some(total));
+    if total < limit {
+        return Ok(None);
     }
     let keys = SnapshotIndexKey::in_bucket(bucket);
     let own = tables::SNAPSHOT.scan_keys(apply, &keys, usize::MAX)?.len() as u64;

@@ -14,7 +14,6 @@ use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::{self, StoredInode, links};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 
 /// Refuses with `CROSS_DEVICE` a new name in `to` that would lie below other quotas than the name `source` of `file`.
@@ -103,7 +102,7 @@ fn is_boundary(directory: &LocationRow) -> bool {
 /// Returns the bucket of `dir` if one of its directories may have a quota, or if a link out of a deleted tree would evade its own.
 fn bucket_with_boundaries(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<BucketRow>> {
     let bucket = namespace::bucket_by_id(apply, dir.volume(), dir.bucket())?;
-    let guards_top = !dir.is_object_store() && apply.command.layout.has(Feature::Charges);
+    let guards_top = !dir.is_object_store();
     Ok(bucket.filter(|it| it.has_directory_quotas() || (guards_top && it.is_limited())))
 }
 
@@ -115,7 +114,7 @@ fn check_same_quota(apply: &Apply<'_>, from: &DirRef, to: &DirRef) -> Result<()>
         return Ok(());
     }
     // One side is in a deleted tree. A mount may know a live file by such a name, and the purge leaves only the live ones.
-    if old.name.is_none() && new.name.is_none() && apply.command.layout.has(Feature::Charges) {
+    if old.name.is_none() && new.name.is_none() {
         return Err(deleted_trees::awaits_purge());
     }
     let message = format!(

@@ -14,7 +14,6 @@ use super::scopes::QuotaPath;
 use crate::error::{OmError, Result, unless_refused};
 use crate::state::apply::Apply;
 use crate::state::namespace;
-use crate::store::layout_version::Feature;
 
 /// Maximum number of scopes in a bucket with a reservation of the purge.
 const MAX_SCOPES: usize = 64;
@@ -64,7 +63,7 @@ fn add(
 
 /// Accompanies the recursive deletion of a directory in `parent`. `below` is its usage.
 pub(crate) fn reserve(apply: &mut Apply<'_>, parent: &DirRef, below: Usage) -> Result<()> {
-    if below.link_balance == 0 || !apply.command.layout.has(Feature::Charges) {
+    if below.link_balance == 0 {
         return Ok(());
     }
     let bucket = namespace::bucket_by_id(apply, parent.volume(), parent.bucket())?;

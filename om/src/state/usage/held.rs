@@ -15,7 +15,6 @@ use super::limits;
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::namespace;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -60,7 +59,7 @@ pub(crate) fn snapshot_space(rows: &impl Rows, bucket: &BucketRow) -> Result<u64
 
 /// Returns the row of a bucket that keeps the counts, or must begin to.
 fn counts(apply: &Apply<'_>, bucket: &BucketRow) -> Result<Option<HeldRow>> {
-    let is_needed = bucket.is_limited() && apply.command.layout.has(Feature::Charges);
+    let is_needed = bucket.is_limited();
     let stored = tables::HELD.get(apply, &HeldKey::new(bucket.id()))?;
     Ok(stored.or(is_needed.then(HeldRow::default)))
 }

@@ -13,7 +13,6 @@ use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::{extents, file_map};
 use crate::state::namespace::{self, versions};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -41,7 +40,7 @@ pub(crate) fn hand_over(apply: &mut Apply<'_>, version: FileId, copy: FileId) ->
 /// Renews the credits around the versions that the operation has changed. Returns the change of the bucket's usage.
 pub(super) fn settle(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<Usage> {
     let mut change = Usage::default();
-    if bucket.versioning.is_none() || !apply.command.layout.has(Feature::Charges) {
+    if bucket.versioning.is_none() {
         return Ok(change);
     }
     for (file, space) in new_credits(apply, bucket)? {

@@ -17,8 +17,6 @@ use crate::state::compaction::plan::Piece;
 use crate::state::content::file_map::{self, SEGMENT};
 use crate::state::content::{block_usage, extents, fragmented_files};
 use crate::state::namespace::locations;
-use crate::state::snapshots;
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -40,21 +38,11 @@ pub struct Batch {
     pub pieces: Vec<Piece>,
     extents: usize,
     bytes: u64,
-    layout: LayoutVersion,
 }
 
 /// Takes a step in the first of `files`. A file counts as being written for `delay_ms` after a change.
-pub fn collect(
-    rows: &impl Rows,
-    files: &[FileId],
-    now_ms: u64,
-    delay_ms: u64,
-    layout: LayoutVersion,
-) -> Result<Batch> {
-    let mut batch = Batch {
-        layout,
-        ..Batch::default()
-    };
+pub fn collect(rows: &impl Rows, files: &[FileId], now_ms: u64, delay_ms: u64) -> Result<Batch> {
+    let mut batch = Batch::default();
     for &file in files {
         if batch.extents >= MAX_EXTENTS || batch.bytes >= MAX_BYTES {
             break;
@@ -73,9 +61,8 @@ pub fn collect_ahead(
     files: &[FileId],
     (now_ms, delay_ms): (u64, u64),
     limit: usize,
-    layout: LayoutVersion,
 ) -> Result<Vec<Batch>> {
-    let mut batches = vec![collect(rows, files, now_ms, delay_ms, layout)?];
+    let mut batches = vec![collect(rows, files, now_ms, delay_ms)?];
     while batches.len() < limit
         && let Some(last) = batches.last().and_then(|it| it.steps.last())
         && let Some((seen, cursor)) = last.seen.zip(last.next)
@@ -85,10 +72,7 @@ pub fn collect_ahead(
             began: fragmented_files::began(&seen),
             ..seen
         };
-        let mut batch = Batch {
-            layout,
-            ..Batch::default()
-        };
+        let mut batch = Batch::default();
         let step = batch.step(rows, file_of(last), queued, (now_ms, delay_ms))?;
         batch.steps.push(step);
         batches.push(batch);
@@ -158,7 +142,7 @@ impl Batch {
                 step.next = Some(segment[0].file_offset);
                 break;
             }
-            let movable = movable(rows, file, segment, &mut blocks, self.layout)?;
+            let movable = movable(rows, file, segment, &mut blocks)?;
             if extents::seams(&movable) > max_seams {
                 let runs = movable.chunk_by(|a, b| extents::end(a) == b.file_offset);
                 for extent in runs.filter(|run| run.len() > 1).flatten() {
@@ -187,7 +171,6 @@ fn movable(
     file: FileId,
     map: &[Extent],
     blocks: &mut BTreeMap<BlockId, Option<BlockRefRow>>,
-    layout: LayoutVersion,
 ) -> Result<Vec<Extent>> {
     let mut movable = Vec::new();
     for extent in map {
@@ -196,7 +179,7 @@ fn movable(
         };
         let exclusive = match blocks.entry(block) {
             Entry::Occupied(known) => *known.get(),
-            Entry::Vacant(new) => *new.insert(exclusive_reference(rows, file, block, layout)?),
+            Entry::Vacant(new) => *new.insert(exclusive_reference(rows, file, block)?),
         };
         if exclusive.is_some() && extent.length < LONG_EXTENT {
             movable.push(extent.clone());
@@ -210,13 +193,10 @@ fn exclusive_reference(
     rows: &impl Rows,
     file: FileId,
     block: BlockId,
-    layout: LayoutVersion,
 ) -> Result<Option<BlockRefRow>> {
     let reference = tables::BLOCK_REF
         .get(rows, &BlockRefKey::new(block, file, None))?
         .unwrap_or_default();
-    let is_exclusive = block_usage::find(rows, block)?.is_some_and(|row| !row.shared)
-        && (layout.has(Feature::Relocation)
-            || snapshots::newest_before(rows, file.bucket, u64::MAX)? < Some(reference.birth));
+    let is_exclusive = block_usage::find(rows, block)?.is_some_and(|row| !row.shared);
     Ok(is_exclusive.then_some(reference))
 }

@@ -34,7 +34,6 @@ use crate::request::runner::Runner;
 use crate::state::compaction::plan::{self, Piece};
 use crate::state::content::conversion::DESPITE_SNAPSHOTS;
 use crate::state::content::extents;
-use crate::store::layout_version::Feature;
 
 /// A batch with this many stripes for each bucket may leave a partial stripe of its own.
 const MANY_STRIPES: u64 = 32;
@@ -318,7 +317,6 @@ impl Rewriter {
             let needed = pieces.iter().filter_map(Piece::named_key).collect();
             let keys = plan::Keys {
                 available: leader.available_keys(&needed).await,
-                suite: leader.common_layout().suite(),
             };
             let blocks =
                 leader.read(move |_| Ok(plan::lay_out(pieces, redundancy.scheme(), &keys)));
@@ -364,13 +362,10 @@ impl Rewriter {
             self.claims.wait_until(|it| !it.has_any(&stripes)).await;
         }
         let leader = &self.runner.leader;
-        let (state, layout) = (leader.state.clone(), leader.common_layout());
+        let state = leader.state.clone();
         let pieces = leader
             .read(move |store| {
-                let checkpoints = layout
-                    .has(Feature::Relocation)
-                    .then_some(&state.checkpoints);
-                unconverted::with_partial_stripes(&store.view(), checkpoints, pieces, scheme)
+                unconverted::with_partial_stripes(&store.view(), &state.checkpoints, pieces, scheme)
             })
             .await?;
         claim.add(BTreeSet::from_iter(

@@ -174,10 +174,10 @@ pub fn collect(rows: &impl Rows, blocks: &[BlockId], budget: u64) -> Result<Batc
 }
 
 /// Adds the data of the partial stripes that earlier rewrites have left in the buckets of `pieces`.
-/// With `checkpoints`, that includes the data of snapshots.
+/// That includes the data of snapshots.
 pub fn with_partial_stripes(
     rows: &impl Rows,
-    checkpoints: Option<&Checkpoints>,
+    checkpoints: &Checkpoints,
     mut pieces: Vec<Piece>,
     scheme: Scheme,
 ) -> Result<Vec<Piece>> {
@@ -196,9 +196,7 @@ pub fn with_partial_stripes(
             {
                 add_referrers(rows, block, &mut referrers, |it| it.wanted.is_none())?;
                 let mut found = pieces_of(rows, referrers)?;
-                if let Some(checkpoints) = checkpoints {
-                    found.extend(snapshot_pieces(rows, checkpoints, [block])?);
-                }
+                found.extend(snapshot_pieces(rows, checkpoints, [block])?);
                 found.retain(|piece| piece.wanted.is_none());
                 // Otherwise the bytes that only a clone has would begin a second partial stripe in the clone.
                 found.iter_mut().for_each(|piece| piece.owner = bucket);

@@ -34,7 +34,6 @@ use crate::state::compaction::survey;
 use crate::state::content::conversion::DESPITE_SNAPSHOTS;
 use crate::state::content::{block_usage, resurvey};
 use crate::store::View;
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -154,8 +153,7 @@ impl Compactor {
     /// Starts one batch of each queue. Returns false if nothing is due.
     async fn round(&mut self) -> Result<bool> {
         let leader = &self.runner.leader;
-        let layout = leader.common_layout();
-        let is_due = move |rows: &View<'_>| resurvey::is_due(rows, layout);
+        let is_due = |rows: &View<'_>| resurvey::is_due(rows);
         if self.settings.enabled && leader.read_cached(is_due).await? {
             let request = SettleCompactionRequest {
                 resurvey: true,
@@ -247,9 +245,9 @@ impl Compactor {
         };
         let step = room.step();
         let (budget, scale) = (step.min(self.budget()), self.scale(urgency).await);
-        let (state, layout) = (leader.state.clone(), leader.common_layout());
+        let state = leader.state.clone();
         // Without surveys, snapshots never release the blocks that their data has left.
-        let snapshots_follow = self.settings.enabled && layout.has(Feature::Relocation);
+        let snapshots_follow = self.settings.enabled;
         let found = leader.read(move |store| {
             let (rows, (wait_ms, entries)) = (store.view(), terms);
             let scaled = (wait_ms, entries * scale);
@@ -261,9 +259,7 @@ impl Compactor {
             if batch.is_partial() && scale > 1 {
                 batch = unconverted::collect(&rows, &due[..entries.min(due.len())], budget)?;
             }
-            if layout.has(Feature::Relocation) {
-                batch.add_snapshots(&rows, &state.checkpoints)?;
-            }
+            batch.add_snapshots(&rows, &state.checkpoints)?;
             let estimate = Estimate::of(&rows, batch.blocks(), snapshots_follow);
             Ok((batch, estimate, log_index(&rows)?))
         });
@@ -434,14 +430,14 @@ impl Compactor {
         if files.is_empty() {
             return Ok((Vec::new(), 0));
         }
-        let (scale, layout) = (self.scale(urgency).await, leader.common_layout());
+        let scale = self.scale(urgency).await;
         loop {
             let (claimed, files, now_ms) =
                 (self.claims.current(), files.clone(), leader.clock.wall_ms());
             let found = leader.read(move |store| {
                 let rows = store.view();
                 Ok((
-                    fragments::collect_ahead(&rows, &files, (now_ms, wait_ms), scale, layout)?,
+                    fragments::collect_ahead(&rows, &files, (now_ms, wait_ms), scale)?,
                     log_index(&rows)?,
                 ))
             });
@@ -541,11 +537,11 @@ impl Compactor {
             )
         }))
         .await;
-        let (state, began, layout) = (leader.state.clone(), leader.now(), leader.common_layout());
+        let (state, began) = (leader.state.clone(), leader.now());
         let found = leader.read(move |store| {
             let rows = store.view();
             Ok((
-                survey::survey(&rows, &state.checkpoints, &blocks, is_thorough, layout)?,
+                survey::survey(&rows, &state.checkpoints, &blocks, is_thorough)?,
                 log_index(&rows)?,
             ))
         });

@@ -128,12 +128,7 @@ impl Batch {
 impl BlockContent {
     /// Gives each encrypted file, and each file in a GDPR bucket, one new secret, so that its pieces can merge. Pieces
     /// that `keys` cannot decrypt keep their ciphertext and their secret.
-    pub(super) fn encrypt(
-        &mut self,
-        keys: &BTreeMap<u64, WrappingKey>,
-        suite: Suite,
-        rng: &dyn Rng,
-    ) {
+    pub(super) fn encrypt(&mut self, keys: &BTreeMap<u64, WrappingKey>, rng: &dyn Rng) {
         let collected = Bytes::from(std::mem::take(&mut self.data));
         let old_of = |it: &PackedRange| self.secrets.get(&it.block_offset);
         let stored_of = |it: &PackedRange| {
@@ -173,13 +168,14 @@ impl BlockContent {
                 self.data.len() as u64,
                 file.ranges.iter().map(|it| it.length).sum(),
             );
-            let secret = Secret::generate(|| rng.u64()).for_run(suite, 0, offset, length);
+            let secret =
+                Secret::generate(|| rng.u64()).for_run(Suite::Authenticated, 0, offset, length);
             secret.encrypt(content.iter().map(|it| &it[..]), &mut self.data);
             for range in &mut file.ranges {
                 range.block_offset = offset;
                 offset = Framing::of(Some(&secret)).advance(offset, range.length);
             }
-            file.secret = Some(key.map_or(secret, |key| key.wrap(secret, suite)));
+            file.secret = Some(key.map_or(secret, |key| key.wrap(secret, Suite::Authenticated)));
         }
     }
 

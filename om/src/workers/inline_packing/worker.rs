@@ -187,8 +187,7 @@ impl InlinePacker {
         mut group: BlockContent,
     ) -> Result<()> {
         let keys = self.runner.leader.available_keys(&group.key_ids()).await;
-        let suite = self.runner.leader.common_layout().suite();
-        group.encrypt(&keys, suite, &*self.runner.leader.rng);
+        group.encrypt(&keys, &*self.runner.leader.rng);
         let data: Bytes = group.data.into();
         let (bytes, files) = (data.len(), group.files.len());
         let location = own_block::allocate(

@@ -25,7 +25,6 @@ use crate::request::runner::Runner;
 use crate::state::compaction::follow::{self, Moves, Traces};
 use crate::state::content::move_journal::{self, MAX_STEP};
 use crate::state::content::{block_refs, block_usage};
-use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -124,10 +123,9 @@ impl MoveFollower {
     /// a later suspension.
     async fn close_skipped_epoch(&self) -> Result<()> {
         let leader = &self.runner.leader;
-        let is_open = leader.common_layout().has(Feature::MoveJournal)
-            && leader
-                .read_cached(|rows| move_journal::has_skipped_moves(rows))
-                .await?;
+        let is_open = leader
+            .read_cached(|rows| move_journal::has_skipped_moves(rows))
+            .await?;
         // After an error of SCM, the next tick asks again.
         if !is_open || self.is_deletion_suspended().await.unwrap_or(true) {
             return Ok(());
@@ -144,7 +142,7 @@ impl MoveFollower {
 
     async fn pass(&mut self, inspector: &Inspector<'_>, following: &mut Following) -> Result<()> {
         if !self.is_deletion_suspended().await? {
-            // An fsck of release 0.4.0 has accepted the losses.
+            // The losses are accepted already.
             following.is_last = true;
             return Ok(());
         }

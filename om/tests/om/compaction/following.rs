@@ -4,7 +4,6 @@ use ozone_kv::{EncodeKey, Keys};
 use ozone_model::Redundancy;
 use ozone_om::state::compaction::follow;
 use ozone_om::state::content::{block_usage, extents, move_journal};
-use ozone_om::store::layout_version::LayoutVersion;
 use ozone_om::tables;
 use ozone_om::workers::{blocks_for_scm, void_deletions};
 use ozone_proto::epoch::BeginEpochRequest;
@@ -295,7 +294,7 @@ fn a_pass_finds_the_bytes_that_only_the_last_of_many_snapshots_has() {
 }
 
 #[test]
-fn an_epoch_of_the_previous_layout_has_skipped_moves_until_its_losses_are_accepted() {
+fn an_epoch_of_layout_16_has_skipped_moves_until_its_losses_are_accepted() {
     let mut rig = Rig::new();
     let store = rig.om.state.store().unwrap();
     let has_skipped = || move_journal::has_skipped_moves(&*store).unwrap();
@@ -307,9 +306,10 @@ fn an_epoch_of_the_previous_layout_has_skipped_moves_until_its_losses_are_accept
         ..Default::default()
     };
     assert!(!has_skipped());
-    rig.om.layout = Some(LayoutVersion::FIRST.0);
     rig.ok(Body::BeginEpoch(BeginEpochRequest::default()));
-    rig.om.layout = None;
+    crate::old_rows::edit_row(&rig.om, tables::JOURNAL, &JournalKey, |row| {
+        *row = Default::default()
+    });
     dequeue_moves(&mut rig);
     assert!(has_skipped());
     apply(&mut rig, accepted.clone());

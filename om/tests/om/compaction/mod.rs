@@ -9,7 +9,6 @@ mod space;
 
 use std::collections::BTreeSet;
 
-use ozone_om::store::layout_version::LayoutVersion;
 use ozone_om::tables;
 use ozone_om::workers::compaction::fragments;
 use ozone_proto::namespace::extent::Source;
@@ -56,8 +55,7 @@ fn steps_that_are_planned_ahead_cover_a_file_once_and_end_its_pass() {
         rig.om.state.store().unwrap(),
         FileId::of(&rig.root, &rig.row("file")),
     );
-    let batches =
-        fragments::collect_ahead(&*store, &[id], (0, 0), 16, LayoutVersion::CURRENT).unwrap();
+    let batches = fragments::collect_ahead(&*store, &[id], (0, 0), 16).unwrap();
     let pieces = Vec::from_iter(batches.iter().map(|it| it.pieces.len()));
     assert_eq!(pieces, [512, 512, 256]);
     for batch in batches {

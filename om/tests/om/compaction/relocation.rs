@@ -8,7 +8,6 @@ use ozone_kv::Keys;
 use ozone_model::{Redundancy, Scheme};
 use ozone_om::state::compaction::{plan, survey};
 use ozone_om::state::content::extents;
-use ozone_om::store::layout_version::LayoutVersion;
 use ozone_om::tables;
 use ozone_proto::encryption::{Framing, Suite, WrappingKey};
 use ozone_proto::namespace::extent::Source;
@@ -31,11 +30,8 @@ fn convert(rig: &mut Rig, redundancy: Redundancy) {
 }
 
 /// Returns a rig whose file `a` has 16 cells in a block of 32, with three copies.
-fn with_sparse_file(layout: LayoutVersion) -> (Rig, Inode, Cells) {
-    let mut rig = Rig::with(|om| {
-        om.layout = Some(layout.0);
-        om.bucket().0
-    });
+fn with_sparse_file() -> (Rig, Inode, Cells) {
+    let mut rig = Rig::new();
     convert(&mut rig, Redundancy::THREE);
     let file = rig.create("a");
     rig.write(&file, 0..32);
@@ -68,7 +64,7 @@ fn copy_from(rig: &Rig, snapshot: u64, name: &str, target: &Inode) -> Body {
 
 #[test]
 fn a_snapshot_between_the_plan_and_its_command_follows_the_move() {
-    let (mut rig, file, content) = with_sparse_file(LayoutVersion::CURRENT);
+    let (mut rig, file, content) = with_sparse_file();
     let commands = rig.prepare();
     let snapshot = rig.snapshot();
     rig.punch(&file, 0..8);
@@ -80,7 +76,7 @@ fn a_snapshot_between_the_plan_and_its_command_follows_the_move() {
 
 #[test]
 fn data_that_only_a_snapshot_has_is_converted_and_keeps_one_row() {
-    let (mut rig, _, content) = with_sparse_file(LayoutVersion::CURRENT);
+    let (mut rig, _, content) = with_sparse_file();
     let snapshot = rig.snapshot();
     rig.ok(unlink(rig.root, "a", false, None));
     rig.compact();
@@ -112,7 +108,7 @@ fn a_file_in_a_partial_stripe_is_defragmented_under_its_snapshot() {
 
 #[test]
 fn a_snapshot_does_not_follow_to_a_single_copy() {
-    let (mut rig, file, content) = with_sparse_file(LayoutVersion::CURRENT);
+    let (mut rig, file, content) = with_sparse_file();
     let snapshot = rig.snapshot();
     convert(&mut rig, Redundancy::ONE);
     assert!(rig.is_stored_as("a", Redundancy::ONE));
@@ -137,20 +133,8 @@ fn a_snapshot_does_not_follow_from_an_unknown_redundancy_to_a_single_copy() {
 }
 
 #[test]
-fn a_snapshot_of_the_previous_release_moves_only_after_the_finalization() {
-    let (mut rig, _, content) = with_sparse_file(LayoutVersion::FIRST);
-    let snapshot = rig.snapshot();
-    convert(&mut rig, STRIPED);
-    assert!(!rig.is_all_stored_as(STRIPED) && rig.om.keys(tables::RELOCATION).is_empty());
-    rig.om.layout = None;
-    rig.compact();
-    assert!(rig.is_all_stored_as(STRIPED));
-    assert_eq!(rig.content_in(snapshot, "a"), content);
-}
-
-#[test]
 fn a_page_from_before_a_move_is_refused_and_a_later_one_shares_the_new_block() {
-    let (mut rig, _, content) = with_sparse_file(LayoutVersion::CURRENT);
+    let (mut rig, _, content) = with_sparse_file();
     let (snapshot, copy) = (rig.snapshot(), rig.create("b"));
     let early = copy_from(&rig, snapshot, "a", &copy);
     rig.compact();
@@ -325,21 +309,13 @@ impl Encrypted {
         let (state, store) = (&self.rig.om.state, self.rig.om.state.store().unwrap());
         let blocks = tables::BLOCK.scan_keys(&store, &Keys::all(), 10).unwrap();
         let blocks = Vec::from_iter(blocks.iter().map(|it| (it.block, None)));
-        survey::survey(
-            &*store,
-            &state.checkpoints,
-            &blocks,
-            true,
-            LayoutVersion::CURRENT,
-        )
-        .unwrap()
+        survey::survey(&*store, &state.checkpoints, &blocks, true).unwrap()
     }
 
     /// Rewrites the only block, and deletes it.
     fn rewrite(&mut self, has_key: bool) {
         let keys = plan::Keys {
             available: BTreeMap::from_iter(has_key.then_some((self.key.id(), self.key))),
-            suite: Suite::Authenticated,
         };
         let mut new = plan::lay_out(self.survey().remove(0).pieces, None, &keys).remove(0);
         let (old, mut bytes) = (self.blocks.pop_first().unwrap().1, Vec::new());

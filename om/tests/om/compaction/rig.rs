@@ -9,7 +9,6 @@ use ozone_om::state::compaction::survey;
 use ozone_om::state::content::conversion::{DESPITE_SNAPSHOTS, progress};
 use ozone_om::state::content::{block_usage, extents, file_map, resurvey};
 use ozone_om::state::{assignment, namespace, snapshots};
-use ozone_om::store::layout_version::{Feature, LayoutVersion};
 use ozone_om::tables;
 use ozone_om::workers::compaction::{fragments, unconverted};
 use ozone_proto::namespace::*;
@@ -239,17 +238,15 @@ impl Rig {
     /// Surveys all queued files, or else all queued blocks, or else converts. Copies the data. Returns the remaining commands.
     pub(super) fn prepare(&mut self) -> Vec<Body> {
         let store = self.om.state.store().unwrap();
-        let layout = self.om.layout.map_or(LayoutVersion::CURRENT, LayoutVersion);
-        let relocates = layout.has(Feature::Relocation);
         let files = tables::FRAGMENTED_DUE
             .scan_keys(&store, &Keys::all(), 1000)
             .unwrap();
         let files: Vec<_> = files.iter().map(|key| key.file).collect();
-        let batch = fragments::collect(&*store, &files, 0, 0, layout).unwrap();
+        let batch = fragments::collect(&*store, &files, 0, 0).unwrap();
         let mut pieces = batch.pieces;
         let mut settle = SettleCompactionRequest {
             files: batch.steps,
-            resurvey: resurvey::is_due(&*store, layout).unwrap(),
+            resurvey: resurvey::is_due(&*store).unwrap(),
             backfill: if self.totals().backfilled { 0 } else { 3 },
             ..Default::default()
         };
@@ -268,7 +265,7 @@ impl Rig {
                 .map(|key| (key.block, length(key.block.local.0).or(Some(0))))
                 .collect();
             for verdict in
-                survey::survey(&*store, &self.om.state.checkpoints, &queued, false, layout).unwrap()
+                survey::survey(&*store, &self.om.state.checkpoints, &queued, false).unwrap()
             {
                 assert!(!verdict.survey.failed);
                 settle.blocks.push(verdict.survey);
@@ -286,11 +283,9 @@ impl Rig {
                 .into_iter()
                 .find_map(collect)
             {
-                if relocates {
-                    batch
-                        .add_snapshots(&*store, &self.om.state.checkpoints)
-                        .unwrap();
-                }
+                batch
+                    .add_snapshots(&*store, &self.om.state.checkpoints)
+                    .unwrap();
                 pieces = std::mem::take(&mut batch.pieces);
                 settle.conversion = Some(batch.attempt(read_at, None));
                 read_at = DESPITE_SNAPSHOTS;
@@ -306,7 +301,7 @@ impl Rig {
         let mut commands = Vec::new();
         for (redundancy, mut pieces) in groups {
             if let Some(scheme) = redundancy.scheme() {
-                let checkpoints = relocates.then_some(&self.om.state.checkpoints);
+                let checkpoints = &self.om.state.checkpoints;
                 pieces = unconverted::with_partial_stripes(&*store, checkpoints, pieces, scheme)
                     .unwrap();
             }

@@ -3,7 +3,6 @@
 use ozone_common::ids::BlockId;
 use ozone_model::{Redundancy, Scheme};
 use ozone_om::state::content::missing_copies;
-use ozone_om::store::layout_version::LayoutVersion;
 use ozone_om::workers::compaction::room::Estimate;
 use ozone_om::workers::compaction::unconverted;
 use ozone_proto::namespace::{BlockRedundancy, MissingCopies, SettleCompactionRequest, Urgency};
@@ -11,6 +10,7 @@ use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
 
 use super::rig::{CELL, Rig};
+use crate::old_rows::forget_missing_copies;
 use crate::support::{extent, unlink};
 
 /// Creates a file that `needs` a redundancy, with a block of one copy. The bucket is never changed.
@@ -67,13 +67,13 @@ fn a_repair_is_found_behind_pages_of_other_conversions() {
 }
 
 #[test]
-fn a_search_finds_the_single_copies_of_the_previous_layout() {
-    let mut rig = previous_release();
+fn a_search_finds_the_single_copies_of_layout_16() {
+    let mut rig = Rig::new();
     write_single_copy(&mut rig, "one", Redundancy::ONE);
     write_single_copy(&mut rig, "three", Redundancy::THREE);
+    forget_missing_copies(&rig.om);
     assert_eq!(rig.conversion(), None);
 
-    rig.om.layout = None;
     let (store, mut cursor) = (rig.om.state.store().unwrap(), Vec::new());
     for _ in 0..3 {
         assert!(missing_copies::is_search_due(&*store).unwrap());
@@ -90,16 +90,9 @@ fn a_search_finds_the_single_copies_of_the_previous_layout() {
     assert!(rig.is_stored_as("three", Redundancy::THREE));
 }
 
-fn previous_release() -> Rig {
-    Rig::with(|om| {
-        om.layout = Some(LayoutVersion::FIRST.0);
-        om.bucket().0
-    })
-}
-
-/// Finalizes the upgrade, searches and compacts. SCM reports one copy for each block.
+/// Gives the rows the form of layout 16, searches and compacts. SCM reports one copy for each block.
 fn upgrade(rig: &mut Rig) {
-    rig.om.layout = None;
+    forget_missing_copies(&rig.om);
     let store = rig.om.state.store().unwrap();
     let settle = |found| {
         Body::SettleCompaction(SettleCompactionRequest {
@@ -123,7 +116,7 @@ fn upgrade(rig: &mut Rig) {
 
 #[test]
 fn a_single_copy_without_a_recorded_redundancy_is_repaired() {
-    let mut rig = previous_release();
+    let mut rig = Rig::new();
     rig.records_redundancy = false;
     write_single_copy(&mut rig, "file", Redundancy::THREE);
     rig.records_redundancy = true;
@@ -134,7 +127,7 @@ fn a_single_copy_without_a_recorded_redundancy_is_repaired() {
 
 #[test]
 fn a_single_copy_in_a_snapshot_is_repaired_even_if_another_file_keeps_the_block() {
-    let mut rig = previous_release();
+    let mut rig = Rig::new();
     write_single_copy(&mut rig, "alone", Redundancy::THREE);
     let block = rig.block_as(1, Redundancy::ONE);
     let mut add = |name, needs: Redundancy| {
@@ -152,7 +145,6 @@ fn a_single_copy_in_a_snapshot_is_repaired_even_if_another_file_keeps_the_block(
     for name in names {
         rig.ok(unlink(rig.root, name, false, None));
     }
-    rig.compact();
 
     upgrade(&mut rig);
     assert!(rig.is_stored_as("one", Redundancy::ONE));

@@ -17,7 +17,7 @@ pub(super) const EXEMPT: &[&str] = &[
     // They name no stored file.
     "AbortMultiPartUploadRequest AllocateBlockRequest AllocateBlocks CommitMultiPartUploadRequest InitiateMultiPartUploadRequest",
     "CancelDelegationToken GetDelegationToken RenewDelegationToken VerifyDelegationToken RefetchSecretKey ManageKeys StoreNamedKey",
-    "CreateS3Key DeleteS3Key EncryptS3Secrets GetS3SecretRequest RevokeS3SecretRequest SetS3SecretRequest SetUser",
+    "CreateS3Key DeleteS3Key EncryptS3Secrets GetS3SecretRequest RevokeS3SecretRequest SetS3SecretRequest SetUser SignOut",
     "BeginEpoch FinalizeLayout RecordLostFiles RemoveOm TransferLeadership OpenSession UpdateSession ReserveIds",
     "DeleteSnapshotRequest ReclaimSnapshot RenameSnapshotRequest",
     // They change only rights, quotas or advisory locks.
@@ -179,9 +179,6 @@ impl Vault {
                 dir: Some(self.root),
                 name: "link".into(),
                 known_dir: None,
-            }),
-            Body::Fence(FenceRequest {
-                r#ref: file.clone(),
             }),
             Body::UpdateWriteLease(UpdateWriteLeaseRequest {
                 bucket_id: dir.bucket_id,

@@ -91,14 +91,6 @@ fn remove_service(fleet: &Fleet, address: &str, service: &str, as_json: bool) ->
 /// Returns an observation by which the other managers can continue without `address`.
 fn check_managers(fleet: &Fleet, address: &str) -> Result<Observation> {
     let seen = fleet.wait(SHORT_WAIT, |seen| Ok(Progress::Done(seen)))?;
-    let leader = seen
-        .leader(Group::Scm)
-        .and_then(|it| it.report.as_ref().ok());
-    ensure!(
-        leader.is_some_and(|it| it.finalized_layout >= ozone_scm::LAYOUT_VERSION),
-        "the upgrade is not finalized: run `ozone admin upgrade finalize`. If {address} prevents that, first run \
-         `ozone admin om decommission` and `ozone admin scm decommission` for it"
-    );
     if let Some(reason) = GROUPS
         .into_iter()
         .find_map(|it| quorum_obstacle(&seen, it, address, true))

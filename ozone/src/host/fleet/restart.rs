@@ -99,9 +99,7 @@ fn unreadiness(host: &HostInfo) -> Option<String> {
         .find(|it| it.state() != ServiceState::Up || it.report.is_none())?;
     let (name, address) = (&service.name, &host.address);
     Some(if service.state() == ServiceState::Up {
-        format!(
-            "{name} on {address} takes no orders: with release 0.4.0, or without `ozone init`, restart it on its host"
-        )
+        format!("{name} on {address} takes no orders: without `ozone init`, restart it on its host")
     } else {
         let option = match name.as_str() {
             "s3g" | "recon" => format!(" --service {name}"),

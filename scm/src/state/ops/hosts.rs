@@ -5,8 +5,6 @@ use crate::node::{Absence, OperationalState};
 use crate::state::model::{Change, QueueError, View};
 use crate::state::rows::{Datanode, ROW_VERSION, uuid_from};
 
-/// The first layout with a record of the hosts.
-pub(crate) const HOSTS_VERSION: u32 = 9;
 pub(crate) const MAX_HOSTS: usize = 10_000;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -34,10 +32,6 @@ pub(crate) struct SetHost {
 impl Op for SetHost {
     fn name(&self) -> &'static str {
         "SetHost"
-    }
-
-    fn version(&self) -> u32 {
-        HOSTS_VERSION
     }
 
     fn validate(&self, view: View<'_>) -> Result<(), Refusal> {

@@ -72,10 +72,10 @@ pub(crate) use witness_om::WitnessOm;
 use crate::state::model::{Change, QueueError, View};
 
 /// Newest version of commands that this software applies. A newer entry stops the state machine.
-pub(crate) const COMMAND_VERSION: u32 = 9;
-/// The version of release 0.4.0, which every supported member can apply. Its own entries may carry lower numbers, but
+pub(crate) const COMMAND_VERSION: u32 = 10;
+/// The version of release 0.5.0, which every supported member can apply. Its own entries may carry lower numbers, but
 /// no rule of the state machine depends on them.
-pub(crate) const FIRST_VERSION: u32 = 8;
+pub(crate) const FIRST_VERSION: u32 = 9;
 
 /// Names of the counters in `sequenceId`.
 pub(crate) mod sequence {

@@ -9,7 +9,6 @@ use super::{Op, Outcome, Refusal};
 use crate::state::model::{Change, QueueError, View};
 use crate::state::rows::ROW_VERSION;
 
-const LAYOUT: u32 = 9;
 const KEPT_CHANGES: usize = 200;
 
 /// Row of `statefulServiceConfig`: the fields of [`ozone_proto::scm::ClusterSettings`].
@@ -41,10 +40,6 @@ pub(crate) struct SetSettings {
 impl Op for SetSettings {
     fn name(&self) -> &'static str {
         "SetSettings"
-    }
-
-    fn version(&self) -> u32 {
-        LAYOUT
     }
 
     fn validate(&self, view: View<'_>) -> Result<(), Refusal> {

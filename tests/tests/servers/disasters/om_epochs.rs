@@ -375,6 +375,13 @@ fn a_mount_notices_an_old_copy_while_scm_is_down_and_no_version_repeats() {
     await_names(&dir, &[]);
     let [_, version] = new_ids(&dir, &gateway);
     assert!(version > lost_version, "{version} follows {lost_version}");
+    // The mount has chosen its own inode numbers.
+    let tree = dir.join("tree");
+    fs::create_dir(&tree).unwrap();
+    let copy = ["fs", "-put", tree.to_str().unwrap(), "/s3v/data/tree/inner"];
+    let error = String::from_utf8(cluster.ozone(&copy).stderr).unwrap();
+    assert!(error.contains("is a subdirectory of itself"), "{error}");
+    assert_eq!(fs::read_dir(tree).unwrap().count(), 0);
     // The log grows beyond the lost one.
     for _ in 0..50 {
         write_durably(&dir.join("inline"), b"inline").unwrap();
@@ -487,7 +494,7 @@ fn a_group_of_old_copies_begins_an_epoch_but_a_superseded_or_empty_one_stops() {
 #[test]
 fn a_copy_from_before_the_finalization_begins_an_epoch_and_spares_the_newer_backup() {
     let mut cluster = cluster_with(&[
-        ("ozone.om.init.default.layout.version", "16"),
+        ("ozone.om.init.default.layout.version", "17"),
         ("ozone.backup.dir", "{dir}/backups"),
         ("ozone.backup.keep", "1"),
     ]);
@@ -516,8 +523,8 @@ fn a_copy_from_before_the_finalization_begins_an_epoch_and_spares_the_newer_back
 #[test]
 fn a_restore_during_a_pending_upgrade_begins_an_epoch_before_it_serves() {
     let mut cluster = cluster_with(&[
-        ("ozone.om.init.default.layout.version", "16"),
-        ("hdds.scm.init.default.layout.version", "8"),
+        ("ozone.om.init.default.layout.version", "17"),
+        ("hdds.scm.init.default.layout.version", "9"),
         ("ozone.backup.dir", "{dir}/backups"),
     ]);
     put(&cluster, "older");

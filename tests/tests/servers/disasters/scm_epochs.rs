@@ -392,7 +392,7 @@ fn a_replica_that_has_moved_is_found_and_a_deletion_from_before_the_epoch_is_can
 fn a_copy_from_before_the_finalization_adopts_later_stripes() {
     let mut scms = Scms::single(options(5));
     scms.daemons
-        .set("hdds.scm.init.default.layout.version", "8");
+        .set("hdds.scm.init.default.layout.version", "9");
     scms.start_primary();
     start_others(&mut scms.daemons);
     take_copies(&mut scms, &[1]);

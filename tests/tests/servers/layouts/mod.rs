@@ -290,13 +290,13 @@ fn newer_layouts_are_refused_with_both_versions() {
 #[test]
 fn older_layouts_are_refused_with_the_release_that_upgrades_them() {
     let cluster = stopped_cluster();
-    for (server, name, oldest) in [(Daemon::Om, "om", 16), (Daemon::Scm, "scm", 8)] {
+    for (server, name, oldest) in [(Daemon::Om, "om", 17), (Daemon::Scm, "scm", 9)] {
         let file = cluster
             .dir()
             .join(format!("metadata/{name}/current/VERSION"));
         replace(&file, "layoutVersion", &(oldest - 1).to_string());
         let versions = format!("is {}, but this release needs layout {oldest}", oldest - 1);
-        let words = ["release 0.4.0", &versions, file.to_str().unwrap()];
+        let words = ["release 0.5.0", &versions, file.to_str().unwrap()];
         assert_refused(&cluster.refused(server), &words);
         assert_refused(&Refused::from(&cluster.ozone(&[name, "--init"])), &words);
     }

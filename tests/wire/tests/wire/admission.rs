@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::ozone_manager_service_client::OzoneManagerServiceClient;
 use ozone_proto::om::{ListBucketsRequest, OmRequest, OmResponse, Status};
-use ozone_proto::{CLIENT_VERSION, ENCRYPTION_CLIENT_VERSION};
+use ozone_proto::{CLIENT_VERSION, OLDEST_CLIENT_VERSION};
 use tonic::codec::{Codec, EncodeBody};
 use tonic::codegen::{Body as _, Service, http};
 use tonic::transport::Channel;
@@ -73,7 +73,7 @@ async fn an_unread_reply_makes_the_om_busy_only_for_its_user() {
     let unread = begin_to_read(bob.om.clone(), read(&bob, CLIENT_VERSION, HUGE)).await;
     for (user, version, size, expected) in [
         (&bob, CLIENT_VERSION, LARGE, true),
-        (&bob, ENCRYPTION_CLIENT_VERSION, LARGE, true),
+        (&bob, OLDEST_CLIENT_VERSION, LARGE, true),
         (&bob, CLIENT_VERSION, 1, false),
         (&ann, CLIENT_VERSION, LARGE, false),
     ] {

@@ -1,17 +1,14 @@
-//! The OM refuses a client from before release 0.4.0, and serves one of that release unless it is a mount.
+//! The OM refuses a client from before release 0.5.0, and serves one of that release.
 
+use ozone_proto::OLDEST_CLIENT_VERSION;
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{
-    BlockSource, Extent, InlineSource, KeepAliveRequest, OpenSessionRequest, RenewLeasesRequest,
-    Secret,
-};
+use ozone_proto::namespace::{BlockSource, Extent, InlineSource, Secret};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{KeyArgs, ListBucketsRequest, PutKeyRequest, ReadKeyRequest, Status};
-use ozone_proto::{ENCRYPTION_CLIENT_VERSION, GRANTS_CLIENT_VERSION};
 use tokio::runtime::Runtime;
 
-use crate::secure::{User, path, start};
+use crate::secure::{User, start};
 
 #[test]
 fn a_client_below_the_oldest_supported_protocol_is_refused() {
@@ -27,55 +24,13 @@ fn a_client_below_the_oldest_supported_protocol_is_refused() {
         request.version = Some(version);
         runtime.block_on(user.send(request))
     };
-    assert_eq!(send(ENCRYPTION_CLIENT_VERSION).status(), Status::Ok);
-    let refused = send(ENCRYPTION_CLIENT_VERSION - 1);
+    assert_eq!(send(OLDEST_CLIENT_VERSION).status(), Status::Ok);
+    let refused = send(OLDEST_CLIENT_VERSION - 1);
     assert_eq!(refused.status(), Status::NotSupportedOperation);
     assert!(
         refused.message().contains("upgrade the client"),
         "{refused:?}"
     );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn an_older_mount_is_refused_and_an_older_gateway_keeps_its_session() {
-    let cluster = start(0);
-    let user = User::new(&cluster, "root");
-    let send = async |version: u32, body: Body| {
-        let mut request = user.request(Some(body));
-        request.version = Some(version);
-        user.send(request).await
-    };
-    let open = |without_leases| {
-        Body::OpenSession(OpenSessionRequest {
-            without_leases,
-            ..Default::default()
-        })
-    };
-    let keep_alive = |session| {
-        Body::KeepAlive(KeepAliveRequest {
-            session,
-            ..Default::default()
-        })
-    };
-    // It stands for a session that the mount has opened before the upgrade.
-    let session = user.open_session().await;
-    let renew = Body::RenewLeases(RenewLeasesRequest {
-        session,
-        ..Default::default()
-    });
-    for body in [open(false), renew, keep_alive(session)] {
-        let refused = send(GRANTS_CLIENT_VERSION - 1, body.clone()).await;
-        assert_eq!(refused.status(), Status::NotSupportedOperation, "{body:?}");
-        assert!(refused.message().contains("mount it again"), "{refused:?}");
-        assert_eq!(send(GRANTS_CLIENT_VERSION, body).await.status(), Status::Ok);
-    }
-
-    let opened = send(ENCRYPTION_CLIENT_VERSION, open(true)).await;
-    let Some(Reply::OpenSession(gateway)) = &opened.body else {
-        panic!("{opened:?}")
-    };
-    let kept = send(ENCRYPTION_CLIENT_VERSION, keep_alive(gateway.session)).await;
-    assert_eq!(kept.status(), Status::Ok, "{kept:?}");
 }
 
 #[test]
@@ -86,7 +41,7 @@ fn the_oldest_client_gets_no_ciphertext_and_cannot_wrap_a_secret() {
     let user = User::new(&cluster, "root");
     let send = |body| {
         let mut request = user.request(Some(body));
-        request.version = Some(ENCRYPTION_CLIENT_VERSION);
+        request.version = Some(OLDEST_CLIENT_VERSION);
         runtime.block_on(user.send(request))
     };
     let key = |source: Option<Source>| KeyArgs {
@@ -133,22 +88,4 @@ fn the_oldest_client_gets_no_ciphertext_and_cannot_wrap_a_secret() {
         refused.message().contains("only the OM wraps"),
         "{refused:?}"
     );
-
-    // It neither writes unauthenticated blocks, nor takes windows for AES-CTR.
-    let file = path(&cluster, "content");
-    std::fs::write(&file, vec![7; 70_000]).unwrap();
-    cluster.succeed(&["sh", "key", "put", "vol/safe/key", &file]);
-    let block = BlockSource {
-        secret: Some(Secret::default()),
-        ..Default::default()
-    };
-    let read = Body::ReadKey(ReadKeyRequest {
-        key_args: key(None),
-    });
-    for refused in [put(Source::Block(block)), send(read)] {
-        assert!(
-            refused.message().contains("upgrade the client"),
-            "{refused:?}"
-        );
-    }
 }

@@ -21,8 +21,8 @@ use tokio::runtime::Runtime;
 use tokio_stream::wrappers::TcpListenerStream;
 
 /// The layouts of the older release.
-const OLD_OM: u32 = 16;
-const OLD_SCM: u32 = 8;
+const OLD_OM: u32 = 17;
+const OLD_SCM: u32 = 9;
 
 /// Stands for the older release, of which the leader sees only the version that it announces.
 struct Discard;
@@ -77,6 +77,7 @@ async fn join(logs: &Path, leader_port: &str, own_dir: &Path, layout: u32) -> Ar
         },
         layout: LayoutConfig {
             initial: layout,
+            oldest: layout,
             version_dir: None,
         },
         others: vec![format!("127.0.0.1:{leader_port}")],
@@ -114,7 +115,7 @@ fn wait_for_refusal(cluster: &Daemons, leader: Daemon, layout: u32) {
 
 #[test]
 fn the_leader_refuses_a_finalization_while_a_member_is_older() {
-    with_older_member("16", |cluster, runtime| {
+    with_older_member("17", |cluster, runtime| {
         wait_for(Duration::from_secs(120), || {
             let roles = cluster.succeed(&["admin", "om", "roles"]);
             roles.contains("FOLLOWER").then_some(()).ok_or(roles)
@@ -151,7 +152,7 @@ fn an_older_server_cannot_join_a_finalized_service() {
 #[test]
 fn a_finalization_shuts_out_older_scms_and_datanodes() {
     let mut cluster = Daemons::new(DaemonOptions {
-        properties: vec![("hdds.scm.init.default.layout.version", "8")],
+        properties: vec![("hdds.scm.init.default.layout.version", "9")],
         ..DaemonOptions::single_replica()
     });
     cluster.start_servers();

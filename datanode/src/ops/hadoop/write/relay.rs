@@ -51,7 +51,7 @@ pub(super) async fn to_leader(
 
 /// Commits durably, if this datanode is the leader.
 pub(super) async fn here(call: &Call, mut put: PutBlockRequestProto) -> OpResult<Response> {
-    (put.sync, put.short_circuit, put.block_data.flags) = (Some(true), None, None);
+    (put.sync, put.block_data.flags) = (Some(true), None);
     put_block::run(call, put, Turn::default()).await
 }
 

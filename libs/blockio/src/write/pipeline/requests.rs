@@ -57,7 +57,6 @@ impl PipelineWriter {
             container_auto_create: Some(true),
             sync: Some(true),
             incremental: Some(true),
-            short_circuit: None,
             stripes: None,
         };
         self.start(self.leader, Body::PutBlock(body))

@@ -90,7 +90,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
     ) -> Self {
         let mut builder = ChunkBuilder::default();
         if let Some(secret) = secret {
-            builder.ensure_encrypted(allocator.suite(), || secret);
+            builder.ensure_encrypted(|| secret);
         }
         Self {
             builder,
@@ -183,7 +183,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
 
     /// Encrypts all further chunks. Calls `draw` if the writer has no secret yet.
     pub fn ensure_encrypted(&mut self, draw: impl FnOnce() -> Secret) {
-        self.builder.ensure_encrypted(self.allocator.suite(), draw);
+        self.builder.ensure_encrypted(draw);
     }
 
     /// Stores the `(file offset, data)` pairs of several files next to each other, and returns the durable extents of

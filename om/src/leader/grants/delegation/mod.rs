@@ -226,17 +226,16 @@ impl Grants {
         Ok(())
     }
 
-    /// Removes the buckets without delegations from the rows of the sessions. `may_list` is whether rows may list buckets.
+    /// Removes the buckets without delegations from the rows of the sessions.
     pub(crate) async fn clear_records<F: Future<Output = Result<()>>>(
         &self,
-        may_list: bool,
         propose: impl Fn(UpdateSessionRequest) -> F,
     ) -> Result<()> {
         let _removing = self.recording.write().await;
         let commands = self
             .table
             .lock()
-            .remove_idle_buckets(may_list, self.clock.monotonic());
+            .remove_idle_buckets(self.clock.monotonic());
         join_all(commands.into_iter().map(propose))
             .await
             .into_iter()

@@ -365,21 +365,21 @@ async fn a_bucket_is_listed_before_its_first_delegation_and_until_well_after_its
         std::future::ready(Ok(()))
     };
     let seen = attach(&grants, &clock, HOLDER).await;
-    grants.clear_records(true, propose).await.unwrap();
+    grants.clear_records(propose).await.unwrap();
     assert!(grants.try_offer(DIR, HOLDER).is_err());
     grants.record(HOLDER, BUCKET, propose).await.unwrap();
     assert!(delegate(&grants, HOLDER).await);
     for _ in 0..2 {
-        assert_eq!(*commands.lock(), [(vec![], vec![]), (vec![BUCKET], vec![])]);
+        assert_eq!(*commands.lock(), [(vec![BUCKET], vec![])]);
         clock.advance(IDLE_TIME);
-        grants.clear_records(true, propose).await.unwrap();
+        grants.clear_records(propose).await.unwrap();
         give_back(
             &grants,
             HOLDER,
             &renew(&grants, &clock, HOLDER, seen).await.recalls,
         );
     }
-    assert_eq!(commands.lock()[2..], [(vec![], vec![BUCKET])]);
+    assert_eq!(commands.lock()[1..], [(vec![], vec![BUCKET])]);
 }
 
 #[tokio::test]

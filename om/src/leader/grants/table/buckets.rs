@@ -26,8 +26,8 @@ pub(super) struct Buckets {
 }
 
 impl Table {
-    pub(crate) fn open_session(&mut self, session: u64, is_listed: bool) {
-        self.sessions.entry(session).or_default().buckets.is_listed |= is_listed;
+    pub(crate) fn open_session(&mut self, session: u64) {
+        self.sessions.entry(session).or_default().buckets.is_listed = true;
     }
 
     /// Takes over a session from an earlier leader.
@@ -126,12 +126,8 @@ impl Table {
     }
 
     /// Removes the buckets that have had no delegation for a while. Returns the commands that remove them from the rows,
-    /// and with `may_list` those that begin the lists.
-    pub(crate) fn remove_idle_buckets(
-        &mut self,
-        may_list: bool,
-        now: Duration,
-    ) -> Vec<UpdateSessionRequest> {
+    /// and those that begin the lists.
+    pub(crate) fn remove_idle_buckets(&mut self, now: Duration) -> Vec<UpdateSessionRequest> {
         let mut commands = Vec::new();
         for (session, holdings) in &mut self.sessions {
             let Buckets {
@@ -152,7 +148,7 @@ impl Table {
                 removed.extend(is_idle.then_some(*bucket));
                 !is_idle
             });
-            if may_list && (!std::mem::replace(is_listed, true) || !removed.is_empty()) {
+            if !std::mem::replace(is_listed, true) || !removed.is_empty() {
                 commands.push(UpdateSessionRequest {
                     session: *session,
                     added: used.keys().copied().collect(),

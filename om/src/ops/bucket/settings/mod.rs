@@ -28,7 +28,6 @@ use crate::ops::rights::check_access::revoke_guards;
 use crate::state::apply::Apply;
 use crate::state::target::Target;
 use crate::state::{bucket_settings, namespace};
-use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 
 /// The conditions under which one kind of setting may change. They hold for a new bucket too.
@@ -48,18 +47,6 @@ impl Rules for PublicAccessBlock {}
 
 fn unknown_kind() -> OmError {
     refuse::invalid("this kind of bucket setting is unknown: upgrade the OMs")
-}
-
-/// Returns the first layout that can store all of `values`.
-pub(super) fn since_layout(values: &[BucketSetting]) -> LayoutVersion {
-    match values
-        .iter()
-        .filter_map(Encryption::of)
-        .any(|it| it.blocks_customer_keys.is_some())
-    {
-        true => Feature::BlockedCustomerKeys.layout(),
-        false => LayoutVersion::FIRST,
-    }
 }
 
 pub(super) async fn prepare(value: &mut BucketSetting, ctx: &mut Prepare<'_>) -> Result<()> {
@@ -161,10 +148,6 @@ impl WriteOperation for SetBucketSettingRequest {
         }
     }
 
-    fn since_layout(&self) -> LayoutVersion {
-        since_layout(self.value.as_slice())
-    }
-
     fn lease_effects(&self) -> LeaseEffects {
         LeaseEffects::GLOBAL
     }
@@ -172,7 +155,6 @@ impl WriteOperation for SetBucketSettingRequest {
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let bucket = namespace::bucket(apply, &self.volume, &self.bucket)?;
         if let Some(expected) = &self.expected
-            && apply.command.layout.has(Feature::ExpectedSetting)
             && bucket_settings::get(apply, &bucket, self.kind())?.unwrap_or_default() != *expected
         {
             let (kind, volume, name) = (self.kind(), &self.volume, &self.bucket);

@@ -9,14 +9,13 @@ use super::Rules;
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::mirror;
-use crate::store::layout_version::Feature;
 
 impl Rules for Ownership {
-    fn admit(new: Option<&Self>, bucket: &mut BucketRow, apply: &mut Apply<'_>) -> Result<()> {
+    fn admit(new: Option<&Self>, bucket: &mut BucketRow, _: &mut Apply<'_>) -> Result<()> {
         let rule = Rule::try_from(new.map_or(0, |it| it.rule))
             .map_err(|_| refuse::invalid("this ownership is unknown: upgrade the OMs"))?;
         // The ACL of a target is that of its source, and changes only after the settings.
-        if mirror::is_fenced(bucket) && apply.command.layout.has(Feature::MirroredProtections) {
+        if mirror::is_fenced(bucket) {
             return Ok(());
         }
         let is_for_others = |it: &AclEntry| {

@@ -33,7 +33,6 @@ use crate::state::apply::{Apply, CommandContext};
 use crate::state::namespace;
 use crate::state::reads::inode::without_map;
 use crate::store::BatchOverlay;
-use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// Bytes of outcomes after which a batch ends. Each outcome has a whole inode, however small its part is.
 const MAX_REPLY: usize = 1 << 20;
@@ -140,18 +139,6 @@ impl WriteOperation for BatchRequest {
     fn space(&self) -> Space {
         // The mount has already acknowledged these changes, and their size is bounded.
         Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        let publishes = self
-            .parts
-            .iter()
-            .any(|part| matches!(part.change, Some(Part::Publish(_))));
-        if publishes {
-            Feature::Drafts.layout()
-        } else {
-            LayoutVersion::FIRST
-        }
     }
 
     fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {

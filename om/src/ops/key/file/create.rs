@@ -1,7 +1,6 @@
 //! CreateKey for a file: creates its parents at once, and gives it a first block.
 
 use ozone_model::Redundancy;
-use ozone_proto::encryption::Suite;
 use ozone_proto::hdds::ExcludeListProto;
 use ozone_proto::namespace::{CreateRequest, DirRef, FileWriter, InodeKind, Wrapping};
 use ozone_proto::om::{CreateKeyResponse, FileOptions, KeyArgs, Status};
@@ -76,12 +75,8 @@ pub(crate) fn apply(
         return Err(refuse::exists(args.key_name.as_bytes()));
     }
     check_quotas(apply, &opened, &dir, 0)?;
-    let wrapping = match apply.command.layout.suite() {
-        Suite::Legacy => Wrapping::Ecb,
-        Suite::Authenticated => Wrapping::Hkdf,
-    };
     opened.row.writer = Some(FileWriter {
-        wrapping: wrapping.into(),
+        wrapping: Wrapping::Hkdf.into(),
         parent_id: dir.parent_id,
         exclusive: !options.overwrite,
         ..Default::default()

@@ -20,12 +20,11 @@ use crate::replica::Replica;
 use crate::request::handler::Handler;
 use crate::request::peer::Peer;
 use crate::request::runner::Runner;
+use crate::state::message::HADOOP_CLIENT_VERSION;
 use crate::state::retry_cache::unacknowledged;
 
 /// The name of this interface in statistics and traces.
 pub(super) const INTERFACE: &str = "hadoop";
-/// The protocol version of the Java client. It predates our encryption of GDPR buckets, so the OM refuses those.
-const CLIENT_VERSION: u32 = 3;
 
 /// Returns the message in the given variant of a native reply.
 macro_rules! reply_of {
@@ -163,7 +162,7 @@ impl<'a> Call<'a> {
                 user_name: Some(self.user.to_owned()),
                 ..Default::default()
             }),
-            version: Some(CLIENT_VERSION),
+            version: Some(HADOOP_CLIENT_VERSION),
             context: Some(CallContext {
                 interface: Some(INTERFACE.to_owned()),
                 ..context

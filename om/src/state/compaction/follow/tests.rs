@@ -87,7 +87,6 @@ fn a_chain_leads_to_the_map_of_the_lost_history_with_any_encryption() {
     let key = WrappingKey::new(1 << 63, [7; 32]);
     let with_key = Keys {
         available: BTreeMap::from([(key.id(), key)]),
-        suite: Suite::Authenticated,
     };
     let secret = |suite| key.wrap(Secret::generate(|| 9).for_run(suite, 0, 500, LENGTH), suite);
     for secret in [

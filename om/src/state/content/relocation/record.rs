@@ -20,7 +20,6 @@ use crate::state::content::file_map::{self, SEGMENT};
 use crate::state::content::{block_refs, block_usage, conversion};
 use crate::state::namespace::{ROW_VERSION, StoredInode, unlink};
 use crate::state::{redundancy, snapshots};
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// The references of one file to one block that a move considers. A later survey moves the data of the others.
@@ -39,7 +38,7 @@ pub(crate) fn move_file(
         .as_ref()
         .map(|it| unlink::referrer(apply, file, &it.slot))
         .transpose()?;
-    if apply.command.layout.has(Feature::Relocation) && snapshots::any(apply, file.bucket)? {
+    if snapshots::any(apply, file.bucket)? {
         let mut by_source = BTreeMap::<_, Vec<_>>::new();
         for range in ranges.iter().filter(|it| it.length > 0) {
             let source = BlockId::new(range.container, range.local);

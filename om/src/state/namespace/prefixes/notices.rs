@@ -15,14 +15,10 @@ use super::exists_around;
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::namespace::{child, drafts};
-use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// Settles the drafts of the changed keys, and rewrites their notices.
 pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
-    if !apply.command.layout.has(Feature::Drafts) {
-        return Ok(());
-    }
     let changed = apply
         .changed
         .iter()

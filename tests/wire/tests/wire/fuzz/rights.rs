@@ -145,7 +145,6 @@ impl Rights {
         let allowed = match request.body.as_ref().unwrap() {
             Body::Purge(_)
             | Body::BeginEpoch(_)
-            | Body::Fence(_)
             | Body::UpdateSession(_)
             | Body::DiscardDraft(_)
             | Body::KeepForDownloads(_)
@@ -169,6 +168,7 @@ impl Rights {
             | Body::ListClients(_)
             | Body::EvictClient(_)
             | Body::SetUser(_)
+            | Body::SignOut(_)
             | Body::ListUsers(_)
             | Body::RefetchSecretKey(_)
             | Body::RemoveOm(_)
