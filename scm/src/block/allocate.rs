@@ -140,7 +140,7 @@ impl Allocator {
         Ok(blocks)
     }
 
-    /// Returns at least one writable pipeline. Waits for a pipeline to open if enough datanodes are healthy.
+    /// Returns at least one pipeline with a live quorum. Waits for one to open if enough datanodes are live.
     async fn candidates(
         self: &Arc<Self>,
         request: &BlockRequest,
@@ -154,13 +154,17 @@ impl Allocator {
         loop {
             passes.borrow_and_update();
             self.log.require_leader()?;
-            let open = self.store.open_pipelines(request.replication);
-            if !open.is_empty() {
-                let allowed = choose::candidates(open, &request.excluded);
+            let allowed = choose::candidates(
+                self.store.open_pipelines(request.replication),
+                &request.excluded,
+                |id| self.cluster.is_silent(id),
+                |it| self.free_space(it) > 0,
+            );
+            if !allowed.is_empty() {
                 return Ok(choose::by_free_space(allowed, |it| self.free_space(it)));
             }
             let left = deadline.saturating_sub(self.clock.monotonic());
-            let usable = self.cluster.writable_nodes().len();
+            let usable = self.cluster.live_nodes().len();
             if usable < request.replication.nodes() || left.is_zero() {
                 return Err(self.shortage(request.replication, usable));
             }
@@ -211,13 +215,13 @@ impl Allocator {
             .count()
     }
 
-    /// Returns the free bytes of the fullest member, or 0 if a member is full or silent.
+    /// Returns the free bytes of the fullest member, or 0 if a member is full or has not registered.
     fn free_space(&self, pipeline: &Pipeline) -> u64 {
         let free = pipeline.members.iter().map(|id| {
             let node = self
                 .nodes
                 .view(*id)
-                .filter(|it| it.is_usable() && self.nodes.room(*id) != Room::Full);
+                .filter(|_| self.nodes.room(*id) != Room::Full);
             node.map_or(0, |node| node.remaining)
         });
         free.min().unwrap_or(0)

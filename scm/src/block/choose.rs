@@ -34,24 +34,30 @@ impl ExcludeList {
     }
 
     pub(super) fn allows(&self, pipeline: &Pipeline) -> bool {
-        !self.pipelines.contains(&pipeline.id)
-            && !pipeline
-                .members
-                .iter()
-                .any(|member| self.nodes.contains(member))
+        !self.pipelines.contains(&pipeline.id) && pipeline.is_whole(|id| self.nodes.contains(&id))
     }
 }
 
-/// Returns the pipelines that are not excluded, or all of them if every one is excluded.
-pub(crate) fn candidates<P: AsRef<Pipeline>>(open: Vec<P>, excluded: &ExcludeList) -> Vec<P> {
-    if open
-        .iter()
-        .any(|pipeline| excluded.allows(pipeline.as_ref()))
-    {
-        let allowed = open.into_iter();
-        return allowed
-            .filter(|pipeline| excluded.allows(pipeline.as_ref()))
-            .collect();
+/// Returns the best of the pipelines that have a live quorum. The writer's exclusions are only preferences, because they
+/// outlast the failures.
+pub(crate) fn candidates<P: AsRef<Pipeline>>(
+    mut open: Vec<P>,
+    excluded: &ExcludeList,
+    is_silent: impl Fn(DatanodeId) -> bool,
+    has_room: impl Fn(&Pipeline) -> bool,
+) -> Vec<P> {
+    open.retain(|it| it.as_ref().has_quorum(&is_silent));
+    let has_failed = |id| is_silent(id) || excluded.nodes.contains(&id);
+    let preferences: [&dyn Fn(&Pipeline) -> bool; 4] = [
+        &|it| excluded.allows(it),
+        &has_room,
+        &|it| !excluded.pipelines.contains(&it.id) && it.has_quorum(has_failed),
+        &|it| it.is_whole(&is_silent),
+    ];
+    for is_better in preferences {
+        let (better, rest): (Vec<_>, Vec<_>) =
+            open.into_iter().partition(|it| is_better(it.as_ref()));
+        open = if better.is_empty() { rest } else { better };
     }
     open
 }
@@ -124,6 +130,38 @@ mod tests {
     }
 
     #[test]
+    fn a_whole_pipeline_is_preferred_and_one_without_a_live_quorum_is_never_chosen() {
+        let open = [
+            pipeline(1, &[1, 2, 4]),
+            pipeline(2, &[3, 4, 5]),
+            pipeline(3, &[4, 5, 6]),
+        ];
+        let (rack, none) = (
+            HashSet::from([1, 2, 3].map(node_id)),
+            ExcludeList::default(),
+        );
+        let choose = |count: usize, excluded, silent: &HashSet<_>| {
+            ids(&candidates(
+                open[..count].to_vec(),
+                excluded,
+                |id| silent.contains(&id),
+                |_| true,
+            ))
+        };
+        assert_eq!(choose(3, &none, &rack), [pipeline_id(3)]);
+        assert_eq!(choose(2, &none, &rack), [pipeline_id(2)]);
+        assert!(choose(1, &none, &rack).is_empty());
+        let seen_by_writer = ExcludeList {
+            nodes: rack,
+            ..ExcludeList::default()
+        };
+        assert_eq!(
+            choose(2, &seen_by_writer, &HashSet::new()),
+            [pipeline_id(2)]
+        );
+    }
+
+    #[test]
     fn pipelines_get_blocks_in_proportion_to_their_free_space() {
         let schedule = |free: &[u64]| by_free_space(free.to_vec(), |free| *free);
         assert_eq!(schedule(&[100, 110]), [100, 110]);
@@ -141,9 +179,12 @@ mod tests {
             pipeline_ids: vec![],
         };
         let mut excluded = ExcludeList::from_proto(&list);
-        assert_eq!(ids(&candidates(open.clone(), &excluded)), [pipeline_id(2)]);
+        assert_eq!(
+            ids(&candidates(open.clone(), &excluded, |_| false, |_| true)),
+            [pipeline_id(2)]
+        );
         excluded.pipelines.insert(pipeline_id(2));
-        assert_eq!(candidates(open, &excluded).len(), 2);
+        assert_eq!(candidates(open, &excluded, |_| false, |_| true).len(), 2);
         let by_id = ExcludeListProto {
             pipeline_ids: vec![wire::pipeline_id(pipeline_id(7))],
             ..ExcludeListProto::default()

@@ -1,6 +1,6 @@
 //! Pipelines for writers that need every member: those of striped and of staged blocks.
 //!
-//! Such a writer cannot wait until a failed datanode is stale. SCM opens a pipeline without the datanodes that it excludes.
+//! Such a writer cannot wait until a failed datanode is silent. SCM opens a pipeline without the datanodes that it excludes.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -123,12 +123,11 @@ impl Allocator {
             Purpose::Conversion => self.nodes.largest_free(id) > 0,
             Purpose::Rewrite => true,
         };
-        let mut nodes = self.cluster.writable_nodes();
+        let mut nodes = self.cluster.live_nodes();
         let model = self.store.model();
         nodes.retain(|id| {
             model.datanode(*id).is_some()
                 && !request.excluded.nodes.contains(id)
-                && !self.cluster.is_silent(*id)
                 && (request.is_staged || has_room(*id))
         });
         nodes

@@ -99,15 +99,19 @@ impl ClusterMap {
     }
 
     pub(crate) fn silence_limit(&self) -> Duration {
-        self.settings.heartbeat * 3 + Duration::from_secs(3)
+        self.settings.health_timeouts.silent
     }
 
-    /// Whether a datanode has missed a few heartbeats. It gets no new work, long before it is stale.
+    /// Whether a datanode is down. It gets no new work, long before it is stale.
     pub(crate) fn is_silent(&self, id: DatanodeId) -> bool {
-        let limit = self.silence_limit();
-        self.nodes
-            .silence(id, self.clock.monotonic())
-            .is_none_or(|silence| silence > limit)
+        self.nodes.is_silent(id, self.clock.monotonic())
+    }
+
+    /// Returns the writable datanodes that are not silent, in id order.
+    pub(crate) fn live_nodes(&self) -> Vec<DatanodeId> {
+        let mut nodes = self.writable_nodes();
+        nodes.retain(|id| !self.is_silent(*id));
+        nodes
     }
 
     /// Returns the datanodes of removed hosts.

@@ -51,10 +51,13 @@ impl PipelinePlanner {
         drop(model);
         nodes.sort_by_key(|node| std::cmp::Reverse(node.remaining));
         let ids = nodes.iter().map(|node| node.id);
-        Candidates::new(ids, |id| {
-            self.nodes.room(id) == Room::Ample && !lags(id) && !self.cluster.is_silent(id)
-        })
-        .in_racks(views)
+        let silent = ids
+            .clone()
+            .filter(|id| self.cluster.is_silent(*id))
+            .collect();
+        Candidates::new(ids, |id| self.nodes.room(id) == Room::Ample && !lags(id))
+            .with_silent(silent)
+            .in_racks(views)
     }
 
     pub(crate) fn add_pipeline(&self, new: &NewPipeline) -> AddPipeline {

@@ -64,6 +64,7 @@ impl Settings {
             Ok::<_, ConfigError>(usize::try_from(number).unwrap_or(usize::MAX))
         };
         const MIN_REPLICATION: &str = "ozone.scm.min.replication";
+        let heartbeat = config.get_duration("hdds.heartbeat.interval")?;
         let min = config.get_str(MIN_REPLICATION)?;
         Ok(Self {
             min_replication: min
@@ -85,11 +86,12 @@ impl Settings {
                 .parse()
                 .unwrap_or(Redundancy::THREE),
             health_timeouts: HealthTimeouts {
+                silent: heartbeat * 3 + Duration::from_secs(3),
                 stale: config.get_duration("ozone.scm.stale.node.interval")?,
                 dead: config.get_duration("ozone.scm.dead.node.interval")?,
             },
             health_interval: config.get_duration("ozone.scm.heartbeat.thread.interval")?,
-            heartbeat: config.get_duration("hdds.heartbeat.interval")?,
+            heartbeat,
             safemode: Rules {
                 enabled: config.get_bool("hdds.scm.safemode.enabled")?,
                 min_datanodes: count("hdds.scm.safemode.min.datanode")?,

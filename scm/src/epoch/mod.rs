@@ -212,8 +212,11 @@ impl Epochs {
         let (has_peers, now) = (self.log.group().members().len() > 1, self.clock.monotonic());
         let mut expected: Vec<_> = self.store.model().datanodes().map(|it| it.id).collect();
         // The registry learns of the recorded datanodes only in the first pass.
-        expected
-            .retain(|id| self.nodes.silence(*id, now).is_none() || !self.cluster.is_silent(*id));
+        expected.retain(|id| {
+            self.nodes
+                .silence(*id, now)
+                .is_none_or(|it| it <= self.cluster.silence_limit())
+        });
         self.weigh(|evidence, leader| evidence.judge(leader, has_peers, &expected))
             .unwrap_or(Standing::Current)
     }

@@ -1,4 +1,7 @@
 //! Datanode health, derived from the time since the last heartbeat.
+//!
+//! A datanode is down once it is silent ([`super::Nodes::is_silent`]), and then gets no new work. The later stages only delay
+//! the reactions that copy data, which a reboot must not cause.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,7 +9,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Health {
     Healthy,
-    /// The datanode has missed heartbeats and gets no new pipelines or replicas.
+    /// The datanode has been silent for so long that its pipelines are replaced.
     Stale,
     /// The datanode's replicas count as lost.
     Dead,
@@ -29,9 +32,10 @@ impl fmt::Display for Health {
     }
 }
 
-/// Times without a heartbeat after which a datanode is stale or dead.
+/// Times without a heartbeat after which a datanode is silent, stale or dead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct HealthTimeouts {
+    pub(crate) silent: Duration,
     pub(crate) stale: Duration,
     pub(crate) dead: Duration,
 }
@@ -56,6 +60,7 @@ mod tests {
     #[test]
     fn health_follows_the_time_since_the_last_heartbeat() {
         let health_timeouts = HealthTimeouts {
+            silent: Duration::from_secs(2),
             stale: Duration::from_secs(5),
             dead: Duration::from_secs(10),
         };

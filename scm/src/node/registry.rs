@@ -81,6 +81,18 @@ struct RegistryState {
 }
 
 impl RegistryState {
+    /// A request can precede the first tick after a pause of SCM.
+    fn silence(&self, node: &Node, now: Duration) -> Duration {
+        now.saturating_sub(node.last_heartbeat + self.uptime.pause_before(now))
+    }
+
+    fn is_silent(&self, node: &Node, timeouts: HealthTimeouts, now: Duration) -> bool {
+        // A datanode may have a longer interval than SCM, such as during a change of that setting.
+        let report = node.report.as_ref().and_then(|(report, _)| report.as_ref());
+        let own = Duration::from_millis(report.map_or(0, |it| it.heartbeat_interval_ms));
+        node.health != Health::Healthy || self.silence(node, now) > timeouts.silent.max(own * 3)
+    }
+
     /// Marks the datanodes that have been silent since another one started at their address.
     fn find_replaced(&mut self) {
         let mut newest = HashMap::new();
@@ -336,13 +348,14 @@ impl Nodes {
     /// If all datanodes seem silent, this SCM was probably cut off from them. Their timeouts then start again.
     pub(crate) fn begin_term(&self, now: Duration) {
         let mut state = self.state.write();
-        let cut_off = state
-            .nodes
-            .values()
-            .all(|node| node.health != Health::Healthy);
+        let all = || state.nodes.values();
+        let cut_off = all().all(|node| state.is_silent(node, self.health_timeouts, now));
+        // A cut that has left one datanode healthy cannot explain a stale one.
+        let is_long = all().all(|node| node.health != Health::Healthy);
         for node in state.nodes.values_mut() {
             node.queue.reset();
-            if cut_off && !is_replaced(&node.details) {
+            if cut_off && (is_long || node.health == Health::Healthy) && !is_replaced(&node.details)
+            {
                 node.registered = node.registered.filter(|_| node.health != Health::Dead);
                 (node.last_heartbeat, node.health) = (now, Health::Healthy);
             }
@@ -494,9 +507,17 @@ impl Nodes {
             .map(|(id, _)| *id)
     }
 
-    /// Returns the time since a datanode's last heartbeat.
+    /// Returns the time since a datanode's last heartbeat, without pauses of SCM.
     pub(crate) fn silence(&self, id: DatanodeId, now: Duration) -> Option<Duration> {
-        Some(now.saturating_sub(self.state.read().nodes.get(&id)?.last_heartbeat))
+        let state = self.state.read();
+        Some(state.silence(state.nodes.get(&id)?, now))
+    }
+
+    /// Whether a datanode is down: it has missed a few heartbeats, or is stale, dead or unknown.
+    pub(crate) fn is_silent(&self, id: DatanodeId, now: Duration) -> bool {
+        let state = self.state.read();
+        let node = state.nodes.get(&id);
+        node.is_none_or(|node| state.is_silent(node, self.health_timeouts, now))
     }
 
     /// Returns the lowest number of working disks among these datanodes.
@@ -560,6 +581,7 @@ mod tests {
 
     fn nodes() -> Nodes {
         let health_timeouts = HealthTimeouts {
+            silent: Duration::from_secs(2),
             stale: Duration::from_secs(5),
             dead: Duration::from_secs(10),
         };
@@ -588,6 +610,20 @@ mod tests {
             failed,
             ..StorageReport::default()
         }
+    }
+
+    #[test]
+    fn neither_a_pause_nor_the_isolation_of_a_new_leader_makes_a_datanode_silent() {
+        let (nodes, at) = (nodes(), Duration::from_secs);
+        let silent = |now| [1, 2].map(|n| nodes.is_silent(node_id(n), at(now)));
+        register(&nodes, 1, Vec::new(), at(0));
+        register(&nodes, 2, Vec::new(), at(3));
+        assert_eq!(silent(60), [true, false], "paused");
+        nodes.begin_term(at(4));
+        assert_eq!(silent(4), [true, false]);
+        assert_eq!(silent(6), [true, true]);
+        nodes.begin_term(at(6));
+        assert_eq!(silent(6), [false, false]);
     }
 
     #[test]

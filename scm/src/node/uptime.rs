@@ -30,13 +30,20 @@ impl Uptime {
 
     /// Records that SCM is running. Returns the length of the pause that just ended, or zero.
     pub(super) fn tick(&mut self, now: Duration) -> Duration {
-        let gap = now.saturating_sub(self.last);
+        let pause = self.pause_before(now);
         self.last = self.last.max(now);
-        if gap <= self.max_gap {
-            return Duration::ZERO;
+        self.paused += pause;
+        pause
+    }
+
+    /// Returns the length of a pause that no tick has recorded yet, or zero.
+    pub(super) fn pause_before(&self, now: Duration) -> Duration {
+        let gap = now.saturating_sub(self.last);
+        if gap > self.max_gap {
+            gap
+        } else {
+            Duration::ZERO
         }
-        self.paused += gap;
-        gap
     }
 
     /// Returns the uptime, excluding pauses.

@@ -27,6 +27,8 @@ pub(crate) struct Candidates {
     all: Vec<DatanodeId>,
     /// How many of them, from the start, have room and keep up.
     fit: usize,
+    /// Those at the end, which are down.
+    silent: HashSet<DatanodeId>,
     /// All datanodes, sorted by id.
     views: Vec<NodeView>,
     /// How many members of a three-way pipeline may share a rack.
@@ -45,9 +47,20 @@ impl Candidates {
         Self {
             all,
             fit,
+            silent: HashSet::new(),
             views: Vec::new(),
             per_rack: Redundancy::THREE.nodes(),
         }
+    }
+
+    /// Marks the datanodes that are down. Must precede [`Self::in_racks`].
+    pub(crate) fn with_silent(mut self, silent: HashSet<DatanodeId>) -> Self {
+        self.fit = self.all[..self.fit]
+            .iter()
+            .filter(|id| !silent.contains(id))
+            .count();
+        self.all.sort_by_key(|id| silent.contains(id));
+        Self { silent, ..self }
     }
 
     /// Adds the racks. `views` are all datanodes, sorted by id.
@@ -98,12 +111,18 @@ pub(crate) struct NewPipeline {
 
 /// Returns the pipelines to create in addition to `alive`: a single-node pipeline per usable datanode, and three-way
 /// pipelines on the least loaded datanodes.
+///
+/// The pipelines of a silent datanode stay open for its return, and use up the limit of their other members. So live
+/// datanodes without any whole pipeline get one beyond the limit.
 pub(crate) fn plan<'a>(
     candidates: &Candidates,
     alive: impl Iterator<Item = &'a Pipeline>,
     limits: Limits,
 ) -> Vec<NewPipeline> {
-    let mut load = Load::of(alive);
+    let alive = Vec::from_iter(alive);
+    let is_silent = |id| candidates.silent.contains(&id);
+    let mut load = Load::of(alive.iter().copied());
+    let mut whole = Load::of(alive.into_iter().filter(|it| it.is_whole(is_silent)));
     let mut plans = Vec::new();
     if limits.ones {
         let alone = candidates
@@ -116,13 +135,14 @@ pub(crate) fn plan<'a>(
             leader: *node,
         }));
     }
-    while let Some(three) = next_three(
-        candidates,
-        candidates.for_threes(),
-        &load,
-        limits.three_per_node,
-    ) {
-        load.add(Redundancy::THREE, &three.members, Some(three.leader));
+    let (usable, limit) = (candidates.for_threes(), limits.three_per_node);
+    let live = Vec::from_iter(usable.iter().copied().filter(|id| !is_silent(*id)));
+    while let Some(three) = next_three(candidates, usable, &load, limit)
+        .or_else(|| next_three(candidates, &live, &whole, limit.min(1)))
+    {
+        for counts in [&mut load, &mut whole] {
+            counts.add(Redundancy::THREE, &three.members, Some(three.leader));
+        }
         plans.push(three);
     }
     plans
@@ -311,6 +331,52 @@ mod tests {
     fn threes(plans: &[NewPipeline]) -> Vec<&NewPipeline> {
         let three = |p: &&NewPipeline| p.replication == Redundancy::THREE;
         plans.iter().filter(three).collect()
+    }
+
+    /// Adds the pipelines that are due while these datanodes are silent, and returns their number.
+    fn extend(plans: &mut Vec<NewPipeline>, racks: &str, silent: &[u128]) -> usize {
+        let nodes = nodes(1..=racks.len() as u128)
+            .with_silent(silent.iter().copied().map(node_id).collect())
+            .in_racks(in_racks(racks));
+        let new = plan(&nodes, existing(plans).iter(), LIMITS);
+        assert!(
+            new.iter()
+                .flat_map(|it| &it.members)
+                .all(|id| !nodes.silent.contains(id))
+        );
+        plans.extend_from_slice(&new);
+        new.len()
+    }
+
+    #[test]
+    fn the_survivors_of_a_rack_get_whole_pipelines_once() {
+        for (racks, lost, added) in [
+            ("aaabbb", 3, 1),
+            ("aaabbbccc", 3, 2),
+            ("aaaaaaaaabbbbbbbbb", 9, 3),
+            ("abc", 1, 0),
+        ] {
+            let (mut plans, lost) = (Vec::new(), Vec::from_iter(1..=lost));
+            extend(&mut plans, racks, &[]);
+            assert_eq!(extend(&mut plans, racks, &lost), added, "{racks}");
+            assert_eq!(extend(&mut plans, racks, &lost), 0, "{racks}");
+            assert_eq!(extend(&mut plans, racks, &[]), 0, "{racks}");
+        }
+    }
+
+    #[test]
+    fn rolling_restarts_add_pipelines_only_to_a_small_cluster_and_only_once() {
+        for size in 3..=30 {
+            let (mut plans, racks) = (Vec::new(), "a".repeat(size));
+            extend(&mut plans, &racks, &[]);
+            let mut restart_all = || -> usize {
+                (1..=size as u128)
+                    .map(|n| extend(&mut plans, &racks, &[n]))
+                    .sum()
+            };
+            assert!(restart_all() <= if size < 6 { 2 } else { 0 }, "{size}");
+            assert_eq!(restart_all(), 0, "{size}");
+        }
     }
 
     #[test]

@@ -40,6 +40,16 @@ impl Pipeline {
         self.replication.scheme().is_some()
     }
 
+    /// Whether it can commit without the members that are down.
+    pub(crate) fn has_quorum(&self, is_down: impl Fn(DatanodeId) -> bool) -> bool {
+        self.members.iter().filter(|id| !is_down(**id)).count() >= self.replication.quorum()
+    }
+
+    /// Whether no member is down.
+    pub(crate) fn is_whole(&self, is_down: impl Fn(DatanodeId) -> bool) -> bool {
+        !self.members.iter().copied().any(is_down)
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         self.state == PipelineState::PipelineOpen
     }

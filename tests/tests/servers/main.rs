@@ -22,6 +22,7 @@ mod garbage;
 mod identities;
 mod installation;
 mod layouts;
+mod lost_rack;
 mod maintenance;
 mod min_replication;
 mod monitoring;

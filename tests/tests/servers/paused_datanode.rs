@@ -236,7 +236,8 @@ fn a_writer_waits_while_two_of_three_datanodes_are_paused() {
         let log = cluster.log(Daemon::Mount);
         let lost = log
             .matches("block write failed: retrying on a new block")
-            .count();
+            .count()
+            + log.matches("no block is available: retrying").count();
         assert!(
             writer.try_wait().unwrap().is_none(),
             "the write returned without a quorum"

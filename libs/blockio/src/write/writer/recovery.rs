@@ -1,5 +1,6 @@
 //! The writer's response to a failed block or allocation: the chunks to repeat, the pauses, and the deadlines.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -183,6 +184,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
         if !retries || A::is_fatal(&error) {
             return Err(error);
         }
+        tracing::info!(%error, "no block is available: retrying");
         self.record_failure(error, false)
     }
 
@@ -227,7 +229,7 @@ impl<A: BlockAllocator> BlockWriter<A> {
     }
 }
 
-/// Resolves when the quorum of `block` hangs while another pipeline responds. Without one, the calls keep waiting: the
+/// Resolves when the quorum of `block` hangs while that of another pipeline responds. Without one, the calls keep waiting: the
 /// hang may be that of the client's own link.
 ///
 /// The `awaited` member must hang too. The others get only probes from this client, which a full link can delay.
@@ -251,11 +253,9 @@ async fn find_successor(
             Some(since) => tokio::time::sleep_until(since + SUCCESSOR_INTERVAL).await,
             None => tokio::time::sleep(SUCCESSOR_INTERVAL).await,
         }
-        let spare = block.members.len() - block.quorum();
-        if awaited.responds().await || datanodes.find_down(&block.members).await.len() <= spare {
+        if awaited.responds().await || has_quorum(datanodes, &block).await {
             continue;
         }
-        datanodes.exclude_while_down(&block.members);
         let healthy = open
             .iter()
             .position(|it| it.pipeline != block.pipeline && !datanodes.exclude_list.has(it));
@@ -265,14 +265,42 @@ async fn find_successor(
             // It is the writer's next block.
             allocator.put_back(successor.clone());
             successor
+        } else if let Some(successor) = promote_spare(datanodes, allocator, &block).await {
+            successor
         } else {
             continue;
         };
-        if !datanodes.find_down(&successor.members).await.is_empty() {
-            datanodes.exclude_while_down(&successor.members);
-        } else if !awaited.responds().await {
+        if has_quorum(datanodes, &successor).await && !awaited.responds().await {
             let what = format!("pipeline {}", block.pipeline);
             return BlockError::unavailable(what, "no quorum responds to liveness probes");
         }
     }
+}
+
+/// Probes the members of `block`, and excludes those that are down.
+async fn has_quorum(datanodes: &Arc<Datanodes>, block: &LocatedBlock) -> bool {
+    let down = datanodes.find_down(&block.members).await.len();
+    if down > 0 {
+        datanodes.exclude_while_down(&block.members);
+    }
+    block.members.len() - down >= block.quorum()
+}
+
+/// Makes a preallocated block with a live quorum the writer's next. Just after the loss of a rack, no pipeline is whole.
+async fn promote_spare(
+    datanodes: &Arc<Datanodes>,
+    allocator: &impl BlockAllocator,
+    hung: &LocatedBlock,
+) -> Option<Arc<LocatedBlock>> {
+    let mut tried = HashSet::from([hung.pipeline.clone()]);
+    for spare in allocator.spares() {
+        if tried.insert(spare.pipeline.clone())
+            && has_quorum(datanodes, &spare).await
+            && allocator.take_spare(&spare)
+        {
+            allocator.put_back(spare.clone());
+            return Some(spare);
+        }
+    }
+    None
 }
