@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 use ozone_common::config::Config;
-use ozone_proto::scm::Survey;
+use ozone_proto::scm::{ServiceState, Survey};
 use ozone_recon::cluster::{Observation, Service as Group};
-use ozone_recon::hosts::{data_obstacles, host_of, quorum_obstacle};
+use ozone_recon::hosts::{self, DATANODE, data_obstacles, host_of, quorum_obstacle};
 use ozone_scm::{AdminClient, ScmOptions};
 use serde_json::json;
 
@@ -109,6 +109,18 @@ pub(in crate::host) fn of_own(
         return Ok(Vec::new());
     };
     answer.context("the managers have not answered in time")?
+}
+
+/// Returns the addresses of the hosts whose datanodes send heartbeats. Fails if no SCM leads.
+pub(in crate::host) fn hosts_with_running_datanodes(manager: &Host) -> Result<Vec<String>> {
+    let seen = block_on(Fleet::connect(manager.config.clone())?.observe())?;
+    ensure!(seen.scm().is_some(), "no SCM leads: see `ozone doctor`");
+    let mut hosts = hosts::list(&seen);
+    hosts.retain(|host| {
+        let mut services = host.services.iter();
+        services.any(|it| it.name == DATANODE && it.state() == ServiceState::Up)
+    });
+    Ok(hosts.into_iter().map(|it| it.address).collect())
 }
 
 /// Returns the UUID of this host's datanode, and a survey of its stop.

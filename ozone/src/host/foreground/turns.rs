@@ -2,7 +2,7 @@
 //!
 //! Kubernetes replaces one manager and one datanode at the same moment, and `ozone host ok-to-stop` would agree to both.
 //! So each first reports that it is leaving, and only then asks the others: at least one of the two sees the other. A
-//! datanode that sees a manager yields, and a manager that sees a datanode waits until it has yielded or is back.
+//! datanode that sees a manager yields, and a manager that sees a datanode waits until it has yielded, is back or is down.
 
 use std::time::{Duration, Instant};
 
@@ -54,7 +54,13 @@ fn check(declared: &Declaration, host: &Host) -> Result<()> {
         return Ok(());
     }
     ensure!(absent.is_empty(), "{} must return first", absent.join(", "));
-    for datanode in declared.datanodes()? {
+    let mut datanodes = declared.datanodes()?;
+    if !datanodes.is_empty() {
+        // A datanode that is down may never return, and the check below does not count on its copies.
+        let running = fleet::stop::hosts_with_running_datanodes(host)?;
+        datanodes.retain(|it| running.contains(it));
+    }
+    for datanode in datanodes {
         let seen = phase(Kind::Datanode, datanode.as_str());
         ensure!(
             matches!(seen, Some(Phase::Ready | Phase::Yielding)),

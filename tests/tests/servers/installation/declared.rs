@@ -260,3 +260,37 @@ fn the_first_of_three_managers_rejoins_with_an_empty_volume_and_stops_in_turn() 
     hosts.run(1, "kill $(cat /srv/pid)");
     hosts.eventually(2, "grep -x 0 /srv/status");
 }
+
+#[test]
+fn a_manager_stops_without_waiting_for_a_dead_datanode() {
+    let mut hosts = Hosts::new(4);
+    let (managers, datanode) = ([1, 2, 3].map(address).join(","), address(4));
+    let options = |host, rest| format!("--managers {managers} --address {} {rest}", address(host));
+    let of_manager =
+        "--datanodes /srv/datanodes --auto-create --set ozone.scm.stale.node.interval=15s";
+    let variables = format!("{KEY} {}", secrets(&["MANAGER", "DATANODE"]));
+    for host in 1..=3 {
+        hosts.run(host, &format!("echo {datanode} >/srv/datanodes"));
+        start(&hosts, host, &variables, &options(host, of_manager));
+    }
+    start(
+        &hosts,
+        4,
+        &secrets(&["DATANODE"]),
+        &options(4, "--kind datanode"),
+    );
+    (1..=4).for_each(|host| wait_until_ready(&hosts, host));
+
+    hosts.crash(4);
+    hosts.eventually(
+        2,
+        &format!("{AS_USER} ozone host list | grep '^{datanode} *down'"),
+    );
+    hosts.eventually(2, &format!("{AS_USER} ozone host ok-to-stop"));
+    hosts.eventually(2, &format!("{} && kill $(cat /srv/pid)", probe("ready")));
+    hosts.eventually(2, "grep -x 0 /srv/status");
+    hosts.run(
+        2,
+        &format!("! grep -F '{datanode} must return first' /srv/errors"),
+    );
+}
