@@ -8,6 +8,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use ozone_client::ClientConfig;
 use ozone_common::audit::AuditLog;
 use ozone_common::config::Config;
+use ozone_common::config::public::Endpoint;
 use ozone_common::http::{Health, HttpServer, Monitoring, TLS_KEY, health_check};
 use ozone_common::net::Net;
 use ozone_common::supervisor;
@@ -21,7 +22,7 @@ use crate::cluster::Probe;
 use crate::events::EventLog;
 use crate::mirror::{Mirror, MirrorError};
 use crate::recon::Recon;
-use crate::web::{self, App, KeyCache, Sessions};
+use crate::web::{self, App, KeyCache, Sessions, SignOuts};
 
 const ADDRESS_KEY: &str = "ozone.recon.http-address";
 /// How long a request of the console waits for the OM.
@@ -43,6 +44,7 @@ struct Opened {
     mirror: (Mirror, ozone_proto::monitor::FollowRequest),
     events: EventLog,
     keys: Arc<KeyCache>,
+    sign_outs: Arc<SignOuts>,
 }
 
 /// Reads the credentials, resolves the address and opens the copy. Blocks.
@@ -67,6 +69,7 @@ fn open(config: &Config) -> Result<Opened, ReconError> {
     Ok(Opened {
         events: EventLog::open(&dir, client.clock.wall_ms()),
         keys: Arc::new(KeyCache::open(&dir)),
+        sign_outs: Arc::new(SignOuts::open(&dir)),
         mirror: (mirror, position),
         client,
         address,
@@ -98,6 +101,7 @@ impl ReconServer {
                 mirror,
                 events,
                 keys,
+                sign_outs,
             } = opened.map_err(|error| ReconError::Listen(error.to_string()))??;
             let probe = Probe::new(&config, &client)?;
             let net = web_net(&config, net).await?;
@@ -106,8 +110,10 @@ impl ReconServer {
                 recon: recon.clone(),
                 secure,
                 has_tls: config.get_bool(TLS_KEY)?,
+                public_url: Endpoint::Console.url(&config)?,
                 proxies: Proxies::from_config(&config)?,
                 keys: keys.clone(),
+                sign_outs: sign_outs.clone(),
                 shares: Default::default(),
                 sessions: Sessions::new(config.get_duration("ozone.recon.session.lifetime")?),
                 audit: AuditLog::open(&config, ("recon", "ReconAudit"), address.port()).await?,
@@ -138,7 +144,7 @@ impl ReconServer {
             let loops = AbortOnDropHandle::new(supervisor::spawn("recon", async move {
                 // With security off, the diagnosis needs no sign-in.
                 let keys = OptionFuture::from(secure.then(|| keys.follow(&running)));
-                tokio::join!(running.clone().run(), keys);
+                tokio::join!(running.clone().run(), keys, sign_outs.deliver(&running));
             }));
             Ok(Self { recon, http, loops })
         })

@@ -47,6 +47,8 @@ pub enum Daemon {
     Scm,
     /// `ozone recon`, which only [`Daemons::start_one`] starts.
     Recon,
+    /// A further `ozone recon`, to which [`Daemons::spawn_with`] gives its own address and directory.
+    SecondRecon,
 }
 
 impl fmt::Display for Daemon {
@@ -58,6 +60,7 @@ impl fmt::Display for Daemon {
             Self::Datanode(n) => write!(f, "datanode-{n}"),
             Self::Scm => f.write_str("scm"),
             Self::Recon => f.write_str("recon"),
+            Self::SecondRecon => f.write_str("recon2"),
         }
     }
 }
@@ -359,7 +362,7 @@ impl Daemons {
         match daemon {
             Daemon::Scm => self.command(&["scm"]),
             Daemon::Om => self.command(&["om"]),
-            Daemon::Recon => self.command(&["recon"]),
+            Daemon::Recon | Daemon::SecondRecon => self.command(&["recon"]),
             Daemon::OmNode(n) => self.om_command(n, &[]),
             Daemon::Datanode(n) => {
                 let mut command = self.command(&["datanode"]);
@@ -420,7 +423,7 @@ impl Daemons {
             .spawn()
             .expect("the binary starts");
         self.running.insert(daemon, child);
-        if !matches!(daemon, Daemon::Mount | Daemon::Recon) {
+        if !matches!(daemon, Daemon::Mount | Daemon::Recon | Daemon::SecondRecon) {
             self.servers.insert(daemon);
         }
     }
@@ -481,7 +484,9 @@ impl Daemons {
             Daemon::Recon => self.property("ozone.recon.http-address"),
             Daemon::OmNode(n) => self.om_property("ozone.om.http-address", n),
             Daemon::Datanode(n) => &self.datanodes[n - 1][0].1,
-            Daemon::Mount => panic!("a mount has no HTTP server"),
+            Daemon::Mount | Daemon::SecondRecon => {
+                panic!("the site file has no HTTP port of {daemon}")
+            }
         };
         let port = address.rsplit(':').next().expect("a port");
         port.parse().expect("a number")

@@ -9,7 +9,7 @@ use ozone_proto::om::{
     DeleteKeyRequest, DeleteObjectsRequest, GetKeyInfoRequest, GetS3SecretRequest, KeyArgs,
     KeyInfo, ListObjectsRequest, ListObjectsResponse, LookupS3SecretRequest,
     LookupS3SecretResponse, PutKeyRequest, PutKeyResponse, ReadKeyRequest, RevokeS3SecretRequest,
-    SetS3SecretRequest,
+    SetS3SecretRequest, SignOutRequest,
 };
 use ozone_proto::settings::LockChange;
 use ozone_proto::version;
@@ -251,6 +251,15 @@ impl Objects {
             kerberos_id: user.to_owned(),
         };
         call!(self, RevokeS3SecretRequest, RevokeS3SecretResponse, request).map(drop)
+    }
+
+    /// Ends a console session of a key on all Recons. Needs an administrator.
+    pub async fn sign_out(&self, access_id: &str, console_session: u64) -> Result<()> {
+        let request = SignOutRequest {
+            access_id: access_id.to_owned(),
+            console_session,
+        };
+        call!(self, SignOut, SignOut, request).map(drop)
     }
 
     /// Returns the secret for verifying a user's signatures, and the limits of its key.

@@ -13,6 +13,7 @@ pub mod prefixes;
 mod quota;
 mod range_set;
 mod redundancy;
+pub mod sign_outs;
 
 pub use acl::PosixAcl;
 pub use key_kind::KeyKind;

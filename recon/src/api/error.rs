@@ -15,7 +15,7 @@ use crate::mirror::MirrorError;
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct ApiError {
-    status: StatusCode,
+    pub(crate) status: StatusCode,
     message: String,
 }
 

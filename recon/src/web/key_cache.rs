@@ -10,9 +10,7 @@ use ozone_proto::monitor::{InspectRequest, KeyReport};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use uuid::Uuid;
 
-use super::visitor::equal;
 use crate::api::{Result, within_deadline};
 use crate::recon::Recon;
 use crate::state_file::StateFile;
@@ -23,16 +21,18 @@ const MIN_PAUSE: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-struct CachedKey {
-    user: String,
-    salt: String,
-    digest: String,
+pub(super) struct CachedKey {
+    pub(super) user: String,
+    /// The access id, so that all Recons have the same digest. Release 0.5.0 has stored a random one.
+    pub(super) salt: String,
+    pub(super) digest: String,
+    pub(super) signed_out: Option<Vec<u64>>,
     /// Not stored, because it is an unsalted hash.
     #[serde(skip)]
     revision: Option<u64>,
 }
 
-fn digest(salt: &str, secret: &str) -> String {
+pub(super) fn digest(salt: &str, secret: &str) -> String {
     STANDARD.encode(
         Sha256::new()
             .chain_update(salt)
@@ -44,13 +44,16 @@ fn digest(salt: &str, secret: &str) -> String {
 async fn fetch(recon: &Recon, key: &KeyReport) -> Result<Option<CachedKey>> {
     let objects = recon.client().await?.objects();
     let found = objects.lookup_s3_secret(&key.access_id).await?;
-    let salt = Uuid::new_v4().simple().to_string();
+    let salt = key.access_id.clone();
+    let is_final = found.records_sign_outs();
     let secret = found.secret_key.filter(|_| found.policy.is_none());
     Ok(secret.map(|secret| CachedKey {
         user: found.user.unwrap_or_else(|| key.access_id.clone()),
         digest: digest(&salt, &secret),
         salt,
-        revision: Some(key.revision),
+        signed_out: is_final.then_some(found.signed_out),
+        // The finalization changes no revision.
+        revision: is_final.then_some(key.revision),
     }))
 }
 
@@ -68,10 +71,9 @@ impl KeyCache {
         Self { file, keys }
     }
 
-    /// Returns the administrator that had this key at the last refresh.
-    pub(super) fn owner(&self, access_id: &str, secret: &str) -> Option<String> {
-        let key = self.keys.lock().get(access_id)?.clone();
-        equal(&key.digest, &digest(&key.salt, secret)).then_some(key.user)
+    /// Returns the key, if an administrator had it at the last refresh.
+    pub(super) fn get(&self, access_id: &str) -> Option<CachedKey> {
+        self.keys.lock().get(access_id).cloned()
     }
 
     /// Keeps the cache current. Never returns.

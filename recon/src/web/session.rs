@@ -1,7 +1,7 @@
 //! Sign-in with a console key or an S3 key (docs/operations/monitoring.md).
 //!
 //! A browser gets a session cookie, and a token that each change must repeat in a header. A tool sends the key with each
-//! request, by basic authentication.
+//! request, by basic authentication. A session is valid on every Recon: its [cookie] is signed, and the OM records its sign-out.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,13 +10,12 @@ use std::time::{Duration, Instant};
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum_extra::extract::cookie::{Cookie, CookieJar, SameSite};
 use base64::Engine;
-use futures::future::OptionFuture;
 use ozone_common::audit::Event;
 use ozone_common::caller::Caller;
-use ozone_model::KeyKind;
+use ozone_model::{KeyKind, sign_outs};
 use ozone_proto::monitor::{StandingRequest, StandingResponse};
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -25,13 +24,15 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::App;
-use super::visitor::{User, Visitor, equal, unauthorized};
+use super::cookie::{self, SignedCookie};
+use super::key_cache::{CachedKey, digest};
+use super::visitor::{User, Visitor, equal, unauthorized, unconfirmed};
 use crate::api::openapi::{Route, SESSION_COOKIE, Verb};
 use crate::api::replies::{Json, SessionInfo};
 use crate::api::{Result, parse_body, within_deadline};
 use crate::cluster::Service;
 
-/// How long a session lasts after its key was deleted or its user has lost a role.
+/// How long a session lasts after its key was deleted, its user has lost a role, or it has signed out at another Recon.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a request waits for that check. The console must stay usable while the OM hangs.
 const RECHECK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -49,10 +50,42 @@ pub(super) struct Key {
     pub(super) secret: String,
 }
 
-impl Key {
-    fn is_limited(&self, app: &App) -> bool {
-        app.secure && KeyKind::of(&self.access_key) != Some(KeyKind::Console)
+/// A visitor's evidence that it has a key.
+#[derive(Clone, Copy)]
+enum Proof<'a> {
+    Secret(&'a Key),
+    Cookie(&'a SignedCookie<'a>),
+}
+
+impl<'a> Proof<'a> {
+    fn access_key(self) -> &'a str {
+        match self {
+            Self::Secret(key) => &key.access_key,
+            Self::Cookie(cookie) => &cookie.access_key,
+        }
     }
+
+    fn fits_secret(self, secret: &str) -> bool {
+        match self {
+            Self::Secret(key) => equal(secret, &key.secret),
+            Self::Cookie(cookie) => cookie.fits_secret(secret),
+        }
+    }
+
+    fn fits_cache(self, cached: &CachedKey) -> bool {
+        match self {
+            Self::Secret(key) => equal(&cached.digest, &digest(&cached.salt, &key.secret)),
+            Self::Cookie(cookie) => cookie.fits_digest(&cached.digest),
+        }
+    }
+
+    fn has_ended(self, signed_out: Option<&[u64]>) -> bool {
+        matches!(self, Self::Cookie(cookie) if signed_out.is_none_or(|it| sign_outs::covers(it, cookie.session)))
+    }
+}
+
+fn is_limited(app: &App, access_key: &str) -> bool {
+    app.secure && KeyKind::of(access_key) != Some(KeyKind::Console)
 }
 
 /// A cookie must never name the session of a tool: that would test a secret without the delay and the audit line.
@@ -65,19 +98,17 @@ enum SessionId {
 #[derive(Clone)]
 struct Session {
     user: User,
-    token: String,
+    /// The key that was shown to this Recon. `None` if the session began at another.
+    key: Option<Key>,
     began: Instant,
     checked: Instant,
 }
 
-fn random_text() -> String {
-    Uuid::new_v4().simple().to_string()
-}
-
-/// Returns `None` if the key is wrong, and an error if the OM cannot tell.
-async fn verify(app: &App, key: &Key) -> Result<Option<User>> {
-    let fits = |secret: &str| equal(secret, &key.secret);
-    verify_by(app, &key.access_key, &fits).await
+/// Returns `None` if the proof is wrong or has ended, and an error if the OM cannot tell.
+async fn verify(app: &App, proof: Proof<'_>) -> Result<Option<User>> {
+    let fits = |secret: &str| proof.fits_secret(secret);
+    let user = verify_by(app, proof.access_key(), &fits).await?;
+    Ok(user.filter(|it| !proof.has_ended(it.signed_out.as_deref())))
 }
 
 /// Like [`verify`], for any proof of the secret.
@@ -99,6 +130,7 @@ pub(super) async fn verify_by(
         }
         found => found?,
     };
+    let signed_out = found.records_sign_outs().then_some(found.signed_out);
     let Some(secret) = found.secret_key else {
         return Ok(None);
     };
@@ -123,9 +155,9 @@ pub(super) async fn verify_by(
     Ok(Some(User {
         caller,
         standing,
-        is_cached: false,
-        is_limited: key.is_limited(app),
-        key,
+        signed_out,
+        is_limited: is_limited(app, access_key),
+        key: Some(key),
     }))
 }
 
@@ -134,33 +166,47 @@ fn has_leader(app: &App) -> bool {
 }
 
 /// Like [`verify`], but accepts the cached key of an administrator if the OM cannot tell.
-async fn verify_or_use_cache(app: &App, key: &Key) -> Result<Option<User>> {
-    let Some(owner) = app.keys.owner(&key.access_key, &key.secret) else {
-        return verify(app, key).await;
-    };
-    if has_leader(app)
-        && let Ok(verdict) = verify(app, key).await
-    {
-        return Ok(verdict);
+async fn verify_or_use_cache(app: &App, proof: Proof<'_>) -> Result<Option<User>> {
+    let cached = app
+        .keys
+        .get(proof.access_key())
+        .filter(|it| proof.fits_cache(it));
+    // A browser repeats its cookie with each request, and none must wait for an absent OM.
+    if has_leader(app) || (cached.is_none() && matches!(proof, Proof::Secret(_))) {
+        let verdict = verify(app, proof).await;
+        if verdict.is_ok() || cached.is_none() {
+            return verdict;
+        }
+    }
+    let CachedKey {
+        user, signed_out, ..
+    } = cached.ok_or_else(unconfirmed)?;
+    if proof.has_ended(signed_out.as_deref()) {
+        return Ok(None);
     }
     Ok(Some(User {
-        caller: ozone_kv::blocking(move || Caller::named(&owner)).await?,
+        caller: ozone_kv::blocking(move || Caller::named(&user)).await?,
         standing: StandingResponse {
             administrator: true,
             reads_all: false,
         },
-        is_cached: true,
-        is_limited: key.is_limited(app),
-        key: key.clone(),
+        signed_out,
+        is_limited: is_limited(app, proof.access_key()),
+        key: None,
     }))
 }
 
 /// Like [`verify_or_use_cache`], with a line in the audit log, and a wrong key is an error.
-async fn require(app: &App, key: &Key) -> Result<User> {
-    let wrong =
-        "the key is wrong or temporary: `ozone s3 createkey --console` makes a permanent one";
-    let (action, check) = (("SIGN_IN", json!({})), verify_or_use_cache(app, key));
-    audited(app, action, &key.access_key, wrong, check).await
+async fn require(app: &App, proof: Proof<'_>) -> Result<User> {
+    let (op, wrong) = match proof {
+        Proof::Secret(_) => (
+            "SIGN_IN",
+            "the key is wrong or temporary: `ozone s3 createkey --console` makes a permanent one",
+        ),
+        Proof::Cookie(_) => ("RESUME_SESSION", "the session has ended: sign in again"),
+    };
+    let check = verify_or_use_cache(app, proof);
+    audited(app, (op, json!({})), proof.access_key(), wrong, check).await
 }
 
 /// Runs the check of a key with a line in the audit log. A wrong key gets the message `wrong`, after a delay.
@@ -211,14 +257,12 @@ fn basic_key(headers: &HeaderMap) -> Option<Key> {
     })
 }
 
-fn session_id(headers: &HeaderMap) -> Option<SessionId> {
+fn cookie_of(headers: &HeaderMap) -> Option<String> {
     let cookies = CookieJar::from_headers(headers);
-    Some(SessionId::Browser(
-        cookies.get(SESSION_COOKIE)?.value().to_owned(),
-    ))
+    Some(cookies.get(SESSION_COOKIE)?.value().to_owned())
 }
 
-/// The sessions by id. They end with the process.
+/// The sessions that this process has verified.
 pub(crate) struct Sessions {
     lifetime: Duration,
     open: Mutex<HashMap<SessionId, Session>>,
@@ -239,64 +283,110 @@ impl Sessions {
         headers: &HeaderMap,
         is_change: bool,
     ) -> Result<Visitor> {
+        // A tool has a session too, so that Prometheus still gets the findings while no OM leads.
+        if let Some(key) = basic_key(headers) {
+            let id = SessionId::Tool(key.clone());
+            return match self.resume(app, &id, None, is_change).await {
+                Some(visitor) => Ok(visitor),
+                None => {
+                    Ok(self.begin(app, id, require(app, Proof::Secret(&key)).await?, Some(key)))
+                }
+            };
+        }
+        let guest = Visitor::guest(app);
+        let Some(text) = cookie_of(headers) else {
+            return Ok(guest);
+        };
+        let (id, signed) = (SessionId::Browser(text.clone()), SignedCookie::parse(&text));
+        if signed.as_ref().is_some_and(|it| self.has_ended(app, it)) {
+            return Ok(guest);
+        }
+        let resumed = self.resume(app, &id, signed.as_ref(), is_change).await;
+        let visitor = match (resumed, &signed) {
+            (Some(visitor), _) => visitor,
+            (None, None) => return Ok(guest),
+            (None, Some(cookie)) => match require(app, Proof::Cookie(cookie)).await {
+                Ok(user) => self.begin(app, id, user, None),
+                Err(error) => {
+                    return Ok(Visitor {
+                        is_unconfirmed: error.status != StatusCode::UNAUTHORIZED,
+                        ..guest
+                    });
+                }
+            },
+        };
+        Ok(Visitor {
+            token: Some(cookie::csrf_token(&text)?),
+            ..visitor
+        })
+    }
+
+    /// Whether the end of a session is known without an OM.
+    fn has_ended(&self, app: &App, cookie: &SignedCookie<'_>) -> bool {
+        let cached = app
+            .keys
+            .get(&cookie.access_key)
+            .and_then(|it| it.signed_out);
+        cookie.age(app.recon.now_ms()) >= self.lifetime
+            || app.sign_outs.is_unsent(cookie)
+            || cached.is_some_and(|it| sign_outs::covers(&it, cookie.session))
+    }
+
+    /// Returns the visitor of a known session that has not ended. Each request checks the key until one check has
+    /// succeeded, and so does each change.
+    async fn resume(
+        &self,
+        app: &App,
+        id: &SessionId,
+        cookie: Option<&SignedCookie<'_>>,
+        is_change: bool,
+    ) -> Option<Visitor> {
         let timeout = if is_change {
             CHANGE_TIMEOUT
         } else {
             RECHECK_TIMEOUT
         };
-        let guest = Visitor::guest(app);
-        let Some(key) = basic_key(headers) else {
-            let id = session_id(headers);
-            let resumed = OptionFuture::from(id.as_ref().map(|id| self.resume(app, id, timeout)));
-            return Ok(resumed.await.flatten().unwrap_or(guest));
-        };
-        // A tool has a session too, so that Prometheus still gets the findings while no OM leads.
-        let id = SessionId::Tool(key.clone());
-        if let Some(visitor) = self.resume(app, &id, timeout).await {
-            return Ok(Visitor {
-                token: None,
-                ..visitor
-            });
-        }
-        let user = require(app, &key).await?;
-        self.begin(id, user.clone());
-        Ok(Visitor {
-            is_unconfirmed: user.is_cached,
-            user: Some(user),
-            ..guest
-        })
-    }
-
-    /// Returns the visitor of a session that has not ended. Each request checks the key until one check has succeeded.
-    async fn resume(&self, app: &App, id: &SessionId, timeout: Duration) -> Option<Visitor> {
         let is_alive = |session: &&Session| session.began.elapsed() < self.lifetime;
         let mut session = self.open.lock().get(id).filter(is_alive)?.clone();
         let (asked, mut is_unconfirmed) = (Instant::now(), false);
-        let is_due = session.user.is_cached || session.checked.elapsed() >= RECHECK_INTERVAL;
+        let is_due =
+            is_change || session.user.is_cached() || session.checked.elapsed() >= RECHECK_INTERVAL;
         if is_due && !has_leader(app) {
             is_unconfirmed = true;
         } else if is_due {
-            let verdict = tokio::time::timeout(timeout, verify(app, &session.user.key)).await;
+            let proof = match cookie {
+                Some(cookie) => Proof::Cookie(cookie),
+                None => Proof::Secret(session.key.as_ref()?),
+            };
+            let verdict = tokio::time::timeout(timeout, verify(app, proof)).await;
             match verdict {
                 Ok(Ok(Some(user))) => {
                     (session.user, session.checked) = (user, asked);
                     self.open.lock().get_mut(id)?.clone_from(&session);
                 }
-                Ok(Ok(None)) => return self.open.lock().remove(id).and(None),
+                Ok(Ok(None)) => {
+                    self.end(app, id, cookie).await;
+                    return None;
+                }
                 _ => is_unconfirmed = true,
             }
         }
         Some(Visitor {
             user: Some(session.user),
-            token: Some(session.token),
             is_unconfirmed,
             ..Visitor::guest(app)
         })
     }
 
-    /// Returns the token of the new session.
-    fn begin(&self, id: SessionId, user: User) -> String {
-        let token = random_text();
+    /// Ends a verified session for good: `ozone user enable` does not revive it.
+    async fn end(&self, app: &App, id: &SessionId, cookie: Option<&SignedCookie<'_>>) {
+        self.open.lock().remove(id);
+        if let Some(cookie) = cookie {
+            app.sign_outs.add(cookie).await;
+        }
+    }
+
+    fn begin(&self, app: &App, id: SessionId, user: User, key: Option<Key>) -> Visitor {
         let mut open = self.open.lock();
         open.retain(|_, session| session.began.elapsed() < self.lifetime);
         let own = open
@@ -313,13 +403,17 @@ impl Sessions {
         open.insert(
             id,
             Session {
-                user,
-                token: token.clone(),
+                user: user.clone(),
+                key,
                 began: now,
                 checked: now,
             },
         );
-        token
+        Visitor {
+            is_unconfirmed: user.is_cached(),
+            user: Some(user),
+            ..Visitor::guest(app)
+        }
     }
 }
 
@@ -344,37 +438,49 @@ async fn sign_in(
     body: Bytes,
 ) -> Result<(CookieJar, Json<SessionInfo>)> {
     let key: Key = parse_body(&body)?;
-    let (user, id) = (require(&app, &key).await?, random_text());
-    let token = app
-        .sessions
-        .begin(SessionId::Browser(id.clone()), user.clone());
+    let user = require(&app, Proof::Secret(&key)).await?;
+    let text = match user.signed_out {
+        Some(_) => cookie::issue(&key, app.recon.now_ms())?,
+        // Other Recons could not learn of the sign-out, so they must not accept the session.
+        None => Uuid::new_v4().simple().to_string(),
+    };
+    let id = SessionId::Browser(text.clone());
+    let visitor = Visitor {
+        token: Some(cookie::csrf_token(&text)?),
+        ..app.sessions.begin(&app, id, user, Some(key))
+    };
     let is_encrypted = app.has_tls
         || headers
             .get("x-forwarded-proto")
             .is_some_and(|scheme| scheme == "https");
-    let cookie = Cookie::build((SESSION_COOKIE, id))
+    let cookie = Cookie::build((SESSION_COOKIE, text))
         .path("/")
         .http_only(true)
         .same_site(SameSite::Strict)
         .secure(is_encrypted);
-    let visitor = Visitor {
-        user: Some(user),
-        token: Some(token),
-        ..Visitor::guest(&app)
-    };
     Ok((CookieJar::new().add(cookie), Json(visitor.session())))
 }
 
 async fn sign_out(
     State(app): State<Arc<App>>,
+    Extension(visitor): Extension<Visitor>,
     headers: HeaderMap,
-) -> (CookieJar, Json<SessionInfo>) {
-    if let Some(id) = session_id(&headers) {
-        app.sessions.open.lock().remove(&id);
+) -> Result<(CookieJar, Json<SessionInfo>)> {
+    if visitor.user.is_none() && visitor.is_unconfirmed {
+        return Err(unconfirmed());
+    }
+    // Only a verified cookie has a token.
+    if let Some(text) = cookie_of(&headers).filter(|_| visitor.token.is_some()) {
+        let (id, signed) = (SessionId::Browser(text.clone()), SignedCookie::parse(&text));
+        app.sessions.end(&app, &id, signed.as_ref()).await;
+        if !visitor.is_unconfirmed {
+            // After a failure, the delivery continues in the background.
+            let _ = tokio::time::timeout(CHANGE_TIMEOUT, app.sign_outs.send(&app.recon)).await;
+        }
     }
     let removal = Cookie::build(SESSION_COOKIE).path("/").removal();
-    (
+    Ok((
         CookieJar::new().add(removal),
         Json(Visitor::guest(&app).session()),
-    )
+    ))
 }

@@ -5,18 +5,15 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hmac::{Hmac, KeyInit, Mac};
 use ozone_common::audit::shortened;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use sha2::Sha256;
 
-use super::visitor::{Visitor, equal, unauthorized};
+use super::visitor::{Visitor, equal, sign, unauthorized};
 use super::{App, session};
 use crate::api::{ApiError, Result};
 
-/// Keeps the signature apart from other uses of the secret.
-const PURPOSE: &[u8] = b"ozone share link 1\n";
+const PURPOSE: &str = "ozone share link 1\n";
 const INVALID: &str = "the link is incomplete, or its key has been deleted: ask for a new link";
 
 /// The file that a link opens.
@@ -28,13 +25,6 @@ pub(crate) struct SharedFile {
     pub(crate) expires_ms: u64,
 }
 
-fn sign(secret: &str, payload: &str) -> Result<String> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).map_err(ApiError::invalid)?;
-    mac.update(PURPOSE);
-    mac.update(payload.as_bytes());
-    Ok(URL_SAFE_NO_PAD.encode(mac.finalize().into_bytes()))
-}
-
 fn decode(payload: &str) -> Option<(String, SharedFile)> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).ok()?).ok()
 }
@@ -42,12 +32,15 @@ fn decode(payload: &str) -> Option<(String, SharedFile)> {
 impl SharedFile {
     /// Returns the token of a link that has the rights of `visitor`.
     pub(crate) fn token(&self, visitor: &Visitor) -> Result<String> {
-        let Some(user) = &visitor.user else {
+        let Some(key) = visitor.user.as_ref().and_then(|it| it.key.as_ref()) else {
             return Err(unauthorized("sign in to share a file"));
         };
-        let text = serde_json::to_vec(&(&user.key.access_key, self)).map_err(ApiError::invalid)?;
+        let text = serde_json::to_vec(&(&key.access_key, self)).map_err(ApiError::invalid)?;
         let payload = URL_SAFE_NO_PAD.encode(text);
-        Ok(format!("{payload}.{}", sign(&user.key.secret, &payload)?))
+        Ok(format!(
+            "{payload}.{}",
+            sign(&key.secret, PURPOSE, &payload)?
+        ))
     }
 
     /// Returns the file of a valid token, and the visitor that has signed it, at the address of the `recipient`.
@@ -61,7 +54,8 @@ impl SharedFile {
         if app.recon.now_ms() >= file.expires_ms {
             return Err(unauthorized("the link has expired: ask for a new link"));
         }
-        let fits = |secret: &str| sign(secret, payload).is_ok_and(|own| equal(&own, signature));
+        let fits =
+            |secret: &str| sign(secret, PURPOSE, payload).is_ok_and(|own| equal(&own, signature));
         let check = session::verify_by(app, &access_key, &fits);
         let params = json!({ "path": shortened(&file.path) });
         let user =

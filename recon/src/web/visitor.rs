@@ -1,11 +1,15 @@
 //! The sender of a request, and its rights (docs/operations/monitoring.md).
 
 use axum::http::{HeaderMap, StatusCode};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hmac::{Hmac, KeyInit, Mac};
 use ozone_client::proto::RequestFacts;
 use ozone_client::{Claims, Client};
 use ozone_common::caller::Caller;
 use ozone_proto::monitor::StandingResponse;
 use ozone_security::origin::Origin;
+use sha2::Sha256;
 use subtle::ConstantTimeEq;
 
 use super::App;
@@ -37,12 +41,19 @@ const DIAGNOSIS_PATHS: [&str; 13] = [
 #[derive(Clone)]
 pub(super) struct User {
     pub(super) caller: Caller,
-    pub(super) key: Key,
+    /// `None` if only the key cache has confirmed the key.
+    pub(super) key: Option<Key>,
     pub(super) standing: StandingResponse,
-    /// Whether only the key cache has confirmed the key.
-    pub(super) is_cached: bool,
+    /// The ended sessions of the key. `None` until the OM records them, which needs a finalized upgrade.
+    pub(super) signed_out: Option<Vec<u64>>,
     /// Whether gateways can read the key, so that it must give no more than their role.
     pub(super) is_limited: bool,
+}
+
+impl User {
+    pub(super) fn is_cached(&self) -> bool {
+        self.key.is_none()
+    }
 }
 
 /// The sender of a request.
@@ -65,6 +76,18 @@ pub(super) fn unauthorized(message: &str) -> ApiError {
 
 pub(super) fn equal(a: &str, b: &str) -> bool {
     a.as_bytes().ct_eq(b.as_bytes()).into()
+}
+
+/// `purpose` keeps the signature apart from other uses of the secret.
+pub(super) fn sign(secret: &str, purpose: &str, payload: &str) -> Result<String> {
+    let mut mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).map_err(ApiError::invalid)?;
+    mac.update(purpose.as_bytes());
+    mac.update(payload.as_bytes());
+    Ok(URL_SAFE_NO_PAD.encode(mac.finalize().into_bytes()))
+}
+
+pub(super) fn unconfirmed() -> ApiError {
+    ApiError::unavailable("the OM does not confirm your key: try again, or use the command line")
 }
 
 impl Visitor {
@@ -96,6 +119,9 @@ impl Visitor {
         (self.is_open || self.user.is_some())
             .then_some(())
             .ok_or_else(|| {
+                if self.is_unconfirmed {
+                    return unconfirmed();
+                }
                 unauthorized("sign in first, with a key of `ozone s3 createkey --console`")
             })
     }
@@ -134,7 +160,7 @@ impl Visitor {
     /// Limits a key that only the cache has confirmed to the diagnosis.
     pub(super) fn check_may_request(&self, path: &str, has_query: bool) -> Result<()> {
         let is_diagnosis = DIAGNOSIS_PATHS.contains(&path) || (path == "/accounting" && !has_query);
-        if !is_diagnosis && self.user.as_ref().is_some_and(|user| user.is_cached) {
+        if !is_diagnosis && self.user.as_ref().is_some_and(User::is_cached) {
             return Err(ApiError::unavailable(
                 "until an OM confirms your key, you see only the state of the cluster",
             ));
@@ -144,13 +170,11 @@ impl Visitor {
 
     /// Refuses a change without a user, or one that another site may have forged. A sign-in or sign-out needs only the header.
     pub(super) fn check_may_change(&self, headers: &HeaderMap, is_of_session: bool) -> Result<()> {
+        if self.is_unconfirmed && !is_of_session {
+            return Err(unconfirmed());
+        }
         if self.user.is_none() && !is_of_session {
             return Err(unauthorized("sign in to change something"));
-        }
-        if self.is_unconfirmed && !is_of_session {
-            return Err(ApiError::unavailable(
-                "the OM does not confirm your key: try again, or use the command line",
-            ));
         }
         let sent = headers
             .get(TOKEN_HEADER)

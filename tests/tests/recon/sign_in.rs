@@ -62,7 +62,7 @@ pub(crate) fn act(api: &Api, action: &Value) -> u16 {
     api.send("POST", "actions", action.to_string()).status
 }
 
-fn await_status(api: &Api, path: &str, wanted: u16) {
+pub(crate) fn await_status(api: &Api, path: &str, wanted: u16) {
     wait_for(TIMEOUT, || match api.status(path) {
         status if status == wanted => Ok(()),
         status => Err(format!("{path}: {status}")),

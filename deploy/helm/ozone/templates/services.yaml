@@ -12,7 +12,7 @@ metadata:
 spec:
   type: {{ $service.type }}
   {{- if eq $name "console" }}
-  # A sign-in holds for one manager.
+  # Each manager has its own history for the charts.
   sessionAffinity: ClientIP
   {{- end }}
   selector:

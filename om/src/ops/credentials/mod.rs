@@ -4,4 +4,5 @@ pub(crate) mod delegation_tokens;
 mod s3_encrypt;
 pub(crate) mod s3_keys;
 pub mod s3_secret;
+mod sign_out;
 mod users;

@@ -146,6 +146,7 @@ impl WriteOperation for CreateS3KeyRequest {
                 .unwrap_or_default()
                 .secret,
             policy: self.policy.clone(),
+            signed_out: Vec::new(),
         };
         apply.put(tables::S3_SECRET, &id, &row);
         Ok(CreateS3KeyResponse { key })

@@ -23,6 +23,7 @@ use crate::state::apply::Apply;
 use crate::state::namespace::ROW_VERSION;
 use crate::state::principal::Principal;
 use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -172,6 +173,7 @@ impl ReadOperation for LookupS3SecretRequest {
         for secret in parents.iter_mut().chain(&mut reply.secret_key) {
             replica.secrets.decrypt(secret).await?;
         }
+        reply.records_sign_outs = Some(replica.common_layout().has(Feature::SignOuts));
         if parents.first() != parents.last() {
             *reply = LookupS3SecretResponse::default();
         }
@@ -201,7 +203,7 @@ pub fn get(request: &GetS3SecretRequest, apply: &mut Apply<'_>) -> Result<GetS3S
     let secret = request.generated.clone();
     let secret =
         secret.ok_or_else(|| refuse::invalid("the command contains no generated secret"))?;
-    store(apply, id, &secret);
+    store(apply, id, &secret)?;
     Ok(GetS3SecretResponse {
         s3_secret: S3Secret {
             kerberos_id: id.clone(),
@@ -216,7 +218,7 @@ pub fn set(request: &SetS3SecretRequest, apply: &mut Apply<'_>) -> Result<SetS3S
     if !is_encrypted(&request.secret_key) {
         check_secret(&request.secret_key)?;
     }
-    store(apply, &request.access_id, &request.secret_key);
+    store(apply, &request.access_id, &request.secret_key)?;
     Ok(SetS3SecretResponse {
         access_id: request.access_id.clone(),
         secret_key: request.secret_key.clone(),
@@ -267,6 +269,8 @@ pub fn lookup(request: &LookupS3SecretRequest, rows: &impl Rows) -> Result<Looku
             .map(|it| vec![it.secret, row.parent_secret])
             .unwrap_or_default(),
         secret_key: Some(row.secret),
+        signed_out: row.signed_out,
+        records_sign_outs: None,
         user: Some(row.user).filter(|user| !user.is_empty()),
         expires_ms: Some(row.expires_ms).filter(|ms| *ms != 0),
         session_token: Some(row.session_token).filter(|token| !token.is_empty()),
@@ -298,13 +302,16 @@ pub(super) fn find(rows: &impl Rows, id: &str) -> Result<Option<S3SecretRow>> {
     tables::S3_SECRET.get(rows, &AccessId::new(id))
 }
 
-fn store(apply: &mut Apply<'_>, id: &str, secret: &str) {
+fn store(apply: &mut Apply<'_>, id: &str, secret: &str) -> Result<()> {
     let row = S3SecretRow {
         version: ROW_VERSION,
         secret: secret.to_owned(),
+        // The secret may be the same as before.
+        signed_out: find(apply, id)?.unwrap_or_default().signed_out,
         ..Default::default()
     };
     apply.put(tables::S3_SECRET, &AccessId::new(id), &row);
+    Ok(())
 }
 
 pub(super) fn check_id(id: &str) -> Result<()> {

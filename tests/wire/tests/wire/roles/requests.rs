@@ -139,7 +139,7 @@ async fn mounts_and_datanodes_fail_at_every_administrative_request() {
 
     let for_gateways = "lookupS3Secret setVolumePropertyRequest";
     let for_recon = "createS3Key deleteS3Key getS3SecretRequest listS3Keys listUsers lookupS3Secret revokeS3SecretRequest \
-                     setS3SecretRequest setUser setVolumePropertyRequest";
+                     setS3SecretRequest setUser setVolumePropertyRequest signOut";
     for (role, calls, exceptions) in [
         ("mount", &[OM][..], ""),
         ("gateway", &[OM][..], for_gateways),
