@@ -5,7 +5,7 @@ use std::io;
 use fuser::{InitFlags, KernelConfig};
 use prost::Message;
 
-use crate::fuse::locks;
+use crate::fuse::{locks, old_kernel};
 use crate::kernel::page_size;
 use crate::vfs::Vfs;
 
@@ -20,12 +20,10 @@ const CONGESTION_THRESHOLD: u16 = 48;
 /// `FUSE_INIT`, and the length of that request with its header.
 const INIT_OPCODE: u32 = 26;
 const INIT_BYTES: u32 = 104;
-/// If set, a build with debug assertions behaves as on a kernel before 6.9.
-const NO_RESEND_ENV: &str = "OZONE_TEST_NO_RESEND";
 
 /// The record of the kernel's INIT, which it sends only to the first server. A later release that asks for a further
 /// capability must record here whether the first server has done so.
-#[derive(Clone, Copy, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message)]
 pub(crate) struct Protocol {
     #[prost(uint32, tag = "1")]
     major: u32,
@@ -36,26 +34,31 @@ pub(crate) struct Protocol {
     capabilities: u64,
     /// The last server has answered all requests that it has read.
     #[prost(bool, tag = "4")]
-    pub(crate) is_drained: bool,
+    pub(super) is_drained: bool,
+    /// If not empty: it has answered all but these requests, which wait for locks.
+    #[prost(bytes = "vec", repeated, tag = "5")]
+    pub(super) lock_waiters: Vec<Vec<u8>>,
 }
 
 impl Protocol {
     pub(super) fn of(config: &KernelConfig) -> Self {
-        let (version, mut capabilities) = (config.kernel_abi(), config.capabilities());
-        if cfg!(debug_assertions) && std::env::var_os(NO_RESEND_ENV).is_some() {
-            capabilities.remove(InitFlags::FUSE_HAS_RESEND);
-        }
+        let version = config.kernel_abi();
         Self {
             major: version.0,
             minor: version.1,
-            capabilities: capabilities.bits(),
-            is_drained: false,
+            capabilities: old_kernel::usable_capabilities(config).bits(),
+            ..Self::default()
         }
     }
 
     /// Whether the kernel can send the requests of a dead server again, as since Linux 6.9.
     pub(crate) fn has_resend(&self) -> bool {
         self.capabilities & InitFlags::FUSE_HAS_RESEND.bits() != 0
+    }
+
+    /// Whether the next server gets each request that has no reply yet.
+    pub(crate) fn loses_no_request(&self) -> bool {
+        self.has_resend() || self.is_drained || !self.lock_waiters.is_empty()
     }
 
     /// Returns the INIT request.
@@ -88,6 +91,11 @@ pub(crate) fn max_write() -> usize {
     MAX_PAGES * page_size()
 }
 
+/// Returns false if the kernel lacks the capability.
+fn enable(config: &mut KernelConfig, flag: InitFlags) -> bool {
+    old_kernel::usable_capabilities(config).contains(flag) && config.add_capabilities(flag).is_ok()
+}
+
 /// Fails if the kernel lacks file locks or rejects a limit. All other capabilities are optional.
 pub(super) fn negotiate(vfs: &Vfs, config: &mut KernelConfig) -> io::Result<()> {
     let wanted = [
@@ -110,13 +118,12 @@ pub(super) fn negotiate(vfs: &Vfs, config: &mut KernelConfig) -> io::Result<()> 
         .into_iter()
         .filter(|flag| !(vfs.asks_om() && by_kernel.contains(*flag)))
     {
-        if config.add_capabilities(flag).is_err() {
+        if !enable(config, flag) {
             tracing::info!(?flag, "the kernel lacks an optional FUSE capability");
         }
     }
     locks::enable(config)?;
-    let direct_mmap = config.add_capabilities(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP);
-    vfs.set_direct_mmap(direct_mmap.is_ok());
+    vfs.set_direct_mmap(enable(config, InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP));
     let sizes = [
         config.set_max_write(max_write() as u32).is_ok(),
         config.set_max_background(MAX_BACKGROUND).is_ok(),

@@ -9,6 +9,7 @@ use fuser::{INodeNo, Notifier};
 use nix::libc;
 
 use crate::fuse::notify_threads::NotifyThreads;
+use crate::fuse::old_kernel;
 use crate::host::inner_mounts;
 use crate::kernel::{KernelCache, NodeIds, Stale};
 
@@ -111,10 +112,13 @@ impl KernelCache for Kernel {
             .as_ref()
             .is_some_and(|device| !inner_mounts::exist(device));
         // Linux before 6.16 refuses it.
-        safe && self.notifier.inc_epoch().is_ok()
+        safe && !old_kernel::is_imitated() && self.notifier.inc_epoch().is_ok()
     }
 
     fn prune(&self, inodes: &[u64]) {
+        if old_kernel::is_imitated() {
+            return;
+        }
         for batch in inodes.chunks(PRUNE_BATCH) {
             let count = (batch.len() as u32).to_ne_bytes();
             let nodes: Vec<u8> = batch

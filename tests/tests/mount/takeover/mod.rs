@@ -243,6 +243,24 @@ fn with_installed_program() -> Fixture {
 }
 
 #[test]
+fn a_reload_follows_a_changed_symbolic_link() {
+    let fixture = Fixture::with(|cluster| {
+        let link = cluster.scratch().join("link");
+        std::os::unix::fs::symlink(binary(), &link).unwrap();
+        let mut command = Command::new(link);
+        command.arg0("ozone");
+        command
+    });
+    let [link, next] = ["link", "ozone"].map(|name| fixture.cluster.scratch().join(name));
+    copy_binary(&next);
+    fs::remove_file(&link).unwrap();
+    std::os::unix::fs::symlink(&next, &link).unwrap();
+    fixture.upgrade();
+    let running = fs::read_link(format!("/proc/{}/exe", fixture.mount.pid()));
+    assert_eq!(running.unwrap(), next.canonicalize().unwrap());
+}
+
+#[test]
 fn a_crash_or_a_reload_replaces_a_server_that_never_reaches_the_cluster() {
     for events in [
         [Signal::SIGHUP, Signal::SIGKILL],
@@ -342,17 +360,44 @@ fn a_crash_loop_ends_the_mount_and_its_locks() {
     fixture.assert_crash_ends_mount("file");
 }
 
-#[test]
-#[cfg_attr(
-    not(debug_assertions),
-    ignore = "a release build always uses the resend"
-)]
-fn a_kernel_without_resend_allows_an_upgrade_but_no_crash() {
-    let fixture = Fixture::with(|_| {
+fn without_resend() -> Fixture {
+    Fixture::with(|_| {
         let mut command = Command::new(binary());
-        command.env("OZONE_TEST_NO_RESEND", "1");
+        command.env("OZONE_TEST_LINUX_5_14", "1");
         command
-    });
+    })
+}
+
+#[test]
+fn the_waiters_for_locks_outlast_upgrades_on_a_kernel_without_resend() {
+    let fixture = without_resend();
+    let local = lock_holder(&fixture.here("file"));
+    let remote = Program::open(&fixture.there("file"));
+    remote.run("lock('fcntl', 'write')");
+    let [by_flock, by_fcntl, interrupted, killed] =
+        ["flock", "fcntl", "fcntl", "flock"].map(|kind| {
+            let waiter = Program::open(&fixture.here("file"));
+            waiter.block_on(kind);
+            waiter
+        });
+    fixture.upgrade();
+    signal(interrupted.pid(), Signal::SIGUSR1);
+    assert_eq!(interrupted.reply(), "EINTR");
+    killed.kill9();
+    fixture.upgrade();
+    for (holder, waiter, kind) in [(&local, &by_flock, "flock"), (&remote, &by_fcntl, "fcntl")] {
+        waiter.assert_waiting();
+        holder.run(&format!("lock('{kind}', 'none')"));
+        assert_eq!(waiter.reply(), "ok");
+        assert_eq!(remote.eval(&format!("lock('{kind}', 'read')")), "EAGAIN");
+        waiter.run(&format!("lock('{kind}', 'none')"));
+        remote.run(&format!("lock('{kind}', 'write', wait=True)"));
+    }
+}
+
+#[test]
+fn a_kernel_without_resend_allows_an_upgrade_but_no_crash() {
+    let fixture = without_resend();
     let holder = lock_holder(&fixture.here("file"));
     holder.run("write('new')");
     fixture.upgrade();
