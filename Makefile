@@ -16,7 +16,7 @@ TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --
 # Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
 BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
 
-.PHONY: help setup tools long-tools build test-binaries up demo manual dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance conformance-tools posix-test hadoop-test container-test kubernetes-test csi-test aarch64 portability-test s3-clients one simulate soak bench bench-scm
+.PHONY: help setup tools long-tools build test-binaries up demo manual dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance conformance-tools posix-test hadoop-test container-test kubernetes-test csi-test aarch64 portability-test s3-clients site-test one simulate soak bench bench-scm
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
@@ -30,6 +30,7 @@ help:
 	@echo 'make csi-test   run csi-sanity against the CSI driver; needs root and Go'
 	@echo 'make portability-test   run on an old x86-64 and on Arm, in QEMU; needs root   (STEPS="el9 arm arm_kernel" OPTIMIZE=no)'
 	@echo 'make s3-clients   run only the S3 clients   (CLIENTS="mc rclone s5cmd s3fs dvc opentofu pgbackrest mount")'
+	@echo 'make site-test   install the package on nine hosts, and run real programs there; needs root   (STEPS="git sqlite:obs" BINARY= KEEP_SITE=)'
 	@echo 'make upgrade-test   upgrade a cluster from the previous release, and go back; needs root   (OLD_BINARY=)'
 	@echo 'make erasure-test   run the POSIX, S3, crash and ageing tests and the drill on RS 3-2 with seven datanodes; needs root'
 	@echo 'make object-store-test   run the tests of the mount in object stores; needs root'
@@ -145,6 +146,10 @@ long-test: long-tools deny test-binaries
 s3-clients: build
 	@scripts/setup.sh s3-clients
 	@scripts/s3-clients.sh "$(BIN)" $(CLIENTS)
+
+site-test: root $(if $(BINARY),setup,build)
+	@scripts/setup.sh site-test
+	BINARY="$(abspath $(or $(BINARY),$(BIN)))" cargo test -p ozone-tests --test site -- --ignored --nocapture
 
 container-test: root build
 	@scripts/setup.sh containers

@@ -9,6 +9,7 @@
 #   conformance  the outside suites
 #   csi          csi-sanity, built by Go
 #   s3-clients   backup tools and other S3 clients
+#   site-test    those, and the programs and servers of `make site-test`
 #   containers   buildah, podman and Compose, without the tools of the build
 #   kubernetes   buildah, a node and Helm, without the tools of the build
 #   aarch64      a cross compiler, and Debian's libraries and kernel for that processor
@@ -129,6 +130,25 @@ unpack_arm_packages() (
   mv root "$root"
 )
 
+# Unpacks packages and their missing libraries into a directory of the tools, which only the hosts of `make site-test` see.
+# An installation would start their daemons on this machine, now or at its next boot.
+unpack_servers() (
+  root=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/servers
+  [[ $(cat "$root/packages" 2>/dev/null) != "$*" ]] || exit 0
+  echo "installing: $* in $root"
+  rm -rf "$root"
+  mkdir -p "$root"/{archives/partial,usr/{bin,sbin,lib}}
+  ln -s usr/{bin,sbin,lib} "$root"
+  apt-get update -qq
+  apt-get install -qq --download-only --no-install-recommends -o APT::Sandbox::User=root -o "Dir::Cache::archives=$root/archives" "$@"
+  shopt -s nullglob
+  for package in "$root"/archives/*.deb; do
+    dpkg-deb --fsys-tarfile "$package" | tar -x --keep-directory-symlink -C "$root"
+  done
+  rm -r "$root/archives"
+  echo "$*" >"$root/packages"
+)
+
 if [[ ${1:-} == containers || ${1:-} == kubernetes ]]; then
   install buildah curl debootstrap dpkg-dev iproute2 iptables openssl procps runc
 fi
@@ -173,6 +193,13 @@ if [[ $1 == csi ]]; then
 fi
 if [[ $1 == s3-clients ]]; then
   install openssl pgbackrest postgresql
+  scripts/s3-clients.sh --install
+  exit 0
+fi
+if [[ $1 == site-test ]]; then
+  install acl borgbackup ccache curl dpkg-dev e2fsprogs git iproute2 jq mariadb-client-core mariadb-server-core openmpi-bin \
+    openssl procps python3-mpi4py rclone restic rsync sqlite3
+  unpack_servers awscli dovecot-core haproxy pgbackrest postgresql prometheus s3cmd
   scripts/s3-clients.sh --install
   exit 0
 fi

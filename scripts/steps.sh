@@ -1,14 +1,14 @@
 # shellcheck shell=bash
-# Functions for the tests that follow a guide in a sandbox. The caller's directory is the top of the repository.
+# Functions for the sandbox, and for the tests that follow a guide in it.
 
 fail() {
   echo "failed: $*" >&2
   exit 1
 }
 
-# Repeats a command until it succeeds.
+# Repeats a command until it succeeds, for at most $PATIENCE seconds.
 eventually() {
-  local output deadline=$((SECONDS + 300))
+  local output deadline=$((SECONDS + ${PATIENCE:-300}))
   until output=$("$@" 2>&1); do
     ((SECONDS < deadline)) || fail "$*: $output"
     sleep 1
@@ -27,11 +27,17 @@ equal() {
   [[ $1 == "$2" ]] || fail "expected '$2', and got '$1'"
 }
 
+# Prints the first block in the language $3 under the heading $2 of the page $1.
+block() {
+  awk -v heading="## $2" -v fence="\`\`\`$3" \
+    '$0 == heading { found = 1 } inside && /^```/ { exit } inside; found && $0 == fence { inside = 1 } END { exit !inside }' "$1" ||
+    fail "$1 has no $3 block under '$2'"
+}
+
 # Runs the first block of commands under the heading $2 of the page $1, in this shell.
 follow() {
   local commands
-  commands=$(awk -v heading="## $2" '$0 == heading { found = 1 } inside && /^```/ { exit } inside; found && /^```sh/ { inside = 1 }' "$1")
-  [[ -n $commands ]] || fail "$1 has no commands under '$2'"
+  commands=$(block "$1" "$2" sh) || exit
   eval "$commands"
 }
 

@@ -19,6 +19,7 @@ pub mod erasure;
 pub mod freeze;
 pub mod fsck;
 pub mod hadoop;
+pub mod hosts;
 pub mod http;
 pub mod java;
 pub mod kdc;

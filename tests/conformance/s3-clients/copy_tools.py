@@ -8,7 +8,7 @@ from scenario import MIB, equal, moment, two_generations
 
 def mc(it):
     gateway, remote = it.gateway, f"ozone/{it.bucket}"
-    it.env["MC_HOST_ozone"] = gateway.url.replace("//", f"//{gateway.user}:{gateway.secret}@")
+    it.env["MC_HOST_ozone"] = gateway.url.replace("//", f"//{gateway.access_key}:{gateway.secret}@")
     it.run("mc", "version", "enable", remote)
     old, new = two_generations()
     it.set_files("source", old)

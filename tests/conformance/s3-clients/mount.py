@@ -52,14 +52,14 @@ def tools(it):
     """Returns the command of each tool, and its prefix of buckets."""
     gateway = it.gateway
     it.env |= {
-        "MC_HOST_ozone": gateway.url.replace("//", f"//{gateway.user}:{gateway.secret}@"),
+        "MC_HOST_ozone": gateway.url.replace("//", f"//{gateway.access_key}:{gateway.secret}@"),
         "RCLONE_S3_PROVIDER": "Other",
         "RCLONE_S3_ENV_AUTH": "true",
         "RCLONE_S3_ENDPOINT": gateway.url,
     }
-    host = f"127.0.0.1:{gateway.port}"
+    host = f"{gateway.host}:{gateway.port}"
     (it.dir / ".s3cfg").write_text(f"""[default]
-access_key = {gateway.user}
+access_key = {gateway.access_key}
 secret_key = {gateway.secret}
 host_base = {host}
 host_bucket = {host}
@@ -102,8 +102,9 @@ def missed_changes(it, bucket, command, scheme):
 def mount(it):
     missed = {}
     for layout in LAYOUTS:
-        it.cluster.ozone("sh", "bucket", "create", "--layout", layout, "--user", it.gateway.user, f"s3v/{layout}")
+        bucket = f"{it.bucket}-{layout}"
+        it.cluster.ozone("sh", "bucket", "create", "--layout", layout, "--user", it.gateway.user, f"s3v/{bucket}")
         for command, scheme in tools(it):
-            if names := missed_changes(it, layout, command, scheme):
+            if names := missed_changes(it, bucket, command, scheme):
                 missed[command[0], layout] = names
     equal(missed, {})

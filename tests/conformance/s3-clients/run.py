@@ -15,15 +15,10 @@ import traceback
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
+from clients import CLIENTS
 from cluster import Cluster
-from copy_tools import mc, rclone, s5cmd
-from data_tools import dvc, s3fs
-from mount import MOUNTPOINT, mount
-from opentofu import opentofu
-from pgbackrest import pgbackrest
+from mount import MOUNTPOINT
 from scenario import Gateway, Scenario
-
-CLIENTS = {client.__name__: client for client in [mc, rclone, s5cmd, s3fs, dvc, opentofu, pgbackrest, mount]}
 
 
 def issue_certificate(certificate, key):
@@ -57,7 +52,7 @@ def all_pass(binary, scheme, names):
     (work / MOUNTPOINT).mkdir()
     cluster = Cluster(binary, work, properties, ["--mount", work / MOUNTPOINT] if "mount" in names else [])
     try:
-        gateway = Gateway(scheme, cluster.s3_port(), str(certificate), "alice", secrets.token_hex())
+        gateway = Gateway(scheme, "127.0.0.1", cluster.s3_port(), str(certificate), "alice", "alice", secrets.token_hex())
         cluster.ozone("s3", "setsecret", "--user", gateway.user, "--secret", gateway.secret)
         results = [passes(name, cluster, gateway, work) for name in names]
         cluster.ozone("admin", "fsck", "--deep", "--settle", "60s")

@@ -16,21 +16,23 @@ HANG_SECONDS = 600
 @dataclass
 class Gateway:
     scheme: str
+    host: str
     port: str
     certificate: str
     user: str
+    access_key: str
     secret: str
 
     @property
     def url(self):
-        return f"{self.scheme}://127.0.0.1:{self.port}"
+        return f"{self.scheme}://{self.host}:{self.port}"
 
     @property
     def client_options(self):
         return {
             "endpoint_url": self.url,
             "region_name": "us-east-1",
-            "aws_access_key_id": self.user,
+            "aws_access_key_id": self.access_key,
             "aws_secret_access_key": self.secret,
             "verify": self.certificate,
         }
@@ -44,7 +46,7 @@ class Scenario:
             "PATH": os.environ["PATH"],
             "HOME": str(directory),
             "TZ": "UTC",
-            "AWS_ACCESS_KEY_ID": gateway.user,
+            "AWS_ACCESS_KEY_ID": gateway.access_key,
             "AWS_SECRET_ACCESS_KEY": gateway.secret,
             "AWS_ENDPOINT_URL": gateway.url,
             "AWS_REGION": "us-east-1",

@@ -2,9 +2,10 @@
 
 mod declared;
 mod findings;
-mod hosts;
+mod https;
 mod restore;
 mod revocation;
+mod support;
 mod systemd;
 mod upkeep;
 mod week;
@@ -14,27 +15,13 @@ use std::process::Command;
 use std::{fs, thread};
 
 use ozone_tests::cluster::binary;
+use ozone_tests::hosts::manual::{SERVER, join, page, wait_until_managers_are_known};
+use ozone_tests::hosts::{self, Hosts};
 use ozone_tests::network::{HUB, Network, Subnet};
 use ozone_tests::pages::commands_under;
 
-use self::hosts::Hosts;
-
-const SERVER: &str = "Each further server";
 /// Prints the content of the test's files, which is too large to be inline.
 const CONTENT: &str = "seq 100000";
-
-fn page(heading: &str) -> String {
-    commands_under("docs/operations/installation.md", heading)
-}
-
-/// Returns the page's command, with the address and the token of the printed command number `index`.
-fn join(heading: &str, printed: &str, index: usize) -> String {
-    let mut commands = printed
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("ozone join "));
-    let words: Vec<_> = commands.nth(index).expect(printed).split(' ').collect();
-    page(heading).replace("ADDRESS TOKEN", &words[..2].join(" "))
-}
 
 fn assert_three_managers(hosts: &Hosts, host: usize) {
     for service in ["om", "scm"] {
@@ -45,14 +32,6 @@ fn assert_three_managers(hosts: &Hosts, host: usize) {
             "{roles}"
         );
     }
-}
-
-/// Hosts poll for new managers.
-fn wait_until_managers_are_known(hosts: &Hosts, host: usize) {
-    hosts.eventually(
-        host,
-        "test $(grep -c 'm.address.' /etc/ozone/cluster/members.xml) = 6",
-    );
 }
 
 /// Returns a healthy cluster without data, and a script that sets a key of the console. The hosts 1 to 3 are managers. A

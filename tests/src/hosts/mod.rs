@@ -1,22 +1,27 @@
 //! Hosts with the Debian package. Each has its own network, processes, `/etc`, `/usr`, `/var`, `/srv` and `/mnt`.
 
+pub mod manual;
+
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use ozone_tests::cluster::binary;
-use ozone_tests::network::{Network, Subnet};
-use ozone_tests::shell::run;
-use ozone_tests::wait::wait_for;
 use tempfile::TempDir;
+
+use crate::cluster::binary;
+use crate::network::{Network, Subnet};
+use crate::shell::run;
+use crate::wait::wait_for;
 
 const PATIENCE: Duration = Duration::from_secs(240);
 /// The first process of a host. `$0` holds its files, above those of the image `$1`. It ends with its standard input.
 const BOOT: &str = r#"
 for top in etc usr var; do
   mkdir -p "$0/$top" "$0/work/$top"
-  mount -t overlay -o "lowerdir=${1:+$1/$top:}/$top,upperdir=$0/$top,workdir=$0/work/$top" overlay "/$top"
+  tools=$(realpath -eq "${1:-$0}/tools/$top" || true)
+  mount -t overlay -o "lowerdir=${1:+$1/$top:}/$top${tools:+:$tools},upperdir=$0/$top,workdir=$0/work/$top" overlay "/$top"
 done
 for top in srv mnt run; do mkdir -p "$0/$top"; mount --bind "$0/$top" "/$top"; done
 ip route replace default dev eth0
@@ -26,8 +31,10 @@ cat
 
 /// The first process of the hosts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Init {
+pub enum Init {
+    /// The services run under the supervisor of `ozone host`.
     Shell,
+    /// Needs cgroups.
     Systemd,
 }
 
@@ -73,20 +80,25 @@ impl Machine {
         Self { unshare, cgroup }
     }
 
-    fn run(&self, script: &str) -> Output {
+    /// Returns the options of `nsenter`.
+    fn entrance(&self) -> [String; 5] {
         let namespaces = [
             ("mount", "mnt"),
             ("net", "net"),
             ("pid", "pid_for_children"),
+            ("uts", "uts"),
+            ("ipc", "ipc"),
         ];
-        let enter = namespaces
-            .map(|(kind, file)| format!("--{kind}=/proc/{}/ns/{file}", self.unshare.id()));
+        namespaces.map(|(kind, file)| format!("--{kind}=/proc/{}/ns/{file}", self.unshare.id()))
+    }
+
+    fn run(&self, script: &str) -> Output {
         let mut command = Command::new("nsenter");
         command
             .env_clear()
             .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
         command
-            .args(enter)
+            .args(self.entrance())
             .args(["sh", "-ec", script])
             .output()
             .unwrap()
@@ -108,7 +120,7 @@ impl Drop for Machine {
 }
 
 /// The hosts are counted from 1.
-pub(super) struct Hosts {
+pub struct Hosts {
     machines: Vec<Option<Machine>>,
     init: Init,
     network: Network,
@@ -116,14 +128,25 @@ pub(super) struct Hosts {
 }
 
 impl Hosts {
-    pub(super) fn new(count: usize) -> Self {
+    /// Boots `count` hosts without systemd.
+    pub fn new(count: usize) -> Self {
         Self::with_init(count, Init::Shell)
     }
 
-    pub(super) fn with_init(count: usize, init: Init) -> Self {
+    /// Boots `count` hosts with the package of this build.
+    pub fn with_init(count: usize, init: Init) -> Self {
+        Self::build(count, init, &binary(), None)
+    }
+
+    /// Boots `count` hosts with the package of `program`. They also have the files of the tree `tools`, such as `usr/bin/NAME`.
+    pub fn with_software(count: usize, program: &Path, tools: Option<&Path>) -> Self {
+        Self::build(count, Init::Shell, program, tools)
+    }
+
+    fn build(count: usize, init: Init, program: &Path, tools: Option<&Path>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/dist.sh");
-        let program = binary().display().to_string();
+        let program = program.display().to_string();
         run(
             dir.path(),
             "env",
@@ -139,6 +162,9 @@ impl Hosts {
         let installed = Machine::boot(&dir.path().join("image"), Path::new(""), Init::Shell)
             .run("dpkg --no-triggers -i /srv/ozone_*.deb");
         assert!(installed.status.success(), "{installed:?}");
+        if let Some(tools) = tools {
+            symlink(tools, dir.path().join("image/tools")).unwrap();
+        }
         let machines = (0..count).map(|_| None).collect();
         let mut hosts = Self {
             machines,
@@ -150,7 +176,18 @@ impl Hosts {
         hosts
     }
 
-    pub(super) fn boot(&mut self, host: usize) {
+    /// Returns the options with which `nsenter` enters a host, unless it has crashed.
+    pub fn entrance(&self, host: usize) -> Option<String> {
+        Some(self.machines[host - 1].as_ref()?.entrance().join(" "))
+    }
+
+    /// Returns the network between the hosts.
+    pub fn network(&self) -> &Network {
+        &self.network
+    }
+
+    /// Starts a host with the files that it had.
+    pub fn boot(&mut self, host: usize) {
         let [own, image] = [&host.to_string(), "image"].map(|name| self.dir.path().join(name));
         let init = self.init;
         self.machines[host - 1] = Some(self.network.on(host, || Machine::boot(&own, &image, init)));
@@ -161,7 +198,7 @@ impl Hosts {
     }
 
     /// Lets systemd shut the host down, and boots it again.
-    pub(super) fn reboot(&mut self, host: usize) {
+    pub fn reboot(&mut self, host: usize) {
         let mut machine = self.machines[host - 1].take().unwrap();
         // The shutdown may kill this command.
         machine.run("systemctl reboot");
@@ -171,23 +208,24 @@ impl Hosts {
     }
 
     /// Copies an entry of `/srv`, also from a crashed host.
-    pub(super) fn copy(&self, name: &str, from: usize, to: usize) {
+    pub fn copy(&self, name: &str, from: usize, to: usize) {
         let (from, to) = (format!("{from}/srv/{name}"), format!("{to}/srv"));
         run(self.dir.path(), "cp", &["-a", &from, &to]);
     }
 
     /// The other hosts notice only silence.
-    pub(super) fn crash(&mut self, host: usize) {
+    pub fn crash(&mut self, host: usize) {
         self.network.set_plugged(host, false);
         self.machines[host - 1] = None;
     }
 
     /// Leaves a crashed host with nothing but the package.
-    pub(super) fn erase(&self, host: usize) {
+    pub fn erase(&self, host: usize) {
         std::fs::remove_dir_all(self.dir.path().join(host.to_string())).unwrap();
     }
 
-    fn attempt(&self, host: usize, script: &str) -> Result<String, String> {
+    /// Returns the standard output of a script, or all its output if it fails.
+    pub fn attempt(&self, host: usize, script: &str) -> Result<String, String> {
         let output = self.machines[host - 1].as_ref().unwrap().run(script);
         let [out, errors] =
             [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
@@ -199,20 +237,30 @@ impl Hosts {
 
     /// Returns the output of a script that must succeed.
     #[track_caller]
-    pub(super) fn run(&self, host: usize, script: &str) -> String {
+    pub fn run(&self, host: usize, script: &str) -> String {
         eprintln!("host {host}: {script}");
         self.attempt(host, script).expect(script)
     }
 
-    pub(super) fn eventually(&self, host: usize, script: &str) {
+    /// Repeats a script until it succeeds.
+    pub fn eventually(&self, host: usize, script: &str) {
         eprintln!("host {host}, until it succeeds: {script}");
         wait_for(PATIENCE, || self.attempt(host, script));
     }
 
+    /// Asserts that a script fails, and prints `reason`.
     #[track_caller]
-    pub(super) fn refuses(&self, host: usize, script: &str, reason: &str) {
+    pub fn refuses(&self, host: usize, script: &str, reason: &str) {
         let error = self.attempt(host, script).expect_err(script);
         assert!(error.contains(reason), "{script}: {error}");
+    }
+
+    /// Waits for a finding of `rule` whose problem contains `phrase`. Leaves the output in `/srv/doctor` of `host`.
+    pub fn finds(&self, rule: &str, phrase: &str, host: usize) {
+        self.eventually(
+            host,
+            &format!("ozone doctor >/srv/doctor || true; grep '{phrase}.*\\[{rule}]' /srv/doctor"),
+        );
     }
 }
 

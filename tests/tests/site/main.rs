@@ -1,0 +1,83 @@
+//! Real programs on a cluster that is installed by the manual, with its default settings (docs/internals/site-test.md).
+//!
+//! The steps are scripts in `tests/site/`. This program provides the hosts, and judges and measures the steps.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod cost;
+mod plan;
+mod site;
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use std::{env, io};
+
+use ozone_tests::cluster::binary;
+
+use crate::cost::Cost;
+use crate::plan::{Plan, Verdict};
+use crate::site::Site;
+
+const BUDGET: Duration = Duration::from_mins(20);
+/// These end each run.
+const CHECKS: &str = "settings fsck doctor";
+
+/// Needs only the tools of `make test`.
+#[test]
+fn a_go_client_and_two_mounts_work_after_the_installation() {
+    let mut site = Site::install(&binary(), None);
+    let steps = format!("old_kernel go_client sqlite {CHECKS}");
+    assert_eq!(run(&mut site, &steps), [""; 0], "these steps have failed");
+}
+
+#[test]
+#[ignore = "needs further programs: make site-test"]
+fn real_programs_work_on_an_installed_site() {
+    let began = Instant::now();
+    let setting = |name| env::var(name).ok().filter(|value| !value.is_empty());
+    let steps = setting("STEPS").map_or_else(String::new, |it| format!("{it} {CHECKS}"));
+    Plan::read().select(&steps).unwrap();
+    let cache = setting("XDG_CACHE_HOME").map(PathBuf::from);
+    let cache = cache.unwrap_or_else(|| env::home_dir().unwrap().join(".cache"));
+    let program = setting("BINARY").map_or_else(binary, PathBuf::from);
+
+    let mut site = Site::install(&program, Some(cache.join("ozone-tools")));
+    let mut failed = run(&mut site, &steps);
+    let (took, budget) = (began.elapsed().as_secs(), BUDGET.as_secs());
+    println!("site-test: {took} s, of a budget of {budget} s on two cores");
+    if setting("KEEP_SITE").is_some() {
+        println!("{}", site.shell_hint());
+        println!("Enter the names of further steps. Ctrl-D ends the site.");
+        for line in io::stdin().lines().map(Result::unwrap) {
+            match Plan::read().select(&line) {
+                Ok(_) if line.trim().is_empty() => {}
+                Ok(_) => failed.extend(run(&mut site, &line)),
+                Err(error) => println!("{error}"),
+            }
+        }
+    }
+    assert_eq!(failed, [""; 0], "these steps have failed");
+}
+
+/// Runs the named steps, prints their costs, and returns those with a wrong result.
+fn run(site: &mut Site, names: &str) -> Vec<String> {
+    let plan = Plan::read();
+    let mut table = format!("{:24}{:20}{}", "step", "result", Cost::HEADER);
+    let mut failed = Vec::new();
+    for step in plan.select(names).unwrap() {
+        let before = Cost::read(site);
+        let outcome = site.run(step);
+        let verdict = plan.judge(step, &outcome);
+        let cost = Cost::read(site).since(&before);
+        let row = format!("{step:24}{:20}{cost}", verdict.label());
+        println!("{row}");
+        table = format!("{table}\n{row}");
+        if matches!(verdict, Verdict::Failed | Verdict::UnexpectedPass) {
+            let remedy = || "remove it from tests/site/expected-failures.txt".to_owned();
+            println!("{}", outcome.err().unwrap_or_else(remedy));
+            failed.push(step.to_owned());
+        }
+    }
+    println!("\n{table}\n");
+    failed
+}

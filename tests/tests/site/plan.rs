@@ -1,0 +1,93 @@
+//! The lists of steps and of expected failures.
+
+use std::collections::HashMap;
+use std::fs;
+
+use crate::site::REPOSITORY;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Passed,
+    ExpectedFailure,
+    Failed,
+    UnexpectedPass,
+}
+
+impl Verdict {
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Self::Passed => "passed",
+            Self::ExpectedFailure => "expected failure",
+            Self::Failed => "FAILED",
+            Self::UnexpectedPass => "UNEXPECTED PASS",
+        }
+    }
+}
+
+pub(crate) struct Plan {
+    steps: Vec<String>,
+    /// For each step that is expected to fail, a part of its output.
+    symptoms: HashMap<String, String>,
+}
+
+impl Plan {
+    pub(crate) fn read() -> Self {
+        let read = |name| fs::read_to_string(format!("{REPOSITORY}/tests/site/{name}")).unwrap();
+        Self::parse(&read("steps.txt"), &read("expected-failures.txt"))
+    }
+
+    fn parse(steps: &str, failures: &str) -> Self {
+        let is_entry = |line: &&str| !line.is_empty() && !line.starts_with('#');
+        let steps = steps.lines().filter(is_entry);
+        let steps = Vec::from_iter(steps.flat_map(str::split_whitespace).map(str::to_owned));
+        let symptoms = failures.lines().filter(is_entry).map(|line| {
+            let (step, symptom) = line.trim().split_once(' ').expect("a step and a symptom");
+            assert!(steps.iter().any(|it| it == step), "{step} is no step");
+            (step.to_owned(), symptom.trim().to_owned())
+        });
+        let symptoms = symptoms.collect();
+        Self { steps, symptoms }
+    }
+
+    /// Returns the named steps in the order of the list, or all if there is no name. `git` names `git:fso` and `git:obs`.
+    pub(crate) fn select(&self, names: &str) -> Result<Vec<&str>, String> {
+        let names = Vec::from_iter(names.split_whitespace());
+        let fits = |step: &str, name: &str| step == name || step.starts_with(&format!("{name}:"));
+        let steps = || self.steps.iter().map(String::as_str);
+        if let Some(name) = names.iter().find(|name| !steps().any(|it| fits(it, name))) {
+            return Err(format!("{name} is no step: see tests/site/steps.txt"));
+        }
+        let is_named = |step: &&str| names.is_empty() || names.iter().any(|it| fits(step, it));
+        Ok(steps().filter(is_named).collect())
+    }
+
+    pub(crate) fn judge(&self, step: &str, outcome: &Result<(), String>) -> Verdict {
+        match (outcome, self.symptoms.get(step)) {
+            (Ok(()), None) => Verdict::Passed,
+            (Ok(()), Some(_)) => Verdict::UnexpectedPass,
+            (Err(output), Some(symptom)) if output.contains(symptom) => Verdict::ExpectedFailure,
+            (Err(_), _) => Verdict::Failed,
+        }
+    }
+}
+
+#[test]
+fn a_listed_step_must_fail_with_its_symptom() {
+    let plan = Plan::parse("git:fso git:obs", "# A reason.\ngit:obs  misses files\n");
+    let judge = |step, output: &str| plan.judge(step, &Err(output.to_owned()));
+    assert_eq!(
+        judge("git:obs", "it misses files"),
+        Verdict::ExpectedFailure
+    );
+    assert_eq!(judge("git:obs", "not found"), Verdict::Failed);
+    assert_eq!(judge("git:fso", "it misses files"), Verdict::Failed);
+    assert_eq!(plan.judge("git:obs", &Ok(())), Verdict::UnexpectedPass);
+}
+
+#[test]
+fn a_name_selects_its_variants_and_a_mistyped_one_is_refused() {
+    let plan = Plan::parse("git:fso git:obs\ngit_lfs", "");
+    assert_eq!(plan.select("git").unwrap(), ["git:fso", "git:obs"]);
+    assert_eq!(plan.select("").unwrap().len(), 3);
+    assert!(plan.select("git gti").is_err());
+}
