@@ -22,7 +22,7 @@ function Busiest({ kind, rows }: { kind: string; rows: Rate[] }) {
   const tools = rows.length > LISTED && <Button kind="small" onClick={() => setShowsAll(!showsAll)}>{showsAll ? `Show ${LISTED}` : `Show all ${rows.length}`}</Button>;
   return (
     <Card title={`Load by ${kind.toLowerCase()}`} tools={tools}>
-      <Table columns={[[kind, source], ...RATES]} rows={showsAll ? rows : rows.slice(0, LISTED)} empty="No recent load." />
+      <Table columns={[[kind, source], ...RATES]} rows={showsAll ? rows : rows.slice(0, LISTED)} rowKey={(it) => `${it.session} ${it.name}`} empty="No recent load." />
     </Card>
   );
 }

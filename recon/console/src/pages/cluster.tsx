@@ -154,8 +154,8 @@ function Containers() {
     <Card title="Containers" tools={<Choice label="Containers to list" options={[['', 'All'], ['unhealthy', 'Unhealthy']]} value={filter} onChange={choose} />}>
       <Figures items={[['In all', number(totals?.containers)], ['Open', number(totals?.openContainers)], ['Missing', number(totals?.missingContainers)]]} />
       {filter
-        ? <Loaded of={unhealthy}>{({ containers }) => <Table columns={UNHEALTHY} rows={containers} empty="No unhealthy containers." />}</Loaded>
-        : <Loaded of={all}>{({ data }) => <Table columns={CONTAINERS} rows={data.containers} empty="No containers." />}</Loaded>}
+        ? <Loaded of={unhealthy}>{({ containers }) => <Table columns={UNHEALTHY} rows={containers} rowKey={(it) => `${it.containerID} ${it.containerState}`} empty="No unhealthy containers." />}</Loaded>
+        : <Loaded of={all}>{({ data }) => <Table columns={CONTAINERS} rows={data.containers} rowKey={(it) => it.ContainerID} empty="No containers." />}</Loaded>}
       <Pager starts={starts} next={next} onChange={setStarts} />
     </Card>
   );
@@ -177,14 +177,14 @@ export function Cluster() {
       </section>
       <Card title="Long tasks">
         <FromLeader service="SCM" live={live}>
-          {({ rates }) => <Table columns={TASKS} rows={rates.tasks} empty="Nothing is being drained, copied, converted, balanced or deleted." />}
+          {({ rates }) => <Table columns={TASKS} rows={rates.tasks} rowKey={(it) => it.name} empty="Nothing is being drained, copied, converted, balanced or deleted." />}
         </FromLeader>
       </Card>
-      <Card title="Metadata servers"><Loaded of={live}>{({ members }) => <Table compact columns={MEMBERS} rows={members} />}</Loaded></Card>
+      <Card title="Metadata servers"><Loaded of={live}>{({ members }) => <Table compact columns={MEMBERS} rows={members} rowKey={(it) => `${it.service} ${it.address}`} />}</Loaded></Card>
       <Backups />
       <Containers />
       <Card title="Pipelines">
-        <Loaded of={pipelines}>{(all) => <Table columns={PIPELINES} rows={all.pipelines} empty="No pipelines." />}</Loaded>
+        <Loaded of={pipelines}>{(all) => <Table columns={PIPELINES} rows={all.pipelines} rowKey={(it) => it.pipelineId} empty="No pipelines." />}</Loaded>
       </Card>
       <Certificates />
     </>

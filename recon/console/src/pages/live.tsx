@@ -23,7 +23,7 @@ function Interfaces({ interfaces, total }: Schema<'Rates'>) {
     ['95th', (row) => latency(row.p95LatencyMs), 'minor number'],
     ['99th', (row) => latency(row.p99LatencyMs), 'number'],
   ];
-  return <Table compact columns={columns} rows={interfaces} empty="No OM answers." />;
+  return <Table compact columns={columns} rows={interfaces} rowKey={(it) => it.name} empty="No OM answers." />;
 }
 
 const SLOWEST: Column<Schema<'SlowRequest'>>[] = [
@@ -48,7 +48,7 @@ const MOUNTS: Column<Schema<'Mount'>>[] = [
 
 export const Mounts = ({ live }: { live: Poll<Reply<'live'>> }) => (
   <Card title="Mounts">
-    <FromLeader service="OM" live={live}>{({ mounts }) => <Table columns={MOUNTS} rows={mounts} empty="Nothing is mounted." />}</FromLeader>
+    <FromLeader service="OM" live={live}>{({ mounts }) => <Table columns={MOUNTS} rows={mounts} rowKey={(it) => it.session} empty="Nothing is mounted." />}</FromLeader>
   </Card>
 );
 
@@ -127,7 +127,7 @@ export function Live() {
       <Traces isPaused={isPaused} />
       <Mounts live={live} />
       <Card title="Slowest paths">
-        <FromLeader service="OM" live={live}>{({ slowest }) => <Table columns={SLOWEST} rows={slowest} empty="No recent request was slow." />}</FromLeader>
+        <FromLeader service="OM" live={live}>{({ slowest }) => <Table columns={SLOWEST} rows={slowest} rowKey={(it) => `${it.requestId} ${it.op} ${it.ms}`} empty="No recent request was slow." />}</FromLeader>
       </Card>
     </>
   );

@@ -136,10 +136,10 @@ export function People() {
       <PageHead title="People" note="The owners of files, their keys, and the limits and rights of their buckets." />
       <div class="columns two">
         <Card title="Users">
-          <Loaded of={people}>{({ users }) => <Table compact columns={USERS} rows={largestFirst(users)} empty="No user owns a file yet." />}</Loaded>
+          <Loaded of={people}>{({ users }) => <Table compact columns={USERS} rows={largestFirst(users)} rowKey={(it) => it.name} empty="No user owns a file yet." />}</Loaded>
         </Card>
         <Card title="Groups">
-          <Loaded of={people}>{({ groups }) => <Table compact columns={GROUPS} rows={largestFirst(groups)} empty="No group owns a file yet." />}</Loaded>
+          <Loaded of={people}>{({ groups }) => <Table compact columns={GROUPS} rows={largestFirst(groups)} rowKey={(it) => it.name} empty="No group owns a file yet." />}</Loaded>
         </Card>
       </div>
       <Keys users={people.data?.users ?? []} />

@@ -22,7 +22,7 @@ const BACKUPS: Column<Schema<'Backup'>>[] = [
 ];
 const list = ({ server, backups }: Server) => show({
   title: `Backups of ${server}`,
-  text: <><Table columns={BACKUPS} rows={backups} empty="No backup is known." /><Command text="ozone admin backup create" /></>,
+  text: <><Table columns={BACKUPS} rows={backups} rowKey={(it) => it.id} empty="No backup is known." /><Command text="ozone admin backup create" /></>,
 });
 const SERVERS: Column<Server>[] = [
   ['Server', ({ server }) => <strong>{server}</strong>],
@@ -34,7 +34,7 @@ const SERVERS: Column<Server>[] = [
 
 export function Backups() {
   const servers = usePoll('backups', {}, 5000);
-  return <Card title="Backups of metadata"><Loaded of={servers}>{(rows) => <Table columns={SERVERS} rows={rows} />}</Loaded></Card>;
+  return <Card title="Backups of metadata"><Loaded of={servers}>{(rows) => <Table columns={SERVERS} rows={rows} rowKey={(it) => it.server} />}</Loaded></Card>;
 }
 
 const CERTIFICATES: Column<Schema<'Certificate'>>[] = [
@@ -52,7 +52,7 @@ export function Certificates() {
   const rotation = page.data?.rotationStartedMs;
   return (
     <Card title="Certificates" note={rotation ? `A rotation of the root began on ${moment(rotation)}` : undefined}>
-      <Loaded of={page}>{({ certificates }) => <Table columns={CERTIFICATES} rows={certificates} empty="No certificates are in use." />}</Loaded>
+      <Loaded of={page}>{({ certificates }) => <Table columns={CERTIFICATES} rows={certificates} rowKey={(it) => it.serial} empty="No certificates are in use." />}</Loaded>
       <Pager starts={starts} next={offset + limit < (page.data?.totalCount ?? 0) && offset + limit} onChange={setStarts} />
     </Card>
   );

@@ -80,7 +80,7 @@ const DIFFERENCES: Column<Schema<'Difference'>>[] = [
 
 const Differences = ({ differences, unreported }: Reply<'settings'>) => (
   <Card title="Pending restarts and overrides">
-    <Table columns={DIFFERENCES} rows={differences} empty="No service reports a difference." />
+    <Table columns={DIFFERENCES} rows={differences} rowKey={(it) => `${it.key} ${it.host} ${it.services}`} empty="No service reports a difference." />
     {unreported.length > 0 && <p class="obstacle footnote">No report from: {unreported.join(', ')}.</p>}
     {differences.some((it) => it.reason === 'restart') && <TitledCommand title="Restart one host at a time, as root on a manager" text="ozone host restart --all" />}
   </Card>
@@ -100,7 +100,7 @@ function History({ history }: Reply<'settings'>) {
   const end = start + LISTED_CHANGES;
   return (
     <Card title="History">
-      <Table columns={CHANGES} rows={history.slice(start, end)} empty="No changes yet." />
+      <Table columns={CHANGES} rows={history.slice(start, end)} rowKey={(it) => `${it.timeMs} ${it.key}`} empty="No changes yet." />
       <Pager starts={starts} next={end < history.length && end} onChange={setStarts} />
     </Card>
   );

@@ -128,7 +128,8 @@ export function Figures({ items }: { items: [label: string, value: string][] }) 
  * `minor` hides the column of a `compact` table on a phone. Other tables become a list of blocks there.
  */
 export type Column<Row> = [title: string, cell: Render<Row>, kind?: string];
-type TableProps<Row> = { columns: Column<Row>[]; rows: Row[]; rowKey?: (row: Row) => string; empty?: string; compact?: boolean };
+/** `rowKey` identifies a row across updates, so that the focus and a selection of text move with it. */
+type TableProps<Row> = { columns: Column<Row>[]; rows: Row[]; rowKey: (row: Row) => string | number; empty?: string; compact?: boolean };
 
 export function Table<Row>({ columns, rows, rowKey, empty, compact }: TableProps<Row>) {
   if (!rows.length) return <Empty>{empty}</Empty>;
@@ -137,7 +138,7 @@ export function Table<Row>({ columns, rows, rowKey, empty, compact }: TableProps
   return (
     <table class={compact ? 'compact' : 'stacks'}>
       <thead><tr>{columns.map(head)}</tr></thead>
-      <tbody>{rows.map((row, at) => <tr key={rowKey?.(row) ?? at}>{cells(row)}</tr>)}</tbody>
+      <tbody>{rows.map((row) => <tr key={rowKey(row)}>{cells(row)}</tr>)}</tbody>
     </table>
   );
 }

@@ -31,7 +31,7 @@ function Plan({ place, path, preview: { changes, more } }: { place: Place; path:
     <>
       <p>{path} returns to its state in {place.snapshot}. A new snapshot keeps the current state, so you can undo this.</p>
       <div class="plan" role="region" aria-label="Changes" tabIndex={0}>
-        <Table compact columns={COLUMNS} rows={changes} empty={more ? 'No change was found so far.' : 'Nothing has changed since.'} />
+        <Table compact columns={COLUMNS} rows={changes} rowKey={(it) => `${it.kind} ${it.path}`} empty={more ? 'No change was found so far.' : 'Nothing has changed since.'} />
       </div>
       {more && <p class="muted">There may be further changes. The command lists all with <code>--dry-run</code>.</p>}
       {job?.state === 'RUNNING' && <p role="status">The restore from {job.snapshot} has made {counted(job.changed, 'change')}. It continues without this page.</p>}

@@ -52,7 +52,7 @@ function Changes({ bucket, from, to }: { bucket: string; from: string; to: strin
   const note = diff.data && `${diff.data.more ? 'The first ' : ''}${counted(diff.data.changes.length, 'change')} in ${bucket}`;
   return (
     <Card title={`From ${from} to ${to}`} note={note}>
-      <Loaded of={diff}>{({ changes }) => <Table compact columns={columns} rows={changes} empty="Nothing has changed." />}</Loaded>
+      <Loaded of={diff}>{({ changes }) => <Table compact columns={columns} rows={changes} rowKey={(it) => `${it.kind} ${it.path}`} empty="Nothing has changed." />}</Loaded>
     </Card>
   );
 }

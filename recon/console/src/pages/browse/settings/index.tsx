@@ -80,7 +80,7 @@ export function Settings({ path, bucket }: Props) {
     <>
       <Card title="Settings">
         {bucket.link && <p>This link has the settings of <a class="underlined" href={link('browse', { path: bucket.link, view: 'settings' })}>{bucket.link}</a>.</p>}
-        <Table compact columns={columns} rows={rows} />
+        <Table compact columns={columns} rows={rows} rowKey={([name]) => name} />
       </Card>
       <Lifecycle path={path} bucket={bucket} />
       {!bucket.link && <Mirrors path={path} bucket={bucket} />}
