@@ -21,10 +21,10 @@ COPY dist/out/*.deb /out/
 FROM ${PACKAGE} AS package
 
 FROM ${BASE}
-# The id is fixed, because volumes outlast the image.
+# The id is fixed, because volumes outlast the image. The Jobs of the Helm charts call Kubernetes with curl.
 RUN --mount=type=bind,from=package,source=/out,target=/out \
     groupadd --gid 10001 ozone && useradd --uid 10001 --gid ozone --home-dir /var/lib/ozone --no-create-home ozone && \
-    apt-get update && apt-get install -y --no-install-recommends ca-certificates tini /out/*.deb && rm -rf /var/lib/apt/lists/* && \
+    apt-get update && apt-get install -y --no-install-recommends ca-certificates curl tini /out/*.deb && rm -rf /var/lib/apt/lists/* && \
     install -d -o ozone -g ozone /var/lib/ozone/conf
 COPY --chmod=755 dist/docker/ready.sh /usr/local/bin/ozone-ready
 ENV OZONE_CONF_DIR=/var/lib/ozone/conf

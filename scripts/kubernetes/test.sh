@@ -67,6 +67,8 @@ END
   unset -f helm
   all_ready
   kube wait --for condition=Complete job/ozone-create --timeout 5m
+  refuses NotFound kube get configmap ozone-create
+  repeat_job --no-hooks
   refuses 'cannot shrink' helm upgrade ozone deploy/helm/ozone -n ozone --reuse-values --set managers.replicas=1 --dry-run=server
   equal "$(on ozone-manager-0 id -u)" 10001
   [[ $(kube logs ozone-manager-0) == *$'\nom: '* ]] || fail "the log of the pod lacks that of the OM"
@@ -129,7 +131,7 @@ repeat_job() {
   kube delete job ozone-create --cascade=foreground
   helm rollback ozone 1 -n ozone "$@"
   kube wait --for condition=Complete job/ozone-create --timeout 5m
-  [[ $(kube logs job/ozone-create) == *'creates no cluster'* ]] || fail "the rollback has created a second cluster"
+  [[ $(kube logs job/ozone-create -c create) == *'creates no cluster'* ]] || fail "the rollback has created a second cluster"
 }
 
 # Not even a return to the revision that has created the cluster may create another.
@@ -143,7 +145,7 @@ all_lost() {
   helm rollback ozone 1 -n ozone --no-hooks
   equal "$(kube get job ozone-create -o 'jsonpath={.metadata.uid} {.status.succeeded}')" "$job 1"
   repeat_job --no-hooks
-  # A release that has had no upgrade still has the consent.
+  # A Job that has not completed leaves the consent.
   kube create configmap ozone-create --from-literal consent=true
   repeat_job
   eventually creates_no_cluster

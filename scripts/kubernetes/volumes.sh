@@ -180,6 +180,13 @@ follow $GUIDE 'Upgrades and failures'
 equal "$(plugin_image)" $IMAGE
 equal "$(kubectl get pods --selector app.kubernetes.io/component=pull -o name)" ''
 check_writer 'the upgrade of the driver'
+# Revision 2 has the absent image.
+if command helm rollback ozone-csi 2 --namespace ozone --timeout 10s; then fail "the rollback has not waited for its image"; fi
+equal "$(plugin_image)" $IMAGE
+helm rollback ozone-csi 1 --namespace ozone
+kubectl rollout status daemonset/ozone-csi-node --timeout 30m
+equal "$(plugin_image)" localhost/ozone:test
+check_writer 'the rollback of the driver'
 replace statefulset/ozone-manager ozone-manager-0
 replace statefulset/ozone-datanode ozone-datanode-0
 replace daemonset/ozone-csi-node --selector app.kubernetes.io/name=ozone-csi,app.kubernetes.io/component=node

@@ -2,7 +2,7 @@
 template:
   spec:
     restartPolicy: OnFailure
-    automountServiceAccountToken: false
+    serviceAccountName: {{ .Release.Name }}-create
     enableServiceLinks: false
     securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
     {{- with .Values.imagePullSecrets }}
@@ -14,7 +14,7 @@ template:
     {{- with .Values.managers.tolerations }}
     tolerations: {{ toJson . }}
     {{- end }}
-    containers:
+    initContainers:
       - name: create
         image: {{ .Values.image | quote }}
         imagePullPolicy: {{ .Values.imagePullPolicy }}
@@ -29,6 +29,22 @@ template:
           # The image's directory is on a volume, which this pod lacks.
           - {name: OZONE_CONF_DIR, value: /tmp}
           {{- include "ozone.secretVariable" (list . "OZONE_MANAGER_SECRET" "manager" false) | nindent 10 }}
+        resources:
+          requests: {cpu: 10m, memory: 32Mi}
+        securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+    # In a container of its own, so that its retries do not repeat the creation.
+    containers:
+      - name: delete-consent
+        image: {{ .Values.image | quote }}
+        imagePullPolicy: {{ .Values.imagePullPolicy }}
+        command: [tini, --, sh, -ec]
+        args:
+          - |
+            cd /var/run/secrets/kubernetes.io/serviceaccount
+            status=$(curl -sS --max-time 60 --cacert ca.crt --oauth2-bearer "$(cat token)" -X DELETE -o /dev/null -w '%{http_code}' \
+              "https://${KUBERNETES_PORT#tcp://}/api/v1/namespaces/{{ .Release.Namespace }}/configmaps/{{ .Release.Name }}-create")
+            echo "the deletion of the consent has the HTTP status $status"
+            [ "$status" = 200 ] || [ "$status" = 404 ]
         resources:
           requests: {cpu: 10m, memory: 32Mi}
         securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
@@ -53,7 +69,7 @@ data: {consent: "true"}
 {{- if lookup "batch/v1" "Job" .Release.Namespace "" }}
 {{- $isCreating := and $job (not (dig "status" "succeeded" 0 $job)) }}
 ---
-# Deletes the consent. An upgrade does so too, because a later rollback may skip the hooks.
+# Deletes a consent that its Job has left: one that has not completed, or one of release 0.5.0.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -63,6 +79,27 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}
 {{- if $spec }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  labels: {{- include "ozone.labels" . | nindent 4 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}
+  labels: {{- include "ozone.labels" . | nindent 4 }}
+rules: [{apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}], verbs: [delete]}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}
+  labels: {{- include "ozone.labels" . | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
+subjects: [{kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}]
 ---
 # Kubernetes never repeats a completed Job, so pods that lose all volumes get no second cluster.
 # Each revision keeps the Job as it was installed, because its pod template is immutable.
