@@ -8,14 +8,13 @@
 # It has its own network without a way out, processes, mounts and cgroups. DIR/state/lib is its /var/lib, and DIR/log its /var/log.
 set -euo pipefail
 
-fail() {
-  echo "sandbox: $*" >&2
-  exit 1
-}
+self=$(realpath "$0")
+# shellcheck source=scripts/steps.sh
+source "${self%/*}/steps.sh"
 
 (($# >= 2)) || fail "usage: $0 start|run|stop DIR [COMMAND...]"
 ((EUID == 0)) || fail "run this as root"
-self=$(realpath "$0") verb=$1 dir=$(realpath -m "$2")
+verb=$1 dir=$(realpath -m "$2")
 shift 2
 state=$dir/state
 PATH=$PATH:/usr/sbin:/sbin
@@ -47,15 +46,16 @@ join_cgroups() {
   while read -r cgroup; do echo $$ >"$cgroup/cgroup.procs"; done <"$state/cgroups"
 }
 
+has_started() {
+  cat "$dir/log/sandbox.log"
+  [[ -e $state/started ]]
+}
+
 start() {
   [[ ! -e $state/pid ]] || fail "$dir is in use: stop it first"
   mkdir -p "$state/lib" "$dir/log"
   setsid --fork "$self" isolate "$dir" "$@" </dev/null >"$dir/log/sandbox.log" 2>&1
-  local deadline=$((SECONDS + 60))
-  until [[ -e $state/started ]]; do
-    ((SECONDS < deadline)) || fail "it has not started: $(cat "$dir/log/sandbox.log")"
-    sleep 0.2
-  done
+  PATIENCE=60 eventually has_started
 }
 
 isolate() {
@@ -99,19 +99,15 @@ run() {
 }
 
 stop() {
-  local first cgroup deadline=$((SECONDS + 120))
-  pause() {
-    ((SECONDS < deadline)) || fail "cannot remove $1"
-    sleep 0.2
-  }
+  local first cgroup
   # The kernel then kills the other processes, and their mounts end with them.
   if first=$(first_process); then
     kill -KILL "$first"
-    while [[ -e /proc/$first ]]; do pause "process $first"; done
+    eventually test ! -e "/proc/$first"
   fi
   if [[ -f $state/cgroups ]]; then
     while read -r cgroup; do
-      until [[ ! -d $cgroup ]] || find "$cgroup" -depth -type d -delete 2>/dev/null; do pause "$cgroup"; done
+      [[ ! -d $cgroup ]] || eventually find "$cgroup" -depth -type d -delete
     done <"$state/cgroups"
   fi
   rm -rf --one-file-system "$state"

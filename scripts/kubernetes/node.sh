@@ -12,25 +12,14 @@ set -euo pipefail
 
 self=$(realpath "$0")
 sandbox=${self%/*/*}/sandbox.sh
+# shellcheck source=scripts/steps.sh
+source "${self%/*/*}/steps.sh"
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools
 KUBE_DIR=$(realpath -m "${KUBE_DIR:-$tools/kubernetes-node}")
 state=$KUBE_DIR/state
 readonly NODE=10.79.0.1 PODS=10.79.0.0/24 SERVICES=10.80.0.0/24 API=https://10.79.0.1:6443
 export KUBE_DIR PATH=$tools/kubernetes/bin:$PATH:/usr/sbin KUBECONFIG=$state/kubeconfig KUBECACHEDIR=$state/cache \
   CONTAINERD_NAMESPACE=k8s.io
-
-fail() {
-  echo "node: $*" >&2
-  exit 1
-}
-
-eventually() {
-  local deadline=$((SECONDS + 300))
-  until "$@" >/dev/null 2>&1; do
-    ((SECONDS < deadline)) || fail "'$*' keeps failing: see $KUBE_DIR/log"
-    sleep 1
-  done
-}
 
 run() {
   "$sandbox" run "$KUBE_DIR" "$@"
@@ -155,6 +144,7 @@ up() {
   [[ ! -e $state ]] || fail "$KUBE_DIR has a node: run '$0 down' first"
   mkdir -p "$state/cni"
   chmod 700 "$state"
+  trap '(($? == 0)) || echo "node: see $KUBE_DIR/log" >&2' EXIT
   configure >/dev/null
   "$sandbox" start "$KUBE_DIR" "$self" serve
   eventually run ctr version
