@@ -1,6 +1,6 @@
 //! The errors of the driver. The orchestrator chooses its next step by their status codes.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use ozone_client::ClientError;
@@ -28,7 +28,10 @@ pub enum CsiError {
     /// Another call works on this volume, snapshot or path.
     #[error("an earlier call for {0} is still running: repeat this one")]
     Busy(String),
-    /// A clone, a mount or a server has failed.
+    /// The plugin or a mount is being replaced, so a later call may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+    /// A mount, a server or a system call has failed.
     #[error("{0}")]
     Failed(String),
     /// A call to the cluster has failed.
@@ -46,7 +49,14 @@ impl CsiError {
     /// Describes the failure of a system call, such as "mount", on `path`.
     pub(crate) fn system(action: &str, path: &Path, error: impl Into<io::Error>) -> Self {
         let (path, error) = (path.display(), error.into());
-        Self::Failed(format!("cannot {action} {path}: {error}"))
+        let message = format!("cannot {action} {path}: {error}");
+        match error.kind() {
+            ErrorKind::NotFound
+            | ErrorKind::NotADirectory
+            | ErrorKind::DirectoryNotEmpty
+            | ErrorKind::ResourceBusy => Self::Refused(message),
+            _ => Self::Failed(message),
+        }
     }
 
     pub(crate) fn code(&self) -> Code {
@@ -57,6 +67,7 @@ impl CsiError {
             Self::Refused(_) => Code::FailedPrecondition,
             Self::Size(_) => Code::OutOfRange,
             Self::Busy(_) => Code::Aborted,
+            Self::Unavailable(_) => Code::Unavailable,
             Self::Failed(_) => Code::Internal,
             Self::Cluster(error) => code_of(error),
         }
@@ -74,7 +85,11 @@ fn code_of(error: &ClientError) -> Code {
         Some(OmStatus::PermissionDenied | OmStatus::AccessDenied) => Code::PermissionDenied,
         Some(OmStatus::QuotaExceeded | OmStatus::NoSpace) => Code::ResourceExhausted,
         Some(_) => Code::FailedPrecondition,
-        None => Code::Internal,
+        None => match error {
+            ClientError::Names(_) => Code::InvalidArgument,
+            ClientError::Config(_) => Code::FailedPrecondition,
+            _ => Code::Internal,
+        },
     }
 }
 

@@ -16,4 +16,4 @@ pub mod wire;
 
 pub use controller::serve_controller;
 pub use error::CsiError;
-pub use node::{MountCommand, NodeOptions, serve_node};
+pub use node::{MountCommand, NodeOptions, probe, serve_node};

@@ -8,7 +8,8 @@ use clap::{Args, Subcommand};
 use ozone_client::ClientConfig;
 use ozone_common::config::Config;
 use ozone_common::names::validate_volume_name;
-use ozone_csi::{MountCommand, NodeOptions};
+use ozone_csi::{CsiError, MountCommand, NodeOptions};
+use ozone_fs::MountOptions;
 
 use crate::host::credentials::Holder;
 use crate::signals::StopSignals;
@@ -102,6 +103,10 @@ pub(crate) async fn run(args: CsiArgs, config: Config) -> Result<()> {
                 global_options: args.global_options,
                 oms,
                 descriptor_store,
+                check_options: |list| {
+                    let applied = MountOptions::default().apply(list);
+                    applied.map_err(|error| CsiError::Invalid(error.to_string()))
+                },
             };
             let options = NodeOptions {
                 name,

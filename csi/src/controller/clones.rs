@@ -93,7 +93,7 @@ impl Source {
             .await?;
         match job.state() {
             RestoreState::Done => Ok(()),
-            _ => Err(CsiError::Failed(format!(
+            _ => Err(CsiError::Refused(format!(
                 "cannot clone {self}: {}",
                 job.error
             ))),

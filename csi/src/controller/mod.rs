@@ -66,7 +66,7 @@ impl Plugin {
     async fn create(self, request: CreateVolumeRequest) -> Result<CreateVolumeResponse> {
         let new = NewVolume::parse(&self.volume, &request)?;
         let _turn = self.calls.begin(&new.id)?;
-        let mut volume = new.create(self.cluster.client().await?.objects()).await?;
+        let mut volume = new.create(self.cluster.client().await?).await?;
         volume.content_source = request.volume_content_source;
         Ok(CreateVolumeResponse {
             volume: Some(volume),

@@ -5,11 +5,12 @@
 
 use std::collections::HashMap;
 
-use ozone_client::Objects;
 use ozone_client::model::Redundancy;
+use ozone_client::namespace::ROOT;
 use ozone_client::objects::QuotaChange;
 use ozone_client::wire::om::{BucketInfo, BucketLayoutProto, StorageTypeProto};
 use ozone_client::wire::settings::{Tags, tags};
+use ozone_client::{Client, Objects};
 
 use super::clones::Source;
 use super::size::{self, Size};
@@ -63,11 +64,11 @@ impl NewVolume {
     }
 
     /// Returns the volume once it is complete, whichever call has begun it.
-    pub(super) async fn create(&self, objects: &Objects) -> Result<Volume> {
-        let id = &self.id;
+    pub(super) async fn create(&self, client: &Client) -> Result<Volume> {
+        let (id, objects) = (&self.id, client.objects());
         // The clone of an earlier call may appear at any moment.
         if find(objects, id).await?.is_none()
-            && let Err(error) = self.add_bucket(objects).await
+            && let Err(error) = self.add_bucket(client).await
             && find(objects, id).await?.is_none()
         {
             return Err(error);
@@ -98,7 +99,20 @@ impl NewVolume {
         })
     }
 
-    async fn add_bucket(&self, objects: &Objects) -> Result<()> {
+    /// The OM accepts a bucket with more copies than datanodes, and then refuses its writes.
+    async fn check_datanodes(&self, client: &Client) -> Result<()> {
+        let (name, needed) = (self.redundancy.name(), self.redundancy.nodes());
+        match client.namespace().stat_fs(ROOT).await?.datanodes {
+            Some(count) if (count as usize) < needed => Err(CsiError::Refused(format!(
+                "{name} needs {needed} datanodes, but the cluster has {count}: add datanodes, or use a storage class with another `{REPLICATION}`"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    async fn add_bucket(&self, client: &Client) -> Result<()> {
+        self.check_datanodes(client).await?;
+        let objects = client.objects();
         let quota = self
             .size
             .wanted()

@@ -4,6 +4,7 @@
 //! next call repeats an interrupted walk.
 
 use futures::future::join_all;
+use ozone_client::acl::{ACCESS, PosixAcl, Tag};
 use ozone_client::namespace::{ROOT, dir_of, location_of};
 use ozone_client::proto::{DirRef, Inode, InodeKind, SetAttrRequest, XAttr};
 use ozone_client::wire::om::Status;
@@ -53,11 +54,9 @@ pub(super) async fn apply(
     }
     let _turn = calls.begin(id)?;
     walk(namespace, dir, gid).await?;
-    let request = SetAttrRequest {
-        r#ref: root.r#ref,
-        set_xattrs: vec![mark],
-        ..request.unwrap_or_default()
-    };
+    let mut request = request.unwrap_or_default();
+    request.r#ref = root.r#ref;
+    request.set_xattrs.push(mark);
     namespace.set_attr(request).await?;
     Ok(())
 }
@@ -102,19 +101,24 @@ fn unless_gone<T>(outcome: Result<T, ClientError>) -> Result<Option<T>> {
 /// Returns the request that lets the group read and write `inode`, if it needs one.
 fn change(inode: &Inode, gid: u32) -> Option<SetAttrRequest> {
     let row = inode.row.as_ref()?;
-    let mode = match row.kind() {
-        InodeKind::Directory => Some(row.mode | SET_GID | 0o770),
+    let (kept, bits) = match row.kind() {
+        InodeKind::Directory => (row.mode | SET_GID, 7),
         // As with chown and write, the new writers get no privileged program.
-        InodeKind::File => Some((row.mode & !(SET_UID | SET_GID)) | 0o660),
-        InodeKind::Fifo | InodeKind::Socket => Some(row.mode | 0o660),
-        InodeKind::Symlink => None,
+        InodeKind::File => (row.mode & !(SET_UID | SET_GID), 6),
+        InodeKind::Fifo | InodeKind::Socket => (row.mode, 6),
+        InodeKind::Symlink => (row.mode, 0),
         _ => return None,
     };
-    let mode = mode.filter(|mode| *mode != row.mode);
-    (mode.is_some() || row.gid != gid).then(|| SetAttrRequest {
+    let mode = Some(kept | bits << 6 | bits << 3).filter(|mode| *mode != row.mode);
+    // With an ACL, the mode changes only the mask.
+    let has_bits = |(tag, own): (Tag, u32)| tag == Tag::OwningGroup && own & bits == bits;
+    let acl = row.acl(ACCESS);
+    let lacks_bits = acl.as_ref().is_some_and(|it| !it.entries().any(has_bits));
+    (mode.is_some() || lacks_bits || row.gid != gid).then(|| SetAttrRequest {
         r#ref: inode.r#ref.clone(),
         mode,
         gid: Some(gid),
+        group_bits: if acl.is_some() { bits } else { 0 },
         ..SetAttrRequest::default()
     })
 }

@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use ozone_common::mount_table::{self, Mounted};
-use tokio::process::Command;
 
 use crate::error::{CsiError, Result, required};
 
@@ -109,28 +108,13 @@ pub(super) async fn mount_point(field: &str, text: &str) -> Result<PathBuf> {
     }
 }
 
-/// Waits until a server answers for the mount at `path`. Returns false if its connection has ended.
-///
-/// Another process asks. Once a server has read a request, not even SIGKILL ends the caller before the answer. A plugin
-/// that is killed with that server would keep its lock, and only the next plugin can start a server that answers.
-pub(super) async fn await_server(path: &Path) -> Result<bool> {
-    let mut stat = Command::new("stat");
-    stat.arg("-f").arg(path).env("LC_ALL", "C");
-    let output = stat.kill_on_drop(true).output().await;
-    let output = output.map_err(|error| CsiError::system("run `stat` on", path, error))?;
-    if output.status.code().is_none() {
-        let error = io::Error::other(output.status.to_string());
-        return Err(CsiError::system("run `stat` on", path, error));
-    }
-    let message = String::from_utf8_lossy(&output.stderr);
-    let ends = [Errno::ENOTCONN, Errno::ECONNABORTED];
-    Ok(!ends.iter().any(|it| message.contains(it.desc())))
-}
-
 /// A mount would follow a symbolic link, to a place where no later call finds it.
 pub(super) fn create_dir(path: &Path) -> io::Result<()> {
     if path.is_symlink() {
-        return Err(io::Error::other("it is a symbolic link: remove it"));
+        return Err(io::Error::new(
+            ErrorKind::NotADirectory,
+            "it is a symbolic link: remove it",
+        ));
     }
     let created = DirBuilder::new().mode(0o750).create(path);
     allowing(ErrorKind::AlreadyExists, created)
@@ -155,7 +139,7 @@ pub(super) async fn bind(source: &Path, target: &Path, is_read_only: bool) -> Re
         return Ok(());
     }
     blocking("unmount", target, unmount_topmost).await?;
-    Err(CsiError::Failed(format!(
+    Err(CsiError::Unavailable(format!(
         "the mount for {} has ended: the log of the node plugin has the reason",
         target.display()
     )))
@@ -247,6 +231,16 @@ mod tests {
     fn a_symbolic_link_is_no_mount_point() {
         create_dir(Path::new("/proc")).unwrap();
         create_dir(Path::new("/proc/self")).unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn an_unusable_path_is_no_internal_error() {
+        for path in ["/proc/self", "/proc/missing/dir", "/dev/null/dir"] {
+            let error = blocking("create", path.as_ref(), create_dir)
+                .await
+                .unwrap_err();
+            assert_eq!(error.code(), tonic::Code::FailedPrecondition, "{error}");
+        }
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! The node plugin. It stages a volume as one mount of its bucket, and publishes it to each pod as a bind mount.
 //!
 //! Any call on a mount waits while that has no server. So the plugin reads the mount table and asks the OM instead, and
-//! only the child process of [`kernel::await_server`] enters a mount.
+//! only the child process of [`probe`] enters a mount.
 
 mod group;
 mod kernel;
 mod mounts;
+pub mod probe;
 mod process;
 mod registration;
 
@@ -124,7 +125,7 @@ impl Plugin {
                 self.mounts.add(wanted).await?;
             }
         }
-        check_served(&id, &path).await?;
+        check_served(&self.mounts, &id, &path).await?;
         Ok(Empty {})
     }
 
@@ -150,7 +151,7 @@ impl Plugin {
         let root = self.root_of(&id).await;
         if !root.is_err_and(|error| error.code() == Code::NotFound) {
             // A connection that has ended has no changes left.
-            kernel::await_server(&path).await?;
+            self.mounts.await_server(&path).await?;
         }
         self.mounts.remove(&path).await?;
         Ok(Empty {})
@@ -179,7 +180,7 @@ impl Plugin {
             )));
         }
         let is_read_only = request.readonly || access.is_read_only() || source.is_read_only;
-        check_served(&id, &staging).await?;
+        check_served(&self.mounts, &id, &staging).await?;
         if let Some(found) = table.at(&target) {
             if found.mount.device == source.mount.device && found.is_read_only == is_read_only {
                 return Ok(Empty {});
@@ -246,11 +247,11 @@ impl Plugin {
 }
 
 /// Waits for the server of a staged volume. Fails if its connection has ended.
-async fn check_served(id: &VolumeId, staging: &Path) -> Result<()> {
-    if kernel::await_server(staging).await? {
+async fn check_served(mounts: &Mounts, id: &VolumeId, staging: &Path) -> Result<()> {
+    if mounts.await_server(staging).await? {
         return Ok(());
     }
-    Err(CsiError::Failed(format!(
+    Err(CsiError::Unavailable(format!(
         "the mount of {id} has lost its connection: the log of the node plugin has the reason"
     )))
 }

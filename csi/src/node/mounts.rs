@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::kernel::{self, Table, allowing, blocking};
+use super::probe;
 use super::process::{MountCommand, Order, Process, Staged};
 use crate::error::{CsiError, Result};
 use crate::ids::digest;
@@ -63,8 +64,14 @@ impl Mounts {
         self.by_path.lock().get(path).map(|it| it.staged.clone())
     }
 
+    /// See [`probe::await_server`].
+    pub(super) async fn await_server(&self, path: &Path) -> Result<bool> {
+        probe::await_server(&self.command.program, path).await
+    }
+
     /// Mounts a volume at a path that has none.
     pub(super) async fn add(&self, staged: Staged) -> Result<()> {
+        (self.command.check_options)(&staged.options.join(","))?;
         let path = &staged.path;
         if !Table::read().await?.has_bucket_at(path)? {
             blocking("create", path, kernel::create_dir).await?;
@@ -89,7 +96,8 @@ impl Mounts {
         let Some(orders) = orders else {
             return Ok(());
         };
-        let stopping = || CsiError::Failed("the node plugin is stopping: repeat the call".into());
+        let stopping =
+            || CsiError::Unavailable("the node plugin is stopping: repeat the call".into());
         let (reply, outcome) = oneshot::channel();
         let sent = orders.send(Order::Unmount(reply)).await;
         sent.map_err(|_| stopping())?;

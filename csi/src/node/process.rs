@@ -35,6 +35,8 @@ pub struct MountCommand {
     pub oms: String,
     /// The socket of `ozone descriptor-store`.
     pub descriptor_store: PathBuf,
+    /// Fails for a list of options that `ozone mount` would refuse.
+    pub check_options: fn(&str) -> Result<(), CsiError>,
 }
 
 /// A staged volume. Later releases read it from the node's disk.

@@ -2,6 +2,7 @@
 
 use ozone_om::ops::credentials;
 use ozone_om::state::namespace;
+use ozone_om::store::layout_version::LayoutVersion;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::*;
@@ -77,6 +78,27 @@ fn overwriting_a_set_uid_file_of_root_changes_the_owner_and_clears_the_bit() {
     // An overwrite by the owner keeps the existing ids.
     assert_eq!(call_as(&mut om, "bilbo", 1001, put_program()), Status::Ok);
     assert_eq!(row(&om, &root, "program").uid, 1000);
+}
+
+#[test]
+fn group_bits_need_a_privileged_caller_and_the_finalized_layout() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, _) = om.bucket();
+    let grant = Body::SetAttr(SetAttrRequest {
+        r#ref: program(&mut om, root).r#ref,
+        group_bits: 2,
+        ..Default::default()
+    });
+    assert_ne!(call_as(&mut om, "bilbo", 1000, grant.clone()), Status::Ok);
+    for (layout, mode) in [
+        (LayoutVersion::FIRST, 0o755),
+        (LayoutVersion::CURRENT, 0o775),
+    ] {
+        om.layout = Some(layout.0);
+        om.call(grant.clone());
+        assert_eq!(row(&om, &root, "program").mode & 0o777, mode, "{layout}");
+    }
 }
 
 #[test]

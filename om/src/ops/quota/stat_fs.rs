@@ -89,6 +89,7 @@ impl LeaderOperation for StatFsRequest {
                 reclaimable: leader.space_pressure.reclaimable(&garbage, is_last_resort),
             }),
             quota_available: tightest.map(|(free, ..)| usable(free)),
+            datanodes: Some(leader.blocks.cluster_size() as u32),
         })
     }
 }

@@ -285,6 +285,12 @@ async fn a_published_volume_outlasts_its_plugin_and_keeps_its_files() {
     let bucket = cluster.mountpoint().join("claims/shared");
     fs::create_dir(bucket.join("old")).unwrap();
     write_durably(&bucket.join("old/file"), b"old").unwrap();
+    let private = bucket.join("private");
+    write_durably(&private, b"").unwrap();
+    let mut setfacl = Command::new("setfacl");
+    setfacl.args(["--set", "u::rw,u:7:rw,g::-,m::-,o::-"]);
+    assert!(setfacl.arg(&private).status().unwrap().success());
+    cluster.sh("key addacl -a user:without-uid:rw claims/shared/old/file");
     let _store = Listener::start(&cluster, "store.sock", "descriptor-store store.sock");
     let mut plugin = Listener::node(&cluster);
     let mut node = NodeClient::connect(plugin.address()).await.unwrap();
@@ -306,6 +312,20 @@ async fn a_published_volume_outlasts_its_plugin_and_keeps_its_files() {
         let found = fs::metadata(writer.join(name)).unwrap();
         assert_eq!((found.gid(), found.mode() & bits), (GROUP, bits), "{name}");
     }
+    let acl_of = |path: &Path| {
+        let output = Command::new("getfacl").arg("-cn").arg(path).output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+    assert!(acl_of(&bucket.join("old/file")).contains("group::rw-"));
+    assert!(
+        cluster
+            .sh("key getacl claims/shared/old/file")
+            .contains("without-uid")
+    );
+    assert_eq!(
+        acl_of(&private),
+        "user::rw-\nuser:7:---\ngroup::rw-\nmask::rw-\nother::---\n\n"
+    );
     assert_eq!(errno(fs::write(reader.join("new"), "")), Errno::EROFS);
 
     // Another process holds the file: a new plugin would inherit it from this one, and wait in its close.
@@ -335,6 +355,30 @@ async fn a_published_volume_outlasts_its_plugin_and_keeps_its_files() {
     remove_volume(&mut node, &volume, &staging, &[&writer, &reader]).await;
     assert_eq!(fs::read(bucket.join("log")).unwrap(), b"linelinelast");
     assert_eq!(fs::read(bucket.join("old/file")).unwrap(), b"old");
+}
+
+#[tokio::test]
+async fn too_many_copies_and_a_wrong_value_of_a_mount_option_are_refused() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let mut controller = Controller::start(&cluster).await;
+    let refusal = controller.create("three", None).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal}");
+    assert!(refusal.message().contains("needs 3 datanodes"), "{refusal}");
+    assert!(!cluster.mountpoint().join("claims/three").exists());
+
+    cluster.sh("bucket create claims/static");
+    let plugin = Listener::node(&cluster);
+    let mut node = NodeClient::connect(plugin.address()).await.unwrap();
+    let mut wrong = capability("");
+    wrong.mount.as_mut().unwrap().mount_flags = vec!["threads=many".to_owned()];
+    let request = StageRequest {
+        volume_id: "claims/static".to_owned(),
+        staging_target_path: text(&cluster.scratch().join("staging")),
+        volume_capability: Some(wrong),
+        ..StageRequest::default()
+    };
+    let refusal = node.node_stage_volume(request).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::InvalidArgument, "{refusal}");
 }
 
 #[tokio::test]
