@@ -1,5 +1,9 @@
 //! The inode numbers that mounts show.
 
+/// The attribute in which a mount states its mask, in 8 bytes with the lowest first. That is not [`mask`] while the mount has
+/// noticed an old copy of the OM, and the OM has not.
+pub const MASK_XATTR: &str = "system.ozone.inode_mask";
+
 /// The highest bit of object ids. The bits above it classify numbers, and stay.
 const TOP_BIT: u32 = 45;
 

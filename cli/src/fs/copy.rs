@@ -370,7 +370,7 @@ pub(super) async fn check_not_aliased(from: &Item, target: &Item) -> Result<()> 
     Ok(())
 }
 
-/// After a restore of the OM, a mount may show other inode numbers, so that [`check_not_aliased`] misses the file itself.
+/// After a restore of the OM, a mount of release 0.5.0 may hide from [`check_not_aliased`] that the target is the file itself.
 async fn check_not_in_cluster_of(from: &Item, target: &Item) -> Result<()> {
     if let Some(source) = Identity::of(from).await
         && source.shares_cluster(target).await

@@ -14,6 +14,8 @@ use crate::mount_path::home::Home;
 pub(super) struct Identity {
     /// `st_ino`, also for an item of a cluster.
     number: u64,
+    /// The bits in which that differs from the object id. Other filesystems and mounts of release 0.5.0 state none.
+    mask: Option<u64>,
     home: Home,
 }
 
@@ -24,6 +26,7 @@ impl Identity {
             let found = fs::metadata(&item.path).await.ok()?;
             return Some(Self {
                 number: found.ino(),
+                mask: mask_at(item.path.clone()).await,
                 home: Home::Device(found.dev()),
             });
         };
@@ -35,16 +38,23 @@ impl Identity {
             None => item.system.lookup(&item.path).await.ok().flatten()?,
         };
         let client = cluster.ofs.client();
+        let mask = inode_numbers::mask(client.epoch());
         Some(Self {
-            number: status.row()?.object_id ^ inode_numbers::mask(client.epoch()),
+            number: status.row()?.object_id ^ mask,
+            mask: Some(mask),
             home: Home::Cluster(client.cluster_id().map(str::to_owned)),
         })
+    }
+
+    fn has_number_of(&self, other: &Self) -> bool {
+        let difference = self.mask.zip(other.mask).map_or(0, |(one, two)| one ^ two);
+        self.number ^ difference == other.number
     }
 
     /// Whether `item` names this inode.
     pub(super) async fn matches(&self, item: &Item) -> bool {
         match Self::of(item).await {
-            Some(other) if other.number == self.number => self.home.may_be(&other.home).await,
+            Some(other) if self.has_number_of(&other) => self.home.may_be(&other.home).await,
             _ => false,
         }
     }
@@ -77,4 +87,13 @@ impl Identity {
             }
         }
     }
+}
+
+async fn mask_at(path: String) -> Option<u64> {
+    let read = move || {
+        let mut value = [0_u8; 8];
+        rustix::fs::getxattr(path, inode_numbers::MASK_XATTR, &mut value[..]).ok()?;
+        Some(u64::from_le_bytes(value))
+    };
+    tokio::task::spawn_blocking(read).await.ok()?
 }

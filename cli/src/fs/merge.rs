@@ -86,8 +86,8 @@ pub(super) async fn append(run: &mut Run<'_>, words: Vec<String>) -> Result<()> 
     }
 }
 
-/// A source in a mount ends at its present length. It may be the target all the same, because a mount can show other inode
-/// numbers after a restore of the OM. Elsewhere, as in `/proc`, a length may mean nothing.
+/// A source in a mount ends at its present length. It may be the target all the same, because a mount of release 0.5.0 can show
+/// other inode numbers after a restore of the OM. Elsewhere, as in `/proc`, a length may mean nothing.
 async fn read_limit(source: &Metadata) -> u64 {
     match source.is_file() && Home::Device(source.dev()).is_cluster().await {
         true => source.len(),

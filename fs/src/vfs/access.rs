@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use nix::errno::Errno;
 use nix::libc;
+use ozone_client::inode_numbers::MASK_XATTR;
 
 use crate::errno::Result;
 use crate::host::caller::Caller;
@@ -84,6 +85,9 @@ impl Vfs {
         ino: u64,
         name: &[u8],
     ) -> Result<Bytes> {
+        if name == MASK_XATTR.as_bytes() {
+            return Ok(Bytes::copy_from_slice(&self.mask.bits().to_le_bytes()));
+        }
         if name.starts_with(b"user.") {
             self.confirm(caller, GuardedCall::Read, ino, None).await?;
             self.authorize(caller, ino, libc::R_OK, ANY_NAME).await?;
