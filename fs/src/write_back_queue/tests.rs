@@ -1,6 +1,6 @@
 use std::task::Poll;
 
-use futures::poll;
+use futures::{FutureExt, poll};
 use nix::errno::Errno;
 use ozone_common::admission::SHARED_PERIOD;
 use ozone_common::clock::ManualClock;
@@ -95,7 +95,9 @@ async fn the_queue_stays_short_while_users_share_it() {
     let queue = &fixture.write_back;
     let flood = || (0..2 * SHARED_PARTS).all(|_| fixture.add(1));
     assert!(flood() && poll!(Box::pin(queue.wait_for_room())).is_ready());
-    assert!(fixture.add(2) && fixture.add(1));
+    // The second user alone changes nothing: the first may have finished.
+    assert!(fixture.add(2) && poll!(Box::pin(queue.wait_for_room())).is_ready());
+    assert!(fixture.add(1));
     let mut room = Box::pin(queue.wait_for_room());
     assert!(poll!(&mut room).is_pending());
     assert_eq!(queue.take().1.len() as u64, 2 * SHARED_PARTS);
@@ -105,6 +107,25 @@ async fn the_queue_stays_short_while_users_share_it() {
     assert!(poll!(Box::pin(queue.wait_for_room())).is_pending());
     fixture.clock.advance(SHARED_PERIOD);
     assert!(poll!(Box::pin(queue.wait_for_room())).is_ready());
+}
+
+#[tokio::test]
+async fn a_flood_gets_the_short_queue_at_the_second_recent_change_of_a_user_that_waits_for_each() {
+    let fixture = fixture();
+    let queue = &fixture.write_back;
+    let is_short_after_a_change = || {
+        assert!((0..2 * SHARED_PARTS).all(|_| fixture.add(1)) && fixture.add(2));
+        let is_short = queue.wait_for_room().now_or_never().is_none();
+        queue.send_aged(Duration::ZERO);
+        while !queue.take().1.is_empty() {
+            queue.complete_batch();
+        }
+        is_short
+    };
+    assert!(!is_short_after_a_change());
+    fixture.clock.advance(SHARED_PERIOD);
+    assert!(!is_short_after_a_change());
+    assert!(is_short_after_a_change());
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use ozone_client::FileReader;
@@ -44,8 +44,6 @@ pub(crate) struct FileData {
     pub(crate) retry: Mutex<Option<tokio::sync::oneshot::Sender<bool>>>,
     /// Whether a flush has timed out, and the OM may still apply its commit.
     pub(crate) may_commit_late: AtomicBool,
-    /// Number of writable handles with a closed descriptor. Beside the count of all such handles, it would enlarge every inode.
-    pub(super) closing_writers: AtomicU32,
     /// Whether a program has called fsync on the file.
     pub(crate) was_synced: AtomicBool,
     /// In an object store: the unpublished changes.

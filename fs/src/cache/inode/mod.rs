@@ -127,8 +127,9 @@ struct InodeState {
     shared: bool,
     /// Whether an eviction has failed a handle since `handles` was last zero.
     has_evicted_handle: bool,
-    /// Number of handles with a closed descriptor.
+    /// Number of handles with a closed descriptor, and of the writable ones among them.
     closing: u32,
+    closing_writers: u32,
     /// Whether the OM counts the file as open by this mount.
     open_at_om: bool,
     /// Whether the OM has kept the file anew since the last release began.
@@ -171,7 +172,7 @@ struct InodeState {
     /// Whether an open without the OM has begun, and has no handle yet.
     opening_locally: bool,
     /// Until when the OM keeps the unlinked file for the kernel's references, on the clock of leases.
-    kept_until: Duration,
+    kept_until_ms: u64,
     /// The table's count of inserts when the inode was last looked up.
     last_used: u64,
     /// Whether the inode's create has not been sent to the OM yet.
@@ -209,6 +210,7 @@ impl Inode {
             shared: false,
             has_evicted_handle: false,
             closing: 0,
+            closing_writers: 0,
             open_at_om: false,
             kept_again: false,
             tracked: false,
@@ -231,7 +233,7 @@ impl Inode {
             read_delegated: false,
             has_other_writer: false,
             opening_locally: false,
-            kept_until: Duration::ZERO,
+            kept_until_ms: 0,
             last_used: 0,
             create_unsent: false,
             create_unanswered: false,

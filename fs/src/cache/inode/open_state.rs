@@ -1,6 +1,5 @@
 //! Tracks whether an inode is open, on this mount and at the OM. The OM keeps an unlinked file while it counts as open.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::cache::inode::Inode;
@@ -146,7 +145,8 @@ impl Inode {
         let mut state = self.state.lock();
         let referenced = state.unlinked && state.lookups > 0 && state.row.kind() == InodeKind::File;
         if referenced {
-            (state.open_at_om, state.kept_until) = (true, self.context.leases.now() + KEEP_TIME);
+            let until = self.context.leases.now() + KEEP_TIME;
+            (state.open_at_om, state.kept_until_ms) = (true, until.as_millis() as u64);
         }
         drop(state);
         self.mark_open_at_om_if_open() || referenced
@@ -155,7 +155,7 @@ impl Inode {
     /// Whether the release must wait because of [`keep_after_unlink`](Self::keep_after_unlink).
     pub(crate) fn may_still_be_opened(&self) -> bool {
         let state = self.state.lock();
-        state.lookups > 0 && self.context.leases.now() < state.kept_until
+        state.lookups > 0 && self.context.leases.now() < Duration::from_millis(state.kept_until_ms)
     }
 
     /// Whether the OM counts the file as open although no handle is left.
@@ -191,25 +191,21 @@ impl Inode {
 
     /// Counts a handle on the first close of one of its descriptors.
     pub(crate) fn begin_closing(&self, writable: bool) {
-        if writable {
-            self.data().closing_writers.fetch_add(1, Ordering::AcqRel);
-        }
-        self.state.lock().closing += 1;
+        let mut state = self.state.lock();
+        state.closing += 1;
+        state.closing_writers += u32::from(writable);
     }
 
     /// Records the release of such a handle.
     pub(crate) fn end_closing(&self, writable: bool) {
-        if writable {
-            self.data().closing_writers.fetch_sub(1, Ordering::AcqRel);
-        }
         let mut state = self.state.lock();
         state.closing = state.closing.saturating_sub(1);
+        state.closing_writers = state.closing_writers.saturating_sub(u32::from(writable));
     }
 
     /// Whether a writable handle may be left with only a mapping.
     pub(crate) fn has_closing_writer(&self) -> bool {
-        self.data_if_any()
-            .is_some_and(|data| data.closing_writers.load(Ordering::Acquire) > 0)
+        self.state.lock().closing_writers > 0
     }
 
     /// Whether the file is open only by handles that are being closed.
