@@ -66,7 +66,10 @@ impl S3Key {
         objects: &Objects,
     ) -> Result<()> {
         // OMs whose disks are nearly full refuse both writes, and their gateways must still start.
-        if objects.info_volume(volume).await.is_err() {
+        if let Err(error) = objects.info_volume(volume).await {
+            if !error.is_not_found() {
+                return Err(error.into());
+            }
             objects.ensure_s3_volume(volume).await?;
         }
         let stored = objects.lookup_s3_secret(&self.id).await?;
