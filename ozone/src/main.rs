@@ -1,6 +1,7 @@
 //! `ozone`: one binary for every server, the embedded cluster, the mount and the command line.
 
 mod admin;
+mod bundle;
 mod conf;
 mod csi;
 mod daemon;
@@ -19,6 +20,7 @@ mod notices;
 mod otlp;
 mod output;
 mod profile;
+mod program;
 mod rebuild;
 mod recover;
 mod signals;
@@ -111,6 +113,12 @@ enum Command {
         /// Process id of the server. Without it, the server has died already.
         server: Option<i32>,
     },
+    /// Waits for the server of a mount, for the CSI driver.
+    #[command(name = ozone_csi::probe::COMMAND, hide = true)]
+    MountProbe {
+        /// The mount point.
+        path: PathBuf,
+    },
     /// Holds the connections of mounts while their processes are replaced. See `ozone mount --descriptor-store`.
     DescriptorStore {
         /// Path of the Unix socket on which it listens.
@@ -142,7 +150,7 @@ enum Command {
     Doctor(doctor::DoctorArgs),
     /// Shows the throughput, latency, clients and tasks of a cluster.
     Top(top::TopArgs),
-    /// Shows the calls and files on which a mount spends its time.
+    /// Shows the calls, processes and files on which a mount spends its time. An ordinary user sees her own.
     Profile(profile::ProfileArgs),
     /// Lists the sessions of mounts, with their locks and waiters, or evicts one.
     #[command(subcommand)]
@@ -204,10 +212,6 @@ impl Command {
 /// How long background tasks get to finish at exit.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The polls of tasks after which a busy worker looks for new requests. Encoding one page of a listing takes milliseconds, so
-/// with tokio's 61 a flood of listings would hide the sockets of all other clients for a fifth of a second.
-const EVENT_INTERVAL: u32 = 7;
-
 fn main() -> ExitCode {
     let line: Vec<OsString> = std::env::args_os().collect();
     if mount_helper::is_invoked(&line) {
@@ -242,7 +246,6 @@ fn main() -> ExitCode {
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
-        .event_interval(EVENT_INTERVAL)
         .build()
     {
         Ok(runtime) => runtime,
@@ -331,6 +334,7 @@ async fn run_without_config(command: &Command, log_json: bool) -> Option<Result<
     let work: Pin<Box<dyn Future<Output = Result<ExitCode>> + '_>> = match command {
         Command::Mount(args) if !mount::is_server() => Box::pin(mount::guard::run(args)),
         Command::DescriptorStore { socket } => Box::pin(mount::store::run(socket)),
+        Command::MountProbe { path } => Box::pin(async { Ok(ozone_csi::probe::run(path).await?) }),
         _ => return None,
     };
     let format = if log_json {
@@ -380,6 +384,14 @@ async fn run(mut args: Args) -> Result<ExitCode> {
     }
     let mut sources = ConfigSources::of_process(args.conf, args.sets);
     sources.skips_package = matches!(command, Command::Up(_));
+    if let Command::Doctor(doctor::DoctorArgs {
+        bundle: Some(file), ..
+    }) = command
+    {
+        return Ok(bundle::run(file, sources)
+            .await
+            .unwrap_or_else(doctor::unknown));
+    }
     let loaded = match &command {
         Command::Host(host::HostCommand::Status { .. } | host::HostCommand::Stop { .. }) => {
             host::load_or_generated(&sources)

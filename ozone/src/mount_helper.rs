@@ -22,11 +22,14 @@ use nix::unistd::{dup2_stderr, dup2_stdin, setsid};
 use ozone_common::telemetry::LOG_LEVEL_ENV;
 use ozone_fs::{MountError, MountOptions, reaper};
 
+use crate::mount::split_source;
+use crate::program;
+
 /// The program's name, by which mount(8) finds it.
 const NAME: &str = "mount.ozone";
 /// Its name for the type that the mount table shows.
 const FUSE_NAME: &str = "mount.fuse.ozone";
-/// Environment variable that is set for an `ozone mount` started by the helper.
+/// Environment variable that is set for an `ozone mount` started by the helper. Its value is the path of the helper.
 const HELPER_ENV: &str = "OZONE_MOUNT_HELPER";
 /// Configuration of the packages, used unless `conf=` or `OZONE_CONF_DIR` names another one.
 const SITE_FILE: &str = "/etc/ozone/ozone-site.xml";
@@ -159,7 +162,8 @@ fn mount(args: &HelperArgs) -> Result<(), HelperError> {
         enter(namespace).map_err(system(namespace.display()))?;
     }
     if options.remount {
-        return ozone_fs::remount(&args.directory, &options.mount.join(","))
+        let (_, base) = split_source(&args.source);
+        return ozone_fs::remount(&args.directory, base, &options.mount.join(","))
             .map_err(HelperError::NotRemounted);
     }
     let mut child = command
@@ -244,7 +248,9 @@ impl Options {
             &args.source,
         ]);
         command.arg(absolute(&args.directory)?);
-        command.current_dir("/").env(HELPER_ENV, "1");
+        command
+            .current_dir("/")
+            .env(HELPER_ENV, program::installed());
         if !args.verbose && std::env::var_os(LOG_LEVEL_ENV).is_none() {
             command.env(LOG_LEVEL_ENV, QUIET);
         }
@@ -270,6 +276,12 @@ fn stderr_is_journal() -> bool {
     let journal = std::env::var("JOURNAL_STREAM").unwrap_or_default();
     std::fs::metadata("/proc/self/fd/2")
         .is_ok_and(|stderr| journal == format!("{}:{}", stderr.dev(), stderr.ino()))
+}
+
+/// Returns [`program::installed`] of the helper that has started this process, or else of this process.
+pub(crate) fn installed_program() -> PathBuf {
+    std::env::var_os(HELPER_ENV)
+        .map_or_else(program::installed, |it| program::known_as(it.as_ref()))
 }
 
 /// Lets the helper that started this process, if any, exit with success, and detaches from it. Returns false if the

@@ -2,23 +2,23 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use fuser::{Config, Session};
+use futures::future::BoxFuture;
 use nix::errno::Errno;
 use nix::unistd::Uid;
 use tokio::sync::Notify;
 
 use crate::errno::Result;
 use crate::fuse::Fuse;
+use crate::fuse::feed::Feed;
 use crate::fuse::gate::Gate;
 use crate::fuse::init::Protocol;
 use crate::fuse::kernel::request_resend;
-use crate::fuse::read_buffer::{ReadBuffers, redirect};
+use crate::fuse::read_buffer::ReadBuffers;
 use crate::host::caller::Caller;
 use crate::ledger::{Kind, Ledger};
 
@@ -47,10 +47,22 @@ impl Handover {
 
     /// Precedes the first request of this server.
     pub(super) fn begin(&self, ledger: &Ledger, protocol: Protocol) {
-        ledger.put(Kind::Protocol, 0, || protocol);
         if ledger.is_kept() && !protocol.has_resend() {
             self.gate.enable();
         }
+        ledger.put(Kind::Protocol, 0, || protocol);
+    }
+
+    /// Counts a request for the gate. One from the [`Feed`] waits until its reply can reach the kernel.
+    pub(super) fn admit(self: &Arc<Self>, work: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        let Some(running) = self.gate.enter() else {
+            return work;
+        };
+        let handover = self.clone();
+        Box::pin(async move {
+            handover.buffers.connected().await;
+            running.run(work).await;
+        })
     }
 
     /// Serves the attributes that a remount reads. Returns `None` for all others.
@@ -74,13 +86,13 @@ impl Handover {
 
     /// The last step of a server with so many `readers` of the mount at `path`. Its process must then end at once.
     pub(crate) async fn finish(&self, ledger: &Ledger, readers: usize, path: &Path) {
-        self.gate.close(readers, path).await;
+        let waiters = self.gate.close(readers, path).await;
         let ledger = ledger.current();
         if let Some(mut protocol) = ledger
             .get::<Protocol>(Kind::Protocol, 0)
             .filter(|it| !it.has_resend())
         {
-            protocol.is_drained = true;
+            (protocol.is_drained, protocol.lock_waiters) = (waiters.is_empty(), waiters);
             ledger.put(Kind::Protocol, 0, || protocol);
         }
     }
@@ -94,20 +106,16 @@ fn check_owner(caller: &Caller) -> Result<()> {
     }
 }
 
-/// Returns a session on the live connection of `device`, whose last server is dead. Blocks.
-///
-/// fuser begins each session with an INIT, so it gets the recorded one from a socket. The device then replaces that socket.
+/// Returns a session for the live connection of `device`, whose last server is dead. It reads from `feed` until
+/// [`ReadBuffers::spawn`]. Blocks.
 pub(crate) fn resume(
     fuse: Fuse,
+    feed: &mut Feed,
     device: &File,
     config: Config,
     protocol: Protocol,
 ) -> io::Result<Session<Fuse>> {
-    let (kernel, socket) = UnixDatagram::pair()?;
-    kernel.send(&protocol.request())?;
-    let acl = config.acl;
-    let session = Session::from_fd(fuse, socket.into(), acl, config)?;
-    redirect(session.as_fd().as_raw_fd(), device.as_fd())?;
+    let session = feed.session(fuse, config, &protocol)?;
     if protocol.has_resend() {
         request_resend(device)?;
     }

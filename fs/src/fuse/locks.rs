@@ -18,6 +18,10 @@ use crate::wire::FileLock;
 /// signal, as for the delegation of a dead mount.
 const INTERRUPT_DELAY: Duration = Duration::from_secs(1);
 
+/// `FUSE_SETLKW`, and the length of that request with its header.
+const SETLKW_OPCODE: u32 = 33;
+const SETLKW_BYTES: u32 = 88;
+
 /// Makes the kernel pass lock requests to the mount.
 pub(super) fn enable(config: &mut KernelConfig) -> io::Result<()> {
     let enabled =
@@ -78,9 +82,42 @@ impl Fuse {
         self.vfs.get().nodes().node(open.ino)
     }
 
-    /// Completes when a signal should end the request's wait.
-    fn interrupted(&self, request: &Request, blocking: bool) -> impl Future<Output = ()> + use<> {
-        let request = self.waits.interrupts.register(request.request_id());
+    /// Returns the SETLKW request in the kernel's encoding.
+    fn encode_wait(&self, request: &Request, open: OpenFile, lock: FileLock) -> Vec<u8> {
+        let caller = caller_of(request);
+        let kind = if lock.exclusive {
+            libc::F_WRLCK
+        } else {
+            libc::F_RDLCK
+        };
+        [
+            // `fuse_in_header`
+            [SETLKW_BYTES, SETLKW_OPCODE].map(u32::to_ne_bytes).concat(),
+            [request.request_id().0, self.node_of(open)]
+                .map(u64::to_ne_bytes)
+                .concat(),
+            [caller.uid, caller.gid, request.pid(), 0]
+                .map(u32::to_ne_bytes)
+                .concat(),
+            // `fuse_lk_in`
+            [open.handle, lock.owner, lock.start, lock.end]
+                .map(u64::to_ne_bytes)
+                .concat(),
+            [kind.cast_unsigned(), lock.pid, u32::from(lock.flock), 0]
+                .map(u32::to_ne_bytes)
+                .concat(),
+        ]
+        .concat()
+    }
+
+    /// Completes when a signal should end the request's wait. `wait` is the encoding of a blocking request.
+    fn interrupted(
+        &self,
+        request: &Request,
+        wait: Option<Vec<u8>>,
+    ) -> impl Future<Output = ()> + use<> {
+        let blocking = wait.is_some();
+        let request = self.waits.interrupts.register(request.request_id(), wait);
         async move {
             request.interrupted().await;
             if !blocking {
@@ -95,7 +132,7 @@ impl Fuse {
             return reply.error(Errno::EINVAL);
         }
         let vfs = self.vfs.get();
-        let interrupted = self.interrupted(request, false);
+        let interrupted = self.interrupted(request, None);
         let work = async move {
             tokio::select! {
                 conflict = vfs.test_lock(arguments.open, arguments.lock) => conflict,
@@ -130,7 +167,8 @@ impl Fuse {
             let work = async move { vfs.unlock(open, lock).await };
             return self.run(request, ("unlock", self.node_of(open)), reply, work, done);
         }
-        let interrupted = self.interrupted(request, blocking);
+        let wait = blocking.then(|| self.encode_wait(request, open, lock));
+        let interrupted = self.interrupted(request, wait);
         let uid = caller_of(request).uid;
         let work = async move { vfs.lock(open, lock, uid, blocking, interrupted).await };
         self.run(request, ("setlk", self.node_of(open)), reply, work, done);

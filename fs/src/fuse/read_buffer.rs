@@ -4,32 +4,30 @@
 //! process. The fatal signal interrupts the page fault, and the kernel fails the write with EIO, where it would otherwise send
 //! it to the next server. A copy into present pages is not interrupted.
 //!
-//! fuser shows a buffer only with a request. So each reader first gets a FORGET of the node 0 from a socket.
+//! fuser shows a buffer only with a request. So each reader first gets a FORGET of the node 0 from the [`Feed`].
 
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
-use std::os::unix::net::UnixDatagram;
-use std::time::Duration;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
 use fuser::{BackgroundSession, Filesystem, Request, Session};
-use nix::errno::Errno;
 use nix::libc;
 use parking_lot::{Condvar, Mutex};
+use tokio_util::sync::CancellationToken;
 
+use crate::fuse::feed::{Feed, START_TIMEOUT, redirect};
 use crate::fuse::init::{max_write, request};
 use crate::kernel::page_size;
 
 /// `FUSE_FORGET`, and the length of that request with its header.
 const FORGET_OPCODE: u32 = 2;
 const FORGET_BYTES: u32 = 48;
-/// Deadline for the readers. fuser reports a thread that it cannot create only as the end of the session.
-const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Prepares the buffers of all readers before the kernel's first request.
 #[derive(Default)]
 pub(crate) struct ReadBuffers {
     state: Mutex<State>,
     changed: Condvar,
+    connected: CancellationToken,
 }
 
 #[derive(Default)]
@@ -39,26 +37,18 @@ struct State {
 }
 
 impl ReadBuffers {
-    /// Starts the `readers` of `session`. Its notifier must not be used before `connected` is called, which precedes the first
-    /// request. Blocks.
+    /// Starts the `readers` of `session` on `feed`, and moves them to `device`. Its notifier must not be used before `connected` is
+    /// called, which precedes the first request of the kernel. Blocks.
     pub(crate) fn spawn<F: Filesystem>(
         &self,
         session: Session<F>,
+        (feed, device): (&Feed, BorrowedFd<'_>),
         readers: usize,
         connected: impl FnOnce(),
     ) -> io::Result<BackgroundSession> {
-        let (number, device) = (
-            session.as_fd().as_raw_fd(),
-            session.as_fd().try_clone_to_owned()?,
-        );
-        let (sender, socket) = UnixDatagram::pair()?;
-        sender.set_write_timeout(Some(START_TIMEOUT))?;
-        redirect(number, socket.as_fd())?;
-        let session = session.spawn()?;
-        let forget = request(FORGET_OPCODE, FORGET_BYTES, &[]);
-        for _ in 0..readers {
-            sender.send(&forget)?;
-        }
+        let number = session.as_fd().as_raw_fd();
+        let forgets = vec![request(FORGET_OPCODE, FORGET_BYTES, &[]); readers];
+        let session = feed.spawn(session, &forgets)?;
         let mut state = self.state.lock();
         self.changed
             .wait_while_for(&mut state, |it| it.prepared < readers, START_TIMEOUT);
@@ -67,11 +57,17 @@ impl ReadBuffers {
                 "cannot start the readers of the mount: check the limit of threads, or lower -o threads",
             ));
         }
-        redirect(number, device.as_fd())?;
+        redirect(number, device)?;
         connected();
+        self.connected.cancel();
         state.may_read = true;
         self.changed.notify_all();
         Ok(session)
+    }
+
+    /// Completes when replies reach the kernel.
+    pub(super) async fn connected(&self) {
+        self.connected.cancelled().await;
     }
 
     /// Serves the FORGET of the node 0. Blocks, so that each reader gets one.
@@ -82,15 +78,6 @@ impl ReadBuffers {
         self.changed.notify_all();
         self.changed.wait_while(&mut state, |it| !it.may_read);
     }
-}
-
-/// Makes the descriptor of a live session a copy of `source`.
-pub(super) fn redirect(session: RawFd, source: BorrowedFd<'_>) -> io::Result<()> {
-    // SAFETY: takes no pointer. Both descriptors are open, and that of the session stays open for its owner.
-    #[allow(unsafe_code)]
-    let replaced = unsafe { libc::dup3(source.as_raw_fd(), session, libc::O_CLOEXEC) };
-    Errno::result(replaced)?;
-    Ok(())
 }
 
 /// Makes the pages for the largest request present. Without `FUSE_ALLOW_IDMAP`, `req` lies at the start of fuser's buffer, which
@@ -109,6 +96,7 @@ fn populate(req: &Request) {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::net::UnixDatagram;
     use std::sync::{Arc, mpsc};
 
     use fuser::{Config, INodeNo, ReplyStatfs, SessionACL};
@@ -146,14 +134,17 @@ mod tests {
         let (kernel, device) = UnixDatagram::pair().unwrap();
         // Version 7.40.
         let protocol = Protocol::decode(&[8, 7, 16, 40][..]).unwrap();
-        kernel.send(&protocol.request()).unwrap();
         kernel.send(&request(STATFS_OPCODE, 40, &[])).unwrap();
         let (buffers, (sender, results)) = (Arc::<ReadBuffers>::default(), mpsc::channel());
         let (probe, mut config) = (Probe(buffers.clone(), sender), Config::default());
         config.n_threads = Some(READERS);
-        let session = Session::from_fd(probe, device.into(), SessionACL::All, config).unwrap();
+        config.acl = SessionACL::All;
+        let mut feed = Feed::new().unwrap();
+        let session = feed.session(probe, config, &protocol).unwrap();
         let connected = || assert!(results.try_recv().is_err());
-        let _session = buffers.spawn(session, READERS, connected).unwrap();
+        let _session = buffers
+            .spawn(session, (&feed, device.as_fd()), READERS, connected)
+            .unwrap();
         assert_eq!(buffers.state.lock().prepared, READERS);
         assert_eq!(results.recv_timeout(START_TIMEOUT), Ok(true));
     }

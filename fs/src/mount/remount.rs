@@ -15,7 +15,9 @@ use crate::mount::options::MountOptions;
 /// Applies `ro`, `noexec`, `nosuid` and `nodev` or their opposites from `list` to the mount at `path`, and commits its buffered
 /// changes. All other options keep their values; `sync`, `rights=om`, `snapshots=ro`, `subdir` and `noallow_other` are refused
 /// unless they are in effect. Then asks the mount's guard for a new server, and does not wait for it. Blocks.
-pub fn remount(path: &Path, list: &str) -> Result<(), MountError> {
+///
+/// `base` is the path in the source of the mount, to which `subdir` is relative.
+pub fn remount(path: &Path, base: &str, list: &str) -> Result<(), MountError> {
     let failed = |error: io::Error| MountError::Kernel {
         path: path.to_owned(),
         error,
@@ -39,9 +41,9 @@ pub fn remount(path: &Path, list: &str) -> Result<(), MountError> {
         ..MountOptions::default()
     };
     options.apply(list)?;
-    let running = read_restrictions(path).unwrap_or_default();
-    // The option is relative to the path in the mount's source.
-    let has_subdir = Path::new(&running.subdir).ends_with(options.subdir.trim_matches('/'));
+    let running = read_restrictions(path).map_err(failed)?;
+    let wanted = names(base).chain(names(&options.subdir));
+    let has_subdir = options.subdir.is_empty() || wanted.eq(names(&running.subdir));
     for (option, is_new) in [
         ("subdir", !has_subdir),
         (
@@ -70,9 +72,13 @@ pub fn remount(path: &Path, list: &str) -> Result<(), MountError> {
     File::open(path)
         .and_then(|root| root.sync_all())
         .map_err(failed)?;
-    // A mount of release 0.4.0 lacks the attribute.
-    let _ = rustix::fs::getxattr(path, RELOAD_XATTR, &mut [0_u8; 1][..]);
+    rustix::fs::getxattr(path, RELOAD_XATTR, &mut [0_u8; 1][..])
+        .map_err(|errno| failed(errno.into()))?;
     Ok(())
+}
+
+fn names(path: &str) -> impl Iterator<Item = &str> {
+    path.split('/').filter(|name| !matches!(*name, "" | "."))
 }
 
 /// Returns the value of [`RESTRICTIONS_XATTR`]. The path comes last, because it may have commas.
@@ -85,15 +91,17 @@ pub(super) fn unlisted_restrictions(options: &MountOptions) -> String {
     format!("snapshots={snapshots},subdir={}", options.subdir)
 }
 
-/// Returns `None` for a mount of release 0.4.0.
-fn read_restrictions(path: &Path) -> Option<MountOptions> {
+fn read_restrictions(path: &Path) -> io::Result<MountOptions> {
     let mut value = vec![0; 64 << 10];
-    let length = rustix::fs::getxattr(path, RESTRICTIONS_XATTR, &mut value[..]).ok()?;
-    let text = str::from_utf8(&value[..length]).ok()?;
-    let (list, subdir) = text.split_once(",subdir=")?;
+    let length = rustix::fs::getxattr(path, RESTRICTIONS_XATTR, &mut value[..])?;
+    let text = String::from_utf8_lossy(&value[..length]);
+    let (list, subdir) = text
+        .split_once(",subdir=")
+        .ok_or(io::ErrorKind::InvalidData)?;
     let mut options = MountOptions {
         subdir: subdir.to_owned(),
         ..MountOptions::default()
     };
-    options.apply(list).ok().map(|()| options)
+    options.apply(list).map_err(io::Error::other)?;
+    Ok(options)
 }

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::fuse::busy_poll::BusyPoll;
+use crate::fuse::feed::Feed;
 use crate::fuse::init::Protocol;
 use crate::fuse::kernel::Kernel;
 use crate::fuse::notify_threads::NotifyThreads;
@@ -27,6 +28,7 @@ use crate::mount::remount::unlisted_restrictions;
 use crate::mount::takeover::record_mount_point;
 use crate::mount::{MountError, MountedFs, blocking, mountpoint, refused};
 use crate::profile;
+use crate::profile::recording::Profiler;
 use crate::vfs::Vfs;
 use crate::vfs::epoch::CurrentVfs;
 
@@ -71,6 +73,7 @@ impl Mounting {
         let busy_poll = Arc::new(BusyPoll::new(readers, options.busy_poll));
         let restrictions = unlisted_restrictions(&options);
         let fuse = Fuse::new(vfs.clone(), busy_poll.clone(), restrictions);
+        let profiler = fuse.profiler.clone();
         let (handover, at, first) = (fuse.handover(), path.clone(), vfs.get());
         let Started {
             session,
@@ -94,6 +97,7 @@ impl Mounting {
             finish_session(
                 (session, reaper),
                 (vfs.clone(), path.clone()),
+                profiler,
                 client,
                 following,
                 sender,
@@ -121,15 +125,16 @@ fn start(
     options: &MountOptions,
     inherited: Option<Inherited>,
 ) -> io::Result<Started> {
-    let handover = fuse.handover();
-    let (session, number) = if let Some(Inherited {
+    let (handover, mut feed) = (fuse.handover(), Feed::new()?);
+    let (session, device, number) = if let Some(Inherited {
         device,
         protocol,
         number,
     }) = inherited
     {
         (
-            handover::resume(fuse, &device, config(options), protocol)?,
+            handover::resume(fuse, &mut feed, &device, config(options), protocol)?,
+            device.as_fd().try_clone_to_owned()?,
             number,
         )
     } else {
@@ -139,10 +144,10 @@ fn start(
         if let Err(error) = mountpoint::set_read_ahead(path, options.read_ahead) {
             tracing::warn!(%error, "cannot set the kernel's read-ahead window: sequential reads are slower");
         }
-        (session, number)
+        let device = session.as_fd().try_clone_to_owned()?;
+        (session, device, number)
     };
-    let notify_threads = NotifyThreads::start(&session)?;
-    let device = session.as_fd().try_clone_to_owned()?;
+    let notify_threads = NotifyThreads::start(&device)?;
     if !options.busy_poll.is_zero() {
         busy_poll.enable(device.try_clone()?);
     }
@@ -154,7 +159,9 @@ fn start(
     );
     let connect = || vfs.set_kernel(Arc::new(kernel.clone()));
     let session = if vfs.ledger().is_kept() {
-        handover.buffers.spawn(session, options.threads, connect)?
+        handover
+            .buffers
+            .spawn(session, (&feed, device.as_fd()), options.threads, connect)?
     } else {
         connect();
         session.spawn()?
@@ -212,12 +219,12 @@ fn config(options: &MountOptions) -> Config {
 async fn finish_session(
     (session, reaper): (BackgroundSession, Option<Reaper>),
     (vfs, path): (Arc<CurrentVfs>, PathBuf),
+    profiler: Arc<Profiler>,
     client: Client,
     following: AbortOnDropHandle<()>,
     ended: watch::Sender<Option<bool>>,
 ) {
     let joined = tokio::task::spawn_blocking(move || session.join());
-    let profiled = vfs.clone();
     let profiles = match tokio::task::spawn_blocking(move || profile::listen(&path))
         .await
         .map_err(io::Error::other)
@@ -225,7 +232,7 @@ async fn finish_session(
     {
         Ok(listener) => Some(AbortOnDropHandle::new(supervisor::spawn(
             "profile-listener",
-            profile::serve(listener, move || profiled.get().profiler().clone()),
+            profile::serve(listener, profiler, vfs.clone()),
         ))),
         Err(error) => {
             tracing::info!(%error, "`ozone profile` is not available for this mount");

@@ -88,7 +88,7 @@ pub fn take_over(
             .get(Kind::Protocol, 0)
             .zip(ledger.get(Kind::MountPoint, 0))
             .ok_or_else(|| MountError::Abandoned("its ledger is incomplete".to_owned()))?;
-        if !protocol.has_resend() && !protocol.is_drained && is_connected(device.as_fd()) {
+        if !protocol.loses_no_request() && is_connected(device.as_fd()) {
             let reason = "its server has crashed, and a takeover then needs Linux 6.9";
             return Err(MountError::Abandoned(reason.to_owned()));
         }

@@ -17,11 +17,12 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::channel::{Channel, Message};
-use super::held::{Notes, OWN_PROGRAM, borrowed, is_connected};
+use super::held::{Notes, borrowed, is_connected};
 use super::store::Claim;
 use super::{FIRST, MountArgs, RESTART, SERVER_ENV, TRAITS_ENV, UPGRADE};
 use crate::error::FAILED;
 use crate::mount_helper;
+use crate::program::OWN_PROGRAM;
 use crate::signals::StopSignals;
 
 /// The mount ends when so many servers in a row have died, each before it has served for [`STABLE_TIME`].
@@ -82,7 +83,7 @@ enum Event {
 }
 
 struct Guard {
-    /// The path from which this program was started. An upgrade puts another file there.
+    /// The path from which this program was started. An upgrade puts another file there, or changes a link.
     installed: PathBuf,
     /// Empty until the mount exists.
     held: Vec<OwnedFd>,
@@ -130,7 +131,7 @@ pub(crate) async fn run(args: &MountArgs) -> Result<ExitCode> {
         None => (None, Vec::new()),
     };
     let mut guard = Guard {
-        installed: std::env::current_exe().unwrap_or_else(|_| OWN_PROGRAM.into()),
+        installed: mount_helper::installed_program(),
         held,
         claim,
         stop,
@@ -191,7 +192,12 @@ impl Guard {
         if self.failed_starts % 2 == 1 {
             return own();
         }
-        Server::spawn(&self.installed, role, &self.held).or_else(|_| own())
+        self.spawn_installed(role).or_else(|_| own())
+    }
+
+    /// Resolves the links first, because the process gets the last name of the path.
+    fn spawn_installed(&self, role: &str) -> io::Result<Server> {
+        Server::spawn(&self.installed.canonicalize()?, role, &self.held)
     }
 
     /// Lets `server` begin, and returns when its threads can no longer read requests.
@@ -327,7 +333,7 @@ impl Guard {
         self.wants_reload = false;
         self.kill_candidate();
         tracing::info!(program = %self.installed.display(), "reloading: starting a new server");
-        self.candidate = Server::spawn(&self.installed, UPGRADE, &self.held)
+        self.candidate = self.spawn_installed(UPGRADE)
             .inspect_err(|error| {
                 tracing::error!(%error, program = %self.installed.display(), "cannot start a new server: the old one continues");
             })
@@ -430,6 +436,32 @@ impl Guard {
         } else if let Some(device) = self.held.first() {
             Notes::of(&self.held)
                 .start_reaper(device.as_fd(), self.last_ready.unwrap_or(server.pid));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_soft_mount_limits_a_takeover_and_never_below_ten_seconds() {
+        for (list, seconds) in [
+            ("soft=1", Some(10)),
+            ("soft=11", Some(11)),
+            ("soft,hard", None),
+        ] {
+            let args = MountArgs {
+                om: String::new(),
+                mountpoint: PathBuf::new(),
+                options: vec![list.to_owned()],
+                descriptor_store: None,
+            };
+            assert_eq!(
+                takeover_limit(&args).unwrap(),
+                seconds.map(Duration::from_secs),
+                "{list}"
+            );
         }
     }
 }

@@ -12,8 +12,8 @@ use ozone_fs::reaper::Reaper;
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::{Value, json};
 
-/// The running program, even if its file was replaced.
-pub(super) const OWN_PROGRAM: &str = "/proc/self/exe";
+use crate::program::OWN_PROGRAM;
+
 /// Position of the notes.
 const NOTES: usize = 2;
 

@@ -63,7 +63,7 @@ pub(crate) async fn announce(origin: MountOrigin, mounted: &MountedFs) {
 }
 
 /// Splits `OM:/PATH`, `OM/PATH` or `ofs://OM/PATH`. The path may be missing.
-fn split_source(source: &str) -> (&str, &str) {
+pub(crate) fn split_source(source: &str) -> (&str, &str) {
     let source = source.strip_prefix("ofs://").unwrap_or(source);
     let (servers, path) = source.split_at(source.find('/').unwrap_or(source.len()));
     (servers.strip_suffix(':').unwrap_or(servers), path)

@@ -21,6 +21,7 @@ refused mount -o remount,rw,rights=om point
 refused mount -o remount,noallow_other point
 refused mount -o remount,snapshots=ro point
 refused mount -o remount,subdir=dir point
+refused mount -o remount,subdir=bucket point
 mount -T fstab -o remount,rw point
 touch point/dir/new
 sync point
@@ -29,6 +30,7 @@ test "$(ls point)" = hidden
 
 sbin/mount.ozone "$2:/vol" point -o suid,dev,snapshots=ro,subdir=bucket
 mount -o remount,snapshots=ro,subdir=bucket point
+refused mount -o remount,subdir=vol/bucket point
 refused grep -E "$PWD/point fuse.ozone .*(nosuid|nodev)" /proc/mounts
 umount point
 
