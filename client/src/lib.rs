@@ -15,6 +15,7 @@ pub mod objects;
 pub mod ofs;
 mod om;
 pub mod session;
+pub mod timesheet;
 pub mod tokens;
 
 use std::sync::Arc;

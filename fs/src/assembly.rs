@@ -490,7 +490,12 @@ pub(crate) fn spawn_tasks(
     );
     let (tasks, stop) = (&base.tasks, || base.stop.subscribe());
     tasks.spawn("flusher", data.background.clone().run(stop()));
-    tasks.spawn("batch-sender", metadata.batches.clone().run(stop()));
+    tasks.spawn(
+        "batch-sender",
+        base.queue
+            .sender
+            .scope(metadata.batches.clone().run(stop())),
+    );
     tasks.spawn("releaser", releaser.run(due, stop()));
     tasks.spawn("orphan-releaser", orphan_releaser.run(due_orphans, stop()));
     tasks.spawn("evictor", evictor.run(stop()));

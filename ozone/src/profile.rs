@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::Args;
-use ozone_common::units::{format_duration, parse_duration_with_unit};
+use ozone_common::units::{format_duration, parse_duration_with_unit, rounded_size};
 use ozone_fs::profile::{ProfileLine, profile};
 use serde_json::json;
 
 use crate::output::{self, table};
 use crate::signals::StopSignals;
 
-/// Rows of the table of files.
-const FILES: usize = 20;
+/// The most rows of a table.
+const ROWS: usize = 20;
 
 /// Arguments of `ozone profile`.
 #[derive(Args)]
@@ -31,19 +31,33 @@ pub(crate) struct ProfileArgs {
 fn lines(name: &str, lines: &[ProfileLine]) -> String {
     let ms = |nanos: u64| format!("{:.3}", nanos as f64 / 1e6);
     let row = |line: &ProfileLine| {
-        let mean = line.total_nanos / line.calls.max(1);
         [
             line.calls.to_string(),
+            line.cache_hits.to_string(),
+            rounded_size(line.read_bytes),
+            rounded_size(line.written_bytes),
             ms(line.total_nanos),
-            ms(mean),
+            ms(line.om_nanos),
+            ms(line.datanode_nanos),
             ms(line.max_nanos),
-            line.name.clone(),
+            // Other users choose these names, and must not control the terminal.
+            line.name.replace(char::is_control, "?"),
         ]
     };
     table(
-        ["CALLS", "TOTAL MS", "MEAN MS", "MAX MS", name],
-        4,
-        lines.iter().map(row),
+        [
+            "CALLS",
+            "HITS",
+            "READ",
+            "WRITTEN",
+            "TOTAL MS",
+            "OM MS",
+            "DATANODE MS",
+            "MAX MS",
+            name,
+        ],
+        8,
+        lines.iter().take(ROWS).map(row),
     )
 }
 
@@ -63,14 +77,18 @@ pub(crate) async fn run(args: &ProfileArgs) -> Result<()> {
         found.calls.iter().map(|line| line.calls).sum::<u64>(),
         started.elapsed().as_secs_f64(),
     );
+    let whose = found
+        .uid
+        .map_or("all users".to_owned(), |uid| format!("uid {uid}"));
     let report = format!(
-        "{calls} calls in {seconds:.1} s. Calls that the kernel's caches answer do not reach the mount.\n\n{}\n\n{}",
+        "{calls} calls of {whose} in {seconds:.1} s. Calls that the kernel's caches answer do not reach the mount.\n\n{}\n\n{}\n\n{}",
         lines("CALL", &found.calls),
-        lines("FILE", &found.files[..found.files.len().min(FILES)]),
+        lines("PROCESS", &found.processes),
+        lines("FILE", &found.files),
     );
     output::either(
         args.json,
-        json!({ "seconds": seconds, "calls": found.calls, "files": found.files }),
+        json!({ "seconds": seconds, "uid": found.uid, "calls": found.calls, "processes": found.processes, "files": found.files }),
         report,
     )
 }

@@ -16,6 +16,7 @@ use super::extent_map::Piece;
 use super::reader::zeros;
 use super::{Data, FileReader};
 use crate::Result;
+use crate::timesheet::Waiting;
 
 /// The first file gets no reader if it has more extents. The OM limits those of the others.
 const MAX_EXTENTS: u32 = 16;
@@ -79,7 +80,9 @@ impl Data {
         }
         let dir = files.first().and_then(|it| it.location().ok()?.dir);
         let (extents, datanodes) = (extents.into_iter(), &self.datanodes(dir));
-        let reads = match self.env.pages.as_ref().filter(|store| store.is_open()) {
+        let store = self.env.pages.as_ref().filter(|store| store.is_open());
+        let is_direct = store.is_none();
+        let reads = match store {
             Some(store) => {
                 let pages = extents.map(|(range, at, file)| Pages::new(range, at, file.birth_ns()));
                 cache::read_many(store, datanodes, pages.collect())
@@ -97,9 +100,11 @@ impl Data {
             let parts: Option<Vec<_>> =
                 pieces.and_then(|pieces| pieces.into_iter().map(&mut read_piece).collect());
             match parts {
-                Some(parts) => try_join_all(parts)
-                    .map(|parts| parts.ok().map(concatenate))
-                    .boxed(),
+                Some(parts) => async move {
+                    let _waiting = is_direct.then(Waiting::for_datanodes);
+                    try_join_all(parts).await.ok().map(concatenate)
+                }
+                .boxed(),
                 None => ready(None).boxed(),
             }
         };

@@ -14,6 +14,7 @@ use futures::future::{BoxFuture, join_all, try_join_all};
 use ozone_blockio::{BlockError, BlockRange, BlockReader, Datanodes, join};
 
 use super::extent_map::Piece;
+use crate::timesheet::Waiting;
 
 /// Maximum content of a page.
 pub const PAGE_BYTES: u64 = 128 << 10;
@@ -97,7 +98,9 @@ impl Pages {
                 if let Some(content) = cached.and_then(|it| self.decrypt(indexes.start, it)) {
                     return BlockResult::Ok(content);
                 }
+                let waiting = Waiting::for_datanodes();
                 let stored = blocks.read(&self.part(indexes.clone()).stored()).await?;
+                drop(waiting);
                 self.fill(store, blocks, indexes, stored).await
             });
         }
@@ -172,7 +175,12 @@ pub(super) fn read_many(
         let read = async move {
             let (blocks, all) = (BlockReader::new(datanodes), 0..extent.pages.len());
             match fetch {
-                Some(fetch) => extent.fill(&*store, &blocks, all, fetch.await?).await,
+                Some(fetch) => {
+                    let waiting = Waiting::for_datanodes();
+                    let stored = fetch.await?;
+                    drop(waiting);
+                    extent.fill(&*store, &blocks, all, stored).await
+                }
                 None => extent.read(&*store, &blocks).await,
             }
         };

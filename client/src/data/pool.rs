@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::DataEnv;
 use crate::namespace::Namespace;
+use crate::timesheet::Waiting;
 use crate::{ClientError, Result};
 
 /// Blocks in the first and in the largest allocation.
@@ -119,6 +120,7 @@ impl BlockPool {
             self.refill_in_background();
             return Ok(location);
         }
+        let _waiting = Waiting::for_om();
         let (pool, mut batch) = (self.clone(), self.batch.clone().lock_owned().await);
         if let Some(location) = self.pop() {
             return Ok(location);

@@ -25,6 +25,7 @@ use super::key_pin::KeyPin;
 use super::read_ahead::{self, Budget, Part, ReadAhead};
 use super::{Data, Retries};
 use crate::namespace::{Namespace, location_of};
+use crate::timesheet::{Timesheet, Waiting};
 use crate::{ClientError, Result};
 
 /// Maximum file range in bytes, and maximum number of extents, per `GetExtents` call.
@@ -68,6 +69,7 @@ struct Shared {
     state: Mutex<State>,
     budget: Arc<Budget>,
     read_ahead: Weak<Mutex<ReadAhead>>,
+    prefetches: Timesheet,
     /// Prevents concurrent reads from fetching the same part of the map.
     fetch_lock: tokio::sync::Mutex<()>,
 }
@@ -160,6 +162,7 @@ impl FileReader {
             state: Mutex::new(state),
             budget: env.read_ahead_budget.clone(),
             read_ahead: Arc::downgrade(&read_ahead),
+            prefetches: Timesheet::default(),
             fetch_lock: tokio::sync::Mutex::default(),
         };
         Self {
@@ -222,7 +225,8 @@ impl FileReader {
                 return Ok(Vec::new());
             }
             let shared = &self.shared;
-            let start = |range| read_ahead::spawn(shared.clone().prefetch(range));
+            let start =
+                |range| read_ahead::spawn(shared.prefetches.scope(shared.clone().prefetch(range)));
             let (parts, _guard) =
                 shared
                     .budget
@@ -256,7 +260,8 @@ impl FileReader {
         let range = match part {
             Part::Direct(range) => range,
             Part::Prefetched { fetch, start, want } => {
-                let data = fetch.clone().await.map_err(|at| retries.inherit(at)).ok();
+                let data = self.shared.prefetches.follow(fetch.clone()).await;
+                let data = data.map_err(|at| retries.inherit(at)).ok();
                 match data.and_then(|data| read_ahead::slice(&data, *start, want)) {
                     Some(pieces) => return Ok(pieces),
                     // Only the read that needs the data waits for it.
@@ -392,7 +397,10 @@ impl Shared {
         match piece {
             Piece::Hole(length) => Ok(zeros(*length)),
             Piece::Inline(data) => Ok(vec![data.clone()]),
-            Piece::Block(range) => Ok(self.blocks.read(range).await?),
+            Piece::Block(range) => {
+                let _waiting = Waiting::for_datanodes();
+                Ok(self.blocks.read(range).await?)
+            }
         }
     }
 
@@ -406,6 +414,7 @@ impl Shared {
     }
 
     async fn fetch_pieces(&self, range: Range<u64>) -> Result<(Vec<Piece>, u64)> {
+        let _waiting = Waiting::for_om();
         let _guard = self.fetch_lock.lock().await;
         let mut changes = 0;
         while changes < MAX_CHANGES {

@@ -7,6 +7,7 @@ use ozone_common::backoff::Backoff;
 use ozone_common::waiting::Wait;
 use tokio::time::Instant;
 
+use crate::timesheet::Waiting;
 use crate::{ClientError, Result};
 
 /// Pacing: the first and the longest pause between attempts.
@@ -75,6 +76,7 @@ impl Retries {
             Wait::begin(|| "datanodes")
         });
         notice.because(&error);
+        let _waiting = Waiting::for_datanodes();
         tokio::time::sleep(self.backoff.next_delay().min(left)).await;
         Ok(())
     }

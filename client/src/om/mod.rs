@@ -38,6 +38,7 @@ use self::followers::Followers;
 use self::history::{Generation, History};
 pub use self::takeover::{CallWatcher, PendingCall};
 use crate::config::{ClientConfig, LocalOm};
+use crate::timesheet::Waiting;
 use crate::{ClientError, Result};
 
 /// Timeout for one server before the next is tried.
@@ -272,6 +273,7 @@ impl OmClient {
         Box::pin(async move {
             let call = self.begin(&body);
             let request = self.request(&call, body);
+            let _waiting = Waiting::for_om();
             match self.shared.read_from_any(&request, self.pin).await {
                 Some(response) => outcome(response),
                 None => self.send(&call, &request, &AtomicU32::new(0)).await,
@@ -293,6 +295,7 @@ impl OmClient {
         Box::pin(async move {
             let call = self.begin(&body);
             let request = self.request(&call, body);
+            let _waiting = Waiting::for_om();
             let received = AtomicU32::new(0);
             let start = self.shared.clock.monotonic();
             loop {

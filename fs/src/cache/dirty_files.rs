@@ -49,7 +49,8 @@ impl DirtyFiles {
             let bytes = inode.data().buffer.lock().bytes();
             self.budget.is_within_share(bytes, self.files.len())
         };
-        self.budget.wait(is_exempt).await;
+        let flushes = &inode.data().writer.flushes;
+        flushes.follow(self.budget.wait(is_exempt)).await;
     }
 
     /// A writer holds the result from its check of the delegation until the bytes are in the buffer.

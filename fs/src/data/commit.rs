@@ -102,7 +102,12 @@ impl Committer {
         let may_queue =
             change.fencing_token.is_some() || Change::decided_by(Step::Commit).is_none();
         if may_queue && let Some(reply) = self.content.queue_commit(inode, &change, is_last) {
-            let found = reply.await.map_err(|_| Errno::EIO)??;
+            let found = self
+                .queue
+                .sender
+                .follow(reply)
+                .await
+                .map_err(|_| Errno::EIO)??;
             let version = found.row.as_ref().map(|row| row.data_version);
             // A delayed batch may have been applied after another client's change.
             inode.advance_cached(issued, cached.and(version));

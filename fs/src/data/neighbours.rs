@@ -10,6 +10,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use ozone_client::FileReader;
 use ozone_client::data::Data;
+use ozone_client::timesheet::Timesheet;
 use ozone_common::metric;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -142,6 +143,7 @@ pub(crate) struct Neighbours {
     inodes: Arc<InodeTable>,
     sessions: Arc<Sessions>,
     runtime: Handle,
+    fetches: Timesheet,
 }
 
 impl Neighbours {
@@ -155,6 +157,7 @@ impl Neighbours {
             inodes: inodes.clone(),
             sessions: sessions.clone(),
             runtime: runtime.clone(),
+            fetches: Timesheet::default(),
         })
     }
 
@@ -166,7 +169,7 @@ impl Neighbours {
         }
         self.read_ahead(inode);
         let fetch = self.state.lock().remove(inode.id)?;
-        let fetched = fetch.result.await.ok()?;
+        let fetched = self.fetches.follow(fetch.result).await.ok()?;
         if fetched.version != inode.version() {
             return None;
         }
@@ -261,7 +264,8 @@ impl Neighbours {
             files.push(file);
             deliveries.push(Delivery { version, result });
         }
-        self.runtime.spawn(fetch(data, files, deliveries, depth));
+        self.runtime
+            .spawn(self.fetches.scope(fetch(data, files, deliveries, depth)));
     }
 }
 

@@ -349,11 +349,10 @@ impl DataWriter {
             inode.data().writer.wake_holder();
         }
         if written.pump {
-            let (this, inode) = (self.clone(), inode.clone());
-            self.tasks.spawn(
-                "pump",
-                carry(async move { this.flusher.pump(&inode).await }),
-            );
+            let (this, file) = (self.clone(), inode.clone());
+            let pump = carry(async move { this.flusher.pump(&file).await });
+            self.tasks
+                .spawn("pump", inode.data().writer.flushes.scope(pump));
         }
     }
 }

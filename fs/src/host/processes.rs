@@ -58,6 +58,13 @@ impl Process {
     }
 }
 
+/// Returns the id and the name of the thread's process. The kernel takes no lasting lock for this, so the call does not block.
+pub(crate) fn id_and_name(thread: NonZeroU32) -> Option<(u32, String)> {
+    let status = read(&format!("/proc/{}/status", number_in_proc(thread)?))?;
+    let id = numbers(&status, "Tgid:").next()?;
+    Some((id, read(&format!("/proc/{id}/comm"))?.trim_end().to_owned()))
+}
+
 /// The capability to change the owner and the group of any file, as a bit of a set.
 pub(crate) const CAP_CHOWN: u64 = 1;
 /// The capability to act as the owner of any file.

@@ -23,6 +23,7 @@ mod live;
 mod locks;
 mod manage_snapshots;
 mod nodes;
+mod paths;
 
 mod resource;
 mod root;
@@ -65,7 +66,6 @@ use crate::locks::LockManager;
 use crate::session::release_queue::DueReleases;
 use crate::vfs::takeover::Takeover;
 
-use crate::profile::Profiler;
 use crate::session::callers::Callers;
 use crate::session::sessions::Sessions;
 use crate::session::timeouts::Timeouts;
@@ -85,7 +85,6 @@ pub(crate) struct Vfs {
     root: AtomicU64,
     mask: NodeMask,
     stale_retries: Arc<StaleRetries>,
-    profiler: Arc<Profiler>,
     ttl: Duration,
     /// Set with `rights=om`.
     approvals: Option<Arc<Approvals>>,
@@ -177,7 +176,6 @@ impl Vfs {
             root: AtomicU64::new(ROOT),
             mask,
             stale_retries: Arc::default(),
-            profiler: Arc::new(Profiler::new(&base.inodes, mask)),
             guards: Default::default(),
             queue: base.queue,
             leases: base.leases,
@@ -236,10 +234,6 @@ impl Vfs {
 
     pub(crate) fn supervisor(&self) -> &Supervisor {
         &self.supervisor
-    }
-
-    pub(crate) fn profiler(&self) -> &Arc<Profiler> {
-        &self.profiler
     }
 
     pub(crate) fn stale_retries(&self) -> &Arc<StaleRetries> {

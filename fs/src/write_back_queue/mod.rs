@@ -15,6 +15,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_client::timesheet::Timesheet;
 use ozone_common::clock::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -121,6 +122,8 @@ pub(crate) struct WriteBackQueue {
     progress: watch::Sender<Progress>,
     /// Wakes the task that sends batches.
     due: Notify,
+    /// The waits of that task. It follows no other timesheet.
+    pub(crate) sender: Timesheet,
 }
 
 /// Permission to append to the queue, valid while its lock is held.
@@ -193,6 +196,7 @@ impl WriteBackQueue {
             state: Mutex::default(),
             progress: watch::Sender::default(),
             due: Notify::new(),
+            sender: Timesheet::default(),
         }
     }
 
@@ -297,10 +301,8 @@ impl WriteBackQueue {
         };
         let failures = progress.borrow().failures;
         self.due.notify_one();
-        let done = progress
-            .wait_for(|p| p.settled >= target || p.failures > failures)
-            .await;
-        match done {
+        let done = progress.wait_for(|p| p.settled >= target || p.failures > failures);
+        match self.sender.follow(done).await {
             Ok(progress) if progress.settled >= target => Ok(()),
             Ok(progress) => progress.error.clone().map_or(Ok(()), Err),
             Err(_) => Ok(()),
@@ -326,7 +328,8 @@ impl WriteBackQueue {
         let failures = progress.borrow().failures;
         self.send_aged(Duration::ZERO);
         while progress.borrow_and_update().failures == failures {
-            if !self.state.lock().is_full() || progress.changed().await.is_err() {
+            if !self.state.lock().is_full() || self.sender.follow(progress.changed()).await.is_err()
+            {
                 return;
             }
         }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use ozone_client::model::Redundancy;
+use ozone_client::timesheet::Waiting;
 use ozone_client::{ClientError, FileWriter, inline_extents};
 use ozone_common::request::carry;
 use parking_lot::Mutex;
@@ -205,6 +206,7 @@ impl Upload {
     /// Waits for the end of the upload. Returns inline extents if it failed.
     pub(super) async fn extents(&self) -> Vec<Extent> {
         self.group.intake.due.notify_one();
+        let _waiting = Waiting::for_datanodes();
         match self.group.stored.clone().await {
             Some(stored) => stored.0[self.index].clone(),
             None => inline_extents(self.pieces.clone()),
@@ -217,6 +219,7 @@ pub(crate) async fn store(
     writer: &mut FileWriter,
     pieces: Vec<Piece>,
 ) -> std::result::Result<Vec<wire::Extent>, ClientError> {
+    let _waiting = Waiting::for_datanodes();
     for (offset, bytes) in pieces {
         writer.write(offset, bytes).await?;
     }

@@ -27,6 +27,7 @@ mod page_cache_bypass;
 mod past;
 mod permissions;
 mod posix;
+mod profile;
 mod queued_names;
 mod queued_uploads;
 mod quotas;

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use ozone_client::FileWriter;
+use ozone_client::timesheet::Timesheet;
 use tokio::sync::{Mutex, MutexGuard, Notify, TryLockError};
 
 type Guard<'a> = MutexGuard<'a, Option<FileWriter>>;
@@ -13,6 +14,8 @@ pub(crate) struct WriterLock {
     writer: Mutex<Option<FileWriter>>,
     waiters: AtomicUsize,
     wake: Notify,
+    /// The waits of the tasks that flush the file.
+    pub(crate) flushes: Timesheet,
 }
 
 /// Counts as a waiter until it is dropped, also by a cancellation.
@@ -29,7 +32,7 @@ impl WriterLock {
         self.waiters.fetch_add(1, SeqCst);
         let _waiter = Waiter(&self.waiters);
         self.wake_holder();
-        self.writer.lock().await
+        self.flushes.follow(self.writer.lock()).await
     }
 
     pub(crate) fn try_lock(&self) -> Result<Guard<'_>, TryLockError> {

@@ -134,7 +134,7 @@ impl Flusher {
             }
             tokio::select! {
                 _ = &mut flush => return,
-                () = queued => {}
+                () = inode.data().writer.flushes.follow(queued) => {}
             }
         }
     }
@@ -182,6 +182,8 @@ impl Flusher {
             let outcome = self.persist(inode, data, writer, scope).await;
             self.end_flush(inode, writer, scope, outcome).await
         });
+        // The calls that wait for the writer's lock follow this flush too.
+        let flush = pin!(data.writer.flushes.follow(data.writer.flushes.scope(flush)));
         // A panic may drop data that has left the buffer. If it failed only this call, the next fsync would succeed.
         self.tasks.supervisor().watch_future("flush", flush).await
     }

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use ozone_client::timesheet::Waiting;
 use ozone_client::{ClientError, FileWriter};
 
 use crate::cache::inode::Inode;
@@ -141,6 +142,7 @@ impl Flusher {
         committed?;
         let pause = pause?;
         if pause.is_some() {
+            let _waiting = Waiting::for_datanodes();
             for (offset, bytes) in stream.backlog.drain(..) {
                 stream.writer.write(offset, bytes).await?;
             }
@@ -180,6 +182,7 @@ impl Flusher {
             self.adapt_budget();
             let left = due.saturating_sub(self.clock.monotonic());
             let is_urgent = left.is_zero() || budget.is_exceeded();
+            let waiting = Waiting::for_datanodes();
             writer.proceed(is_urgent).await?;
             match succeeded.get() {
                 Some(false) => return Ok(None),
@@ -202,6 +205,8 @@ impl Flusher {
             if succeeded.get().is_some() && !writer.is_sending() {
                 return Ok(Some(Pause::Idle));
             }
+            // With no data in flight, the pump waits only for its commit.
+            let _waiting = writer.is_sending().then_some(waiting);
             tokio::select! {
                 biased;
                 replied = writer.next_reply() => replied?,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nix::errno::Errno;
 use ozone_client::Namespace;
+use ozone_client::timesheet::Waiting;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::cache::inode::Inode;
@@ -64,7 +65,10 @@ impl Directories {
         }
         let next = handle.next_page.lock().take();
         let prefetched = match next.filter(|next| next.after == after) {
-            Some(next) => next.reply.await.ok().flatten().zip(Some(next.issued)),
+            Some(next) => {
+                let _waiting = (!next.reply.is_finished()).then(Waiting::for_om);
+                next.reply.await.ok().flatten().zip(Some(next.issued))
+            }
             None => None,
         };
         let (page, issued) = match prefetched {
