@@ -187,12 +187,19 @@ mod tests {
                 clock_offset_ms: 0,
             });
         }
+        Arc::make_mut(&mut seen.scms).is_installed = true;
         let diagnosis = Diagnosis::of(&seen);
+        assert!(
+            diagnosis.findings[0]
+                .command
+                .starts_with("ozone host restart om ")
+        );
         let (shown, value) = (text(&seen, &diagnosis), to_json(&seen, &diagnosis));
         let words = Vec::from_iter(shown.split_whitespace()).join(" ");
         for part in [
             "om 1 of 2 - b:1",
             "datanode unknown",
+            "cannot be counted now. No OM and no SCM answers as the leader.",
             "Disks: unknown",
             "CRITICAL No OM leads",
         ] {

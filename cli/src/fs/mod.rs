@@ -83,9 +83,13 @@ impl FsArgs {
     pub fn take_generic(&mut self) -> Generic {
         let mut generic = Generic::default();
         while self.words.len() >= 2 {
+            if let Some((option @ ("--set" | "--conf"), value)) = self.words[0].split_once('=') {
+                let pair = [option.to_owned(), value.to_owned()];
+                self.words.splice(..1, pair);
+            }
             match self.words[0].as_str() {
-                "-conf" => generic.conf = Some(self.words[1].clone()),
-                "-D" => generic.sets.push(self.words[1].clone()),
+                "-conf" | "--conf" => generic.conf = Some(self.words[1].clone()),
+                "-D" | "--set" => generic.sets.push(self.words[1].clone()),
                 "-fs" => generic.sets.push(format!("fs.defaultFS={}", self.words[1])),
                 _ => break,
             }
@@ -160,6 +164,8 @@ mod tests {
         };
         assert_eq!(words.take_generic(), expected);
         assert_eq!(words.words, ["-ls", "-D", "x"]);
+        let mut long = args("--set a=b --set=fs.defaultFS=ofs://om --conf f.xml -ls");
+        assert_eq!(long.take_generic(), expected);
     }
 
     #[tokio::test]

@@ -131,10 +131,8 @@ fn to_text(node: &Node) -> String {
     text + &row("Pipeline(s)", &node.pipelines.len())
         + &row("Container(s)", &node.usage.container_count)
         + &bytes_row("Container Pre-allocated", committed)
-        + &bytes_row(
-            "Remaining Allocatable",
-            space.remaining.saturating_sub(committed),
-        )
+        // Unlike Apache Ozone, SCM reserves no space for the growth of open containers.
+        + &bytes_row("Remaining Allocatable", space.remaining)
         + &bytes_row("Free Space To Spare", space.reserved)
         + &bytes_row("Reserved", reserved(space))
 }

@@ -136,6 +136,8 @@ pub struct Scms {
     pub leader: Option<ScmReport>,
     /// The rules of the doctor whose notices are muted.
     pub muted_rules: BTreeSet<String>,
+    /// Whether the asking host is one of `ozone init` or `ozone join`. It is known without a leader too.
+    pub is_installed: bool,
 }
 
 /// Cheap to clone.

@@ -56,6 +56,7 @@ pub struct Probe {
     https_certificate: Option<PathBuf>,
     /// This host's value of [`MUTED_KEY`].
     muted: String,
+    is_installed: bool,
     /// The addresses that did not answer the last time.
     silent: Mutex<HashSet<String>>,
 }
@@ -145,6 +146,7 @@ impl Probe {
             scms: Roster::new(nodes(scm_nodes(config)?)),
             https_certificate: https::certificate_file(config),
             muted: config.get(MUTED_KEY).unwrap_or_default().to_owned(),
+            is_installed: config.is_set("ozone.host.dir"),
             silent: Mutex::default(),
         })
     }
@@ -218,6 +220,7 @@ impl Probe {
 
     pub(crate) async fn scms(&self) -> Scms {
         let mut scms = Scms {
+            is_installed: self.is_installed,
             at_ms: self.clock.wall_ms(),
             ..Scms::default()
         };

@@ -57,16 +57,25 @@ fn spare_voters(seen: &Observation, service: Service) -> Option<u64> {
 
 impl fmt::Display for Tolerance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let more = |count: Option<u64>, noun: &str| match count {
-            Some(count) => counted(count, &format!("more {noun}")),
-            None => format!("an unknown number of {noun}s"),
-        };
-        write!(
-            f,
-            "The data survives the failure of {}, and the service that of {} and {}.",
-            more(self.datanodes, "datanode"),
-            more(self.oms, "OM"),
-            more(self.scms, "SCM")
-        )
+        match self.datanodes {
+            Some(count) => write!(
+                f,
+                "The data survives the failure of {}",
+                counted(count, "more datanode")
+            )?,
+            None => f.write_str("The copies of the data cannot be counted now")?,
+        }
+        let that = self.datanodes.map_or("survives the failure", |_| "that");
+        match (self.oms, self.scms) {
+            (Some(oms), Some(scms)) => write!(
+                f,
+                ", and the service {that} of {} and {}.",
+                counted(oms, "more OM"),
+                counted(scms, "more SCM")
+            ),
+            (None, Some(_)) => f.write_str(". No OM answers as the leader."),
+            (Some(_), None) => f.write_str(". No SCM answers as the leader."),
+            (None, None) => f.write_str(". No OM and no SCM answers as the leader."),
+        }
     }
 }

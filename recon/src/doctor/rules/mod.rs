@@ -68,6 +68,8 @@ mod unconverted;
 mod under_replicated;
 mod upgrade_pending;
 
+use std::fmt::Display;
+
 use std::time::Duration;
 
 use ozone_common::units::{rounded_duration, rounded_size as size};
@@ -195,16 +197,35 @@ fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-fn restart(member: &Member) -> String {
+/// Returns the command that starts or restarts a service. An installed cluster may have no systemd.
+fn control(seen: &Observation, verb: &str, service: &str, server: impl Display) -> String {
+    match seen.scms.is_installed {
+        true => format!("ozone host {verb} {service}   # on the host of {server}"),
+        false => format!(
+            "systemctl {verb} ozone-{service}   # on the host of {server}; or start `ozone up` again"
+        ),
+    }
+}
+
+/// Returns the command that shows the log of a service.
+fn show_log(seen: &Observation, service: &str, server: impl Display) -> String {
+    match seen.scms.is_installed {
+        true => format!(
+            "ozone doctor --bundle   # on the host of {server}; the report ends with its logs"
+        ),
+        false => format!(
+            "journalctl -e -u 'ozone-{service}'   # on the host of {server}; or see ozone.log of `ozone up`"
+        ),
+    }
+}
+
+fn restart(seen: &Observation, member: &Member) -> String {
     let verb = if matches!(member.report, Err(Failure::Down(_))) {
         "start"
     } else {
         "restart"
     };
-    format!(
-        "systemctl {verb} ozone-{}   # on the host of {member}; or start `ozone up` again",
-        member.service.word()
-    )
+    control(seen, verb, member.service.word(), member)
 }
 
 /// Returns the command that ends a session.
