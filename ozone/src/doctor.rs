@@ -1,5 +1,6 @@
 //! `ozone doctor`: asks the OMs and SCMs for their reports, and prints the findings. It needs no Recon.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Result, anyhow, bail};
@@ -35,6 +36,10 @@ pub(crate) struct DoctorArgs {
     /// Prints the muted rules and their notices, instead of the other findings.
     #[arg(long)]
     muted: bool,
+    /// Writes a report without secrets to a new file: the findings, and this host's settings, metrics and logs. Exits with 0
+    /// if it is written. Default: ozone-report-HOST-TIME.txt.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "muted"])]
+    pub(crate) bundle: Option<Option<PathBuf>>,
     #[command(subcommand)]
     command: Option<MuteCommand>,
 }

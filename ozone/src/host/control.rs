@@ -1,10 +1,11 @@
 //! Starts and stops the services of a host, by systemd or else by supervisors.
 
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use ozone_common::config::HostPort;
+use ozone_common::config::{Config, HostPort};
 use ozone_common::http::fetch;
 use ozone_common::waiting::Wait;
 use serde_json::{Value, json};
@@ -129,6 +130,29 @@ pub(super) fn health_address(host: &Host, service: Service) -> Result<HostPort> 
         Some(key) => host.config.get_address(key)?,
         None => growth::health_address(host, 1),
     })
+}
+
+/// The place of a log.
+pub(crate) enum Log {
+    /// The journal, under the name of a unit or under a mount point.
+    Unit(String),
+    File(PathBuf),
+}
+
+/// Returns the log of each service of this host, and the address at which it serves metrics without a sign-in.
+pub(crate) fn logs_and_monitors(config: &Config) -> Vec<(Log, Option<HostPort>)> {
+    let Ok(host) = Host::of(config.clone()) else {
+        return Vec::new();
+    };
+    let places = |service| {
+        let log = match systemd::manages(&host) {
+            true => Log::Unit(systemd::unit(service)),
+            false => Log::File(supervisor::log_file(&host, service)),
+        };
+        let monitor = health_address(&host, service).ok();
+        (log, monitor.filter(|_| service != Service::Recon))
+    };
+    host.services().into_iter().map(places).collect()
 }
 
 pub(super) fn check_ready(host: &Host, service: Service) -> Result<()> {

@@ -15,6 +15,7 @@ mod fstab;
 mod growth;
 mod members;
 mod preflight;
+mod public;
 mod restore;
 mod service;
 pub(crate) mod settings;
@@ -31,6 +32,7 @@ use clap::Subcommand;
 use ozone_common::config::Config;
 
 pub(crate) use self::account::{Tier, become_service_user};
+pub(crate) use self::control::{Log, logs_and_monitors};
 pub(crate) use self::service::Service;
 pub(crate) use self::setup::{InitArgs, JoinArgs, init, join};
 use self::site::Host;
@@ -52,6 +54,14 @@ pub(crate) enum HostCommand {
     OkToStop(fleet::stop::OkToStopArgs),
     /// Removes a dead host from the cluster, or drains and removes a running one. Run this on another manager.
     Remove(fleet::remove::RemoveArgs),
+    /// Gives S3 and the console a public name, address or certificate, and prints their endpoints.
+    Publish {
+        #[command(flatten)]
+        args: public::PublicArgs,
+        /// First removes the public addresses and the certificate of this host.
+        #[arg(long)]
+        reset: bool,
+    },
     /// Sets this host up from its options and environment, and runs its services in the foreground. For containers.
     Run(foreground::RunArgs),
     /// Lets the empty hosts of `ozone host run --managers` create their cluster, and waits for it. Needs OZONE_MANAGER_SECRET.
@@ -113,6 +123,7 @@ pub(crate) async fn run(command: HostCommand, config: Config) -> Result<ExitCode
             }
             HostCommand::Remove(args) => fleet::remove::run(&args, config),
             HostCommand::Token(args) => token::run(&args, &host?),
+            HostCommand::Publish { args, reset } => public::run(&args, reset, &host?),
             HostCommand::Run(args) => foreground::run(args, &config),
             HostCommand::Create { manager } => foreground::create(&manager),
             HostCommand::Start { services } => {

@@ -15,6 +15,7 @@ use anyhow::{Context, Result, ensure};
 use ozone_common::rotating_file::RotatingFile;
 use ozone_common::supervisor::spawn_thread;
 
+use super::account::{Tier, spawn_with_low_ports};
 use super::block_on;
 use super::control::{State, capture, poll};
 use super::service::Service;
@@ -39,7 +40,7 @@ fn pid_file(host: &Host, service: Service) -> PathBuf {
         .join(format!("run/{service}.pid"))
 }
 
-fn log_file(host: &Host, service: Service) -> PathBuf {
+pub(super) fn log_file(host: &Host, service: Service) -> PathBuf {
     host.dir_of(service.tier())
         .join(format!("log/{service}.log"))
 }
@@ -108,9 +109,11 @@ pub(super) fn start(host: &Host, service: Service) -> Result<()> {
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped());
-    let mut child = command
-        .spawn()
-        .context("cannot run `ozone` as the user of the services")?;
+    let spawned = match service.tier() {
+        Tier::Web => spawn_with_low_ports(&mut command),
+        Tier::Servers => command.spawn(),
+    };
+    let mut child = spawned.context("cannot run `ozone` as the user of the services")?;
     // The supervisor closes the pipe once it has the lock.
     let errors = child.stderr.take().map(io::read_to_string).transpose()?;
     ensure!(

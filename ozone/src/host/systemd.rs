@@ -19,7 +19,7 @@ pub(super) fn manages(host: &Host) -> bool {
     host.conf_dir == Path::new(PACKAGE_CONF_DIR) && Path::new("/run/systemd/system").is_dir()
 }
 
-fn unit(service: Service) -> String {
+pub(super) fn unit(service: Service) -> String {
     format!("ozone-{service}.service")
 }
 
