@@ -184,6 +184,9 @@ mod tests {
             [pipeline_id(2)]
         );
         excluded.pipelines.insert(pipeline_id(2));
+        let with_quorum = candidates(open.clone(), &excluded, |_| false, |_| true);
+        assert_eq!(ids(&with_quorum), [pipeline_id(1)]);
+        excluded.nodes.insert(node_id(3));
         assert_eq!(candidates(open, &excluded, |_| false, |_| true).len(), 2);
         let by_id = ExcludeListProto {
             pipeline_ids: vec![wire::pipeline_id(pipeline_id(7))],
