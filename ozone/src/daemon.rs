@@ -4,9 +4,11 @@ use anyhow::{Result, anyhow};
 use clap::Args;
 use ozone_client::{Client, ClientConfig};
 use ozone_common::clock::SystemClock;
+use ozone_common::config::public::Endpoint;
 use ozone_common::config::{Config, scm_addresses};
 use ozone_common::disk::RealDisk;
 use ozone_common::gateway::Server;
+use ozone_common::http::with_public_address;
 use ozone_common::net::TcpNet;
 use ozone_common::rng::OsRng;
 use ozone_common::waiting::Wait;
@@ -229,7 +231,8 @@ pub(crate) async fn datanode(config: Config) -> Result<()> {
 /// `ozone s3g`.
 pub(crate) async fn s3g(config: Config) -> Result<()> {
     let client = Client::connect(ClientConfig::for_service(&config)?).await?;
-    let net = web_net(&config, TcpNet::shared()).await?;
+    let net = with_public_address(&config, Endpoint::S3, TcpNet::shared())?;
+    let net = web_net(&config, net).await?;
     let _monitoring = monitoring::of_s3(&config, &client).await?;
     let server = ozone_s3::start(&config, &*net, client.clone()).await?;
     run_gateway("S3 gateway", server, client).await
@@ -254,7 +257,8 @@ async fn run_gateway(name: &str, server: Server, client: Client) -> Result<()> {
 /// `ozone recon`.
 pub(crate) async fn recon(config: Config) -> Result<()> {
     let mut signals = signals::StopSignals::watch()?;
-    let server = ozone_recon::ReconServer::start(config, TcpNet::shared()).await?;
+    let net = with_public_address(&config, Endpoint::Console, TcpNet::shared())?;
+    let server = ozone_recon::ReconServer::start(config, net).await?;
     tracing::info!(address = %server.address(), "Recon is listening");
     signals.recv().await;
     server.shutdown().await;

@@ -11,6 +11,7 @@ use ozone_cli::json::Instant;
 use ozone_client::objects::certificates_by_user;
 use ozone_client::{Client, ClientConfig, Objects};
 use ozone_common::config::Config;
+use ozone_common::config::public::Endpoint;
 use ozone_common::units::{parse_size, rounded_size};
 use ozone_proto::om::{S3Key, SetUserRequest, UserSummary};
 use ozone_proto::scm::ListCertificatesRequest;
@@ -155,7 +156,12 @@ async fn add(args: &AddArgs, objects: &Objects, config: &Config) -> Result<()> {
         "Bucket".to_owned(),
         format!("/{volume}/{bucket} (s3://{bucket})"),
     ]];
-    for (kind, key, option) in [("S3", &s3, ""), ("Console", &console, " --console")] {
+    let (s3_url, console_url) = (Endpoint::S3.url(config)?, Endpoint::Console.url(config)?);
+    for (kind, url, key, option) in [
+        ("S3", &s3_url, &s3, ""),
+        ("Console", &console_url, &console, " --console"),
+    ] {
+        rows.extend(url.clone().map(|url| [kind.to_owned(), url]));
         match key {
             Some(key) => rows.extend([
                 [format!("{kind} key"), key.access_id.clone()],
@@ -181,6 +187,7 @@ async fn add(args: &AddArgs, objects: &Objects, config: &Config) -> Result<()> {
     let json = json!({
         "name": name, "uid": user.uid, "volume": volume, "bucket": bucket,
         "s3Key": s3.map(pair), "consoleKey": console.map(pair), "certificate": file,
+        "s3Url": s3_url, "consoleUrl": console_url,
     });
     output::either(args.user.json, json, text)?;
     // Only now, so that the repetition of an interrupted command shows secrets.

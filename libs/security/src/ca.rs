@@ -19,14 +19,13 @@ use time::OffsetDateTime;
 
 use crate::credentials::{CredentialError, Credentials, block_pem};
 use crate::identity::{Role, Subject};
+use crate::oids::Oids;
 use crate::summary::Lineage;
 
 /// Serial number of the root certificate.
 pub const ROOT_SERIAL: u64 = 1;
 /// Certificates are backdated by this much to tolerate clock skew, such as a clock that is wrong by an hour.
 pub(crate) const CLOCK_SKEW: Duration = Duration::from_secs(2 * 3600);
-/// The only extended key usage of an unauthenticated certificate: an OID that TLS does not accept.
-pub(crate) const UNAUTHENTICATED_USAGE: &[u64] = &[2, 25, 2_083_462_918_573_164_711];
 
 /// Whether the requester of a certificate was authenticated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,10 +62,13 @@ impl CertificateAuthority {
     /// Creates a root CA. Uses [`ROOT_SERIAL`] instead of `grant.serial`.
     pub fn create_root(grant: &Grant) -> Result<Self, CredentialError> {
         let key = generate_key()?;
-        let params = authority_params(&Grant {
-            serial: ROOT_SERIAL,
-            ..grant.clone()
-        })?;
+        let params = authority_params(
+            &Grant {
+                serial: ROOT_SERIAL,
+                ..grant.clone()
+            },
+            Oids::Short,
+        )?;
         let signed = params.self_signed(&key);
         let signed = signed.map_err(|e| CredentialError::crypto("sign root certificate", e))?;
         let credentials = Credentials::new(key, signed.der().clone(), Vec::new())?;
@@ -78,17 +80,33 @@ impl CertificateAuthority {
     pub fn create_next_root(
         &self,
         grant: &Grant,
+        oids: Oids,
     ) -> Result<(Self, CertificateDer<'static>), CredentialError> {
-        let (key, mut params) = (generate_key()?, authority_params(grant)?);
+        let (key, mut params) = (generate_key()?, authority_params(grant, oids)?);
         params
             .custom_extensions
-            .push(Lineage::of(grant).to_extension(grant.now_ms));
+            .push(Lineage::of(grant).to_extension(grant.now_ms, oids));
         let self_signed = params.self_signed(&key);
         let self_signed =
             self_signed.map_err(|e| CredentialError::crypto("sign root certificate", e))?;
         let certificate = self.sign(&params, &key)?;
         let credentials = Credentials::new(key, certificate, self.chain())?;
         Ok((Self { credentials }, self_signed.der().clone()))
+    }
+
+    /// Returns this self-signed root with short OIDs. It keeps its name and its key, so clients may trust either form.
+    pub fn root_with_short_oids(&self) -> Result<Credentials, CredentialError> {
+        let own = self.credentials.summary()?;
+        let grant = Grant {
+            subject: own.subject,
+            serial: own.serial,
+            now_ms: own.issued_ms,
+            lifetime: self.credentials.lifetime()?,
+            trust_level: TrustLevel::Authenticated,
+        };
+        let params = authority_params(&grant, Oids::Short)?;
+        let root = self.certify(params, own.lineage, Oids::Short, &self.credentials.key)?;
+        self.credentials.with_root(&root)
     }
 
     /// Wraps existing credentials. Fails unless they hold a CA certificate.
@@ -107,39 +125,50 @@ impl CertificateAuthority {
         &self.credentials
     }
 
-    /// Creates a sub-CA with a new key.
-    pub fn create_sub(&self, grant: &Grant) -> Result<Self, CredentialError> {
+    /// Creates a sub-CA with a new key. Its leaves inherit `oids`.
+    pub fn create_sub(&self, grant: &Grant, oids: Oids) -> Result<Self, CredentialError> {
         let key = generate_key()?;
-        let certificate = self.certify(authority_params(grant)?, Lineage::of(grant), &key)?;
+        let params = authority_params(grant, oids)?;
+        let certificate = self.certify(params, Lineage::of(grant), oids, &key)?;
         let credentials = Credentials::new(key, certificate, self.chain())?;
         Ok(Self { credentials })
     }
 
     /// Issues a sub-CA certificate for the key in another SCM's signing request (DER).
-    pub fn sign_sub(&self, request: &[u8], grant: &Grant) -> Result<IssuedChain, CredentialError> {
+    pub fn sign_sub(
+        &self,
+        request: &[u8],
+        grant: &Grant,
+        oids: Oids,
+    ) -> Result<IssuedChain, CredentialError> {
         let request = parse_request(request)?;
         let certificate = self.certify(
-            authority_params(grant)?,
+            authority_params(grant, oids)?,
             Lineage::of(grant),
+            oids,
             &request.public_key,
         )?;
         Ok(self.issued(certificate))
     }
 
-    /// Issues a leaf certificate for the key and the host names in a signing request (DER).
+    /// Issues a leaf certificate for the key in a signing request (DER), and for `hosts` or else those of the request.
     pub fn sign_request(
         &self,
         request: &[u8],
         grant: &Grant,
         lineage: Lineage,
+        hosts: Option<Vec<String>>,
     ) -> Result<IssuedChain, CredentialError> {
         let request = parse_request(request)?;
-        let mut params = leaf_params(grant)?;
+        let oids = self.credentials.summary()?.oids;
+        let mut params = leaf_params(grant, oids)?;
         // Any user can request the certificate of a token, which must not pass for a server's.
         if grant.subject.role != Role::Token {
-            params.subject_alt_names = request.params.subject_alt_names.clone();
+            let named = hosts.map_or(Ok(request.params), CertificateParams::new);
+            let named = named.map_err(|e| CredentialError::crypto("name the hosts", e))?;
+            params.subject_alt_names = named.subject_alt_names;
         }
-        let certificate = self.certify(params, lineage, &request.public_key)?;
+        let certificate = self.certify(params, lineage, oids, &request.public_key)?;
         Ok(self.issued(certificate))
     }
 
@@ -156,7 +185,7 @@ impl CertificateAuthority {
         hosts: &[String],
     ) -> Result<Credentials, CredentialError> {
         let request = KeyRequest::generate(&grant.subject, hosts)?;
-        let issued = self.sign_request(request.der(), grant, lineage)?;
+        let issued = self.sign_request(request.der(), grant, lineage, None)?;
         request.into_credentials(issued)
     }
 
@@ -164,10 +193,13 @@ impl CertificateAuthority {
         &self,
         mut params: CertificateParams,
         lineage: Lineage,
+        oids: Oids,
         key: &impl PublicKeyData,
     ) -> Result<CertificateDer<'static>, CredentialError> {
         let root_ms = self.credentials.summary()?.root_ms;
-        params.custom_extensions.push(lineage.to_extension(root_ms));
+        params
+            .custom_extensions
+            .push(lineage.to_extension(root_ms, oids));
         self.sign(&params, key)
     }
 
@@ -259,26 +291,25 @@ pub(crate) fn parse_request(
         .map_err(|e| CredentialError::crypto("read signing request", e))
 }
 
-fn authority_params(grant: &Grant) -> Result<CertificateParams, CredentialError> {
+fn authority_params(grant: &Grant, oids: Oids) -> Result<CertificateParams, CredentialError> {
     let mut params = common_params(grant)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     if grant.trust_level == TrustLevel::Unauthenticated {
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::Other(
-            UNAUTHENTICATED_USAGE.to_vec(),
-        )];
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::Other(oids.unauthenticated_usage())];
     }
     Ok(params)
 }
 
-fn leaf_params(grant: &Grant) -> Result<CertificateParams, CredentialError> {
+fn leaf_params(grant: &Grant, oids: Oids) -> Result<CertificateParams, CredentialError> {
     let mut params = common_params(grant)?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = match (grant.trust_level, grant.subject.role.listens()) {
-        (TrustLevel::Unauthenticated, _) => vec![ExtendedKeyUsagePurpose::Other(
-            UNAUTHENTICATED_USAGE.to_vec(),
-        )],
+        (TrustLevel::Unauthenticated, _) => {
+            vec![ExtendedKeyUsagePurpose::Other(oids.unauthenticated_usage())]
+        }
         (TrustLevel::Authenticated, true) => vec![
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
@@ -347,7 +378,9 @@ pub(crate) mod tests {
     impl Cluster {
         pub(crate) fn new(now_ms: u64) -> Self {
             let root = CertificateAuthority::create_root(&grant(Role::Scm, 1, now_ms)).unwrap();
-            let sub = root.create_sub(&grant(Role::ScmSub, 2, now_ms)).unwrap();
+            let sub = root
+                .create_sub(&grant(Role::ScmSub, 2, now_ms), Oids::Short)
+                .unwrap();
             Self { root, sub }
         }
 
@@ -398,7 +431,7 @@ pub(crate) mod tests {
     fn signing_request_cannot_obtain_ca_rights() {
         let cluster = Cluster::new(NOW);
         let key = generate_key().unwrap();
-        let greedy = authority_params(&grant(Role::Scm, 9, NOW)).unwrap();
+        let greedy = authority_params(&grant(Role::Scm, 9, NOW), Oids::Short).unwrap();
         let mut requested = CertificateParams::default();
         requested.is_ca = greedy.is_ca;
         requested.key_usages = greedy.key_usages.clone();
@@ -406,7 +439,7 @@ pub(crate) mod tests {
         let grant = grant(Role::Datanode, 9, NOW);
         let issued = cluster
             .sub
-            .sign_request(request.der(), &grant, Lineage::of(&grant))
+            .sign_request(request.der(), &grant, Lineage::of(&grant), None)
             .unwrap();
         let credentials = Credentials::new(key, issued.certificate, issued.authorities).unwrap();
         assert_eq!(

@@ -27,9 +27,10 @@ use rcgen::{KeyPair, PublicKeyData};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::ca::{CLOCK_SKEW, TrustLevel, UNAUTHENTICATED_USAGE};
+use crate::ca::{CLOCK_SKEW, TrustLevel};
 use crate::chain::{order_chain, parse, serial};
 use crate::identity::Subject;
+use crate::oids::Oids;
 use crate::summary::Summary;
 
 /// File name of the root CA's own certificate.
@@ -155,6 +156,12 @@ impl Credentials {
         Summary::of(&self.certificate)
     }
 
+    /// Whether all certificates of the chain have short OIDs.
+    pub fn has_short_oids(&self) -> bool {
+        let mut chain = std::iter::once(&self.certificate).chain(&self.authorities);
+        chain.all(|it| Summary::of(it).is_ok_and(|it| it.oids == Oids::Short))
+    }
+
     /// Returns a copy whose chain ends at the self-signed `root`, in place of that root's cross-signed certificate.
     pub fn with_root(&self, root: &CertificateDer<'static>) -> Result<Self, CredentialError> {
         let key = KeyPair::from_pem(&self.key.serialize_pem());
@@ -207,14 +214,8 @@ impl Credentials {
         let certificate = parse(&self.certificate)?;
         let uses = certificate.extended_key_usage();
         let uses = uses.map_err(|e| CredentialError::crypto("read certificate", e))?;
-        let marked = uses.is_some_and(|uses| {
-            let text: Vec<_> = UNAUTHENTICATED_USAGE.iter().map(u64::to_string).collect();
-            let marker = text.join(".");
-            uses.value
-                .other
-                .iter()
-                .any(|oid| oid.to_id_string() == marker)
-        });
+        // The CA grants no other private usage.
+        let marked = uses.is_some_and(|uses| !uses.value.other.is_empty());
         Ok(if marked {
             TrustLevel::Unauthenticated
         } else {

@@ -84,7 +84,12 @@ impl Role {
 
     /// Whether the role may accept TLS connections.
     pub fn listens(self) -> bool {
-        self.is_server() || matches!(self, Self::Gateway | Self::Recon)
+        self.is_server() || self.serves_https()
+    }
+
+    /// Whether the role's certificates also have the public names of the cluster.
+    pub fn serves_https(self) -> bool {
+        matches!(self, Self::Gateway | Self::Recon)
     }
 }
 

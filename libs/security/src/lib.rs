@@ -7,7 +7,7 @@
 //! - [`identity`]: certificate subjects; [`guard`]: authorization of callers by role.
 //! - [`live`]: credentials that can be renewed at runtime; [`tls`]: TLS configuration.
 //! - [`enrol`]: certificate enrolment and renewal; [`signer`]: the client of SCM's CA.
-//! - [`client_file`]: renewal for clients; [`trust`]: revocations and retired roots; [`summary`]: the fields they use.
+//! - [`client_file`]: renewal for clients; [`trust`]: revocations and retired roots; [`summary`], [`oids`]: their fields.
 //! - [`join`]: tokens for new hosts; [`subtree`]: the limit of a mount; [`data_keys`]: encryption of stored secrets.
 //! - [`kerberos`]: the GSS-API exchange; [`login`]: a client certificate for a Kerberos ticket.
 //! - For Hadoop clients: [`sasl`] mechanisms, [`delegation`] tokens, [`proxy_users`] and listed [`networks`].
@@ -33,6 +33,7 @@ pub mod kms;
 pub mod live;
 pub mod login;
 pub mod networks;
+pub mod oids;
 pub mod origin;
 pub mod proxy_users;
 pub mod sasl;

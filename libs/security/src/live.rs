@@ -72,7 +72,7 @@ impl LiveCredentials {
         Ok(())
     }
 
-    /// Whether a rotation of the root calls for a new certificate.
+    /// Whether the trust list calls for a new certificate.
     pub fn is_outdated(&self) -> Result<bool, CredentialError> {
         trust::is_outdated(&self.checks().list, &self.credentials())
     }

@@ -8,10 +8,9 @@ use crate::ca::{CLOCK_SKEW, Grant};
 use crate::chain::parse;
 use crate::credentials::CredentialError;
 use crate::identity::{Role, Subject};
+use crate::oids::Oids;
 
-/// A non-critical extension with the [`Lineage`] and the root of a certificate.
-const EXTENSION: &[u64] = &[2, 25, 2_083_462_918_573_164_711, 1];
-/// The DER header of its value: an octet string of four big-endian 64-bit numbers.
+/// The DER header of our extension's value: an octet string of four big-endian 64-bit numbers.
 const HEADER: [u8; 2] = [0x04, 32];
 
 /// The part of a certificate that its renewals inherit, so that none escapes a revocation.
@@ -36,7 +35,7 @@ impl Lineage {
         }
     }
 
-    pub(crate) fn to_extension(self, root_ms: u64) -> CustomExtension {
+    pub(crate) fn to_extension(self, root_ms: u64, oids: Oids) -> CustomExtension {
         let numbers = [
             self.serial,
             self.since_ms,
@@ -44,7 +43,10 @@ impl Lineage {
             root_ms,
         ];
         let bytes = numbers.into_iter().flat_map(u64::to_be_bytes);
-        CustomExtension::from_oid_content(EXTENSION, HEADER.into_iter().chain(bytes).collect())
+        CustomExtension::from_oid_content(
+            &oids.extension(),
+            HEADER.into_iter().chain(bytes).collect(),
+        )
     }
 }
 
@@ -64,6 +66,8 @@ pub struct Summary {
     pub root_ms: u64,
     /// Whether it certifies a root CA, by that root's own signature or by that of its predecessor.
     pub is_root: bool,
+    /// Short for the first root, which has no OID of ours.
+    pub oids: Oids,
 }
 
 impl Summary {
@@ -86,7 +90,10 @@ impl Summary {
             since_ms: issued_ms,
             ends_ms: None,
         };
-        let (lineage, root_ms) = read_extension(&parsed).unwrap_or((first, 0));
+        let is_root = parsed.is_ca() && subject.role == Role::Scm;
+        let (lineage, root_ms, oids) = read_extension(&parsed, Oids::Short)
+            .or_else(|| read_extension(&parsed, Oids::Long))
+            .unwrap_or((first, 0, if is_root { Oids::Short } else { Oids::Long }));
         let issuer = parsed.issuer().iter_organizational_unit().next();
         Ok(Self {
             serial,
@@ -99,7 +106,8 @@ impl Summary {
             expires_ms: to_ms(parsed.validity().not_after.timestamp()),
             lineage,
             root_ms,
-            is_root: parsed.is_ca() && subject.role == Role::Scm,
+            is_root,
+            oids,
             subject,
         })
     }
@@ -112,12 +120,13 @@ impl Summary {
     }
 }
 
-fn read_extension(certificate: &X509Certificate<'_>) -> Option<(Lineage, u64)> {
+fn read_extension(certificate: &X509Certificate<'_>, oids: Oids) -> Option<(Lineage, u64, Oids)> {
+    let wanted = oids.extension();
     let mut all = certificate.extensions().iter();
     let found = all.find(|it| {
         it.oid
             .iter()
-            .is_some_and(|arcs| arcs.eq(EXTENSION.iter().copied()))
+            .is_some_and(|arcs| arcs.eq(wanted.iter().copied()))
     })?;
     let value = found.value.strip_prefix(&HEADER[..])?;
     let number = |n: usize| {
@@ -130,5 +139,5 @@ fn read_extension(certificate: &X509Certificate<'_>) -> Option<(Lineage, u64)> {
         since_ms: number(1)?,
         ends_ms: Some(number(2)?),
     };
-    Some((lineage, number(3)?))
+    Some((lineage, number(3)?, oids))
 }

@@ -1,13 +1,18 @@
 //! The users of a host's services: the owners of their directories.
 
+use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Child, Command};
 
 use anyhow::{Context, Result};
 use nix::unistd::{Gid, Uid, User, setgid, setgroups, setuid};
 use ozone_common::config::Config;
+use rustix::thread::{
+    CapabilitySet, CapabilitySets, configure_capability_in_ambient_set, set_capabilities,
+    set_keep_capabilities,
+};
 
 use super::site::{DIR_KEY, WEB_DIR_KEY};
 
@@ -84,6 +89,35 @@ impl Account {
         }
         command
     }
+}
+
+/// Starts `command` so that it and its children may listen on ports below 1024 after root has changed
+/// to another user. Has no effect if the caller lacks that capability.
+pub(super) fn spawn_with_low_ports(command: &mut Command) -> io::Result<Child> {
+    const BIND: CapabilitySet = CapabilitySet::NET_BIND_SERVICE;
+    let raise = || {
+        if !Uid::effective().is_root() {
+            let sets = CapabilitySets {
+                effective: BIND,
+                permitted: BIND,
+                inheritable: BIND,
+            };
+            // Only a service with such a port needs it, and then names the missing capability.
+            let _ = set_capabilities(None, sets)
+                .and_then(|()| configure_capability_in_ambient_set(BIND, true));
+        }
+        Ok(())
+    };
+    // SAFETY: between fork and exec, the closure makes only system calls. It neither allocates nor locks.
+    #[allow(unsafe_code)]
+    unsafe {
+        command.pre_exec(raise);
+    }
+    // The child inherits this flag of the thread, and so still has the capability after its change of user. Exec drops all others.
+    let _ = set_keep_capabilities(true);
+    let child = command.spawn();
+    let _ = set_keep_capabilities(false);
+    child
 }
 
 /// Makes a process of root continue as the user of `tier`, which could not open the files that root creates. Has

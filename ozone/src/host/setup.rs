@@ -2,13 +2,12 @@
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, HostPort, scm_nodes, source_of_route};
-use ozone_common::http::TLS_KEY;
 use ozone_proto::scm::{GetMembersResponse, Setting};
 use ozone_security::join::{JoinRole, JoinToken, token_name};
 use ozone_security::live::LiveCredentials;
@@ -17,6 +16,7 @@ use super::account::Tier;
 use super::control::{self, capture};
 use super::credentials::{self, Holder};
 use super::discovery::{self, MANAGERS};
+use super::public::{self, PublicArgs};
 use super::restore::RestoreArgs;
 use super::service::{Service, port};
 use super::site::{Host, HostArgs, Plan};
@@ -44,6 +44,15 @@ struct SetupArgs {
     /// Mounts the cluster on this directory, now and by /etc/fstab.
     #[arg(long, value_name = "DIR")]
     mount: Option<PathBuf>,
+    #[command(flatten)]
+    public: PublicArgs,
+}
+
+impl SetupArgs {
+    fn check(&self, plan: &Plan) -> Result<()> {
+        self.mount.as_deref().map(fstab::check).transpose()?;
+        self.public.check_before_setup(plan)
+    }
 }
 
 /// Arguments of `ozone join`.
@@ -85,10 +94,10 @@ pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
     if restore.dry_run {
         return restore.print_plan(&plan.host);
     }
-    args.mount.as_deref().map(fstab::check).transpose()?;
+    args.check(&plan)?;
     let _lock = prepare(&plan)?;
     let host = create(&plan, restore)?;
-    finish(&host.reloaded()?, args.mount.as_deref())?;
+    finish(&host, args)?;
     print_invitations(&host)?;
     if restore.is_requested() {
         output::line(
@@ -183,7 +192,7 @@ pub(crate) fn join(args: &JoinArgs, given: &Config) -> Result<()> {
             .with_context(|| format!("cannot reach {manager}"))
     })?;
     check_not_of_up(&plan)?;
-    args.own.mount.as_deref().map(fstab::check).transpose()?;
+    args.own.check(&plan)?;
     let _lock = prepare(&plan)?;
     let name = token_name(&token.digest());
     let host = match &plan.earlier {
@@ -193,7 +202,7 @@ pub(crate) fn join(args: &JoinArgs, given: &Config) -> Result<()> {
         }
         _ => enrol(&plan, &manager, &token)?,
     };
-    finish(&host, args.own.mount.as_deref())
+    finish(&host, &args.own)
 }
 
 pub(super) fn check_not_of_up(plan: &Plan) -> Result<()> {
@@ -316,23 +325,13 @@ fn start_clients(host: &Host) -> Result<()> {
     control::bring_up(host, &clients)
 }
 
-/// Mounts, and prints the endpoints of the host.
-fn finish(host: &Host, mount: Option<&Path>) -> Result<()> {
+/// Publishes, mounts, and prints the endpoints of the host.
+fn finish(host: &Host, args: &SetupArgs) -> Result<()> {
+    let host = &args.public.apply(&host.reloaded()?, false)?;
+    let mount = args.mount.as_deref();
     mount.map(|dir| fstab::mount(host, dir)).transpose()?;
     let mut lines = vec![format!("{} is ready.", host.address)];
-    let scheme = if host.config.get_bool(TLS_KEY)? {
-        "https"
-    } else {
-        "http"
-    };
-    for (service, name) in [(Service::S3g, "S3"), (Service::Recon, "console")] {
-        if let Some(key) = service.http_keys().last().filter(|_| host.runs(service)) {
-            lines.push(format!(
-                "  {name:<8} {scheme}://{}",
-                host.config.get_address(key)?
-            ));
-        }
-    }
+    lines.extend(public::describe(host)?);
     lines.push(format!(
         "  {:<8} {}",
         "root CA",

@@ -146,7 +146,7 @@ impl Host {
     pub(super) fn lock(&self) -> Result<File> {
         let lock = File::open(&self.dir).with_context(|| self.dir.display().to_string())?;
         lock.try_lock().context(
-            "another `ozone init`, `ozone join` or `ozone disk` runs on this host: wait for it",
+            "another `ozone init`, `ozone join`, `ozone disk` or `ozone host publish` runs on this host: wait for it",
         )?;
         Ok(lock)
     }

@@ -39,6 +39,7 @@ pub(super) async fn create(
     Ok(ShareLink {
         token: file.token(&call.visitor)?,
         expires: file.expires_ms,
+        origin: call.app.public_url.clone().unwrap_or_default(),
     })
 }
 

@@ -23,6 +23,7 @@ use ozone_security::ca::{CertificateAuthority, Grant, TrustLevel};
 use ozone_security::chain::serial;
 use ozone_security::credentials::{CredentialError, Credentials, Owner, to_pem};
 use ozone_security::identity::{Role, Subject};
+use ozone_security::oids::Oids;
 use ozone_security::settings::{local_hostname, tls_enabled};
 use ozone_security::summary::Summary;
 
@@ -40,6 +41,16 @@ use crate::error::StartError;
 const FIRST_SUB_SERIAL: u64 = ozone_security::ca::ROOT_SERIAL + 1;
 /// The time in which running clients follow a rotation, or reload a replaced file.
 const FOLLOW_MS: u64 = 15_000;
+/// The first layout whose servers read [`Oids::Short`].
+const SHORT_OIDS_LAYOUT: u32 = 10;
+
+/// Returns the OIDs for a new CA, if `layout` is finalized.
+fn allowed_oids(layout: u32) -> Oids {
+    match layout >= SHORT_OIDS_LAYOUT {
+        true => Oids::Short,
+        false => Oids::Long,
+    }
+}
 
 /// Lifetimes and trust level of issued certificates.
 #[derive(Debug, Clone, Copy)]
@@ -50,6 +61,8 @@ pub(crate) struct CertificatePolicy {
     server: Duration,
     /// Trust level of requested certificates. Requesters are authenticated only when TLS is on.
     trust_level: TrustLevel,
+    /// Those of the sub-CA of a new cluster.
+    first_oids: Oids,
 }
 
 impl CertificatePolicy {
@@ -62,6 +75,11 @@ impl CertificatePolicy {
             authority: config.get_duration("hdds.x509.max.duration")?,
             server: config.get_duration("hdds.x509.default.duration")?,
             trust_level,
+            first_oids: match u32::try_from(config.get_int("hdds.scm.init.default.layout.version")?)
+            {
+                Ok(layout @ 1..) => allowed_oids(layout),
+                _ => Oids::Short,
+            },
         })
     }
 }
@@ -72,6 +90,8 @@ pub(crate) struct Authority {
     sub: CertificateAuthority,
     /// Caches [`Self::root_times`]. A rotation replaces the whole `Authority`.
     root_times: OnceLock<(u64, u64)>,
+    /// Whether the whole chain of the sub-CA has short OIDs.
+    has_short_oids: bool,
     /// Present only on the SCM that formatted the cluster, or has led its last rotation.
     root: Option<CertificateAuthority>,
     base: PathBuf,
@@ -135,7 +155,7 @@ impl Authority {
             }
         };
         if load(&dirs.sub)?.is_none() {
-            let sub = root.create_sub(&grant(Role::ScmSub, FIRST_SUB_SERIAL));
+            let sub = root.create_sub(&grant(Role::ScmSub, FIRST_SUB_SERIAL), policy.first_oids);
             let sub = sub.map_err(fail(&dirs.sub))?;
             sub.credentials()
                 .save(&dirs.sub, Owner::Other)
@@ -151,6 +171,7 @@ impl Authority {
         Ok(load(&dirs.sub)?.map(|sub| {
             let root = root.filter(|root| is_current(root.credentials(), sub.credentials()));
             Self {
+                has_short_oids: sub.credentials().has_short_oids(),
                 sub,
                 root_times: OnceLock::new(),
                 root,

@@ -42,7 +42,7 @@ pub(super) struct Record {
     pub(super) summary: Summary,
     pub(super) digest: Vec<u8>,
     pub(super) status: Status,
-    /// The names for which it is valid.
+    /// The names for which it is valid, without the public names.
     pub(super) hosts: BTreeSet<String>,
     pub(super) origin: Origin,
     /// The number of newer certificates of its holder.
@@ -123,7 +123,21 @@ fn parse(
             successors,
         });
     }
+    omit_public_names(&mut records);
     Ok(records)
+}
+
+/// A public name may be that of one host, whose removal must not revoke all gateways. Only renewals add such names.
+fn omit_public_names(records: &mut [Record]) {
+    let mut first = HashMap::new();
+    for Record { summary, hosts, .. } in records.iter_mut().rev() {
+        if summary.subject.role.serves_https() {
+            let own = first
+                .entry(summary.lineage.serial)
+                .or_insert_with(|| hosts.clone());
+            hosts.retain(|it| own.contains(it));
+        }
+    }
 }
 
 /// Reads and prunes the records of issued certificates.

@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ozone_common::clock::Clock;
-use ozone_common::config::HostPort;
-use ozone_proto::scm::{CertificateList, Revocation, RevokeCertificatesRequest, TrustList};
-use ozone_security::hosts::addresses_of;
+use ozone_common::config::public::{self, Endpoint};
+use ozone_common::config::{Config, HostPort};
+use ozone_proto::scm::{
+    CertificateList, Revocation, RevokeCertificatesRequest, Setting, TrustList,
+};
+use ozone_security::hosts::{addresses_of, requested_hosts};
 use ozone_security::identity::Role;
 use ozone_security::summary::Summary;
 use ozone_security::trust::{covers, missing_from};
@@ -135,7 +138,8 @@ impl Revocations {
 
     /// Returns the list for servers and clients. It names a new root only once this SCM can sign under it.
     pub(crate) fn trust_list(&self) -> Result<TrustList, ScmError> {
-        let (signing_root_ms, oldest_root_ms) = self.authorities.current()?.root_times()?;
+        let authority = self.authorities.current()?;
+        let (signing_root_ms, oldest_root_ms) = authority.root_times()?;
         let mut revocations = self.store.model().trust().revocations.clone();
         let now_ms = self.clock.wall_ms();
         revocations.retain(|it| !it.replaced || it.at_ms <= now_ms);
@@ -143,7 +147,38 @@ impl Revocations {
             signing_root_ms,
             oldest_root_ms,
             revocations,
+            short_oids: authority.has_short_oids,
+            public_hosts: self.public_hosts().into_iter().collect(),
         })
+    }
+
+    /// Only root can change these settings, and SCM has checked them.
+    fn public_hosts(&self) -> BTreeSet<String> {
+        let mut values = Setting::map(&self.store.model().settings().values);
+        values.retain(|key, _| Endpoint::ALL.iter().any(|it| it.name_key() == key));
+        let hosts = Config::from_pairs(values).and_then(|it| public::hosts(&it));
+        hosts.unwrap_or_default()
+    }
+
+    /// Returns the hosts in the `request` (DER) of a gateway or Recon, with the present public names for the earlier ones.
+    pub(super) async fn hosts_after_renewal(
+        &self,
+        current: &Summary,
+        request: &[u8],
+    ) -> Result<Vec<String>, ScmError> {
+        let node_type = current.subject.role.node_type();
+        let records = self
+            .records
+            .records_where(move |row| row.node_type == node_type)
+            .await?;
+        let mut hosts = BTreeSet::from_iter(requested_hosts(request)?);
+        if let Some(first) = records.iter().find(|it| {
+            it.summary.serial == current.lineage.serial && it.summary.subject == current.subject
+        }) {
+            hosts.retain(|it| first.hosts.contains(it));
+        }
+        hosts.extend(self.public_hosts());
+        Ok(hosts.into_iter().collect())
     }
 
     pub(crate) fn check_not_revoked(&self, certificate: &Summary) -> Result<(), ScmError> {

@@ -10,11 +10,13 @@ use ozone_proto::scm::{CertificateList, RotateRootRequest};
 use ozone_security::ca::{Grant, TrustLevel};
 use ozone_security::credentials::{Credentials, Owner, from_pem, to_pem};
 use ozone_security::identity::Role;
+use ozone_security::oids::Oids;
 use ozone_security::settings::local_hostname;
 
 use super::records::{Record, Status};
 use super::{
-    Authorities, Authority, CertificateRecords, Dirs, FOLLOW_MS, Issuer, Revocations, subject,
+    Authorities, Authority, CertificateRecords, Dirs, FOLLOW_MS, Issuer, Revocations, allowed_oids,
+    subject,
 };
 use crate::config::storage_dirs::Identity;
 use crate::error::ScmError;
@@ -28,12 +30,12 @@ const SUB_CA_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Authority {
     /// Creates the next root in a directory of its own, because its rotation may not be committed. Blocking.
-    fn stage_root(&self, grant: &Grant) -> Result<RootRow, WorkError> {
+    fn stage_root(&self, grant: &Grant, oids: Oids) -> Result<RootRow, WorkError> {
         let (root, self_signed) = self
             .root
             .as_ref()
             .unwrap_or(&self.sub)
-            .create_next_root(grant)?;
+            .create_next_root(grant, oids)?;
         let dir = Dirs::below(&self.base).next_root;
         set_aside(&RealDisk, &dir, grant.now_ms)?;
         root.credentials().save(&dir, Owner::Root)?;
@@ -52,6 +54,18 @@ impl Authority {
             set_aside(&RealDisk, &dirs.root, next.created_ms)?;
             std::fs::rename(&dirs.next_root, &dirs.root)?;
             std::fs::File::open(dirs.root.join(".."))?.sync_all()?;
+        }
+        Ok(())
+    }
+
+    /// Gives short OIDs to a root from a finished rotation of 0.5.0, if this SCM has its key. Blocking.
+    pub(super) fn shorten_root_oids(&self) -> Result<(), WorkError> {
+        if let Some(root) = &self.root
+            && root.credentials().authorities().is_empty()
+            && !root.credentials().has_short_oids()
+        {
+            root.root_with_short_oids()?
+                .save(&Dirs::below(&self.base).root, Owner::Root)?;
         }
         Ok(())
     }
@@ -180,9 +194,10 @@ impl RootRotation {
             lifetime: self.authorities.current()?.policy.authority,
             trust_level: TrustLevel::Authenticated,
         };
+        let oids = allowed_oids(self.log.layout());
         let root = self
             .authorities
-            .change_authority(move |it| it.stage_root(&grant))
+            .change_authority(move |it| it.stage_root(&grant, oids))
             .await?;
         self.records
             .change_trust(ChangeTrust {

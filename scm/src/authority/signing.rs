@@ -19,7 +19,7 @@ use ozone_security::identity::Role;
 use ozone_security::kerberos::LOGIN_HOST;
 use ozone_security::summary::{Lineage, Summary};
 
-use super::{Authorities, FIRST_SUB_SERIAL, Revocations, primary_of, subject};
+use super::{Authorities, FIRST_SUB_SERIAL, Revocations, allowed_oids, primary_of, subject};
 use crate::config::settings::millis;
 use crate::config::storage_dirs::Identity;
 use crate::error::ScmError;
@@ -192,21 +192,26 @@ impl Issuer {
                 &request,
                 unrecorded_serial(),
                 requester,
+                None,
             );
         }
         self.log.require_leader()?;
         let authority = self.authorities.current()?;
         // A malformed request uses no serial number.
-        request_der(&request.csr_pem)?;
+        let csr = request_der(&request.csr_pem)?;
+        let hosts = match requester.filter(|it| it.subject.role == role && role.serves_https()) {
+            Some(current) => Some(self.revocations.hosts_after_renewal(current, &csr).await?),
+            None => None,
+        };
         let serial = self.next_serial().await?;
         let root = authority
             .root
             .as_ref()
             .filter(|root| self.is_under_newest_root(root));
         let response = match (role, root) {
-            (Role::ScmSub, Some(root)) => self.sign(root, &request, serial, None)?,
+            (Role::ScmSub, Some(root)) => self.sign(root, &request, serial, None, None)?,
             (Role::ScmSub, None) => self.sign_without_root(&request, serial).await?,
-            _ => self.sign(&authority.sub, &request, serial, requester)?,
+            _ => self.sign(&authority.sub, &request, serial, requester, hosts)?,
         };
         let root_ms = authority.sub.credentials().summary()?.root_ms;
         if matches!(role, Role::Om | Role::Datanode)
@@ -287,7 +292,7 @@ impl Issuer {
             .filter(|root| self.is_under_newest_root(root));
         let root = root
             .ok_or_else(|| ScmError::NotFound("this SCM does not hold the root key".to_owned()))?;
-        self.sign(root, request, serial, None)
+        self.sign(root, request, serial, None, None)
     }
 
     /// Has a sub-CA signed by the member that holds the root key. If the primary has left the group or is being
@@ -333,7 +338,7 @@ impl Issuer {
             serial,
             "no SCM holds the root key: this SCM's sub-CA signs the new sub-CA"
         );
-        self.sign(sub, request, serial, None)
+        self.sign(sub, request, serial, None, None)
     }
 
     async fn request_root(
@@ -354,6 +359,7 @@ impl Issuer {
         request: &SignCertificateRequest,
         serial: u64,
         requester: Option<&Summary>,
+        hosts: Option<Vec<String>>,
     ) -> Result<SignCertificateResponse, ScmError> {
         let (role, policy) = (role_of(request)?, self.authorities.current()?.policy);
         let longest = match role {
@@ -381,8 +387,8 @@ impl Issuer {
         grant.lifetime = grant.lifetime.min(Duration::from_millis(left_ms));
         let csr = request_der(&request.csr_pem)?;
         let issued = match role {
-            Role::ScmSub => issuer.sign_sub(&csr, &grant),
-            _ => issuer.sign_request(&csr, &grant, lineage),
+            Role::ScmSub => issuer.sign_sub(&csr, &grant, allowed_oids(self.log.layout())),
+            _ => issuer.sign_request(&csr, &grant, lineage, hosts),
         };
         let issued = issued.map_err(|error| ScmError::Authority(error.to_string()))?;
         Ok(SignCertificateResponse {

@@ -167,7 +167,7 @@ async fn secure_registration_requires_a_matching_certificate() {
         trust_level: TrustLevel::Authenticated,
     };
     let issued = authority
-        .sign_request(key.der(), &grant, Lineage::of(&grant))
+        .sign_request(key.der(), &grant, Lineage::of(&grant), None)
         .unwrap();
     let own = key.into_credentials(issued).unwrap();
     let identity = ClientIdentity::Tls(client_config(&LiveCredentials::new(own).unwrap()).unwrap());

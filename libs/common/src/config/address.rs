@@ -120,6 +120,9 @@ pub fn listener_hint(key: &str, error: &io::Error) -> String {
         io::ErrorKind::AddrInUse => format!(
             "stop the process on that port, or change {key} (`ozone up --auto-ports` picks free ports)"
         ),
+        io::ErrorKind::PermissionDenied => {
+            format!("a port below 1024 needs CAP_NET_BIND_SERVICE: grant it, or change {key}")
+        }
         _ => format!("check {key}"),
     }
 }

@@ -12,6 +12,7 @@ pub mod ignored;
 pub mod keys;
 mod load;
 mod nearest;
+pub mod public;
 mod restrictions;
 mod values;
 mod xml;

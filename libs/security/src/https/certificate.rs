@@ -64,14 +64,14 @@ pub(super) struct Files {
     pub(super) key: PathBuf,
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, CredentialError> {
+pub(super) fn read(path: &Path) -> Result<Vec<u8>, CredentialError> {
     std::fs::read(path).map_err(|source| CredentialError::Io {
         path: path.to_owned(),
         source,
     })
 }
 
-fn malformed(path: &Path, reason: impl ToString) -> CredentialError {
+pub(super) fn malformed(path: &Path, reason: impl ToString) -> CredentialError {
     CredentialError::Malformed {
         path: path.to_owned(),
         reason: reason.to_string(),
@@ -86,10 +86,14 @@ fn is_for_servers(certificate: &CertificateDer<'_>) -> Result<bool, CredentialEr
 }
 
 impl Files {
-    fn load_blocking(&self) -> Result<CertifiedKey, CredentialError> {
+    pub(super) fn load_blocking(&self) -> Result<CertifiedKey, CredentialError> {
         let text = read(&self.chain)?;
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-        let chain = chain.map_err(|error| malformed(&self.chain, error))?;
+        let mut chain = chain.map_err(|error| malformed(&self.chain, error))?;
+        // The client has the root, perhaps in another form with the same serial number.
+        if chain.len() > 1 {
+            chain.pop_if(|last| parse(last).is_ok_and(|it| it.subject() == it.issuer()));
+        }
         let Some(own) = chain.first() else {
             return Err(malformed(&self.chain, "no PEM certificate"));
         };

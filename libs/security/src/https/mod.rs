@@ -1,6 +1,7 @@
 //! TLS for the S3 gateway, HttpFS and the console (docs/operations/https.md). Their clients need no certificate.
 
 mod certificate;
+mod public;
 mod stream;
 
 use std::io;
@@ -17,6 +18,8 @@ use tokio_rustls::TlsAcceptor;
 
 pub use self::certificate::Expiring;
 use self::certificate::{Files, WatchedCertificate};
+use self::public::ByName;
+pub use self::public::{PUBLIC_FILE, public_bundle};
 use self::stream::AcceptedStream;
 use crate::credentials::CredentialError;
 use crate::settings::{CLIENT_FILE, file};
@@ -44,11 +47,11 @@ pub enum HttpsError {
 
 /// Returns the file with the operator's certificate, if one is configured.
 pub fn certificate_file(config: &Config) -> Option<PathBuf> {
-    file(config, CERTIFICATE_FILE)
+    file(config, PUBLIC_FILE).or_else(|| file(config, CERTIFICATE_FILE))
 }
 
 fn files(config: &Config) -> Result<Option<Files>, HttpsError> {
-    let (chain, key) = (certificate_file(config), file(config, KEY_FILE));
+    let (chain, key) = (file(config, CERTIFICATE_FILE), file(config, KEY_FILE));
     let chain = match (config.get_bool(TLS_KEY)?, chain) {
         (_, None) if key.is_some() => {
             return Err(HttpsError::Incomplete(KEY_FILE, CERTIFICATE_FILE));
@@ -69,11 +72,12 @@ pub async fn web_net(config: &Config, net: Arc<dyn Net>) -> Result<Arc<dyn Net>,
         return Ok(net);
     };
     let certificate = WatchedCertificate::start(files).await;
+    let resolver = ByName::around(certificate.map_err(HttpsError::Unusable)?, config).await?;
     let mut tls = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| HttpsError::Unusable(CredentialError::crypto("set up TLS", error)))?
         .with_no_client_auth()
-        .with_cert_resolver(certificate.map_err(HttpsError::Unusable)?);
+        .with_cert_resolver(resolver);
     tls.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
     let tls = Arc::new(tls);
     Ok(Arc::new(TlsNet { net, tls }))

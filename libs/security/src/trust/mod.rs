@@ -13,6 +13,7 @@ pub(crate) use self::follower::{Follower, SERVER_INTERVAL};
 pub(crate) use self::verifier::{Checks, Verifier};
 use crate::chain::parse;
 use crate::credentials::{CredentialError, Credentials};
+use crate::hosts::certified_hosts;
 use crate::summary::Summary;
 
 /// Whether `revocation` applies to a certificate. Only a rotation ends a root.
@@ -46,10 +47,18 @@ pub(crate) fn merge(known: &TrustList, mut new: TrustList, now_ms: u64) -> Trust
     new
 }
 
-/// Whether the holder of `own` must renew it to follow a rotation.
+/// Whether the holder of `own` must renew it to follow a rotation, an upgrade or a new public name.
 pub(crate) fn is_outdated(list: &TrustList, own: &Credentials) -> Result<bool, CredentialError> {
-    let (newest, oldest) = (own.summary()?.root_ms, Summary::of(own.root())?.root_ms);
+    let summary = own.summary()?;
+    if summary.subject.role.serves_https() {
+        let held = certified_hosts(own.certificate())?;
+        if list.public_hosts.iter().any(|it| !held.contains(it)) {
+            return Ok(true);
+        }
+    }
+    let (newest, oldest) = (summary.root_ms, Summary::of(own.root())?.root_ms);
     Ok(newest < list.signing_root_ms
+        || (list.short_oids && !own.has_short_oids())
         || (oldest < list.oldest_root_ms && list.oldest_root_ms <= newest))
 }
 

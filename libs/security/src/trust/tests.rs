@@ -3,8 +3,10 @@ use std::time::Duration;
 use rustls::pki_types::UnixTime;
 
 use super::*;
+use crate::ca::CertificateAuthority;
 use crate::ca::tests::{Cluster, NOW, grant};
 use crate::identity::Role;
+use crate::oids::Oids;
 
 fn accepts(list: &TrustList, own: &Credentials, peer: &Credentials) -> bool {
     let now = UnixTime::since_unix_epoch(Duration::from_millis(NOW));
@@ -67,9 +69,11 @@ fn both_roots_work_until_the_old_one_is_retired() {
     let first = Cluster::new(NOW);
     let (root, own_signed) = first
         .sub
-        .create_next_root(&grant(Role::Scm, 4, NOW))
+        .create_next_root(&grant(Role::Scm, 4, NOW), Oids::Short)
         .unwrap();
-    let sub = root.create_sub(&grant(Role::ScmSub, 5, NOW)).unwrap();
+    let sub = root
+        .create_sub(&grant(Role::ScmSub, 5, NOW), Oids::Short)
+        .unwrap();
     let (old, new) = (
         first.issue(Role::Om, 3, NOW),
         Cluster { root, sub }.issue(Role::Om, 6, NOW),
@@ -96,4 +100,71 @@ fn an_older_list_takes_no_revocation_back() {
         merge(&known, TrustList::default(), NOW + 10),
         TrustList::default()
     );
+}
+
+/// Returns the CAs of a cluster of 0.5.0 after a rotation.
+fn with_long_oids() -> Cluster {
+    let next = grant(Role::Scm, 4, NOW);
+    let (root, own_signed) = Cluster::new(NOW)
+        .root
+        .create_next_root(&next, Oids::Long)
+        .unwrap();
+    let root = root.credentials().with_root(&own_signed).unwrap();
+    let root = CertificateAuthority::from_credentials(root).unwrap();
+    let sub = root
+        .create_sub(&grant(Role::ScmSub, 5, NOW), Oids::Long)
+        .unwrap();
+    Cluster { root, sub }
+}
+
+fn largest_arc(of: &Credentials) -> u64 {
+    let mut arcs = Vec::new();
+    for certificate in of.authorities().iter().chain([of.certificate()]) {
+        for extension in parse(certificate).unwrap().extensions() {
+            arcs.extend(extension.oid.iter().unwrap());
+        }
+    }
+    arcs.into_iter().max().unwrap()
+}
+
+#[test]
+fn a_renewal_with_short_oids_keeps_trust_and_lineage() {
+    let before = with_long_oids();
+    let old = before.issue(Role::Client, 6, NOW);
+    let summary = old.summary().unwrap();
+    assert_eq!((summary.oids, summary.root_ms), (Oids::Long, NOW));
+    let root = before.root.root_with_short_oids().unwrap();
+    let root = CertificateAuthority::from_credentials(root).unwrap();
+    let sub = root
+        .create_sub(&grant(Role::ScmSub, 7, NOW), Oids::Short)
+        .unwrap();
+    let new = sub
+        .issue_in(&grant(Role::Client, 8, NOW), summary.lineage, &[])
+        .unwrap();
+    assert!(largest_arc(&new) < 1 << 28 && largest_arc(&old) > 1 << 31);
+
+    let mut list = TrustList {
+        signing_root_ms: NOW,
+        oldest_root_ms: NOW,
+        ..TrustList::default()
+    };
+    assert!(!is_outdated(&list, &old).unwrap());
+    list.short_oids = true;
+    assert!(is_outdated(&list, &old).unwrap() && !is_outdated(&list, &new).unwrap());
+    assert!(accepts(&list, &old, &new) && accepts(&list, &new, &old));
+    assert!(!accepts(&revoking(6, ""), &old, &new));
+}
+
+#[test]
+fn only_gateways_and_consoles_renew_for_a_public_name() {
+    let cluster = Cluster::new(NOW);
+    let renews = |role, host: &str| {
+        let list = TrustList {
+            public_hosts: vec![host.to_owned()],
+            ..TrustList::default()
+        };
+        is_outdated(&list, &cluster.issue(role, 3, NOW)).unwrap()
+    };
+    assert!(renews(Role::Gateway, "s3.example") && renews(Role::Recon, "s3.example"));
+    assert!(!renews(Role::Gateway, "localhost") && !renews(Role::Om, "s3.example"));
 }

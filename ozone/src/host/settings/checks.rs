@@ -11,10 +11,10 @@ use ozone_common::topology::reader_rack;
 use ozone_security::https::web_net;
 use ozone_security::settings::{SecuritySettings, local_hostname};
 
-use crate::host::block_on;
 use crate::host::credentials::{self, Holder};
 use crate::host::service::{Service, port};
 use crate::host::site::Host;
+use crate::host::{block_on, public};
 
 const MIN_DATANODES: &str = "hdds.scm.safemode.min.datanode";
 
@@ -145,6 +145,7 @@ fn check_web(config: &Config, holder: Holder) -> Result<()> {
     let config = credentials::select(config.clone(), &[holder])?;
     // The console has the trusted proxies of the gateway.
     ozone_s3::check(&config)?;
+    public::check_conflicts(&Host::of(config.clone())?)?;
     om_nodes(&config)?;
     reader_rack(&config, &local_hostname())?;
     block_on(web_net(&config, TcpNet::shared()))?;

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::{checks, copy};
 use crate::host::block_on;
+use crate::host::credentials::{self, Holder};
 use crate::host::service::Service;
 use crate::host::site::{Host, SETUP_DEFAULTS};
 use crate::{doctor, output};
@@ -162,6 +163,13 @@ fn change(config: &Config, set: Values, unset: &[String], is_forced: bool) -> Re
         ));
     }
     Ok((value, lines.join("\n")))
+}
+
+/// Stores values that the caller has checked, and updates the copy of `host`.
+pub(in crate::host) fn store(host: &Host, set: Values) -> Result<()> {
+    let config = credentials::select(host.config.clone(), &[Holder::Administrator])?;
+    change(&config, set, &[], true)?;
+    copy::write(host, &copy::stored(&copy::connect(&config)?)?.values)
 }
 
 fn check_administrators(config: &Config, list: &str) -> Result<()> {

@@ -5,5 +5,6 @@ mod command;
 mod copy;
 
 pub(super) use self::checks::{check, check_all, check_min_datanodes, check_setup, fault_in};
+pub(super) use self::command::store;
 pub(crate) use self::command::{ConfigArgs, run};
 pub(super) use self::copy::{ask, fetch, of_restored_scm, running, write};

@@ -63,4 +63,6 @@ pub(crate) struct ShareLink {
     /// The parameter of `/share`.
     pub(crate) token: String,
     pub(crate) expires: u64,
+    /// The public URL of the console, or empty.
+    pub(crate) origin: String,
 }

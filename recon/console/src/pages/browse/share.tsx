@@ -5,8 +5,8 @@ import { ask, show } from '../../ui/dialogs.tsx';
 import { Command } from '../../ui/parts.tsx';
 import type { Place } from './place.ts';
 
-function showLink(name: string, { token, expires }: Schema<'ShareLink'>) {
-  const url = new URL(address('share', { token }), location.href).href;
+function showLink(name: string, { token, expires, origin }: Schema<'ShareLink'>) {
+  const url = new URL(address('share', { token }), origin || location.href).href;
   show({
     title: `Link to ${name}`,
     text: (
