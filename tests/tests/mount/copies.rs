@@ -20,24 +20,26 @@ use crate::queued_names::within_requests;
 
 const MIB: usize = 1 << 20;
 const SIZE: usize = 2 * MIB;
+/// A whole stripe takes the same room however it is packed.
+const STRIPE: usize = 3 * MIB;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Returns the room that [`SIZE`] bytes take by default, in replicas. As a stripe, they are two cells and two of parity.
-fn redundancy() -> u64 {
-    if erasure::is_default() { 2 } else { 3 }
+/// Returns the MiB that [`STRIPE`] bytes take with the default replication.
+fn default_mib() -> u64 {
+    if erasure::is_default() { 3 + 2 } else { 3 * 3 }
 }
 
-/// Returns the room of all blocks, in replicas of [`SIZE`] bytes.
-fn replicas(cluster: &Cluster) -> u64 {
+/// Returns the MiB of the blocks on all datanodes.
+fn stored_mib(cluster: &Cluster) -> u64 {
     let data = (1..).map(|n| cluster.dir().join(format!("datanode-{n}/data")));
     let data = data.take_while(|data| data.exists());
-    data.map(|data| blocks::used(&data)).sum::<u64>() / SIZE as u64
+    data.map(|data| blocks::used(&data)).sum::<u64>() / MIB as u64
 }
 
-fn await_replicas(cluster: &Cluster, count: u64) {
-    wait_for(TIMEOUT, || match replicas(cluster) {
-        found if found == count => Ok(()),
-        found => Err(format!("{found} replicas, not {count}")),
+fn await_stored(cluster: &Cluster, mib: u64) {
+    wait_for(TIMEOUT, || match stored_mib(cluster) {
+        found if found == mib => Ok(()),
+        found => Err(format!("{found} MiB, not {mib}")),
     });
 }
 
@@ -111,7 +113,7 @@ impl Tool {
 #[test]
 fn no_interface_stores_a_copy_again() {
     let cluster = Cluster::start(ClusterOptions::default());
-    let (s3, content) = (S3::of(&cluster, "root"), bytes(1, SIZE));
+    let (s3, content) = (S3::of(&cluster, "root"), bytes(1, STRIPE));
     cluster.sh("volume create s3v");
     cluster.sh("bucket create s3v/tree");
     cluster.sh("bucket create s3v/flat --layout OBJECT_STORE");
@@ -140,27 +142,27 @@ fn no_interface_stores_a_copy_again() {
     for copy in copies {
         assert_content(&copy, &content);
     }
-    await_replicas(&cluster, 2 * redundancy());
+    await_stored(&cluster, 2 * default_mib());
 }
 
 #[test]
 fn a_copy_has_the_redundancy_the_secrets_and_the_quota_of_its_bucket() {
     let cluster = Cluster::start(ClusterOptions::default());
-    let (s3, content) = (S3::of(&cluster, "root"), bytes(2, SIZE));
+    let (s3, content) = (S3::of(&cluster, "root"), bytes(2, STRIPE));
     let volume = cluster.mountpoint().join("s3v");
     cluster.sh("volume create s3v");
     cluster.sh("bucket create s3v/one -t RATIS -r ONE");
     cluster.sh("bucket create s3v/usual");
     cluster.sh("bucket create s3v/secret -t RATIS -r ONE --enforcegdpr=true");
-    cluster.sh("bucket create s3v/small -t RATIS -r ONE --space-quota 3MB");
+    cluster.sh("bucket create s3v/small -t RATIS -r ONE --space-quota 4MB");
     let source = volume.join("one/key");
     write_durably(&source, &content).unwrap();
-    let usual = 1 + 4 * redundancy();
-    for (prefix, total) in [("usual/key", usual), ("secret/key", usual + 4)] {
+    let usual = 3 + 4 * default_mib();
+    for (prefix, total) in [("usual/key", usual), ("secret/key", usual + 4 * 3)] {
         for tool in Tool::ALL {
             assert_content(&tool.copy(&cluster, &s3, "one/key", prefix), &content);
         }
-        await_replicas(&cluster, total);
+        await_stored(&cluster, total);
     }
     fs::copy(&source, volume.join("small/first")).unwrap();
     let second = fs::copy(&source, volume.join("small/second"));
