@@ -6,7 +6,7 @@ use std::path::Path;
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::metrics::values_in;
 use ozone_tests::ports::free_ports;
-use ozone_tests::s3::{Gateway, S3};
+use ozone_tests::s3::{Gateway, S3, endpoint};
 use ozone_tests::shell::parse_key;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, http};
@@ -104,7 +104,13 @@ fn the_discovered_targets_export_all_metrics_of_the_dashboard_and_the_alerts() {
 #[test]
 fn a_bucket_is_named_only_to_monitoring_users_and_only_while_it_exists() {
     let cluster = with_recon(1, &["ozone.security.enabled=true"]);
-    let (guest, s3) = (Api::of(&cluster), S3::of(&cluster, "root"));
+    let (guest, endpoint) = (Api::of(&cluster), endpoint(&cluster));
+    let [id, secret] = parse_key(&cluster.succeed(&["s3", "createkey"]));
+    let s3 = S3 {
+        endpoint,
+        id,
+        secret,
+    };
     let [monitor, user] = ["prometheus", USER].map(|it| as_tool(&guest, &cluster.create_key(it)));
     let s3_key = parse_key(&cluster.succeed(&["s3", "createkey", "-u", "prometheus"]));
     let by_s3 = as_tool(&guest, &s3_key);

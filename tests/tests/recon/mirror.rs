@@ -154,7 +154,12 @@ fn recon_starts_without_the_cluster_and_answers_while_the_om_hangs() {
             .any(|it| it["rule"] == "no_leader")
     };
     api.until("findings", has_no_om);
-    let alarm = ["rule=\"no_leader\"", "severity=\"critical\""].map(str::to_owned);
+    let alarm = [
+        "rule=\"no_leader\"",
+        "object=\"OM\"",
+        "severity=\"critical\"",
+    ]
+    .map(str::to_owned);
     wait_for(TIMEOUT, || {
         match ozone_tests::metrics::values(api.port, "recon_findings", &alarm) {
             values if values == ["1"] => Ok(()),
