@@ -110,7 +110,7 @@ impl PublicArgs {
         self.check(&plan.host, false).map(drop)
     }
 
-    /// Returns `host` as it would be, and the content of [`BUNDLE`] if that needs a check.
+    /// Returns `host` as it would be, and the new content of [`BUNDLE`].
     fn check(&self, host: &Host, resets: bool) -> Result<(Host, Option<String>)> {
         if *self == Self::default() {
             return Ok((host.clone(), None));
@@ -132,7 +132,8 @@ impl PublicArgs {
         let key = self.key.as_ref().unwrap_or(&chain);
         let bundle = public_bundle(&chain, key, &public::hosts(&wanted.config)?)
             .context("name a suitable certificate with --certificate and --key")?;
-        Ok((wanted, Some(bundle)))
+        // The web user could replace the installed file by a link, and so get a copy of a key that only root reads.
+        Ok((wanted, self.certificate.is_some().then_some(bundle)))
     }
 
     /// Stores the options, restarts the services that need it, and returns the changed host. The caller has its lock.
