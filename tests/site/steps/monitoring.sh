@@ -19,7 +19,7 @@ start_prometheus() {
   # shellcheck source=/dev/null
   . "$SHARED/prometheus.keys"
   # Prometheus would only log a refusal, and keep trying.
-  curl -fsS --cacert "$SHARED/ca.crt" -u "$awsAccessKey:$awsSecret" https://$NET.1:9888/prom/targets | jq -e length ||
+  curl -fsS --cacert "$SHARED/ca.crt" -u "$awsAccessKey:$awsSecret" https://$NET.1:9888/prom/targets | jq -e 'length > 0' ||
     fail 'Recon offers no discovery'
   cp "$SHARED/ca.crt" /usr/share/ozone/prometheus-alerts.yml .
   block "$MANUAL/monitoring.md" Prometheus yaml |

@@ -12,9 +12,10 @@ before_rack_loss() {
 during_rack_loss() {
   # These writes may wait, but must not fail.
   on_both write_files at-once &
+  local writers=$!
   sleep $DETECTION_SECONDS
   on_both at_gateway 1 write_everywhere during
-  wait $!
+  wait "$writers"
   on_both at_gateway 2 read_everywhere before
   on_both at_gateway 2 read_everywhere during
   if has_prometheus; then eventually on $EDGE alerts_name_hosts 3 5 6; fi
