@@ -200,7 +200,7 @@ async fn om_cutoff(ofs: &Ofs, age: Duration) -> Result<OffsetDateTime> {
         _ => None,
     });
     let cutoff_ms = call.await?.ok_or(OfsError::Refused(
-        "The OM cannot tell the age of the trash, because its clock is in doubt or it is not upgraded: see `ozone doctor`",
+        "The OM cannot tell the age of the trash, because its clock is in doubt: see `ozone doctor`",
     ))?;
     Ok(OffsetDateTime::UNIX_EPOCH.saturating_add(time::Duration::milliseconds(cutoff_ms)))
 }

@@ -153,8 +153,10 @@ fn a_clock_that_is_ahead_proves_no_age_until_the_date_is_confirmed() {
     let clock = start_with_clock(&mut cluster, Daemon::Om);
     clock.shift(40 * 24);
     let outlasts_expunge = || {
-        cluster.succeed(&["fs", "-D", "fs.trash.interval=60", "-expunge"]);
-        cluster.succeed(&["fs", "-ls", &trash]).contains("200101")
+        let output = cluster.ozone(&["fs", "-D", "fs.trash.interval=60", "-expunge"]);
+        let stays = cluster.succeed(&["fs", "-ls", &trash]).contains("200101");
+        assert_eq!(output.status.success(), !stays, "{output:?}");
+        stays
     };
     assert!(outlasts_expunge());
     cluster.succeed(&["admin", "om", "confirm-clock"]);

@@ -145,6 +145,7 @@ fn a_single_copy_in_a_snapshot_is_repaired_even_if_another_file_keeps_the_block(
     for name in names {
         rig.ok(unlink(rig.root, name, false, None));
     }
+    rig.finish(Vec::new());
 
     upgrade(&mut rig);
     assert!(rig.is_stored_as("one", Redundancy::ONE));
