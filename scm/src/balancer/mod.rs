@@ -142,10 +142,10 @@ impl Balancer {
     /// Returns the datanodes that take part. Their usage comes from replicas, whose reports are newer
     /// than those of disks.
     fn balanced_nodes(&self, config: &BalancerConfig) -> Vec<plan::Node> {
-        let writable = self.cluster.writable_nodes();
+        let live = self.cluster.live_nodes();
         let takes_part = |id: &DatanodeId| {
             let name = id.to_string();
-            writable.binary_search(id).is_ok()
+            live.binary_search(id).is_ok()
                 && (config.included.is_empty() || config.included.contains(&name))
                 && !config.excluded.contains(&name)
         };
