@@ -22,7 +22,8 @@ use super::{control, files, fleet, preflight, settings};
 use crate::output;
 
 /// The copy of the site's certificate and key, in the directory of the web services.
-const BUNDLE: &str = "credentials/public.pem";
+// In no subdirectory: the web user could replace that by a link, which root would follow.
+const BUNDLE: &str = "public.pem";
 const SERVICES: [(Service, Endpoint, Holder); 2] = [
     (Service::S3g, Endpoint::S3, Holder::Gateway),
     (Service::Recon, Endpoint::Console, Holder::Recon),
