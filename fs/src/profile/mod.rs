@@ -87,10 +87,17 @@ pub(crate) fn listen(path: &Path) -> io::Result<UnixListener> {
     UnixListener::from_std(listener)
 }
 
+/// Pacing: the pause after a failed accept, such as for lack of descriptors.
+const ACCEPT_RETRY: Duration = Duration::from_secs(1);
+
 /// Answers clients until the task is dropped.
 pub(crate) async fn serve(listener: UnixListener, profiler: Arc<Profiler>, vfs: Arc<CurrentVfs>) {
     let mut clients = tokio::task::JoinSet::new();
-    while let Ok((stream, _)) = listener.accept().await {
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_RETRY).await;
+            continue;
+        };
         while clients.try_join_next().is_some() {}
         let Ok(peer) = stream.peer_cred() else {
             continue;
