@@ -7,6 +7,7 @@ step_old_kernel() {
   as ann $NEW touch $file
   # The time of birth needs the request STATX of Linux 6.6.
   equal "$(as ann $OLD stat -c %W $file)" 0
+  test "$(as ann $NEW stat -c %W $file)" -gt 0
 }
 
 step_git() {

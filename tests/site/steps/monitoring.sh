@@ -49,6 +49,8 @@ metrics_name_objects() {
   has_series 2 'count by (host) (recon_mount_written_bytes_total > 0)'
   has_series 2 'count by (bucket) (recon_bucket_used_bytes{bucket=~".*s3v/ann-.*"} > 0)'
   has_series 3 'recon_bucket_quota_bytes{bucket=~".*s3v/bob"} == 10 * 2^30'
+  has_series 2 'count by (service) (recon_backup_age_seconds)'
+  has_series 5 'count by (state) (recon_repair_backlog)'
   has_series 1 'histogram_quantile(0.99, sum by (le) (s3_request_seconds_bucket{op="GetObject"})) > 0'
   equal "$(prometheus_api rules | jq -c '[.data.groups[].rules[].health] | unique')" '["ok"]'
   has_series 0 'ALERTS{severity!="info"}'

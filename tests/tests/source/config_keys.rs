@@ -6,8 +6,11 @@ use super::{product_sources, root};
 
 /// Files here declare keys without reading them.
 const TABLES: &str = "libs/common/src/config";
-/// The only file under `TABLES` that reads keys.
-const READER: &str = "libs/common/src/config/ha.rs";
+/// The only files under `TABLES` that read keys.
+const READERS: [&str; 2] = [
+    "libs/common/src/config/ha.rs",
+    "libs/common/src/config/public.rs",
+];
 /// Holds the table of all keys.
 const KEYS: &str = "libs/common/src/config/keys.rs";
 
@@ -43,7 +46,7 @@ fn the_code_reads_every_registered_key() {
     let text = fs::read_to_string(root().join(KEYS)).unwrap();
     let table = table(&text);
     assert!(!table.is_empty(), "no key in {KEYS}");
-    let sources = product_sources(&|path| !path.starts_with(TABLES) || path == READER);
+    let sources = product_sources(&|path| !path.starts_with(TABLES) || READERS.contains(&path));
     let is_fallback = |name| table.iter().any(|row| row.fallback == Some(name));
     for row in &table {
         let read = is_fallback(row.name) || sources.contains(&format!("\"{}\"", row.name));

@@ -1,19 +1,9 @@
 //! The findings that need the record of hosts, and muting.
 
+use ozone_tests::hosts::Hosts;
 use ozone_tests::network::Subnet;
 
-use super::hosts::Hosts;
 use super::installed;
-
-impl Hosts {
-    /// Waits for a finding of `rule` whose problem contains `phrase`. Leaves the output in `/srv/doctor` of `host`.
-    pub(super) fn finds(&self, rule: &str, phrase: &str, host: usize) {
-        self.eventually(
-            host,
-            &format!("ozone doctor >/srv/doctor || true; grep '{phrase}.*\\[{rule}]' /srv/doctor"),
-        );
-    }
-}
 
 #[test]
 fn stopped_services_are_named_and_only_notices_are_muted() {
