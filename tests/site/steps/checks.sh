@@ -8,7 +8,7 @@ step_settings() {
     on "$host" awk '/<name>/ { print; found = 1 } END { exit found }' /etc/ozone/ozone-site.xml
   done
   keys=$(on 1 ozone config get --json)
-  equal "$(jq -r 'keys[] | select(startswith("ozone.web.public.") | not)' <<<"$keys")" ''
+  equal "$(awk '/"/ && !/^ *"ozone\.web\.public\./' <<<"$keys")" ''
 }
 
 step_fsck() { on 1 ozone admin fsck --deep --settle 240s; }
