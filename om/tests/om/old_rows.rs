@@ -64,6 +64,9 @@ pub(crate) fn forget_missing_copies(om: &Om) {
     clear(om, tables::UNCONVERTED);
     clear(om, tables::UNCONVERTED_DUE);
     clear(om, tables::CONVERSION);
+    om.edit(tables::BLOCK, |_, row| {
+        (row.urgency, row.queued_ms) = (0, 0);
+    });
     clear(om, tables::SPARSE_BLOCK);
 }
 
