@@ -24,11 +24,11 @@ impl Coordinator {
     }
 
     fn renewals(&self, now: Duration) -> (Vec<Command>, Vec<Command>) {
-        let live: HashSet<_> = self.cluster.live_nodes().into_iter().collect();
+        let writable: HashSet<_> = self.cluster.writable_nodes().into_iter().collect();
         let (pipelines, at_ms) = (self.pipelines(), self.clock.wall_ms());
         let (mut closes, mut successors) = (Vec::new(), Vec::new());
         for pipeline in &pipelines {
-            let Some(reason) = self.renewal_reason(pipeline, &live, now) else {
+            let Some(reason) = self.renewal_reason(pipeline, &writable, now) else {
                 continue;
             };
             let has_successor = |state: PipelineState| {
@@ -36,7 +36,7 @@ impl Coordinator {
                     other.state == state
                         && other.replication == pipeline.replication
                         && other.members.iter().all(|id| pipeline.members.contains(id))
-                        && self.renewal_reason(other, &live, now).is_none()
+                        && self.renewal_reason(other, &writable, now).is_none()
                 })
             };
             let is_succeeded = has_successor(PipelineState::PipelineOpen);
@@ -50,7 +50,8 @@ impl Coordinator {
             }
             if !is_succeeded && !has_successor(PipelineState::PipelineAllocated) {
                 let mut leaders = pipeline.suggested_leader.iter().chain(&pipeline.members);
-                let leader = leaders.find(|id| live.contains(*id));
+                let leader =
+                    leaders.find(|id| writable.contains(*id) && !self.cluster.is_silent(**id));
                 successors.push(Command::AddPipeline(AddPipeline {
                     id: uuid_bytes(crate::pipeline::id::generate(
                         &*self.rng,
@@ -71,7 +72,7 @@ impl Coordinator {
     fn renewal_reason(
         &self,
         pipeline: &Pipeline,
-        live: &HashSet<DatanodeId>,
+        writable: &HashSet<DatanodeId>,
         now: Duration,
     ) -> Option<&'static str> {
         let present = || {
@@ -79,10 +80,10 @@ impl Coordinator {
                 .members
                 .iter()
                 .copied()
-                .filter(|id| live.contains(id))
+                .filter(|id| writable.contains(id))
         };
         let replication = pipeline.replication;
-        let is_replaceable = live.len() >= replication.nodes();
+        let is_replaceable = writable.len() >= replication.nodes();
         let required = if is_replaceable {
             replication.nodes()
         } else {
