@@ -70,10 +70,11 @@ step_profile() {
 
 profile_copy() {
   local notice
+  ozone profile /mnt/ozone -d 1s
   coproc { exec ozone profile /mnt/ozone --json -d 5m 2>&1 >~/profile.json; }
   local recorder=$COPROC_PID
   read -r notice <&"${COPROC[0]}"
-  [[ $notice == Recording* ]] || fail "a user gets no profile: $notice"
+  equal "${notice%% *}" Recording
   dd if=input of=output bs=64k conv=fsync
   kill "$recorder"
   wait "$recorder"
