@@ -26,7 +26,7 @@ const CHECKS: &str = "settings fsck doctor";
 #[test]
 fn a_go_client_and_two_mounts_work_after_the_installation() {
     let mut site = Site::install(&binary(), None);
-    let steps = format!("old_kernel go_client sqlite {CHECKS}");
+    let steps = format!("old_kernel go_client sqlite:fso {CHECKS}");
     assert_eq!(run(&mut site, &steps), [""; 0], "these steps have failed");
 }
 
