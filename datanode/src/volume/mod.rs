@@ -106,7 +106,11 @@ fn probe(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
     let written = disk
         .open(&path, OpenMode::Truncate)
         .and_then(|file| file.write_at(b"probe", 0))
-        .and_then(|()| disk.remove_file(&path));
+        .and_then(|()| match disk.remove_file(&path) {
+            // A directory that is listed twice has two probes at once.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        });
     written.map_err(StartError::io(
         "the data directory cannot be written to",
         dir,
