@@ -125,8 +125,7 @@ fn allowance(limit: u64, total: u64) -> u64 {
     }
 }
 
-/// Returns the number of snapshots that forbids a further one in the bucket: its own, or that of the cluster. Older layouts
-/// apply `limit` to the cluster.
+/// Returns the number of snapshots that forbids a further one in the bucket: its own, or that of the cluster.
 pub(crate) fn count_at_limit(
     apply: &Apply<'_>,
     bucket: BucketId,
