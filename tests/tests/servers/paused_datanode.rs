@@ -243,7 +243,9 @@ fn a_writer_waits_while_two_of_three_datanodes_are_paused() {
             "the write returned without a quorum"
         );
         let timeouts = log.matches("timed out").count();
-        (lost > 10 || timeouts > 2)
+        // Once SCM has no pipeline to give out, the mount repeats the whole flush.
+        let is_repeated = |line: &str| line.contains("flush failed") && line.contains("attempt=16");
+        (lost > 10 || timeouts > 2 || log.lines().any(is_repeated))
             .then_some(())
             .ok_or(format!("{lost} attempts"))
     });
