@@ -9,6 +9,7 @@ step_prometheus() {
     on $EDGE start_prometheus
   fi
   on 1 ozone sh bucket setquota --space-quota 10GB s3v/bob
+  on 1 ozone admin backup create
   on_both write_files measured
   on_both at_gateway 1 read_files measured
   eventually on $EDGE metrics_name_objects

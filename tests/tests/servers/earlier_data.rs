@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ozone_tests::cluster::binary;
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::corrupt::find;
 use ozone_tests::refused::assert_refused;
 use ozone_tests::shell::run;
+use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
 fn stored() -> PathBuf {
@@ -44,7 +46,25 @@ fn a_backup_with_the_layouts_of_release_0_4_restores_lost_servers() {
         ];
         run(cluster.dir(), binary().to_str().unwrap(), &restore);
     }
-    assert_opens(cluster, "0.4.0");
+    let cluster = assert_opens(cluster, "0.4.0");
+    // The datanodes have a block from after the backup, which only this last step of a restore deletes.
+    wait_for(Duration::from_secs(120), || {
+        let site = format!("{}/conf/ozone-site.xml", cluster.dir().display());
+        let output = cluster.ozone(&[
+            "--conf",
+            &site,
+            "admin",
+            "fsck",
+            "--settle",
+            "1s",
+            "--accept-losses",
+        ]);
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or(format!("{output:?}"))
+    });
 }
 
 #[test]
@@ -94,7 +114,7 @@ fn assert_refused_untouched(cluster: &mut Cluster, words: &[&str]) {
 }
 
 /// `name` is that of the stored description.
-fn assert_opens(mut cluster: Cluster, name: &str) {
+fn assert_opens(mut cluster: Cluster, name: &str) -> Cluster {
     let stored = stored();
     let description = stored.join(format!("{name}.txt"));
     let paths = [
@@ -132,4 +152,5 @@ fn assert_opens(mut cluster: Cluster, name: &str) {
         assert!(read.stdout == content, "{bucket}");
         cluster.sh(&format!("snapshot delete vol/{bucket} flushed"));
     }
+    cluster
 }
