@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ozone_macros::boxed_async;
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::cache::inode::table::InodeTable;
@@ -55,6 +56,7 @@ pub(crate) struct OrphanReleaser {
     releases: Arc<ReleaseQueue>,
 }
 
+#[boxed_async]
 impl OrphanReleaser {
     pub(crate) fn new(
         inodes: &Arc<InodeTable>,
@@ -100,7 +102,7 @@ impl OrphanReleaser {
         // Before the table is read: the reply to an earlier lookup can still add an inode, and an open follows.
         let _direct = self.releases.begin_direct(&orphans).await;
         let mut unknown = Vec::new();
-        for id in orphans {
+        for &id in &orphans {
             match self.inodes.mark_open_at_om(id) {
                 Some(inode) => self.releases.push(inode.id),
 

@@ -8,6 +8,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, stream};
 use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 use prost::Message;
 use tokio::sync::Semaphore;
 
@@ -67,6 +68,7 @@ pub(crate) struct Recalls {
     tasks: Tasks,
 }
 
+#[boxed_async]
 impl Recalls {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(

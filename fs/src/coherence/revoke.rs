@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
+use ozone_macros::boxed_async;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
@@ -58,6 +59,7 @@ pub(crate) struct Revoker {
     clock: Arc<dyn Clock>,
 }
 
+#[boxed_async]
 impl Revoker {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dashmap::DashSet;
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 use tokio::sync::{Semaphore, watch};
 
 use crate::cache::dirty_files::DirtyFiles;
@@ -86,6 +87,7 @@ pub(crate) struct BackgroundFlusher {
     tasks: Tasks,
 }
 
+#[boxed_async]
 impl BackgroundFlusher {
     pub(crate) fn new(
         inodes: &Arc<InodeTable>,

@@ -12,6 +12,7 @@ use ozone_client::FileReader;
 use ozone_client::data::Data;
 use ozone_client::timesheet::Timesheet;
 use ozone_common::metric;
+use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -146,6 +147,7 @@ pub(crate) struct Neighbours {
     fetches: Timesheet,
 }
 
+#[boxed_async]
 impl Neighbours {
     pub(crate) fn new(
         inodes: &Arc<InodeTable>,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ozone_client::ClientError;
 use ozone_client::model::grants::{ALL_BYTES, bytes_of};
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 
 use crate::cache::inode::Inode;
 use crate::cache::leases::Leases;
@@ -32,6 +33,7 @@ pub(crate) struct RangeDelegations {
     clock: Arc<dyn Clock>,
 }
 
+#[boxed_async]
 impl RangeDelegations {
     pub(crate) fn new(
         leases: &Arc<Leases>,

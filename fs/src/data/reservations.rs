@@ -7,6 +7,7 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 use ozone_client::ClientError;
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 use tokio::sync::watch;
 
 use crate::cache::dirty_files::DirtyFiles;
@@ -32,6 +33,7 @@ pub(crate) struct Reservations {
     clock: Arc<dyn Clock>,
 }
 
+#[boxed_async]
 impl Reservations {
     pub(crate) fn new(
         dirty: &Arc<DirtyFiles>,

@@ -6,6 +6,7 @@ use foyer::{
     HybridCachePolicy, Load, RecoverMode,
 };
 use ozone_client::data::PAGE_BYTES;
+use ozone_macros::boxed_async;
 
 use crate::disk_cache::directory::{Directory, OpenError};
 
@@ -20,6 +21,7 @@ pub(super) struct Engine {
     directory: Directory,
 }
 
+#[boxed_async]
 impl Engine {
     /// Reads the index. Blocks the current runtime, which also does all later I/O.
     pub(super) async fn open(directory: Directory) -> Result<Self, OpenError> {

@@ -20,6 +20,7 @@ use futures::future::BoxFuture;
 use ozone_client::data::{PageKey, PageStore};
 use ozone_common::metric;
 use ozone_common::supervisor;
+use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -76,6 +77,7 @@ impl fmt::Debug for DiskCache {
     }
 }
 
+#[boxed_async]
 impl DiskCache {
     /// Opens a cache of `size` bytes. A failure is logged, and a slow or locked cache enters service later.
     pub(crate) async fn open(dir: &Path, size: u64, cluster_id: Option<&str>) -> Arc<Self> {

@@ -10,6 +10,7 @@ use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -40,6 +41,7 @@ pub(super) struct Abandoned {
 /// Lists a request until it is dropped.
 pub(super) struct Listing<'a>(&'a Abandoned, u64);
 
+#[boxed_async]
 impl Abandoned {
     /// Returns the ends of the changes for which a new request must wait.
     pub(super) fn changes_before(&self, call: &Call) -> Vec<CancellationToken> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dashmap::DashMap;
 use fuser::RequestId;
+use ozone_macros::boxed_async;
 use tokio::sync::Notify;
 
 /// The interruptible requests in progress.
@@ -55,6 +56,7 @@ impl Interrupts {
     }
 }
 
+#[boxed_async]
 impl Interruptible {
     /// Completes when the calling thread has a signal to handle.
     pub(super) async fn interrupted(&self) {

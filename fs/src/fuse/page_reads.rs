@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::num::NonZeroU32;
 use std::sync::LazyLock;
 
+use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -46,6 +47,7 @@ struct Thread {
 /// Counts a slow read until it is dropped.
 struct SlowRead<'a>(&'a PageReads, NonZeroU32);
 
+#[boxed_async]
 impl PageReads {
     /// Completes when a read that `thread` has just sent should fail. No program sees that failure.
     pub(super) async fn dispensable(&self, thread: NonZeroU32) {

@@ -11,6 +11,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
 use fuser::{BackgroundSession, Filesystem, Request, Session};
 use nix::libc;
+use ozone_macros::boxed_async;
 use parking_lot::{Condvar, Mutex};
 use tokio_util::sync::CancellationToken;
 
@@ -36,6 +37,7 @@ struct State {
     may_read: bool,
 }
 
+#[boxed_async]
 impl ReadBuffers {
     /// Starts the `readers` of `session` on `feed`, and moves them to `device`. Its notifier must not be used before `connected` is
     /// called, which precedes the first request of the kernel. Blocks.

@@ -56,11 +56,11 @@ impl Waits {
     /// Completes when no program needs the reply any longer. Returns a listing if the work must continue.
     async fn unwanted(&self, thread: Option<NonZeroU32>, call: Call) -> Option<Listing<'_>> {
         match (thread, call.kind) {
-            (_, Kind::Release) => return Some(Box::pin(self.abandoned.slow(call)).await),
+            (_, Kind::Release) => return Some(self.abandoned.slow(call).await),
             (None, _) | (_, Kind::WriteBack) => std::future::pending().await,
-            (Some(thread), Kind::PageRead) => Box::pin(self.page_reads.dispensable(thread)).await,
-            (Some(thread), Kind::Read) => drop(Box::pin(self.abandoned.killed(thread, call)).await),
-            (Some(thread), _) => return Some(Box::pin(self.abandoned.killed(thread, call)).await),
+            (Some(thread), Kind::PageRead) => self.page_reads.dispensable(thread).await,
+            (Some(thread), Kind::Read) => drop(self.abandoned.killed(thread, call).await),
+            (Some(thread), _) => return Some(self.abandoned.killed(thread, call).await),
         }
         None
     }
@@ -136,7 +136,7 @@ impl Fuse {
                 }
                 Err(error) => {
                     if error.is(nix::errno::Errno::ESTALE) {
-                        Box::pin(current.settled()).await;
+                        current.settled().await;
                         current.get().stale_retries().expect(thread);
                     }
                     reply::refuse(call.op, reply, &error);

@@ -3,6 +3,7 @@
 use std::num::NonZeroU32;
 
 use ozone_common::caller::{groups_of, user_name};
+use ozone_macros::boxed_async;
 
 use crate::host::processes::Process;
 
@@ -26,6 +27,7 @@ impl Caller {
     }
 }
 
+#[boxed_async]
 impl Caller {
     /// Returns the supplementary groups of the process, or `None` if the mount cannot see it.
     pub(crate) async fn process_groups(&self) -> Option<Vec<u32>> {

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::libc;
+use ozone_macros::boxed_async;
 use rustix::process::{Pid, PidfdFlags, pidfd_open, test_kill_process};
 
 /// `PIDFD_THREAD`, since Linux 6.9. Without it, only the first thread of a process has a pidfd.
@@ -42,6 +43,7 @@ pub(crate) struct Process {
     pub(crate) groups: Vec<u32>,
 }
 
+#[boxed_async]
 impl Process {
     /// Returns `None` if the thread has no number, has exited, or is not visible in `/proc`.
     pub(crate) async fn of(thread: Option<NonZeroU32>) -> Option<Self> {

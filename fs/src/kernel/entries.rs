@@ -6,6 +6,7 @@ use std::time::Duration;
 use dashmap::DashMap;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
+use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -50,6 +51,7 @@ pub(crate) struct Entries {
     runtime: Handle,
 }
 
+#[boxed_async]
 impl Entries {
     pub(crate) fn new(
         settings: &Settings,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_common::supervisor;
+use ozone_macros::boxed_async;
 use tokio::sync::watch;
 
 use crate::cache::inode::table::InodeTable;
@@ -29,6 +30,7 @@ pub(crate) struct Evictor {
     clock: Arc<dyn Clock>,
 }
 
+#[boxed_async]
 impl Evictor {
     pub(crate) fn new(
         settings: &Settings,

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 
 use crate::cache::inode::table::InodeTable;
@@ -50,6 +51,7 @@ pub(crate) struct PendingReplies {
     clock: Arc<dyn Clock>,
 }
 
+#[boxed_async]
 impl PendingReplies {
     pub(crate) fn new(
         inodes: &Arc<InodeTable>,

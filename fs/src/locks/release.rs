@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use ozone_macros::boxed_async;
 
 use crate::errno::Result;
 use crate::locks::{LockManager, OpenFile};
@@ -14,6 +15,7 @@ use crate::wire::{FileLock, LockQuery};
 /// long after a close, a conflicting request waits for the release instead of failing.
 const RELEASE_WINDOW: Duration = Duration::from_millis(250);
 
+#[boxed_async]
 impl LockManager {
     /// Unlocks the owner's `range`. Fails with ENOLCK if a split exceeds the limits of [`FileLock`].
     pub(crate) async fn unlock(

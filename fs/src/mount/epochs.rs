@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ozone_client::Client;
 use ozone_common::backoff::Backoff;
+use ozone_macros::boxed_async;
 use prost::Message;
 
 use crate::disk_cache::DiskCache;
@@ -43,6 +44,7 @@ pub(super) struct Epochs {
     newest: Option<u64>,
 }
 
+#[boxed_async]
 impl Epochs {
     pub(super) fn new(
         client: Client,
@@ -70,7 +72,7 @@ impl Epochs {
         });
         self.settings.ledger = self.settings.ledger.begin_epoch();
         let vfs = Vfs::start(client, self.settings.clone(), self.disk_cache.clone(), mask).await?;
-        if let Err(error) = Box::pin(vfs.set_root(&self.subdir)).await {
+        if let Err(error) = vfs.set_root(&self.subdir).await {
             vfs.shutdown().await;
             return Err(MountError::Root {
                 path: self.subdir.clone(),
@@ -101,7 +103,7 @@ impl Epochs {
         };
         let tree = (NodeMask::default().with(last.mask), last.root);
         let (settings, disk_cache) = (self.settings.clone(), self.disk_cache.clone());
-        Ok(Box::pin(Vfs::take_over(client, settings, disk_cache, tree)).await?)
+        Ok(Vfs::take_over(client, settings, disk_cache, tree).await?)
     }
 
     /// Replaces the [`Vfs`] after each restore. Never returns.

@@ -223,7 +223,7 @@ pub fn mount(
             vfs: vfs.clone(),
             ledger,
         };
-        let mounted = Box::pin(mounting.serve(None)).await;
+        let mounted = mounting.serve(None).await;
         if mounted.is_err() {
             vfs.get().shutdown().await;
         }

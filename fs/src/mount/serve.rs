@@ -10,6 +10,7 @@ use fuser::{BackgroundSession, Config, MountOption, Session, SessionACL};
 use ozone_client::Client;
 use ozone_common::mount_table::mounted_at;
 use ozone_common::supervisor;
+use ozone_macros::boxed_async;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -58,6 +59,7 @@ struct Started {
     reaper: Option<Reaper>,
 }
 
+#[boxed_async]
 impl Mounting {
     /// Serves the `inherited` connection, or else mounts.
     pub(super) async fn serve(self, inherited: Option<Inherited>) -> Result<MountedFs, MountError> {

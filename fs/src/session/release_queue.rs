@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ozone_macros::boxed_async;
 use tokio::sync::{Mutex, MutexGuard, mpsc, watch};
 
 /// The input of the task that releases files.
@@ -38,6 +39,7 @@ impl Drop for CreateGuard<'_> {
     }
 }
 
+#[boxed_async]
 impl ReleaseQueue {
     pub(crate) fn new() -> (Self, DueReleases) {
         let (sender, due) = mpsc::unbounded_channel();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use nix::errno::Errno;
 use ozone_client::model::grants::ALL_BYTES;
 use ozone_client::{ClientError, Namespace};
+use ozone_macros::boxed_async;
 
 use crate::cache::handles::FileHandle;
 use crate::cache::inode::Inode;
@@ -26,6 +27,7 @@ pub(crate) struct Requests {
     callers: Arc<Callers>,
 }
 
+#[boxed_async]
 impl Requests {
     pub(crate) fn new(
         queue: &Arc<WriteBackQueue>,

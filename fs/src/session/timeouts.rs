@@ -7,6 +7,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use ozone_client::data::ProgressWatch;
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 use tokio::sync::watch;
 
 use crate::errno::Result;
@@ -23,6 +24,7 @@ pub(crate) struct Timeouts {
     clock: Arc<dyn Clock>,
 }
 
+#[boxed_async]
 impl Timeouts {
     pub(crate) fn new(soft: Option<Duration>, clock: Arc<dyn Clock>) -> Self {
         Self {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_macros::boxed_async;
 use tokio::sync::watch;
 
 use crate::kernel::KernelCache;
@@ -14,6 +15,7 @@ const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The [`Vfs`] that receives the kernel's requests.
 pub(crate) struct CurrentVfs(watch::Sender<Arc<Vfs>>);
 
+#[boxed_async]
 impl CurrentVfs {
     pub(crate) fn new(vfs: Arc<Vfs>) -> Arc<Self> {
         Arc::new(Self(watch::Sender::new(vfs)))

@@ -2,11 +2,14 @@
 
 use std::future::Future;
 
+use ozone_macros::boxed_async;
+
 use crate::errno::Result;
 use crate::locks::OpenFile;
 use crate::vfs::Vfs;
 use crate::wire::FileLock;
 
+#[boxed_async]
 impl Vfs {
     /// See [`crate::locks::LockManager::lock`].
     pub(crate) async fn lock(

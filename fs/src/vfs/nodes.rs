@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use ozone_macros::boxed_async;
 
 use crate::cache::alias::{self, Entry, KernelView};
 use crate::cache::attr::AttrReply;
@@ -18,6 +19,7 @@ use crate::kernel::invalidator::locked_pages::PageLock;
 use crate::vfs::Vfs;
 use crate::wire::InodeKind;
 
+#[boxed_async]
 impl Vfs {
     /// Returns the inode number for a request that names `node`, and retires the alias if it is one.
     pub(crate) fn ino(&self, node: u64) -> u64 {
@@ -103,7 +105,7 @@ impl Vfs {
     async fn find_node(&self, caller: &Caller, parent: u64, name: &[u8]) -> Result<LookupReply> {
         let issued = self.leases.request_epoch();
         let result = match self.stale_retries.needs_pin(caller.pid) {
-            true => Box::pin(self.lookup_and_pin(caller, self.ino(parent), name)).await?,
+            true => self.lookup_and_pin(caller, self.ino(parent), name).await?,
             false => self.lookup(caller, self.ino(parent), name).await?,
         };
         let LookupReply::Inode(mut attrs) = result else {
@@ -111,7 +113,7 @@ impl Vfs {
         };
         let attr = attrs.attr;
         if name == b"." || name == b".." {
-            let inside = Box::pin(self.check_inside(attr.ino)).await;
+            let inside = self.check_inside(attr.ino).await;
             inside.inspect_err(|_| self.forget(attr.ino, 1))?;
         }
         if self.nodes().node(attr.ino) == ROOT {

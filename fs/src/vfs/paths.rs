@@ -4,6 +4,7 @@
 //! directory.
 
 use nix::libc::{R_OK, X_OK};
+use ozone_macros::boxed_async;
 
 use crate::cache::inode::Inode;
 use crate::host::caller::Caller;
@@ -12,6 +13,7 @@ use crate::vfs::live::create::may_access;
 use crate::vfs::resource::ANY_NAME;
 use crate::wire::GuardedCall;
 
+#[boxed_async]
 impl Vfs {
     /// Returns the path in the mount of an inode that `user` has used. The inode number replaces the rest from the first
     /// name that is hidden from her. Without a user, no name is hidden.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use nix::libc;
+use ozone_macros::boxed_async;
 
 use crate::cache::inode::Inode;
 use crate::errno::Result;
@@ -22,6 +23,7 @@ pub(super) enum Resource {
     Directory(DirRef),
 }
 
+#[boxed_async]
 impl Resource {
     /// Returns the resource of a live inode.
     pub(super) fn of(inode: &Inode) -> Self {

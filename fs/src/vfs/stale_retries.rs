@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
+use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -88,6 +89,7 @@ impl StaleRetries {
     }
 }
 
+#[boxed_async]
 impl Vfs {
     /// Like [`Vfs::lookup`], but a file in the result outlives its name until the caller has opened it.
     pub(super) async fn lookup_and_pin(

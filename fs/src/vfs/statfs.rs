@@ -1,5 +1,7 @@
 //! statfs.
 
+use ozone_macros::boxed_async;
+
 use crate::errno::Result;
 use crate::vfs::Vfs;
 
@@ -23,6 +25,7 @@ pub(crate) struct StatFs {
     pub(crate) files_free: u64,
 }
 
+#[boxed_async]
 impl Vfs {
     /// Returns the cluster's inode counts, and its usable space at the replication factor of the bucket of `ino`. Under
     /// a quota, returns its limits and usage.

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use nix::errno::Errno;
+use ozone_macros::boxed_async;
 
 use crate::data::flush::Flusher;
 use crate::data::publish::Publisher;
@@ -25,6 +26,7 @@ pub(crate) struct Syncer {
     publisher: Arc<Publisher>,
 }
 
+#[boxed_async]
 impl Syncer {
     pub(crate) fn new(
         queue: &Arc<WriteBackQueue>,

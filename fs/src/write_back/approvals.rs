@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ozone_macros::boxed_async;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::privileges::has_privileges;
@@ -39,6 +40,7 @@ pub(crate) struct Approvals {
     callers: Arc<Callers>,
 }
 
+#[boxed_async]
 impl Approvals {
     pub(crate) fn new(queue: &Arc<WriteBackQueue>, callers: &Arc<Callers>) -> Arc<Self> {
         Arc::new(Self {

@@ -10,6 +10,7 @@ use ozone_client::wire::om::Status;
 use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
 use ozone_common::metric;
+use ozone_macros::boxed_async;
 use tokio::sync::{oneshot, watch};
 
 use crate::cache::inode::Inode;
@@ -57,6 +58,7 @@ pub(crate) struct BatchSender {
     clock: Arc<dyn Clock>,
 }
 
+#[boxed_async]
 impl BatchSender {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(

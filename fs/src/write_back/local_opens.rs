@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ozone_macros::boxed_async;
 use tokio::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use crate::cache::inode::Inode;
@@ -32,6 +33,7 @@ pub(crate) struct LocalOpens {
     releases: Arc<ReleaseQueue>,
 }
 
+#[boxed_async]
 impl LocalOpens {
     pub(crate) fn new(sessions: &Arc<Sessions>, releases: &Arc<ReleaseQueue>) -> Arc<Self> {
         Arc::new(Self {

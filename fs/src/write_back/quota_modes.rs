@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_macros::boxed_async;
+
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
@@ -24,6 +26,7 @@ pub(crate) struct QuotaModes {
     quotas: Arc<Quotas>,
 }
 
+#[boxed_async]
 impl QuotaModes {
     pub(crate) fn new(
         leases: &Arc<Leases>,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 use tokio::sync::watch;
 
 use crate::cache::inode::Inode;
@@ -33,6 +34,7 @@ pub(crate) struct Releaser {
     clock: Arc<dyn Clock>,
 }
 
+#[boxed_async]
 impl Releaser {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use ozone_macros::boxed_async;
+
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::RequestEpoch;
@@ -105,6 +107,7 @@ impl QueueGuard<'_> {
     }
 }
 
+#[boxed_async]
 impl WriteBackQueue {
     /// Accepts the grant in the reply to a request that was sent at `issued`. Returns whether the mount holds it now.
     pub(crate) fn add_delegation(&self, dir: u64, issued: RequestEpoch) -> bool {

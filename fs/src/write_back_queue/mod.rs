@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use ozone_client::timesheet::Timesheet;
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -187,6 +188,7 @@ impl QueueGuard<'_> {
     }
 }
 
+#[boxed_async]
 impl WriteBackQueue {
     pub(crate) fn new(clock: Arc<dyn Clock>, leases: Arc<Leases>, ledger: Ledger) -> Self {
         Self {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ozone_macros::boxed_async;
 use tokio::sync::oneshot;
 
 use crate::cache::inode::Inode;
@@ -52,6 +53,7 @@ pub(crate) struct Part {
     pub(crate) record: Option<Record>,
 }
 
+#[boxed_async]
 impl Part {
     /// A change of `inode` alone, made at the wall time `time_ns`.
     pub(crate) fn new(

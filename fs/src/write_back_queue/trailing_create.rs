@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
+use ozone_macros::boxed_async;
 use tokio::sync::oneshot;
 
 use crate::cache::inode::Inode;
@@ -47,6 +48,7 @@ impl TrailingCreate {
     }
 }
 
+#[boxed_async]
 impl WriteBackQueue {
     /// Drains the queue, and if possible sends the create with it. Returns `None` if the create had no effect.
     pub(crate) async fn drain_and_create(

@@ -14,6 +14,7 @@ use ozone_client::model::Redundancy;
 use ozone_client::timesheet::Waiting;
 use ozone_client::{ClientError, FileWriter, inline_extents};
 use ozone_common::request::carry;
+use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -198,6 +199,7 @@ async fn write_group(
     None
 }
 
+#[boxed_async]
 impl Upload {
     pub(super) fn pieces(&self) -> &[Piece] {
         &self.pieces

@@ -1,22 +1,28 @@
-//! Async methods in traits that are used as `dyn`, at a low cost for the type check.
+//! Async methods that return boxed futures, for traits that are used as `dyn` and for quick rebuilds.
 //!
 //! The crate `async-trait` puts the body of a method under bounds such as `'life0: 'async_trait`. Under such bounds, rustc
 //! does not use its global cache of proofs. It then proves `Send` for all nested futures again in each method
 //! (rust-lang/rust#157595). [`macro@boxed_async`] writes the same signatures, and moves each body to a function without bounds.
+//!
+//! The type of an ordinary future contains all futures that it awaits, and rustc compiles their bodies where the outermost is
+//! polled. An edit of one `async fn` thus recompiles all its callers, and every other future that shares a unit with them.
+//! A method that returns a `dyn Future` is compiled in its own module, and its callers do not change with it.
 
 use proc_macro::TokenStream;
 use quote::{format_ident, quote};
 use syn::visit_mut::{self, VisitMut};
 use syn::{
-    Error, FnArg, Ident, ImplItem, ImplItemFn, Item, ItemImpl, ItemTrait, Lifetime, Path, Receiver,
-    ReceiverKind, Result, ReturnType, Signature, TraitItem, Type, TypePath, TypeReference,
-    parse_macro_input, parse_quote,
+    Error, FnArg, Ident, ImplItem, ImplItemFn, Item, ItemImpl, ItemTrait, Lifetime, Pat, Path,
+    ReceiverKind, Result, ReturnType, Signature, TraitItem, Type, TypeImplTrait, TypePath,
+    TypeReference, Visibility, parse_macro_input, parse_quote,
 };
 
 /// Makes the `async` methods of a trait, or of its implementation, return boxed futures that are `Send`.
 ///
 /// It also implements the traits that tonic and s3s declare with `async-trait`. The implementing type must belong to the
 /// calling crate. A method takes `self` by reference, and has neither generic parameters nor a default body.
+///
+/// On an inherent `impl`, it boxes the `async` methods that other modules can call, except the generic ones.
 ///
 /// ```
 /// use ozone_macros::boxed_async;
@@ -50,7 +56,7 @@ pub fn boxed_async(_: TokenStream, item: TokenStream) -> TokenStream {
     expanded.unwrap_or_else(|error| error.into_compile_error().into())
 }
 
-const MISPLACED: &str = "boxed_async belongs on a trait or its implementation";
+const MISPLACED: &str = "boxed_async belongs on a trait or an impl block";
 
 fn expand_trait(mut item: ItemTrait) -> Result<TokenStream> {
     for member in &mut item.items {
@@ -69,7 +75,7 @@ fn expand_trait(mut item: ItemTrait) -> Result<TokenStream> {
 
 fn expand_impl(mut item: ItemImpl) -> Result<TokenStream> {
     let Some((path, _)) = &item.trait_ else {
-        return Err(Error::new_spanned(item.self_ty, MISPLACED));
+        return Ok(expand_inherent(item));
     };
     let types = item.items.iter().filter_map(|member| match member {
         ImplItem::Type(it) => Some(it.ident.clone()),
@@ -95,48 +101,102 @@ fn expand_impl(mut item: ItemImpl) -> Result<TokenStream> {
     Ok(quote!(#item impl #generics #implementor #bounds { #(#bodies)* }).into())
 }
 
+fn expand_inherent(mut item: ItemImpl) -> TokenStream {
+    for member in &mut item.items {
+        if let ImplItem::Fn(method) = member
+            && method.sig.asyncness.is_some()
+            && !matches!(method.vis, Visibility::Inherited)
+            && !is_generic(&mut method.sig)
+        {
+            box_body(method);
+        }
+    }
+    quote!(#item).into()
+}
+
+fn is_generic(signature: &mut Signature) -> bool {
+    struct HasImplTrait(bool);
+    impl VisitMut for HasImplTrait {
+        fn visit_type_impl_trait_mut(&mut self, _: &mut TypeImplTrait) {
+            self.0 = true;
+        }
+    }
+    let mut found = HasImplTrait(false);
+    found.visit_signature_mut(signature);
+    found.0 || !signature.generics.params.is_empty()
+}
+
 /// Returns an inherent method with the body of `method`, which then only calls it.
 fn split_off_body(method: &mut ImplItemFn, owner: &Path) -> ImplItemFn {
-    let (mut arguments, mut bindings) = (Vec::new(), Vec::new());
-    for (index, input) in method.sig.inputs.iter_mut().enumerate() {
-        match input {
-            FnArg::Receiver(Receiver { self_token, .. }) => arguments.push(quote!(#self_token)),
-            FnArg::Typed(input) => {
-                let (name, pattern) = (format_ident!("argument_{index}"), &input.pat);
-                // As in an `async fn`, the future also owns the parts that the pattern ignores.
-                bindings.push(quote!(let #name = #name; let #pattern = #name;));
-                arguments.push(quote!(#name));
-                input.pat = parse_quote!(#name);
-            }
-        }
-    }
     let mut body = method.clone();
+    box_body(&mut body);
     let owner = owner.segments.last().map(|it| it.ident.to_string());
     let prefix = owner.unwrap_or_default().to_lowercase();
-    let name = format_ident!("{prefix}_{}", method.sig.ident);
-    method.block = parse_quote!({ Self::#name(#(#arguments),*) });
+    body.sig.ident = format_ident!("{prefix}_{}", method.sig.ident);
 
-    body.sig.ident = name;
-    body.sig.generics = parse_quote!(<'future>);
-    // The outer references imply that all inner lifetimes last as long as the future.
-    for input in &mut body.sig.inputs {
-        if let Some(lifetime) = outer_lifetime(input) {
-            lifetime.get_or_insert(parse_quote!('future));
+    let name = &body.sig.ident;
+    let receiver = method.sig.receiver().map(|it| it.self_token).into_iter();
+    let (arguments, _) = name_parameters(&mut method.sig);
+    method.block = parse_quote!({ Self::#name(#(#receiver,)* #(#arguments),*) });
+    body
+}
+
+/// Replaces the pattern of each parameter but `self` by a name. Returns the names and the patterns.
+fn name_parameters(signature: &mut Signature) -> (Vec<Ident>, Vec<Pat>) {
+    let inputs = signature.inputs.iter_mut().enumerate();
+    inputs
+        .filter_map(|(index, input)| {
+            let FnArg::Typed(input) = input else {
+                return None;
+            };
+            let name = format_ident!("argument_{index}");
+            let pattern = std::mem::replace(&mut *input.pat, parse_quote!(#name));
+            Some((name, pattern))
+        })
+        .unzip()
+}
+
+/// Turns an `async` method into one that returns a boxed future, with one lifetime and no bounds.
+fn box_body(method: &mut ImplItemFn) {
+    let (names, patterns) = name_parameters(&mut method.sig);
+    method.sig.generics = parse_quote!(<'future>);
+    for input in &mut method.sig.inputs {
+        match outer_lifetime(input) {
+            Some(lifetime) => _ = lifetime.get_or_insert(parse_quote!('future)),
+            None => OutermostLifetimes.visit_fn_arg_mut(input),
         }
     }
-    let output = box_output(&mut body.sig);
-    let statements = &body.block.stmts;
-    body.block = parse_quote!({
+    OutermostLifetimes.visit_return_type_mut(&mut method.sig.output);
+    let output = box_output(&mut method.sig);
+    let receiver = method.sig.receiver().map(|it| it.self_token).into_iter();
+    let statements = &method.block.stmts;
+    method.block = parse_quote!({
         Box::pin(async move {
             // An async block cannot declare its type, which coercions in the body need.
             if let Some(output) = None::<#output> {
                 return output;
             }
-            #(#bindings)*
+            // As in an `async fn`, the future also owns the parts that a pattern or the body ignores.
+            #(let _ = &#receiver;)*
+            #(let #names = #names; let #patterns = #names;)*
             #(#statements)*
         })
     });
-    body
+}
+
+/// Names elided lifetimes `'future`. A reference implies that the lifetimes behind it last as long.
+struct OutermostLifetimes;
+
+impl VisitMut for OutermostLifetimes {
+    fn visit_type_reference_mut(&mut self, reference: &mut TypeReference) {
+        reference.lifetime.get_or_insert(parse_quote!('future));
+    }
+
+    fn visit_lifetime_mut(&mut self, lifetime: &mut Lifetime) {
+        if lifetime.ident == "_" {
+            *lifetime = parse_quote!('future);
+        }
+    }
 }
 
 /// Returns the place for the lifetime of a parameter that is a reference.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 use tokio::sync::watch;
 
 use crate::cache::inode::table::InodeTable;
@@ -48,6 +49,7 @@ pub(crate) struct LeaseRenewer {
     clock: Arc<dyn Clock>,
 }
 
+#[boxed_async]
 impl LeaseRenewer {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(

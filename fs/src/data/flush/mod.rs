@@ -17,6 +17,7 @@ use ozone_client::data::ProgressWatch;
 use ozone_common::backoff::Backoff;
 use ozone_common::clock::Clock;
 use ozone_common::request::carry;
+use ozone_macros::boxed_async;
 
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::inode::Inode;
@@ -67,6 +68,7 @@ pub(crate) struct Flusher {
     tasks: Tasks,
 }
 
+#[boxed_async]
 impl Flusher {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
@@ -121,7 +123,7 @@ impl Flusher {
             || self.locks.is_locked(inode.id)
             || !self.queue.is_delegated(inode.parent().parent_id)
         {
-            return Box::pin(self.write_out(inode)).await;
+            return self.write_out(inode).await;
         }
         let (this, file) = (self.clone(), inode.clone());
         let mut flush = self

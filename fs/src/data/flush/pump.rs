@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ozone_client::timesheet::Waiting;
 use ozone_client::{ClientError, FileWriter};
+use ozone_macros::boxed_async;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::file_data::FileData;
@@ -41,6 +42,7 @@ struct Stream<'a> {
     due: &'a mut Duration,
 }
 
+#[boxed_async]
 impl Flusher {
     /// Hands long runs to the file's writer and commits them, until none is left.
     pub(crate) async fn pump(&self, inode: &Inode) {

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use ozone_macros::boxed_async;
 use tokio::sync::MutexGuard;
 
 use crate::cache::inode::Inode;
@@ -45,6 +46,7 @@ impl Drop for Truncation<'_> {
     }
 }
 
+#[boxed_async]
 impl Invalidator {
     /// Begins a change of the size to `size`. The guard must last until just before the reply, but over no wait for a page.
     pub(crate) async fn begin_truncation<'a>(

@@ -7,10 +7,13 @@
 
 use std::sync::Arc;
 
+use ozone_macros::boxed_async;
+
 use crate::cache::inode::Inode;
 use crate::cache::inode::end_of_file::SeenSize;
 use crate::kernel::invalidator::{INVALIDATION_TIMEOUT, Invalidator};
 
+#[boxed_async]
 impl Invalidator {
     /// Returns when the kernel's size of the file is at least the present one. Waits for reads that have locked pages.
     pub(crate) async fn raise_size(self: &Arc<Self>, inode: &Arc<Inode>) {

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -66,6 +67,7 @@ impl LockedPages {
     }
 }
 
+#[boxed_async]
 impl Invalidator {
     /// Records that the kernel keeps `bytes` of a file locked until the reply to `request`.
     pub(crate) fn note_locked(&self, ino: u64, request: u64, bytes: Range<u64>) -> PageLock<'_> {

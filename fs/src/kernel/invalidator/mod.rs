@@ -14,6 +14,7 @@ use futures::future::BoxFuture;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_common::supervisor::Supervisor;
+use ozone_macros::boxed_async;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
@@ -52,6 +53,7 @@ pub(crate) struct Invalidator {
     supervisor: Supervisor,
 }
 
+#[boxed_async]
 impl Invalidator {
     pub(crate) fn new(
         inodes: &Arc<InodeTable>,

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 use tokio::sync::MutexGuard;
 
 use crate::cache::inode::Inode;
@@ -35,6 +36,7 @@ impl Drop for Resize<'_> {
     }
 }
 
+#[boxed_async]
 impl Invalidator {
     /// Begins a call that may change the size without buffering. Must precede the lock of the file's writer.
     pub(crate) async fn begin_resize<'a>(

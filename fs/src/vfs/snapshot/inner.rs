@@ -8,6 +8,7 @@ use nix::libc;
 use ozone_client::history::{Step, in_parallel, unless_denied};
 use ozone_client::namespace::{LookupResult, dir_of};
 use ozone_client::{ClientError, Namespace};
+use ozone_macros::boxed_async;
 use tokio::sync::OnceCell;
 
 use crate::cache::inode::Inode;
@@ -67,6 +68,7 @@ fn rows(path: &[wire::Inode]) -> impl Iterator<Item = &wire::InodeRow> {
     path.iter().filter_map(|inode| inode.row.as_ref())
 }
 
+#[boxed_async]
 impl SnapshotTree {
     /// Looks up `.snapshot` in a directory that has no such entry. Counts one lookup if it is shown.
     pub(crate) async fn enter_inner(&self, parent: &Inode) -> Result<LookupReply> {

@@ -12,6 +12,7 @@ use std::time::Duration;
 use dashmap::DashSet;
 use nix::errno::Errno;
 use ozone_client::Client;
+use ozone_macros::boxed_async;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::assembly::{Base, DataPath, Metadata};
@@ -85,6 +86,7 @@ impl Takeover {
     }
 }
 
+#[boxed_async]
 impl Vfs {
     /// Like [`Vfs::start`], with the session and the state in the ledger. Waits for an unavailable OM without a limit. After
     /// an error, the ledger serves a further attempt.

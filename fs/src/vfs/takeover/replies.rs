@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use nix::errno::Errno;
+use ozone_macros::boxed_async;
 
 use crate::cache::alias::Entry;
 use crate::cache::attr::AttrReply;
@@ -12,6 +13,7 @@ use crate::vfs::Vfs;
 use crate::vfs::arguments::Name;
 use crate::wire::{self, InodeKind};
 
+#[boxed_async]
 impl Vfs {
     /// Returns the entry that the request has made for the inode `object_id`. Counts one lookup.
     pub(crate) async fn repeat_entry(

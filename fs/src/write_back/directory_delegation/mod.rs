@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 
 use self::siblings::Series;
@@ -61,6 +62,7 @@ pub(crate) struct DirectoryDelegations {
     clock: Arc<dyn Clock>,
 }
 
+#[boxed_async]
 impl DirectoryDelegations {
     pub(crate) fn new(
         leases: &Arc<Leases>,

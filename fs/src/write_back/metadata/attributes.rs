@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ozone_client::acl;
 use ozone_client::model::{CopiedBits, PosixAcl};
 use ozone_client::wire::BUFFERED;
+use ozone_macros::boxed_async;
 
 use crate::cache::inode::Inode;
 use crate::host::caller::Caller;
@@ -17,6 +18,7 @@ use crate::write_back_queue::part::Part;
 const MAX_XATTRS: usize = 64;
 const MAX_XATTR_BYTES: usize = 4 << 10;
 
+#[boxed_async]
 impl MetadataWriteBack {
     /// Changes attributes in memory and queues the change. Returns false if it must be synchronous.
     pub(crate) async fn queue_set_attr(
@@ -26,7 +28,7 @@ impl MetadataWriteBack {
         request: &SetAttrRequest,
     ) -> bool {
         let is_approved = if let Some(approvals) = &self.approvals {
-            Box::pin(approvals.set_attr(caller, inode, request)).await
+            approvals.set_attr(caller, inode, request).await
         } else {
             !(may_need_privileges(request) && self.callers.is_squashed(caller))
         };

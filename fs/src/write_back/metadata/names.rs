@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ozone_client::wire::BUFFERED;
+use ozone_macros::boxed_async;
 
 use crate::cache::attr::AttrReply;
 use crate::cache::inode::Inode;
@@ -21,6 +22,7 @@ use crate::write_back_queue::part::{EntryName, Part};
 /// The OM decides about links beyond this count.
 const MAX_LINKS: u32 = 1000;
 
+#[boxed_async]
 impl MetadataWriteBack {
     /// Removes a name in memory and queues the change. Returns false if it must be synchronous.
     pub(crate) async fn queue_unlink(
@@ -37,7 +39,10 @@ impl MetadataWriteBack {
             let Some(removed) = self.cached_child(parent, &request.name).flatten() else {
                 return false;
             };
-            if !Box::pin(approvals.unlink(caller, parent, &request.name, &removed)).await {
+            if !approvals
+                .unlink(caller, parent, &request.name, &removed)
+                .await
+            {
                 return false;
             }
             approved = Some(removed.id);

@@ -4,6 +4,7 @@
 //! opening for reading counts as the access.
 
 use nix::libc;
+use ozone_macros::boxed_async;
 
 use crate::host::caller::Caller;
 use crate::vfs::live::attributes::Attributes;
@@ -11,6 +12,7 @@ use crate::wire::SetAttrRequest;
 
 const DAY_NS: i64 = 86_400 * 1_000_000_000;
 
+#[boxed_async]
 impl Attributes {
     /// Records an access with the `flags` of open(2), if the last one is not newer than the last change, or a day old.
     /// A failure does not fail the access.

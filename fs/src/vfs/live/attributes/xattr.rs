@@ -6,6 +6,7 @@ use bytes::Bytes;
 use nix::errno::Errno;
 use nix::libc;
 use ozone_client::acl::{self, Acl};
+use ozone_macros::boxed_async;
 
 use crate::cache::implied;
 use crate::cache::inode::Inode;
@@ -22,6 +23,7 @@ const TRUSTED: &[u8] = b"trusted.";
 /// The supported namespaces. In `system.`, only the two POSIX ACLs are supported.
 const NAMESPACES: [&[u8]; 3] = [b"user.", TRUSTED, SECURITY];
 
+#[boxed_async]
 impl Attributes {
     /// Fails with ENODATA if the attribute does not exist.
     pub(crate) async fn get_xattr(&self, ino: u64, name: &[u8]) -> Result<Bytes> {

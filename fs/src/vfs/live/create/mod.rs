@@ -11,6 +11,7 @@ use nix::libc;
 use ozone_client::Namespace;
 use ozone_client::acl;
 use ozone_client::model::PosixAcl;
+use ozone_macros::boxed_async;
 
 use crate::cache::attr::AttrReply;
 use crate::cache::handles::HandleTable;
@@ -64,6 +65,7 @@ pub(crate) struct Creator {
     attributes: Arc<Attributes>,
 }
 
+#[boxed_async]
 impl Creator {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
@@ -270,7 +272,8 @@ impl Creator {
         let (wanted, row) = (wanted_access(flags), inode.with_row(Clone::clone));
         if self.asks_om {
             let resource = Resource::of(inode);
-            Box::pin(resource.authorize(&self.callers, caller, wanted.cast_signed(), ANY_NAME))
+            resource
+                .authorize(&self.callers, caller, wanted.cast_signed(), ANY_NAME)
                 .await?;
         } else {
             let groups = match caller.process_groups().await {

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use ozone_macros::boxed_async;
 
 use crate::cache::attr::AttrReply;
 use crate::cache::handles::open::Opened;
@@ -15,6 +16,7 @@ use crate::vfs::arguments::NewNode;
 use crate::vfs::live::create::{Creator, request};
 use crate::wire::CreateRequest;
 
+#[boxed_async]
 impl Creator {
     /// Creates and opens a file without a name in the bucket of `parent`; counts one lookup. EOPNOTSUPP outside of
     /// buckets.

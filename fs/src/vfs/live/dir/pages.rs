@@ -6,6 +6,7 @@ use bytes::Bytes;
 use nix::errno::Errno;
 use ozone_client::Namespace;
 use ozone_client::timesheet::Waiting;
+use ozone_macros::boxed_async;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::cache::inode::Inode;
@@ -24,6 +25,7 @@ const MISS_INTERVAL: u32 = 64;
 /// This many listed entries cost about as much as one lookup.
 const ENTRIES_PER_MISS: u32 = 32;
 
+#[boxed_async]
 impl Directories {
     /// Called when the OM has found a file in `dir`. After several, caches a page of the directory in the background.
     pub(crate) fn list_ahead(self: &Arc<Self>, caller: &Caller, dir: &Arc<Inode>) {

@@ -2,6 +2,7 @@
 
 use nix::errno::Errno;
 use ozone_client::ClientError;
+use ozone_macros::boxed_async;
 
 use crate::cache::handles::FileHandle;
 use crate::errno::{FsError, Result};
@@ -11,6 +12,7 @@ use crate::vfs::arguments::FileRange;
 use crate::vfs::live::io::FileIo;
 use crate::wire::{CopyRangeRequest, InodeRef};
 
+#[boxed_async]
 impl FileIo {
     /// Commits all earlier writes to the file, and returns its location.
     pub(crate) async fn copy_source(&self, handle: u64) -> Result<InodeRef> {

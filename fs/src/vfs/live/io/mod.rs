@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 
 use crate::cache::handles::HandleTable;
 use crate::cache::write_buffer::request::Write;
@@ -40,6 +41,7 @@ pub(crate) struct FileIo {
     clock: Arc<dyn Clock>,
 }
 
+#[boxed_async]
 impl FileIo {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(

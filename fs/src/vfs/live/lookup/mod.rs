@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nix::errno::Errno;
 use ozone_client::namespace::LookupResult;
+use ozone_macros::boxed_async;
 
 use crate::cache::attr::AttrReply;
 use crate::cache::inode::Inode;
@@ -37,6 +38,7 @@ pub(crate) struct Lookups {
     requests: Arc<Requests>,
 }
 
+#[boxed_async]
 impl Lookups {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(

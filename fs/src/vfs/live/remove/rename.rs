@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ozone_macros::boxed_async;
 
 use crate::cache::alias::Entry;
 use crate::cache::inode::Inode;
@@ -14,6 +15,7 @@ use crate::vfs::arguments::{Name, Target, check_not_reserved};
 use crate::vfs::live::remove::Remover;
 use crate::wire::RenameRequest;
 
+#[boxed_async]
 impl Remover {
     /// Renames atomically for all clients. With `whiteout`, a character device 0:0 takes the old name.
     pub(crate) async fn rename(

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ozone_macros::boxed_async;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::row_cache::update_parent;
@@ -12,6 +13,7 @@ use crate::vfs::arguments::check_not_reserved;
 use crate::vfs::live::remove::Remover;
 use crate::wire::UnlinkRequest;
 
+#[boxed_async]
 impl Remover {
     /// Removes a name: as rmdir(2) if `directory`, else as unlink(2).
     pub(crate) async fn remove(
