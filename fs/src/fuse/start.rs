@@ -80,8 +80,21 @@ impl Fuse {
         T: Send + 'static,
         W: Future<Output = Result<T>> + Send + 'static,
     {
-        // Each level of calls copies its future. So frequent requests also box their rare calls to the OM, which take kilobytes.
-        let (call, work): (Call, _) = (call.into(), Box::pin(work));
+        self.run_boxed(req, call.into(), reply, Box::pin(work), Box::new(respond));
+    }
+
+    /// Is compiled once for each kind of reply, instead of once for each operation.
+    fn run_boxed<R, T>(
+        &self,
+        req: &Request,
+        call: Call,
+        reply: R,
+        work: BoxFuture<'static, Result<T>>,
+        respond: Box<dyn FnOnce(R, T) + Send>,
+    ) where
+        R: Refuse + Grants<T> + Send + 'static,
+        T: Send + 'static,
+    {
         let (current, waits) = (self.vfs.clone(), self.waits.clone());
         let (vfs, thread, id) = (current.get(), caller_of(req).pid, req.request_id());
         let task = async move {
