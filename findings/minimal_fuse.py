@@ -1,16 +1,18 @@
 """A FUSE filesystem with one file, `f`, served from /dev/fuse by a thread for each request. Needs root."""
 
-import ctypes, errno, os, struct, tempfile, threading
+import collections, ctypes, errno, os, struct, tempfile, threading
 
 LOOKUP, FORGET, GETATTR, OPEN, READ, WRITE, INIT, INTERRUPT, BATCH_FORGET = 1, 2, 3, 14, 15, 16, 26, 36, 42
 FILE, MAX_WRITE = 2, 1 << 20
+Request = collections.namedtuple("Request", "opcode pid body")
 libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Filesystem:
     """`content` is the file on the server. `before[opcode]` runs once, between computing a reply and sending it."""
 
-    def __init__(self, content, direct=False):
+    def __init__(self, content, direct=False, capabilities=0):
+        self.capabilities, self.node, self.validity, self.requests = capabilities, FILE, 0, []
         self.content, self.direct, self.before, self.writes = bytearray(content), direct, {}, []
 
     def __enter__(self):
@@ -33,19 +35,20 @@ class Filesystem:
             pass
 
     def attr(self, node):
-        size, mode = (len(self.content), 0o100644) if node == FILE else (0, 0o40755)
+        size, mode = (len(self.content), 0o100644) if node >= FILE else (0, 0o40755)
         return struct.pack("6Q10I", node, size, 0, 0, 0, 0, 0, 0, 0, mode, 1, 0, 0, 0, 4096, 0)
 
     def answer(self, request):
         (_, opcode, unique, node), body, error, reply = struct.unpack_from("IIQQ", request), request[40:], 0, b""
         if opcode in (FORGET, BATCH_FORGET, INTERRUPT):
             return
+        self.requests.append(Request(opcode, struct.unpack_from("I", request, 32)[0], body))
         if opcode == INIT:  # BIG_WRITES, MAX_PAGES, INIT_EXT; DIRECT_IO_ALLOW_MMAP
-            reply = struct.pack("4I2H2I2HI28x", 7, 39, 0, 1 << 5 | 1 << 22 | 1 << 30, 16, 12, MAX_WRITE, 1, 256, 0, 1 << 4)
+            reply = struct.pack("4I2H2I2HI28x", 7, 39, 0, 1 << 5 | 1 << 22 | 1 << 30 | self.capabilities, 16, 12, MAX_WRITE, 1, 256, 0, 1 << 4)
         elif opcode == LOOKUP:  # Neither names nor attributes may be cached.
-            reply = struct.pack("4Q2I", FILE, 0, 0, 0, 0, 0) + self.attr(FILE)
+            reply = struct.pack("4Q2I", self.node, 0, 0, 0, 0, 0) + self.attr(self.node)
         elif opcode == GETATTR:
-            reply = bytes(16) + self.attr(node)
+            reply = struct.pack("Q8x", self.validity) + self.attr(node)
         elif opcode == OPEN:  # FOPEN_DIRECT_IO or FOPEN_KEEP_CACHE
             reply = struct.pack("QII", 0, 1 if self.direct else 2, 0)
         elif opcode == READ:

@@ -240,7 +240,7 @@ install dpkg-dev
 [[ $1 == *test ]] || exit 0
 
 install acl attr curl e2fsprogs git iproute2 openssl procps protobuf-compiler python3 sqlite3 tzdata xz-utils \
-  krb5-kdc krb5-admin-server krb5-user
+  krb5-kdc krb5-admin-server krb5-user liblmdb0
 install_java client
 install_boto3
 # Any version of these is sufficient.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ozone_client::{Claims, Client};
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -92,6 +93,7 @@ pub(crate) struct Base {
     pub(crate) quotas: Arc<Quotas>,
 }
 
+#[boxed_async]
 impl Base {
     /// Opens a session with the OM, and reads the root.
     pub(crate) async fn connect(
@@ -371,6 +373,7 @@ impl DataPath {
             &metadata.delegations,
             &flusher,
             &ranges,
+            &reader,
             &write_through,
             &base.timeouts,
             &base.clock,

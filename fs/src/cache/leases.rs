@@ -29,6 +29,8 @@ pub(crate) struct Leases {
     suspended: AtomicU64,
     /// The epoch of the last change of the rules of any bucket.
     rules_changed: AtomicU64,
+    /// The id of the current session.
+    session: Arc<AtomicU64>,
 }
 
 impl Leases {
@@ -41,7 +43,18 @@ impl Leases {
             until: AtomicU64::new(0),
             suspended: AtomicU64::new(0),
             rules_changed: AtomicU64::new(0),
+            session: Arc::default(),
         }
+    }
+
+    pub(crate) fn session(&self) -> u64 {
+        self.session.load(Ordering::Acquire)
+    }
+
+    /// Sets the id of the first session. The result takes those of the later ones.
+    pub(crate) fn begin_session(&self, id: u64) -> Arc<AtomicU64> {
+        self.session.store(id, Ordering::Release);
+        self.session.clone()
     }
 
     /// Returns the epoch for a request that is about to be sent.

@@ -14,5 +14,6 @@ pub(crate) mod leases;
 pub(crate) mod listing;
 pub(crate) mod names;
 pub(crate) mod numbers;
+pub(crate) mod page_bases;
 pub(crate) mod snapshot_inodes;
 pub(crate) mod write_buffer;

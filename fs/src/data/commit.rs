@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use ozone_macros::boxed_async;
 
 use crate::cache::handles::FileHandle;
 use crate::cache::inode::Inode;
@@ -18,7 +19,7 @@ use crate::write_back::content::ContentWriteBack;
 use crate::write_back_queue::WriteBackQueue;
 
 /// Maximum number of extents in one commit.
-const MAX_COMMIT_EXTENTS: usize = 4096;
+pub(super) const MAX_COMMIT_EXTENTS: usize = 4096;
 /// How often a lack of space is checked, and at which interval: deleted files take seconds to become free space.
 const SPACE_CHECKS: u32 = 8;
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,6 +33,7 @@ pub(crate) struct Committer {
     content: Arc<ContentWriteBack>,
 }
 
+#[boxed_async]
 impl Committer {
     pub(crate) fn new(
         queue: &Arc<WriteBackQueue>,

@@ -3,6 +3,7 @@
 pub(crate) mod background;
 pub(crate) mod commit;
 pub(crate) mod flush;
+mod merge;
 pub(crate) mod neighbours;
 pub(crate) mod publish;
 pub(crate) mod ranges;

@@ -1,10 +1,12 @@
 //! read: overlays the write buffer on the committed data.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use nix::errno::Errno;
 use ozone_client::model::grants::NO_BYTES;
+use ozone_macros::boxed_async;
 
 use crate::cache::handles::FileHandle;
 use crate::cache::inode::Inode;
@@ -28,6 +30,7 @@ pub(crate) struct DataReader {
     neighbours: Arc<Neighbours>,
 }
 
+#[boxed_async]
 impl DataReader {
     pub(crate) fn new(
         queue: &Arc<WriteBackQueue>,
@@ -52,28 +55,39 @@ impl DataReader {
         fills_pages: bool,
     ) -> Result<Bytes> {
         let inode = &file.inode;
+        let bytes = offset..offset.saturating_add(len as u64);
         for _ in 0..MAX_ATTEMPTS {
             if !inode.is_leased() {
                 // The recalled writer's commit waits until this mount has answered a notice about these pages.
                 let _locked = fills_pages.then(|| ChangeGuard::new(inode));
-                Box::pin(
-                    self.requests
-                        .refresh_bytes(inode, offset..offset.saturating_add(len as u64)),
-                )
-                .await?;
+                self.refresh(inode, bytes.clone()).await?;
                 file.check_not_evicted()?;
             }
+            let index = fills_pages.then(|| inode.foreign_index());
             if let Some(data) = self.read_once(inode, offset, len).await? {
+                if fills_pages {
+                    inode.set_bases(bytes, &data, index);
+                }
                 return Ok(data);
             }
         }
         Err(Errno::EIO.into())
     }
 
+    /// Fetches a row that is exact for `bytes`.
+    pub(super) async fn refresh(&self, inode: &Inode, bytes: Range<u64>) -> Result<()> {
+        self.requests.refresh_bytes(inode, bytes).await
+    }
+
     /// Returns `None` if a concurrent change made the committed data shorter than expected.
-    async fn read_once(&self, inode: &Inode, offset: u64, len: usize) -> Result<Option<Bytes>> {
+    pub(super) async fn read_once(
+        &self,
+        inode: &Inode,
+        offset: u64,
+        len: usize,
+    ) -> Result<Option<Bytes>> {
         if inode.has_queued_truncation() && inode.with_row(|row| offset < row.size) {
-            Box::pin(self.queue.drain()).await?;
+            self.queue.drain().await?;
         }
         // Reads the buffer first, so that a concurrent commit is seen twice rather than missed.
         let (pieces, buffer_end) = match inode.data_if_any() {
@@ -102,7 +116,7 @@ impl DataReader {
             self.read_committed(inode, offset, wanted).await?
         };
         if base.len() < wanted {
-            Box::pin(self.requests.refresh_bytes(inode, NO_BYTES)).await?;
+            self.requests.refresh_bytes(inode, NO_BYTES).await?;
             let same = inode.with_row(|row| row.data_version == version);
             return if same {
                 Err(Errno::EIO.into())
@@ -118,7 +132,7 @@ impl DataReader {
 
     async fn read_committed(&self, inode: &Inode, offset: u64, len: usize) -> Result<Bytes> {
         let is_first = offset == 0 && inode.data().reader.lock().is_none();
-        if is_first && let Some(fetched) = Box::pin(self.neighbours.take(inode)).await {
+        if is_first && let Some(fetched) = self.neighbours.take(inode).await {
             let (reader, version) = (Arc::new(fetched.reader), fetched.version);
             inode
                 .data()
@@ -134,7 +148,7 @@ impl DataReader {
             // The OM finds an object that has never moved only by its key. After a queued `mv a b`, the reader asks for
             // `b` while the OM still has `a`. The rename may have been answered since, so the queue can be empty.
             Err(error) if error.is(Errno::ESTALE) => {
-                Box::pin(self.queue.drain_inode(inode)).await?;
+                self.queue.drain_inode(inode).await?;
                 Ok(self.reader(inode).read(offset, len).await?)
             }
             read => read,

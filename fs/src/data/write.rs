@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use nix::errno::Errno;
 use ozone_common::clock::Clock;
 use ozone_common::request::carry;
+use ozone_macros::boxed_async;
 
 use crate::cache::dirty_files::{Admission, DirtyFiles};
 use crate::cache::handles::{FileHandle, HandleTable};
@@ -20,7 +21,9 @@ use crate::cache::inode::privileges::{has_capabilities, has_privileges};
 use crate::cache::write_buffer::request::Write;
 use crate::cache::write_buffer::{WriteBuffer, Written};
 use crate::data::flush::Flusher;
+use crate::data::merge::{Stored, WriteBack};
 use crate::data::ranges::RangeDelegations;
+use crate::data::read::DataReader;
 use crate::data::write_through::WriteThrough;
 use crate::errno::Result;
 use crate::host::caller::Caller;
@@ -54,18 +57,20 @@ struct ReplyDelay {
 /// Buffers writes, or passes them to [`WriteThrough`].
 pub(crate) struct DataWriter {
     handles: Arc<HandleTable>,
-    dirty: Arc<DirtyFiles>,
+    pub(super) dirty: Arc<DirtyFiles>,
     locks: Arc<Locks>,
     invalidator: Arc<Invalidator>,
-    delegations: Arc<WriteDelegations>,
+    pub(super) delegations: Arc<WriteDelegations>,
     flusher: Arc<Flusher>,
-    ranges: Arc<RangeDelegations>,
-    write_through: Arc<WriteThrough>,
-    timeouts: Arc<Timeouts>,
+    pub(super) ranges: Arc<RangeDelegations>,
+    pub(super) reader: Arc<DataReader>,
+    pub(super) write_through: Arc<WriteThrough>,
+    pub(super) timeouts: Arc<Timeouts>,
     clock: Arc<dyn Clock>,
     tasks: Tasks,
 }
 
+#[boxed_async]
 impl DataWriter {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
@@ -76,6 +81,7 @@ impl DataWriter {
         delegations: &Arc<WriteDelegations>,
         flusher: &Arc<Flusher>,
         ranges: &Arc<RangeDelegations>,
+        reader: &Arc<DataReader>,
         write_through: &Arc<WriteThrough>,
         timeouts: &Arc<Timeouts>,
         clock: &Arc<dyn Clock>,
@@ -89,6 +95,7 @@ impl DataWriter {
             delegations: delegations.clone(),
             flusher: flusher.clone(),
             ranges: ranges.clone(),
+            reader: reader.clone(),
             write_through: write_through.clone(),
             timeouts: timeouts.clone(),
             clock: clock.clone(),
@@ -105,6 +112,7 @@ impl DataWriter {
         }
         self.begin_write(&file, write)?;
         if file.owners.get().is_some()
+            || (bypasses_mappings(&file, write) && file.inode.uses_page_cache())
             || (write.kill_privileges && has_privileges(&file.inode))
             || (file.direct && (write.durable || has_capabilities(&file.inode)))
         {
@@ -131,6 +139,11 @@ impl DataWriter {
             write,
             admission,
         } = to;
+        if write.from_mapping {
+            file.inode.set_bases(write.bytes(), data, None);
+        } else if is_cached(&file, write) {
+            file.inode.patch_bases(write.offset, data);
+        }
         let memory = !self.dirty.budget().charge(data.len());
         let mut buffer = file.inode.data().buffer.lock();
         let unsent = file.inode.mark_unsent(&mut buffer);
@@ -175,13 +188,28 @@ impl DataWriter {
     ) -> Result<()> {
         let inode = &file.inode;
         let has_witness = !self.has_no_witness(file, write);
-        let (offset, memory) = match self.try_buffer(file, write, data, has_witness) {
+        if is_cached(file, write) {
+            inode.patch_bases(write.offset, data);
+        }
+        let bypass = bypasses_mappings(file, write).then(|| inode.begin_bypass());
+        if bypass.is_some() && inode.uses_page_cache() {
+            self.dirty.drain_admitted();
+        }
+        let Stored {
+            offset,
+            memory,
+            has_conflict,
+        } = match self.try_buffer(file, write, data, has_witness) {
             Some(buffered) => buffered,
             None => Box::pin(self.write_unadmitted(caller, file, write, data, has_witness)).await?,
         };
         if !has_witness {
             let _changing = ChangeGuard::new(inode);
-            Box::pin(self.flusher.queue_or_write_out(inode)).await;
+            self.flusher.queue_or_write_out(inode).await;
+        }
+        if write.from_mapping {
+            // Not earlier: the next server would find no stores in the resent pages.
+            inode.set_bases(write.bytes(), data, None);
         }
         self.correct_offset(file, write, offset);
         let populated = inode.data().buffer.lock().is_cache_populated();
@@ -189,6 +217,15 @@ impl DataWriter {
         let delay = ReplyDelay { memory, pages };
         self.before_reply(file, offset, write.length as u64, delay)
             .await;
+        if has_conflict {
+            tracing::error!(
+                inode = inode.id,
+                name = ?inode.reference().name,
+                offset,
+                "stores to a mapping are refused, because they could undo another write: give each host its own pages, or use write(2)"
+            );
+            return Err(Errno::EIO.into());
+        }
         Ok(())
     }
 
@@ -203,7 +240,7 @@ impl DataWriter {
             && (file.inode.has_closing_writer() || file.owners.get().is_some())
     }
 
-    /// Buffers a write under a new delegation, or else commits it. Returns the same as [`Self::try_buffer`].
+    /// Buffers a write under a new delegation, or else commits it.
     async fn write_unadmitted(
         self: &Arc<Self>,
         caller: &Caller,
@@ -211,12 +248,14 @@ impl DataWriter {
         write: Write,
         bytes: &Bytes,
         has_witness: bool,
-    ) -> Result<(u64, bool)> {
+    ) -> Result<Stored> {
         let (inode, data) = (&file.inode, file.inode.data());
         // The kernel may keep a page locked until the reply to this write.
         let _changing = (!file.direct || write.from_mapping).then(|| ChangeGuard::new(inode));
         let start = (self.clock.monotonic(), inode.page_fills().reads);
         let turn = data.unadmitted.lock().await;
+        // During the wait, the kernel can drop the pages and read them again without these bytes.
+        let _bypass = is_cached(file, write).then(|| inode.begin_bypass());
         if data.buffer.lock().is_lost() {
             self.flusher.write_out(inode).await;
         }
@@ -230,34 +269,57 @@ impl DataWriter {
             }
             Ok(None)
         };
-        let (offset, memory) = match self.timeouts.run_bounded(buffering).await? {
-            Some(buffered) => buffered,
-            None => (
-                self.write_through.write(caller, file, write, bytes).await?,
-                false,
-            ),
+        let stored = if write.from_mapping {
+            let request = WriteBack {
+                caller,
+                file,
+                write,
+                pages: bytes,
+                has_witness,
+            };
+            self.write_back(&request).await?
+        } else if let Some(buffered) = self.timeouts.run_bounded(buffering).await? {
+            buffered
+        } else {
+            let pieces = [(if write.append { 0 } else { write.offset }, bytes.clone())];
+            Stored::at(
+                self.write_through
+                    .write(caller, file, write, &pieces, None)
+                    .await?,
+            )
         };
         drop(turn);
         if !file.direct {
-            let end = offset + write.length as u64;
+            let end = stored.offset + write.length as u64;
             self.invalidator
-                .drop_reread_pages(inode, offset..end, start)
+                .drop_reread_pages(inode, stored.offset..end, start)
                 .await;
             self.invalidator.before_partial_page(inode, end).await;
         }
-        Ok((offset, memory))
+        Ok(stored)
     }
 
-    /// Buffers a write if that is allowed. Returns its offset, and whether the buffers are over their limit.
+    /// Buffers a write if that is allowed.
     fn try_buffer(
         self: &Arc<Self>,
         file: &FileHandle,
         write: Write,
         data: &[u8],
         has_witness: bool,
-    ) -> Option<(u64, bool)> {
+    ) -> Option<Stored> {
+        let _admission = self.delegations.admit(&file.inode, write, true)?;
+        Some(self.buffer(file, write, data, has_witness))
+    }
+
+    /// Buffers a write whose admission the caller holds.
+    pub(super) fn buffer(
+        self: &Arc<Self>,
+        file: &FileHandle,
+        write: Write,
+        data: &[u8],
+        has_witness: bool,
+    ) -> Stored {
         let inode = &file.inode;
-        let _admission = self.delegations.admit(inode, write, true)?;
         let memory = !self.dirty.budget().charge(write.length);
         let (wall_ns, now) = (self.clock.wall_ns(), self.clock.monotonic());
         let mut buffer = inode.data().buffer.lock();
@@ -268,7 +330,10 @@ impl DataWriter {
         let written = buffer.write((offset, data), wall_ns, now);
         drop(buffer);
         self.account_write(inode, written);
-        Some((offset, memory))
+        Stored {
+            memory,
+            ..Stored::at(offset)
+        }
     }
 
     /// Handles an append that went to another `offset` than the kernel assumed, which leaves the kernel with a wrong
@@ -317,7 +382,7 @@ impl DataWriter {
         Ok(())
     }
 
-    fn check_writable(&self, file: &FileHandle, write: Write) -> Result<()> {
+    pub(super) fn check_writable(&self, file: &FileHandle, write: Write) -> Result<()> {
         if !file.writable {
             return Err(Errno::EBADF.into());
         }
@@ -363,6 +428,16 @@ fn position(inode: &Inode, buffer: &WriteBuffer, write: Write) -> u64 {
         true => inode.with_row(|row| row.size).max(buffer.end()),
         false => write.offset,
     }
+}
+
+/// Whether write(2) has put the bytes into the page cache.
+fn is_cached(file: &FileHandle, write: Write) -> bool {
+    !(file.direct || write.unbuffered || write.from_mapping)
+}
+
+/// Whether the write goes past pages that may have stores.
+fn bypasses_mappings(file: &FileHandle, write: Write) -> bool {
+    file.direct && !write.from_mapping && file.inode.may_be_mapped()
 }
 
 /// Whether the kernel may cache stale pages after a write. After an asynchronous O_DIRECT write it keeps the pages that

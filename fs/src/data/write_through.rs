@@ -4,16 +4,17 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use nix::errno::Errno;
 use ozone_client::{ClientError, FileWriter};
 use ozone_common::backoff::Backoff;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
+use ozone_macros::boxed_async;
 
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::handles::FileHandle;
 use crate::cache::write_buffer::Commit;
+use crate::cache::write_buffer::dirty_map::Piece;
 use crate::cache::write_buffer::request::Write;
 use crate::data::commit::Committer;
 use crate::data::flush::{BACKOFF, Flusher};
@@ -39,6 +40,7 @@ pub(crate) struct WriteThrough {
     clock: Arc<dyn Clock>,
 }
 
+#[boxed_async]
 impl WriteThrough {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
@@ -65,13 +67,16 @@ impl WriteThrough {
         })
     }
 
-    /// Commits one write and returns its offset. The caller holds `FileData::unadmitted`.
+    /// Commits one write and returns its offset. The caller holds `FileData::unadmitted`. The `pieces` of an append begin at 0.
+    ///
+    /// With a `foreign_index`, fails with EAGAIN if another client may have changed the file since.
     pub(super) async fn write(
         &self,
         caller: &Caller,
         file: &FileHandle,
         write: Write,
-        bytes: &Bytes,
+        pieces: &[Piece],
+        foreign_index: Option<u64>,
     ) -> Result<u64> {
         let (inode, data) = (&file.inode, file.inode.data());
         let _resize = if write.append || write.offset + write.length as u64 > inode.attr().size {
@@ -87,7 +92,13 @@ impl WriteThrough {
             .write_out_locked(inode, data, &mut writer, Commit::All)
             .await;
         file.check_write(write)?;
-        let offset = self.persist_write(file, &mut writer, write, bytes).await?;
+        let version = foreign_index.map(|_| inode.with_row(|row| row.data_version));
+        if foreign_index.is_some_and(|it| it != inode.foreign_index()) {
+            return Err(Errno::EAGAIN.into());
+        }
+        let offset = self
+            .persist_write(file, &mut writer, write, pieces, version)
+            .await?;
         self.flusher.release_blocks(inode, &mut writer);
         drop(writer);
         metrics::counter!(metric::FS_WRITE_THROUGH).increment(1);
@@ -100,7 +111,8 @@ impl WriteThrough {
         file: &FileHandle,
         slot: &mut Option<FileWriter>,
         write: Write,
-        bytes: &Bytes,
+        pieces: &[Piece],
+        version: Option<u64>,
     ) -> Result<u64> {
         let attempts = async {
             // Starts at the first failure, as in a flush.
@@ -110,19 +122,22 @@ impl WriteThrough {
                 // Only a writer that has succeeded is used again.
                 let mut writer = slot.take();
                 let attempt = async {
-                    let offset = if write.append { 0 } else { write.offset };
                     let extents = self
                         .flusher
-                        .send(&file.inode, &mut writer, vec![(offset, bytes.clone())])
+                        .send(&file.inode, &mut writer, pieces.to_vec())
                         .await?;
-                    match self.commit_write(file, write, extents).await {
+                    match self.commit_write(file, write, extents, version).await {
                         Err(error @ FsError::Client(ClientError::SessionExpired)) => Err(error),
                         outcome => Ok(outcome),
                     }
                 };
                 let outcome: Result<Result<u64>> = attempt.await;
                 match outcome {
-                    Ok(committed) => return committed.inspect(|_| *slot = writer),
+                    Ok(Err(error)) if !error.is(Errno::EAGAIN) => return Err(error),
+                    Ok(committed) => {
+                        *slot = writer;
+                        return committed;
+                    }
                     Err(error) if error.is_transient() => tokio::select! {
                         () = self.flusher.back_off(&mut backoff) => {}
                         () = &mut expired => return Err(Errno::ETIMEDOUT.into()),
@@ -139,10 +154,12 @@ impl WriteThrough {
         file: &FileHandle,
         write: Write,
         extents: Vec<Extent>,
+        expected_data_version: Option<u64>,
     ) -> Result<u64> {
         let inode = &file.inode;
         let change = CommitRequest {
             extents,
+            expected_data_version,
             mode: write.mode().into(),
             session: self.sessions.ensure_open().await?.id(),
             ..Default::default()

@@ -70,6 +70,8 @@ pub(crate) enum Kind {
     Numbered = 36,
     /// The number of a file with an append whose further parts may follow.
     Append = 37,
+    /// The digests of some cached pages of a file with several writers.
+    PageBases = 40,
 }
 
 struct Shared {
@@ -133,6 +135,11 @@ impl Ledger {
     /// Whether the next server could rely on the records.
     pub(crate) fn is_complete(&self) -> bool {
         self.shared.as_ref().is_some_and(|it| !it.lock().has_failed)
+    }
+
+    /// Makes release 0.5.0 refuse the ledger while it has requests that wait for locks.
+    pub(crate) fn set_format(&self, has_waiters: bool) {
+        self.with(|shared| shared.blocks.set_format(has_waiters));
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut Shared) -> T) -> Option<T> {

@@ -3,6 +3,7 @@
 
 mod lock_delegation;
 mod release;
+mod shared_memory;
 mod wait;
 
 use std::pin::pin;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use nix::errno::Errno;
 use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 use tokio::sync::watch;
 
 use crate::cache::handles::HandleTable;
@@ -52,6 +54,7 @@ pub(crate) struct LockManager {
     stop: watch::Receiver<bool>,
 }
 
+#[boxed_async]
 impl LockManager {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
@@ -88,7 +91,7 @@ impl LockManager {
     ///
     /// Fails with EAGAIN on a conflict unless `blocking`, EINTR once `interrupted` completes, EDEADLK, ENOLCK above
     /// the limits of [`FileLock`], and EIO for an evicted handle or while a process relies on a lost lock on the file.
-    /// Fails with ETIMEDOUT on a soft mount, or during the shutdown.
+    /// Fails with ETIMEDOUT on a soft mount, or during the shutdown, and with EBUSY for the [`shared_memory`] of another mount.
     pub(crate) async fn lock(
         self: &Arc<Self>,
         open: OpenFile,
@@ -109,16 +112,19 @@ impl LockManager {
                 () = &mut interrupted => return Err(Errno::EINTR.into()),
             }
         }
+        let is_presence = self.is_presence(&file, &lock);
+        if is_presence {
+            self.check_presence(&file, open.handle, &lock)?;
+        }
         while !self.try_lock(&file, open.handle, lock, uid).await? {
             let converts = lock.flock && file.with(|state| state.handles.contains_key(&lock.owner));
-            if !blocking || converts {
+            if !blocking || converts || (is_presence && !lock.exclusive) {
                 let conflict = tokio::select! {
                     conflict = self.find_conflict(&file, lock) => conflict?,
                     () = &mut interrupted => return Err(Errno::EINTR.into()),
                 };
-                if conflict.is_none() {
-                    continue;
-                }
+                let Some(held) = conflict else { continue };
+                self.refuse_second_mount(&file, open.handle, &lock, &held)?;
             }
             if converts {
                 // flock(2): a conversion that meets a conflict releases the old lock.
@@ -142,8 +148,12 @@ impl LockManager {
         bucket: Option<u64>,
         lock: FileLock,
     ) -> Result<Option<FileLock>> {
-        self.find_conflict(&self.locks.file(open.ino, bucket), lock)
-            .await
+        let file = self.locks.file(open.ino, bucket);
+        let conflict = self.find_conflict(&file, lock).await?;
+        if let Some(held) = &conflict {
+            self.refuse_second_mount(&file, open.handle, &lock, held)?;
+        }
+        Ok(conflict)
     }
 
     /// The session that holds the locks on the file, 0 if it has none. Fails with EIO if they were lost.
@@ -250,7 +260,7 @@ impl LockManager {
             session: session.id(),
             bucket_id: file.bucket.unwrap_or_default(),
             object_id: file.id,
-            locks: locks.to_vec(),
+            locks: locks.iter().map(|it| self.for_om(file, *it)).collect(),
             file: self.location_of(file),
         };
         match self

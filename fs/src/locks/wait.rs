@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use ozone_client::ClientError;
+use ozone_macros::boxed_async;
 
 use crate::errno::Result;
 use crate::locks::LockManager;
@@ -13,6 +14,7 @@ use crate::wire::{FileLock, LockOutcome, LockQuery, LockResponse, QueryLockReque
 /// How long a process waits for another on this mount before the OM searches for a cycle through other mounts.
 const LOCAL_WAIT: Duration = Duration::from_secs(1);
 
+#[boxed_async]
 impl LockManager {
     /// Returns the location by which the OM checks the rights on an object.
     pub(super) fn location_of(&self, file: &LockedFile<'_>) -> Option<crate::wire::InodeRef> {
@@ -41,7 +43,9 @@ impl LockManager {
             }
         }
         loop {
-            let reply = self.query_lock(file, lock, LockQuery::Test).await?;
+            let reply = self
+                .query_lock(file, self.for_om(file, lock), LockQuery::Test)
+                .await?;
             if reply.outcome() != LockOutcome::Delegated {
                 return Ok(reply.conflict.map(|held| FileLock { pid: 0, ..held }));
             }
@@ -79,7 +83,10 @@ impl LockManager {
                 failed = self.detect_remote_deadlock(file, lock) => failed,
             };
         }
-        if self.can_decide_locally(&mut self.locks.table.lock(), file) {
+        // At the OM, the presence locks of this mount conflict with one another.
+        if (!lock.exclusive && self.is_presence(file, &lock))
+            || self.can_decide_locally(&mut self.locks.table.lock(), file)
+        {
             return Ok(());
         }
         self.wait_at_om(file, lock).await

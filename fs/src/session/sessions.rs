@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ozone_client::data::Data;
 use ozone_client::{Client, ClientError, Namespace, Session};
+use ozone_macros::boxed_async;
 use parking_lot::RwLock;
 use prost::Message;
 
@@ -54,19 +55,6 @@ pub(crate) async fn is_alive(client: &Client, ledger: &Ledger) -> Result<bool, C
     }
 }
 
-/// Opens a session. Fails if the OM is too old.
-pub(crate) async fn open_session(
-    client: &Client,
-    description: &str,
-) -> Result<Arc<Session>, ClientError> {
-    let session = Session::open(client, description).await?;
-    if let Err(error @ ClientError::Protocol { .. }) = session.renew_leases(0).await {
-        session.close().await;
-        return Err(error);
-    }
-    Ok(session)
-}
-
 /// The current session, and the clients that follow it.
 pub(crate) struct Sessions {
     client: Client,
@@ -80,6 +68,7 @@ pub(crate) struct Sessions {
     ledger: Ledger,
 }
 
+#[boxed_async]
 impl Sessions {
     /// Continues the session in the ledger, or else opens the first.
     pub(crate) async fn open(
@@ -91,12 +80,12 @@ impl Sessions {
         let session = if let Some(last) = ledger.get::<SessionRecord>(Kind::Session, 0) {
             Session::adopt(client, last.id, Duration::from_millis(last.lease_ms))
         } else {
-            let session = open_session(client, &description).await?;
+            let session = Session::open(client, &description).await?;
             record(&ledger, &session);
             session
         };
         session.report(counts::report);
-        let number = Arc::new(AtomicU64::new(session.id()));
+        let number = eviction.leases.begin_session(session.id());
         Ok(Self {
             client: client.clone(),
             namespace: client.namespace().for_session(number.clone()),

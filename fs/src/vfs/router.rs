@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use nix::errno::Errno;
 use ozone_client::acl;
+use ozone_macros::boxed_async;
 
 use crate::assembly::Base;
 use crate::cache::alias::KernelView;
@@ -16,7 +17,7 @@ use crate::cache::attr::AttrReply;
 use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
 use crate::cache::numbers::{SNAPSHOT_HANDLES, SNAPSHOT_INODES, SNAPSHOTS};
-use crate::cache::snapshot_inodes::slot_bits;
+use crate::cache::snapshot_inodes::{object_of, slot_bits};
 use crate::cache::write_buffer::request::Write;
 use crate::data::write::AdmittedWrite;
 use crate::disk_cache::{STATUS_XATTR, WARMUP_XATTR};
@@ -120,6 +121,7 @@ pub(super) fn snapshot_bits(root: u64) -> Option<u64> {
     slot_bits(root).filter(|_| TreeKind::of_inode(root) == TreeKind::Snapshots)
 }
 
+#[boxed_async]
 impl Vfs {
     /// Whether the mount's root is in a snapshot.
     pub(crate) fn shows_one_snapshot(&self) -> bool {
@@ -143,10 +145,12 @@ impl Vfs {
         name: &[u8],
     ) -> Result<LookupReply> {
         check_name(name)?;
-        let kind = TreeKind::of_inode(parent);
         let attrs = match name {
-            b"." => route!(self, kind, |tree| tree.lookup_self(parent).await)?,
-            b".." => route!(self, kind, |tree| tree.lookup_parent(parent).await)?,
+            b"." => self.lookup_number(parent).await?,
+            b".." => {
+                let above = self.parent_of(parent).await?;
+                self.lookup_number(above).await?
+            }
             _ => match self.directory(parent)? {
                 Directory::Live(dir) if leads_to_snapshots(&dir, name) => {
                     self.trees.snapshots.enter(&dir)
@@ -167,6 +171,26 @@ impl Vfs {
         Ok(LookupReply::Inode(attrs))
     }
 
+    /// Finds an inode by its number alone. Counts one lookup.
+    pub(super) async fn lookup_number(&self, ino: u64) -> Result<AttrReply> {
+        let kind = TreeKind::of_inode(ino);
+        if kind == TreeKind::Live || slot_bits(ino).is_some() {
+            return route!(self, kind, |tree| tree.lookup_self(ino).await);
+        }
+        let live = self.trees.live.lookup_self(object_of(ino)).await?.attr.ino;
+        let dir = self.inodes.peek(live);
+        self.forget(live, 1);
+        let dir = dir.filter(|it| it.is_directory() && it.children().bucket_id != 0);
+        Ok(self.trees.snapshots.enter(&*dir.ok_or(Errno::ESTALE)?))
+    }
+
+    /// Returns the number of the directory above an inode.
+    pub(super) async fn parent_of(&self, ino: u64) -> Result<u64> {
+        route!(self, TreeKind::of_inode(ino), |tree| tree
+            .parent_of(ino)
+            .await)
+    }
+
     /// Creates a hard link. Fails with EROFS if either side is in a snapshot.
     pub(crate) async fn link(
         &self,
@@ -177,7 +201,7 @@ impl Vfs {
     ) -> Result<AttrReply> {
         if let Some(linked) = Change::applied_earlier()? {
             let at = Name { parent, name };
-            return Box::pin(self.repeat_entry(caller, at, InodeKind::File, linked)).await;
+            return self.repeat_entry(caller, at, InodeKind::File, linked).await;
         }
         check_name(name)?;
         let caller = &self
@@ -382,7 +406,7 @@ impl Vfs {
         changes: Changes,
     ) -> Result<AttrReply> {
         if Change::applied_earlier()?.is_some() {
-            return Box::pin(self.get_attr(ino)).await;
+            return self.get_attr(ino).await;
         }
         if changes.handle.is_none() {
             self.confirm_change(caller, ino, changes.mode.is_some())
@@ -403,7 +427,7 @@ impl Vfs {
         if name == STATUS_XATTR.as_bytes()
             && let Some(cache) = &self.disk_cache
         {
-            return Ok(Box::pin(cache.status()).await);
+            return Ok(cache.status().await);
         }
         if name == WARMUP_XATTR.as_bytes()
             && let Some(cache) = &self.disk_cache
@@ -517,10 +541,11 @@ impl Vfs {
 
     /// Writes `data`. May wait for a commit or for memory (backpressure).
     pub(crate) async fn write(&self, caller: &Caller, write: Write, data: Bytes) -> Result<()> {
-        if Change::applied_earlier()?.is_some() {
+        // A write-back is idempotent, and can take several commits.
+        if !write.from_mapping && Change::applied_earlier()?.is_some() {
             // Only an object has a further step, its publication.
             if write.durable {
-                return Box::pin(self.fsync(write.handle)).await;
+                return self.fsync(write.handle).await;
             }
             return Ok(());
         }
@@ -619,6 +644,9 @@ impl Vfs {
         plus: bool,
         sink: &mut Sink<'_>,
     ) -> Result<()> {
+        if position == 0 && self.emit_snapshot_dir(handle, plus, sink) {
+            return Ok(());
+        }
         let kind = TreeKind::of_handle(handle);
         route!(self, kind, |tree| {
             tree.read_dir(caller, handle, position, plus, sink).await

@@ -20,7 +20,7 @@ use crate::write_back_queue::WriteBackQueue;
 pub(crate) fn bytes_for(inode: &Inode, write: Write) -> Range<u64> {
     match write.append {
         true => inode.attr().size..u64::MAX,
-        false => write.offset..write.offset + write.length as u64,
+        false => write.bytes(),
     }
 }
 
@@ -78,11 +78,25 @@ impl WriteDelegations {
         write: Write,
         finishing: bool,
     ) -> Option<Admission<'_>> {
+        self.admit_if(inode, write, finishing, || inode.passes_unmerged(write))
+    }
+
+    /// Like [`Self::admit`]. While `is_safe` runs and the result lasts, no other client changes the bytes.
+    pub(crate) fn admit_if(
+        &self,
+        inode: &Inode,
+        write: Write,
+        finishing: bool,
+        is_safe: impl FnOnce() -> bool,
+    ) -> Option<Admission<'_>> {
         let admission = self.dirty.admit();
         if self.dirty.is_closed() || inode.data().buffer.lock().is_lost() {
             return None;
         }
         let leased = self.may_buffer(inode, &bytes_for(inode, write));
+        if leased && !is_safe() {
+            return None;
+        }
         let (account, cost) = (inode.quota_account(), write_cost(inode, write.length));
         let (mut delegation, now) = (inode.data().delegation.lock(), self.clock.monotonic());
         let finishes = finishing && write.append && delegation.may_buffer_part(now);

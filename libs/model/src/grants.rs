@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use ozone_proto::namespace::ByteRange;
+use ozone_proto::namespace::{ByteRange, WriteStamp};
 
 use crate::RangeSet;
 
@@ -12,6 +12,17 @@ use crate::RangeSet;
 pub const ALL_BYTES: Range<u64> = 0..u64::MAX;
 /// For a request that depends only on names, owners, modes and extended attributes.
 pub const NO_BYTES: Range<u64> = 0..0;
+
+/// Distance between the ids of a session and its successor; above every id that the OM allocates.
+pub const SESSION_STEP: u64 = 1 << 48;
+
+/// Returns the log index of the last change in `stamp` that neither `session` nor one of its predecessors has made.
+pub fn foreign_index(stamp: WriteStamp, session: u64) -> u64 {
+    match stamp.writer == session % SESSION_STEP {
+        true => stamp.foreign_index,
+        false => stamp.index,
+    }
+}
 
 bitflags::bitflags! {
     /// The capabilities in one session's grant for one inode.

@@ -4,6 +4,7 @@
 //! `retainedSessionTable` until the same client resumes it or `ozone.om.session.retention` has passed.
 
 use ozone_common::ids::SessionId;
+use ozone_model::grants::SESSION_STEP;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::SessionRow;
 use ozone_tables::SessionOrphanKey;
@@ -14,19 +15,17 @@ use crate::state::namespace::unlink;
 use crate::store::rows::Rows;
 use crate::tables;
 
-/// Distance between the ids of a session and its successor; above every id that the OM allocates.
-const STEP: u64 = 1 << 48;
 /// Maximum number of unlinked files that pass to a successor.
 pub(crate) const MAX_ORPHANS: usize = 1000;
 
 /// The id under which an expired session resumes; `None` after 65,535 expiries.
 pub(crate) fn successor(session: u64) -> Option<u64> {
-    session.checked_add(STEP)
+    session.checked_add(SESSION_STEP)
 }
 
 /// The id that a session had before it first expired.
 pub(crate) fn first_id(session: u64) -> u64 {
-    session % STEP
+    session % SESSION_STEP
 }
 
 /// Whether the session is active or retained.

@@ -27,6 +27,8 @@ pub(crate) struct FileHandle {
     pub(crate) populates: bool,
     /// Whether a descriptor was closed, so that the handle's release probably follows.
     pub(crate) closing: AtomicBool,
+    /// Whether its last lock request has found that another mount has the database open.
+    pub(crate) has_met_other_mount: AtomicBool,
     /// The file's count of write-back errors when this handle last reported one.
     pub(crate) failures_seen: AtomicU64,
     /// The same for close, which reports each failure once by itself.

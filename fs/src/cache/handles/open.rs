@@ -136,7 +136,8 @@ impl HandleTable {
         inode.add_handle(direct);
         let overtakes =
             inode.open_may_find_old_pages() || !inode.unfinished_invalidations().is_empty();
-        let keep_cache = !size_stale && inode.cache(version) && !overtakes;
+        let has_bases = inode.open_mappings(flags & libc::O_ACCMODE == libc::O_RDWR);
+        let keep_cache = !size_stale && inode.cache(version) && !overtakes && has_bases;
         // Earlier losses are reported by the handles that were open then, if any is left.
         let failures = match inode.is_open_once() {
             true => inode.failures_reported().max(inode.failures_at_eviction()),
@@ -147,6 +148,7 @@ impl HandleTable {
             writable: is_writable(flags),
             direct,
             populates: direct && is_write_only(flags) && !sharing.has_other_writer,
+            has_met_other_mount: AtomicBool::new(false),
             closing: AtomicBool::new(false),
             failures_seen: AtomicU64::new(failures),
             failures_closed: AtomicU64::new(failures),

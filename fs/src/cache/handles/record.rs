@@ -31,6 +31,8 @@ struct HandleRecord {
     owners: Option<OwnersRecord>,
     #[prost(bool, tag = "8")]
     closing: bool,
+    #[prost(uint64, optional, tag = "12")]
+    index_at_open: Option<u64>,
 }
 
 impl Handle {
@@ -44,6 +46,7 @@ impl Handle {
                 failures_seen: file.failures_seen.load(Ordering::Acquire),
                 evictions: file.evictions,
                 owners: file.owners.get().map(|owners| owners.to_record()),
+                index_at_open: file.inode.index_at_open(),
                 closing: file.closing.load(Ordering::Relaxed),
             },
             Self::Dir(dir) => HandleRecord {
@@ -62,10 +65,14 @@ impl Handle {
                 inode,
                 cursor: tokio::sync::Mutex::default(),
                 next_page: parking_lot::Mutex::default(),
+                is_name_search: false.into(),
                 failures_seen,
             }));
         }
         inode.add_handle(record.direct);
+        if record.writable {
+            inode.restore_mappings(record.index_at_open);
+        }
         if record.closing {
             inode.begin_closing(record.writable);
         }
@@ -81,6 +88,7 @@ impl Handle {
             writable: record.writable,
             direct: record.direct,
             populates: false,
+            has_met_other_mount: AtomicBool::new(false),
             closing: AtomicBool::new(record.closing),
             failures_seen,
             failures_closed: AtomicU64::new(record.failures_seen),

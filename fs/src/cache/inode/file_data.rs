@@ -12,6 +12,7 @@ use crate::cache::handles::owners::Owners;
 use crate::cache::inode::Version;
 use crate::cache::inode::draft::Draft;
 use crate::cache::inode::end_of_file::EndOfFile;
+use crate::cache::inode::mappings::Mappings;
 use crate::cache::inode::write_delegation::Delegation;
 use crate::cache::inode::writer_lock::WriterLock;
 use crate::cache::write_buffer::WriteBuffer;
@@ -30,6 +31,8 @@ pub(crate) struct FileData {
 
     /// Locked while a system call changes the size at the OM. Holds the last such call.
     pub(crate) resize: tokio::sync::Mutex<Option<AnsweredCall>>,
+    /// Set once a handle could map the file for writing.
+    pub(super) mappings: std::sync::OnceLock<Mappings>,
     /// The right to buffer writes.
     pub(crate) delegation: Mutex<Delegation>,
     /// Held while a write waits for a delegation, or is committed without one.

@@ -5,6 +5,7 @@ pub(crate) mod draft;
 pub(crate) mod end_of_file;
 mod failures;
 pub(crate) mod file_data;
+mod mappings;
 mod open_state;
 mod pages;
 pub(crate) mod privileges;
@@ -31,6 +32,7 @@ use crate::cache::inode::file_data::FileData;
 use crate::cache::inode::pages::CachedPages;
 use crate::cache::leases::Leases;
 use crate::cache::names::NameCache;
+use crate::cache::page_bases::PageBases;
 use crate::errno::{FsError, Result};
 use crate::ledger::Ledger;
 use crate::wire;
@@ -69,10 +71,18 @@ pub(crate) fn children_of(dir: &wire::DirRef, id: u64) -> wire::DirRef {
     }
 }
 
+/// Returns the [`Attr::identity`] for a row. It is 0 before the finalization, because release 0.5.0 may take the mount over.
+fn identity_of(row: &wire::InodeRow) -> u32 {
+    ozone_client::model::prefixes::identity(row)
+        .filter(|_| row.is_indexed)
+        .map_or(0, |it| (it ^ (it >> 32)) as u32)
+}
+
 /// The parts of the mount that all inodes use.
 struct Context {
     leases: Arc<Leases>,
     ledger: Ledger,
+    bases: PageBases,
     /// The files that may have a split append. Locked last.
     appending: Mutex<BTreeSet<u64>>,
 }
@@ -120,6 +130,8 @@ struct InodeState {
     row: wire::InodeRow,
     /// The kernel's reference count, which FORGET decrements.
     lookups: u64,
+    /// The [`Attr::identity`]. The kernel would fail an inode in which it changes.
+    identity: u32,
     /// Number of open handles, and whether any handle has used the page cache since that number was last zero.
     handles: u32,
     uses_page_cache: bool,
@@ -203,6 +215,7 @@ impl Inode {
         let state = InodeState {
             dir: location.dir.unwrap_or(ROOT_DIR),
             name: location.name,
+            identity: identity_of(&row),
             row,
             lookups: 0,
             handles: 0,
@@ -360,6 +373,7 @@ impl Inode {
         });
         let state = self.state.lock();
         let mut attr = Attr::of(self.id, &state.row);
+        attr.identity = state.identity;
         if state.unlinked {
             attr.nlink = 0;
         }

@@ -38,6 +38,8 @@ pub(super) struct NodeRecord {
     gid: u32,
     #[prost(uint32, tag = "10")]
     nlink: u32,
+    #[prost(uint32, tag = "20")]
+    identity: u32,
 }
 
 impl NodeRecord {
@@ -93,6 +95,7 @@ impl Inode {
             uid: state.row.uid,
             gid: state.row.gid,
             nlink: state.row.nlink,
+            identity: state.identity,
         });
     }
 
@@ -100,6 +103,7 @@ impl Inode {
         let entry = Entry::new(self.parent().parent_id, &record.name, &self.attr(), None);
         let mut state = self.state.lock();
         (state.lookups, state.unlinked) = (record.lookups, record.is_unlinked);
+        state.identity = record.identity;
         let mut view = self.kernel_view.lock();
         view.in_layer = record.is_in_layer;
         // The lookup of another link would look like a move.
@@ -163,6 +167,9 @@ impl Inode {
         self.state.lock().is_detached = true;
         let ledger = &self.context.ledger;
         ledger.remove(Kind::Node, self.id);
+        if self.may_be_mapped() {
+            self.context.bases.forget(self.id);
+        }
         if self.failures.get().is_some() {
             ledger.remove(Kind::Failures, self.id);
         }

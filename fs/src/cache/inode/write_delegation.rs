@@ -64,6 +64,11 @@ impl Delegation {
         self.generation
     }
 
+    /// Returns a value that stays the same for as long as the mount gives up no bytes.
+    pub(crate) fn tenure(&self) -> (u64, u64) {
+        (self.generation, self.revoked)
+    }
+
     pub(crate) fn last_granted(&self) -> u64 {
         self.granted
     }

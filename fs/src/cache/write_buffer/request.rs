@@ -1,5 +1,6 @@
 //! A write, as the kernel requests it.
 
+use crate::cache::page_bases::PAGE;
 use crate::wire::WriteMode;
 
 /// The kernel splits a write after 256 pages. Each buffer of a `writev` can begin and end with an almost empty page, so
@@ -31,11 +32,24 @@ pub(crate) struct Write {
 }
 
 impl Write {
+    /// Returns the range that the kernel has named.
+    pub(crate) fn bytes(self) -> std::ops::Range<u64> {
+        self.offset..self.offset + self.length as u64
+    }
+
+    /// The kernel also splits a cached write after its first page, if it lacks the start of that page.
+    fn completes_cached_page(self) -> bool {
+        let is_aligned = |offset: u64| offset.is_multiple_of(PAGE as u64);
+        self.lock_owner.is_none() && !is_aligned(self.offset) && is_aligned(self.bytes().end)
+    }
+
     /// Returns whether the write appends, and whether a further part may follow.
     pub(crate) fn mode(self) -> WriteMode {
         match self.append {
             false => WriteMode::WriteThrough,
-            true if self.length > SPLIT_THRESHOLD => WriteMode::AppendPart,
+            true if self.length > SPLIT_THRESHOLD || self.completes_cached_page() => {
+                WriteMode::AppendPart
+            }
             true => WriteMode::Append,
         }
     }

@@ -13,6 +13,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ozone_macros::boxed_async;
 
 use crate::cache::handles::FileHandle;
 use crate::cache::inode::Inode;
@@ -30,6 +31,7 @@ tokio::task_local! {
     static IS_ABANDONED: ();
 }
 
+#[boxed_async]
 impl Invalidator {
     /// Runs the rest of a request whose killed caller has its reply.
     pub(crate) async fn without_caller<T>(request: impl Future<Output = T>) -> T {
@@ -96,6 +98,11 @@ impl Invalidator {
         let _populating = data.populating.lock().await;
         if let Some(content) = self.cacheable_content(inode) {
             inode.note_page_write();
+            inode.set_bases(
+                0..content.len() as u64,
+                &content,
+                Some(inode.foreign_index()),
+            );
             // No other handle is open, so no page is locked and the call cannot block.
             kernel.store_pages(inode.id, &content);
             // An invalidation may have ended in between.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use nix::libc;
 use ozone_client::ClientError;
+use ozone_macros::boxed_async;
 
 use crate::cache::handles::HandleTable;
 use crate::cache::handles::open::{Opened, is_writable};
@@ -35,6 +36,7 @@ pub(crate) struct Opener {
     flusher: Arc<Flusher>,
 }
 
+#[boxed_async]
 impl Opener {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
@@ -148,6 +150,7 @@ impl Opener {
         if inode.drop_handle() > 0 {
             return;
         }
+        inode.close_mappings();
         if let Some(data) = inode.data_if_any() {
             data.delegation.lock().end_append();
             data.end.lock().clear_padding();

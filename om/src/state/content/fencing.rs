@@ -2,6 +2,7 @@
 //!
 //! An inode has one stamp for its content and one for its attributes. Apply refuses a change if another client has set
 //! the stamp after the index in the change's token. Mounts send [`ozone_proto::BUFFERED`], which always passes.
+//! They compare the content stamp before they write mapped pages back.
 
 use ozone_proto::namespace::WriteStamp;
 use ozone_proto::om::Status;
@@ -17,10 +18,7 @@ pub(crate) fn check_and_stamp(
     command: &CommandContext,
 ) -> Result<()> {
     let (last, writer) = (stamp.unwrap_or_default(), first_id(command.session));
-    let foreign_index = match last.writer == writer {
-        true => last.foreign_index,
-        false => last.index,
-    };
+    let foreign_index = ozone_model::grants::foreign_index(last, writer);
     if token.is_some_and(|token| token < foreign_index) {
         return Err(OmError::refused(
             Status::Fenced,

@@ -1,11 +1,12 @@
 """Evaluates each input line and prints its value, "ok" for none, or the name of the error."""
-import errno, fcntl, os, signal, sqlite3, struct, sys, time
+import ctypes, errno, fcntl, mmap, os, signal, sqlite3, struct, sys, time
 
 TYPES = {"read": fcntl.F_RDLCK, "write": fcntl.F_WRLCK, "none": fcntl.F_UNLCK}
 FLOCK = {"read": fcntl.LOCK_SH, "write": fcntl.LOCK_EX, "none": fcntl.LOCK_UN}
 COMMANDS = {"fcntl": (fcntl.F_SETLK, fcntl.F_SETLKW), "ofd": (fcntl.F_OFD_SETLK, fcntl.F_OFD_SETLKW)}
 LAYOUT = "hhqqi4x"
 path = sys.argv[1]
+opened = []
 
 
 def start(flags=os.O_RDWR | os.O_CREAT):
@@ -68,6 +69,71 @@ def sql(statement, times=1):
     return row and row[0]
 
 
+def map_file():
+    global mapped
+    mapped = mmap.mmap(fd, 0)
+
+
+def store(at, text):
+    mapped[at:at + len(text)] = text.encode()
+
+
+def fill(first, row, syncs):
+    """Stores every second row."""
+    for at in range(first * len(row), len(mapped), 2 * len(row)):
+        store(at, row)
+        if syncs:
+            mapped.flush()
+
+
+class Wal:
+    def __init__(self):
+        connect()
+        self.close = database.close
+
+    def add(self):
+        for statement in "pragma journal_mode=wal", "create table if not exists t (n)", "insert into t values (1)":
+            sql(statement)
+        return sql("select count(*) from t")
+
+
+class Lmdb:
+    def __init__(self):
+        self.library, self.env, self.is_open = ctypes.CDLL("liblmdb.so.0"), ctypes.c_void_p(), False
+        self.call("env_create", ctypes.byref(self.env))
+
+    def call(self, name, *arguments):
+        if code := getattr(self.library, "mdb_" + name)(*arguments):
+            raise OSError(code, name)
+
+    def add(self):
+        if not self.is_open:
+            os.makedirs(path, exist_ok=True)
+            self.call("env_open", self.env, path.encode(), 0, 0o644)
+            self.is_open = True
+        transaction, table, key = ctypes.c_void_p(), ctypes.c_uint(), ctypes.create_string_buffer(os.urandom(16))
+        value, statistics = (ctypes.c_size_t * 2)(16, ctypes.addressof(key)), (ctypes.c_uint64 * 5)()
+        self.call("txn_begin", self.env, None, 0, ctypes.byref(transaction))
+        self.call("dbi_open", transaction, None, 0, ctypes.byref(table))
+        self.call("put", transaction, table, value, value, 0)
+        self.call("stat", transaction, table, statistics)
+        self.call("txn_commit", transaction)
+        return statistics[4]
+
+    def close(self):
+        self.library.mdb_env_close(self.env)
+
+
+def add_row(kind):
+    """Returns the number of rows. The database stays open, unless the call fails."""
+    opened[:] = opened or [kind()]
+    try:
+        return opened[0].add()
+    except Exception:
+        opened.pop().close()
+        raise
+
+
 def interrupt(*_):
     raise OSError(errno.EINTR, "interrupted")
 
@@ -78,4 +144,6 @@ for line in sys.stdin:
         value = eval(line)
     except OSError as error:
         value = "EDEADLK" if error.errno == errno.EDEADLK else errno.errorcode[error.errno]
+    except sqlite3.Error as error:
+        value = error
     print("ok" if value is None else value, flush=True)

@@ -1,6 +1,8 @@
 //! A new server continues a mount after a crash and in an upgrade.
 
+mod drafts;
 mod load;
+mod mappings;
 mod store;
 
 use std::fs::{self, File};

@@ -19,6 +19,7 @@ use crate::cache::inode::{Context, Inode, ROOT, ROOT_DIR};
 use crate::cache::invalidations::Invalidations;
 use crate::cache::leases::{Leases, RequestEpoch};
 use crate::cache::names::CachedName;
+use crate::cache::page_bases::PageBases;
 use crate::errno::{FsError, Result};
 use crate::ledger::{Kind, Ledger};
 use crate::wire;
@@ -46,6 +47,7 @@ impl InodeTable {
         };
         let context = Arc::new(Context {
             leases: leases.clone(),
+            bases: PageBases::new(ledger.clone()),
             ledger,
             appending: Default::default(),
         });

@@ -2,6 +2,7 @@
 
 use nix::errno::Errno;
 use nix::libc;
+use ozone_macros::boxed_async;
 
 use crate::errno::Result;
 use crate::host::caller::Caller;
@@ -10,6 +11,7 @@ use crate::vfs::holes::{self, EXTENTS_PER_REQUEST};
 use crate::vfs::live::io::FileIo;
 use crate::wire::{ByteRange, CommitRequest};
 
+#[boxed_async]
 impl FileIo {
     /// fallocate(2) with KEEP_SIZE, PUNCH_HOLE and ZERO_RANGE. An allocated range counts in `st_blocks`, and must
     /// fit into the free space and the quotas, but nothing is reserved for it.
@@ -69,6 +71,9 @@ impl FileIo {
         };
         let _resize = self.invalidator.begin_resize(caller, &file.inode).await;
         self.committer.commit(&file.inode, change, false).await?;
+        if zeros {
+            file.inode.punch_bases(range.offset..end);
+        }
         file.inode.await_pages().await;
         Ok(())
     }

@@ -1,0 +1,180 @@
+//! Keeps the [bases](crate::cache::page_bases) of a file that a program may have mapped for writing.
+//!
+//! FUSE reports no `mmap`, so that is each file from its first open with `O_RDWR`.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::cache::inode::Inode;
+use crate::cache::inode::end_of_file::Fills;
+use crate::cache::page_bases::{Merged, PAGE, Update, ZEROS, padded};
+use crate::cache::write_buffer::request::Write;
+
+/// So many bytes of an open file get copies before a second writer is known.
+const UNSHARED_COPIES: usize = 1 << 20;
+
+#[derive(Default)]
+pub(crate) struct Mappings {
+    /// No page in the kernel is older than this foreign index. `None` until the first use after a server of release 0.5.0.
+    index_at_open: Mutex<Option<u64>>,
+    /// The bytes that have entered the page cache since the open, or since the last write that bypassed it.
+    filled: AtomicUsize,
+    /// Number of writes whose bytes the kernel's pages may lack.
+    bypasses: AtomicU32,
+    /// Number of write-backs between their read and their write.
+    merges: AtomicU32,
+}
+
+/// Counts an operation until it is dropped.
+pub(crate) struct InProgress<'a>(&'a AtomicU32);
+
+impl<'a> InProgress<'a> {
+    fn new(count: &'a AtomicU32) -> Self {
+        count.fetch_add(1, Ordering::SeqCst);
+        Self(count)
+    }
+}
+
+impl Drop for InProgress<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+impl Mappings {
+    fn is_unchanged(&self, index: u64) -> bool {
+        *self.index_at_open.lock().get_or_insert(index) == index
+    }
+}
+
+impl Inode {
+    fn mappings(&self) -> Option<&Mappings> {
+        self.data_if_any()?.mappings.get()
+    }
+
+    pub(crate) fn may_be_mapped(&self) -> bool {
+        self.mappings().is_some()
+    }
+
+    /// Returns the *foreign index* of the cached row: the log index of another client's last change of the content.
+    pub(crate) fn foreign_index(&self) -> u64 {
+        let stamp = self.with_row(|row| row.content_stamp).unwrap_or_default();
+        ozone_client::model::grants::foreign_index(stamp, self.context.leases.session())
+    }
+
+    /// Follows each open. Returns false if the kernel must drop its pages, because they have no bases.
+    pub(crate) fn open_mappings(&self, can_store: bool) -> bool {
+        let begins = can_store && !self.may_be_mapped();
+        if begins || (self.may_be_mapped() && self.is_open_once()) {
+            self.restore_mappings(Some(self.foreign_index()));
+        }
+        !begins || self.page_fills() == Fills::default()
+    }
+
+    /// Returns the argument of [`Self::restore_mappings`] for the next server.
+    pub(crate) fn index_at_open(&self) -> Option<u64> {
+        *self.mappings()?.index_at_open.lock()
+    }
+
+    pub(crate) fn restore_mappings(&self, index_at_open: Option<u64>) {
+        let mappings = self.data().mappings.get_or_init(Mappings::default);
+        let mut index = mappings.index_at_open.lock();
+        *index = index_at_open.or(*index);
+    }
+
+    /// Follows the last release. The digests stay, as the kernel's pages do.
+    pub(crate) fn close_mappings(&self) {
+        if let Some(mappings) = self.mappings() {
+            mappings.filled.store(0, Ordering::Relaxed);
+            self.context.bases.forget_copies(self.id);
+        }
+    }
+
+    fn base_update(&self, index: Option<u64>, length: usize) -> Option<Update> {
+        let mappings = self.mappings()?;
+        let is_shared = !mappings.is_unchanged(self.foreign_index()) || self.has_other_writer();
+        let filled = mappings.filled.fetch_add(length, Ordering::Relaxed);
+        Some(Update {
+            ino: self.id,
+            index,
+            copies: is_shared || filled < UNSHARED_COPIES,
+            is_recorded: is_shared,
+        })
+    }
+
+    /// Records that the pages of `bytes` have `data`, and then zeros. `index` is the foreign index from before it was read.
+    pub(crate) fn set_bases(&self, bytes: Range<u64>, data: &[u8], index: Option<u64>) {
+        let Some(update) = self.base_update(index, data.len()) else {
+            return;
+        };
+        let (whole, mut rest) = data.split_at(data.len() / PAGE * PAGE);
+        self.context.bases.update(update, bytes.start, whole);
+        for offset in (bytes.start + whole.len() as u64..bytes.end).step_by(PAGE) {
+            let page = padded(std::mem::take(&mut rest));
+            self.context.bases.update(update, offset, &page);
+        }
+    }
+
+    /// Records that a system call has put `data` into the kernel's pages.
+    pub(crate) fn patch_bases(&self, offset: u64, data: &[u8]) {
+        if let Some(update) = self.base_update(Some(self.foreign_index()), data.len()) {
+            self.context.bases.update(update, offset, data);
+        }
+    }
+
+    /// Records a new hole. The kernel drops its whole pages, and clears its part of the others.
+    pub(crate) fn punch_bases(&self, hole: Range<u64>) {
+        let first_end = hole.start.next_multiple_of(PAGE as u64).min(hole.end);
+        let last_start = (hole.end - hole.end % PAGE as u64).max(first_end);
+        for (start, end) in [(hole.start, first_end), (last_start, hole.end)] {
+            self.patch_bases(start, &ZEROS[..(end - start) as usize]);
+        }
+    }
+
+    /// Whether the pages of a write-back may lack another client's change up to the foreign `index`.
+    pub(crate) fn are_pages_outdated(&self, write: Write, index: u64) -> bool {
+        self.mappings().is_some_and(|it| !it.is_unchanged(index))
+            && !self.context.bases.are_at(self.id, write.bytes(), index)
+    }
+
+    /// Whether pages may lack a write of this mount.
+    pub(crate) fn is_bypassed(&self) -> bool {
+        self.mappings()
+            .is_some_and(|it| it.bypasses.load(Ordering::SeqCst) > 0)
+    }
+
+    /// Whether a write under a delegation neither needs a merge nor disturbs one.
+    pub(crate) fn passes_unmerged(&self, write: Write) -> bool {
+        let needs_merge =
+            || self.is_bypassed() || self.are_pages_outdated(write, self.foreign_index());
+        self.mappings().is_none_or(|it| {
+            it.merges.load(Ordering::SeqCst) == 0 && !(write.from_mapping && needs_merge())
+        })
+    }
+
+    /// Begins a write that the pages may lack. The result must last until the kernel has dropped them.
+    pub(crate) fn begin_bypass(&self) -> Option<InProgress<'_>> {
+        let mappings = self.mappings()?;
+        mappings.filled.store(0, Ordering::Relaxed);
+        Some(InProgress::new(&mappings.bypasses))
+    }
+
+    /// Stops the admission of other writes until the result is dropped.
+    pub(crate) fn begin_merge(&self) -> Option<InProgress<'_>> {
+        self.mappings().map(|it| InProgress::new(&it.merges))
+    }
+
+    /// See [`crate::cache::page_bases::PageBases::merge`].
+    pub(crate) fn merge(
+        &self,
+        offset: u64,
+        written: &[u8],
+        stored: &[u8],
+        is_alone: bool,
+    ) -> Merged {
+        let bases = &self.context.bases;
+        bases.merge((self.id, offset), written, stored, is_alone)
+    }
+}
