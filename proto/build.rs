@@ -73,6 +73,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         // Every request is as large as the largest body.
         .boxed(".hadoop.ozone.CopyKeyPageRequest.page")
         .boxed(".hadoop.ozone.KeyArgs.checksum")
+        .boxed(".hadoop.ozone.KeyArgs.copyOf")
         .boxed(".ozone.namespace.InodeRow.checksum")
         .boxed(".ozone.namespace.InodeRow.lock")
         .boxed(".ozone.namespace.InodeRow.receipt")

@@ -21,6 +21,9 @@ pub enum OmError {
     /// A refusal that lasts until mounts have returned their reservations.
     #[error("{0}")]
     Reserved(String, Box<ReservationRecall>),
+    /// A refusal because of an open file. The leader repeats the request for a while, because mounts report closes late.
+    #[error("{1}")]
+    StillOpen(Status, String),
     /// The database failed or is corrupt. During apply, this stops the replica.
     #[error("om.db: {0}")]
     Storage(String),
@@ -41,6 +44,9 @@ pub enum OmError {
     /// Admission has turned the request away before it had an effect.
     #[error(transparent)]
     Busy(#[from] ozone_common::admission::Busy),
+    /// The user database of this host has failed.
+    #[error("the OM {0}")]
+    UserDatabase(#[from] ozone_common::caller::LookupError),
     /// A request to SCM failed.
     #[error("SCM: {0}")]
     Scm(String),
@@ -74,22 +80,27 @@ impl OmError {
 
     /// Returns whether this is a deterministic outcome of the request. Callers must propagate all other errors.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Refused { .. } | Self::Reserved(..))
+        matches!(
+            self,
+            Self::Refused { .. } | Self::Reserved(..) | Self::StillOpen(..)
+        )
     }
 
     /// The protocol code of this error.
     pub fn status(&self) -> Status {
         match self {
-            Self::Refused { status, .. } => *status,
+            Self::Refused { status, .. } | Self::StillOpen(status, _) => *status,
             Self::Reserved(..) => Status::QuotaReserved,
             Self::NotLeader { .. } => Status::NotLeader,
             Self::Busy(_) => Status::Busy,
             Self::Scm(_) | Self::Datanode(_) => Status::KeyAllocationError,
             Self::Raft(ozone_raft::RaftError::ReadOnly(_)) => Status::InternalError,
             Self::Raft(_) => Status::RatisError,
-            Self::Storage(_) | Self::Inconsistent(_) | Self::NotInMemory | Self::Start(_) => {
-                Status::InternalError
-            }
+            Self::Storage(_)
+            | Self::Inconsistent(_)
+            | Self::NotInMemory
+            | Self::Start(_)
+            | Self::UserDatabase(_) => Status::InternalError,
         }
     }
 

@@ -229,6 +229,7 @@ pub(crate) fn to_s3_error(error: ClientError) -> S3Error {
         S::QuotaExceeded | S::QuotaError => {
             return custom("QuotaExceeded", StatusCode::FORBIDDEN, message);
         }
+        S::KeyUnderLeaseSoftLimitPeriod => C::OperationAborted,
         S::AtomicWriteConflict => C::ConditionalRequestConflict,
         S::AccessDenied | S::PermissionDenied | S::ReadOnly => C::AccessDenied,
         S::MalformedPolicy => C::MalformedPolicy,

@@ -2,7 +2,7 @@
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use ozone_client::ofs::Times;
+use ozone_client::ofs::{OfsError, Times};
 
 use super::error::{BackendError, FsError, Result};
 use super::item::Item;
@@ -56,7 +56,15 @@ pub(super) async fn touchz(run: &mut Run<'_>, words: Vec<String>) -> Result<()> 
             Some(status) if status.length > 0 => {
                 Err(FsError::path(&item.text, "Not a zero-length file"))
             }
-            _ => create(&item).await,
+            // A mount may have it open, so it keeps its inode.
+            Some(_) => {
+                let times = Times {
+                    modified_ms: Some(now_ms()),
+                    accessed_ms: None,
+                };
+                touch_one(&item, times).await
+            }
+            None => create(&item).await,
         };
         if let Err(error) = done {
             run.report_error(error).await?;
@@ -65,13 +73,16 @@ pub(super) async fn touchz(run: &mut Run<'_>, words: Vec<String>) -> Result<()> 
     Ok(())
 }
 
-/// Creates an empty file. The parent directory must exist.
+/// Creates an empty file, and replaces none that has appeared since the lookup. The parent directory must exist.
 async fn create(item: &Item) -> Result<()> {
-    if !item.exists() && !item.parent_exists().await? {
+    if !item.parent_exists().await? {
         return Err(item.missing_with_uri());
     }
     let nothing = Box::pin(tokio::io::empty());
-    let created = item.system.write(&item.path, nothing, true).await;
+    let created = item.system.write(&item.path, nothing, false).await;
+    if matches!(created, Err(BackendError::Ofs(OfsError::Exists))) {
+        return Ok(());
+    }
     created.map_err(|error| error.at(&item.text))
 }
 

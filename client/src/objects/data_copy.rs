@@ -5,7 +5,8 @@ use std::ops::Range;
 use ozone_model::Redundancy;
 use ozone_proto::bucket::GDPR_FLAG;
 use ozone_proto::hdds::KeyValue;
-use ozone_proto::om::{CopyKeyResponse, KeyInfo};
+use ozone_proto::om::{CopiedKey, CopyKeyResponse, KeyInfo};
+use ozone_proto::version;
 
 use super::multipart::CopyFrom;
 use super::s3::{ETAG, S3Key};
@@ -27,6 +28,7 @@ impl Objects {
     ) -> Result<CopyKeyResponse> {
         let (source, upload) = self.transfer(from, None, to, replication).await?;
         let etag = source.etag().to_owned();
+        key.copy_of = namesake(from.name.key, &source, to);
         key.etag = Some(etag.clone());
         key.checksum = key.checksum.or_else(|| source.checksum().cloned());
         key.parts = source.parts().to_vec();
@@ -48,10 +50,14 @@ impl Objects {
         to: KeyName<'_>,
         (id, number, digests): (&str, u32, &S3Key),
     ) -> Result<u64> {
-        let (_, upload) = self
+        let (source, upload) = self
             .transfer(from, range, to, Redundancy::of_upload_id(id))
             .await?;
-        upload.put_part(id, number, digests).await?;
+        let part = S3Key {
+            copy_of: namesake(from.name.key, &source, to),
+            ..digests.clone()
+        };
+        upload.put_part(id, number, &part).await?;
         Ok(self.data.now_ms())
     }
 
@@ -81,6 +87,18 @@ impl Objects {
         }
         Ok((source, upload))
     }
+}
+
+/// Describes `source` if it may be the current version of `to`. Only the OM can tell, because a bucket may be a link.
+pub(super) fn namesake(from: &str, source: &KeyInfo, to: KeyName<'_>) -> Option<Box<CopiedKey>> {
+    let inode = source.inode.as_ref()?;
+    let is_current = inode.row.as_ref()?.noncurrent_key().is_none();
+    let (bucket_id, etag) = (
+        inode.r#ref.as_ref()?.dir?.bucket_id,
+        source.etag().to_owned(),
+    );
+    (is_current && version::split(from).0 == to.key)
+        .then(|| Box::new(CopiedKey { bucket_id, etag }))
 }
 
 fn pair(pair: KeyValue) -> (String, String) {

@@ -128,6 +128,7 @@ impl Objects {
                 .then_some(super::s3::GENERATION_ABSENT)
                 .or(new.if_generation),
             expected_object_id: new.if_object,
+            copy_of: original.and_then(|it| super::data_copy::namesake(&it.key_name, it, name)),
             tags: new.tags.clone(),
             ..name.args_with(new.replication)
         };

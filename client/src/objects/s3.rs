@@ -6,8 +6,8 @@ use ozone_proto::namespace::{AclEntry, ObjectChecksum, PartRun};
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
-    DeleteKeyRequest, DeleteObjectsRequest, GetKeyInfoRequest, GetS3SecretRequest, KeyArgs,
-    KeyInfo, ListObjectsRequest, ListObjectsResponse, LookupS3SecretRequest,
+    CopiedKey, DeleteKeyRequest, DeleteObjectsRequest, GetKeyInfoRequest, GetS3SecretRequest,
+    KeyArgs, KeyInfo, ListObjectsRequest, ListObjectsResponse, LookupS3SecretRequest,
     LookupS3SecretResponse, PutKeyRequest, PutKeyResponse, ReadKeyRequest, RevokeS3SecretRequest,
     SetS3SecretRequest, SignOutRequest,
 };
@@ -47,6 +47,8 @@ pub struct S3Key {
     pub if_absent: bool,
     /// Write only if the key exists with this ETag. `*` matches any.
     pub if_match: Option<String>,
+    /// Set if the content is that of a key with the same name. The OM then refuses to lose the writes of a mount.
+    pub copy_of: Option<Box<CopiedKey>>,
 }
 
 /// Selects one page of an S3 listing.
@@ -110,6 +112,7 @@ impl S3Key {
             exact_acl: self.acls.is_some().then_some(true),
             expected_data_generation: self.if_absent.then_some(GENERATION_ABSENT),
             expected_e_tag: self.if_match.clone(),
+            copy_of: self.copy_of.clone(),
             ..args
         }
     }

@@ -9,16 +9,17 @@ use ozone_proto::namespace::{
     AssignmentRow, BackfillRow, BlockRefRow, BlockRow, BucketLocksRow, BucketRow, BucketRules,
     ClockRow, ConversionRow, DelegationToken, DeletedRow, DraftRow, ExtentSegment, FileLocksRow,
     FragmentedRow, FreedBlockRow, GarbageTotals, HeldRow, InodeRef, InodeRow, JournalBlock,
-    JournalRow, LocationRow, MoveRecords, MultipartRow, OpenBlockRow, OpenKeyRow, OrphanRow,
-    OwnerUsage, PackQueueRow, PartRow, RelocationRow, RetryCacheClientRow, RetryCacheRow,
-    S3SecretRow, SessionRow, SnapshotRow, TrimRow, UnconvertedRow, UserRow, VolumeRow,
-    WriteLeaseRow, WrittenRow,
+    JournalRow, KeptDraftRow, LoanRow, LocationRow, MoveRecords, MultipartRow, OpenBlockRow,
+    OpenKeyRow, OrphanRow, OwnerUsage, PackQueueRow, PartRow, PrefixRow, RelocationRow,
+    RetryCacheClientRow, RetryCacheRow, S3SecretRow, SessionRow, SnapshotRow, TrimRow,
+    UnconvertedRow, Usage, UserRow, VolumeRow, WriteLeaseRow, WrittenRow,
 };
-use ozone_proto::restore::RestoreJob;
+use ozone_proto::restore::{Departure, RestoreJob};
 use ozone_proto::settings::BucketSetting;
 
 use crate::keys::binary::*;
 use crate::keys::decimal::*;
+use crate::keys::drafts::*;
 use crate::keys::named::*;
 use crate::values::{Counter, VolumeName};
 
@@ -49,6 +50,8 @@ pub const HELD: Table<HeldKey, HeldRow> = Table::new(META.name);
 pub const WRITTEN: Table<WrittenKey, WrittenRow> = Table::new(META.name);
 /// The space of each version for which a newer one is charged.
 pub const VERSION_CREDIT: Table<VersionCreditKey, Counter> = Table::new(META.name);
+/// The sums of the charges in [`ORPHAN`].
+pub const UNLINKED: Table<UnlinkedKey, Usage> = Table::new(META.name);
 /// The wrapped keys of encryption at rest.
 pub const NAMED_KEY: Table<NamedKeyId, NamedKey> = Table::new(META.name);
 /// Delegation tokens.
@@ -81,8 +84,10 @@ pub const BUCKET_ID: Table<BucketIdKey, BucketKey> = Table::new("bucketIdTable")
 pub const DIRECTORY: Table<ChildKey, InodeRow> = Table::new("directoryTable");
 /// Directories by id, with their usage and quotas.
 pub const DIRECTORY_ID: Table<InodeKey, LocationRow> = Table::new("directoryIdTable");
-/// The locations of buckets, of the inodes in buckets with directories, and of other keys that have blocks.
+/// The locations of buckets, and of the inodes in them.
 pub const LOCATION: Table<LocationKey, InodeRef> = Table::new("locationTable");
+/// The locations and times of the directories in object stores.
+pub const PREFIX: Table<PrefixKey, PrefixRow> = Table::new(LOCATION.name());
 /// The entries that are not directories.
 pub const FILE: Table<ChildKey, InodeRow> = Table::new("fileTable");
 /// The keys of object-store buckets.
@@ -104,6 +109,8 @@ pub const DELETED_DIRECTORY: Table<InodeKey, DeletedRow> = Table::queue("deleted
 
 /// The extent maps that are too large for the row of their file.
 pub const EXTENT: Table<ExtentKey, ExtentSegment> = Table::new("extentTable");
+/// The files that borrow parts of those maps, and their lenders.
+pub const LOAN: Table<LoanKey, LoanRow> = Table::new(LINK.name());
 /// The data of inline extents.
 pub const INLINE: Table<InlineKey, Raw> = Table::blobs("inlineTable");
 /// Files with inline extents.
@@ -151,6 +158,8 @@ pub const UNCONVERTED_DUE: Table<UnconvertedDueKey, ()> = Table::queue(PACKING_Q
 pub const ASSIGNMENT: Table<AssignmentKey, AssignmentRow> = Table::queue(PACKING_QUEUE.name());
 /// The names of the drafts in [`INODE`], and of emptied directories. Most rows last for moments.
 pub const DRAFT: Table<DraftKey, DraftRow> = Table::queue(PACKING_QUEUE.name());
+/// The abandoned drafts, in [`INODE`] or in [`ORPHAN`].
+pub const KEPT_DRAFT: Table<KeptDraftKey, KeptDraftRow> = Table::new(META.name);
 /// The state of conversion in each bucket.
 pub const CONVERSION: Table<ConversionKey, ConversionRow> = Table::new(META.name);
 
@@ -171,6 +180,10 @@ pub const RELOCATION_BY_BLOCK: Table<RelocationByBlockKey, ()> = Table::queue(PA
 pub const RESURVEY: Table<ResurveyKey, Raw> = Table::queue(PACKING_QUEUE.name());
 /// The changed names and inodes of buckets with snapshots. The row is true if the first change was the creation.
 pub const CHANGE_LOG: Table<ChangeLogKey, bool> = Table::queue("changeLogTable");
+/// The last inodes of the removed names that a snapshot may have.
+pub const DEPARTURE: Table<DepartureKey, Departure> = Table::queue(PACKING_QUEUE.name());
+/// The same names, the oldest first.
+pub const DEPARTURE_ORDER: Table<DepartureOrderKey, ()> = Table::queue(PACKING_QUEUE.name());
 /// The current or last job that copies a snapshot to each bucket.
 pub const RESTORE: Table<RestoreKey, RestoreJob> = Table::new(META.name);
 /// The live object ids of the hard-linked inodes that running jobs have met.

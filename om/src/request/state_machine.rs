@@ -92,7 +92,10 @@ fn apply_one(
         cursor.reload_epoch(rows)?;
     }
     let encoded = Bytes::from(response.encode_to_vec());
-    if response.mispredicted() || response.status() == Status::QuotaReserved {
+    if response.mispredicted()
+        || response.awaits_close()
+        || response.status() == Status::QuotaReserved
+    {
         // The leader proposes the same call again.
         return Ok(encoded);
     }

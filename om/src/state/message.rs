@@ -65,6 +65,7 @@ pub(crate) fn build_response(
             match error {
                 OmError::NotLeader { leader } => response.leader_om_node_id = leader,
                 OmError::Reserved(_, recall) => response.reservation_recall = Some(*recall),
+                OmError::StillOpen(..) => response.awaits_close = Some(true),
                 _ => {}
             }
         }

@@ -41,13 +41,45 @@ pub enum Feature {
     GroupBits,
     /// The row of a key lists the console sessions that have signed out.
     SignOuts,
+    /// Abandoned drafts are kept.
+    KeptDrafts,
+    /// Each directory of an object store has a row, and each key and draft has a location.
+    PrefixIndex,
+    /// A default ACL replaces the umask of a mount in object stores too.
+    DefaultAclOverUmask,
+    /// The copy that takes the place of an object borrows its map.
+    BorrowedMaps,
+    /// A rename drops the version that its mount has just created, and a batch makes one version of a file.
+    TemporaryVersions,
+    /// Orphans count against quotas.
+    ChargedOrphans,
+    /// Copies onto themselves and conditional deletions respect the writers of a file.
+    GuardedRewrites,
+    /// Clones and restores keep the `Last-Modified` of their snapshot, and departures are recorded.
+    KeptDates,
+    /// An upload gets the modification time that its metadata names.
+    UploadedTimes,
+    /// The target of a mirror hides a noncurrent version whose successor is missing.
+    ProvisionalMarkers,
 }
 
 impl Feature {
     /// Returns the first layout with this feature. Logs hold these numbers, so they never change.
     pub const fn layout(self) -> LayoutVersion {
         LayoutVersion(match self {
-            Self::CopiedAclBits | Self::GroupBits | Self::SignOuts => 18,
+            Self::CopiedAclBits
+            | Self::BorrowedMaps
+            | Self::TemporaryVersions
+            | Self::GroupBits
+            | Self::SignOuts
+            | Self::KeptDrafts
+            | Self::PrefixIndex
+            | Self::DefaultAclOverUmask
+            | Self::ChargedOrphans
+            | Self::GuardedRewrites
+            | Self::KeptDates
+            | Self::UploadedTimes
+            | Self::ProvisionalMarkers => 18,
         })
     }
 }

@@ -103,5 +103,5 @@ impl WriteLeaseWatch {
 
 fn exceeds_quota(rows: &impl Rows, dir: &DirRef) -> Result<bool> {
     let mut quotas = limits::above(rows, dir)?.into_iter();
-    Ok(quotas.any(|(quota, used)| quota.space.is_some_and(|limit| used.amount().space > limit)))
+    Ok(quotas.any(|(quota, used, _)| quota.space.is_some_and(|limit| used.amount().space > limit)))
 }

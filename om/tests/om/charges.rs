@@ -34,6 +34,8 @@ impl Rig {
         om.default_replication = Some(Redundancy::THREE.into());
         object_store(&mut om);
         let session = om.open_session();
+        // No leader releases the replaced files here, which count while a mount holds them.
+        om.edit(tables::SESSION, |_, row| row.without_leases = true);
         Self {
             om,
             session,

@@ -1,6 +1,7 @@
 //! The OM's state machine, driven by its commands, on a real database.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod abandoned_drafts;
 mod batch;
 mod bounds;
 mod bucket_ids;
@@ -25,8 +26,10 @@ mod object_view;
 mod objects;
 mod old_rows;
 mod open_keys;
+mod orphans;
 mod other_cluster;
 mod preconditions;
+mod prefixes;
 mod privileges;
 mod quotas;
 mod request_checks;
@@ -34,6 +37,7 @@ mod requests;
 mod snapshots;
 mod state;
 mod support;
+mod temporary_versions;
 mod upload_reservations;
 mod versions;
 mod wire;

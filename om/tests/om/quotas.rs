@@ -35,7 +35,11 @@ fn usage(om: &Om, key: &str) -> Usage {
 pub(crate) fn raise_mode(om: &mut Om, mode: QuotaMode) {
     let row = namespace::bucket(&*om.state.store().unwrap(), "vol", "bucket").unwrap();
     let (root, mode) = (Some(namespace::bucket_root(&row)), mode.into());
-    om.call(Body::LimitBucket(LimitBucketRequest { root, mode }));
+    om.call(Body::LimitBucket(LimitBucketRequest {
+        root,
+        mode,
+        ..Default::default()
+    }));
 }
 
 /// Sets the quota of a directory, or of the bucket for an empty key.
@@ -206,7 +210,7 @@ fn random_change(om: &Om, root: DirRef, rng: &mut StdRng) -> Body {
     }
 }
 
-fn corrections(om: &Om, root: DirRef) -> Vec<Correction> {
+pub(crate) fn corrections(om: &Om, root: DirRef) -> Vec<Correction> {
     let mut found = Vec::new();
     let mut report = |correction| {
         found.extend(correction);

@@ -285,7 +285,12 @@ impl Om {
     }
 
     pub(crate) fn purge(&mut self) {
+        self.purge_except(Vec::new());
+    }
+
+    pub(crate) fn purge_except(&mut self, open: Vec<OpenHolders>) {
         let request = PurgeRequest {
+            holders: open,
             deleted_rows: self.keys(tables::DELETED),
             deleted_dirs: self.keys(tables::DELETED_DIRECTORY),
             limit: 1000,

@@ -74,6 +74,7 @@ impl Gateway {
             bucket_owner_grants: grants::of_bucket_owner(&request.headers),
             if_absent,
             if_match,
+            copy_of: None,
         };
         let put = upload.put(key).await.map_err(to_s3_error)?;
         received.etag = put.etag.unwrap_or(received.etag);

@@ -444,10 +444,35 @@ fn the_bytes_of_an_open_file_in_an_object_store_keep_their_quota_from_other_writ
     let mut abandoned = File::create(elsewhere.join("abandoned")).unwrap();
     abandoned.write_all(&vec![1; 2 * MIB as usize]).unwrap();
     fs::remove_file(elsewhere.join("abandoned")).unwrap();
-    assert_eq!(fill(&store.join("next"), 1 << 20), 3 * MIB);
-    abandoned
-        .write_all(b"an unlinked file needs no quota")
-        .unwrap();
+    assert_eq!(fill(&store.join("next"), 1 << 20), MIB);
+    assert_eq!(errno(abandoned.write_all(b"more")), Errno::EDQUOT);
+    drop(abandoned);
+    assert_eq!(fill(&store.join("last"), 1 << 20), 2 * MIB);
+}
+
+#[test]
+fn an_unlinked_file_takes_quota_until_its_close() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    for (name, limited) in [
+        ("whole", "bucket setquota vol/whole"),
+        ("part", "key setquota vol/part/home"),
+    ] {
+        let home = cluster.bucket("vol", name).join("home");
+        fs::create_dir_all(home.join("tmp")).unwrap();
+        cluster.sh(&format!("{limited} --space-quota 24MB"));
+        let (mut spill, piece) = (
+            File::create(home.join("tmp/spill")).unwrap(),
+            vec![1; MIB as usize],
+        );
+        spill.write_all(&piece).unwrap();
+        fs::remove_dir_all(home.join("tmp")).unwrap();
+        (1..24).for_each(|_| spill.write_all(&piece).unwrap());
+        assert_eq!(errno(spill.write_all(&piece)), Errno::EDQUOT);
+        spill.sync_all().unwrap();
+        assert_eq!(statvfs(&home).unwrap().blocks_available(), 0);
+        drop(spill);
+        assert_eq!(fill(&home.join("next"), 1 << 20), 24 * MIB);
+    }
 }
 
 #[test]

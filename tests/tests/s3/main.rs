@@ -18,6 +18,7 @@ mod lifecycle;
 mod object_lock;
 mod object_store;
 mod om_calls;
+mod open_files;
 mod read_ahead;
 mod refusals;
 mod retries;

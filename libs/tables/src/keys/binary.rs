@@ -16,6 +16,9 @@ binary_keys! {
     /// An inode, or with [`BucketId::NONE`] a bucket. The object id comes first, because a file handle has no bucket.
     struct LocationKey { object: ObjectId, bucket: BucketId }
 
+    /// A directory of an object store. It begins and ends like a [`LocationKey`], and no object has its `number`.
+    struct PrefixKey { number: u64, id: u64, bucket: BucketId }
+
     /// One name of an inode that has several.
     struct LinkKey { file: FileId, directory: ObjectId, name: Vec<u8> }
 
@@ -23,6 +26,8 @@ binary_keys! {
     struct VersionKey { space: VersionSpace<0xfe>, name: SortedName, time_ms: NewestFirst }
     /// A key whose null version is such an entry.
     struct NullVersionKey { space: VersionSpace<0xff>, name: Vec<u8> }
+    /// A file of an object store that has lent or borrowed a map.
+    struct LoanKey { space: VersionSpace<0xfd>, object: ObjectId }
     /// The extents that begin in one segment of a file.
     struct ExtentKey { file: FileId, segment: u64 }
 
@@ -59,9 +64,6 @@ binary_keys! {
     /// A bucket whose files are being assigned a new redundancy.
     struct AssignmentKey tag(&9u64.to_be_bytes()) { bucket: BucketId }
 
-    /// A name that only mounts see in an object store.
-    struct DraftKey tag(&10u64.to_be_bytes()) { bucket: BucketId, name: Vec<u8> }
-
     /// The relocations in one segment of a file that belong to its reference to `block` with this `birth`.
     struct RelocationKey tag(&20u64.to_be_bytes()) { file: FileId, segment: u64, block: BlockId, birth: u64 }
 
@@ -93,6 +95,9 @@ binary_keys! {
 
     /// A noncurrent version that shares blocks with the next newer one.
     struct VersionCreditKey tag(b"#VERSIONCREDIT/") { file: FileId }
+
+    /// The root of a bucket, or a directory with a quota, for which orphans count.
+    struct UnlinkedKey tag(b"#UNLINKED/") { directory: FileId }
 
     /// A file with a write lease.
     struct WriteLeaseKey tag(b"#WRITELEASE/") { file: FileId }
@@ -146,6 +151,12 @@ binary_keys! {
 
     /// A change by the command `index`, or by a later one before the next snapshot.
     struct ChangeLogKey { bucket: BucketId, index: u64, entry: ChangeLogEntry }
+
+    /// A removed name in a bucket with snapshots.
+    struct DepartureKey tag(&63u64.to_be_bytes()) { bucket: BucketId, directory: ObjectId, name: Vec<u8> }
+
+    /// The same, under the command that has removed it.
+    struct DepartureOrderKey tag(&64u64.to_be_bytes()) { bucket: BucketId, index: u64, directory: ObjectId, name: Vec<u8> }
 
     /// An orphan of a session. The bucket comes last, because sessions release files by object id.
     struct SessionOrphanKey { session: SessionId, object: ObjectId, bucket: BucketId }
@@ -267,10 +278,10 @@ impl VersionKey {
     }
 }
 
-impl DraftKey {
-    /// The key or prefix `name` in the bucket of `dir`.
-    pub fn of(dir: &DirRef, name: &[u8]) -> Self {
-        Self::new(dir.bucket(), name.to_vec())
+impl LoanKey {
+    /// The key of a file.
+    pub fn of(file: FileId) -> Self {
+        Self::new(VersionSpace(file.bucket), file.object)
     }
 }
 
@@ -285,6 +296,13 @@ impl LocationKey {
     /// Selects the inodes with this id in all buckets, the oldest bucket first.
     pub fn of_object(object: ObjectId) -> Keys<Self> {
         select(object)
+    }
+}
+
+impl PrefixKey {
+    /// Selects the directories that have this inode number.
+    pub fn with_number(number: u64) -> Keys<Self> {
+        select(number)
     }
 }
 
@@ -339,6 +357,13 @@ impl UnconvertedDueKey {
     /// Selects one queue, the oldest entry first.
     pub fn in_queue(urgency: Urgency) -> Keys<Self> {
         select(urgency)
+    }
+}
+
+impl UnlinkedKey {
+    /// Selects the directories of a bucket.
+    pub fn in_bucket(bucket: BucketId) -> Keys<Self> {
+        select(bucket)
     }
 }
 
@@ -493,6 +518,13 @@ impl Part for ChangeLogEntry {
             (Self::INODE, object) => Some(Self::Inode(object)),
             _ => None,
         }
+    }
+}
+
+impl DepartureOrderKey {
+    /// Selects the departures of a bucket, the oldest first.
+    pub fn in_bucket(bucket: BucketId) -> Keys<Self> {
+        select(bucket)
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dashmap::DashMap;
+use dashmap::{DashMap, DashSet};
 use ozone_common::metric::{LATENCY_BOUNDS, MOUNT_CALLS};
 use ozone_proto::namespace::{DirRef, InodeRef, MountCounts};
 
@@ -84,6 +84,8 @@ impl Drop for OpenAttempt<'_> {
 #[derive(Default)]
 pub struct OpenFiles {
     holders: DashMap<u64, BTreeSet<u64>>,
+    /// The sessions and inodes of the holds that may be for writing. An announcement does not tell, so all of its files are.
+    writers: DashSet<(u64, u64)>,
     /// By session and inode. Locked before the other maps.
     attempts: DashMap<(u64, u64), Attempts>,
     sessions: DashMap<u64, SessionState>,
@@ -95,6 +97,7 @@ impl OpenFiles {
     /// Starts a leader's term: clears all state, and awaits an announcement from each of `sessions`.
     pub fn reset(&self, sessions: impl IntoIterator<Item = (u64, Bytes)>, now: Duration) {
         self.holders.clear();
+        self.writers.clear();
         self.locations.clear();
         self.sessions.clear();
         for (id, client) in sessions {
@@ -279,6 +282,7 @@ impl OpenFiles {
     }
 
     fn release_all(&self, session: u64) {
+        self.writers.retain(|(writer, _)| *writer != session);
         self.holders.retain(|_, held| {
             held.remove(&session);
             !held.is_empty()
@@ -360,8 +364,31 @@ impl OpenFiles {
         }
     }
 
-    /// Records an open by `session`.
+    /// Records an open by `session`, which may be for writing.
     pub fn opened(&self, session: u64, object: u64) {
+        self.add_writer(session, object);
+        self.opened_for_reading(session, object);
+    }
+
+    /// Marks the session's hold as one for writing, until its last close.
+    pub(crate) fn add_writer(&self, session: u64, object: u64) {
+        if session != 0 {
+            self.writers.insert((session, object));
+        }
+    }
+
+    /// Whether a mount among `holders` has or may have the inode open for writing.
+    pub(crate) fn may_have_writer(&self, object: u64, holders: &[u64]) -> bool {
+        holders.iter().any(|session| {
+            let writes = self.writers.contains(&(*session, object));
+            let state = self.sessions.get(session);
+            state.is_some_and(|it| {
+                !it.only_downloads && !it.is_stale && (writes || it.may_have_all_open())
+            })
+        })
+    }
+
+    pub(crate) fn opened_for_reading(&self, session: u64, object: u64) {
         let _locked = self
             .attempts
             .entry((session, object))
@@ -378,6 +405,7 @@ impl OpenFiles {
 
     /// Records the session's last close of the inode.
     pub fn released(&self, session: u64, object: u64) {
+        self.writers.remove(&(session, object));
         let last = self.holders.get_mut(&object).is_some_and(|mut held| {
             held.remove(&session);
             held.is_empty()

@@ -2,7 +2,7 @@
 
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::om::{DeleteBucketRequest, DeleteBucketResponse, Status};
-use ozone_tables::{BucketIdKey, BucketKey, HeldKey, RestoreKey, RulesKey};
+use ozone_tables::{BucketIdKey, BucketKey, HeldKey, KeptDraftKey, RestoreKey, RulesKey};
 
 use super::create::adjust_bucket_count;
 use crate::access::rights::{Access, Right};
@@ -12,10 +12,10 @@ use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, W
 use crate::ops::snapshot::restore::clone;
 use crate::state::apply::Apply;
 use crate::state::namespace::cursor::{Order, TreeCursor};
-use crate::state::namespace::{self, implied};
+use crate::state::namespace::{self, implied, kept_drafts};
 use crate::state::snapshots;
 use crate::state::target::Target;
-use crate::state::usage::users;
+use crate::state::usage::{unlinked, users};
 use crate::state::{assignment, bucket_settings};
 use crate::tables;
 
@@ -95,6 +95,9 @@ pub fn delete(apply: &mut Apply<'_>, volume_name: &str, name: &str) -> Result<()
     let bucket = namespace::bucket_entry(apply, volume_name, name)?;
     if !namespace::is_link(&bucket) {
         check_empty(apply, &bucket)?;
+        let root = namespace::bucket_root(&bucket);
+        kept_drafts::delete_all(apply, &root, &KeptDraftKey::with_prefix(&root, b""))?;
+        unlinked::check_closed(apply, &bucket)?;
     }
     remove(apply, &bucket)
 }
@@ -131,9 +134,14 @@ fn check_empty(apply: &Apply<'_>, bucket: &BucketRow) -> Result<()> {
         let hint = bucket
             .versioning
             .map_or("", |_| ": delete all versions and delete markers too");
+        let kept = KeptDraftKey::with_prefix(&namespace::bucket_root(bucket), b"");
+        let drafts = match tables::KEPT_DRAFT.any(apply, &kept)? {
+            true => "; `ozone sh draft list` shows the files that only mounts see",
+            false => "",
+        };
         return Err(OmError::refused(
             Status::BucketNotEmpty,
-            format!("Bucket {name} is not empty{hint}"),
+            format!("Bucket {name} is not empty{hint}{drafts}"),
         ));
     }
     if tables::MULTIPART_INFO.any(apply, &BucketKey::new(volume_name, name).uploads(""))? {

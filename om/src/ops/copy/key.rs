@@ -1,7 +1,9 @@
 //! CopyKey: copies a live key in one command. A copy onto itself keeps the content and updates the metadata.
 
+use std::borrow::Cow;
+
 use ozone_proto::namespace::{DirRef, InodeRow, RequestFacts};
-use ozone_proto::om::{CopyKeyRequest, CopyKeyResponse, KeyArgs, OzoneAclInfo};
+use ozone_proto::om::{CopiedKey, CopyKeyRequest, CopyKeyResponse, KeyArgs, OzoneAclInfo};
 use ozone_proto::version;
 use ozone_tables::FileId;
 
@@ -12,6 +14,7 @@ use crate::access::{new_objects, policy};
 use crate::error::Result;
 use crate::ops::key::commit::{put, with_content};
 use crate::ops::key::create::{check_path, new_inode};
+use crate::ops::key::writers;
 use crate::ops::multipart;
 use crate::ops::operation::{
     Content, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
@@ -22,7 +25,7 @@ use crate::state::arrival;
 use crate::state::content::{etag, fencing};
 use crate::state::encryption;
 use crate::state::lifecycle;
-use crate::state::namespace::{self, StoredInode, key_path, versions};
+use crate::state::namespace::{self, Slot, StoredInode, drafts, key_path, versions};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
 use crate::state::{limits, snapshots};
@@ -86,9 +89,7 @@ impl WriteOperation for CopyKeyRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        let replaced = ctx.leader.key(&self.key_args).await?;
-        self.key_args.holders = ctx.begin_unlink(replaced);
-        Ok(())
+        writers::prepare(&mut self.key_args, ctx).await
     }
 
     fn lease_effects(&self) -> LeaseEffects {
@@ -115,7 +116,8 @@ fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyRespo
     let (from, to) = (&request.source, &request.key_args);
     let (file, source) = source(from, apply)?;
     if to.multipart_upload_id.is_some() {
-        multipart::put_copy(request, &source.row, apply, |apply, range, part| {
+        let request = as_rewrite(request, file, apply)?;
+        multipart::put_copy(&request, &source.row, apply, |apply, range, part| {
             page::share_all(apply, (file, &source.row), range, (part, 0))
         })?;
         return reply(to, None, apply);
@@ -132,9 +134,34 @@ fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyRespo
     {
         update_metadata(request, source, apply)?
     } else {
-        copy(request, (file, &source.row), apply)?
+        let request = as_rewrite(request, file, apply)?;
+        copy(&request, (file, &source.row), apply)?
     };
     reply(to, Some(&row), apply)
+}
+
+/// Marks the request as a [rewrite](writers) if its target is the live file `source`. A refusal here precedes that to
+/// share the blocks, after which the client would copy all data in vain.
+pub(super) fn as_rewrite<'r>(
+    request: &'r CopyKeyRequest,
+    source: FileId,
+    apply: &Apply<'_>,
+) -> Result<Cow<'r, CopyKeyRequest>> {
+    let (to, mut marked) = (&request.key_args, Cow::Borrowed(request));
+    if !writers::are_guarded(apply) {
+        return Ok(marked);
+    }
+    let root = namespace::root_of(apply, &to.volume_name, &to.bucket_name)?;
+    if let Some((dir, name, old)) = key_path::resolve(apply, &root, &to.key_name)?
+        && FileId::of(&root, &old.row) == source
+    {
+        marked.to_mut().key_args.copy_of = Some(Box::new(CopiedKey {
+            bucket_id: root.bucket_id,
+            etag: etag::shown(&old.row),
+        }));
+        writers::check_rewrite(apply, &marked.key_args, (&dir, name), &old.row)?;
+    }
+    Ok(marked)
 }
 
 /// Returns the reply for a complete copy. A part has no `key`.
@@ -227,9 +254,24 @@ fn update_metadata(
     }
     etag::bind(&mut row);
     arrival::record(apply, &mut row);
-    row.mtime_ns = apply.time_ns;
+    row.mtime_ns = arrival::uploaded_mtime_ns(apply, &request.key_args.key_name, &row);
     row.ctime_ns = apply.time_ns;
-    apply.store(&found.slot, &row)?;
+    if !writers::are_guarded(apply) {
+        apply.store(&found.slot, &row)?;
+        return Ok(row);
+    }
+    drafts::store_attributes(apply, &found.slot, &row)?;
+    if let Slot::Key { dir, name } = &found.slot
+        && request.replace_metadata()
+        && let Some(mut draft) = drafts::at(apply, dir, name)?
+    {
+        let pairs = row
+            .metadata
+            .iter()
+            .filter(|it| it.key != etag::KEY && !it.describes_content());
+        draft.row.metadata = pairs.cloned().collect();
+        apply.store(&draft.slot, &draft.row)?;
+    }
     Ok(row)
 }
 

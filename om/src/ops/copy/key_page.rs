@@ -3,13 +3,15 @@
 //! The last page publishes the key. Until then the copy is *staged*: it is an orphan of the caller's session, and is
 //! reclaimed when the session releases it or ends.
 
+use std::borrow::Cow;
+
 use ozone_common::ids::SessionId;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     DirRef, InodeRow, OrphanRow, RequestFacts, SourcePage, SourceVersion,
 };
 use ozone_proto::om::{
-    CopyKeyPageRequest, CopyKeyPageResponse, CopyKeyRequest, OzoneAclInfo, Status,
+    CopyKeyPageRequest, CopyKeyPageResponse, CopyKeyRequest, KeyArgs, OzoneAclInfo, Status,
 };
 use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 
@@ -114,18 +116,19 @@ impl WriteOperation for CopyKeyPageRequest {
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
-        let copy = &self.copy;
-        let mut page = if is_from_snapshot(copy) {
+        let mut copy = Cow::Borrowed(&self.copy);
+        let mut page = if is_from_snapshot(&copy) {
             snapshot::still_pinned(self.page.as_deref(), ctx)?
         } else {
             let (file, found) = key::source(&copy.source, ctx)?;
-            page::read(ctx, (file, &found.row), source_range(copy))?
+            copy = key::as_rewrite(&self.copy, file, ctx)?;
+            page::read(ctx, (file, &found.row), source_range(&copy))?
         };
         let source = page.inode.take().unwrap_or_default();
         if copy.key_args.multipart_upload_id.is_some() {
-            put_part(copy, (&page, &source), ctx)
+            put_part(&copy, (&page, &source), ctx)
         } else {
-            append(self, (&page, &source), ctx)
+            append(self, &copy.key_args, (&page, &source), ctx)
         }
     }
 
@@ -171,10 +174,11 @@ fn put_part(
 /// Adds the page to the copy, and then stages or publishes it.
 fn append(
     request: &CopyKeyPageRequest,
+    args: &KeyArgs,
     (page, source): (&SourcePage, &InodeRow),
     apply: &mut Apply<'_>,
 ) -> Result<CopyKeyPageResponse> {
-    let (args, from) = (&request.copy.key_args, request.copy.offset());
+    let from = request.copy.offset();
     let version = SourceVersion {
         bucket_id: page.bucket_id,
         object_id: source.object_id,

@@ -156,6 +156,7 @@ fn expand(
     };
     let death = death_of(&deleted, apply);
     apply.removal_index = death;
+    apply.usage.tree_quotas = deleted.quotas;
     let entries = ChildKey::in_directory(&dir);
     for (child, row) in tables::DIRECTORY.scan(apply, &entries, *left)? {
         apply.delete(tables::DIRECTORY, &child);
@@ -185,6 +186,7 @@ fn expand(
         *left = left.saturating_sub(1);
     }
     apply.removal_index = apply.index;
+    apply.usage.tree_quotas.clear();
     if *left > 0 && namespace::is_empty(apply, &dir)? {
         apply.delete(tables::DELETED_DIRECTORY, key);
         usage::deleted_trees::release(apply, &dir)?;

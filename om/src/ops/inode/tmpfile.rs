@@ -11,9 +11,9 @@ use super::{commit, create};
 use crate::error::{Result, refuse};
 use crate::state::apply::{Apply, without_location};
 use crate::state::content::packing_queue;
-use crate::state::namespace::unlink::NEVER_LINKED;
+use crate::state::namespace::unlink::{self, NEVER_LINKED};
 use crate::state::namespace::{self, ROW_VERSION};
-use crate::state::usage::held;
+use crate::state::usage::unlinked;
 use crate::tables;
 
 /// Creates the file. It inherits group and ACL from `dir`, which does not change.
@@ -39,6 +39,7 @@ pub(super) fn create(
         sessions: vec![request.session],
         death: NEVER_LINKED,
         linkable: true,
+        charge: unlinked::placed(apply, &[dir.parent_id]),
         ..Default::default()
     };
     let key = InodeKey::of(dir, row.id());
@@ -62,20 +63,7 @@ pub(super) fn link(
     let Some(orphan) = orphan.filter(|orphan| orphan.linkable) else {
         return Err(refuse::not_found(name));
     };
-    let mut row = orphan.inode.unwrap_or_default();
-    apply.delete(tables::ORPHAN, key);
-    for session in orphan.sessions {
-        apply.delete(
-            tables::SESSION_ORPHAN,
-            &SessionOrphanKey::of(SessionId(session), FileId::of(dir, &row)),
-        );
-    }
-    // No snapshot has had its content.
-    held::on_write(apply, FileId::of(dir, &row), &row, row.allocated)?;
-    row.nlink = 1;
-    row.ctime_ns = apply.time_ns;
-    row.update_id = apply.index;
-    apply.inode_changed(row.object_id);
+    let mut row = unlink::revive(apply, key, orphan)?;
     packing_queue::update_location(apply, dir, name, &row)?;
     let parent = create::insert_entry(apply, dir, name, &mut row)?;
     Ok(LinkResponse {

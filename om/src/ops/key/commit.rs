@@ -10,7 +10,7 @@ use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, KeyLocation,
 use ozone_tables::FileId;
 
 use super::create::check_path;
-use super::file;
+use super::{file, writers};
 use crate::access::new_objects;
 use crate::access::privileged_attributes::{Owner, PRIVILEGED};
 use crate::access::rights::{Access, Right};
@@ -22,6 +22,7 @@ use crate::ops::operation::{
     Content, ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
 };
 use crate::state::apply::Apply;
+use crate::state::arrival;
 use crate::state::assignment;
 use crate::state::content::block_refs::Referrer;
 use crate::state::content::file_map::{self, Change};
@@ -76,9 +77,7 @@ impl WriteOperation for CommitKeyRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        let replaced = ctx.leader.key(&self.key_args).await?;
-        self.key_args.holders = ctx.begin_unlink(replaced);
-        Ok(())
+        writers::prepare(&mut self.key_args, ctx).await
     }
 
     fn content(&mut self) -> Vec<Content<'_>> {
@@ -106,9 +105,10 @@ pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<Commit
     let root = opened.root;
     if let Some(expected) = etag::expected_generation(args) {
         let old = key_path::resolve(apply, &root, &args.key_name)?;
-        if let Some((_, _, old)) = &old {
+        if let Some((dir, name, old)) = &old {
             // Such a file grows without a new generation.
             write_lease::check_absent(&old.row)?;
+            writers::check_rewrite(apply, args, (dir, name), &old.row)?;
         }
         if old.is_none_or(|(_, _, old)| {
             old.row.update_id != expected
@@ -177,16 +177,15 @@ pub(crate) fn publish(
 ) -> Result<(DirRef, InodeRow)> {
     let dir = create_parents(apply, root, path, args)?;
     let name = path[path.len() - 1];
-    let old = namespace::child(apply, &dir, name)?;
+    let mut old = namespace::child(apply, &dir, name)?;
     etag::check_conditions(args, old.as_ref().map(|old| &old.row))?;
-    let is_conditional = args.expected_e_tag.is_some() || args.expected_data_generation.is_some();
-    if is_conditional && namespace::drafts::at(apply, &dir, name)?.is_some() {
-        let message = format!(
-            "a mount is writing {}: try again after it has closed the file",
-            args.key_name
-        );
-        return Err(OmError::refused(Status::AtomicWriteConflict, message));
+    if let Some(old) = &mut old {
+        old.row.is_rewritten = writers::check_rewrite(apply, args, (&dir, name), &old.row)?;
     }
+    if args.expected_e_tag.is_some() || args.expected_data_generation.is_some() {
+        writers::check_published(apply, &dir, name)?;
+    }
+    apply.usage.is_upload = true;
     // A copy may have begun as the row of its source.
     (row.origin_id, row.has_moved) = (0, false);
     let requested = std::mem::take(&mut row.acls);
@@ -321,7 +320,7 @@ pub fn with_content(
         gid: args.gid.unwrap_or(apply.command.caller.gid),
         nlink: 1,
         atime_ns: apply.time_ns,
-        mtime_ns: apply.time_ns,
+        mtime_ns: arrival::uploaded_mtime_ns(apply, &args.key_name, &new),
         ctime_ns: apply.time_ns,
         size: limits::file_size(size)?,
         replication: assignment::changed_during(apply, root, &new)?.or(new.replication),

@@ -10,6 +10,7 @@ use ozone_proto::version;
 
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
+use crate::ops::draft::kept;
 use crate::ops::inode::unlink::detach_directory;
 use crate::ops::operation::{
     ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
@@ -70,6 +71,7 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
     let args = &request.key_args;
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
+    super::writers::check_deletion(apply, &root, args)?;
     if bucket.versioning.is_some() {
         let found = key_path::resolve_with_markers(apply, &root, &args.key_name)?;
         if found.is_none() && !request.as_object() {
@@ -95,6 +97,11 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
         });
     }
     apply.usage.is_exempt = true;
+    if ContentAccess::of_condition(args).is_none()
+        && kept::erase_unpublished(apply, &root, &args.key_name)?
+    {
+        return Ok(DeleteKeyResponse::default());
+    }
     if request.as_object() {
         let object = Object::find(apply, &root, &args.key_name)?
             .ok_or_else(|| key_path::not_found(&args.key_name))?;
@@ -128,6 +135,7 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
     detach_directory(apply, &dir, name, ObjectId(id))?;
     if !empty {
         usage::deleted_trees::reserve(apply, &dir, below)?;
+        usage::unlinked::note_deleted_tree(apply, &bucket, &dir)?;
         let death = apply.index;
         unlink::reclaim(apply, dir.volume(), dir.bucket(), found.row, death);
     }

@@ -11,3 +11,4 @@ pub(crate) mod read;
 pub mod rename;
 mod rename_prefix;
 pub mod tags;
+pub(crate) mod writers;

@@ -5,6 +5,7 @@ use ozone_proto::om::{KeyArgs, OzoneAclInfo, PutKeyRequest, PutKeyResponse, Stat
 
 use super::commit::{create_parents, store_key};
 use super::create::{check_path, new_inode};
+use super::writers;
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor, Right};
@@ -77,9 +78,7 @@ impl WriteOperation for PutKeyRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        let replaced = ctx.leader.key(&self.key_args).await?;
-        self.key_args.holders = ctx.begin_unlink(replaced);
-        Ok(())
+        writers::prepare(&mut self.key_args, ctx).await
     }
 
     fn lease_effects(&self) -> LeaseEffects {

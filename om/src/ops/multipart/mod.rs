@@ -13,10 +13,10 @@ use ozone_proto::namespace::{
     DirRef, Extent, InodeKind, InodeRow, MultipartRow, PartRow, PartRun, UploadedParts,
 };
 use ozone_proto::om::{
-    CopyKeyRequest, KeyArgs, MultipartCommitUploadPartRequest, MultipartCommitUploadPartResponse,
-    MultipartInfoInitiateRequest, MultipartInfoInitiateResponse, MultipartUploadAbortRequest,
-    MultipartUploadAbortResponse, MultipartUploadCompleteRequest, MultipartUploadCompleteResponse,
-    Part, Status,
+    CopiedKey, CopyKeyRequest, KeyArgs, MultipartCommitUploadPartRequest,
+    MultipartCommitUploadPartResponse, MultipartInfoInitiateRequest, MultipartInfoInitiateResponse,
+    MultipartUploadAbortRequest, MultipartUploadAbortResponse, MultipartUploadCompleteRequest,
+    MultipartUploadCompleteResponse, Part, Status,
 };
 use ozone_tables::{FileId, PartKey, UploadKey};
 
@@ -24,10 +24,11 @@ use super::copy::page::{self, MAX_EXTENTS};
 use super::inode::commit::{check_session, store_extents};
 use super::key::commit::{put, with_content};
 use super::key::create::{check_path, new_inode};
+use super::key::writers;
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::assignment;
-use crate::state::content::extents::in_block;
+use crate::state::content::extents::{in_block, inline_length};
 use crate::state::content::{conversion, etag};
 use crate::state::encryption;
 use crate::state::lifecycle;
@@ -75,6 +76,7 @@ pub fn initiate(
         bucket: bucket.name.clone(),
         exact_acl: args.exact_acl(),
         copied_weight: 0,
+        rewritten_etag: None,
     };
     let key = UploadKey::new(&bucket.volume, &bucket.name, &args.key_name, &id);
     apply.put(tables::MULTIPART_INFO, &key, &row);
@@ -145,7 +147,7 @@ pub(crate) fn put_copy(
 
 /// Refuses to share the extents of a part if the upload could then not be completed.
 fn add_weight(upload: &mut Upload, extents: &[Extent], apply: &mut Apply<'_>) -> Result<()> {
-    let inline: u64 = extents.iter().map(page::inline_length).sum();
+    let inline: u64 = extents.iter().map(inline_length).sum();
     let weight = extents.len() as u64 + inline.div_ceil(1024);
     if weight <= LIGHT_PART {
         return Ok(());
@@ -205,6 +207,16 @@ fn put_part(
         return Err(refuse::invalid(format!(
             "the limit of a part's checksum is {MAX_ETAG} bytes"
         )));
+    }
+    if let Some(etag) = writers::rewritten_etag(args, &upload.root)
+        && upload.row.rewritten_etag.is_none()
+        && writers::are_guarded(apply)
+    {
+        let row = MultipartRow {
+            rewritten_etag: Some(etag.chars().take(MAX_ETAG).collect()),
+            ..upload.row.clone()
+        };
+        apply.put(tables::MULTIPART_INFO, &upload.key, &row);
     }
     let blocks = extents
         .iter()
@@ -290,8 +302,10 @@ pub fn complete(
             assignment::changed_during(apply, &upload.root, begun)?.or(new.replication);
     }
     let row = with_content(args, new, (size, extents), &upload.root, apply)?;
+    let (bucket_id, rewritten) = (upload.root.bucket_id, upload.row.rewritten_etag.clone());
     let args = &KeyArgs {
         exact_acl: Some(upload.row.exact_acl),
+        copy_of: rewritten.map(|etag| Box::new(CopiedKey { bucket_id, etag })),
         ..args.clone()
     };
     let row = put(args, &upload.root, &path, row, apply)?;

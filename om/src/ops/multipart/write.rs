@@ -13,6 +13,7 @@ use crate::access::policy::BEGINS_UPLOAD;
 use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::Result;
+use crate::ops::key::writers;
 use crate::ops::multipart;
 use crate::ops::operation::{
     Content, ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
@@ -166,9 +167,7 @@ impl WriteOperation for MultipartUploadCompleteRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        let replaced = ctx.leader.key(&self.key_args).await?;
-        self.key_args.holders = ctx.begin_unlink(replaced);
-        Ok(())
+        writers::prepare(&mut self.key_args, ctx).await
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -103,7 +103,7 @@ impl WriteOperation for ReserveQuotaRequest {
             Some(id) => QuotaPath::of(&*apply, &bucket, id)?,
             None => QuotaPath::default(),
         };
-        let directories: Vec<u64> = path.directories.iter().map(|(id, _)| *id).collect();
+        let directories = path.ids();
         let has_scopes = self.scope != 0 && scopes::are_used(&bucket);
         let capacity = match mode {
             _ if path.nearest() != scope || directories.len() > MAX_NESTING => 0,
@@ -166,7 +166,7 @@ fn share_below(apply: &Apply<'_>, bucket: &BucketRow, path: &QuotaPath) -> Resul
         let free = row
             .quota
             .unwrap_or_default()
-            .free(limits::taken(bucket, (*id, row)));
+            .free(limits::taken(apply, bucket, (*id, row))?);
         least = least.zip(share_of(free), u64::min);
     }
     Ok(least)

@@ -50,10 +50,16 @@ impl LeaderOperation for StatFsRequest {
         let (limits, garbage) = leader
             .read(move |rows| Ok((quotas::above(rows, &dir)?, block_usage::totals(rows)?)))
             .await?;
+        // Without orphans: a call that this refuses could not wait for the report of their close.
+        let limited = limits.iter().filter(|(quota, ..)| quota.space.is_some());
+        let room = limited
+            .map(|(quota, used, _)| quota.free(used.amount()).space)
+            .min();
         let limits = || {
             limits
                 .iter()
-                .map(|(quota, used)| (quota, used.amount(), quota.free(used.amount())))
+                .map(|(quota, used, orphans)| (quota, used.amount() + *orphans))
+                .map(|(quota, used)| (quota, used, quota.free(used)))
         };
         let spaces =
             limits().filter_map(|(quota, used, free)| Some((free.space, quota.space?, used.space)));
@@ -88,7 +94,7 @@ impl LeaderOperation for StatFsRequest {
                 available: usable(disks_available),
                 reclaimable: leader.space_pressure.reclaimable(&garbage, is_last_resort),
             }),
-            quota_available: tightest.map(|(free, ..)| usable(free)),
+            quota_available: room.map(usable),
             datanodes: Some(leader.blocks.cluster_size() as u32),
         })
     }

@@ -156,6 +156,8 @@ impl WriteOperation for CorrectUsageRequest {
                 ..root
             };
             apply.account(&dir, correction.change.unwrap_or_default());
+            let unlinked = correction.unlinked.unwrap_or_default();
+            usage::unlinked::add(apply, root.bucket(), dir.parent_id, unlinked)?;
         }
         for change in &self.owners {
             usage::owners::add(apply, root.bucket(), change.clone())?;

@@ -76,6 +76,9 @@ impl ReadOperation for OpenRequest {
         {
             return Err(refuse::session(self.session));
         }
+        if self.write {
+            leader.open_files.add_writer(self.session, inode.object_id);
+        }
         // Before the read, so that a concurrent unlink keeps the inode for this session.
         leader.open_files.hold(self.session, inode.object_id);
         leader.pending_unlinks.wait_applied(&inode.object_id).await;
@@ -126,7 +129,7 @@ impl LeaderOperation for ReleaseRequest {
             return Err(refuse::invalid(message));
         }
         for object in &self.opened_ids {
-            leader.open_files.opened(self.session, *object);
+            leader.open_files.opened_for_reading(self.session, *object);
         }
         if self.object_ids.is_empty() {
             return Ok(ReleaseResponse {});

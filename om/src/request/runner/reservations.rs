@@ -1,10 +1,10 @@
-//! Repeats a change that only the quota reservations of mounts or of the purge keep from applying.
+//! Repeats a change that only open files, or the quota reservations of mounts or of the purge, keep from applying.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ozone_proto::ids::BucketId;
-use ozone_proto::namespace::{Change, LocateRequest};
+use ozone_proto::namespace::Change;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 
 use crate::error::{Result, unless_refused};
@@ -15,6 +15,8 @@ use crate::state::usage::limits::PURGE_SESSION;
 
 /// Deadline: how long a change waits for mounts that use their reservations. A silent one is waited for, or evicted.
 const MAX_WAIT: Duration = Duration::from_secs(15);
+/// Deadline: how long a change waits for the report of a close. The kernel sends that after close(2) has returned.
+const CLOSE_WAIT: Duration = Duration::from_secs(3);
 /// The pause between attempts. After a recall it starts with the shorter one, and doubles.
 const POLL: Duration = Duration::from_millis(250);
 const RECALL_POLL: Duration = Duration::from_millis(30);
@@ -34,11 +36,8 @@ impl Runner {
         let holders = leader.read(move |rows| {
             let mut holders = Vec::new();
             for object_id in buckets {
-                let found = unless_refused(locations::locate(&LocateRequest { object_id }, rows))?;
-                let volume = found
-                    .and_then(|it| it.r#ref?.dir)
-                    .unwrap_or_default()
-                    .volume();
+                let found = unless_refused(locations::locate(rows, object_id))?;
+                let volume = found.and_then(|it| it.dir).unwrap_or_default().volume();
                 if let Some(bucket) = namespace::bucket_by_id(rows, volume, BucketId(object_id))? {
                     holders.extend(bucket.uploads().map(|it| it.session));
                 }
@@ -54,8 +53,17 @@ impl Runner {
     /// Mounts return unused reservations unasked. A move out of a scope recalls those in use too.
     pub(super) async fn execute_when_unreserved(&self, request: &OmRequest) -> Result<OmResponse> {
         let (mut deadline, mut pause, mut poll) = (None, None, POLL);
+        let mut first_refusal = None;
         loop {
             let mut response = self.execute(request).await?;
+            if response.awaits_close.take().is_some() {
+                let now = self.leader.now();
+                let waited = now.saturating_sub(*first_refusal.get_or_insert(now));
+                if waited < CLOSE_WAIT {
+                    self.leader.clock.sleep(RECALL_POLL.max(waited / 4)).await;
+                    continue;
+                }
+            }
             if response.status() != Status::QuotaReserved {
                 return Ok(response);
             }

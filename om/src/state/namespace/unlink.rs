@@ -10,8 +10,9 @@ use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
+use crate::state::content::file_map::loans;
 use crate::state::namespace::{
-    self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout, links, versions,
+    self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout, kept_drafts, links, versions,
 };
 use crate::state::snapshots::change_log::Changed;
 use crate::state::{retained_sessions, usage};
@@ -28,6 +29,7 @@ pub fn drop_name(
     found: StoredInode,
     keep: Option<&OpenHolders>,
 ) -> Result<InodeRow> {
+    kept_drafts::erase(apply, dir, name)?;
     if versions::setting(apply, dir)?.is_none() {
         return remove_name(apply, dir, name, found, keep);
     }
@@ -97,6 +99,18 @@ pub(crate) fn dispose(
     found: StoredInode,
     keep: Option<&OpenHolders>,
 ) -> Result<InodeRow> {
+    dispose_or_keep(apply, dir, name, found, keep, false)
+}
+
+/// Like [`dispose`]. An inode that `is_kept` becomes an orphan even without a session.
+pub(super) fn dispose_or_keep(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+    found: StoredInode,
+    keep: Option<&OpenHolders>,
+    is_kept: bool,
+) -> Result<InodeRow> {
     let (volume, bucket, row) = (dir.volume(), dir.bucket(), found.row);
     let file = FileId::of(dir, &row);
     namespace::locations::remove(apply, row.id(), dir);
@@ -117,7 +131,7 @@ pub(crate) fn dispose(
         Some(keep) => existing_sessions(apply, &keep.sessions)?,
         None => all_sessions(apply)?,
     };
-    if keep_for.is_empty() {
+    if keep_for.is_empty() && !is_kept {
         reclaim(apply, volume, bucket, row.clone(), death);
         return Ok(row);
     }
@@ -130,8 +144,10 @@ pub(crate) fn dispose(
         bucket_id: bucket.0,
         inode: Some(row.clone()),
         sessions: keep_for.clone(),
+        is_kept,
         linkable: false,
         copy_of: None,
+        charge: usage::unlinked::placed(apply, &apply.usage.tree_quotas),
         death,
     };
     let key = InodeKey::new(volume, bucket, row.id());
@@ -174,12 +190,14 @@ pub(crate) fn is_shared(slot: &Slot) -> bool {
     matches!(slot, Slot::Inode(_))
 }
 
-/// Returns the file with the log index up to which snapshots contain it. For an orphan, that is its unlink.
+/// Returns the file with the log index up to which snapshots contain it. For an orphan, that is its unlink or the end
+/// of its last loan.
 pub fn referrer(apply: &Apply<'_>, file: FileId, slot: &Slot) -> Result<Referrer> {
     let until = match slot {
         Slot::Orphan(key) => {
             let orphan = tables::ORPHAN.get(apply, key)?;
-            orphan.map_or(apply.index, |orphan| orphan.death)
+            let death = orphan.map_or(apply.index, |orphan| orphan.death);
+            death.max(loans::lent_until(apply, file)?)
         }
         _ => apply.index,
     };
@@ -209,6 +227,7 @@ pub fn reclaim(
         bucket_id: bucket.0,
         inode: Some(row),
         deleted_ms: apply.time_ms(),
+        quotas: apply.usage.tree_quotas.clone(),
         death,
     };
     apply.put(table, &key, &deleted);
@@ -229,13 +248,38 @@ pub fn release_orphan(apply: &mut Apply<'_>, session: u64, file: FileId) -> Resu
         "orphan {file:?} does not list its session {session}"
     );
     orphan.sessions.retain(|s| *s != session);
-    if !orphan.sessions.is_empty() {
-        apply.put(tables::ORPHAN, &key, &orphan);
-        return Ok(());
+    kept_drafts::on_release(apply, &key, &mut orphan, session)?;
+    store_orphan(apply, &key, orphan);
+    Ok(())
+}
+
+/// Stores an orphan that has lost a holder, or queues it for reclamation after the last.
+pub(super) fn store_orphan(apply: &mut Apply<'_>, key: &InodeKey, orphan: OrphanRow) {
+    if orphan.is_kept || !orphan.sessions.is_empty() {
+        return apply.put(tables::ORPHAN, key, &orphan);
     }
-    apply.delete(tables::ORPHAN, &key);
+    apply.delete(tables::ORPHAN, key);
     if let Some(row) = orphan.inode {
         reclaim(apply, key.volume, key.bucket, row, orphan.death);
     }
-    Ok(())
+}
+
+/// Ends all holds on an orphan, and returns its inode. The caller must give that a name.
+pub(crate) fn revive(apply: &mut Apply<'_>, key: &InodeKey, orphan: OrphanRow) -> Result<InodeRow> {
+    let (file, mut row) = (
+        FileId::new(key.bucket, key.object),
+        orphan.inode.unwrap_or_default(),
+    );
+    apply.delete(tables::ORPHAN, key);
+    for session in orphan.sessions {
+        apply.delete(
+            tables::SESSION_ORPHAN,
+            &SessionOrphanKey::of(SessionId(session), file),
+        );
+    }
+    // No snapshot has had its content.
+    usage::held::on_write(apply, file, &row, row.allocated)?;
+    (row.nlink, row.ctime_ns, row.update_id) = (1, apply.time_ns, apply.index);
+    apply.inode_changed(row.object_id);
+    Ok(row)
 }

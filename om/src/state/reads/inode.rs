@@ -144,6 +144,10 @@ pub fn open(request: &OpenRequest, rows: &impl Rows) -> Result<OpenResponse> {
     let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
     let found = namespace::find(rows, location)?;
     if request.write {
+        if found.row.is_rewritten && matches!(found.slot, Slot::Orphan(_) | Slot::Version(_)) {
+            // The caller has looked up the name just before the rewrite. The kernel then looks it up again.
+            return Err(refuse::stale(location.object_id));
+        }
         mirror::check_writable(rows, dir)?;
         write_lease::check_absent(&found.row)?;
         if found

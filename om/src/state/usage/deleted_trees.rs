@@ -72,8 +72,7 @@ pub(crate) fn reserve(apply: &mut Apply<'_>, parent: &DirRef, below: Usage) -> R
     };
     let path = QuotaPath::of(&*apply, &bucket, parent.parent_id)?;
     apply.command.count_items_read(path.rows_read);
-    let directories = path.directories.iter().map(|(id, _)| *id).collect();
-    add(apply, bucket, directories, below.amount().space)
+    add(apply, bucket, path.ids(), below.amount().space)
 }
 
 /// Checks and reserves the growth of a hard-linked file, if its content counts for `dir` in a deleted tree.

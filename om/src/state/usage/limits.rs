@@ -11,7 +11,7 @@ use ozone_proto::om::Status;
 use ozone_tables::{BucketIdKey, BucketKey, InodeKey};
 
 use super::scopes::QuotaPath;
-use super::{held, users};
+use super::{held, unlinked, users};
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::namespace;
@@ -72,14 +72,17 @@ pub(crate) struct Limit {
     held: Amount,
     /// The usage of the other buckets under this quota.
     pub(super) elsewhere: Amount,
-    /// The reservations for buffered changes in those buckets.
+    /// The charges of orphans: in the bucket, and as a part of `elsewhere`.
+    unlinked: Amount,
+    unlinked_elsewhere: Amount,
+    /// The reservations for buffered changes in the other buckets.
     reservations: Vec<Reservation>,
 }
 
 impl Limit {
     /// Returns the usage beside that of the bucket's files.
     pub(crate) fn beside(&self) -> Amount {
-        self.held + self.elsewhere
+        self.held + self.unlinked + self.elsewhere
     }
 
     /// Returns the quota that is neither used nor reserved after `growth` of the bucket.
@@ -89,27 +92,45 @@ impl Limit {
         self.quota.free(reserved.fold(taken, |sum, it| sum + it))
     }
 
-    fn check(&self, used: Usage, growth: Amount) -> Result<()> {
+    fn check(&self, apply: &Apply<'_>, used: Usage, growth: Amount) -> Result<()> {
         let used = used + Usage::from(self.beside());
-        check(self.kind, &self.name, self.quota, used, growth).map_err(|error| match self.held.space {
+        let checked = check(self.kind, &self.name, self.quota, used, growth).map_err(|error| match self.held.space {
             0 => error,
             held => exceeded(format!(
                 "{} Snapshots with dated holds take {held} bytes: release or delete them after their dates, or raise the quota.",
                 error.message()
             )),
+        });
+        let orphans = self.unlinked + self.unlinked_elsewhere;
+        checked.map_err(|error| {
+            with_orphans(apply, error, self.quota, [used.amount(), orphans, growth])
         })
     }
+}
+
+/// Explains the refusal of `growth`. `orphans` is a part of `used`.
+fn with_orphans(
+    apply: &Apply<'_>,
+    refusal: OmError,
+    quota: Quota,
+    [used, orphans, growth]: [Amount; 3],
+) -> OmError {
+    let lasting = used - (orphans - apply.usage.of_own_orphan);
+    unlinked::explain(refusal, orphans, quota.free(lasting).covers(growth))
 }
 
 /// Returns the bucket's own limit, which may be empty, and then that of its owner, if there is one.
 pub(crate) fn of_bucket(rows: &impl Rows, bucket: &BucketRow) -> Result<Vec<Limit>> {
     let held = held::beyond_usage(rows, bucket)?;
+    let unlinked = unlinked::of_bucket(rows, bucket)?;
     let mut found = vec![Limit {
         kind: "bucket",
         name: bucket.name.clone(),
         quota: bucket.quota(),
         held,
         elsewhere: Amount::default(),
+        unlinked,
+        unlinked_elsewhere: Amount::default(),
         reservations: Vec::new(),
     }];
     if bucket.charges_owner()
@@ -117,7 +138,9 @@ pub(crate) fn of_bucket(rows: &impl Rows, bucket: &BucketRow) -> Result<Vec<Limi
     {
         let mut others = users::charged(rows, &user)?;
         others.retain(|it| it.id() != bucket.id());
+        let mut unlinked_elsewhere = Amount::default();
         for other in &mut others {
+            unlinked_elsewhere = unlinked_elsewhere + unlinked::of_bucket(rows, other)?;
             drop_ended_reservations(rows, other)?;
         }
         let reservations = others.iter().flat_map(BucketRow::reservations);
@@ -127,13 +150,15 @@ pub(crate) fn of_bucket(rows: &impl Rows, bucket: &BucketRow) -> Result<Vec<Limi
             quota: user.quota.unwrap_or_default(),
             held,
             elsewhere: users::used(rows, &others)?,
+            unlinked,
+            unlinked_elsewhere,
             reservations: reservations.filter(|it| it.upload == 0).cloned().collect(),
         });
     }
     Ok(found)
 }
 
-fn is_enforced(apply: &Apply<'_>, bucket: &BucketRow) -> bool {
+pub(super) fn is_enforced(apply: &Apply<'_>, bucket: &BucketRow) -> bool {
     bucket.is_counted() && !apply.usage.is_exempt
 }
 
@@ -182,14 +207,17 @@ fn reserved<'a>(kind: &str, name: &str, by: impl Iterator<Item = &'a Reservation
     OmError::Reserved(message, Box::new(holders))
 }
 
-/// Returns the usage of a directory with the reservations below it.
-pub(crate) fn taken(bucket: &BucketRow, (id, row): (u64, &LocationRow)) -> Amount {
+/// Returns the usage of a directory with the orphans and reservations below it.
+pub(crate) fn taken(
+    rows: &impl Rows,
+    bucket: &BucketRow,
+    (id, row): (u64, &LocationRow),
+) -> Result<Amount> {
+    let used = row.usage.unwrap_or_default().amount() + unlinked::below(rows, bucket, id)?;
     let below = bucket
         .reservations()
         .filter(|it| it.directories.contains(&id));
-    below.fold(row.usage.unwrap_or_default().amount(), |sum, it| {
-        sum + it.amount.unwrap_or_default()
-    })
+    Ok(below.fold(used, |sum, it| sum + it.amount.unwrap_or_default()))
 }
 
 /// Like [`check_bucket`], after the operation has paid.
@@ -204,18 +232,25 @@ pub(super) fn check_directory(
     };
     let (name, growth) = (String::from_utf8_lossy(&row.name), change.amount());
     let quota = limits_of_unpaid(quota, growth - apply.usage.prepaid);
-    check(
-        "directory",
-        &name,
-        quota,
-        row.usage.unwrap_or_default(),
-        growth,
-    )?;
-    let fits = |bucket: &BucketRow| quota.free(taken(bucket, (id, row))).covers(growth);
-    if !fits(bucket) {
+    if quota == Quota::default() {
+        return Ok(());
+    }
+    let charged = unlinked::below(apply, bucket, id)?;
+    let orphans = if apply.command.is_internal {
+        Amount::default()
+    } else {
+        charged
+    };
+    let used = row.usage.unwrap_or_default().amount() + orphans;
+    check("directory", &name, quota, used.into(), growth)
+        .map_err(|error| with_orphans(apply, error, quota, [used, orphans, growth]))?;
+    let fits = |bucket: &BucketRow| {
+        taken(apply, bucket, (id, row)).map(|it| quota.free(it - charged + orphans).covers(growth))
+    };
+    if !fits(bucket)? {
         drop_ended_reservations(apply, bucket)?;
     }
-    if fits(bucket) {
+    if fits(bucket)? {
         Ok(())
     } else {
         let below = bucket
@@ -243,15 +278,17 @@ pub(crate) fn check_bucket(apply: &Apply<'_>, bucket: &mut BucketRow, change: Us
     let growth = change.amount();
     for mut limit in of_bucket(&before, bucket)? {
         limit.quota = limits_of_unpaid(limit.quota, unpaid);
+        // The growth may be that of an orphan that has got a name.
+        limit.unlinked = unlinked::of_bucket(apply, bucket)?;
         if apply.command.is_internal {
-            // A snapshot must not stand in the way of its own restore.
-            limit.held = Amount::default();
+            // Neither a snapshot nor the replaced files may stand in the way of a restore.
+            (limit.held, limit.unlinked) = Default::default();
         }
-        limit.check(bucket.usage(), growth)?;
+        limit.check(apply, bucket.usage(), growth)?;
         let fits = |bucket: &BucketRow| limit.free(bucket, Amount::default()).covers(growth);
         if !fits(bucket) {
             drop_ended_reservations(apply, bucket)?;
-            limit.check(bucket.usage_with_uploads(), growth)?;
+            limit.check(apply, bucket.usage_with_uploads(), growth)?;
         }
         if !fits(bucket) {
             let holders = bucket.reservations().chain(&limit.reservations);
@@ -305,19 +342,33 @@ pub(crate) fn remove_directory(apply: &mut Apply<'_>, dir: &DirRef, id: ObjectId
     Ok(row.usage.unwrap_or_default())
 }
 
-/// Returns the quota and the usage of `dir` and of each ancestor that has a quota, up to the bucket and its owner.
-pub(crate) fn above(rows: &impl Rows, dir: &DirRef) -> Result<Vec<(Quota, Usage)>> {
-    let Some(bucket) = namespace::bucket_by_id(rows, dir.volume(), dir.bucket())? else {
-        return Ok(Vec::new());
-    };
-    let directories = QuotaPath::of(rows, &bucket, dir.parent_id)?
-        .directories
-        .into_iter();
-    let found =
-        directories.map(|(_, row)| (row.quota.unwrap_or_default(), row.usage.unwrap_or_default()));
-    let whole = of_bucket(rows, &bucket)?.into_iter();
-    let whole = whole.map(|it| (it.quota, bucket.usage() + Usage::from(it.beside())));
-    Ok(found.chain(whole).collect())
+/// A quota with its usage, and with the further charges of orphans.
+pub(crate) type Standing = (Quota, Usage, Amount);
+
+/// Returns the quotas of `dir` and of its ancestors, up to the bucket and its owner.
+pub(crate) fn above(rows: &impl Rows, dir: &DirRef) -> Result<Vec<Standing>> {
+    match namespace::bucket_by_id(rows, dir.volume(), dir.bucket())? {
+        Some(bucket) => on_path(rows, &bucket, &QuotaPath::of(rows, &bucket, dir.parent_id)?),
+        None => Ok(Vec::new()),
+    }
+}
+
+pub(super) fn on_path(
+    rows: &impl Rows,
+    bucket: &BucketRow,
+    path: &QuotaPath,
+) -> Result<Vec<Standing>> {
+    let mut found = Vec::new();
+    for (id, row) in &path.directories {
+        let (quota, used) = (row.quota.unwrap_or_default(), row.usage.unwrap_or_default());
+        found.push((quota, used, unlinked::below(rows, bucket, *id)?));
+    }
+    for limit in of_bucket(rows, bucket)? {
+        let orphans = limit.unlinked + limit.unlinked_elsewhere;
+        let used = bucket.usage() + Usage::from(limit.beside() - orphans);
+        found.push((limit.quota, used, orphans));
+    }
+    Ok(found)
 }
 
 /// Returns the buckets of a volume, without links.

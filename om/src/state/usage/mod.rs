@@ -11,6 +11,7 @@ pub mod owners;
 pub mod recount;
 pub(crate) mod scopes;
 pub(crate) mod shared;
+pub(crate) mod unlinked;
 pub(crate) mod users;
 
 use std::collections::BTreeMap;
@@ -40,6 +41,12 @@ pub struct PendingUsage {
     pub(crate) is_buffered: bool,
     /// The quota that this operation has taken out of reservations.
     pub(crate) prepaid: Amount,
+    /// The operation stores a whole key, whose content no quota has counted yet.
+    pub(crate) is_upload: bool,
+    /// The directories with a quota above the tree that the operation deletes or purges.
+    pub(crate) tree_quotas: Vec<u64>,
+    /// The charge of the orphan that the operation extends. No close of other files frees it.
+    of_own_orphan: Amount,
 }
 
 /// Returns the usage of a name without its content.
@@ -106,6 +113,7 @@ impl Apply<'_> {
 
 /// Adds the operation's changes to the counters. Fails with `QUOTA_EXCEEDED` if one that grows passes its quota.
 pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
+    let orphans = unlinked::release(apply)?;
     for (dir, growth) in std::mem::take(&mut apply.usage.linked_growth) {
         deleted_trees::grow(apply, &dir, growth)?;
     }
@@ -131,7 +139,9 @@ pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
         state.size = state.size.wrapping_add(total.size);
         apply.put_bucket(&bucket);
     }
-    Ok(())
+    orphans
+        .into_iter()
+        .try_for_each(|it| unlinked::charge(apply, it))
 }
 
 /// Adds the changes to their directories and to all ancestors. Returns the sum that reaches the bucket: a change below a

@@ -36,6 +36,9 @@ pub fn compare(rows: &impl Rows, root: &DirRef, report: Report<'_>) -> Result<()
     let Some(bucket) = namespace::bucket_by_id(rows, root.volume(), root.bucket())? else {
         return Ok(());
     };
+    for correction in usage::unlinked::compare(rows, root)? {
+        report(Some(correction))?;
+    }
     let mut check = |directory, stored: Usage| {
         let dir = DirRef {
             parent_id: directory,
@@ -48,6 +51,7 @@ pub fn compare(rows: &impl Rows, root: &DirRef, report: Report<'_>) -> Result<()
         report((change != Usage::default()).then_some(Correction {
             directory,
             change: Some(change),
+            unlinked: None,
         }))
     };
     tables::DIRECTORY_ID.for_each(rows, BucketIdKey::of(root).inodes(), |key, row| {

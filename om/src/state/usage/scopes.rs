@@ -42,6 +42,10 @@ impl QuotaPath {
         Ok(path)
     }
 
+    pub(crate) fn ids(&self) -> Vec<u64> {
+        self.directories.iter().map(|(id, _)| *id).collect()
+    }
+
     /// Returns the scope, or `None` for that of the bucket.
     pub(crate) fn nearest(&self) -> Option<u64> {
         self.directories.first().map(|(id, _)| *id)

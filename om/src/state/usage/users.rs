@@ -8,7 +8,7 @@ use ozone_model::BucketQuota;
 use ozone_proto::namespace::{Amount, BucketRow, QuotaMode, UserRow};
 use ozone_tables::{BucketKey, UserKey};
 
-use super::{held, limits};
+use super::{held, limits, unlinked};
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::namespace;
@@ -49,10 +49,11 @@ pub(crate) fn owned(rows: &impl Rows, name: &str) -> Result<Vec<BucketRow>> {
     Ok(found)
 }
 
-/// Returns the usage of the buckets, with their held snapshots.
+/// Returns the usage of the buckets, with their held snapshots and orphans.
 pub(crate) fn used(rows: &impl Rows, buckets: &[BucketRow]) -> Result<Amount> {
     buckets.iter().try_fold(Amount::default(), |sum, bucket| {
-        Ok(sum + bucket.usage_with_uploads().amount() + held::beyond_usage(rows, bucket)?)
+        let beside = held::beyond_usage(rows, bucket)? + unlinked::of_bucket(rows, bucket)?;
+        Ok(sum + bucket.usage_with_uploads().amount() + beside)
     })
 }
 

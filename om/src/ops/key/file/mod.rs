@@ -34,7 +34,7 @@ fn check_quotas(apply: &Apply<'_>, opened: &OpenedKey, dir: &DirRef, space: u64)
     let fits = |growth| {
         limits
             .iter()
-            .all(|(quota, used)| quota.free(used.amount()).covers(growth))
+            .all(|(quota, used, _)| quota.free(used.amount()).covers(growth))
     };
     if fits(Amount { space, names: 1 }) {
         return Ok(());
