@@ -550,4 +550,14 @@ pub(crate) mod tests {
         let text = probe(&RealDisk, file.path()).unwrap_err().to_string();
         assert!(text.contains(&file.path().display().to_string()), "{text}");
     }
+
+    #[test]
+    fn concurrent_probes_of_one_directory_all_succeed() {
+        let dir = tempfile::tempdir().unwrap();
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| (0..100).for_each(|_| probe(&RealDisk, dir.path()).unwrap()));
+            }
+        });
+    }
 }

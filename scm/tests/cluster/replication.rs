@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use ozone_common::clock::ManualClock;
 use ozone_proto::hdds::ReplicationFactor::One;
 use ozone_proto::scm::command::Body;
+use ozone_proto::scm::{BalancerConfig, StartBalancerRequest};
 
 use crate::support::datanode::{FakeDatanode, heartbeat_until, holders};
 use crate::support::om::FakeOm;
@@ -213,6 +214,44 @@ async fn a_copy_whose_source_falls_silent_gets_another_source() {
             datanode.heartbeat().await;
         }
         copy_replicas(&mut datanodes, &mut received);
+    }
+    server.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_balancer_plans_no_move_to_a_silent_datanode_long_before_it_is_stale() {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = [
+        ("hdds.heartbeat.interval", "100ms"),
+        ("ozone.scm.stale.node.interval", "1h"),
+        ("ozone.scm.dead.node.interval", "2h"),
+    ];
+    let server = start(&config(dir.path()).with(settings).unwrap()).await;
+    let om = FakeOm::connect(&server).await;
+    let mut datanodes = three_datanodes(&server).await;
+    closed_container(&om, &mut datanodes).await;
+    let mut large = FakeDatanode::new(&server, 4).await;
+    large.register().await;
+    large.disks = large.registration().storage;
+    (large.disks[0].capacity, large.disks[0].remaining) = (1 << 40, 1 << 40);
+    datanodes.push(large);
+    let request = StartBalancerRequest {
+        config: Some(BalancerConfig {
+            max_datanodes_percent: 100,
+            max_bytes: 1 << 30,
+            max_bytes_entering: 1 << 30,
+            max_bytes_leaving: 1 << 30,
+            move_timeout_ms: 1,
+            ..BalancerConfig::default()
+        }),
+        dry_run: true,
+    };
+    for (running, moves) in [(4, 1), (3, 0), (4, 1)] {
+        let planned = || async {
+            let plan = om.admin().start_balancer(request.clone()).await.unwrap();
+            (plan.into_inner().moves.len() == moves).then_some(())
+        };
+        heartbeat_until("plan", &mut datanodes[..running], planned).await;
     }
     server.shutdown().await;
 }

@@ -110,10 +110,9 @@ impl Tool {
     }
 }
 
-#[test]
-fn no_interface_stores_a_copy_again() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let (s3, content) = (S3::of(&cluster, "root"), bytes(1, STRIPE));
+/// Puts a key of `size` bytes in each layout, and copies it and its snapshot with all tools.
+fn copy_two_keys(cluster: &Cluster, size: usize) {
+    let (s3, content) = (S3::of(cluster, "root"), bytes(1, size));
     cluster.sh("volume create s3v");
     cluster.sh("bucket create s3v/tree");
     cluster.sh("bucket create s3v/flat --layout OBJECT_STORE");
@@ -128,7 +127,7 @@ fn no_interface_stores_a_copy_again() {
             copies.extend(
                 tools
                     .iter()
-                    .map(|tool| tool.copy(&cluster, &s3, &from, &prefix)),
+                    .map(|tool| tool.copy(cluster, &s3, &from, &prefix)),
             );
             cluster.sh(&format!("key cp s3v/{bucket} {key} {name}"));
             copies.push(cluster.mountpoint().join(format!("s3v/{bucket}/{name}")));
@@ -142,7 +141,29 @@ fn no_interface_stores_a_copy_again() {
     for copy in copies {
         assert_content(&copy, &content);
     }
+}
+
+#[test]
+fn no_interface_stores_a_copy_again() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    copy_two_keys(&cluster, STRIPE);
     await_stored(&cluster, 2 * default_mib());
+}
+
+#[test]
+fn copies_of_staged_keys_share_their_stripes_after_the_conversion() {
+    let mut options = ClusterOptions {
+        datanodes: erasure::DATANODES,
+        replication: Some(erasure::SCHEME),
+        ..ClusterOptions::default()
+    };
+    // A copy that arises during the conversion would get its own stripe.
+    options.sets.push("ozone.om.conversion.delay=1h".to_owned());
+    let cluster = Cluster::start(options);
+    copy_two_keys(&cluster, SIZE);
+    await_stored(&cluster, 2 * 3 * 2);
+    cluster.succeed(&["admin", "compact", "/"]);
+    await_stored(&cluster, 2 * (2 + 2));
 }
 
 #[test]

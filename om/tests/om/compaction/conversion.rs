@@ -71,6 +71,26 @@ fn copies_stay_shared_and_a_snapshot_follows_them() {
 }
 
 #[test]
+fn all_copies_that_arise_during_a_conversion_share_one_further_stripe() {
+    let mut rig = rig_with(STRIPED);
+    let [file, early, late, later] = ["file", "early", "late", "later"].map(|it| rig.create(it));
+    rig.write(&file, 0..48);
+    rig.copy(&file, &early);
+    let mut commands = rig.prepare();
+    while !matches!(commands[0], Body::RewriteExtents(_)) {
+        rig.finish(commands);
+        commands = rig.prepare();
+    }
+    rig.copy(&file, &late);
+    rig.copy(&early, &later);
+    rig.finish(commands);
+    rig.compact();
+    assert!(rig.is_all_stored_as(STRIPED));
+    assert_eq!(rig.content("later"), rig.content("file"));
+    assert_eq!(rig.stored(), 2 * 48);
+}
+
+#[test]
 fn an_assignment_reaches_renamed_files_and_the_end_of_long_maps() {
     let mut rig = rig_with(Redundancy::THREE);
     let file = rig.create("z");

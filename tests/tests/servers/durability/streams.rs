@@ -7,6 +7,7 @@ use std::time::Duration;
 use ozone_tests::content::bytes;
 use ozone_tests::power::PowerDisk;
 use ozone_tests::slow::SlowDisks;
+use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
 const MIB: usize = 1 << 20;
@@ -14,6 +15,15 @@ const MIB: usize = 1 << 20;
 const LENGTH_MIB: u64 = 256;
 /// The rest fits into the mount's buffer, so only the fsync forces these bytes out.
 const SYNCED_MIB: u64 = LENGTH_MIB - 24;
+const TIMEOUT: Duration = Duration::from_secs(240);
+
+fn check_wide(cluster: &Cluster) -> Result<(), String> {
+    let info = cluster.sh("key info /vol/wide/stream");
+    match info.matches("localID").count() {
+        ..=3 => Err(format!("the stream is not wide: {info}")),
+        _ => Ok(()),
+    }
+}
 
 #[test]
 fn a_power_cut_leaves_a_prefix_of_a_wide_stream() {
@@ -28,15 +38,20 @@ fn a_power_cut_leaves_a_prefix_of_a_wide_stream() {
         ..ClusterOptions::single_replica()
     });
     let path = cluster.bucket("vol", "wide").join("stream");
-    let mut file = File::create_new(&path).unwrap();
-    file.sync_all().unwrap();
-    slow.set_fsync(Duration::from_millis(400));
-    for n in 0..LENGTH_MIB {
-        if n == SYNCED_MIB {
-            file.sync_all().unwrap();
-        }
-        file.write_all(&bytes(n, MIB)).unwrap();
-    }
+    let pieces = Vec::from_iter((0..LENGTH_MIB).map(|n| bytes(n, MIB)));
+    let (synced, unsynced) = pieces.split_at(SYNCED_MIB as usize);
+    let mut fsync = Duration::ZERO;
+    // A stream widens only if the disks limit it, so a busy host needs slower ones.
+    let mut file = wait_for(TIMEOUT, || {
+        let mut file = File::create(&path).unwrap();
+        file.sync_all().unwrap();
+        fsync += Duration::from_millis(400);
+        slow.set_fsync(fsync);
+        synced.iter().for_each(|it| file.write_all(it).unwrap());
+        file.sync_all().unwrap();
+        check_wide(&cluster).map(|()| file)
+    });
+    unsynced.iter().for_each(|it| file.write_all(it).unwrap());
     disk.power_cut(&mut cluster);
     drop(file);
     slow.set_fsync(Duration::ZERO);
@@ -44,12 +59,8 @@ fn a_power_cut_leaves_a_prefix_of_a_wide_stream() {
     let content = fs::read(&path).unwrap();
     let synced = SYNCED_MIB as usize * MIB;
     assert!(content.len() >= synced, "{} bytes", content.len());
-    for (piece, n) in content.chunks(MIB).zip(0..) {
-        assert!(bytes(n, MIB).starts_with(piece), "MiB {n} differs");
+    for (n, piece) in content.chunks(MIB).enumerate() {
+        assert!(pieces[n].starts_with(piece), "MiB {n} differs");
     }
-    let info = cluster.ozone(&["sh", "key", "info", "/vol/wide/stream"]);
-    let extents = String::from_utf8_lossy(&info.stdout)
-        .matches("localID")
-        .count();
-    assert!(extents > 3, "the stream was not wide: {info:?}");
+    check_wide(&cluster).unwrap();
 }
