@@ -32,8 +32,8 @@ impl Replicator {
         let containers = self.storage.containers().clone();
         let importing = run_blocking(move || containers.begin_import(id)).await?;
         let volume = match self.find_interrupted(id).await? {
-            Some((volume, _)) => volume,
-            None => self.storage.volumes()?.choose(1)?,
+            Some((volume, _)) if importing.may_use(&volume) => volume,
+            _ => importing.choose_volume(self.storage.volumes()?)?,
         };
         if self.storage.containers().find(id).is_some() {
             let text = format!("container {id} has returned to this datanode with its disk");
@@ -84,6 +84,7 @@ impl Replicator {
     ) -> OpResult<Option<(Arc<Volume>, BTreeMap<i64, u64>)>> {
         let mut volumes: Vec<_> = self.storage.volumes()?.iter().collect();
         volumes.retain(|it| it.failure().is_none() && !it.is_stalled() && !it.is_draining());
+        volumes.retain(|it| self.storage.containers().replica_on(id, it).is_none());
         run_blocking(move || {
             Ok(volumes.into_iter().find_map(|volume| {
                 let kept = ContainerImport::kept_files(&volume, id);

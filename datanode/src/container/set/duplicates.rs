@@ -84,7 +84,7 @@ impl ContainerSet {
         removed > 0
     }
 
-    fn duplicates_of(&self, id: i64) -> Vec<Arc<Container>> {
+    pub(super) fn duplicates_of(&self, id: i64) -> Vec<Arc<Container>> {
         self.duplicates.lock().get(&id).cloned().unwrap_or_default()
     }
 

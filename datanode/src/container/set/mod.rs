@@ -145,19 +145,30 @@ impl ContainerSet {
 
     /// Reserves a container id for an import until the guard is dropped. Blocking.
     pub fn begin_import(self: &Arc<Self>, id: i64) -> OpResult<ImportGuard> {
-        let begun = self.id_locks.run(id, || {
-            !self.all.contains_key(&id)
-                && !self.duplicates.lock().contains_key(&id)
-                && self.importing.lock().insert(id)
-        });
-        if !begun {
-            let text =
-                format!("container {id} already exists on this datanode or is being imported");
-            return Err(OpError::new(Code::ContainerExists, text));
-        }
-        Ok(ImportGuard {
-            set: self.clone(),
-            id,
+        self.id_locks.run(id, || {
+            // A replica whose erasure has failed keeps only its own volume from the import.
+            let is_deleted = |it: &Arc<Container>| it.state() == State::Deleted;
+            if let Some(deleted) = self.find(id).filter(is_deleted) {
+                self.remove_lost(&deleted);
+                self.add_duplicate(deleted);
+            }
+            let duplicates = self.duplicates_of(id);
+            if self.all.contains_key(&id)
+                || !duplicates.iter().all(is_deleted)
+                || !self.importing.lock().insert(id)
+            {
+                let text =
+                    format!("container {id} already exists on this datanode or is being imported");
+                return Err(OpError::new(Code::ContainerExists, text));
+            }
+            Ok(ImportGuard {
+                set: self.clone(),
+                id,
+                unerased: duplicates
+                    .iter()
+                    .map(|it| it.volume.storage_id().to_owned())
+                    .collect(),
+            })
         })
     }
 
@@ -293,6 +304,27 @@ impl ContainerSet {
 pub struct ImportGuard {
     set: Arc<ContainerSet>,
     id: i64,
+    /// The storage ids of the volumes with a deleted replica. Its erasure would take the rows of the import along.
+    unerased: Vec<String>,
+}
+
+impl ImportGuard {
+    pub(crate) fn may_use(&self, volume: &Volume) -> bool {
+        self.unerased.iter().all(|it| it != volume.storage_id())
+    }
+
+    /// Fails if no volume that the import may use has room.
+    pub(crate) fn choose_volume(&self, volumes: &VolumeSet) -> OpResult<Arc<Volume>> {
+        volumes
+            .choose_among(1, |it| self.may_use(it))
+            .map_err(|mut error| {
+                if !self.unerased.is_empty() {
+                    error.message +=
+                        ", apart from one that cannot erase an earlier replica: check that disk";
+                }
+                error
+            })
+    }
 }
 
 impl Drop for ImportGuard {

@@ -35,6 +35,7 @@ impl ContainerSet {
                 reservation: ImportGuard {
                     set: self.clone(),
                     id,
+                    unerased: Vec::new(),
                 },
                 _export: original.begin_export(),
                 original,

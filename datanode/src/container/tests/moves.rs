@@ -169,3 +169,29 @@ fn a_third_replica_does_not_hide_the_second() {
     set.erase_duplicates(&set.get(1).unwrap()).unwrap();
     assert!(left() == 0 && stored(&third).is_none());
 }
+
+#[test]
+fn a_failed_erasure_keeps_an_import_only_off_its_own_volume() {
+    let ([old, new], set) = twins();
+    let volume = old.container().volume().clone();
+    let obstacle = volume.layout().outgoing(1);
+    std::fs::create_dir_all(obstacle.parent().unwrap()).unwrap();
+    std::fs::write(&obstacle, "not a directory").unwrap();
+    set.begin_import(1).unwrap_err();
+    set.delete(1, true).unwrap_err();
+    let importing = set.begin_import(1).unwrap();
+    let chosen = [&old, &new].map(|it| {
+        importing
+            .choose_volume(it.volumes.as_ref().unwrap())
+            .is_ok()
+    });
+    assert_eq!(chosen, [false, true]);
+    set.adopt(stored(&new).unwrap());
+    std::fs::remove_file(&obstacle).unwrap();
+    set.review_duplicates(&volume).unwrap();
+    assert!(!volume.layout().container(1).exists());
+    assert_eq!(
+        read(&set.get(1).unwrap(), 5, (0, None)).unwrap(),
+        data(2048, 1)
+    );
+}

@@ -95,8 +95,7 @@ impl Reconstructor {
         };
         let storage = self.storage.clone();
         run_blocking(move || {
-            let _importing = importing;
-            let volume = storage.volumes()?.choose(1)?;
+            let volume = importing.choose_volume(storage.volumes()?)?;
             // It may have returned with its disk.
             if storage.containers().find(id).is_some() {
                 return Ok(());
