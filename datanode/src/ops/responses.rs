@@ -70,9 +70,11 @@ impl ResponseSender {
             }
             OpResult::Err(disconnected())
         };
-        let permit = memory
-            .reads
-            .acquire(self.stream.connection().client(), bytes as usize);
+        let permit = memory.reserve_read(
+            self.stream.connection().client(),
+            self.stream.peer(),
+            bytes as usize,
+        );
         tokio::select! {
             biased;
             permit = permit => permit.map_err(|busy| OpError::new(Code::IoException, busy.to_string())),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ozone_blockio::{BlockConfig, Datanodes};
 use ozone_common::clock::Clock;
+use ozone_common::machine::Machine;
 use ozone_common::supervisor;
 use ozone_common::worker::Workers;
 use ozone_kv::BlockCache;
@@ -258,7 +259,7 @@ impl<'a> Assembly<'a> {
         let guard = |roles| Guard::new(&self.transport.cluster_id, roles);
         let commands = ClientService::new(
             self.build_dispatcher(),
-            Memory::new(self.settings.data_dirs.len()),
+            Memory::new(self.settings.data_dirs.len(), Machine::of_process().memory),
             self.tokens.clone(),
             guard(BLOCK_CALLERS),
             self.shutdown.clone(),

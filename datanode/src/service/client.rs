@@ -83,7 +83,7 @@ impl ClientService {
                 .map(|it| Arc::from(it.id))
         };
         let memory = &self.streams.memory;
-        let stream = memory.streams.admit(connection)?;
+        let stream = memory.streams.admit(connection, peer.address)?;
         let (responses, queue) = ResponseSender::new(stream.clone(), memory.clone());
         let commands = Commands {
             caller: Caller { address, only_user },
@@ -175,7 +175,9 @@ async fn serve(streams: Streams, mut commands: Commands, responses: ResponseSend
             }
         };
         let reads = request.body.as_ref().is_some_and(is_read);
-        let Ok(ticket) = admission.admit(disk, reads, bytes).await else {
+        // A single stream must reach its own limit, and wait, before a smaller pool refuses its commands.
+        let weight = request.payload().map_or(streams.memory.divisor, |_| 1);
+        let Ok(ticket) = admission.admit(disk, reads, bytes * weight).await else {
             return;
         };
         let (container, written) = (request.container_id, written_block(&request));

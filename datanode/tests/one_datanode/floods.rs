@@ -1,5 +1,6 @@
 //! A client with valid tokens that asks for more than its part of the memory.
 
+use ozone_common::machine::Machine;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
 use ozone_proto::hdds::datanode::{ReadBlockRequestProto, Result as Code, Type};
 
@@ -36,9 +37,11 @@ async fn reads_beyond_the_memory_wait_for_their_reader_and_hold_up_no_write() {
             reader.send(read.clone()).await;
         }
     }
+    // A small host has smaller pools.
+    let fitting = (Machine::of_process().memory as usize / 110).min(200 << 20);
     until("the reads that fit", async || {
         fixture.scm.heartbeats(1).await;
-        (metric(&fixture, "datanode_read_bytes").await >= 200 << 20).then_some(())
+        (metric(&fixture, "datanode_read_bytes").await >= fitting).then_some(())
     })
     .await;
     writer.store((1, 102), &data(PIECE, 2)).await;

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use ozone_common::admission::Admission;
 use ozone_common::config::{UnsafeListener, check_listener, listener_hint};
 use ozone_common::net::{BoxStream, Net, NetListener};
 use ozone_common::supervisor;
 use rustls::pki_types::CertificateDer;
 use tokio::io::AsyncReadExt;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 use tokio_stream::wrappers::ReceiverStream;
@@ -26,7 +27,7 @@ pub use crate::admission::{AdmittedStream, Charge, Connection, StreamMemory, is_
 pub use crate::probation::Probation;
 pub use crate::stream::PeerInfo;
 
-use crate::admission::{AdmissionLayer, Pools};
+use crate::admission::{AdmissionLayer, Pools, pool};
 use crate::stream::{Accepted, PEEK_BYTES, Prefixed, TLS_SEND_BUFFER, buffered};
 use crate::tls::Tls;
 use crate::trust::reject_plaintext;
@@ -192,7 +193,7 @@ impl Listener {
             allows_plaintext: self.allows_plaintext,
             client_name: self.client_name,
             pools: Pools::new(),
-            probation_budget: Arc::new(Semaphore::new(crate::probation::BUDGET)),
+            probation_budget: pool("rpc_probation", crate::probation::BUDGET),
             sender,
             abort: abort.clone(),
         };
@@ -266,7 +267,7 @@ struct Acceptor {
     allows_plaintext: AddressFilter,
     client_name: ClientName,
     pools: Arc<Pools>,
-    probation_budget: Arc<Semaphore>,
+    probation_budget: Admission,
     sender: mpsc::Sender<io::Result<Accepted>>,
     abort: CancellationToken,
 }
@@ -414,7 +415,7 @@ impl Acceptor {
 
     fn anonymous(&self, stream: BoxStream, address: SocketAddr) -> io::Result<Accepted> {
         let abort = self.abort.child_token();
-        let probation = Probation::begin(&self.probation_budget, abort.clone())?;
+        let probation = Probation::begin(&self.probation_budget, address.ip(), abort.clone())?;
         let peer = PeerInfo {
             address,
             certificates: Some(Arc::default()),

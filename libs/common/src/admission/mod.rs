@@ -135,7 +135,7 @@ impl Admission {
     }
 
     /// Limits the sum of each user's permits, also for the requests that wait already. A user's first permit is exempt.
-    fn set_ceiling(&self, ceiling: usize) {
+    pub fn set_ceiling(&self, ceiling: usize) {
         self.0.ledger.lock().set_ceiling(ceiling);
     }
 

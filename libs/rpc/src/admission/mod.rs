@@ -55,7 +55,7 @@ fn busy() -> Status {
     status
 }
 
-fn pool(name: &'static str, capacity: usize) -> Admission {
+pub(crate) fn pool(name: &'static str, capacity: usize) -> Admission {
     let limits = Limits {
         capacity,
         queue: 0,

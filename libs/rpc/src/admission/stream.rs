@@ -3,6 +3,8 @@
 //! Nothing waits here, because the unread data of a waiting stream would fill its window. The service counts each request
 //! from its decoding on.
 
+use std::borrow::Cow;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -18,22 +20,30 @@ const RESPONSE_OVERHEAD: usize = 1 << 10;
 #[derive(Debug, Clone)]
 pub struct StreamMemory {
     requests: Admission,
+    /// The requests of anonymous connections, by address. In `requests`, a few addresses would leave nothing to known clients.
+    anonymous_requests: Admission,
     responses: Admission,
 }
 
 impl StreamMemory {
-    /// Takes the sizes of both pools in bytes.
+    /// Takes the sizes of the pools in bytes. Anonymous connections get a further quarter of `requests`.
     pub fn new(requests: usize, responses: usize) -> Self {
         Self {
             requests: pool("stream_requests", requests),
+            anonymous_requests: pool("anonymous_requests", requests / 4),
             responses: pool("stream_responses", responses),
         }
     }
 
     /// Counts a stream among the calls of the listener. Fails as busy if the client has too many.
-    pub fn admit(&self, connection: &Arc<Connection>) -> Result<Arc<AdmittedStream>, Status> {
+    pub fn admit(
+        &self,
+        connection: &Arc<Connection>,
+        peer: SocketAddr,
+    ) -> Result<Arc<AdmittedStream>, Status> {
         Ok(Arc::new(AdmittedStream {
             call: connection.begin_call().map_err(|_| busy())?,
+            peer,
             memory: self.clone(),
             is_refused: AtomicBool::new(false),
         }))
@@ -44,11 +54,17 @@ impl StreamMemory {
 #[derive(Debug)]
 pub struct AdmittedStream {
     call: Arc<Charge>,
+    peer: SocketAddr,
     memory: StreamMemory,
     is_refused: AtomicBool,
 }
 
 impl AdmittedStream {
+    /// Returns the other end of the connection.
+    pub fn peer(&self) -> SocketAddr {
+        self.peer
+    }
+
     pub fn connection(&self) -> &Connection {
         &self.call.connection
     }
@@ -59,8 +75,14 @@ impl AdmittedStream {
         if bytes <= SMALL_CALL {
             return Ok(None);
         }
-        let pool = &self.memory.requests;
-        let permit = pool.try_acquire(self.connection().client(), bytes);
+        let (pool, client) = match self.connection().client() {
+            "" => (
+                &self.memory.anonymous_requests,
+                Cow::Owned(self.peer.ip().to_string()),
+            ),
+            client => (&self.memory.requests, Cow::Borrowed(client)),
+        };
+        let permit = pool.try_acquire(&client, bytes);
         permit.map(Some).ok_or_else(|| {
             pool.refuse();
             self.is_refused.store(true, Ordering::Relaxed);

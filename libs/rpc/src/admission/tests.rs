@@ -289,6 +289,10 @@ async fn a_listener_serves_a_large_request_and_refuses_one_of_empty_items() {
     assert_eq!(refusal.code(), Code::OutOfRange, "{refusal}");
 }
 
+fn host(number: u8) -> std::net::SocketAddr {
+    ([127, 0, 0, number], 1).into()
+}
+
 fn is_closed_as_stalled(connection: &Connection) -> bool {
     let mut watched = Watched::default();
     connection.end_period(&mut watched);
@@ -311,7 +315,7 @@ fn is_pending(future: std::pin::Pin<&mut impl Future>) -> bool {
 #[tokio::test]
 async fn an_unfinished_message_blocks_only_the_large_messages_of_its_client() {
     let (pools, memory) = (small_pools(CALLS), StreamMemory::new(TEST_MEMORY, 0));
-    let [bob, ann] = ["bob", "ann"].map(|it| memory.admit(&connect(&pools, it)).unwrap());
+    let [bob, ann] = ["bob", "ann"].map(|it| memory.admit(&connect(&pools, it), host(1)).unwrap());
     let [whole, small] = [TEST_MEMORY * 9 / 20, 100].map(|it| framed(&request(it, 0)));
     let mut unfinished = arriving(&bob, whole.slice(..8));
     let mut unfinished = Box::pin(unfinished.message());
@@ -332,7 +336,8 @@ async fn an_unfinished_message_blocks_only_the_large_messages_of_its_client() {
 async fn a_response_of_a_stream_counts_until_its_last_frame_is_taken() {
     for (bytes, frames) in [(LARGE, 1), (TEST_MEMORY, 2)] {
         let (pools, memory) = (small_pools(CALLS), StreamMemory::new(0, bytes * 9 / 4));
-        let [bob, ann] = ["bob", "ann"].map(|it| memory.admit(&connect(&pools, it)).unwrap());
+        let [bob, ann] =
+            ["bob", "ann"].map(|it| memory.admit(&connect(&pools, it), host(1)).unwrap());
         let response = ContainerCommandResponseProto {
             body: Some(Reply::ReadBlock(ReadBlockResponseProto {
                 data: vec![0; bytes].into(),
@@ -363,7 +368,24 @@ async fn streams_and_identified_connections_count_for_their_client() {
         connection.identify(&name).ok().map(|()| connection)
     };
     let bob = Vec::from_iter((0..9).filter_map(|_| identified("bob")));
-    let streams = Vec::from_iter((0..9).filter_map(|_| memory.admit(&bob[0]).ok()));
+    let streams = Vec::from_iter((0..9).filter_map(|_| memory.admit(&bob[0], host(1)).ok()));
     assert_eq!((bob.len(), streams.len()), (7, 7));
-    memory.admit(&identified("ann").unwrap()).unwrap();
+    memory.admit(&identified("ann").unwrap(), host(1)).unwrap();
+}
+
+#[tokio::test]
+async fn anonymous_messages_leave_room_for_other_addresses_and_take_none_from_known_clients() {
+    let (pools, memory) = (small_pools(CALLS), StreamMemory::new(32 << 20, 0));
+    let flood = |client: Option<&str>, number| {
+        let connection = pools.connect(client.map(str::to_owned), CancellationToken::new());
+        let stream = memory.admit(&connection.unwrap(), host(number)).unwrap();
+        Vec::from_iter(std::iter::from_fn(|| stream.hold_request(1 << 20).ok()))
+    };
+    let held = [
+        flood(None, 1),
+        flood(None, 1),
+        flood(None, 2),
+        flood(Some("ann"), 1),
+    ];
+    assert_eq!(held.map(|it| it.len()), [7, 0, 1, 28]);
 }
