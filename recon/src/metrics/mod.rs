@@ -1,6 +1,7 @@
 //! The metrics of the whole cluster, and the servers that have further ones (docs/reference/metrics.md). Each scrape
 //! computes them anew, so a series ends with its object. A figure that no leader reports is absent, not 0.
 
+mod quotas;
 mod servers;
 mod targets;
 #[cfg(test)]
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 
 use ozone_common::metric::{self, Page};
 
+pub(crate) use self::quotas::add_quotas;
 pub(crate) use self::targets::targets;
 pub(crate) use self::usage::Usage;
 use crate::cluster::Observation;

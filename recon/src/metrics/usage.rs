@@ -86,7 +86,7 @@ impl Usage {
     }
 }
 
-fn add_amounts(page: &mut Page, names: [&'static str; 4], reports: &[UsageReport]) {
+pub(super) fn add_amounts(page: &mut Page, names: [&'static str; 4], reports: &[UsageReport]) {
     for it in reports {
         let (used, quota) = (it.used.unwrap_or_default(), it.quota.unwrap_or_default());
         let values = [Some(used.space), Some(used.names), quota.space, quota.names];

@@ -32,7 +32,7 @@ const FILES_BY_ID: u8 = 0xf1;
 const POSITION: &[u8] = &[0xf2];
 /// Describes the form of the rows. Change [`FORMAT_VERSION`] with that of derived rows.
 const FORMAT: &[u8] = &[0xf3];
-const FORMAT_VERSION: u32 = 1;
+const FORMAT_VERSION: u32 = 2;
 const PAGE: usize = 1000;
 
 /// The copy cannot be read or written.

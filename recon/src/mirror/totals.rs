@@ -52,6 +52,10 @@ pub(crate) enum Total<'a> {
     Deleted {
         bucket: u64,
     },
+    /// Exists if the directory with this key has a quota. The OM has no list of those.
+    Quota {
+        directory: &'a [u8],
+    },
     DeletedDirectories,
     FreedBlocks,
     OpenKeys,
@@ -86,20 +90,20 @@ impl Total<'_> {
             Self::Parts => vec![TOTALS, 10],
             Self::Pinned { container } => numbered(11, container),
             Self::Garbage { container } => numbered(12, container),
+            Self::Quota { directory } => [&[TOTALS, 13], directory].concat(),
         }
     }
 }
 
 /// Whether [`derive`] finds anything in the rows of `table`.
 pub(super) fn depend_on(table: TableSpec) -> bool {
-    use tables::{BUCKET, BUCKET_ID, DIRECTORY, DIRECTORY_ID, SNAPSHOT_INFO, VOLUME};
+    use tables::{BUCKET, BUCKET_ID, DIRECTORY, SNAPSHOT_INFO, VOLUME};
     ![
         VOLUME.spec(),
         BUCKET.spec(),
         BUCKET_ID.spec(),
         SNAPSHOT_INFO.spec(),
         DIRECTORY.spec(),
-        DIRECTORY_ID.spec(),
     ]
     .contains(&table)
 }
@@ -162,6 +166,10 @@ pub(super) fn derive(
                 Total::Garbage { container },
                 bytes(row.length.saturating_sub(kept)),
             );
+        }
+    } else if table == tables::DIRECTORY_ID.spec() {
+        if tables::DIRECTORY_ID.decode_value(row)?.quota.is_some() {
+            add(Total::Quota { directory: key }, one(None));
         }
     } else if table == tables::DELETED.spec() {
         let row = tables::DELETED.decode_value(row)?;
@@ -251,6 +259,16 @@ impl View<'_> {
         let numbered =
             |(key, usage): (Vec<u8>, Usage)| Some((u64::from_be_bytes(*key.last_chunk()?), usage));
         Ok(page.into_iter().filter_map(numbered).collect())
+    }
+
+    /// Returns up to `limit` directories that have a quota.
+    pub(crate) fn directories_with_quota(&self, limit: usize) -> Result<Vec<tables::InodeKey>> {
+        let mut found = Vec::new();
+        self.visit_stored(&Total::Quota { directory: &[] }.key(), |key, _: Usage| {
+            found.push(tables::DIRECTORY_ID.decode_key(&key[1..])?);
+            Ok(found.len() < limit)
+        })?;
+        Ok(found)
     }
 
     /// Returns the number of files of a bucket in each size bin.

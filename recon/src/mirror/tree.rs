@@ -320,14 +320,7 @@ impl View<'_> {
         if table == tables::KEY.spec() {
             return Ok(Some((text(key), row)));
         }
-        let (
-            mut below,
-            InodeKey {
-                volume,
-                bucket,
-                object: mut parent,
-            },
-        ) = if table == tables::FILE.spec() {
+        let (name, directory) = if table == tables::FILE.spec() {
             let entry = tables::FILE.decode_key(key)?;
             (format!("/{}", text(entry.name())), entry.directory())
         } else {
@@ -338,11 +331,22 @@ impl View<'_> {
                 .unwrap_or_else(|| format!("#{object_id}"));
             (format!("/{name}"), InodeKey { object, ..inode })
         };
+        Ok(self
+            .directory_path(directory)?
+            .map(|path| (path + &name, row)))
+    }
+
+    /// Returns `None` for a directory in a deleted tree.
+    pub(crate) fn directory_path(&self, directory: InodeKey) -> Result<Option<String>> {
+        let InodeKey {
+            volume,
+            bucket,
+            object: mut parent,
+        } = directory;
+        let mut below = String::new();
         for _ in 0..MAX_DEPTH {
             if parent == bucket.root() {
-                return Ok(self
-                    .bucket_path(volume, bucket)?
-                    .map(|path| (path + &below, row)));
+                return Ok(self.bucket_path(volume, bucket)?.map(|path| path + &below));
             }
             let Some(above) =
                 tables::DIRECTORY_ID.get(self, &InodeKey::new(volume, bucket, parent))?

@@ -45,10 +45,17 @@ pub(super) async fn scrape(
         Err(_) => None,
     };
     let text = ozone_kv::blocking(move || {
-        let mut page = match usage {
+        let mut page = match &usage {
             Some(usage) => metrics::named(&seen, usage.as_ref()),
             None => metrics::anonymous(&seen),
         };
+        if usage.is_some()
+            && app.recon.mirror_status().is_complete()
+            && let Err(error) = metrics::add_quotas(&mut page, &app.recon.mirror.view())
+        {
+            // The findings must still reach Prometheus.
+            tracing::warn!(%error, "cannot read the quotas of volumes and directories");
+        }
         page.add(metric::RECON_LAG_SECONDS, &[], lag.as_secs_f64());
         page.to_string()
     });

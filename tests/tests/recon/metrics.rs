@@ -158,3 +158,26 @@ fn a_bucket_is_named_only_to_monitoring_users_and_only_while_it_exists() {
         text.contains("recon_omitted_objects") && !text.contains("payroll")
     });
 }
+
+#[test]
+fn the_quotas_of_volumes_and_directories_have_series_that_follow_their_paths() {
+    let cluster = with_recon(1, &[]);
+    let (api, bucket) = (Api::of(&cluster), cluster.bucket("vol", "homes"));
+    std::fs::create_dir_all(bucket.join("staff/ann/mail")).unwrap();
+    cluster.sh("volume setquota --namespace-quota 5 /vol");
+    cluster.sh("key setquota --namespace-quota 7 /vol/homes/staff/ann");
+    for line in [
+        r#"recon_volume_quota_names{volume="/vol"} 5"#,
+        r#"recon_volume_used_names{volume="/vol"} 1"#,
+        r#"recon_directory_quota_names{directory="/vol/homes/staff/ann"} 7"#,
+        r#"recon_directory_used_names{directory="/vol/homes/staff/ann"} 1"#,
+    ] {
+        await_page(&api, |text| text.lines().any(|it| it == line));
+    }
+    std::fs::rename(bucket.join("staff"), bucket.join("alumni")).unwrap();
+    await_page(&api, |text| {
+        text.contains("/alumni/ann") && !text.contains("/staff")
+    });
+    std::fs::remove_dir_all(bucket.join("alumni")).unwrap();
+    await_page(&api, |text| !text.contains("{directory="));
+}

@@ -222,6 +222,22 @@ table! {
         "Requests of all interfaces at the OMs and datanodes in the last 5 to 10 s, as in `ozone top`.";
     RECON_BUCKET_BYTES_PER_SECOND = Gauge("recon_bucket_bytes_per_second", "bytes a second", [bucket, direction]):
         "Data that was read or written at the datanodes in the last 5 to 10 s, as in `ozone top`.";
+    RECON_VOLUME_USED_BYTES = Gauge("recon_volume_used_bytes", "bytes", [volume]):
+        "Space of the buckets of a volume with a quota.";
+    RECON_VOLUME_USED_NAMES = Gauge("recon_volume_used_names", "names", [volume]):
+        "Buckets of a volume with a quota.";
+    RECON_VOLUME_QUOTA_BYTES = Gauge("recon_volume_quota_bytes", "bytes", [volume]):
+        "The space quota of a volume.";
+    RECON_VOLUME_QUOTA_NAMES = Gauge("recon_volume_quota_names", "names", [volume]):
+        "The namespace quota of a volume.";
+    RECON_DIRECTORY_USED_BYTES = Gauge("recon_directory_used_bytes", "bytes", [directory]):
+        "Space below a directory with a quota, with all copies.";
+    RECON_DIRECTORY_USED_NAMES = Gauge("recon_directory_used_names", "names", [directory]):
+        "Files and directories below a directory with a quota.";
+    RECON_DIRECTORY_QUOTA_BYTES = Gauge("recon_directory_quota_bytes", "bytes", [directory]):
+        "The space quota of a directory.";
+    RECON_DIRECTORY_QUOTA_NAMES = Gauge("recon_directory_quota_names", "names", [directory]):
+        "The namespace quota of a directory.";
     RECON_USER_USED_BYTES = Gauge("recon_user_used_bytes", "bytes", [user]):
         "Space of the buckets of a user with a quota.";
     RECON_USER_USED_NAMES = Gauge("recon_user_used_names", "names", [user]):
@@ -243,7 +259,7 @@ table! {
     RECON_MOUNT_MEMORY_BYTES = Gauge("recon_mount_memory_bytes", "bytes", [host, mount, session]):
         "Resident memory of the process of a mount.";
     RECON_OMITTED_OBJECTS = Gauge("recon_omitted_objects", "objects", [kind]):
-        "Buckets, users and mounts that have no series, because there are too many.";
+        "Volumes, buckets, directories, users and mounts that have no series, because there are too many.";
     RECON_LAG_SECONDS = Gauge("recon_lag_seconds", "seconds", []):
         "Age of Recon's copy of the namespace.";
     RPC_REJECTED_CALLERS = Counter("rpc_rejected_callers_total", "requests", []):
