@@ -14,6 +14,7 @@ use std::time::Duration;
 use fuser::RequestId;
 use futures::future::BoxFuture;
 use nix::sys::statvfs::statvfs;
+use ozone_macros::boxed_async;
 use parking_lot::{Condvar, Mutex, RwLock};
 use tokio::time::{Instant, sleep};
 
@@ -49,6 +50,7 @@ pub(super) struct Running(Arc<Gate>);
 /// Keeps the gate closed until it is dropped.
 struct Closed<'a>(&'a Gate);
 
+#[boxed_async]
 impl Gate {
     /// Must precede the first request.
     pub(super) fn enable(&self) {
@@ -80,15 +82,21 @@ impl Gate {
     }
 
     /// Stops and returns the running requests, if all of them wait for locks. The readers must have stopped.
-    fn freeze(&self) -> Option<Vec<Vec<u8>>> {
+    fn freeze(&self, passes_waiters: bool) -> Option<Vec<Vec<u8>>> {
         let mut is_frozen = self.is_frozen.try_write()?;
         let waiters = self.interrupts.lock_waiters();
-        *is_frozen = waiters.len() == self.running.load(Ordering::Acquire);
+        *is_frozen = (passes_waiters || waiters.is_empty())
+            && waiters.len() == self.running.load(Ordering::Acquire);
         is_frozen.then_some(waiters)
     }
 
     /// Stops all `readers` of the mount at `path` for good. Returns the requests that have no reply.
-    pub(super) async fn close(&self, readers: usize, path: &Path) -> Vec<Vec<u8>> {
+    pub(super) async fn close(
+        &self,
+        readers: usize,
+        path: &Path,
+        passes_waiters: bool,
+    ) -> Vec<Vec<u8>> {
         while self.is_needed() {
             self.state.lock().is_closed = true;
             let (closed, deadline) = (Closed(self), Instant::now() + ATTEMPT);
@@ -100,7 +108,7 @@ impl Gate {
             while Instant::now() < deadline {
                 let stopped = self.state.lock().stopped_readers;
                 if stopped == readers
-                    && let Some(waiters) = self.freeze()
+                    && let Some(waiters) = self.freeze(passes_waiters)
                 {
                     std::mem::forget(closed);
                     return waiters;
@@ -115,6 +123,7 @@ impl Gate {
     }
 }
 
+#[boxed_async]
 impl Running {
     /// Runs the request, unless the next server gets it first.
     pub(super) async fn run(self, mut work: BoxFuture<'static, ()>) {
@@ -159,9 +168,10 @@ mod tests {
             (gate.enter().unwrap(), waiter)
         });
         gate.interrupts.interrupt(RequestId(4));
-        assert_eq!(gate.freeze(), None);
+        assert_eq!(gate.freeze(true), None);
         drop(interrupted);
-        assert_eq!(gate.freeze(), Some(vec![vec![2]]));
+        assert_eq!(gate.freeze(false), None);
+        assert_eq!(gate.freeze(true), Some(vec![vec![2]]));
         assert_eq!(running.run(async {}.boxed()).now_or_never(), None);
     }
 }

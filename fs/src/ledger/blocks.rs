@@ -28,6 +28,8 @@ const FURTHER_DATA: usize = 8;
 
 /// Block 0 holds this, and has a tag once a value could not be stored. A change of the layout needs another text.
 const FORMAT: [u8; 16] = *b"ozone ledger 1\n\0";
+/// The text while the ledger has requests that wait for locks. Release 0.5.0 then fails before it can end the mount.
+const FORMAT_WITH_WAITERS: [u8; 16] = *b"ozone ledger 2\n\0";
 
 /// A tag other than 0, and an id.
 pub(super) type Key = (u8, u64);
@@ -64,7 +66,7 @@ impl Blocks {
         for _ in 0..segments {
             blocks.map_segment()?;
         }
-        if blocks.read::<16>(0, FIRST_DATA) != FORMAT {
+        if ![FORMAT, FORMAT_WITH_WAITERS].contains(&blocks.read::<16>(0, FIRST_DATA)) {
             return Err(io::Error::other("the ledger has an unknown format"));
         }
         if blocks.tag(0) != 0 {
@@ -75,6 +77,16 @@ impl Blocks {
         }
         blocks.scan();
         Ok(blocks)
+    }
+
+    /// The texts differ in one byte, so the change is atomic.
+    pub(super) fn set_format(&mut self, has_waiters: bool) {
+        let format = if has_waiters {
+            FORMAT_WITH_WAITERS
+        } else {
+            FORMAT
+        };
+        self.write(0, FIRST_DATA, &format);
     }
 
     fn scan(&mut self) {
@@ -331,5 +343,18 @@ mod tests {
         blocks.set_tag(0, 0);
         blocks.write(0, FIRST_DATA, b"other");
         assert!(Blocks::open(file).is_err());
+    }
+
+    #[test]
+    fn only_a_ledger_without_waiters_has_the_format_of_the_previous_release() {
+        let (file, mut blocks) = open();
+        for has_waiters in [true, false] {
+            blocks.set_format(has_waiters);
+            blocks = Blocks::open(file.clone()).unwrap();
+            assert_eq!(
+                blocks.read::<16>(0, FIRST_DATA) != *b"ozone ledger 1\n\0",
+                has_waiters
+            );
+        }
     }
 }

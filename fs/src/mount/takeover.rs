@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use ozone_client::Client;
+use ozone_client::{Client, Session};
 use prost::Message;
 use rustix::fs::{FlockOperation, fcntl_lock};
 
@@ -20,7 +20,6 @@ use crate::mount::connection::is_connected;
 use crate::mount::options::MountOptions;
 use crate::mount::serve::{Inherited, Mounting};
 use crate::mount::{MountError, MountedFs, blocking, identity};
-use crate::session::sessions::open_session;
 use crate::vfs::epoch::CurrentVfs;
 
 /// The record of the mount point. Without a server, a call that resolves its path would hang.
@@ -63,7 +62,7 @@ pub(super) async fn lock_ledger(
 /// Checks that the cluster accepts a mount of this release and with these credentials.
 pub fn check_cluster(client: &Client) -> BoxFuture<'_, Result<(), MountError>> {
     Box::pin(async move {
-        let session = open_session(client, "check of a mount")
+        let session = Session::open(client, "check of a mount")
             .await
             .map_err(FsError::from)?;
         session.close().await;
@@ -111,7 +110,7 @@ pub fn take_over(
             protocol,
             number: point.number,
         };
-        match Box::pin(mounting.serve(Some(inherited))).await {
+        match mounting.serve(Some(inherited)).await {
             Ok(mounted) => Ok(Some(mounted)),
             Err(error) if is_connected(device.as_fd()) => {
                 ledger.freeze();
@@ -140,7 +139,9 @@ impl MountedFs {
 
     /// Commits all changes and stops buffering. The process must then end at once, and run no destructor: that would fail the
     /// requests in progress. If the future is dropped, the mount continues without buffers.
-    pub fn hand_over(&self) -> BoxFuture<'_, Result<(), MountError>> {
+    ///
+    /// Before Linux 6.9, it also awaits the calls that wait for a lock, unless it `passes_waiters` to the next server.
+    pub fn hand_over(&self, passes_waiters: bool) -> BoxFuture<'_, Result<(), MountError>> {
         Box::pin(async move {
             let Some((_, ledger)) = self
                 .ledger
@@ -154,7 +155,9 @@ impl MountedFs {
             let vfs = self.vfs.clone();
             // A cancelled flush would have to send its data again. The task ends early only with the runtime.
             let _ = tokio::spawn(async move { vfs.get().prepare_handover().await }).await;
-            self.handover.finish(ledger, self.readers, &self.path).await;
+            self.handover
+                .finish(ledger, self.readers, &self.path, passes_waiters)
+                .await;
             Ok(())
         })
     }

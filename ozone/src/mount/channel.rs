@@ -35,6 +35,8 @@ messages! {
     HandOver = 2,
     /// To a server: the guard has received a stop signal.
     Stop = 3,
+    /// To a server: the guard's own program can continue the calls that wait for a lock, if the installed one cannot.
+    TakesWaiters = 4,
     /// From a server: it has reached the cluster, and waits for `Go`.
     Prepared = 16,
     /// From the first server: mount(8) may return, although nothing is mounted yet.

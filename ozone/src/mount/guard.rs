@@ -202,6 +202,7 @@ impl Guard {
 
     /// Lets `server` begin, and returns when its threads can no longer read requests.
     async fn watch(&mut self, server: &mut Server) {
+        server.channel.tell(Message::TakesWaiters).await;
         if let Err(error) = server
             .channel
             .send(Message::Go, &borrowed(&self.held))

@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::pin::pin;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -43,6 +44,8 @@ struct Guard {
     channel: Channel,
     /// Whether a descriptor store keeps the mount without the guard.
     has_store: bool,
+    /// Whether it has sent [`Message::TakesWaiters`].
+    takes_waiters: AtomicBool,
     stops: watch::Sender<u32>,
     handover: Notify,
     /// The FUSE device and the notes, once the mount exists.
@@ -58,6 +61,7 @@ impl Guard {
                 Message::Go => drop(go.take().map(|go| go.send(descriptors))),
                 Message::HandOver => self.handover.notify_one(),
                 Message::Stop => self.stops.send_modify(|count| *count += 1),
+                Message::TakesWaiters => self.takes_waiters.store(true, Ordering::Release),
                 _ => {}
             }
         }
@@ -99,6 +103,7 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
     let guard = Arc::new(Guard {
         channel,
         has_store: args.descriptor_store.is_some(),
+        takes_waiters: AtomicBool::new(false),
         stops: watch::Sender::new(0),
         handover: Notify::new(),
         mount: OnceLock::new(),
@@ -335,7 +340,8 @@ async fn serve(
 
 /// Ends the process, and leaves the mount to the next server. Returns only if that is impossible.
 async fn hand_over(mounted: &MountedFs, guard: &Guard) {
-    match mounted.hand_over().await {
+    let passes_waiters = guard.takes_waiters.load(Ordering::Acquire);
+    match mounted.hand_over(passes_waiters).await {
         Ok(()) => {
             guard.channel.tell(Message::HandedOver).await;
             exit_now(ExitCode::SUCCESS)
