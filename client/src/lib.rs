@@ -5,6 +5,7 @@
 
 pub mod config;
 pub mod data;
+mod drafts;
 pub mod errno;
 pub mod error;
 mod health;

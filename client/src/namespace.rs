@@ -15,9 +15,9 @@ use ozone_proto::namespace::{
     CommitRequest, CopyRangeRequest, CopyRangeResponse, CreateRequest, CreateResponse,
     DelegateRangeRequest, DelegateRangeResponse, DirRef, GetAttrRequest, GetExtentsRequest,
     GetExtentsResponse, Inode, InodeKind, InodeRef, LinkRequest, LinkResponse, LocateBlockRequest,
-    LookupRequest, OpenRequest, PublishRequest, ReadDirRequest, ReleaseBlocksRequest,
-    ReleaseRequest, RenameRequest, RenameResponse, ReserveIdsRequest, SetAttrRequest,
-    StatFsRequest, StatFsResponse, UnlinkRequest, UnlinkResponse,
+    LookupRequest, OpenRequest, ReadDirRequest, ReleaseBlocksRequest, ReleaseRequest,
+    RenameRequest, RenameResponse, ReserveIdsRequest, SetAttrRequest, StatFsRequest,
+    StatFsResponse, UnlinkRequest, UnlinkResponse,
 };
 use ozone_proto::namespace::{
     DelegateDirectoryRequest, DelegateDirectoryResponse, DelegateLocksRequest, GetUsageRequest,
@@ -72,6 +72,7 @@ macro_rules! call {
         }
     };
 }
+pub(crate) use call;
 
 impl Namespace {
     pub(crate) fn new(om: OmClient) -> Self {
@@ -106,11 +107,6 @@ impl Namespace {
     /// Returns the directories of object stores, if the client is [a mount's](crate::Client::with_directories).
     pub fn directories(&self) -> Option<&crate::Directories> {
         self.om.directories()
-    }
-
-    /// Makes a draft the object of its key, and returns its inode.
-    pub async fn publish(&self, request: PublishRequest) -> Result<Inode> {
-        complete_inode(call!(self.om, Publish, request)?.inode)
     }
 
     /// Tests or waits for a lock without taking it.
@@ -196,7 +192,16 @@ impl Namespace {
 
     /// Returns the current location of an inode. Fails with `STALE` if it has no name.
     pub async fn locate(&self, object_id: u64) -> Result<InodeRef> {
-        let request = ozone_proto::namespace::LocateRequest { object_id };
+        self.locate_in(None, object_id).await
+    }
+
+    /// Like [`locate`](Self::locate), in the snapshot with this root if one is given.
+    pub async fn locate_in(&self, in_snapshot: Option<DirRef>, object_id: u64) -> Result<InodeRef> {
+        let request = ozone_proto::namespace::LocateRequest {
+            object_id,
+            in_snapshot,
+            accepts_keys: false,
+        };
         let location = call!(self.om, Locate, request)?.r#ref;
         location.ok_or_else(|| ClientError::protocol("OM", "Locate response has no location"))
     }
@@ -589,7 +594,7 @@ fn outcome(outcome: BatchOutcome) -> Result<Option<Inode>> {
     }
 }
 
-fn complete_inode(inode: Option<Inode>) -> Result<Inode> {
+pub(crate) fn complete_inode(inode: Option<Inode>) -> Result<Inode> {
     match inode {
         Some(inode) if inode.r#ref.is_some() && inode.row.is_some() => Ok(inode),
         _ => Err(ClientError::protocol(

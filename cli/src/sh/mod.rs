@@ -4,6 +4,7 @@ mod acl;
 mod bucket;
 mod clone;
 mod conversion;
+mod draft;
 mod key;
 mod lifecycle;
 mod object_lock;
@@ -29,6 +30,7 @@ use crate::error::{CliError, Result};
 use crate::output::{exit, print_stderr};
 use crate::sh::acl::AclCommand;
 use crate::sh::bucket::BucketCommand;
+use crate::sh::draft::DraftCommand;
 use crate::sh::key::KeyCommand;
 use crate::sh::snapshot::SnapshotCommand;
 use crate::sh::tenant::TenantArgs;
@@ -76,6 +78,12 @@ enum Noun {
     Key {
         #[command(subcommand)]
         command: Option<KeyCommand>,
+    },
+    /// List, recover and delete the files that mounts have left unpublished in an object store
+    #[command(disable_help_subcommand = true)]
+    Draft {
+        #[command(subcommand)]
+        command: Option<DraftCommand>,
     },
     /// Fails: multi-tenancy is not supported
     #[command(hide = true)]
@@ -150,6 +158,10 @@ async fn run(args: ShArgs, shell: &Shell<'_>) -> Result<()> {
         Some(Noun::Token {
             command: Some(command),
         }) => command.run(shell).await,
+        Some(Noun::Draft {
+            command: Some(command),
+        }) => command.run(shell).await,
+        Some(Noun::Draft { command: None }) => Err(missing::<ShArgs>(Some("draft"))),
         Some(Noun::Token { command: None }) => Err(missing::<ShArgs>(Some("token"))),
         Some(Noun::Prefix { command: None }) => Err(missing::<ShArgs>(Some("prefix"))),
         Some(Noun::Snapshot { command: None }) => Err(missing::<ShArgs>(Some("snapshot"))),

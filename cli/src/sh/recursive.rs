@@ -61,11 +61,19 @@ pub(crate) fn is_link(bucket: &BucketInfo) -> bool {
     bucket.source_bucket.is_some()
 }
 
-/// Deletes all keys and versions of a bucket, each directory tree in one request. Fails if the bucket has snapshots.
+/// Deletes all keys, versions and drafts of a bucket, each directory tree in one request. Fails if the bucket has snapshots.
 pub(crate) async fn empty_bucket(objects: &Objects, volume: &str, bucket: &str) -> Result<()> {
     objects
         .check_no_snapshots(BucketName { volume, bucket })
         .await?;
+    // An OM of release 0.5.0 has no such list. After any other error, the deletion of the bucket names the drafts.
+    let drafts = objects.namespace().list_drafts(volume, bucket, "").await;
+    for draft in drafts.unwrap_or_default() {
+        objects
+            .namespace()
+            .delete_draft((volume, bucket), &draft)
+            .await?;
+    }
     if objects
         .bucket_setting::<Versioning>(volume, bucket)
         .await?

@@ -135,6 +135,11 @@ impl Objects {
         self.with_om(namespace.om().clone())
     }
 
+    /// Returns the namespace, for the same caller.
+    pub fn namespace(&self) -> &Namespace {
+        &self.namespace
+    }
+
     fn claiming(&self, change: impl FnOnce(&mut crate::Claims)) -> Self {
         let om = self.namespace.om();
         let mut claims = om.claims().clone();

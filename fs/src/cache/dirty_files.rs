@@ -107,6 +107,10 @@ impl DirtyFiles {
         let (failures, mut draft) = (inode.failure_count(), inode.data().draft.lock());
         let is_first = draft.is_none();
         if is_first {
+            inode
+                .data()
+                .was_given_up
+                .store(is_damaged, Ordering::Release);
             self.drafts.insert(inode.id, inode.clone());
         }
         *draft = Some(Draft::after(draft.take(), edit, failures, is_damaged));

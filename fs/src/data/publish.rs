@@ -7,9 +7,11 @@ use std::sync::atomic::Ordering;
 use futures::{StreamExt, stream};
 use nix::errno::Errno;
 use ozone_client::data::CONFIRM_AFTER;
+use ozone_macros::boxed_async;
 use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
 
 use crate::cache::dirty_files::DirtyFiles;
+use crate::cache::handles::FileHandle;
 use crate::cache::inode::Inode;
 use crate::cache::inode::draft::{Draft, Edit};
 use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
@@ -35,6 +37,7 @@ pub(crate) struct Publisher {
     flusher: Arc<Flusher>,
 }
 
+#[boxed_async]
 impl Publisher {
     pub(crate) fn new(
         dirty: &Arc<DirtyFiles>,
@@ -104,7 +107,7 @@ impl Publisher {
         if has_draft(inode) || !inode.is_in_object_store() {
             return self.publish(inode).await;
         }
-        Box::pin(self.requests.revalidate(inode)).await?;
+        self.requests.revalidate(inode).await?;
         if inode.with_row(|row| row.draft_key.is_empty()) || inode.has_damaged_draft() {
             return Ok(());
         }
@@ -112,6 +115,7 @@ impl Publisher {
         let request = PublishRequest {
             r#ref: Some(inode.reference()),
             session,
+            is_reader: true,
             ..Default::default()
         };
         match Box::pin(self.send(inode, request)).await {
@@ -121,8 +125,8 @@ impl Publisher {
         }
     }
 
-    /// Like [`Self::publish`], unless the file has a writer left. Gives up the changes after a failure: the OM discards their
-    /// draft once the file is closed.
+    /// Like [`Self::publish`], unless the file has a writer left. Gives up the changes after a failure: the OM keeps
+    /// their draft.
     pub(crate) async fn finish(&self, inode: &Arc<Inode>) -> Result<()> {
         let is_last = || inode.data().editors.lock().is_empty();
         if !is_last() {
@@ -133,28 +137,60 @@ impl Publisher {
             return Ok(());
         }
         let was_lost = is_lost(inode);
-        Box::pin(self.publish_alone(inode)).await.inspect_err(|error| {
-            tracing::warn!(inode = inode.id, name = ?inode.reference().name, %error, "cannot publish the object: written data is lost");
-            if !was_lost { self.losses.record(); inode.record_failure(error.clone()); } self.give_up(inode); })
+        let outcome = Box::pin(self.publish_alone(inode)).await;
+        if let Err(error) = &outcome {
+            tracing::warn!(inode = inode.id, name = ?inode.reference().name, %error, "cannot publish the object: its committed bytes stay as a draft");
+            if !was_lost {
+                self.losses.record();
+                inode.record_failure(error.clone());
+            }
+            Box::pin(self.give_up(inode)).await;
+        }
+        outcome
     }
 
-    /// Lets a new handle begin afresh after an eviction.
-    pub(crate) async fn forget_evicted(&self, inode: &Inode) {
-        if is_evicted(inode) {
+    /// Lets a new handle begin afresh after a loss. The older handles may stay open for long, or await their release.
+    pub(crate) async fn forget_lost(&self, inode: &Inode) {
+        if is_lost(inode) {
             let _alone = exclude_edits(inode).await;
-            if is_evicted(inode) {
-                self.give_up(inode);
+            if is_lost(inode) {
+                Box::pin(self.give_up(inode)).await;
             }
+        }
+        let was_given_up = &inode.data().was_given_up;
+        if was_given_up.load(Ordering::Acquire)
+            && self.requests.revalidate(inode).await.is_ok()
+            && !inode.has_damaged_draft()
+        {
+            was_given_up.store(false, Ordering::Release);
         }
     }
 
-    fn give_up(&self, inode: &Inode) {
-        // At an eviction the OM has discarded the draft, or has left it to other mounts, as after a crash.
-        inode
-            .data()
-            .was_given_up
-            .store(!is_evicted(inode), Ordering::Release);
+    /// The caller excludes edits.
+    async fn give_up(&self, inode: &Inode) {
+        // At an eviction the OM has settled the draft, or has left it to other mounts.
+        let is_own = !is_evicted(inode);
+        if is_own && let Err(error) = self.report_abandoned(inode).await {
+            tracing::debug!(inode = inode.id, %error, "the OM finds the abandoned draft after its last close");
+        }
+        for owners in inode.data().editors.lock().iter() {
+            owners.has_lost.store(true, Ordering::Release);
+        }
+        inode.data().was_given_up.store(is_own, Ordering::Release);
+        // Only the OM knows whether the draft has only grown.
+        inode.invalidate();
         self.dirty.end_draft(inode);
+    }
+
+    /// A reader on this mount would hide from the OM that the writer has gone.
+    async fn report_abandoned(&self, inode: &Inode) -> Result<()> {
+        self.flusher.write_out(inode).await;
+        self.queue.drain_inode(inode).await?;
+        Ok(self
+            .sessions
+            .namespace()
+            .abandon_draft(inode.reference())
+            .await?)
     }
 
     async fn publish_alone(&self, inode: &Arc<Inode>) -> Result<()> {
@@ -172,7 +208,7 @@ impl Publisher {
                 session,
                 md5,
                 md5_length,
-                holders: None,
+                ..Default::default()
             };
             if !self
                 .content
@@ -252,6 +288,25 @@ impl Publisher {
             .await;
         outcomes.into_iter().collect()
     }
+}
+
+/// Fails if no close could publish a further change through `file`. A truncation to zero ends that.
+pub(crate) fn check_publishable(inode: &Inode, file: Option<&FileHandle>) -> Result<()> {
+    if !inode.is_in_object_store() || inode.is_unlinked() {
+        return Ok(());
+    }
+    let owners = file.and_then(|it| it.owners.get());
+    let is_doomed = match has_draft(inode) {
+        true => is_lost(inode),
+        false => inode.has_damaged_draft(),
+    };
+    if is_doomed || owners.is_some_and(|it| it.has_lost.load(Ordering::Acquire)) {
+        inode.note_refused_write();
+        return Err(inode
+            .unreported_failure(&0.into())
+            .unwrap_or(Errno::EIO.into()));
+    }
+    Ok(())
 }
 
 /// A direct write can wait for the kernel to write a mapped page. So such pages pass until all other edits have ended.

@@ -120,6 +120,7 @@ mod values;
 pub use entry::EntryKey;
 pub use keys::binary::*;
 pub use keys::decimal::*;
+pub use keys::drafts::*;
 pub use keys::named::*;
 pub use schema::*;
 pub use values::*;

@@ -24,7 +24,7 @@ mod trash;
 pub mod users;
 mod views;
 
-use ozone_proto::namespace::{BucketRow, DirRef};
+use ozone_proto::namespace::{BucketRow, DirRef, InodeRow};
 use ozone_proto::om::Status;
 
 pub(crate) use self::actions::{READ_TAGS, WRITE_TAGS};
@@ -168,6 +168,18 @@ impl Principal {
             may_read: right == Right::Read,
             hides_tags,
         })
+    }
+
+    /// Refuses unless the caller has `right` on the draft `row` of `key`.
+    pub(crate) fn check_draft(
+        &self,
+        right: Right,
+        (root, key): (&DirRef, &[u8]),
+        row: &InodeRow,
+        rows: &impl Rows,
+    ) -> Result<()> {
+        self.decide(right, None, &Place::of_draft(rows, root, key, row)?)
+            .map(drop)
     }
 
     /// Returns whether the caller may do anything in the bucket, now and after its mount has buffered the change.

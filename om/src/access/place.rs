@@ -2,9 +2,9 @@
 
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
-    BucketRow, BucketRules, DirRef, InodeRef, InodeRow, LocateRequest, Statement, VolumeRow,
+    BucketRow, BucketRules, DirRef, InodeRef, InodeRow, Statement, VolumeRow,
 };
-use ozone_proto::om::Status;
+use ozone_proto::om::{Standing, Status};
 use ozone_proto::version::{self, VersionId};
 use ozone_tables::{BucketKey, InodeKey, VolumeKey};
 
@@ -141,7 +141,16 @@ impl Place {
                 place
             }
             Target::ObjectId(object_id) => {
-                match locations::locate(&LocateRequest { object_id }, rows) {
+                // Other callers than mounts and gateways would learn the names of keys from guessed ids.
+                let is_host = !principal.is_confined
+                    || principal.is_for_any_user
+                    || principal.standing == Standing::Exempt;
+                let found = if right == Right::Stat && is_host {
+                    locations::locate_handle(rows, object_id)
+                } else {
+                    locations::locate(rows, object_id)
+                };
+                match found {
                     // Unlinked files and the keys of object stores have no location, but can be locked.
                     Err(error) if right == Right::Lock && error.status() == Status::Stale => {
                         // The lock is stored under its bucket, whose own check suffices unless the host has only a part.
@@ -152,9 +161,7 @@ impl Place {
                         Self::of_held_orphan(rows, ObjectId(object_id), session)?
                             .ok_or_else(|| subtree::refusal(path))?
                     }
-                    found => {
-                        Self::of_inode(rows, namespace::ref_of(found?.r#ref.as_ref())?.0, session)?
-                    }
+                    found => Self::of_inode(rows, &found?, session)?,
                 }
             }
         };
@@ -484,20 +491,25 @@ impl Place {
 }
 
 impl Place {
+    /// A draft is checked under its key, also after it has lost that name.
+    pub(super) fn of_draft(
+        rows: &impl Rows,
+        root: &DirRef,
+        key: &[u8],
+        row: &InodeRow,
+    ) -> Result<Self> {
+        let mut place = Self::in_directory(rows, root, key, Some(row.clone()))?;
+        place.add_markers(rows, root)?;
+        Ok(place.without_suspended_grants())
+    }
+
     /// Returns `None` unless the object is an unlinked file that the session has open.
     fn of_held_orphan(rows: &impl Rows, object: ObjectId, session: u64) -> Result<Option<Self>> {
         let Some(file) = unlink::session_orphans(rows, session, object)?.pop() else {
             return Ok(None);
         };
         let bucket_id = file.bucket.0;
-        let bucket = locations::locate(
-            &LocateRequest {
-                object_id: bucket_id,
-            },
-            rows,
-        )?
-        .r#ref;
-        let volume = bucket.and_then(|it| it.dir).unwrap_or_default();
+        let volume = locations::locate(rows, bucket_id)?.dir.unwrap_or_default();
         let inode = InodeRef {
             dir: Some(bucket_root(&DirRef {
                 bucket_id,

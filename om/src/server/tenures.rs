@@ -25,11 +25,12 @@ use crate::store::storage_dirs::StorageDirs;
 use crate::workers::assignment::Assigner;
 use crate::workers::clock::ClockTicker;
 use crate::workers::compaction::worker::{Compactor, Settings};
-use crate::workers::drafts::DraftCleanup;
+use crate::workers::drafts::{DraftCleanup, DraftExpiry};
 use crate::workers::inline_packing::worker::InlinePacker;
 use crate::workers::lifecycle::LifecycleWorker;
 use crate::workers::missing_copies::MissingCopySearch;
 use crate::workers::moves::follower::MoveFollower;
+use crate::workers::prefix_index::PrefixIndexer;
 use crate::workers::recount::Recount;
 use crate::workers::restore::Restorer;
 use crate::workers::s3_secrets::EncryptSecrets;
@@ -178,6 +179,10 @@ impl Tenures {
             interval: duration("ozone.snapshot.deleting.service.interval")?,
         });
         workers.spawn(DraftCleanup::new(runner.clone()));
+        workers.spawn(DraftExpiry {
+            runner: runner.clone(),
+            age: duration("ozone.om.draft.expire.threshold")?,
+        });
         workers.spawn(OpenKeyCleanup {
             runner: runner.clone(),
             interval: duration("ozone.om.open.key.cleanup.service.interval")?,
@@ -193,6 +198,7 @@ impl Tenures {
             duration("ozone.om.lease.hard.limit")?,
         ));
         workers.spawn(EncryptSecrets(runner.clone()));
+        workers.spawn(PrefixIndexer::new(runner.clone()));
         workers.spawn(Recount(runner.clone()));
         workers.spawn(Restorer(runner.clone()));
         workers.spawn(Assigner(runner.clone()));

@@ -23,7 +23,7 @@ use crate::state::snapshots::change_log::{self, Changed};
 use crate::state::usage::{self, PendingUsage};
 use crate::state::{mirror, object_lock};
 use crate::store::BatchOverlay;
-use crate::store::layout_version::LayoutVersion;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -139,12 +139,14 @@ impl CommandContext {
             time_ns: self.time_ns,
             command: self,
             inline_values: 0,
+            kept_drafts: Cell::new(0),
             bypasses_governance: false,
             is_mirror: false,
             reachable_dirs: HashSet::new(),
             removal_index: self.index,
             changes: Vec::new(),
             changed: Vec::new(),
+            unindexed_keys: Vec::new(),
             usage: PendingUsage::default(),
         }
     }
@@ -162,6 +164,8 @@ pub struct Apply<'a> {
     pub command: &'a CommandContext,
     /// Number of inline values that the command has stored so far, and thus the number of the next value.
     pub inline_values: u64,
+    /// Number of abandoned drafts that the operation has visited.
+    pub kept_drafts: Cell<usize>,
     /// Whether the caller has asked to override governance retention, and may do so.
     pub bypasses_governance: bool,
     /// Whether the operation has shown the token of a mirror's target.
@@ -175,6 +179,8 @@ pub struct Apply<'a> {
     pub changes: Vec<Change>,
     /// Entries for the snapshot change log.
     pub changed: Vec<Changed>,
+    /// The changed names in object stores that the rows of their directories do not reflect yet.
+    pub(crate) unindexed_keys: Vec<(DirRef, Vec<u8>)>,
     pub usage: PendingUsage,
 }
 
@@ -315,6 +321,10 @@ impl Apply<'_> {
 
     /// Records that an entry of `dir` was added, replaced or removed.
     pub fn name_changed(&mut self, dir: &DirRef, name: &[u8]) {
+        if dir.is_object_store() && self.command.layout.has(Feature::PrefixIndex) {
+            let root = DirRef::root(dir.volume(), dir.bucket());
+            self.unindexed_keys.push((root, name.to_vec()));
+        }
         if let Level::Bucket { parent, .. } = namespace::level(dir) {
             self.log_entry_change(InodeKey::of(dir, parent), name);
         }
@@ -385,7 +395,10 @@ impl Apply<'_> {
                 let mut bucket = tables::BUCKET
                     .get(self, &BucketKey::new(volume, bucket))?
                     .ok_or_else(|| refuse::no_directory(row.object_id))?;
-                bucket.inode = Some(row);
+                bucket.inode = Some(InodeRow {
+                    is_indexed: false,
+                    ..row
+                });
                 self.put_bucket(&bucket);
             }
             Slot::Directory(key) => self.put(tables::DIRECTORY, key, &row),

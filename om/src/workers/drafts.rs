@@ -1,4 +1,4 @@
-//! Discards the drafts and emptied directories that mounts have left behind in object stores.
+//! Settles the drafts and emptied directories that mounts have left behind in object stores.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,20 +7,24 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
 
-use ozone_proto::namespace::DraftRow;
+use ozone_proto::ids::VolumeId;
+use ozone_proto::namespace::{AbandonDraftRequest, DeleteDraftRequest, DraftRow, KeptDraftRow};
 use ozone_proto::om::om_request::Body;
 use ozone_tables::DraftKey;
 use tokio_util::sync::CancellationToken;
 
-use crate::ops::draft::discard;
+use super::expired_rows::ExpiredRows;
+use crate::ops::draft::abandon;
 use crate::request::runner::Runner;
 use crate::state::message::internal_request;
-use crate::state::mirror;
+use crate::state::{mirror, namespace};
 use crate::tables;
 
 /// Pacing: the pause between two pages, and their rows.
 const INTERVAL: Duration = Duration::from_millis(500);
 const PAGE: usize = 4096;
+/// Pacing: the longest pause between two scans for expired drafts.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Finds abandoned drafts.
 pub(crate) struct DraftCleanup {
@@ -40,27 +44,26 @@ impl DraftCleanup {
         }
     }
 
-    fn is_abandoned(&self, record: &DraftRow) -> bool {
+    /// Returns the request that a row needs, if it looks abandoned.
+    fn request(&self, key: DraftKey, record: &DraftRow) -> Option<AbandonDraftRequest> {
         let leader = &self.runner.leader;
-        match record.object_id {
-            0 => leader
-                .open_files
-                .silence(record.session, leader.now())
-                .is_none(),
-            file => !discard::awaits_writer(leader, record) && !discard::is_open(leader, file, 0),
-        }
+        let has_ended = leader
+            .open_files
+            .silence(record.session, leader.now())
+            .is_none();
+        let is_open = record.object_id != 0 && abandon::is_open(leader, record.object_id, 0);
+        let is_abandoned = match record.object_id {
+            0 => has_ended,
+            _ => !abandon::awaits_writer(leader, record) && (has_ended || !is_open),
+        };
+        is_abandoned.then(|| abandon::request(key, record, is_open))?
     }
+}
 
-    async fn discard(&self, key: DraftKey, record: &DraftRow) {
-        let request = discard::request(key, record);
-        let response = Box::pin(
-            self.runner
-                .run(internal_request(Body::DiscardDraft(request)).into()),
-        )
-        .await;
-        if !response.success() {
-            tracing::debug!(reason = response.message(), "a draft stays for now");
-        }
+async fn run(runner: &Arc<Runner>, body: Body) {
+    let response = Box::pin(runner.run(internal_request(body).into())).await;
+    if !response.success() {
+        tracing::debug!(reason = response.message(), "a draft stays for now");
     }
 }
 
@@ -84,8 +87,8 @@ impl Worker for DraftCleanup {
                     record => Ok(record),
                 })
                 .await?;
-            if let Some(record) = record.filter(|it| self.is_abandoned(it)) {
-                self.discard(key, &record).await;
+            if let Some(request) = record.and_then(|it| self.request(key, &it)) {
+                run(&self.runner, Body::AbandonDraft(request)).await;
             }
         }
         let rest = Keys::all().after(&self.last);
@@ -97,7 +100,7 @@ impl Worker for DraftCleanup {
         self.last = page.get(PAGE - 1).map(|(key, _)| key.clone());
         self.suspects = page
             .into_iter()
-            .filter(|(_, it)| self.is_abandoned(it))
+            .filter(|(key, it)| self.request(key.clone(), it).is_some())
             .map(|(key, _)| key)
             .collect();
         // Suspects and further pages need the whole pause.
@@ -105,5 +108,51 @@ impl Worker for DraftCleanup {
             true => Next::Tick(INTERVAL),
             false => Next::After(INTERVAL),
         })
+    }
+}
+
+/// Deletes the drafts that were set aside `age` ago.
+pub(crate) struct DraftExpiry {
+    pub(crate) runner: Arc<Runner>,
+    pub(crate) age: Duration,
+}
+
+#[boxed_async]
+impl Worker for DraftExpiry {
+    fn name(&self) -> String {
+        "draft-expiry".to_owned()
+    }
+
+    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+        let leader = &self.runner.leader;
+        let since = |row: &KeptDraftRow| match row.is_set_aside {
+            true => row.since_ms,
+            false => i64::MAX,
+        };
+        let mut old = ExpiredRows::new(leader, tables::KEPT_DRAFT, self.age, since);
+        while let Some(keys) = old.next(gate).await? {
+            for key in keys.into_iter().take_while(|_| !gate.is_cancelled()) {
+                let request = leader.read(move |rows| {
+                    let Some(kept) = tables::KEPT_DRAFT
+                        .get(rows, &key)?
+                        .filter(|it| it.is_set_aside)
+                    else {
+                        return Ok(None);
+                    };
+                    let bucket =
+                        namespace::bucket_by_id(rows, VolumeId(kept.volume_id), key.bucket)?;
+                    Ok(bucket.map(|bucket| DeleteDraftRequest {
+                        volume: bucket.volume,
+                        bucket: bucket.name,
+                        key: String::from_utf8_lossy(&key.name.0).into_owned(),
+                        id: key.object.0,
+                    }))
+                });
+                if let Some(request) = request.await? {
+                    run(&self.runner, Body::DeleteDraft(request)).await;
+                }
+            }
+        }
+        Ok(Next::After(self.age.min(EXPIRY_INTERVAL)))
     }
 }

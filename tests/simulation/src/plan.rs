@@ -174,17 +174,6 @@ impl Plan {
         if plan.has(Feature::Backups) {
             plan.features.insert(Feature::EagerJobs);
         }
-        // The crash of a mount takes back unpublished changes that others have read. The checker has no such step.
-        let crashes = [
-            Fault::MountKill,
-            Fault::MountTakeover,
-            Fault::UnreportedMountKill,
-            Fault::MountEviction,
-        ];
-        if crashes.iter().any(|fault| plan.injects(*fault)) {
-            plan.features.remove(&Feature::MountedObjects);
-        }
-
         plan
     }
 
@@ -207,6 +196,14 @@ impl Plan {
 
     pub(crate) fn injects(&self, fault: Fault) -> bool {
         self.faults.contains(&fault)
+    }
+
+    /// Whether a mount or its server may die, or be evicted.
+    pub(crate) fn crashes_mounts(&self) -> bool {
+        use Fault::*;
+        [MountKill, MountTakeover, UnreportedMountKill, MountEviction]
+            .iter()
+            .any(|fault| self.injects(*fault))
     }
 
     /// Whether servers, mounts or the network fail in this run.

@@ -134,6 +134,10 @@ const MARKS: &[(&str, &[&str])] = &[
         "Mounts,Preemption,MountTakeover",
         &["killed server", "resent request", "upgraded server"],
     ),
+    (
+        "Mounts,MountedObjects,MountKill",
+        &["published draft", "recovered draft"],
+    ),
     ("Mounts,MountPartition,Transfer", &["isolated mount"]),
     (
         "Backups,Encryption,Snapshots",

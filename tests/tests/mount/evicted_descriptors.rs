@@ -167,7 +167,7 @@ fn a_closed_file_that_has_lost_writes_takes_new_ones_and_reports_the_loss_unless
 }
 
 #[test]
-fn small_drafts_in_an_object_store_end_with_their_session() {
+fn an_evicted_mount_publishes_no_draft_and_new_descriptors_begin_afresh() {
     let two = TwoMounts::start();
     two.cluster
         .succeed(&["sh", "bucket", "create", "vol/store", "--layout", "obs"]);
@@ -183,11 +183,18 @@ fn small_drafts_in_an_object_store_end_with_their_session() {
     synced.send("os.fsync(fd)");
     drop(paused);
     assert_eq!(synced.reply(), "EIO");
-    wait_until("the draft is gone", || !there.join("created").exists());
+    wait_until("the edit is set aside", || {
+        read(&here.join("edited")) == "old"
+    });
+    assert!(
+        !two.cluster
+            .succeed(&["sh", "key", "list", "vol/store"])
+            .contains("created")
+    );
     assert_eq!(read(&there.join("edited")), "old");
     assert!(fs::rename(there.join("edited"), there.join("synced")).is_err());
     for (name, writer) in [("edited", edited), ("created", created)] {
-        let next = Program::start(&there.join(name), "start() or write('new')");
+        let next = Program::start(&there.join(name), "start() or write('next')");
         for call in [
             "write('bad')",
             "read()",
@@ -197,7 +204,7 @@ fn small_drafts_in_an_object_store_end_with_their_session() {
             assert_eq!(writer.eval(call), "EIO", "{name}: {call}");
         }
         next.run("os.close(fd)");
-        assert_eq!(read(&here.join(name)), "new");
+        assert_eq!(read(&here.join(name)), "next");
     }
     assert_eq!(read(&here.join("synced")), "old");
 }

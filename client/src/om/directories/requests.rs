@@ -1,6 +1,7 @@
 //! Turns the directories and names in a mount's requests into whole keys.
 
 use bytes::Bytes;
+use ozone_model::prefixes::is_number;
 use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::namespace::check_access_request::Target;
 use ozone_proto::namespace::{
@@ -10,7 +11,7 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body as Request;
 
-use super::table::{Table, Tree, is_number};
+use super::table::{Table, Tree};
 use crate::{ClientError, Result};
 
 /// The place that a request concerns.
@@ -60,6 +61,7 @@ pub(super) fn subject(request: &Request) -> Option<Subject> {
         Request::Open(it) => inode(&it.r#ref),
         Request::Commit(it) => inode(&it.r#ref),
         Request::Publish(it) => inode(&it.r#ref),
+        Request::AbandonDraft(it) => inode(&it.r#ref),
         Request::GetExtents(it) => inode(&it.r#ref),
         Request::DelegateRange(it) => inode(&it.r#ref),
         Request::SetLocks(it) => inode(&it.file),
@@ -138,6 +140,7 @@ impl Table {
             Request::Open(it) => self.inode(it.r#ref.as_mut()),
             Request::Commit(it) => self.inode(it.r#ref.as_mut()),
             Request::Publish(it) => self.inode(it.r#ref.as_mut()),
+            Request::AbandonDraft(it) => self.inode(it.r#ref.as_mut()),
             Request::DelegateRange(it) => self.inode(it.r#ref.as_mut()),
             Request::SetLocks(it) => self.inode(it.file.as_mut()),
             Request::QueryLock(it) => self.inode(it.file.as_mut()),

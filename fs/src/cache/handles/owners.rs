@@ -8,6 +8,7 @@
 
 use std::collections::HashSet;
 use std::num::NonZeroU32;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use prost::Message;
@@ -24,6 +25,8 @@ pub(crate) struct Owners {
     threads: Mutex<HashSet<Option<NonZeroU32>>>,
     /// The lock owners that have written since their last close.
     writers: Mutex<HashSet<u64>>,
+    /// Whether the mount has given up their changes, and the file has not been emptied since.
+    pub(crate) has_lost: AtomicBool,
 }
 
 /// The record of [`Owners`].
@@ -67,6 +70,7 @@ impl Owners {
 
     pub(super) fn from_record(record: OwnersRecord) -> Self {
         Self {
+            has_lost: false.into(),
             threads: Mutex::new(record.threads.into_iter().map(NonZeroU32::new).collect()),
             writers: Mutex::new(record.writers.into_iter().collect()),
         }

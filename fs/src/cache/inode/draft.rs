@@ -36,11 +36,12 @@ pub(crate) enum Edit<'a> {
 }
 
 impl Inode {
-    /// Whether the OM still has the draft of changes that this mount has given up after a loss.
+    /// Whether the OM still has the draft of changes that this mount has given up after a loss, and will set it aside.
+    /// One that has only grown is a valid file, which the next writer continues.
     pub(crate) fn has_damaged_draft(&self) -> bool {
         self.data_if_any()
             .is_some_and(|data| data.was_given_up.load(Ordering::Acquire))
-            && self.with_row(|row| !row.draft_key.is_empty())
+            && self.with_row(|row| !row.draft_key.is_empty() && !row.has_only_grown)
     }
 }
 

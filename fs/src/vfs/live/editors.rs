@@ -4,8 +4,10 @@
 //! close is the last. So does the release of the last handle that may write.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use nix::libc;
+use ozone_macros::boxed_async;
 
 use super::attributes::Attributes;
 use super::open::Opener;
@@ -14,7 +16,7 @@ use crate::cache::handles::owners::Closer;
 use crate::cache::handles::{FileHandle, HandleTable};
 use crate::cache::inode::Inode;
 use crate::cache::inode::draft::Edit;
-use crate::data::publish::Publisher;
+use crate::data::publish::{Publisher, check_publishable};
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::host::processes;
@@ -30,6 +32,7 @@ pub(crate) struct Editors {
     attributes: Arc<Attributes>,
 }
 
+#[boxed_async]
 impl Editors {
     pub(crate) fn new(
         mask: NodeMask,
@@ -57,7 +60,7 @@ impl Editors {
         let file = self.handles.file(handle)?;
         let inode = &file.inode;
         if inode.is_in_object_store() && (file.writable || has_created) {
-            self.publisher.forget_evicted(inode).await;
+            self.publisher.forget_lost(inode).await;
             let owners = file.owners.get_or_init(Arc::default);
             owners.add(caller.pid, None);
             inode.data().editors.lock().push(owners.clone());
@@ -91,8 +94,11 @@ impl Editors {
             self.handles.update_record(handle);
         }
         let editing = self.publisher.begin_edit(&file.inode, edit).await;
-        self.publisher
-            .end_edit(editing, &file.inode, edit, change().await)
+        let outcome = match check_publishable(&file.inode, Some(&file)) {
+            Ok(()) => change().await,
+            Err(error) => Err(error),
+        };
+        self.publisher.end_edit(editing, &file.inode, edit, outcome)
     }
 
     /// Changes the size of an object. Publishes that at once unless a handle will.
@@ -103,13 +109,16 @@ impl Editors {
         file: Option<&FileHandle>,
         changes: Changes,
     ) -> Result<AttrReply> {
+        if changes.size != Some(0) {
+            check_publishable(inode, file)?;
+        }
         let editing = self.publisher.begin_edit(inode, Edit::Other).await;
         let editors = inode.data().editors.lock().clone();
         // The kernel truncates for O_TRUNC without naming the handle.
         for owners in &editors {
             owners.add(caller.pid, None);
         }
-        // The OM discards a draft that no session has open.
+        // A draft that no session has open counts as abandoned.
         let own = if editors.is_empty() {
             Some(self.opener.open(caller, inode.id, libc::O_WRONLY).await?)
         } else {
@@ -124,6 +133,12 @@ impl Editors {
             .attributes
             .set_attr(caller, inode.id, file, changes)
             .await;
+        if outcome.is_ok()
+            && matches!(edit, Edit::Emptied)
+            && let Some(owners) = file.and_then(|it| it.owners.get())
+        {
+            owners.has_lost.store(false, Ordering::Release);
+        }
         let outcome = self.publisher.end_edit(editing, inode, edit, outcome);
         let Some(own) = own else { return outcome };
         let published = self.publisher.finish(inode).await;

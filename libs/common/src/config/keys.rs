@@ -166,6 +166,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.om.session.eviction.timeout", "30s", Kind::Duration, "Silence after which the OM evicts a mount for which another client waits. The mount loses its unsent changes and its locks.").above_zero(),
     KeySpec::new("ozone.om.open.key.expire.threshold", "7d", Kind::Duration, "Age at which an abandoned open key is removed.").above_zero(),
     KeySpec::new("ozone.om.open.key.cleanup.service.interval", "24h", Kind::Duration, "Interval between scans for abandoned open keys.").above_zero(),
+    KeySpec::new("ozone.om.draft.expire.threshold", "7d", Kind::Duration, "How long the OM keeps a draft that it has set aside.").above_zero(),
     KeySpec::new("ozone.om.open.mpu.expire.threshold", "30d", Kind::Duration, "Age at which an abandoned multipart upload is removed.").above_zero(),
     KeySpec::new("ozone.om.open.mpu.cleanup.service.interval", "24h", Kind::Duration, "Interval between scans for abandoned multipart uploads.").above_zero(),
     KeySpec::new("ozone.lifecycle.service.enabled", "true", Kind::Bool, "Whether this OM carries out lifecycle rules while it leads."),

@@ -14,7 +14,7 @@ use ozone_tables::{BucketLocksKey, SessionLockKey, SessionScoped};
 use crate::access::rights::{Access, Mounts};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
-use crate::ops::draft::discard;
+use crate::ops::draft::abandon;
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::ops::session::eviction::{Cause, evict};
 use crate::state::locks::{bucket_locks, file_locks};
@@ -210,7 +210,7 @@ impl LeaderOperation for ReportDeathRequest {
             });
             ctx.proposer.propose_checked(close).await?;
             if is_mount {
-                discard::after_session(ctx.leader, ctx.proposer, session).await;
+                abandon::after_session(ctx.leader, ctx.proposer, session).await;
             }
             ctx.leader.session_closed(session);
         }

@@ -114,7 +114,7 @@ impl WriteOperation for KeepForDownloadsRequest {
                     .to_vec(),
                 _ => source.noncurrent_key().unwrap_or_default().to_vec(),
             };
-            let mut row = super::copy(apply, root, (&name, id), &source)?;
+            let mut row = super::borrow(apply, root, (&name, id), &source)?;
             row.nlink = 0;
             unlink::dispose(
                 apply,

@@ -4,15 +4,16 @@
 //! the key. S3 goes on reading the copy. All mounts see the draft under the old id, so their caches, locks and delegations work
 //! as in a filesystem bucket. When A closes the file, the draft replaces the copy.
 
-pub(crate) mod discard;
+pub(crate) mod abandon;
 pub(crate) mod downloads;
+pub(crate) mod kept;
 pub(crate) mod names;
 pub(crate) mod publish;
 
 use ozone_model::ContentUsage;
 use ozone_proto::namespace::{DirRef, DraftRow, InodeRef, InodeRow, OpenHolders};
 use ozone_proto::om::Status;
-use ozone_tables::{DraftKey, FileId};
+use ozone_tables::FileId;
 
 use crate::access::{new_objects, privileged_attributes};
 use crate::error::{OmError, Result, refuse};
@@ -20,16 +21,13 @@ use crate::ops::copy::page;
 use crate::ops::inode::create::store_entry;
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
-use crate::state::content::file_map::{self, Change};
-use crate::state::content::{etag, packing_queue};
+use crate::state::content::file_map::inline::BYTES_PER_ITEM;
+use crate::state::content::file_map::{self, Change, loans};
+use crate::state::content::{etag, extents, packing_queue};
 use crate::state::namespace::{
     self, Slot, StoredInode, bucket_layout, drafts, locations, versions,
 };
 use crate::state::{object_lock, usage};
-use crate::tables;
-
-/// So many copied inline bytes weigh as much as one extent, towards the limit of a batch.
-const BYTES_PER_ITEM: u64 = 256;
 
 /// Whether the command treats the bucket of `dir` as a tree with drafts. Other clients than mounts write whole keys.
 pub(crate) fn applies(apply: &Apply<'_>, dir: &DirRef) -> bool {
@@ -56,15 +54,18 @@ pub(crate) fn writable(
                 return Err(refuse::stale(location.object_id));
             }
             let mut row = found.row;
+            if !empties {
+                loans::prepare(apply, FileId::of(root, &row), &mut row)?;
+            }
             let base = leave_copy(apply, root, &name, &mut row)?.row;
-            let stays = versions::keeps(versions::setting(apply, root)?, &base);
+            let stays = versions::keeps(versions::setting(apply, root)?, &base)
+                || usage::unlinked::is_overdrawn_by_drafts(apply, root)?;
             let record = DraftRow {
-                session,
                 has_one_writer: empties,
                 base_id: base.object_id,
                 began: apply.index,
                 credit: (!stays).then(|| usage::of_name(false) + base.content_usage()),
-                ..Default::default()
+                ..drafts::new_record(apply, row.size)
             };
             // The data version would not show a change by the command that has set the digest.
             row.metadata.retain(|pair| pair.key != etag::KEY);
@@ -72,18 +73,17 @@ pub(crate) fn writable(
         }
         Slot::Draft(_) => {
             let name = &found.row.draft_key;
-            if let Some(old) =
-                drafts::record(apply, root, name)?.filter(|it| empties || it.session != session)
+            if let Some(old) = drafts::record(apply, root, name)?
+                && (empties || old.session != session || old.abandoned_ms != 0)
             {
-                apply.put(
-                    tables::DRAFT,
-                    &DraftKey::of(root, name),
-                    &DraftRow {
-                        session,
-                        has_one_writer: empties,
-                        ..old
-                    },
-                );
+                drafts::delete_record(apply, root, name, &old);
+                let new = DraftRow {
+                    session,
+                    has_one_writer: empties,
+                    abandoned_ms: 0,
+                    ..old
+                };
+                drafts::put_record(apply, root, name, &new);
             }
             Ok(found)
         }
@@ -135,13 +135,26 @@ fn stand_in(
     source: &InodeRow,
 ) -> Result<InodeRow> {
     let object_id = apply.next_id()?;
-    let row = copy(apply, root, (name, object_id), source)?;
+    let row = borrow(apply, root, (name, object_id), source)?;
     usage::held::on_stand_in(apply, FileId::of(root, source), FileId::of(root, &row))?;
     Ok(InodeRow {
         origin_id: source.public_id(),
         first_object_id: source.first_id(),
         ..row
     })
+}
+
+/// Like [`copy`], for an earlier state of the same file. It borrows a long map instead of copying it.
+fn borrow(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    (name, object_id): (&[u8], u64),
+    source: &InodeRow,
+) -> Result<InodeRow> {
+    match loans::lend(apply, root, source, object_id)? {
+        Some(row) => Ok(row),
+        None => copy(apply, root, (name, object_id), source),
+    }
 }
 
 /// Returns `source` with another id. The copy shares its blocks, and is not stored yet.
@@ -175,7 +188,7 @@ pub(crate) fn copy(
         ),
         _ => error,
     })?;
-    let inline: u64 = extents.iter().map(page::inline_length).sum();
+    let inline: u64 = extents.iter().map(extents::inline_length).sum();
     apply
         .command
         .count_items_read(extents.len() + (inline / BYTES_PER_ITEM) as usize);

@@ -18,7 +18,9 @@ use crate::ops::inode;
 use crate::state::apply::{Apply, without_location};
 use crate::state::content::etag;
 use crate::state::namespace::markers;
-use crate::state::namespace::{self, Slot, StoredInode, bucket_layout, drafts, prefixes, unlink};
+use crate::state::namespace::{
+    self, Slot, StoredInode, bucket_layout, drafts, kept_drafts, prefixes, unlink,
+};
 use crate::state::target::Target;
 use crate::store::layout_version::Feature;
 use crate::tables;
@@ -44,11 +46,14 @@ fn occupant(
     prefixes::at_path(apply, root, name.strip_suffix(b"/").unwrap_or(name))
 }
 
-fn parent(apply: &Apply<'_>, root: &DirRef, name: &[u8]) -> Result<Option<Inode>> {
+/// Returns the directory of `name` with its new times. It follows the last change of the operation.
+fn parent(apply: &mut Apply<'_>, root: &DirRef, name: &[u8]) -> Result<Option<Inode>> {
+    prefixes::index::settle(apply)?;
     prefixes::parent(apply, root, name).map(without_location)
 }
 
-fn directory(apply: &Apply<'_>, root: &DirRef, prefix: &[u8]) -> Result<InodeRow> {
+fn directory(apply: &mut Apply<'_>, root: &DirRef, prefix: &[u8]) -> Result<InodeRow> {
+    prefixes::index::settle(apply)?;
     Ok(prefixes::directory(apply, root, prefix)?
         .ok_or_else(|| refuse::not_found(prefix))?
         .row)
@@ -77,12 +82,7 @@ pub(crate) fn create(
         );
     }
     let mut row = new_row(request, root, apply)?;
-    new_objects::inherit(
-        apply,
-        &mut row,
-        (root, &String::from_utf8_lossy(name)),
-        request.mode & !request.umask,
-    )?;
+    new_objects::inherit_in_mount(apply, &mut row, root, request)?;
     let row = if is_directory {
         new_objects::settle_owner(apply, &mut row, root, &[])?;
         (row.kept, row.is_from_mkdir) = (true, true);
@@ -92,9 +92,8 @@ pub(crate) fn create(
         apply.name_changed(root, name);
         apply.touch_directory(root, 0)?;
         let record = DraftRow {
-            session: apply.command.session,
             has_one_writer: true,
-            ..Default::default()
+            ..drafts::new_record(apply, 0)
         };
         drafts::insert(apply, root, name, row, record)?.row
     };
@@ -254,6 +253,7 @@ pub(crate) fn link(
         origin_id: 0,
         first_object_id: 0,
         draft_key: Default::default(),
+        has_only_grown: false,
         object_version: None,
         lock: None,
         ctime_ns: apply.time_ns,
@@ -290,6 +290,7 @@ pub(crate) fn unlink(
     }
     forget_emptied(apply, root, name)?;
     drafts::discard(apply, root, name, holders)?;
+    kept_drafts::erase(apply, root, name)?;
     if let Some(object) = namespace::child(apply, root, name)? {
         // A marker is never open.
         let unopened = request
@@ -342,8 +343,13 @@ pub(crate) fn rename(
         None => {}
     }
     if from != to {
-        if is_draft(&source) {
-            // Another mount is writing the source. Its crash must not leave the target without an object.
+        // An abandoned draft moves unpublished, as in the rotation of a log, unless that would take the target's object away.
+        let stays_draft = is_draft(&source)
+            && drafts::awaits_writer(apply, root, from)?
+            && (namespace::child(apply, root, from)?.is_some()
+                || namespace::child(apply, root, to)?.is_none());
+        if is_draft(&source) && !stays_draft {
+            // The crash of its writer must not leave the target without an object.
             super::publish::publish(apply, root, &mut source.clone(), None, None)?;
         }
 
@@ -374,13 +380,17 @@ pub(crate) fn move_key(
     if request.no_replace && drafts::at(apply, root, to)?.is_some() {
         return Err(refuse::exists(to));
     }
-    drafts::discard(apply, root, to, holders)?;
+    match drafts::is_written(apply, root, to)? {
+        true => drafts::discard(apply, root, to, holders)?,
+        false => kept_drafts::set_aside(apply, root, to, holders)?,
+    }
     let draft = drafts::at(apply, root, from)?;
     if namespace::child(apply, root, from)?.is_some() {
         inode::rename::move_entry(request, apply)?;
     } else if let Some(replaced) = namespace::child(apply, root, to)?.filter(|_| draft.is_some()) {
         unlink::drop_name(apply, root, to, replaced, holders)?;
     }
+    kept_drafts::on_rename(apply, root, from, to, request.exchange)?;
     if let Some(StoredInode { mut row, .. }) = draft {
         if to.ends_with(b"/") {
             return Err(refuse::invalid(

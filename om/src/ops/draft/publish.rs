@@ -11,8 +11,9 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::content::etag;
-use crate::state::namespace::{self, drafts};
+use crate::state::namespace::{self, Slot, drafts};
 use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 
 impl Operation for PublishRequest {
     type Reply = PublishResponse;
@@ -82,7 +83,10 @@ impl WriteOperation for PublishRequest {
         check_session(apply, self.session)?;
         let (location, root) = namespace::ref_of(self.r#ref.as_ref())?;
         let mut row = namespace::find(apply, location)?.row;
-        if super::applies(apply, root) && !row.draft_key.is_empty() {
+        if super::applies(apply, root)
+            && !row.draft_key.is_empty()
+            && !(self.is_reader && drafts::awaits_writer(apply, root, &row.draft_key)?)
+        {
             let md5 = Some(&*self.md5).filter(|it| !it.is_empty() && self.md5_length == row.size);
             publish(apply, root, &mut row, md5, self.holders.as_ref())?;
         }
@@ -114,5 +118,14 @@ pub(super) fn publish(
         object_id: record.base_id,
         sessions: Vec::new(),
     });
-    super::install(apply, root, &name, row, unseen.as_ref().or(holders))
+    super::install(apply, root, &name, row, unseen.as_ref().or(holders))?;
+    if let Some(version) = &mut row.object_version
+        && record.base_id == 0
+        && apply.command.layout.has(Feature::TemporaryVersions)
+    {
+        version.creator = record.session;
+        let (dir, name) = (*root, name.to_vec());
+        apply.store_unchanged(&Slot::Key { dir, name }, row.clone())?;
+    }
+    Ok(())
 }

@@ -5,12 +5,11 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use ozone_common::checksum::crc32c;
 use ozone_common::ids::{BlockId, SessionId};
-use ozone_kv::Raw;
 use ozone_model::ContentUsage;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{CommitRequest, CommitResponse, Extent, InodeKind, WriteMode};
 use ozone_proto::om::Status;
-use ozone_tables::{FileId, InlineKey};
+use ozone_tables::FileId;
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
@@ -35,8 +34,6 @@ use crate::tables;
 
 /// Bytes that a key or a part may carry inline.
 const MAX_INLINE: usize = 64 << 10;
-/// Maximum number of inline values in one command. An inline id is the log index followed by a 16-bit counter.
-const MAX_VALUES: u64 = 1 << 16;
 
 impl Operation for CommitRequest {
     type Reply = CommitResponse;
@@ -162,6 +159,10 @@ pub(crate) fn write(
     let extents = store(apply, file, &extents)?;
     let reach = extents.iter().map(extents::end).max().unwrap_or(0);
     packing_queue::add(apply, dir, &location.name, &row, &extents)?;
+    let starts = extents.iter().map(|it| it.file_offset);
+    if let Some(start) = starts.chain(request.holes.iter().map(|it| it.offset)).min() {
+        namespace::drafts::on_change(apply, dir, &mut row, start)?;
+    }
     let holes = request
         .holes
         .iter()
@@ -329,22 +330,12 @@ impl InlineWriter {
             )));
         }
         for (_, mut piece) in file_map::by_segment(&extent) {
-            if apply.inline_values >= MAX_VALUES {
-                let message = format!("more than {MAX_VALUES} inline values in one command");
-                return Err(refuse::invalid(message));
-            }
             let length = piece.stored_length() as usize;
             if let Some(Source::Inline(inline)) = &mut piece.source {
                 let from = inline.rebase() as usize;
-                inline.id = apply.index << 16 | apply.inline_values;
                 let value = data[from..from + length].to_vec();
-                tables::INLINE.put_owned(
-                    &mut apply.rows,
-                    &InlineKey::new(file, inline.id),
-                    Raw(value),
-                );
+                inline.id = file_map::inline::store(apply, file, value)?;
             }
-            apply.inline_values += 1;
             stored.push(piece);
         }
         Ok(())

@@ -228,6 +228,20 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     if request.mode.or(request.uid).or(request.gid).is_some() || item_count(request) > 0 {
         implied::make_explicit(&mut row);
     }
+    set_times(request, apply, &found.slot, &mut row)?;
+    row.update_id = apply.index;
+    namespace::drafts::store_attributes(apply, &found.slot, &row)?;
+    Ok(SetAttrResponse {
+        inode: Some(namespace::inode(dir, &location.name, row)),
+    })
+}
+
+fn set_times(
+    request: &SetAttrRequest,
+    apply: &mut Apply<'_>,
+    slot: &Slot,
+    row: &mut InodeRow,
+) -> Result<()> {
     let now = apply.time_ns;
     row.atime_ns = if request.atime_now {
         now
@@ -239,12 +253,14 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     } else {
         request.mtime_ns.unwrap_or(row.mtime_ns)
     };
+    if let Slot::Key { dir, name } = slot
+        && name.ends_with(b"/")
+        && (request.mtime_now || request.mtime_ns.is_some())
+    {
+        prefixes::index::set_mtime(apply, dir, name, row.mtime_ns)?;
+    }
     row.ctime_ns = now;
-    row.update_id = apply.index;
-    namespace::drafts::store_attributes(apply, &found.slot, &row)?;
-    Ok(SetAttrResponse {
-        inode: Some(namespace::inode(dir, &location.name, row)),
-    })
+    Ok(())
 }
 
 /// Suppose that mount A admits a chmod by the owner Bob, and root gives the file to Ann on mount B. If the chown is applied
@@ -328,6 +344,7 @@ fn resize(
         _ => return Err(refuse::invalid("only a file's size can be set")),
     }
     limits::file_size(size)?;
+    namespace::drafts::on_change(apply, dir, row, size)?;
     let before = row.content_usage();
     if size < row.size {
         let change = Change {

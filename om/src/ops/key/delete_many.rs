@@ -9,6 +9,7 @@ use ozone_proto::om::{DeleteObjectsRequest, DeleteObjectsResponse};
 use super::delete::{Object, delete_versioned, prune};
 use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse};
+use crate::ops::draft::kept;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
 };
@@ -89,6 +90,7 @@ impl WriteOperation for DeleteObjectsRequest {
         }
         let mut emptied = BTreeSet::new();
         for (at, key) in self.keys.iter().enumerate() {
+            kept::erase_unpublished(ctx, &root, key)?;
             if let Some(object) = Object::find(ctx, &root, key)? {
                 emptied.insert(object.remove(ctx, self.holders.get(at))?);
             }

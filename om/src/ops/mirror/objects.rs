@@ -408,7 +408,7 @@ impl<'a> Objects<'a> {
 
     fn discard(&self, apply: &mut Apply<'_>, name: &[u8]) -> Result<()> {
         let holders = drafts::at(apply, &self.root, name)?.map(|it| no_holders(&it.row));
-        drafts::discard(apply, &self.root, name, holders.as_ref())
+        namespace::kept_drafts::set_aside(apply, &self.root, name, holders.as_ref())
     }
 
     /// `row` has no name, and the bucket does not count it.

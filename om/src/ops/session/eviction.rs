@@ -9,7 +9,7 @@ use ozone_tables::{BucketLocksKey, SessionLockKey, SessionScoped};
 
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
-use crate::ops::draft::discard;
+use crate::ops::draft::abandon;
 use crate::ops::operation::Proposer;
 use crate::ops::session::orphans::Orphans;
 use crate::state::reads::paths::Place;
@@ -80,7 +80,7 @@ pub(crate) async fn evict(
         leader.open_files.copy_to_successor(session, successor);
     }
     if has_leases {
-        discard::after_session(leader, proposer, session).await;
+        abandon::after_session(leader, proposer, session).await;
     }
     leader.session_closed(session);
     leader.evictions.add(report.clone());

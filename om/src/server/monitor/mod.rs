@@ -344,6 +344,7 @@ impl MonitorService {
                 conversions: space::conversions(rows)?,
                 snapshots: space::snapshots(rows, default_replication)?,
                 uploads: space::stale_uploads(rows, now_ms, stale_age)?,
+                drafts: space::abandoned_drafts(rows)?,
                 mirrors: mirrors::lagging(rows, now_ms, max_mirror_lag)?,
                 ..LeaderReport::default()
             })
@@ -354,6 +355,7 @@ impl MonitorService {
             conversions,
             snapshots,
             uploads,
+            drafts,
             mirrors,
             ..
         } = space.unwrap_or_default();
@@ -362,6 +364,7 @@ impl MonitorService {
             conversions,
             snapshots,
             uploads,
+            drafts,
             mirrors,
             default_replication: default_replication.nodes() as u32,
             default_redundancy: Some(default_replication.into()),

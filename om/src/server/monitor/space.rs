@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use ozone_kv::Keys;
 use ozone_model::Redundancy;
-use ozone_proto::ids::BucketId;
-use ozone_proto::monitor::{ConversionReport, QuotaReport, SnapshotSpace, StaleUploads};
+use ozone_proto::ids::{BucketId, VolumeId};
+use ozone_proto::monitor::{
+    AbandonedDrafts, ConversionReport, QuotaReport, SnapshotSpace, StaleUploads,
+};
 use ozone_proto::namespace::{Amount, BucketRow, SnapshotRow};
 
 use super::millis;
@@ -22,6 +24,8 @@ use crate::tables;
 pub(super) const MAX_ROWS: usize = 100_000;
 /// Entries of one kind in a report.
 pub(super) const MAX_REPORTED: usize = 100;
+/// Drafts of one bucket that a report names.
+const NAMED_DRAFTS: usize = 3;
 const REPORTED_QUOTA_PERCENT: u128 = 90;
 
 /// Returns the amount that the quota of a bucket counts.
@@ -167,6 +171,28 @@ fn largest<'a>(
         .rev()
         .max_by_key(|(_, bytes)| *bytes)?;
     Some((all.get(&index)?, bytes))
+}
+
+pub(super) fn abandoned_drafts(rows: &impl Rows) -> Result<Vec<AbandonedDrafts>> {
+    let all = tables::KEPT_DRAFT.scan(rows, &Keys::all(), MAX_ROWS)?;
+    let mut reports = Vec::new();
+    for drafts in all
+        .chunk_by(|a, b| a.0.bucket == b.0.bucket)
+        .take(MAX_REPORTED)
+    {
+        let (key, kept) = &drafts[0];
+        let bucket = namespace::bucket_by_id(rows, VolumeId(kept.volume_id), key.bucket)?;
+        let keys = drafts
+            .iter()
+            .map(|(key, _)| String::from_utf8_lossy(&key.name.0).into_owned());
+        reports.extend(bucket.map(|bucket| AbandonedDrafts {
+            bucket: format!("/{}/{}", bucket.volume, bucket.name),
+            count: drafts.len() as u64,
+            set_aside: drafts.iter().filter(|(_, it)| it.is_set_aside).count() as u64,
+            keys: keys.take(NAMED_DRAFTS).collect(),
+        }));
+    }
+    Ok(reports)
 }
 
 pub(super) fn stale_uploads(

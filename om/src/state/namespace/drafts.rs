@@ -5,13 +5,14 @@
 
 use ozone_model::ContentUsage;
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{DirRef, DraftRow, InodeRow, OpenHolders};
-use ozone_tables::{DraftKey, InodeKey};
+use ozone_proto::namespace::{DirRef, DraftRow, InodeRow, KeptDraftRow, OpenHolders};
+use ozone_tables::{DraftKey, InodeKey, KeptDraftKey};
 
-use super::{Slot, StoredInode, unlink};
+use super::{Slot, StoredInode, kept_drafts, unlink};
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::usage;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -38,6 +39,68 @@ pub(crate) fn at(rows: &impl Rows, root: &DirRef, name: &[u8]) -> Result<Option<
     }))
 }
 
+/// Whether `name` has a draft that is not abandoned.
+pub(crate) fn is_written(rows: &impl Rows, root: &DirRef, name: &[u8]) -> Result<bool> {
+    Ok(record(rows, root, name)?.is_some_and(|it| it.object_id != 0 && it.abandoned_ms == 0))
+}
+
+/// Whether `name` has an abandoned draft that stays the file of the mounts. Only a writer or its owner publishes that.
+pub(crate) fn awaits_writer(rows: &impl Rows, root: &DirRef, name: &[u8]) -> Result<bool> {
+    Ok(record(rows, root, name)?.is_some_and(|it| it.has_only_grown && it.abandoned_ms != 0))
+}
+
+/// Returns the record for a draft that the calling mount begins with `base_size` bytes.
+pub(crate) fn new_record(apply: &Apply<'_>, base_size: u64) -> DraftRow {
+    let is_tracked = apply.command.layout.has(Feature::KeptDrafts);
+    DraftRow {
+        session: apply.command.session,
+        base_size: is_tracked.then_some(base_size),
+        has_only_grown: is_tracked,
+        ..Default::default()
+    }
+}
+
+/// Precedes a change of any file that begins at `offset`. The caller must store `row`.
+pub(crate) fn on_change(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    row: &mut InodeRow,
+    offset: u64,
+) -> Result<()> {
+    if row.has_only_grown
+        && offset < row.size
+        && let Some(mut record) = record(apply, dir, &row.draft_key)?
+        && offset < record.base_size()
+    {
+        (row.has_only_grown, record.has_only_grown) = (false, false);
+        put_record(apply, dir, &row.draft_key, &record);
+    }
+    Ok(())
+}
+
+/// Stores the record of a draft, and lists it if it is abandoned.
+pub(crate) fn put_record(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], record: &DraftRow) {
+    apply.put(tables::DRAFT, &DraftKey::of(root, name), record);
+    if record.abandoned_ms != 0 {
+        let key = KeptDraftKey::of(root, name, ObjectId(record.object_id));
+        let kept = KeptDraftRow {
+            volume_id: root.volume_id,
+            since_ms: record.abandoned_ms,
+            ..Default::default()
+        };
+        apply.put(tables::KEPT_DRAFT, &key, &kept);
+    }
+}
+
+/// Reverses [`put_record`].
+pub(crate) fn delete_record(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], record: &DraftRow) {
+    apply.delete(tables::DRAFT, &DraftKey::of(root, name));
+    if record.abandoned_ms != 0 {
+        let key = KeptDraftKey::of(root, name, ObjectId(record.object_id));
+        apply.delete(tables::KEPT_DRAFT, &key);
+    }
+}
+
 /// Stores `row` as the draft of `name`, which has none.
 pub(crate) fn insert(
     apply: &mut Apply<'_>,
@@ -52,7 +115,11 @@ pub(crate) fn insert(
         root,
         usage::of_name(false) + row.content_usage() - record.credit.unwrap_or_default(),
     );
-    apply.put(tables::DRAFT, &DraftKey::of(root, name), &record);
+    row.has_only_grown = record.has_only_grown;
+    put_record(apply, root, name, &record);
+    if apply.command.layout.has(Feature::PrefixIndex) {
+        super::locations::set_key(apply, &row, root, name);
+    }
     let slot = Slot::Draft(InodeKey::of(root, row.id()));
     apply.store(&slot, &row)?;
     Ok(StoredInode { slot, row })
@@ -66,7 +133,8 @@ pub(crate) fn take(apply: &mut Apply<'_>, root: &DirRef, row: &mut InodeRow) -> 
         root,
         record.credit.unwrap_or_default() - usage::of_name(false) - row.content_usage(),
     );
-    apply.delete(tables::DRAFT, &DraftKey::of(root, &name));
+    row.has_only_grown = false;
+    delete_record(apply, root, &name, &record);
     apply.delete(tables::INODE, &InodeKey::of(root, row.id()));
     apply.name_changed(root, &name);
     apply.inode_changed(row.object_id);
@@ -88,7 +156,7 @@ pub(crate) fn discard(
     Ok(())
 }
 
-/// Unlinks the draft of `name` if a client has replaced or deleted that key, as it would an open file of a filesystem bucket.
+/// Sets the draft of `name` aside if a client has replaced or deleted that key.
 /// A job that has only removed the old object, as a lifecycle rule does, leaves the draft.
 pub(super) fn settle(apply: &mut Apply<'_>, root: &DirRef, name: &[u8]) -> Result<()> {
     let Some(mut record) = record(apply, root, name)?.filter(|it| it.object_id != 0) else {
@@ -100,7 +168,10 @@ pub(super) fn settle(apply: &mut Apply<'_>, root: &DirRef, name: &[u8]) -> Resul
         return Ok(());
     }
     if current != 0 || !apply.command.is_internal {
-        return discard(apply, root, name, None);
+        return match current == 0 && root.bucket().is_gdpr() {
+            true => discard(apply, root, name, None),
+            false => kept_drafts::set_aside(apply, root, name, None),
+        };
     }
     apply.account(root, record.credit.take().unwrap_or_default());
     record.base_id = 0;

@@ -9,6 +9,7 @@ pub(crate) mod cursor;
 pub(crate) mod drafts;
 pub mod flat;
 pub(crate) mod implied;
+pub(crate) mod kept_drafts;
 pub mod key_path;
 pub mod links;
 pub mod locations;
@@ -257,7 +258,10 @@ pub fn bucket_inode(row: BucketRow) -> StoredInode {
     };
     StoredInode {
         slot,
-        row: row.inode.unwrap_or_default(),
+        row: InodeRow {
+            is_indexed: row.is_indexed,
+            ..row.inode.unwrap_or_default()
+        },
     }
 }
 

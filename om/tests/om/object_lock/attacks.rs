@@ -26,7 +26,7 @@ pub(super) const EXEMPT: &[&str] = &[
     // Only the OM sends them, to move bytes that it has copied.
     "PackInline RewriteExtents",
     // They act on drafts and copies, which have no lock. The tests of mounts edit locked versions.
-    "DiscardDraft KeepForDownloads Publish",
+    "AbandonDraft DeleteDraft KeepForDownloads ListDrafts Publish RecoverDraft",
     // They read, change soft state, or propose other verbs.
     "CancelSnapshotDiffRequest ListSnapshotDiffJobRequest SnapshotDiffRequest SubmitSnapshotDiffRequest",
     "Checksum Fsck ListChanges ListOpenFiles MeasureSnapshot PreviewRestore ServiceListRequest StatFs",

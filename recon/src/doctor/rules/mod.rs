@@ -1,5 +1,6 @@
 //! The table of rules, and the phrases that they share.
 
+mod abandoned_drafts;
 mod backup_incomplete;
 mod backup_missing;
 mod certificate_expiry;
@@ -44,6 +45,7 @@ mod misplaced;
 mod mount_silent;
 mod no_leader;
 mod no_pipeline;
+mod old_authority;
 mod old_mount;
 mod old_server;
 mod pipeline_lagging;
@@ -78,7 +80,7 @@ use ozone_proto::monitor::{DatanodeReport, ServerReport};
 use ozone_proto::scm::{ContainerSample, StorageReport};
 
 use super::{Finding, Severity};
-use crate::cluster::{Datanode, Failure, Member, Observation};
+use crate::cluster::{Datanode, Failure, Member, Observation, Service};
 
 pub(super) type Rule = (&'static str, fn(&Observation) -> Vec<Finding>);
 
@@ -105,6 +107,7 @@ pub(super) const ALL: &[Rule] = rules![
     certificate_expiry,
     revocation_missed,
     root_rotation,
+    old_authority,
     simple_authentication,
     settings_differ,
     master_key,
@@ -154,6 +157,7 @@ pub(super) const ALL: &[Rule] = rules![
     garbage,
     replaced_copies,
     snapshot_space,
+    abandoned_drafts,
     stale_uploads
 ];
 
@@ -220,10 +224,15 @@ fn show_log(seen: &Observation, service: &str, server: impl Display) -> String {
 }
 
 fn restart(seen: &Observation, member: &Member) -> String {
-    let verb = if matches!(member.report, Err(Failure::Down(_))) {
-        "start"
-    } else {
-        "restart"
+    let verb = match (&member.report, member.service) {
+        (Err(Failure::OtherService), Service::Om) => {
+            return "ozone getconf confKey ozone.om.address".to_owned();
+        }
+        (Err(Failure::OtherService), Service::Scm) => {
+            return "ozone getconf confKey ozone.scm.client.address".to_owned();
+        }
+        (Err(Failure::Down(_)), _) => "start",
+        _ => "restart",
     };
     control(seen, verb, member.service.word(), member)
 }

@@ -25,7 +25,7 @@ pub(super) struct Program<'a> {
     pub(super) id: usize,
     pub(super) thread: Thread,
     pub(super) round: &'a Round,
-    via: Via,
+    pub(super) via: Via,
     subjects: RefCell<Range<usize>>,
     steps_left: Cell<usize>,
     end: Duration,

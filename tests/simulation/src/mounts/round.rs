@@ -15,6 +15,7 @@ use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use super::program::{WHOLE_FILE, runs};
+use super::workloads::outputs::{Output, WRITERS};
 use super::{BUCKET, PROGRAMS};
 use crate::admin::VOLUME;
 use crate::check::model::{Key, Op, Outcome, Value};
@@ -43,7 +44,8 @@ pub(super) struct Crash {
 pub(super) struct Round {
     dir: String,
     pub(super) links_across_directories: bool,
-    client: Client,
+    pub(super) client: Client,
+    pub(super) outputs: RefCell<[Output; WRITERS]>,
     turns: Option<Mutex<()>>,
     /// Each with the numbers of the histories that it belongs to.
     events: RefCell<Vec<(Range<usize>, Event)>>,
@@ -69,6 +71,7 @@ impl Round {
             dir: format!("round{number}"),
             links_across_directories: !plan.has(Feature::MountedObjects),
             client: client.clone(),
+            outputs: RefCell::default(),
             turns: (!plan.injects(Fault::UnlinkDuringCreate)).then(Mutex::default),
             events: RefCell::default(),
             crashes: RefCell::default(),

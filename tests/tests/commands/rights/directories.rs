@@ -173,3 +173,38 @@ fn new_rights_hold_for_an_object_and_for_its_unpublished_changes() {
     );
     assert_eq!(other.signed("GET /flat/log").status, 403);
 }
+
+#[test]
+fn only_owners_list_recover_and_delete_a_draft() {
+    let secure = shared_buckets();
+    assert!(secure.may_in_mount(OWNER, "umask 0 && echo old >s3v/flat/log"));
+    let path = secure.cluster.mountpoint().join("s3v/flat/log");
+    let file = std::fs::File::options().append(true).open(path).unwrap();
+    file.set_len(2).unwrap();
+    assert_eq!(secure.s3(OWNER).signed("PUT /flat/log|new").status, 200);
+    for (user, sees) in [(OWNER, true), (ADMIN, true), (OTHER, false)] {
+        assert_eq!(
+            secure.ok(user, "sh draft list s3v/flat").contains("log"),
+            sees,
+            "{user}"
+        );
+    }
+    for line in [
+        "sh draft recover s3v/flat/log --to stolen",
+        "sh draft delete s3v/flat/log",
+    ] {
+        assert!(
+            !secure
+                .command(OTHER, line)
+                .output()
+                .unwrap()
+                .status
+                .success()
+        );
+    }
+    assert!(secure.may_in_mount(OTHER, "mkdir -m 755 s3v/flat/foreign"));
+    assert!(!secure.may(OWNER, "sh draft recover s3v/flat/log --to foreign/log"));
+    secure.ok(OWNER, "sh draft recover s3v/flat/log --to found");
+    assert_eq!(secure.ok(OWNER, "sh key cat s3v/flat/found"), "ol");
+    assert!(!secure.may(OTHER, "sh key cat s3v/flat/found"));
+}

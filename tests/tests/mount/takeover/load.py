@@ -165,10 +165,12 @@ def content_if_any(path):
 
 
 def objects():
-    """An object has all of one version. After a failed close, mounts show its draft until the OM has the release."""
+    """An object has all of one version. After a failed close, mounts show its draft until the OM has the release.
+
+    The draft of a new file has only grown, and stays."""
     here, there = (f"{mount}/vol/objects/dir" for mount in mounts)
     os.mkdir(here)
-    stored = {}
+    stored, published = {}, set()
     for step in steps():
         name, data = step % 4, random.randbytes(random.choice([100, 200000]))
         possible = [stored.get(name), data]
@@ -176,13 +178,19 @@ def objects():
             with open(f"{here}/{name}", "wb", buffering=0) as file:
                 assert file.write(data[:50]) + file.write(data[50:]) == len(data)
             possible = [data]
+            published.add(name)
         deadline = time.monotonic() + 120
         while (found := content_if_any(f"{there}/{name}")) not in possible:
             is_draft = len(possible) > 1 and found is not None and data.startswith(found)
             assert is_draft and time.monotonic() < deadline, (step, found and len(found))
+            if name not in published:
+                break
             # An open file keeps its draft.
             time.sleep(0.5)
         stored[name] = found
+        if name not in published and found is not None:
+            os.unlink(f"{there}/{name}")
+            stored[name] = None
 
 
 globals()[program]()

@@ -173,9 +173,14 @@ fn an_unpublished_object_with_a_lost_block_fails_and_replaces_nothing() {
         &format!("admin datanode decommission --force {first}"),
     );
     programs.into_iter().for_each(Program::succeeds);
+    wait_for(TIMEOUT, || {
+        let list = ozone(&cluster, "sh draft list s3v/obs/read");
+        list.contains("read").then_some(()).ok_or(list)
+    });
     Program::start(
         &cluster,
-        "while [ -e obs/read ] || [ $(stat -c%s obs/synced) != 4 ]; do sleep .1; done; grep -qx old obs/synced",
+        "rm obs/read; while [ $(stat -c%s obs/synced) != 4 ]; do sleep .1; done; grep -qx old obs/synced",
     )
     .succeeds();
+    ozone(&cluster, "sh draft delete s3v/obs/synced");
 }

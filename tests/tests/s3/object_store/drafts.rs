@@ -1,5 +1,6 @@
 //! Mounts share the files of an object store as they share any file, while S3 sees only whole objects.
 
+use std::collections::HashSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -17,9 +18,9 @@ use ozone_tests::wait::wait_for;
 
 use super::fixture::{Fixture, walk};
 
-const TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
 
-fn append(path: &Path, text: &str) -> File {
+pub(super) fn append(path: &Path, text: &str) -> File {
     let mut file = OpenOptions::new()
         .append(true)
         .create(true)
@@ -92,10 +93,10 @@ fn a_sync_of_the_mount_publishes_open_files_and_a_crash_leaves_the_objects() {
     File::open(second.path()).unwrap().sync_all().unwrap();
     assert_eq!(fixture.get("log").unwrap(), b"synced");
 
-    log.write_all(b", lost").unwrap();
-    let _new = append(&there.join("new"), "lost");
+    log.write_all(b", kept").unwrap();
+    let _new = append(&there.join("new"), "kept");
     fs::remove_file(there.join("emptied/key")).unwrap();
-    assert_eq!(fs::read(here.join("log")).unwrap(), b"synced, lost");
+    assert_eq!(fs::read(here.join("log")).unwrap(), b"synced, kept");
     assert_eq!(walk(&here).len(), 3);
     assert_eq!(fixture.list(&[]), ["log"]);
     second.signal(Signal::SIGKILL);
@@ -104,14 +105,43 @@ fn a_sync_of_the_mount_publishes_open_files_and_a_crash_leaves_the_objects() {
             fs::read_dir(&here).unwrap().count(),
             fs::metadata(here.join("log")).map(|it| it.len()).ok(),
         );
-        (left == (1, Some(6)))
+        (left == (2, Some(12)))
             .then_some(())
             .ok_or(format!("{left:?}"))
     });
     assert_eq!(fixture.get("log").unwrap(), b"synced");
     let info: serde_json::Value =
         serde_json::from_str(&fixture.cluster.sh("bucket info s3v/bucket")).unwrap();
-    assert_eq!(info["usedNamespace"], 1);
+    assert_eq!(info["usedNamespace"], 2);
+}
+
+#[test]
+fn saves_in_a_versioned_bucket_are_batched_and_leave_no_temporary_names() {
+    let fixture = Fixture::start();
+    enable_versions(&fixture);
+    let at = |name: &str| fixture.root().join(name);
+    let requests = || fixture.cluster.om_requests("Rename");
+    fixture.cluster.await_delegation(&fixture.root());
+    let before = requests();
+    for n in 0..100 {
+        fs::write(at(&format!("file{n}.tmp")), "content").unwrap();
+        fs::rename(at(&format!("file{n}.tmp")), at(&format!("file{n}"))).unwrap();
+    }
+    let listed = |prefix: &str, tag: &str| {
+        let query = [("prefix", prefix), ("versions", "")];
+        let page = fixture.s3.call_with_query("GET", ("/bucket", &query), b"");
+        let values = page.text.split(tag).skip(1);
+        HashSet::<String>::from_iter(values.map(|it| it.split('<').next().unwrap().to_owned()))
+    };
+    assert_eq!(listed("file", "<Key>").len(), 100);
+    let sent = requests() - before;
+    assert!(sent < 50, "{sent} renames were not batched");
+
+    fs::create_dir(at("new")).unwrap();
+    for _ in 0..20 {
+        drop(append(&at("new/log"), "line"));
+    }
+    assert_eq!(listed("new/log", "<ETag>").len(), 20);
 }
 
 #[test]

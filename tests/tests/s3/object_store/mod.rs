@@ -1,5 +1,6 @@
 //! Object-store buckets: arbitrary S3 keys, and their mapping to the mount.
 
+mod abandoned;
 mod drafts;
 mod edits;
 mod fixture;

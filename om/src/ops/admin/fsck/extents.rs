@@ -335,7 +335,15 @@ impl Walk<'_> {
         let orphan = tables::ORPHAN.decode(&value)?;
         let mut row = orphan.inode.unwrap_or_default();
         row.update_id = row.update_id.max(orphan.death);
-        let path = format!("{}/#{} (unlinked and open)", tree.path, row.object_id);
+        let path = match orphan.is_kept {
+            true => format!(
+                "{}/{} (draft {})",
+                tree.path,
+                String::from_utf8_lossy(&orphan.last_name),
+                row.object_id
+            ),
+            false => format!("{}/#{} (unlinked and open)", tree.path, row.object_id),
+        };
         self.add(tree, path, &row)?;
         Ok(true)
     }

@@ -19,6 +19,7 @@ use crate::ops::operation::{
 use crate::ops::snapshot::create;
 use crate::state::apply::Apply;
 use crate::state::mirror;
+use crate::state::namespace::{bucket_root, kept_drafts};
 use crate::state::snapshots;
 use crate::state::target::Target;
 use crate::tables;
@@ -38,7 +39,7 @@ impl Operation for RestoreSnapshotRequest {
     }
 
     fn row_bound(&self) -> RowBound {
-        RowBound::Few
+        RowBound::Limited
     }
 }
 
@@ -104,6 +105,7 @@ impl WriteOperation for RestoreSnapshotRequest {
                         .unwrap_or_default(),
                     ..Default::default()
                 };
+                kept_drafts::set_aside_below(apply, &bucket_root(&bucket), &self.path)?;
                 job::begin(apply, &source, &bucket, options)?
             }
         };

@@ -6,6 +6,7 @@ mod claims;
 mod locks;
 mod names;
 mod orphans;
+pub(super) mod outputs;
 
 use std::time::Duration;
 
@@ -34,11 +35,16 @@ pub(super) enum Workload {
     Strides,
     Unlinks,
     Replacements,
+    Outputs,
 }
 
 impl Workload {
     pub(super) fn choose(plan: &Plan) -> Self {
         use Workload::*;
+        // A crash sets aside overwrites that others have read, and leaves files that S3 lacks. The checker has no such steps.
+        if plan.has(Feature::MountedObjects) && plan.crashes_mounts() {
+            return Outputs;
+        }
         if plan.has(Feature::OnlyUnlinks) {
             return Unlinks;
         }
@@ -85,6 +91,7 @@ impl Workload {
                 Self::Flock | Self::Fcntl => {
                     Box::pin(locks::run(program, matches!(self, Self::Flock))).await
                 }
+                Self::Outputs => Box::pin(outputs::run(program)).await,
                 Self::Unlinks => Box::pin(orphans::unlink(program)).await,
                 Self::Replacements => Box::pin(orphans::replace(program)).await,
             }
@@ -99,6 +106,7 @@ impl Workload {
             Self::Appends | Self::Log => appends::observe_stored(round).await,
             Self::Records | Self::Strides => cells::observe_stored(round).await,
             Self::Flock | Self::Fcntl => locks::observe_stored(round).await,
+            Self::Outputs => outputs::verify(round).await,
             Self::Claims | Self::Unlinks | Self::Replacements => {}
         }
     }

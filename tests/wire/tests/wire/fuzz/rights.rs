@@ -146,7 +146,6 @@ impl Rights {
             Body::Purge(_)
             | Body::BeginEpoch(_)
             | Body::UpdateSession(_)
-            | Body::DiscardDraft(_)
             | Body::KeepForDownloads(_)
             | Body::UpdateWriteLease(_)
             | Body::PackInline(_)
@@ -177,6 +176,7 @@ impl Rights {
             | Body::FinalizeLayout(_)
             | Body::TransferLeadership(_)
             | Body::LookupS3Secret(_) => false,
+            Body::AbandonDraft(r) => r.keeps_name,
             Body::CloseSession(r) => !r.expired,
             Body::KeepAlive(r) => r.session != self.root_session,
             Body::RenewLeases(r) => r.session != self.root_session,

@@ -1,4 +1,4 @@
-//! DiscardDraft: removes the changes that a mount has left unpublished, after its crash or a loss of written data.
+//! AbandonDraft: [keeps](kept_drafts) the changes that a mount has left unpublished, after its crash or a loss of written data.
 //!
 //! A mount publishes a draft before it releases the file, or has queued that under the delegation of the directory, which this
 //! request recalls. So a draft that no session has open then is abandoned.
@@ -9,20 +9,21 @@ use ozone_kv::Keys;
 use ozone_model::prefixes::{directory_id, is_directory_id};
 use ozone_proto::ids::VolumeId;
 use ozone_proto::namespace::{
-    DirRef, DiscardDraftRequest, DiscardDraftResponse, DraftRow, InodeRef,
+    AbandonDraftRequest, AbandonDraftResponse, DirRef, DraftRow, InodeRef,
 };
 use ozone_proto::om::om_request::Body;
 use ozone_tables::DraftKey;
 
-use crate::access::rights::{Access, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse, unless_refused};
 use crate::leader::Leader;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, Proposer, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
-use crate::state::namespace::{self, drafts};
+use crate::state::namespace::{self, drafts, kept_drafts};
 use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::tables;
 
 /// Commands of one eviction that are in flight at a time.
@@ -43,11 +44,17 @@ pub(crate) fn awaits_writer(leader: &Leader, record: &DraftRow) -> bool {
     leader.open_files.has_leases(record.session) && !leader.open_files.has_announced(record.session)
 }
 
-/// Returns the request that discards one row of [`tables::DRAFT`].
+/// Returns the request for a row of [`tables::DRAFT`] that has lost its writer, unless it needs none for now.
 pub(crate) fn request(
     DraftKey { bucket, name }: DraftKey,
     record: &DraftRow,
-) -> DiscardDraftRequest {
+    is_open: bool,
+) -> Option<AbandonDraftRequest> {
+    let keeps_name = record.has_only_grown || is_open;
+    // Without a size, the layout may not be finalized.
+    if keeps_name && (record.abandoned_ms != 0 || record.base_size.is_none()) {
+        return None;
+    }
     let location = InodeRef {
         dir: Some(DirRef::root(VolumeId(record.volume_id), bucket)),
         object_id: match record.object_id {
@@ -56,22 +63,24 @@ pub(crate) fn request(
         },
         name: name.into(),
     };
-    DiscardDraftRequest {
+    Some(AbandonDraftRequest {
         r#ref: Some(location),
         holders: None,
-    }
+        keeps_name,
+        session: record.session,
+    })
 }
 
-/// Discards the drafts of a mount that has just died or was evicted: before the next program reads content that then
+/// Settles the drafts of a mount that has just died or was evicted: before the next program reads content that then
 /// disappears, and before an evicted mount can claim its failed descriptors as open.
 pub(crate) async fn after_session(leader: &Leader, proposer: &dyn Proposer, session: u64) {
-    if let Err(error) = Box::pin(discard_all(leader, proposer, session)).await {
+    if let Err(error) = Box::pin(abandon_all(leader, proposer, session)).await {
         tracing::warn!(session, %error, "the drafts of an ended session stay until no client has them open");
     }
 }
 
 /// Scans the drafts of all mounts, on a blocking thread. An index by session would cost each new file two more writes.
-async fn discard_all(leader: &Leader, proposer: &dyn Proposer, session: u64) -> Result<()> {
+async fn abandon_all(leader: &Leader, proposer: &dyn Proposer, session: u64) -> Result<()> {
     let own = leader.read(move |rows| {
         let mut own = Vec::new();
         tables::DRAFT.for_each(rows, Keys::all(), |key, record| {
@@ -82,29 +91,30 @@ async fn discard_all(leader: &Leader, proposer: &dyn Proposer, session: u64) -> 
         })?;
         Ok(own)
     });
-    let discard = |(key, record): (DraftKey, DraftRow)| async move {
+    let abandon = |(key, record): (DraftKey, DraftRow)| async move {
         let (_no_opens, holders) = leader.begin_unlink(Some(record.object_id), session).unzip();
-        if !is_open(leader, record.object_id, session) {
-            let request = DiscardDraftRequest {
-                holders,
-                ..request(key, &record)
-            };
-            unless_refused(proposer.propose_checked(Body::DiscardDraft(request)).await)?;
+        if let Some(request) = request(key, &record, is_open(leader, record.object_id, session)) {
+            let request = AbandonDraftRequest { holders, ..request };
+            unless_refused(proposer.propose_checked(Body::AbandonDraft(request)).await)?;
         }
         Ok(())
     };
     stream::iter(own.await?)
-        .map(discard)
+        .map(abandon)
         .buffer_unordered(CONCURRENCY)
         .try_collect()
         .await
 }
 
-impl Operation for DiscardDraftRequest {
-    type Reply = DiscardDraftResponse;
+impl Operation for AbandonDraftRequest {
+    type Reply = AbandonDraftResponse;
 
     fn access(&self) -> Access<'_> {
-        Access::Right(Right::Own)
+        Access::Right(Right::Write)
+    }
+
+    fn needed_by(&self) -> Mounts {
+        Mounts::Writable
     }
 
     fn targets(&self, visit: Visitor<'_>) {
@@ -116,7 +126,7 @@ impl Operation for DiscardDraftRequest {
     }
 }
 
-impl WriteOperation for DiscardDraftRequest {
+impl WriteOperation for AbandonDraftRequest {
     fn space(&self) -> Space {
         Space::Frees
     }
@@ -125,9 +135,19 @@ impl WriteOperation for DiscardDraftRequest {
         LeaseEffects::METADATA
     }
 
+    fn since_layout(&self) -> LayoutVersion {
+        match self.keeps_name {
+            true => Feature::KeptDrafts.layout(),
+            false => LayoutVersion::FIRST,
+        }
+    }
+
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        if self.keeps_name {
+            return Ok(());
+        }
         if !ctx.is_internal() {
-            return Err(refuse::invalid("only the OM discards drafts"));
+            return Err(refuse::invalid("only the OM sets drafts aside"));
         }
         let file = ctx
             .leader
@@ -148,9 +168,20 @@ impl WriteOperation for DiscardDraftRequest {
         // The old object counts again.
         apply.usage.is_exempt = true;
         match drafts::record(apply, root, name)? {
-            Some(record) if record.object_id == location.object_id => {
-                drafts::discard(apply, root, name, self.holders.as_ref())?
+            Some(record) if record.object_id == location.object_id && record.object_id != 0 => {
+                let session = if apply.command.is_internal {
+                    self.session
+                } else {
+                    apply.command.session
+                };
+                if !self.keeps_name || record.session == session {
+                    mark(apply, root, name, record);
+                }
+                if !self.keeps_name && !record.has_only_grown {
+                    kept_drafts::set_aside(apply, root, name, self.holders.as_ref())?;
+                }
             }
+            _ if self.keeps_name => {}
             Some(record)
                 if record.object_id == 0
                     && !tables::SESSION.contains(apply, &SessionId(record.session))? =>
@@ -158,10 +189,19 @@ impl WriteOperation for DiscardDraftRequest {
                 apply.delete(tables::DRAFT, &DraftKey::of(root, name));
                 if namespace::bucket_by_id(apply, root.volume(), root.bucket())?.is_some() {
                     apply.name_changed(root, name);
+                } else {
+                    namespace::prefixes::index::remove_path(apply, root, name);
                 }
             }
             _ => {}
         }
-        Ok(DiscardDraftResponse {})
+        Ok(AbandonDraftResponse {})
+    }
+}
+
+fn mark(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], mut record: DraftRow) {
+    if apply.command.layout.has(Feature::KeptDrafts) && record.session != drafts::MIRROR {
+        record.abandoned_ms = apply.time_ms().max(1);
+        drafts::put_record(apply, root, name, &record);
     }
 }

@@ -1,0 +1,23 @@
+//! Mounts have left files of an object store unpublished.
+
+use ozone_common::names::printable;
+
+use super::counted;
+use crate::cluster::Observation;
+use crate::doctor::Finding;
+use crate::doctor::Severity::Notice;
+
+pub(super) fn check(seen: &Observation) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for drafts in seen.om().into_iter().flat_map(|om| &om.drafts) {
+        let (bucket, count) = (&drafts.bucket, counted(drafts.count, "abandoned draft"));
+        let keys = drafts.keys.join(", ");
+        let finding = Finding::new(Notice, format!("{bucket} has {count}, such as {}", printable(&keys)))
+            .about(bucket)
+            .cause("a mount has crashed, was evicted or has lost a write before it published the file, or a client has replaced the open file")
+            .effect(format!("drafts take space and quota, and S3, snapshots and mirrors lack them. Those that are set aside ({}) are deleted after ozone.om.draft.expire.threshold", drafts.set_aside))
+            .command(format!("ozone sh draft list {bucket}"));
+        findings.push(finding);
+    }
+    findings
+}

@@ -1,0 +1,61 @@
+//! A crash loses a write to an open file of an object store.
+
+use std::fs;
+
+use super::Fixture;
+use crate::locks::program::{Program, wait_until};
+
+/// Returns a key with the object "old", and a program that has committed `change` to it and has then lost a write.
+fn crashed_writer(fixture: &Fixture, change: &str) -> (String, Program) {
+    fixture.cluster.sh("bucket create --layout obs vol/store");
+    // On a busy machine, the mount may send the write before the crash.
+    let attempt = |n| {
+        let key = format!("vol/store/log{n}");
+        let path = fixture.mount.path().join(&key);
+        let writer = Program::start(&path, "start() or write('old') or os.fsync(fd)");
+        writer.run(change);
+        // A truncation follows the buffered writes, and the fsync of a directory sends queued changes. Neither publishes.
+        writer.run("os.ftruncate(fd, os.fstat(fd).st_size)");
+        fs::File::open(path.parent().unwrap())
+            .unwrap()
+            .sync_all()
+            .unwrap();
+        writer.eval("os.pwrite(fd, b'lost', 100)");
+        fixture.crash();
+        (writer.eval("os.pwrite(fd, b'late', 104)") == "EIO").then_some((key, writer))
+    };
+    (0..8).find_map(attempt).expect("a crash loses a write")
+}
+
+#[test]
+fn a_log_that_is_opened_again_keeps_its_committed_and_its_later_lines() {
+    let fixture = Fixture::start();
+    let (key, old) = crashed_writer(&fixture, "os.pwrite(fd, b' before', 3) and None");
+    let object = || fixture.cluster.sh(&format!("key cat {key}"));
+    let new = Program::start(
+        &fixture.mount.path().join(&key),
+        "start(os.O_WRONLY | os.O_APPEND) or write(' after')",
+    );
+    assert_eq!(old.eval("os.close(fd)"), "EIO");
+    assert_eq!(object(), "old");
+    new.run("os.close(fd)");
+    assert_eq!(object(), "old before after");
+}
+
+#[test]
+fn a_write_to_a_damaged_edit_fails_at_once_and_the_edit_can_be_recovered() {
+    let fixture = Fixture::start();
+    let (key, old) = crashed_writer(&fixture, "write('b')");
+    let path = fixture.mount.path().join(&key);
+    let new = Program::start(&path, "start(os.O_WRONLY | os.O_APPEND)");
+    assert_eq!(new.eval("write('never stored')"), "EIO");
+    drop((old, new));
+    wait_until("the draft is set aside", || {
+        fixture.cluster.sh("draft list vol/store").contains("true")
+    });
+    assert_eq!(fs::read(path).unwrap(), b"old");
+    fixture
+        .cluster
+        .sh(&format!("draft recover {key} --to found"));
+    assert_eq!(fixture.cluster.sh("key cat vol/store/found"), "bld");
+}

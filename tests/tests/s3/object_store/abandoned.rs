@@ -1,0 +1,187 @@
+//! The drafts of a mount that has died.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
+
+use nix::sys::signal::Signal;
+use ozone_tests::wait::wait_for;
+use serde_json::Value;
+
+use super::drafts::{TIMEOUT, append};
+use super::fixture::Fixture;
+
+/// Kills a mount that has appended "new" to the files `grown`, and has replaced the objects `edited` by "edit".
+fn crash(fixture: &Fixture, grown: &[&str], edited: &[&str]) {
+    edited.iter().for_each(|key| fixture.put(key, b"old"));
+    let second = fixture.cluster.mount_again();
+    let at = |key| second.path().join("s3v/bucket").join(key);
+    let mut files = Vec::from_iter(grown.iter().map(|key| append(&at(*key), "new")));
+    for key in edited {
+        let mut file = File::create(at(*key)).unwrap();
+        file.write_all(b"edit").unwrap();
+        files.push(file);
+    }
+    for key in grown.iter().chain(edited) {
+        // This commits the writes.
+        assert_ne!(fs::metadata(fixture.root().join(key)).unwrap().len(), 0);
+    }
+    second.signal(Signal::SIGKILL);
+    wait_for(TIMEOUT, || {
+        fs::read_dir(second.path().join("s3v"))
+            .err()
+            .ok_or("the mount lives".to_owned())
+    });
+}
+
+/// Waits for this listing, in which a star follows the drafts that are set aside.
+fn await_drafts(fixture: &Fixture, expected: &str) {
+    wait_for(TIMEOUT, || {
+        let all: Vec<Value> =
+            serde_json::from_str(&fixture.cluster.sh("draft list s3v/bucket")).unwrap();
+        let show = |it: &Value| {
+            it["name"].as_str().unwrap().to_owned() + if it["setAside"] == true { "*" } else { "" }
+        };
+        let found = Vec::from_iter(all.iter().map(show)).join(" ");
+        (found == expected).then_some(()).ok_or(found)
+    });
+}
+
+fn refusal(fixture: &Fixture, line: &str) -> String {
+    let output = fixture.cluster.ozone(&Vec::from_iter(line.split(' ')));
+    assert!(!output.status.success(), "{line}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn a_grown_draft_stays_in_the_mounts_until_a_writer_or_its_owner_publishes_it() {
+    let fixture = Fixture::start();
+    let at = |key| fixture.root().join(key);
+    fixture.put("log", b"old");
+    crash(&fixture, &["log", "out", "rest"], &[]);
+    await_drafts(&fixture, "log out rest");
+    assert_eq!(fs::read(at("log")).unwrap(), b"oldnew");
+    File::open(at("log")).unwrap().sync_all().unwrap();
+    fs::rename(at("out"), at("out.1")).unwrap();
+    assert_eq!(fixture.list(&[]), ["log"]);
+    assert_eq!(fixture.get("log").unwrap(), b"old");
+    let doctor = fixture.cluster.doctor();
+    let found = doctor.finds(
+        "abandoned_drafts",
+        &["/s3v/bucket has 3 abandoned drafts", "log, out.1"],
+    );
+    assert!(doctor.follow(&found).contains("out.1"));
+
+    drop(append(&at("log"), "er"));
+    assert_eq!(fixture.get("log").unwrap(), b"oldnewer");
+    fixture.cluster.sh("draft recover s3v/bucket/out.1");
+    assert_eq!(fixture.get("out.1").unwrap(), b"new");
+    await_drafts(&fixture, "rest");
+    assert!(refusal(&fixture, "sh bucket delete s3v/bucket").contains("draft list"));
+    fixture.cluster.sh("bucket delete -r -y s3v/bucket");
+    doctor.clears("abandoned_drafts");
+}
+
+#[test]
+fn an_edit_a_put_a_deletion_and_a_restore_set_a_draft_aside_for_its_recovery() {
+    let fixture = Fixture::start();
+    fixture.put("deleted", b"");
+    fixture.put("restored", b"");
+    fixture.cluster.sh("snapshot create s3v/bucket first");
+    crash(&fixture, &["deleted", "put", "restored"], &["edited"]);
+    await_drafts(&fixture, "deleted edited* put restored");
+    let put = fixture.s3.call_with_headers(
+        ("PUT", "/bucket/put", &[]),
+        &[("if-none-match", "*")],
+        b"put",
+    );
+    assert_eq!(put.status, 200, "{}", put.text);
+    fixture.call("DELETE", "deleted", b"");
+    await_drafts(&fixture, "deleted* edited* put* restored");
+    assert_eq!(fs::read(fixture.root().join("edited")).unwrap(), b"old");
+    assert!(refusal(&fixture, "sh draft recover s3v/bucket/put").contains("--to"));
+    fixture.cluster.sh("snapshot restore s3v/bucket first");
+    assert_eq!(fs::read(fixture.root().join("restored")).unwrap(), b"");
+    for (key, content) in [
+        ("deleted", "new"),
+        ("edited", "edit"),
+        ("put", "new"),
+        ("restored", "new"),
+    ] {
+        let to = format!("found/{key}");
+        fixture
+            .cluster
+            .sh(&format!("draft recover s3v/bucket/{key} --to {to}"));
+        assert_eq!(fixture.get(&to).unwrap(), content.as_bytes());
+        let mode = append(&fixture.root().join(&to), "!")
+            .metadata()
+            .unwrap()
+            .mode();
+        assert_eq!(mode & 0o777, 0o600);
+        assert_eq!(fixture.get(&to).unwrap(), format!("{content}!").as_bytes());
+    }
+    await_drafts(&fixture, "");
+}
+
+#[test]
+fn a_replaced_open_file_is_kept_only_if_its_mount_dies() {
+    let fixture = Fixture::start();
+    let second = fixture.cluster.mount_again();
+    let [closed, _open] = ["closed", "open"].map(|key| {
+        let file = append(&second.path().join("s3v/bucket").join(key), "new");
+        assert_eq!(fs::read(fixture.root().join(key)).unwrap(), b"new");
+        fixture.put(key, b"put");
+        file
+    });
+    drop(closed);
+    await_drafts(&fixture, "open*");
+    second.signal(Signal::SIGKILL);
+    wait_for(TIMEOUT, || {
+        let list = String::from_utf8(fixture.cluster.ozone(&["client", "list"]).stdout).unwrap();
+        (!list.contains(second.path().to_str().unwrap()))
+            .then_some(())
+            .ok_or(list)
+    });
+    fixture
+        .cluster
+        .sh("draft recover s3v/bucket/open --to found");
+    assert_eq!(fixture.get("found").unwrap(), b"new");
+}
+
+#[test]
+fn drafts_take_quota_and_only_those_that_are_set_aside_expire() {
+    let mut fixture = Fixture::start();
+    fixture
+        .cluster
+        .sh("bucket setquota s3v/bucket --namespace-quota 3");
+    crash(&fixture, &["grown"], &["a", "b"]);
+    await_drafts(&fixture, "a* b* grown");
+    assert!(ozone_tests::content::write_durably(&fixture.root().join("a"), b"again").is_err());
+    fixture.call("DELETE", "b", b"");
+    fixture.cluster.sh("draft delete s3v/bucket/b");
+    assert!(File::create(fixture.root().join("more")).is_err());
+    fixture.cluster.kill9();
+    fixture.cluster.set("ozone.om.draft.expire.threshold=1s");
+    fixture.cluster.restart();
+    await_drafts(&fixture, "grown");
+    File::create(fixture.root().join("more")).unwrap();
+}
+
+#[test]
+fn a_deletion_in_a_gdpr_bucket_erases_the_drafts_of_its_key() {
+    let fixture = Fixture::start();
+    fixture.cluster.sh("bucket delete s3v/bucket");
+    fixture
+        .cluster
+        .sh("bucket create -g --layout obs s3v/bucket");
+    fixture.put("a", b"old");
+    crash(&fixture, &["a", "b"], &["c", "d", "e"]);
+    await_drafts(&fixture, "a b c* d* e*");
+    fixture.cluster.sh("key rename s3v/bucket c moved");
+    for key in ["a", "b", "moved"] {
+        assert_eq!(fixture.call("DELETE", key, b"").status, 204);
+    }
+    fs::remove_file(fixture.root().join("d")).unwrap();
+    await_drafts(&fixture, "e*");
+    assert_eq!(fs::read_dir(fixture.root()).unwrap().count(), 1);
+}
