@@ -62,8 +62,6 @@ pub struct ServiceConfig {
 pub struct LayoutConfig {
     /// The layout of a service that this member founds.
     pub initial: u32,
-    /// The oldest layout that this member can apply.
-    pub oldest: u32,
     /// The directory of this member's `VERSION` file, if it has one.
     pub version_dir: Option<PathBuf>,
 }
@@ -90,7 +88,6 @@ impl LayoutConfig {
         };
         Ok(Self {
             initial,
-            oldest: first,
             version_dir: Some(version_dir),
         })
     }
@@ -188,6 +185,8 @@ pub struct RaftOptions {
     /// Whether a member may return with an old copy of its directory. The leader then sends the lost entries again, and
     /// members compare their histories. Such a group must be [maintained](crate::Group::maintain).
     pub tolerate_old_copies: bool,
+    /// The oldest layout that this member can apply. A forced recovery raises that of an older backup to it.
+    pub oldest_layout: u32,
     /// The disk that holds the log.
     pub disk: Arc<dyn Disk>,
 }
@@ -241,6 +240,7 @@ impl Default for RaftOptions {
             max_log_bytes: Some(256 << 20),
             cache_bytes: 4 << 20,
             tolerate_old_copies: false,
+            oldest_layout: 0,
             disk: Arc::new(RealDisk),
         }
     }

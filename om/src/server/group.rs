@@ -131,6 +131,7 @@ impl GroupOptions<'_> {
             disk: self.options.disk.clone(),
             segment_bytes: segment_bytes.map_err(start)?,
             max_log_bytes: Some(max_log_bytes.map_err(start)?),
+            oldest_layout: LayoutVersion::FIRST.0,
             ..RaftOptions::service(gap)
         })
     }

@@ -50,6 +50,7 @@ pub(super) async fn open(
             disk: options.disk.clone(),
             segment_bytes: options.config.get_size("ozone.scm.ha.ratis.segment.size")?,
             max_log_bytes: Some(options.config.get_size("ozone.scm.ha.ratis.log.max.size")?),
+            oldest_layout: FIRST_VERSION,
             ..RaftOptions::service(options.config.get_int("ozone.scm.ha.ratis.log.purge.gap")?)
         },
     };

@@ -60,6 +60,18 @@ fn startup_removes_probe_leftovers_and_keeps_user_volumes() {
 }
 
 #[test]
+fn a_first_start_logs_the_om_and_scm_once_as_members() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let count = wait_for(ozone_tests::scms::TIMEOUT, || {
+        let log = cluster.log();
+        Some(log.matches(" a member id=").count())
+            .filter(|it| *it >= 2)
+            .ok_or(log)
+    });
+    assert_eq!(count, 2);
+}
+
+#[test]
 fn a_start_that_fails_records_no_ports() {
     let address = ("127.0.0.1", free_ports(1)[0]);
     let taken = TcpListener::bind(address).unwrap();

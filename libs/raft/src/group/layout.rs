@@ -21,13 +21,7 @@ impl Group {
     fn recorded_layout(&self) -> Option<u32> {
         let stored = self.membership();
         let layouts = stored.nodes().map(|(_, info)| info.layout_version);
-        let recorded = layouts.filter(|layout| *layout != 0).min()?;
-        // The restore of an older backup leaves one member, which continues with the oldest layout that it can apply.
-        let sole = self
-            .service
-            .config()
-            .filter(|_| stored.nodes().count() == 1);
-        Some(recorded.max(sole.map_or(0, |config| config.layout.oldest)))
+        layouts.filter(|layout| *layout != 0).min()
     }
 
     /// Returns the finalized layout, which all members can apply. It is 0 outside of a service.

@@ -191,10 +191,11 @@ impl Group {
             return Err(RaftError::Members(message));
         }
         if stored.get_node(&id) != Some(&info) {
-            tracing::info!(%id, ?info, "recording a member");
-            return self
-                .change(ChangeMembers::SetNodes([(id, info)].into()))
-                .await;
+            // A founder's first attempt may fail, because the initial membership is not committed yet.
+            self.change(ChangeMembers::SetNodes([(id, info.clone())].into()))
+                .await?;
+            tracing::info!(%id, ?info, "recorded a member");
+            return Ok(());
         }
         if !old_learners.is_empty() {
             return self.change(ChangeMembers::RemoveNodes(old_learners)).await;

@@ -290,7 +290,7 @@ async fn stored_membership(log: &LogStore, adapter: &Adapter) -> Result<Membersh
     Ok(known.effective().membership().clone())
 }
 
-/// Describes this member after a recovery, until it announces itself. The group keeps its layout.
+/// Describes this member after a recovery, until it announces itself. The group keeps its layout, unless that is too old to apply.
 fn sole_member(config: &GroupConfig, me: MemberId, stored: &Membership) -> MemberInfo {
     let configured = config.members.iter().find(|peer| peer.id == me.0);
     let known = stored
@@ -298,8 +298,9 @@ fn sole_member(config: &GroupConfig, me: MemberId, stored: &Membership) -> Membe
         .cloned()
         .or(configured.map(MemberInfo::from));
     let layouts = stored.nodes().map(|(_, info)| info.layout_version);
+    let recorded = layouts.filter(|layout| *layout > 0).min();
     MemberInfo {
-        layout_version: layouts.filter(|layout| *layout > 0).min().unwrap_or(0),
+        layout_version: recorded.map_or(0, |it| it.max(config.options.oldest_layout)),
         ..known.unwrap_or_default()
     }
 }
@@ -367,5 +368,33 @@ impl Bootstrap {
         if let Err(cause) = self.raft.initialize(members).await {
             tracing::debug!(member = %self.me, %cause, "Raft group is already initialized");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recovery_raises_only_a_layout_that_is_too_old() {
+        let config = GroupConfig {
+            group_id: Default::default(),
+            storage_dir: Default::default(),
+            members: Vec::new(),
+            options: RaftOptions {
+                oldest_layout: 17,
+                ..RaftOptions::default()
+            },
+        };
+        let recovered = [0, 16, 17, 18].map(|layout_version| {
+            let info = MemberInfo {
+                layout_version,
+                ..MemberInfo::default()
+            };
+            let lost = MemberId::from(1);
+            let stored = Membership::new(vec![[lost].into()], BTreeMap::from([(lost, info)]));
+            sole_member(&config, 2.into(), &stored.unwrap()).layout_version
+        });
+        assert_eq!(recovered, [0, 17, 17, 18]);
     }
 }

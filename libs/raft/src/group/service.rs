@@ -315,17 +315,10 @@ impl Group {
             joining || known.is_some_and(|known| *known != self.at_common_layout(&info));
         if needs_change && self.is_leader() {
             // In a task of its own, so that the end of the call cannot interrupt a change between its two entries.
-            let (group, own) = (self.clone(), own.clone());
+            let group = self.clone();
             tokio::spawn(async move {
-                let steps = async {
-                    // After a restore, the leader's record may have an older layout, which a second member would bring back.
-                    if group.is_sole_voter() {
-                        group.admit(group.me, own).await?;
-                    }
-                    group.admit(id, info).await
-                };
                 if let Ok(_changing) = group.service.changing_members.try_lock()
-                    && let Err(cause) = steps.await
+                    && let Err(cause) = group.admit(id, info).await
                 {
                     tracing::warn!(%cause, "cannot admit a server");
                 }

@@ -77,7 +77,6 @@ async fn join(logs: &Path, leader_port: &str, own_dir: &Path, layout: u32) -> Ar
         },
         layout: LayoutConfig {
             initial: layout,
-            oldest: layout,
             version_dir: None,
         },
         others: vec![format!("127.0.0.1:{leader_port}")],
