@@ -134,7 +134,7 @@ impl Cluster {
         Ok(self.following().await?.is_some())
     }
 
-    /// Whether the OM last went back in time with a layout that follows no moves, and those losses may not be accepted yet.
+    /// Whether the OM last went back to a state whose layout records no moves, and those losses may not be accepted yet.
     pub(crate) async fn has_skipped_moves(&self) -> Result<bool> {
         let reply = self.ask_om(Query::Uses(BlockList::default())).await?;
         Ok(reply.has_skipped_moves)

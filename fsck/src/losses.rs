@@ -83,10 +83,9 @@ pub(crate) async fn accept(
 /// For example, file F has moved from block A to B, and the three datanodes with that record are dead. F is whole again when
 /// one of them returns, but only while the OM follows moves. The agreement would end that.
 async fn gap_in_moves(cluster: &Cluster, unreferenced: &[Block]) -> Result<Option<String>> {
-    // Such an OM frees the blocks that were open in its backup. SCM may already hold those deletions.
     if cluster.has_skipped_moves().await? {
         return Ok(Some(
-            "the OM last went back in time with the layout of release 0.4.0, which follows no moves: restore a newer backup if \
+            "the OM last went back to a state with the layout of release 0.4.0, which records no moves: restore a newer backup if \
              those files were readable before that"
                 .to_owned(),
         ));

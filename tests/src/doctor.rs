@@ -70,6 +70,23 @@ impl Daemons {
 }
 
 impl Doctor {
+    /// Ends the suspension of deletion, as soon as fsck can complete.
+    pub fn accept_losses(&self) {
+        self.finds("deletion_suspended", &[]);
+        let mut fsck = Command::new(binary());
+        fsck.arg("--conf").arg(&self.site_file);
+        fsck.args(["admin", "fsck", "--settle", "1s", "--accept-losses"]);
+        wait_for(TIMEOUT, || {
+            let output = fsck.output().expect("the binary starts");
+            output
+                .status
+                .success()
+                .then_some(())
+                .ok_or(format!("{output:?}"))
+        });
+        self.clears("deletion_suspended");
+    }
+
     /// Runs `ozone doctor` with further arguments.
     pub fn run(&self, args: &[&str]) -> Output {
         let mut command = Command::new(binary());

@@ -153,8 +153,8 @@ impl StorageDirs {
         };
         Err(OmError::Start(format!(
             "{}: the log has commands of layout {layout}, but this release needs layout {} or later: finalize with \
-             release 0.5.0, and run it once with `--set ozone.om.ratis.log.max.size=1B \
-             --set ozone.om.ratis.segment.size=1KB`, which purges them (\"Older data\" in docs/operations/upgrades.md)",
+             release 0.5.0, restart that with ozone.om.ratis.log.max.size=1B and ozone.om.ratis.segment.size=1KB, make \
+             any change, and wait ten seconds for their purge (\"Older data\" in docs/operations/upgrades.md)",
             log.display(),
             LayoutVersion::FIRST
         )))

@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use ozone_tests::cluster::binary;
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::corrupt::find;
 use ozone_tests::refused::assert_refused;
 use ozone_tests::shell::run;
-use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
 fn stored() -> PathBuf {
@@ -48,23 +46,7 @@ fn a_backup_with_the_layouts_of_release_0_4_restores_lost_servers() {
     }
     let cluster = assert_opens(cluster, "0.4.0");
     // The datanodes have a block from after the backup, which only this last step of a restore deletes.
-    wait_for(Duration::from_secs(120), || {
-        let site = format!("{}/conf/ozone-site.xml", cluster.dir().display());
-        let output = cluster.ozone(&[
-            "--conf",
-            &site,
-            "admin",
-            "fsck",
-            "--settle",
-            "1s",
-            "--accept-losses",
-        ]);
-        output
-            .status
-            .success()
-            .then_some(())
-            .ok_or(format!("{output:?}"))
-    });
+    cluster.doctor().accept_losses();
 }
 
 #[test]

@@ -54,8 +54,11 @@ pub(crate) fn update_totals(
     let old = totals(apply)?;
     let mut new = old;
     if new.journal_since.is_none() {
-        let has_older_blocks = old.since > 0 || !old.backfilled;
-        new.journal_since = Some(if has_older_blocks { apply.index } else { 0 });
+        new.journal_since = Some(if may_have_blocks(&old) {
+            apply.index
+        } else {
+            0
+        });
     }
     if new.since == 0 {
         new.since = apply.index;
@@ -182,6 +185,11 @@ fn collectable(row: &BlockRow) -> u64 {
     } else {
         0
     }
+}
+
+/// Whether the database may ever have had a block.
+pub(super) fn may_have_blocks(totals: &GarbageTotals) -> bool {
+    totals.since > 0 || !totals.backfilled
 }
 
 /// Starts to count a new block.

@@ -52,9 +52,15 @@ pub(crate) fn is_following(rows: &impl Rows) -> Result<bool> {
     Ok(state(rows)?.following.is_some())
 }
 
-/// Whether the epoch began with a layout that follows no moves, and the OM does not know that its losses are accepted.
+/// Whether the epoch began from a state whose layout records no moves, and the OM does not know that its losses are accepted.
 pub fn has_skipped_moves(rows: &impl Rows) -> Result<bool> {
     let row = state(rows)?;
+    if row.following.is_some() {
+        // The restore has raised the layout, but the moves up to the lost finalization have no records.
+        let totals = block_usage::totals(rows)?;
+        let unset = block_usage::may_have_blocks(&totals);
+        return Ok(totals.journal_since.map_or(unset, |it| it >= row.began));
+    }
     Ok(row.began == 0 && row.followed == 0 && history::position(rows)?.epoch > 0)
 }
 
@@ -234,7 +240,9 @@ fn redirect(apply: &mut Apply<'_>, followed: &FollowedMove) -> Result<()> {
     let file_of = |it: &MovedRange| FileId::new(BucketId(it.bucket_id), ObjectId(it.object_id));
     for ranges in followed.ranges.chunk_by(|a, b| file_of(a) == file_of(b)) {
         let file = file_of(&ranges[0]);
-        if followed.part.is_empty() {
+        if let Some((referrer, mut row)) = file_map::loans::deleted_lender(apply, file)? {
+            relocation::move_map(apply, (referrer, &mut row), &target, ranges)?;
+        } else if followed.part.is_empty() {
             let live = locations::find_file(apply, file)?;
             relocation::move_file(apply, file, live, &target, ranges)?;
         } else if let Ok(key) = PartKey::decode(&followed.part) {

@@ -321,3 +321,36 @@ fn an_epoch_of_layout_16_has_skipped_moves_until_its_losses_are_accepted() {
     let row = tables::JOURNAL.get(&*store, &JournalKey).unwrap().unwrap();
     assert!(row.following.is_some());
 }
+
+#[test]
+fn a_restored_backup_of_layout_16_has_skipped_moves_although_the_om_follows_them() {
+    for is_old in [false, true] {
+        let mut rig = Rig::new();
+        let (store, file) = (rig.om.state.store().unwrap(), rig.create("file"));
+        let has_skipped = || move_journal::has_skipped_moves(&*store).unwrap();
+        rig.write(&file, 0..2);
+        crate::old_rows::edit_row(&rig.om, tables::GARBAGE, &ozone_tables::GarbageKey, |row| {
+            row.journal_since.take_if(|_| is_old);
+        });
+        rig.ok(Body::BeginEpoch(BeginEpochRequest::default()));
+        assert_eq!(has_skipped(), is_old);
+        rig.ok(crate::support::unlink(rig.root, "file", false, None));
+        rig.om.purge();
+        assert!(rig.totals().journal_since.is_some());
+        assert_eq!(has_skipped(), is_old);
+
+        let row = tables::JOURNAL.get(&*store, &JournalKey).unwrap().unwrap();
+        let answer = row.following.map(|it| Following {
+            is_last: true,
+            ..it
+        });
+        apply(
+            &mut rig,
+            JournalStep {
+                answer,
+                ..Default::default()
+            },
+        );
+        assert!(!has_skipped());
+    }
+}

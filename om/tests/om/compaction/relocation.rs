@@ -17,8 +17,10 @@ use ozone_proto::namespace::{
 };
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
+use ozone_tables::GarbageKey;
 
 use super::rig::{CELL, Cells, Rig};
+use crate::old_rows::{clear, edit_row};
 use crate::support::unlink;
 
 const STRIPED: Redundancy = Redundancy::ErasureCoded(Scheme::RS_3_2);
@@ -130,6 +132,28 @@ fn a_snapshot_does_not_follow_from_an_unknown_redundancy_to_a_single_copy() {
     convert(&mut rig, Redundancy::ONE);
     assert!(rig.is_stored_as("a", Redundancy::ONE));
     assert_eq!(rig.file_in(snapshot, "a").1, map);
+}
+
+#[test]
+fn the_blocks_that_a_snapshot_of_layout_16_pins_get_another_survey() {
+    let (mut rig, _, content) = with_sparse_file();
+    let snapshot = rig.snapshot();
+    rig.ok(unlink(rig.root, "a", false, None));
+    rig.compact();
+    assert_eq!(rig.set_redundancy(STRIPED), Status::Ok);
+    // That layout has converted only the live files.
+    for _ in 0..10 {
+        clear(&rig.om, tables::RESURVEY);
+        let commands = rig.prepare();
+        rig.finish(commands);
+    }
+    assert!(rig.prepare().is_empty() && rig.is_all_stored_as(Redundancy::THREE));
+    edit_row(&rig.om, tables::GARBAGE, &GarbageKey, |row| {
+        row.resurveyed = false
+    });
+    rig.compact();
+    assert!(rig.is_all_stored_as(STRIPED));
+    assert_eq!(rig.content_in(snapshot, "a"), content);
 }
 
 #[test]

@@ -14,8 +14,6 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, Refused};
 use serde_json::Value;
 
-use super::accept_losses;
-
 const TIMEOUT: Duration = Duration::from_secs(120);
 const SIZE: usize = 200_000;
 
@@ -104,7 +102,7 @@ fn a_followers_backup_has_the_moves_of_compaction() {
     )));
     cluster.start_one(Daemon::OmNode(leader));
     assert_reads(&cluster, "image", &content);
-    accept_losses(&cluster);
+    cluster.doctor().accept_losses();
     for n in [follower, paused] {
         cluster.spawn_with(Daemon::OmNode(n), &["--bootstrap"]);
     }
@@ -143,7 +141,7 @@ fn the_newest_backup_restores_a_file_that_was_cut_after_the_one_before() {
     cluster.succeed(&args("restore om"));
     cluster.start_one(Daemon::Om);
     assert_reads(&cluster, "log", &content[..5 << 20]);
-    accept_losses(&cluster);
+    cluster.doctor().accept_losses();
 }
 
 #[test]
@@ -241,7 +239,7 @@ fn a_secure_cluster_returns_from_encrypted_backups_in_s3() {
             .succeed(&["sh", "key", "list", "vol/data"])
             .contains("later")
     );
-    accept_losses(&cluster);
+    cluster.doctor().accept_losses();
     put(&cluster, "new", 4);
     assert_reads(&cluster, "new", &bytes(4, SIZE));
 }

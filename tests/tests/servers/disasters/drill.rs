@@ -15,8 +15,6 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 use serde_json::Value;
 
-use super::accept_losses;
-
 const OMS: usize = 3;
 const FILES: u64 = 12;
 /// The files below this number never change, and the others are deleted.
@@ -178,7 +176,7 @@ fn the_newest_and_an_older_backup_restore_moved_files_and_the_mirror_continues()
     let later = FILES.to_string();
     assert!(!dir.join(&later).exists());
     assert_unchanged(&dir);
-    accept_losses(&cluster);
+    cluster.doctor().accept_losses();
     cluster.doctor().finds("files_unreadable", &[]);
     (2..=OMS).for_each(|n| cluster.spawn_with(Daemon::OmNode(n), &["--bootstrap"]));
     cluster.wait_for_voters(OMS);

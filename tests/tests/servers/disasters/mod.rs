@@ -11,22 +11,6 @@ use std::path::Path;
 use std::process::Command;
 
 use ozone_tests::Daemons;
-use ozone_tests::scms::TIMEOUT;
-use ozone_tests::wait::wait_for;
-
-/// Ends the suspension of deletion, as soon as fsck can complete.
-pub(crate) fn accept_losses(cluster: &Daemons) {
-    cluster.doctor().finds("deletion_suspended", &[]);
-    wait_for(TIMEOUT, || {
-        let output = cluster.ozone(&["admin", "fsck", "--settle", "1s", "--accept-losses"]);
-        output
-            .status
-            .success()
-            .then_some(())
-            .ok_or(format!("{output:?}"))
-    });
-    cluster.doctor().clears("deletion_suspended");
-}
 
 /// Makes the OM report its position now. SCM may otherwise lack the last second before a kill.
 pub(crate) fn report_position(cluster: &Daemons) {

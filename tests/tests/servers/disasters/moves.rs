@@ -11,8 +11,6 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use serde_json::Value;
 
-use super::accept_losses;
-
 const SIZE: usize = 200_000;
 
 fn run(cluster: &Daemons, line: &str) -> String {
@@ -111,13 +109,13 @@ fn an_old_backup_follows_encrypted_files_and_snapshots_through_two_restores() {
             read => Err(String::from_utf8_lossy(&read.stderr).into_owned()),
         }
     });
-    accept_losses(&cluster);
+    cluster.doctor().accept_losses();
     assert_intact(&cluster);
     convert(&cluster, "rs-3-2-512k");
 
     // The chain now has a move of each epoch, and this SCM knows none of their containers.
     restore(&mut cluster, &backups, &[Daemon::Scm, Daemon::Om]);
-    accept_losses(&cluster);
+    cluster.doctor().accept_losses();
     assert_intact(&cluster);
 
     let journal = block_files(&cluster, true);
@@ -165,6 +163,6 @@ fn a_destination_stays_while_its_file_exists_and_the_journal_is_damaged() {
     });
     assert!(destination.iter().all(|it| it.exists()));
     run(&cluster, "sh key delete vol/data/key");
-    accept_losses(&cluster);
+    cluster.doctor().accept_losses();
     await_deletion(&destination);
 }

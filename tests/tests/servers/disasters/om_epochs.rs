@@ -19,7 +19,7 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, Refused, http};
 use serde_json::Value;
 
-use super::{accept_losses, copy_dir, put_back, report_position};
+use super::{copy_dir, put_back, report_position};
 use crate::upgrade::finalize;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -320,7 +320,7 @@ fn running_clients_continue_in_the_restored_namespace_with_stale_descriptors() {
     await_names(&dir, &["old"]);
     ids.push(new_ids(&dir, &gateway));
     assert_grown(&ids);
-    accept_losses(&cluster);
+    cluster.doctor().accept_losses();
 }
 
 #[test]
@@ -352,7 +352,7 @@ fn old_copies_of_both_services_repeat_no_id() {
     blocks
         .iter()
         .for_each(|block| await_replicas(&cluster, block, 3));
-    accept_losses(&cluster);
+    cluster.doctor().accept_losses();
     blocks[..2]
         .iter()
         .for_each(|block| await_replicas(&cluster, block, 0));
@@ -389,7 +389,7 @@ fn a_mount_notices_an_old_copy_while_scm_is_down_and_no_version_repeats() {
     assert_eq!(errno(lost.write_all(b"late")), Errno::ESTALE);
     cluster.start_one(Daemon::Scm);
     assert_suspended(&cluster);
-    accept_losses(&cluster);
+    cluster.doctor().accept_losses();
     assert_eq!(key(&cluster, "cat", "inline").stdout, b"inline");
 }
 
@@ -426,7 +426,7 @@ fn an_empty_namespace_over_stored_data_must_be_forced_and_keeps_the_blocks() {
     cluster.start_one(Daemon::Om);
     report_position(&cluster);
     with_om_down(&mut cluster, restore);
-    accept_losses(&cluster);
+    cluster.doctor().accept_losses();
     assert_intact(&cluster, &["old"]);
 }
 
@@ -537,6 +537,6 @@ fn a_restore_during_a_pending_upgrade_begins_an_epoch_before_it_serves() {
     assert!(cluster.log(Daemon::Om).contains(NEW_EPOCH));
     finalize(&cluster);
     assert_suspended(&cluster);
-    accept_losses(&cluster);
+    cluster.doctor().accept_losses();
     assert_intact(&cluster, &["older", "newer"]);
 }

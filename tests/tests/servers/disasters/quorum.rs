@@ -12,7 +12,7 @@ use ozone_tests::scms::{Scms, TIMEOUT};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{DaemonOptions, Daemons};
 
-use super::{accept_losses, copy_dir, put_back, report_position};
+use super::{copy_dir, put_back, report_position};
 
 /// Too many bytes to be stored inline.
 fn content(key: u64) -> Vec<u8> {
@@ -200,7 +200,7 @@ fn a_surviving_om_becomes_the_only_member_and_the_group_grows_again() {
     put(&cluster, 3);
     cluster.kill9(OmNode(3));
     cluster.start_one(OmNode(3));
-    accept_losses(&cluster);
+    cluster.doctor().accept_losses();
     bootstrap_again(&mut cluster, &[1, 2]);
     cluster.signal(OmNode(3), Signal::SIGSTOP);
     put(&cluster, 4);
@@ -268,7 +268,7 @@ fn a_survivor_that_conflicts_with_old_copies_stops_and_can_replace_them() {
     (1..=2).for_each(|om| assert_fenced(&mut cluster, om, "recovered or restored without it"));
     bootstrap_again(&mut cluster, &[1, 2]);
     assert_keys(&cluster, &[1, 2], &[3]);
-    accept_losses(&cluster);
+    cluster.doctor().accept_losses();
 }
 
 #[test]
@@ -357,7 +357,7 @@ fn a_lagging_scm_survives_the_primary_of_a_secure_cluster() {
     scms.kill9(2);
     scms.succeed(2, &["scm", "--reset"]);
     put(&scms.daemons, 2);
-    accept_losses(&scms.daemons);
+    scms.daemons.doctor().accept_losses();
     scms.succeed(3, &["admin", "cert", "join", "--as", "scm", &join]);
     (1..=2).for_each(|n| scms.join(n));
     scms.daemons.assert_equal_replicas("scm");

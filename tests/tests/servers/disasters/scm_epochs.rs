@@ -12,7 +12,7 @@ use ozone_tests::scms::{ALL, Scms, TIMEOUT};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, metrics};
 
-use super::{accept_losses, copy_dir, put_back};
+use super::{copy_dir, put_back};
 use crate::upgrade::finalize;
 
 /// Too large to be stored inline.
@@ -117,7 +117,7 @@ fn wait_for_epoch(cluster: &Daemons, reason: &str) {
 
 /// Ends the suspension, and waits for a healthy cluster.
 fn accept(cluster: &Daemons) {
-    accept_losses(cluster);
+    cluster.doctor().accept_losses();
     wait_for(TIMEOUT, || {
         let output = cluster.doctor().run(&[]);
         let report = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -95,7 +95,7 @@ impl Drill<'_> {
         });
         self.await_writes();
         if !matches!(disaster, SurvivorFirst) {
-            crate::disasters::accept_losses(&self.fleet.daemons);
+            self.fleet.daemons.doctor().accept_losses();
         }
         self.expect_acknowledged();
         writers.while_paused(|| writers.verify_all());
