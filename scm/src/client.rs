@@ -16,7 +16,7 @@ use ozone_rpc::channel::{Channels, ClientIdentity};
 use ozone_rpc::failover::{Failover, FailoverError, FailoverPolicy, StatusError};
 use ozone_security::identity::Role;
 use ozone_security::settings::{ClientIdentityError, client_identity};
-use ozone_security::signer::scm_policy;
+use ozone_security::signer::{polling_policy, scm_policy};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
@@ -38,11 +38,20 @@ impl Caller {
         identity: ClientIdentity,
         deadline: Duration,
     ) -> Self {
+        Self::with_policy(options, servers, identity, scm_policy(deadline))
+    }
+
+    fn with_policy(
+        options: &ScmOptions,
+        servers: Vec<String>,
+        identity: ClientIdentity,
+        policy: FailoverPolicy,
+    ) -> Self {
         let channels = Arc::new(Channels::new(options.net.clone(), identity).to(Role::Scm));
         let (clock, rng) = (options.clock.clone(), options.rng.clone());
         let policy = FailoverPolicy {
-            attempt: deadline,
-            ..scm_policy(deadline)
+            attempt: policy.deadline,
+            ..policy
         };
         let failover = Failover::new(servers, clock, rng, policy).with_liveness(channels.clone());
         Self { channels, failover }
@@ -81,7 +90,8 @@ impl DiscoveryClient {
         identity: ClientIdentity,
         deadline: Duration,
     ) -> Self {
-        Self(Caller::new(options, servers, identity, deadline))
+        let policy = polling_policy(deadline);
+        Self(Caller::with_policy(options, servers, identity, policy))
     }
 
     /// The leader of the OMs passes their hosts in `oms`.

@@ -15,7 +15,7 @@ use crate::enrol::renewal_due;
 use crate::live::LiveCredentials;
 use crate::signer::{SignError, Signer};
 use crate::tls::client_config;
-use crate::trust::Follower;
+use crate::trust::{Follower, UpgradeTurn};
 
 /// Pause between the checks of a running client.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -56,6 +56,7 @@ pub fn open(
         live: live.for_upkeep(),
         signer,
         grace,
+        turn: UpgradeTurn::default(),
         has_failed: false,
     };
     // A short command ends before the first periodic check.
@@ -63,6 +64,7 @@ pub fn open(
     let (used, (checking, checked)) = (Arc::downgrade(&live), mpsc::channel::<()>());
     let work = async move {
         if checks_first {
+            file.turn = UpgradeTurn::AT_ONCE;
             file.check().await;
         }
         drop(checking);
@@ -112,6 +114,7 @@ struct ClientFile {
     follower: Follower,
     signer: Signer,
     grace: Duration,
+    turn: UpgradeTurn,
     has_failed: bool,
 }
 
@@ -129,11 +132,13 @@ impl ClientFile {
         self.has_failed = outcome.is_err();
     }
 
-    fn is_due(&self) -> Result<bool, CredentialError> {
+    fn is_due(&mut self) -> Result<bool, CredentialError> {
         let (own, now_ms) = (self.live.credentials(), self.signer.clock.wall_ms());
         let is_ending =
             own.summary()?.is_extensible() && renewal_due(&own, self.grace, now_ms)?.is_zero();
-        Ok(own.expires_ms()? > now_ms && (is_ending || self.live.is_outdated()?))
+        let Signer { clock, rng, .. } = &self.signer;
+        let has_turn = self.turn.has_come(&self.live, clock.monotonic(), &**rng);
+        Ok(own.expires_ms()? > now_ms && (is_ending || has_turn || self.live.is_outdated()?))
     }
 
     fn reload(&mut self) -> Result<(), CredentialError> {

@@ -195,6 +195,7 @@ impl Credentials {
             rotation_started_ms: if is_rotating { root_ms } else { 0 },
             expires_ms: self.expires_ms()?,
             lifetime_ms: u64::try_from(self.lifetime()?.as_millis()).unwrap_or(u64::MAX),
+            has_long_oids: !self.has_short_oids(),
             authority_expires_ms: above?.into_iter().min().unwrap_or(u64::MAX),
             ..Default::default()
         })

@@ -25,7 +25,7 @@ use crate::settings::{JOIN_FILE, SecuritySettings};
 use crate::signer::{CertificateSpec, SignError, Signer};
 use crate::summary::Summary;
 use crate::tls::{Transport, client_config};
-use crate::trust::{Follower, SERVER_INTERVAL, load_copy};
+use crate::trust::{Follower, SERVER_INTERVAL, UpgradeTurn, load_copy};
 
 /// Maximum interval between expiry checks.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -102,6 +102,7 @@ impl Enrolment {
                 RenewalWorker {
                     enrolment,
                     live,
+                    turn: UpgradeTurn::default(),
                     _follower,
                 },
             ));
@@ -121,6 +122,7 @@ impl Enrolment {
             RenewalWorker {
                 enrolment,
                 live,
+                turn: UpgradeTurn::default(),
                 _follower,
             },
         ))
@@ -282,6 +284,7 @@ pub fn renewal_due(
 pub struct RenewalWorker {
     enrolment: Arc<Enrolment>,
     live: Option<Arc<LiveCredentials>>,
+    turn: UpgradeTurn,
     /// Stops the task that polls the trust list, which a failing renewal must not delay.
     _follower: DropGuard,
 }
@@ -326,7 +329,8 @@ impl Worker for RenewalWorker {
             let mut due = renewal_due(&current, settings.renew_grace, signer.clock.wall_ms())?;
             is_due = due.is_zero();
             if let Some(live) = &self.live {
-                is_due |= live.is_outdated()?;
+                let now = signer.clock.monotonic();
+                is_due |= live.is_outdated()? || self.turn.has_come(live, now, &*signer.rng);
                 due = due.min(SERVER_INTERVAL);
             }
             if !is_due && !self.enrolment.has_moved(&current)? {

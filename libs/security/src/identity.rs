@@ -87,7 +87,7 @@ impl Role {
         self.is_server() || self.serves_https()
     }
 
-    /// Whether the role's certificates also have the public names of the cluster.
+    /// Whether the role's certificates also have the public name of its service.
     pub fn serves_https(self) -> bool {
         matches!(self, Self::Gateway | Self::Recon)
     }

@@ -26,6 +26,8 @@ pub type SecurityClient = ScmSecurityServiceClient<Channel>;
 const DEADLINE: Duration = Duration::from_secs(30);
 /// Longest pause between rounds through the SCMs. Short, so that a call resumes soon after an election.
 const MAX_BACKOFF: Duration = Duration::from_millis(200);
+/// Pacing.
+const POLLING_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Returns the retry policy for calls to SCM that give up after `deadline`.
 pub fn scm_policy(deadline: Duration) -> FailoverPolicy {
@@ -33,6 +35,17 @@ pub fn scm_policy(deadline: Duration) -> FailoverPolicy {
         deadline,
         max_backoff: MAX_BACKOFF,
         ..FailoverPolicy::default()
+    }
+}
+
+/// Like [`scm_policy`], for a call that every process repeats in the background.
+///
+/// Quick retries would send an SCM without a leader a hundred times its usual requests, and so delay the election.
+pub fn polling_policy(deadline: Duration) -> FailoverPolicy {
+    FailoverPolicy {
+        initial_backoff: POLLING_BACKOFF,
+        max_backoff: POLLING_BACKOFF,
+        ..scm_policy(deadline)
     }
 }
 
@@ -180,15 +193,17 @@ impl Signer {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.connect(identity, DEADLINE).call(send).await
+        self.connect(identity, scm_policy(DEADLINE))
+            .call(send)
+            .await
     }
 
-    /// Returns a lazy connection, whose calls give up after `deadline`.
-    pub(crate) fn connect(&self, identity: ClientIdentity, deadline: Duration) -> Connection {
+    /// Returns a lazy connection.
+    pub(crate) fn connect(&self, identity: ClientIdentity, policy: FailoverPolicy) -> Connection {
         let channels = Arc::new(Channels::new(self.net.clone(), identity).to(Role::Scm));
         let (clock, rng) = (self.clock.clone(), self.rng.clone());
-        let failover = Failover::new(self.scm.clone(), clock, rng, scm_policy(deadline))
-            .with_liveness(channels.clone());
+        let failover =
+            Failover::new(self.scm.clone(), clock, rng, policy).with_liveness(channels.clone());
         Connection { channels, failover }
     }
 }

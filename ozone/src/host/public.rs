@@ -1,5 +1,6 @@
 //! `ozone host publish`, and the same options of `ozone init` and `ozone join` (docs/operations/https.md).
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -8,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use ozone_common::config::HostPort;
 use ozone_common::config::cluster::Values;
-use ozone_common::config::public::{self, Endpoint, includes};
+use ozone_common::config::public::{Endpoint, includes};
 use ozone_common::http::TLS_KEY;
 use ozone_security::credentials::Credentials;
 use ozone_security::hosts::certified_hosts;
@@ -131,7 +132,7 @@ impl PublicArgs {
             return Ok((wanted, None));
         };
         let key = self.key.as_ref().unwrap_or(&chain);
-        let bundle = public_bundle(&chain, key, &public::hosts(&wanted.config)?)
+        let bundle = public_bundle(&chain, key, &served_names(&wanted)?)
             .context("name a suitable certificate with --certificate and --key")?;
         // The web user could replace the installed file by a link, and so get a copy of a key that only root reads.
         Ok((wanted, self.certificate.is_some().then_some(bundle)))
@@ -142,7 +143,7 @@ impl PublicArgs {
         let (wanted, bundle) = self.check(host, resets)?;
         if bundle.is_some() {
             ensure!(
-                !public::hosts(&wanted.config)?.is_empty(),
+                !served_names(&wanted)?.is_empty(),
                 "the certificate needs a public name: add --public-name on a manager"
             );
             ensure!(
@@ -175,8 +176,8 @@ impl PublicArgs {
             std::fs::remove_file(file)?;
         }
         let (host, mut stale) = (host.reloaded()?, Vec::new());
-        for (service, _, holder) in SERVICES {
-            if host.runs(service) && (certify(&host, holder)? || is_changed) {
+        for (service, endpoint, holder) in SERVICES {
+            if host.runs(service) && (certify(&host, endpoint, holder)? || is_changed) {
                 stale.push(service);
             }
         }
@@ -187,15 +188,19 @@ impl PublicArgs {
     }
 }
 
-/// Renews the file of `holder` if it lacks a public name, and returns whether it did. Its service would take some seconds.
-fn certify(host: &Host, holder: Holder) -> Result<bool> {
-    let (file, wanted) = (
-        holder.file(host.dir_of(Tier::Web)),
-        public::hosts(&host.config)?,
-    );
-    if wanted.is_subset(&certified_hosts(
-        Credentials::load_bundle(&file)?.certificate(),
-    )?) {
+/// Returns the public names of the services of `host`.
+fn served_names(host: &Host) -> Result<BTreeSet<String>> {
+    let own = SERVICES.into_iter().filter(|it| host.runs(it.0));
+    let names = own.filter_map(|it| it.1.name(&host.config).transpose());
+    names.map(|name| Ok(name?.host)).collect()
+}
+
+/// Renews the file of `holder` if it lacks its public name, and returns whether it did. Its service would take some seconds.
+fn certify(host: &Host, endpoint: Endpoint, holder: Holder) -> Result<bool> {
+    let file = holder.file(host.dir_of(Tier::Web));
+    let held = certified_hosts(Credentials::load_bundle(&file)?.certificate())?;
+    let wanted = endpoint.name(&host.config)?;
+    if wanted.is_none_or(|it| held.contains(&it.host)) {
         return Ok(false);
     }
     control::capture(

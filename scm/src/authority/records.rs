@@ -50,6 +50,11 @@ pub(super) struct Record {
 }
 
 impl Record {
+    /// Whether it is beyond the bound on the records of its holder.
+    pub(super) fn is_surplus(&self) -> bool {
+        self.successors >= MAX_PER_HOLDER
+    }
+
     /// Whether TLS accepts the certificate.
     pub(super) fn is_usable(&self) -> bool {
         matches!(self.status, Status::Valid | Status::Renewed)
@@ -237,9 +242,7 @@ impl CertificateRecords {
         // The first record of a lineage links it to its host.
         let first = usable_lineages(&records);
         records.retain(|it| !first.contains(&it.summary.serial));
-        records.retain(|it| {
-            it.successors >= MAX_PER_HOLDER || it.summary.expires_ms + RETENTION_MS < now_ms
-        });
+        records.retain(|it| it.is_surplus() || it.summary.expires_ms + RETENTION_MS < now_ms);
         let forget: Vec<u64> = records
             .iter()
             .take(MAX_FORGOTTEN)

@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ozone_common::clock::Clock;
-use ozone_common::config::public::{self, Endpoint};
+use ozone_common::config::public::Endpoint;
 use ozone_common::config::{Config, HostPort};
 use ozone_proto::scm::{
-    CertificateList, Revocation, RevokeCertificatesRequest, Setting, TrustList,
+    CertificateList, PublicHost, Revocation, RevokeCertificatesRequest, Setting, TrustList,
 };
 use ozone_security::hosts::{addresses_of, requested_hosts};
 use ozone_security::identity::Role;
-use ozone_security::summary::Summary;
-use ozone_security::trust::{covers, missing_from};
+use ozone_security::oids::Oids;
+use ozone_security::summary::{Lineage, Summary};
+use ozone_security::trust::{covers, missing_from, public_host};
 
 use super::records::{Record, Status, usable_lineages};
 use super::signing::is_unrecorded;
@@ -103,6 +104,45 @@ fn targets_on(names: &BTreeSet<String>, records: &[Record]) -> Option<BTreeSet<T
     found
 }
 
+/// Returns the public name of each role. Only root can change these settings, and SCM has checked them.
+fn public_hosts(settings: &[Setting]) -> Vec<PublicHost> {
+    let names = settings
+        .iter()
+        .filter(|it| Endpoint::ALL.map(Endpoint::name_key).contains(&&*it.key));
+    let config = Config::from_pairs(names.map(|it| (&it.key, &it.value))).unwrap_or_default();
+    let named = |(role, endpoint): (Role, Endpoint)| {
+        Some(PublicHost {
+            node_type: role.node_type().to_owned(),
+            host: endpoint.name(&config).ok()??.host,
+        })
+    };
+    let roles = [
+        (Role::Gateway, Endpoint::S3),
+        (Role::Recon, Endpoint::Console),
+    ];
+    roles.into_iter().filter_map(named).collect()
+}
+
+/// Returns a further entry for a revoked certificate that clients of 0.5.0 would accept, because they cannot read its lineage.
+fn for_older_clients(list: &[Revocation], server: &Summary) -> Option<Revocation> {
+    let cause = list.iter().find(|it| covers(it, server))?;
+    let as_read = Summary {
+        lineage: Lineage {
+            serial: server.serial,
+            since_ms: server.issued_ms,
+            ends_ms: None,
+        },
+        ..server.clone()
+    };
+    let is_missed = server.oids == Oids::Short && !list.iter().any(|it| covers(it, &as_read));
+    is_missed.then(|| Revocation {
+        serial: server.serial,
+        id: String::new(),
+        spared: Vec::new(),
+        ..*cause
+    })
+}
+
 /// Decides which certificates are still trusted.
 pub(crate) struct Revocations {
     clock: Arc<dyn Clock>,
@@ -148,19 +188,11 @@ impl Revocations {
             oldest_root_ms,
             revocations,
             short_oids: authority.has_short_oids,
-            public_hosts: self.public_hosts().into_iter().collect(),
+            public_hosts: public_hosts(&self.store.model().settings().values),
         })
     }
 
-    /// Only root can change these settings, and SCM has checked them.
-    fn public_hosts(&self) -> BTreeSet<String> {
-        let mut values = Setting::map(&self.store.model().settings().values);
-        values.retain(|key, _| Endpoint::ALL.iter().any(|it| it.name_key() == key));
-        let hosts = Config::from_pairs(values).and_then(|it| public::hosts(&it));
-        hosts.unwrap_or_default()
-    }
-
-    /// Returns the hosts in the `request` (DER) of a gateway or Recon, with the present public names for the earlier ones.
+    /// Returns the hosts in the `request` (DER) of a gateway or Recon, with its present public name for an earlier one.
     pub(super) async fn hosts_after_renewal(
         &self,
         current: &Summary,
@@ -177,7 +209,7 @@ impl Revocations {
         }) {
             hosts.retain(|it| first.hosts.contains(it));
         }
-        hosts.extend(self.public_hosts());
+        hosts.extend(public_host(&self.trust_list()?, current.subject.role).cloned());
         Ok(hosts.into_iter().collect())
     }
 
@@ -323,6 +355,26 @@ impl Revocations {
         if revoke.is_empty() {
             return Ok(());
         }
+        self.add(revoke).await?;
+        // A renewal that is recorded after this read is not handed out.
+        let servers = [Role::Om, Role::Datanode].map(Role::node_type);
+        let records = self
+            .records
+            .records_where(move |row| servers.contains(&&*row.node_type))
+            .await?;
+        let list = self.store.model().trust().revocations.clone();
+        let revoked = records
+            .iter()
+            .filter(|it| it.status == Status::Revoked && !it.is_surplus());
+        let further =
+            Vec::from_iter(revoked.filter_map(|it| for_older_clients(&list, &it.summary)));
+        self.add(further).await
+    }
+
+    async fn add(&self, revoke: Vec<Revocation>) -> Result<(), ScmError> {
+        if revoke.is_empty() {
+            return Ok(());
+        }
         self.records
             .change_trust(ChangeTrust {
                 revoke,
@@ -431,5 +483,61 @@ impl Revocations {
         let members = self.log.group().members();
         let member = members.iter().find(|it| it.id.to_string() == id)?;
         Some(member.info.address.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_security::identity::Subject;
+
+    use super::*;
+
+    #[test]
+    fn a_gateway_does_not_get_the_name_of_the_console() {
+        let names = [(Endpoint::S3, "s3.test:443"), (Endpoint::Console, "c.test")];
+        let list = TrustList {
+            public_hosts: public_hosts(&names.map(|(endpoint, name)| Setting {
+                key: endpoint.name_key().to_owned(),
+                value: name.to_owned(),
+            })),
+            ..TrustList::default()
+        };
+        let of = |role| public_host(&list, role).map(String::as_str);
+        let found = [Role::Gateway, Role::Recon, Role::Om].map(of);
+        assert_eq!(found, [Some("s3.test"), Some("c.test"), None]);
+    }
+
+    #[test]
+    fn the_renewal_of_a_revoked_server_is_listed_once_by_its_own_serial() {
+        let renewed = Summary {
+            serial: 9,
+            subject: Subject {
+                role: Role::Om,
+                host: String::new(),
+                id: "om".to_owned(),
+                cluster_id: String::new(),
+            },
+            key: Vec::new(),
+            issuer_id: String::new(),
+            issued_ms: 5,
+            expires_ms: 100,
+            lineage: Lineage {
+                serial: 4,
+                since_ms: 1,
+                ends_ms: None,
+            },
+            root_ms: 0,
+            is_root: false,
+            oids: Oids::Short,
+        };
+        let entry = |serial| Revocation {
+            serial,
+            at_ms: 7,
+            until_ms: 100,
+            ..Revocation::default()
+        };
+        assert_eq!(for_older_clients(&[entry(4)], &renewed), Some(entry(9)));
+        assert_eq!(for_older_clients(&[4, 9].map(entry), &renewed), None);
+        assert_eq!(for_older_clients(&[entry(3)], &renewed), None);
     }
 }

@@ -229,6 +229,10 @@ impl Issuer {
             origin: Some(origin),
         });
         self.log.propose(store).await?;
+        if let Some(requester) = requester {
+            // A revocation in the meantime has not seen this record.
+            self.revocations.check_not_revoked(requester)?;
+        }
         Ok(response)
     }
 

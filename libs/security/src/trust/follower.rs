@@ -13,7 +13,7 @@ use super::missing_from;
 use crate::credentials::{CredentialError, blocking, read_optional, write_file};
 use crate::identity::Role;
 use crate::live::LiveCredentials;
-use crate::signer::{Connection, SecurityClient, SignError, Signer};
+use crate::signer::{Connection, SecurityClient, SignError, Signer, polling_policy};
 use crate::tls::client_config;
 
 /// Pause between the polls of a server. It bounds the delay of a revocation.
@@ -57,7 +57,10 @@ impl Follower {
     ) -> Result<Self, CredentialError> {
         let live = live.for_upkeep();
         Ok(Self {
-            scm: signer.connect(ClientIdentity::Tls(client_config(&live)?), DEADLINE),
+            scm: signer.connect(
+                ClientIdentity::Tls(client_config(&live)?),
+                polling_policy(DEADLINE),
+            ),
             live,
             clock: signer.clock.clone(),
             next: GetTrustListRequest::default(),
@@ -103,5 +106,29 @@ impl Follower {
             let pause = self.clock.until_tick(SERVER_INTERVAL);
             self.clock.sleep(pause).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use ozone_rpc::failover::not_leader;
+
+    use super::*;
+    use crate::ca::tests::Cluster;
+
+    #[tokio::test]
+    async fn a_poll_asks_an_scm_without_a_leader_only_a_few_times() {
+        let signer = Signer::new(vec!["127.0.0.1:1".to_owned()]);
+        let now_ms = signer.clock.wall_ms();
+        let live = LiveCredentials::new(Cluster::new(now_ms).issue(Role::Om, 3, now_ms)).unwrap();
+        let (follower, calls) = (Follower::new(&live, &signer).unwrap(), Cell::new(0));
+        let refuse = |_| {
+            calls.set(calls.get() + 1);
+            std::future::ready(Err::<tonic::Response<()>, _>(not_leader(None)))
+        };
+        follower.scm.call(refuse).await.unwrap_err();
+        assert!((1..=12).contains(&calls.get()), "{calls:?}");
     }
 }

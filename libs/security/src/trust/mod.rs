@@ -3,6 +3,7 @@
 mod follower;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 mod verifier;
 
 use ozone_proto::scm::{Revocation, TrustList};
@@ -10,10 +11,12 @@ use rustls::pki_types::CertificateDer;
 
 pub use self::follower::load_copy;
 pub(crate) use self::follower::{Follower, SERVER_INTERVAL};
+pub(crate) use self::upgrade::UpgradeTurn;
 pub(crate) use self::verifier::{Checks, Verifier};
 use crate::chain::parse;
 use crate::credentials::{CredentialError, Credentials};
 use crate::hosts::certified_hosts;
+use crate::identity::Role;
 use crate::summary::Summary;
 
 /// Whether `revocation` applies to a certificate. Only a rotation ends a root.
@@ -47,18 +50,22 @@ pub(crate) fn merge(known: &TrustList, mut new: TrustList, now_ms: u64) -> Trust
     new
 }
 
-/// Whether the holder of `own` must renew it to follow a rotation, an upgrade or a new public name.
+/// Returns the public name that the certificates of `role` need.
+pub fn public_host(list: &TrustList, role: Role) -> Option<&String> {
+    let mut all = list.public_hosts.iter();
+    Some(&all.find(|it| it.node_type == role.node_type())?.host)
+}
+
+/// Whether the holder of `own` must renew it to follow a rotation or a new public name.
 pub(crate) fn is_outdated(list: &TrustList, own: &Credentials) -> Result<bool, CredentialError> {
     let summary = own.summary()?;
-    if summary.subject.role.serves_https() {
-        let held = certified_hosts(own.certificate())?;
-        if list.public_hosts.iter().any(|it| !held.contains(it)) {
-            return Ok(true);
-        }
+    if let Some(host) = public_host(list, summary.subject.role)
+        && !certified_hosts(own.certificate())?.contains(host)
+    {
+        return Ok(true);
     }
     let (newest, oldest) = (summary.root_ms, Summary::of(own.root())?.root_ms);
     Ok(newest < list.signing_root_ms
-        || (list.short_oids && !own.has_short_oids())
         || (oldest < list.oldest_root_ms && list.oldest_root_ms <= newest))
 }
 

@@ -1,11 +1,15 @@
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use ozone_common::rng::OsRng;
+use ozone_proto::scm::PublicHost;
 use rustls::pki_types::UnixTime;
 
 use super::*;
 use crate::ca::CertificateAuthority;
 use crate::ca::tests::{Cluster, NOW, grant};
 use crate::identity::Role;
+use crate::live::LiveCredentials;
 use crate::oids::Oids;
 
 fn accepts(list: &TrustList, own: &Credentials, peer: &Credentials) -> bool {
@@ -128,7 +132,7 @@ fn largest_arc(of: &Credentials) -> u64 {
 }
 
 #[test]
-fn a_renewal_with_short_oids_keeps_trust_and_lineage() {
+fn renewals_with_short_oids_keep_trust_and_lineage_and_are_spread() {
     let before = with_long_oids();
     let old = before.issue(Role::Client, 6, NOW);
     let summary = old.summary().unwrap();
@@ -148,23 +152,35 @@ fn a_renewal_with_short_oids_keeps_trust_and_lineage() {
         oldest_root_ms: NOW,
         ..TrustList::default()
     };
-    assert!(!is_outdated(&list, &old).unwrap());
-    list.short_oids = true;
-    assert!(is_outdated(&list, &old).unwrap() && !is_outdated(&list, &new).unwrap());
     assert!(accepts(&list, &old, &new) && accepts(&list, &new, &old));
     assert!(!accepts(&revoking(6, ""), &old, &new));
+
+    let [old, new] = [old, new].map(|it| LiveCredentials::new(it).unwrap());
+    let wait_s = |live: &LiveCredentials, list: &TrustList| {
+        live.learn(list.clone(), NOW).unwrap();
+        let mut turn = UpgradeTurn::default();
+        (0..=20).find(|it| turn.has_come(live, Duration::from_secs(*it), &OsRng))
+    };
+    assert_eq!(wait_s(&old, &list), None);
+    list.short_oids = true;
+    assert_eq!(wait_s(&new, &list), None);
+    let turns = BTreeSet::from_iter((0..100).map(|_| wait_s(&old, &list).unwrap()));
+    assert!(turns.len() > 10, "{turns:?}");
 }
 
 #[test]
-fn only_gateways_and_consoles_renew_for_a_public_name() {
+fn only_the_role_of_a_public_name_renews_for_it() {
     let cluster = Cluster::new(NOW);
     let renews = |role, host: &str| {
         let list = TrustList {
-            public_hosts: vec![host.to_owned()],
+            public_hosts: vec![PublicHost {
+                node_type: Role::Gateway.node_type().to_owned(),
+                host: host.to_owned(),
+            }],
             ..TrustList::default()
         };
         is_outdated(&list, &cluster.issue(role, 3, NOW)).unwrap()
     };
-    assert!(renews(Role::Gateway, "s3.example") && renews(Role::Recon, "s3.example"));
+    assert!(renews(Role::Gateway, "s3.example") && !renews(Role::Recon, "s3.example"));
     assert!(!renews(Role::Gateway, "localhost") && !renews(Role::Om, "s3.example"));
 }

@@ -4,6 +4,8 @@ use super::hosts::Init;
 use super::*;
 
 const CA: &str = "/etc/ozone/ca.crt";
+const WEB: &str = "/var/lib/ozone-web";
+const OLD: &str = "--set hdds.scm.init.default.layout.version=9";
 /// Creates `fullchain.pem` and `privkey.pem`, and stays in their directory.
 const SITE_CERTIFICATE: &str = "cd /srv; openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=site \
     -addext subjectAltName=DNS:s3.example.com -out fullchain.pem -keyout privkey.pem";
@@ -37,8 +39,54 @@ fn go_java_openssl_and_chromium_accept_the_certificates_of_init() {
 }
 
 #[test]
+fn a_gateway_has_only_its_own_public_name_and_no_link_redirects_the_site_certificate() {
+    let hosts = Hosts::new(1);
+    hosts.run(
+        1,
+        "ozone init --public-name s3.example.com --console-name c.example.com",
+    );
+    let address = Subnet::Private.address(1);
+    let get = |url: &str| format!("curl -sS --cacert {CA} --connect-to ::{address}: https://{url}");
+    hosts.run(1, &get("s3.example.com:9878"));
+    hosts.run(1, &get("c.example.com:9888"));
+    hosts.refuses(1, &get("c.example.com:9878"), "subject name");
+
+    // The web user owns its directory, and so could make both links.
+    let create = SITE_CERTIFICATE.replace("DNS:s3", "DNS:*");
+    let script = format!(
+        "{create}
+         mv {WEB}/credentials /srv/elsewhere
+         ln -s /srv/elsewhere {WEB}/credentials
+         ozone host publish --certificate fullchain.pem --key privkey.pem
+         test ! -e /srv/elsewhere/public.pem
+         mv {WEB}/public.pem /srv/other.pem
+         ln -s /srv/other.pem {WEB}/public.pem
+         ozone host publish --public-name new.example.com
+         test -L {WEB}/public.pem"
+    );
+    hosts.run(1, &script);
+}
+
+#[test]
+fn the_doctor_names_a_lost_root_key_that_blocks_the_renewals() {
+    let hosts = Hosts::new(1);
+    hosts.run(1, &format!("ozone init {OLD}"));
+    let is_clear = "! ozone doctor | grep old_authority";
+    hosts.run(1, is_clear);
+    hosts.run(
+        1,
+        "ozone host stop; rm -r /var/lib/ozone/scm/ca; ozone host start",
+    );
+    hosts.eventually(1, "ozone admin upgrade finalize");
+    hosts.finds("old_authority", "release 0.5.0", 1);
+    hosts.run(1, "ozone admin cert rotate");
+    hosts.eventually(1, "ozone admin cert rotate --finish");
+    hosts.eventually(1, &from_go(1));
+    hosts.run(1, is_clear);
+}
+
+#[test]
 fn a_finalization_renews_the_leaves_the_sub_cas_and_a_rotated_root() {
-    const OLD: &str = "--set hdds.scm.init.default.layout.version=9";
     let hosts = Hosts::new(2);
     let printed = hosts.run(1, &format!("ozone init {OLD}"));
     hosts.run(2, &join(SERVER, &printed, 0));
