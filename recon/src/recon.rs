@@ -320,9 +320,6 @@ impl Recon {
         if !more && !status.is_comparing() {
             status.current_at_ms = asked_ms;
         }
-        if !more && status.is_comparing() && !gap && !has_pages {
-            return Err("the leading OM is too old to compare rows: upgrade it".to_owned());
-        }
         Ok(more || status.is_comparing())
     }
 

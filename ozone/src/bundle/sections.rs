@@ -64,7 +64,7 @@ pub(super) fn all(config: &Config, sources: &ConfigSources) -> Vec<Section> {
     let output = |title, command| Section(title, Content::Output(Box::new(command)));
     let mut all = Vec::new();
     for line in OZONE_COMMANDS {
-        let mut command = Command::new("/proc/self/exe");
+        let mut command = Command::new(crate::program::OWN_PROGRAM);
         if let Some(file) = &sources.conf {
             command.arg("--conf").arg(file);
         }

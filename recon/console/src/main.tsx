@@ -41,7 +41,7 @@ const PAGES: Destination[] = [
 ];
 
 function Account({ visitor }: { visitor: Reply<'session'> }) {
-  const leave = () => signOut().catch((error) => notify(`You are still signed in. ${sentence(error.message)}`));
+  const leave = () => signOut().catch((error) => notify(`You may still be signed in. ${sentence(error.message)}`));
   return (
     <div class="account">
       <span class="muted">{visitor.user ?? 'Read-only'}</span>

@@ -72,8 +72,8 @@ pub enum Failure {
     /// It does not accept the caller.
     #[error("{0}")]
     Denied(String),
-    #[error("it runs an older release, which gives no report")]
-    Old,
+    #[error("another service answers at its address")]
+    OtherService,
 }
 
 /// One OM or SCM.

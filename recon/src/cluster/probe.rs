@@ -111,7 +111,7 @@ fn scm_client(channel: Channel) -> ScmAdminServiceClient<Channel> {
 
 fn failure(status: &Status) -> Failure {
     match status.code() {
-        Code::Unimplemented => Failure::Old,
+        Code::Unimplemented => Failure::OtherService,
         Code::PermissionDenied | Code::Unauthenticated => Failure::Denied(describe(status)),
         _ if matches!(status.verdict(), Verdict::Untrusted) => Failure::Denied(describe(status)),
         _ => Failure::Down(describe(status)),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ozone_proto::scm::{ChangeSettingsRequest, GetSettingsRequest, Setting};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::{Diagnosis, Severity, rule_names};
 use crate::cluster::{MUTED_KEY, Observation, Probe, muted_rules};
@@ -73,10 +73,7 @@ pub async fn set_muted(
     let changed = changed
         .map_err(|_| Status::unavailable("SCM does not answer: `ozone doctor` tells why"))?;
     changed.map_err(|status| {
-        let reason = match status.code() {
-            Code::Unimplemented => "SCM runs an older release: finish the upgrade",
-            _ => status.message(),
-        };
+        let reason = status.message();
         Status::new(
             status.code(),
             format!("cannot change {MUTED_KEY}: {reason}"),

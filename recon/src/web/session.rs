@@ -29,7 +29,7 @@ use super::key_cache::{CachedKey, digest};
 use super::visitor::{User, Visitor, equal, unauthorized, unconfirmed};
 use crate::api::openapi::{Route, SESSION_COOKIE, Verb};
 use crate::api::replies::{Json, SessionInfo};
-use crate::api::{Result, parse_body, within_deadline};
+use crate::api::{ApiError, Result, parse_body, within_deadline};
 use crate::cluster::Service;
 
 /// How long a session lasts after its key was deleted, its user has lost a role, or it has signed out at another Recon.
@@ -151,7 +151,7 @@ pub(super) async fn verify_by(
             .get_standing(request),
     )
     .await?;
-    let caller = ozone_kv::blocking(move || Caller::named(&user)).await?;
+    let caller = ozone_kv::blocking(move || Caller::try_named(&user)).await??;
     Ok(Some(User {
         caller,
         standing,
@@ -185,7 +185,7 @@ async fn verify_or_use_cache(app: &App, proof: Proof<'_>) -> Result<Option<User>
         return Ok(None);
     }
     Ok(Some(User {
-        caller: ozone_kv::blocking(move || Caller::named(&user)).await?,
+        caller: ozone_kv::blocking(move || Caller::try_named(&user)).await??,
         standing: StandingResponse {
             administrator: true,
             reads_all: false,
@@ -465,22 +465,28 @@ async fn sign_out(
     State(app): State<Arc<App>>,
     Extension(visitor): Extension<Visitor>,
     headers: HeaderMap,
-) -> Result<(CookieJar, Json<SessionInfo>)> {
+) -> (CookieJar, Result<Json<SessionInfo>>) {
     if visitor.user.is_none() && visitor.is_unconfirmed {
-        return Err(unconfirmed());
+        return (CookieJar::new(), Err(unconfirmed()));
     }
+    let text = cookie_of(&headers).unwrap_or_default();
+    let (id, signed) = (SessionId::Browser(text.clone()), SignedCookie::parse(&text));
     // Only a verified cookie has a token.
-    if let Some(text) = cookie_of(&headers).filter(|_| visitor.token.is_some()) {
-        let (id, signed) = (SessionId::Browser(text.clone()), SignedCookie::parse(&text));
+    if visitor.token.is_some() {
         app.sessions.end(&app, &id, signed.as_ref()).await;
-        if !visitor.is_unconfirmed {
-            // After a failure, the delivery continues in the background.
-            let _ = tokio::time::timeout(CHANGE_TIMEOUT, app.sign_outs.send(&app.recon)).await;
-        }
     }
+    let mut is_pending = signed.is_some_and(|it| app.sign_outs.is_unsent(&it));
+    if is_pending && has_leader(&app) {
+        // After a failure, the delivery continues in the background.
+        let sent = tokio::time::timeout(CHANGE_TIMEOUT, app.sign_outs.send(&app.recon)).await;
+        is_pending = !matches!(sent, Ok(Ok(())));
+    }
+    let outcome = match is_pending {
+        true => Err(ApiError::unavailable(
+            "this browser has dropped the session, but other Recons accept a copy of its cookie until an OM leads: see `ozone doctor`",
+        )),
+        false => Ok(Json(Visitor::guest(&app).session())),
+    };
     let removal = Cookie::build(SESSION_COOKIE).path("/").removal();
-    Ok((
-        CookieJar::new().add(removal),
-        Json(Visitor::guest(&app).session()),
-    ))
+    (CookieJar::new().add(removal), outcome)
 }

@@ -132,6 +132,7 @@ fn every_rule_has_a_test_that_waits_for_its_finding() {
     let mut files = find(&tests.join("tests/doctor"), &|_| true);
     files.push(tests.join("wire/tests/wire/doctor.rs"));
     files.push(tests.join("tests/servers/garbage/command.rs"));
+    files.push(tests.join("tests/servers/upgrade.rs"));
     files.extend(find(&tests.join("tests/servers/installation"), &|_| true));
     let mut code: String = files
         .iter()

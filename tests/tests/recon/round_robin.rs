@@ -119,10 +119,17 @@ fn without_an_om_a_session_shows_the_diagnosis_at_each_recon_and_its_sign_out_is
     assert_eq!([&root[1], &user[1]].map(|it| it.status("browse")), [503; 2]);
     assert_eq!(user[1].send("DELETE", "session", "").status, 503);
 
-    assert_eq!(root[0].send("DELETE", "session", "").status, 200);
+    let sign_out = || root[0].send("DELETE", "session", "").status;
+    assert_eq!(sign_out(), 503, "the other Recon still accepts the cookie");
     site.restart_recon(0);
+    assert_eq!(sign_out(), 503);
     assert_eq!(root[0].status("findings"), 401);
     site.daemons.start_one(Daemon::OmNode(1));
     await_status(&root[1], "findings", 401);
     user[1].get("browse");
+    wait_for(TIMEOUT, || {
+        (sign_out() == 200)
+            .then_some(())
+            .ok_or("still pending".to_owned())
+    });
 }

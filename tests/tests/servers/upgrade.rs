@@ -263,6 +263,10 @@ fn restart_host(cluster: &mut Scms, n: usize, load: &Load) {
 fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() {
     let old = PathBuf::from(std::env::var_os("OLD_BINARY").expect("OLD_BINARY"));
     let mut cluster = start_secure(&old);
+    cluster
+        .daemons
+        .doctor()
+        .finds("old_server", &["runs release"]);
     let bucket = cluster.daemons.bucket("s3v", "bucket");
     write_durably(&bucket.join("log"), b"first ").unwrap();
     let open_log = || fs::File::options().append(true).open(bucket.join("log"));

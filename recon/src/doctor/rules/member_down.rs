@@ -1,7 +1,7 @@
 //! An OM or SCM gives no report, while another leads.
 
 use super::host_down::DownHosts;
-use crate::cluster::{Failure, Member, Observation};
+use crate::cluster::{Member, Observation};
 use crate::doctor::Finding;
 use crate::doctor::Severity::Warning;
 use crate::hosts::host_of;
@@ -15,11 +15,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
 }
 
 fn of_member(seen: &Observation, member: &Member) -> Option<Finding> {
-    let failure = member
-        .report
-        .as_ref()
-        .err()
-        .filter(|failure| **failure != Failure::Old)?;
+    let failure = member.report.as_ref().err()?;
     let all = seen
         .members()
         .filter(|other| other.service == member.service);

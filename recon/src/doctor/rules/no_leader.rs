@@ -1,6 +1,6 @@
 //! A service has no leader.
 
-use crate::cluster::{Failure, Member, Observation, Service};
+use crate::cluster::{Member, Observation, Service};
 use crate::doctor::Finding;
 use crate::doctor::Severity::Critical;
 
@@ -16,11 +16,7 @@ fn of_service(seen: &Observation, service: Service) -> Option<Finding> {
         .members()
         .filter(|member| member.service == service)
         .collect();
-    // A server of an older release may well lead.
-    if members
-        .iter()
-        .any(|member| member.leads || matches!(member.report, Err(Failure::Old)))
-    {
+    if members.iter().any(|member| member.leads) {
         return None;
     }
     let failure = |member: &&Member| Some(format!("{member}: {}", member.report.as_ref().err()?));

@@ -1,8 +1,8 @@
 //! A server runs another release than this one.
 
-use crate::cluster::{Failure, Member, Observation, Service};
+use crate::cluster::Observation;
 use crate::doctor::Finding;
-use crate::doctor::Severity::{Notice, Warning};
+use crate::doctor::Severity::Notice;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -38,19 +38,5 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 .effect("features that all servers must support stay off, and this report may lack some of its problems")
                 .command(format!("apt install ./ozone_*.deb && {restart}   # on the host of {name}"))
         })
-        .chain(seen.members().filter(|member| member.report == Err(Failure::Old)).map(without_report))
         .collect()
-}
-
-/// A wrong port gives the same answer, and must not pass for a healthy cluster.
-fn without_report(member: &Member) -> Finding {
-    let key = match member.service {
-        Service::Om => "ozone.om.address",
-        Service::Scm => "ozone.scm.client.address",
-    };
-    Finding::new(Warning, format!("{member} answers, but has no report"))
-        .about(member)
-        .cause("it runs an older release, and an upgrade is not finished; or another service has this port")
-        .effect("this report lacks its problems")
-        .command(format!("ozone getconf confKey {key}   # if that is right, upgrade the server"))
 }

@@ -36,7 +36,7 @@ fn a_mount_with_an_older_protocol_is_named_until_it_is_upgraded() {
 }
 
 #[test]
-fn an_om_without_the_service_for_reports_is_old_and_not_down() {
+fn another_service_at_the_address_of_the_om_is_named() {
     let runtime = Runtime::new().unwrap();
     let listener = runtime
         .block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))
@@ -50,8 +50,7 @@ fn an_om_without_the_service_for_reports_is_old_and_not_down() {
     cluster.set("ozone.om.address", &address);
     let found = cluster
         .doctor()
-        .finds("old_server", &[&address, "an older release", "upgrade"]);
-    assert_eq!(found.severity, "warning");
-    cluster.doctor().clears("member_down");
+        .finds("no_leader", &[&address, "another service"]);
+    assert!(found.command.ends_with("ozone.om.address"), "{found:?}");
     cluster.set("ozone.om.address", &real);
 }
