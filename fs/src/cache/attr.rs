@@ -14,6 +14,8 @@ pub(crate) struct Attr {
     pub(crate) ino: u64,
     /// Tells the files apart that mounts have given this inode number. Is 0 for an object id.
     pub(crate) generation: u32,
+    /// Separates the successive live directories of one path in an object store, which can have one number. Otherwise 0.
+    pub(crate) identity: u32,
     /// File type.
     pub(crate) kind: InodeKind,
     /// Permission bits with suid, sgid and sticky.
@@ -77,6 +79,7 @@ impl Attr {
         Self {
             ino,
             generation: 0,
+            identity: 0,
             kind: row.kind(),
             mode: row.mode,
             nlink: row.nlink,

@@ -493,10 +493,10 @@ impl Filesystem for Fuse {
         );
     }
 
-    fn opendir(&self, req: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn opendir(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let narrow = is_32_bit(caller.pid).then(|| (self.narrow.clone(), vfs.ledger().clone()));
-        let work = async move { vfs.open_dir_for(&caller, vfs.ino(ino.0)).await };
+        let work = async move { vfs.open_dir_for(&caller, vfs.ino(ino.0), flags.0).await };
         self.run(req, ("opendir", ino.0), reply, work, |reply, handle| {
             if let Some((narrow, ledger)) = narrow {
                 narrow.open(handle, &ledger);

@@ -28,7 +28,7 @@ const NAME_MAX: u32 = 255;
 fn generation(attr: &Attr) -> Generation {
     let ino = crate::cache::alias::inode_of(attr.ino);
     Generation(if is_persistent(ino) {
-        0
+        attr.identity.into()
     } else {
         attr.generation.into()
     })

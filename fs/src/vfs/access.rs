@@ -8,6 +8,7 @@ use bytes::Bytes;
 use nix::errno::Errno;
 use nix::libc;
 use ozone_client::inode_numbers::MASK_XATTR;
+use ozone_macros::boxed_async;
 
 use crate::errno::Result;
 use crate::host::caller::Caller;
@@ -16,6 +17,7 @@ use crate::vfs::arguments::wanted_access;
 use crate::vfs::resource::ANY_NAME;
 use crate::wire::GuardedCall;
 
+#[boxed_async]
 impl Vfs {
     /// Whether the mount has `rights=om`.
     pub(crate) fn asks_om(&self) -> bool {
@@ -35,10 +37,10 @@ impl Vfs {
             return Ok(());
         };
         if let Some(inode) = self.inodes.peek(ino) {
-            Box::pin(approvals.prepare_check(&inode)).await?;
+            approvals.prepare_check(&inode).await?;
             if inode.is_directory() && inode.is_in_object_store() {
                 // Only its attributes show that another directory has taken its path, and this kernel does not ask for them.
-                Box::pin(self.get_attr(ino)).await?;
+                self.get_attr(ino).await?;
             }
         }
         let resource = self.resource(ino)?;
@@ -72,10 +74,11 @@ impl Vfs {
     }
 
     /// Opens a directory that the caller may list.
-    pub(crate) async fn open_dir_for(&self, caller: &Caller, ino: u64) -> Result<u64> {
+    pub(crate) async fn open_dir_for(&self, caller: &Caller, ino: u64, flags: i32) -> Result<u64> {
         self.authorize(caller, ino, libc::R_OK, ANY_NAME).await?;
         self.confirm(caller, GuardedCall::List, ino, None).await?;
         self.open_dir(ino)
+            .inspect(|handle| self.note_name_search(*handle, flags))
     }
 
     /// Returns an extended attribute. One in the `user` namespace needs the right to read, as in xattr(7).

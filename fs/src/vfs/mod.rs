@@ -16,6 +16,7 @@
 mod access;
 pub(crate) mod arguments;
 pub(crate) mod epoch;
+mod export;
 mod guards;
 mod holes;
 pub(crate) mod listing;
@@ -43,6 +44,7 @@ use futures::future::BoxFuture;
 use ozone_client::Client;
 use ozone_common::clock::SystemClock;
 use ozone_common::supervisor::Supervisor;
+use ozone_macros::boxed_async;
 use tokio::sync::watch;
 
 use crate::assembly::{Base, DataPath, Metadata, lock_manager, spawn_tasks};
@@ -112,6 +114,7 @@ pub(crate) struct Vfs {
     stop: watch::Sender<bool>,
 }
 
+#[boxed_async]
 impl Vfs {
     /// Opens a session with the OM and starts the background work of a mount.
     pub(crate) async fn start(

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use nix::errno::Errno;
 use nix::unistd::{Gid, Uid};
+use ozone_macros::boxed_async;
 
 use crate::cache::inode::ROOT;
 use crate::errno::Result;
@@ -27,6 +28,7 @@ fn names_of(path: &str) -> impl DoubleEndedIterator<Item = String> {
         .map(str::to_owned)
 }
 
+#[boxed_async]
 impl Vfs {
     pub(crate) fn nodes(&self) -> NodeIds {
         let root = self.root.load(Ordering::Relaxed);
@@ -53,8 +55,7 @@ impl Vfs {
                 continue;
             }
 
-            let LookupReply::Inode(found) =
-                Box::pin(self.lookup(&caller, dir, name.as_bytes())).await?
+            let LookupReply::Inode(found) = self.lookup(&caller, dir, name.as_bytes()).await?
             else {
                 return Err(Errno::ENOENT.into());
             };
@@ -66,7 +67,7 @@ impl Vfs {
                 InodeKind::Symlink if links == MAX_LINKS => return Err(Errno::ELOOP.into()),
                 InodeKind::Symlink if above.len() == 1 => {
                     links += 1;
-                    let target = Box::pin(self.read_link(ino)).await?;
+                    let target = self.read_link(ino).await?;
                     for name in names_of(&String::from_utf8_lossy(&target)).rev() {
                         names.push_front(name);
                     }
@@ -88,8 +89,7 @@ impl Vfs {
             if ino == ROOT {
                 break;
             }
-            let location = self.sessions.namespace().locate(ino).await?;
-            ino = location.dir.ok_or(Errno::EPROTO)?.parent_id;
+            ino = self.parent_of(ino).await?;
         }
         Err(Errno::ESTALE.into())
     }

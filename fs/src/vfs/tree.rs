@@ -69,15 +69,11 @@ pub(super) trait Tree {
         self.read(handle, offset, len).await
     }
 
-    /// Finds an inode by its number alone, for [file handles](crate::vfs::live::lookup::export). Counts one lookup.
-    async fn lookup_self(&self, _ino: u64) -> Result<AttrReply> {
-        Err(Errno::ESTALE.into())
-    }
+    /// Finds an inode by its number alone, for [file handles](crate::vfs::export). Counts one lookup.
+    async fn lookup_self(&self, ino: u64) -> Result<AttrReply>;
 
-    /// Finds the parent of a directory by the directory's number alone. Counts one lookup.
-    async fn lookup_parent(&self, _ino: u64) -> Result<AttrReply> {
-        Err(Errno::ESTALE.into())
-    }
+    /// Returns the number of the directory above an inode, which need not be cached. It may belong to another tree.
+    async fn parent_of(&self, ino: u64) -> Result<u64>;
 
     async fn pin_file(
         &self,

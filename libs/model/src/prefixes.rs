@@ -1,6 +1,6 @@
 //! The directories of an object store (docs/adr/0069).
 //!
-//! A *prefix* is the path of a directory with a trailing slash, or empty for the root. No row has to stand for it, so its id
+//! A *prefix* is the path of a directory with a trailing slash, or empty for the root. No key has to stand for it, so its id
 //! is a hash. Leases, delegations and notices use that id like the object id of any directory.
 
 use md5::{Digest, Md5};
@@ -17,6 +17,9 @@ pub const NEW_RIGHTS: &[u8] = b"//";
 const DIRECTORY: u64 = 1 << 62;
 const DOWNLOAD: u64 = 1 << 61;
 const HASH: u64 = DOWNLOAD - 1;
+/// The upper bits of a [`number_of`]. It has 48 bits like an object id, and lies above the ids of all object stores.
+const NUMBER: u64 = 1 << 47 | 1 << 45;
+const NUMBER_HASH: u64 = (1 << 45) - 1;
 
 fn hash(id: u64, bytes: &[u8]) -> u64 {
     let digest = Md5::new()
@@ -32,6 +35,16 @@ fn hash(id: u64, bytes: &[u8]) -> u64 {
 /// Whether `id` stands for a prefix other than the root.
 pub const fn is_directory_id(id: u64) -> bool {
     id & !HASH == DIRECTORY
+}
+
+/// Returns the inode number that mounts give to the directory `id`, unless another directory has it.
+pub const fn number_of(id: u64) -> u64 {
+    NUMBER | id & NUMBER_HASH
+}
+
+/// Whether `id` is the inode number of a prefix.
+pub const fn is_number(id: u64) -> bool {
+    id & !NUMBER_HASH == NUMBER
 }
 
 /// Returns the prefixes of `key` with their ids, from the root downwards. A marker is its own last prefix.

@@ -3,7 +3,9 @@
 use ozone_model::acl;
 use ozone_model::native_acl::AclEdit;
 use ozone_model::{CopiedBits, NativeAcl, PosixAcl};
-use ozone_proto::namespace::{AclEntry, AclType, BucketRow, DirRef, InodeRow, RequestFacts};
+use ozone_proto::namespace::{
+    AclEntry, AclType, BucketRow, CreateRequest, DirRef, InodeRow, RequestFacts,
+};
 use ozone_proto::om::{KeyArgs, OzoneAclInfo};
 
 use super::controls::Controls;
@@ -14,6 +16,7 @@ use crate::state::apply::{Apply, CommandContext};
 use crate::state::bucket_settings;
 use crate::state::namespace::{self, SETGID};
 use crate::state::target::Target;
+use crate::store::layout_version::Feature;
 
 /// Maximum number of native entries of an inode. With them, its POSIX ACL stays within its own limit.
 const MAX_ENTRIES: usize = 250;
@@ -210,8 +213,39 @@ pub(crate) fn inherit_group(row: &mut InodeRow, parent: &InodeRow) {
 pub(crate) fn inherit(
     apply: &Apply<'_>,
     row: &mut InodeRow,
+    place: (&DirRef, &str),
+    requested: u32,
+) -> Result<()> {
+    inherit_with_mode(apply, row, place, requested, requested & 0o666)
+}
+
+/// Like [`inherit`], for the file or the marker that a mount creates in an object store.
+pub(crate) fn inherit_in_mount(
+    apply: &Apply<'_>,
+    row: &mut InodeRow,
+    root: &DirRef,
+    request: &CreateRequest,
+) -> Result<()> {
+    let key = String::from_utf8_lossy(&request.name);
+    if !apply.command.layout.has(Feature::DefaultAclOverUmask) {
+        return inherit(apply, row, (root, &key), request.mode & !request.umask);
+    }
+    // A marker is a file that needs the bits of a directory. It passes no entries on.
+    let kind = std::mem::replace(&mut row.kind, request.kind);
+    inherit_with_mode(apply, row, (root, &key), request.mode, request.mode & 0o777)?;
+    row.kind = kind;
+    row.acls.retain(|entry| !entry.is_default);
+    row.xattrs.retain(|it| it.name != acl::DEFAULT);
+    Ok(())
+}
+
+/// `unmasked` is the mode before the umask.
+fn inherit_with_mode(
+    apply: &Apply<'_>,
+    row: &mut InodeRow,
     (dir, key): (&DirRef, &str),
     requested: u32,
+    unmasked: u32,
 ) -> Result<()> {
     let bucket = namespace::bucket_by_id(apply, dir.volume(), dir.bucket())?;
     let bucket = bucket.ok_or_else(|| refuse::no_directory(dir.bucket_id))?;
@@ -229,7 +263,7 @@ pub(crate) fn inherit(
         Some(inherited) => row.inherit_native_acl(inherited, requested),
         None if follows_default_acl(&parent) => {
             // As in acl(5), the default ACL replaces the umask.
-            row.mode |= requested & 0o666;
+            row.mode |= unmasked;
             row.inherit_permissions(&parent, 0);
         }
         None if dir.is_object_store() => {}

@@ -15,6 +15,7 @@ pub(crate) mod missing_copies;
 pub(crate) mod moves;
 mod open_keys;
 mod own_block;
+pub(crate) mod prefix_index;
 pub(crate) mod recount;
 pub(crate) mod restore;
 mod retained_sessions;

@@ -518,6 +518,7 @@ fn random_histories_match_a_map_and_replay_to_the_same_rows() {
         model.om.purge();
         model.check();
         assert_eq!(model.om.rows(tables::BLOCK_REF), 0);
+        assert_eq!(model.om.rows(tables::LOCATION), 1, "only the bucket");
         let delete = DeleteBucketRequest {
             volume_name: "vol".into(),
             bucket_name: "bucket".into(),

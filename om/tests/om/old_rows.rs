@@ -13,6 +13,11 @@ pub(crate) fn drop_block_usage(om: &Om) {
     let store = om.state.store().unwrap();
     let mut changes = store.overlay();
     tables::GARBAGE.delete(&mut changes, &GarbageKey);
+    for (key, _) in &om.dump()[tables::PREFIX.name()] {
+        if let Ok(key) = tables::PREFIX.decode_key(key) {
+            tables::PREFIX.delete(&mut changes, &key);
+        }
+    }
     store.write(changes).unwrap();
     clear(om, tables::SPARSE_BLOCK);
     clear(om, tables::FRAGMENTED);

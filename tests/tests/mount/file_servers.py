@@ -3,7 +3,7 @@
 A and B are the same empty directory, on one mount or on two. A scenario prints its observations, which must not depend
 on the filesystem.
 """
-import ctypes, errno, os, struct, subprocess, sys, tempfile, threading, traceback
+import ctypes, errno, os, struct, subprocess, sys, tempfile, threading, time, traceback
 
 libc = ctypes.CDLL(None, use_errno=True)
 AT_FDCWD, AT_SYMLINK_FOLLOW = -100, 0x400
@@ -71,7 +71,9 @@ def by_handle(mount, handle):
     fd = call("open_by_handle_at", os.open(mount, os.O_RDONLY), handle, os.O_RDONLY)
     if not os.path.isdir(fd):
         return read(fd)
-    return os.path.relpath(os.readlink(f"/proc/self/fd/{fd}"), mount), sorted(os.listdir(fd))
+    found = os.path.relpath(os.readlink(f"/proc/self/fd/{fd}"), mount), sorted(os.listdir(fd))
+    os.close(fd)
+    return found
 
 
 def save_handles(a, b):
@@ -93,6 +95,84 @@ def save_handles(a, b):
 def use_handles(_, b):
     for handle in read(f"{b}/handles").decode().split():
         print(attempt(by_handle, b, bytes.fromhex(handle)))
+
+
+def save_key_handles(a, b):
+    """Like `save_handles`, with the calls of an object store."""
+    os.makedirs(f"{b}/x/y/z"), os.mkdir(f"{b}/again")
+    files = ["x/y/z/edited", "x/renamed", "replaced", "removed", "x/empty"]
+    for name in files:
+        write(f"{b}/{name}", b"" if "empty" in name else name.encode())
+    handles = [handle_of(f"{b}/{name}") for name in files + ["x/y/z", "again"]]
+    write(f"{a}/x/y/z/edited", b" twice", "ab")
+    os.rename(f"{a}/x/renamed", f"{a}/replaced")
+    os.unlink(f"{a}/removed"), os.rmdir(f"{a}/again"), os.mkdir(f"{a}/again")
+    write(f"{a}/handles", " ".join(handle.hex() for handle in handles).encode())
+    os.fsync(os.open(f"{a}/handles", os.O_RDONLY))
+
+
+def drop_inodes(path):
+    """Makes the kernel forget the unused inodes of one mount."""
+    while not os.path.ismount(path):
+        path = os.path.dirname(path)
+    subprocess.run(["mount", "-i", "-o", "remount", path], check=True)
+
+
+def snapshot_handles(a, b):
+    """A is a bucket, and B a mount of its directory `x`. Only this filesystem can play it."""
+    os.makedirs(f"{a}/x/y/z"), os.makedirs(f"{a}/x/again/sub"), os.mkdir(f"{a}/outside")
+    write(f"{a}/x/y/z/file", b"old"), write(f"{a}/outside/secret")
+    os.mkdir(f"{a}/.snapshot/old")
+    write(f"{a}/x/y/z/file", b"new")
+    os.rmdir(f"{a}/x/again/sub"), os.rmdir(f"{a}/x/again"), os.mkdir(f"{a}/x/again")
+    for root, paths in (
+        (a, ".snapshot .snapshot/old .snapshot/old/x/y/z .snapshot/old/x/y/z/file x/again/.snapshot/old/sub x/y/.snapshot/old"),
+        (b, "y/.snapshot y/.snapshot/old/z again/.snapshot/old y/z/file .snapshot/old/y/z/file"),
+    ):
+        for path, handle in [(it, handle_of(f"{root}/{it}")) for it in paths.split()]:
+            full = f"{root}/{path}"
+            expected = (path, sorted(os.listdir(full))) if os.path.isdir(full) else read(full)
+            drop_inodes(root)
+            assert (found := attempt(by_handle, root, handle)) == expected, (path, found, expected)
+    # The last handle with another object id, in that snapshot and then in the live tree.
+    for path in "outside", "outside/secret":
+        number, (high,) = os.stat(f"{a}/{path}").st_ino, struct.unpack_from("I", handle, 8)
+        forged = handle[:8] + struct.pack("II", high & ~0xFFFF | number >> 32, number & 0xFFFFFFFF) + handle[16:]
+        print(attempt(by_handle, b, forged), attempt(by_handle, b, handle_of(f"{a}/{path}")))
+
+
+def directory_times(a, b):
+    """Which directories get a new time from each call."""
+    os.chdir(a)
+    os.makedirs("p/q/r"), os.mkdir("p/other")
+    dirs = ["p", "p/q", "p/q/r", "p/other"]
+    for action, *args in [
+        (write, "p/q/f"), (write, "p/q/f", b"more", "ab"), (os.chmod, "p/q/f", 0o600), (os.chmod, "p/q", 0o750),
+        (os.link, "p/q/f", "p/q/g"), (os.rename, "p/q/f", "p/other/f"), (os.unlink, "p/q/g"),
+        (os.makedirs, "p/q/r/s/t"), (os.rename, "p/q/r/s", "p/s"), (os.rmdir, "p/s/t"), (os.rmdir, "p/s"),
+    ]:
+        # A later time must not hide the change.
+        old = int(time.time() + 1000) * 10**9
+        for name in dirs:
+            os.utime(name, ns=(old, old)), os.stat(f"{b}/{name}")
+        action(*args)
+        own = [os.stat(name).st_mtime_ns for name in dirs]
+        os.fsync(os.open(".", os.O_RDONLY))
+        print(args, [it != old for it in own], own == [os.stat(f"{b}/{name}").st_mtime_ns for name in dirs])
+    os.rename("p", "moved")
+    print(os.stat(f"{b}/moved/q").st_mtime_ns == old)
+
+
+def team(a, b):
+    """A default ACL of the root replaces the umask, also further down."""
+    subprocess.run(["setfacl", "-m", "g:4000:rwx,d:g:4000:rwx,d:o::-", a], check=True)
+    as_user(3001, [4000], os.mkdir, f"{a}/folder")
+    for mode in 0o666, 0o777, 0o600:
+        as_user(3002, [4000], lambda: os.close(os.open(f"{a}/folder/{mode}", os.O_CREAT | os.O_WRONLY, mode)))
+        for groups in [4000], []:
+            as_user(3003, groups, write, f"{b}/folder/{mode}", b"more", "ab")
+        print(summary(f"{b}/folder/{mode}"), os.getxattr(f"{b}/folder/{mode}", ACCESS))
+    print(summary(f"{b}/folder")[:3], [os.getxattr(f"{b}/folder", name) for name in (ACCESS, DEFAULT)])
 
 
 def entries(fd, position):

@@ -121,3 +121,32 @@ fn file_handles_survive_renames_and_a_restart() {
         assert_same("restarted", &play("use_handles", &bucket, &bucket), &used);
     }
 }
+
+#[test]
+fn an_object_store_has_the_directory_times_default_acls_and_file_handles_of_ext4() {
+    let (mut cluster, ext4) = start();
+    let on_ext4 = |scenario| play(scenario, &ext4.path(), &ext4.path());
+    cluster.sh("volume create vol");
+    let [one, two] = ["vol/one", "vol/two"].map(|name| {
+        cluster.sh(&format!("bucket create --layout obs {name}"));
+        cluster.mountpoint().join(name)
+    });
+    let second = cluster.mount_again_with("sync");
+    let other = second.path().join("vol/two");
+    cluster.await_delegation(&one);
+    for scenario in ["directory_times", "save_key_handles", "team"] {
+        let expected = on_ext4(scenario);
+        assert_eq!(play(scenario, &one, &one), expected, "one mount");
+        assert_eq!(play(scenario, &other, &two), expected, "two mounts");
+    }
+    drop(second);
+    cluster.kill9();
+    cluster.restart();
+    for bucket in [one, two] {
+        assert_same(
+            "restarted",
+            &play("use_handles", &bucket, &bucket),
+            &on_ext4("use_handles"),
+        );
+    }
+}

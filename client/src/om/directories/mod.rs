@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::BoxFuture;
-use ozone_model::prefixes::{self, MAX_KEY};
+use ozone_model::prefixes::{self, MAX_KEY, is_number};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
-    DirRef, DirectoryNumber, InodeRef, LocateResponse, LookupRequest, RenamePrefixRequest,
-    RenameRequest, RenameResponse,
+    DirRef, DirectoryNumber, InodeRef, LocateRequest, LocateResponse, LookupRequest,
+    RenamePrefixRequest, RenameRequest, RenameResponse,
 };
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body as Request;
@@ -25,7 +25,7 @@ use ozone_proto::om::om_response::Body as Response;
 use parking_lot::Mutex;
 
 use self::path_locks::{PathLocks, Paths};
-use self::table::{Table, Tree, is_number};
+use self::table::{Table, Tree};
 use super::OmClient;
 use crate::{ClientError, Result};
 
@@ -52,8 +52,8 @@ pub(super) fn concerns(request: &Request) -> bool {
         | Request::RenewLeases(_)
         | Request::ReturnDelegation(_)
         | Request::CheckAccess(_)
-        | Request::CopyRange(_) => true,
-        Request::Locate(it) => is_number(it.object_id),
+        | Request::CopyRange(_)
+        | Request::Locate(_) => true,
         // Also across buckets, so that the OM can refuse them for that reason.
         Request::Rename(it) if it.to_dir.is_some_and(|dir| dir.is_object_store()) => true,
         Request::Link(it)
@@ -147,7 +147,7 @@ impl Directories {
         send: Sender,
     ) -> Result<Option<Response>> {
         match &request {
-            Request::Locate(it) => return self.locate(it.object_id).map(Some),
+            Request::Locate(it) => return self.locate(om, *it, send).await,
             Request::Rename(it) if self.moves_directory(om, it).await? => {
                 return self.rename(om, it.clone()).await.map(Some);
             }
@@ -205,23 +205,54 @@ impl Directories {
         Ok(reply)
     }
 
-    fn locate(&self, object_id: u64) -> Result<Response> {
+    /// Finds a directory in the table, which knows this mount's renames, and any other inode at the OM.
+    async fn locate(
+        &self,
+        om: &OmClient,
+        mut request: LocateRequest,
+        send: Sender,
+    ) -> Result<Option<Response>> {
+        let (object_id, snapshot) = (request.object_id, request.in_snapshot);
+        let tree = snapshot.as_ref().map_or(Tree::Live, Tree::of);
+        let known = self.table.lock().place(tree, object_id);
+        let is_new_directory = known.is_none() && is_number(object_id);
+        let (root, key) = if let Some(place) = known {
+            place
+        } else {
+            request.accepts_keys = true;
+            match send(om, Request::Locate(request)).await? {
+                Some(Response::Locate(LocateResponse {
+                    r#ref:
+                        Some(InodeRef {
+                            dir: Some(root),
+                            name,
+                            ..
+                        }),
+                })) if root.is_object_store() => (root, name),
+                reply => return Ok(reply),
+            }
+        };
+        let (bucket, root) = (root.bucket_id, snapshot.unwrap_or(root));
         let mut table = self.table.lock();
-        let (root, prefix) = table
-            .place(Tree::Live, object_id)
-            .ok_or_else(|| ClientError::om(Status::Stale, "the directory is unknown"))?;
-        let (above, name) = prefixes::split(&prefix);
+        if bucket != root.bucket_id || (is_new_directory && table.insert(&root, &key) != object_id)
+        {
+            return Err(ClientError::om(
+                Status::Stale,
+                "the directory was removed or replaced",
+            ));
+        }
+        let (above, name) = prefixes::split(&key);
         let dir = Some(DirRef {
             parent_id: table.insert(&root, above),
             ..root
         });
-        Ok(Response::Locate(LocateResponse {
+        Ok(Some(Response::Locate(LocateResponse {
             r#ref: Some(InodeRef {
                 dir,
-                name: prefix.slice_ref(name),
+                name: key.slice_ref(name),
                 object_id,
             }),
-        }))
+        })))
     }
 
     /// The kernel has looked up the source, so only a path with a number can be a directory.

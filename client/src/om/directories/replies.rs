@@ -1,10 +1,10 @@
 //! Turns the keys and the ids of prefixes in replies and notices into the mount's directories.
 
-use ozone_model::prefixes::{self, NEW_RIGHTS, VANISHED};
+use ozone_model::prefixes::{self, NEW_RIGHTS, VANISHED, is_number};
 use ozone_proto::namespace::{Change, DirRef, Inode, RenewLeasesResponse};
 use ozone_proto::om::om_response::Body as Response;
 
-use super::table::{Table, Tree, is_number};
+use super::table::{Table, Tree};
 
 impl Table {
     /// `dirs` is the result of [`translate`](Self::translate). `epoch` is the table's at that time.

@@ -3,19 +3,13 @@
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
-use ozone_model::prefixes;
+use ozone_model::prefixes::{self, number_of};
 use ozone_proto::namespace::{DirRef, DirectoryNumber, InodeRow, KnownDirectory};
 
 use super::DirectoryStore;
 
-/// The upper bits of a number. It has 48 bits like an object id, and lies above the ids of all object stores.
-const TAG: u64 = 1 << 47 | 1 << 45;
-const LOWER_BITS: u64 = (1 << 45) - 1;
-
-/// Whether the mount has made this number.
-pub(super) fn is_number(id: u64) -> bool {
-    id & !LOWER_BITS == TAG
-}
+/// The uncached directories that keep a number which their prefix does not give. Only this table resolves their file handles.
+const MAX_DISPLACED: usize = 25_000;
 
 /// The live tree or the snapshots, in which no directory is renamed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -128,10 +122,10 @@ impl Table {
             return id;
         }
         let number = *self.numbers.entry((tree, id)).or_insert_with(|| {
-            let mut number = TAG | id & LOWER_BITS;
+            let mut number = number_of(id);
             while self.entries.contains_key(&(tree, number)) {
                 self.collisions += 1;
-                number = TAG | (id + self.collisions) & LOWER_BITS;
+                number = number_of(id + self.collisions);
             }
             number
         });
@@ -298,8 +292,14 @@ impl Table {
 
     /// Drops the directories that are not `cached`, and that no message has named since the last call.
     pub(super) fn sweep(&mut self, cached: &HashSet<u64>) {
+        let mut room = 0..MAX_DISPLACED;
         self.entries.retain(|(tree, number), entry| {
-            let stays = std::mem::take(&mut entry.is_used) || cached.contains(number);
+            let is_displaced = *number != number_of(entry.id)
+                && entry.place.is_some()
+                && entry.incarnation != Incarnation::Replaced;
+            let stays = std::mem::take(&mut entry.is_used)
+                || cached.contains(number)
+                || (is_displaced && room.next().is_some());
             if let Some(store) = self.store.as_ref().filter(|_| !stays) {
                 store.save(store_key(*tree, *number), None);
             }
@@ -329,6 +329,8 @@ mod tests {
         assert_eq!(table.insert(&ROOT, b"b/x/"), inner);
         assert_ne!(table.insert(&ROOT, b"a/x/"), inner);
         assert_eq!(table.place(Tree::Live, replaced), None);
+        (0..2).for_each(|_| table.sweep(&HashSet::new()));
+        assert_eq!(table.find(3, b"b/x/"), Some(inner));
     }
 
     #[test]

@@ -20,6 +20,9 @@ impl InodeState {
 
     fn replace_row(&mut self, row: wire::InodeRow) {
         self.has_new_owner |= ![0, row.uid].contains(&self.row.uid);
+        if self.lookups == 0 {
+            self.identity = super::identity_of(&row);
+        }
         self.row = row;
     }
 
@@ -187,15 +190,10 @@ impl Inode {
 
     /// Applies a queued change of this directory's entries, which adds `subdirectories` to its link count.
     pub(crate) fn apply_queued_entry_change(&self, subdirectories: i32, time_ns: u64) {
-        // In an object store, no subdirectory counts, and a marker keeps its times.
-        let (has_times, has_links) = (
-            !self.is_in_object_store(),
-            !self.children().is_object_store(),
-        );
+        // In an object store, no subdirectory counts.
+        let has_links = !self.children().is_object_store();
         self.apply_queued_change(|row| {
-            if has_times {
-                (row.mtime_ns, row.ctime_ns) = (time_ns, time_ns);
-            }
+            (row.mtime_ns, row.ctime_ns) = (time_ns, time_ns);
             if has_links {
                 row.nlink = row.nlink.saturating_add_signed(subdirectories);
             }

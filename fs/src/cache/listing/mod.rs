@@ -4,7 +4,7 @@ pub(crate) mod cursor;
 pub(crate) mod positions;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
 use tokio_util::task::AbortOnDropHandle;
@@ -26,6 +26,8 @@ pub(crate) struct DirHandle {
     pub(crate) next_page: parking_lot::Mutex<Option<NextPage>>,
     /// The directory's count of write-back errors when this handle last reported one.
     pub(crate) failures_seen: AtomicU64,
+    /// Whether the kernel has opened the directory to find the name for a file handle.
+    pub(crate) is_name_search: AtomicBool,
 }
 
 /// A request for the page that follows the one being read.

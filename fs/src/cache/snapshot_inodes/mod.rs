@@ -53,6 +53,31 @@ pub(crate) fn slot_bits(ino: u64) -> Option<u64> {
     (slot != SNAPSHOT_DIR_SLOT).then_some(slot << SLOT_SHIFT)
 }
 
+/// Returns the object id in a number of this table.
+pub(crate) fn object_of(ino: u64) -> u64 {
+    ino & (SNAPSHOT_INODES - 1)
+}
+
+/// Returns the number of `.snapshot` in the live directory `dir`.
+pub(crate) fn snapshot_dir_of(dir: u64) -> u64 {
+    SNAPSHOT_DIR_SLOT << SLOT_SHIFT | dir
+}
+
+/// The snapshot to which an inode number belongs. Its slot is not reused while this exists.
+pub(crate) struct Origin {
+    pub(crate) view: View,
+    /// An entry of `.snapshot` with that view.
+    pub(crate) entry: wire::Inode,
+    slot: Arc<Slot>,
+}
+
+impl Origin {
+    /// Returns the inode number of an object in the snapshot.
+    pub(crate) fn number(&self, object: u64) -> u64 {
+        self.slot.number << SLOT_SHIFT | object
+    }
+}
+
 /// An inode in a snapshot, a snapshot's root, or a `.snapshot` directory.
 pub(crate) struct Node {
     pub(crate) ino: u64,
@@ -197,8 +222,7 @@ impl SnapshotInodes {
 
     /// Whether the kernel knows `.snapshot` of `dir`.
     pub(crate) fn has_snapshot_dir(&self, dir: &DirRef) -> bool {
-        self.nodes
-            .contains_key(&(SNAPSHOT_DIR_SLOT << SLOT_SHIFT | dir.parent_id))
+        self.nodes.contains_key(&snapshot_dir_of(dir.parent_id))
     }
 
     /// Returns `.snapshot` of the live directory that has `row`, and counts one kernel lookup.
@@ -264,6 +288,7 @@ impl SnapshotInodes {
             );
             return Err(Errno::EOVERFLOW.into());
         };
+        *slot.entry.lock() = found.encode_to_vec();
         self.record_slot(key, &slot);
         Ok(slot)
     }
@@ -275,15 +300,46 @@ impl SnapshotInodes {
         found: &wire::Inode,
         view: View,
     ) -> Result<Arc<Node>> {
+        let node = self.add(self.slot(parent, found, view)?, parent.ino, found)?;
+        parent.last_used.store(self.inserts(), Ordering::Relaxed);
+        Ok(node)
+    }
+
+    /// Returns the snapshot of a number that need not be cached. Fails with ESTALE if this mount has not given out its slot.
+    pub(crate) fn origin(&self, ino: u64) -> Result<Origin> {
+        let ((_, view), slot) = self
+            .slots
+            .lock()
+            .get(ino >> SLOT_SHIFT)
+            .ok_or(Errno::ESTALE)?;
+        let entry = wire::Inode::decode(&slot.entry.lock()[..]).ok();
+        // A server of release 0.5.0 has recorded none.
+        let entry = entry.filter(|it| it.snapshot != 0).ok_or(Errno::ESTALE)?;
+        Ok(Origin { view, entry, slot })
+    }
+
+    /// Like [`insert`](Self::insert), below a `parent` that need not be cached.
+    pub(crate) fn insert_in(
+        &self,
+        origin: Origin,
+        parent: u64,
+        found: &wire::Inode,
+    ) -> Result<Arc<Node>> {
+        self.add(origin.slot, parent, found)
+    }
+
+    /// Returns the inode and counts one kernel lookup, if it is cached.
+    pub(crate) fn lookup_cached(&self, ino: u64) -> Option<Arc<Node>> {
+        let node = self.nodes.get_mut(&ino)?;
+        node.lookups.fetch_add(1, Ordering::Relaxed);
+        self.record_node(&node);
+        Some(node.value().clone())
+    }
+
+    fn add(&self, slot: Arc<Slot>, parent: u64, found: &wire::Inode) -> Result<Arc<Node>> {
         found.row.as_ref().ok_or(Errno::EPROTO)?;
         let children = ozone_client::namespace::dir_of(found).map_err(FsError::from)?;
-        let node = Node::new(
-            Some(self.slot(parent, found, view)?),
-            self.first_generation,
-            parent.ino,
-            found,
-            children,
-        );
+        let node = Node::new(Some(slot), self.first_generation, parent, found, children);
         let entry = self
             .nodes
             .entry(node.ino)
@@ -294,7 +350,6 @@ impl SnapshotInodes {
         self.record_node(entry.value());
         let now = self.inserts.fetch_add(1, Ordering::Relaxed);
         entry.last_used.store(now, Ordering::Relaxed);
-        parent.last_used.store(now + 1, Ordering::Relaxed);
         Ok(entry.value().clone())
     }
 

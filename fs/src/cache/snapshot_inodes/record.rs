@@ -21,6 +21,8 @@ struct SlotRecord {
     predecessor_of: Option<u64>,
     #[prost(uint32, tag = "4")]
     generation: u32,
+    #[prost(bytes = "vec", tag = "5")]
+    entry: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -49,6 +51,7 @@ impl SnapshotInodes {
                 depth,
                 predecessor_of,
                 generation: slot.generation,
+                entry: slot.entry.lock().clone(),
             });
     }
 
@@ -93,6 +96,7 @@ impl SnapshotInodes {
                 slot.number, number,
                 "the ledger lacks the slot of a snapshot"
             );
+            *slot.entry.lock() = it.entry;
             slots.insert(number, slot);
         }
         for (ino, it) in self.ledger.all::<NodeRecord>(Kind::SnapshotNode) {

@@ -8,11 +8,15 @@ use std::hash::Hash;
 use std::ops::Range;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 /// Each inode of the snapshot holds a reference, which prevents the reuse of the number.
 pub(super) struct Slot {
     pub(super) number: u64,
     /// How many snapshots had the number before.
     pub(super) generation: u32,
+    /// The encoded entry of `.snapshot` that has last led here. File handles need it after the kernel has dropped it.
+    pub(super) entry: Mutex<Vec<u8>>,
 }
 
 pub(super) struct Slots<K> {
@@ -42,6 +46,7 @@ impl<K: Copy + Eq + Hash> Slots<K> {
         let at = self.upcoming().find(|at| !self.is_used(*at))?;
         let slot = Arc::new(Slot {
             number: self.numbers.start + at as u64,
+            entry: Mutex::default(),
             generation: self
                 .slots
                 .get(at)
@@ -58,11 +63,19 @@ impl<K: Copy + Eq + Hash> Slots<K> {
         Some(slot)
     }
 
+    /// Returns the slot with this number, and its snapshot.
+    pub(super) fn get(&self, number: u64) -> Option<(K, Arc<Slot>)> {
+        self.slots
+            .get(number.checked_sub(self.numbers.start)? as usize)
+            .cloned()
+    }
+
     /// Adds the slot with the next number, as an earlier server has given it out.
     pub(super) fn restore(&mut self, snapshot: K, generation: u32) -> Arc<Slot> {
         let at = self.slots.len();
         let slot = Arc::new(Slot {
             number: self.numbers.start + at as u64,
+            entry: Mutex::default(),
             generation,
         });
         self.slots.push((snapshot, slot.clone()));

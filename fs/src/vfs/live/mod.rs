@@ -15,6 +15,7 @@ mod remove;
 use std::sync::Arc;
 
 use nix::libc;
+use ozone_macros::boxed_async;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -92,6 +93,7 @@ impl LiveTree {
     }
 }
 
+#[boxed_async]
 impl LiveTree {
     /// Opens a file that an earlier server has created for the same request.
     pub(super) async fn open_created(
@@ -226,8 +228,8 @@ impl Tree for LiveTree {
         self.lookups.lookup_self(ino).await
     }
 
-    async fn lookup_parent(&self, ino: u64) -> Result<AttrReply> {
-        self.lookups.lookup_parent(ino).await
+    async fn parent_of(&self, ino: u64) -> Result<u64> {
+        self.lookups.parent_of(ino).await
     }
 
     fn kernel_view<T>(&self, ino: u64, change: impl FnOnce(&mut KernelView) -> T) -> Option<T> {
@@ -249,11 +251,10 @@ impl Tree for LiveTree {
             .and_then(|_| self.inodes.peek(ino))
             .filter(|it| it.is_in_object_store())
         {
-            return Box::pin(
-                self.editors
-                    .truncate(caller, &object, file.as_deref(), changes),
-            )
-            .await;
+            return self
+                .editors
+                .truncate(caller, &object, file.as_deref(), changes)
+                .await;
         }
         self.attributes
             .set_attr(caller, ino, file.as_deref(), changes)

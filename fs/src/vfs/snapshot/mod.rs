@@ -1,5 +1,6 @@
 //! The snapshot tree: `.snapshot` in a bucket and everything below it. The content of snapshots is read-only.
 
+mod export;
 mod inner;
 
 use std::sync::Arc;
@@ -158,14 +159,10 @@ impl Tree for SnapshotTree {
         match found {
             LookupResult::Inode(root) if parent.is_inner_snapshot_dir() => {
                 let search = Search::new(dir);
-                Ok(
-                    match Box::pin(self.inner_entry(caller, &search, &root)).await? {
-                        Some((found, view)) => {
-                            LookupReply::Inode(self.entry(&parent, &found, view)?)
-                        }
-                        None => LookupReply::Absent(Duration::ZERO),
-                    },
-                )
+                Ok(match self.inner_entry(caller, &search, &root).await? {
+                    Some((found, view)) => LookupReply::Inode(self.entry(&parent, &found, view)?),
+                    None => LookupReply::Absent(Duration::ZERO),
+                })
             }
             LookupResult::Inode(found) => self
                 .entry(&parent, &found, View::Bucket)
@@ -175,6 +172,14 @@ impl Tree for SnapshotTree {
             }
             LookupResult::Absent { .. } => Ok(LookupReply::Absent(IMMUTABLE_TTL)),
         }
+    }
+
+    async fn lookup_self(&self, ino: u64) -> Result<AttrReply> {
+        self.find_number(ino).await
+    }
+
+    async fn parent_of(&self, ino: u64) -> Result<u64> {
+        self.find_parent(ino).await
     }
 
     async fn create_node(
@@ -334,7 +339,7 @@ impl Tree for SnapshotTree {
         let fetch = |after: Bytes| async move {
             let issued = self.inodes.request_epoch();
             if node.is_inner_snapshot_dir() {
-                let found = Box::pin(self.inner_entries(caller, dir, &after)).await?;
+                let found = self.inner_entries(caller, dir, &after).await?;
                 *views.lock() = found
                     .iter()
                     .map(|(entry, view)| (entry.snapshot, *view))

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use ozone_client::Session;
 use ozone_client::model::PosixAcl;
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 
 use crate::cache::attr::AttrReply;
 use crate::cache::handles::HandleTable;
@@ -58,6 +59,7 @@ pub(crate) struct MetadataWriteBack {
     clock: Arc<dyn Clock>,
 }
 
+#[boxed_async]
 impl MetadataWriteBack {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
@@ -110,7 +112,7 @@ impl MetadataWriteBack {
             return None;
         }
         if let Some(approvals) = &self.approvals
-            && !Box::pin(approvals.create(caller, parent, request)).await
+            && !approvals.create(caller, parent, request).await
         {
             return None;
         }
@@ -226,6 +228,7 @@ impl MetadataWriteBack {
     ) -> Result<(AttrReply, Option<Opened>)> {
         let (time_ns, issued) = (self.clock.wall_ns(), parent.request_epoch());
         let mut row = new_row(&request, time_ns);
+        row.is_indexed = row.is_from_mkdir && parent.with_row(|dir| dir.is_indexed);
         parent.with_row(|dir| row.inherit_permissions(dir, request.umask));
         let found = wire::Inode {
             r#ref: Some(wire::InodeRef {
@@ -281,6 +284,7 @@ fn new_row(request: &CreateRequest, time_ns: u64) -> InodeRow {
         gid: request.gid,
         rdev: request.rdev,
         kept: is_marker,
+        is_from_mkdir: is_marker,
         nlink: if directory && !is_marker { 2 } else { 1 },
         size: request.symlink_target.len() as u64,
         symlink_target: request.symlink_target.clone(),

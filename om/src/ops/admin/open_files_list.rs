@@ -1,7 +1,7 @@
 //! ListOpenFiles: the keys that are not committed yet, and then the files that sessions have open.
 
 use ozone_kv::Keys;
-use ozone_proto::namespace::{InodeRow, LocateRequest};
+use ozone_proto::namespace::InodeRow;
 use ozone_proto::om::{KeyInfo, ListOpenFilesRequest, ListOpenFilesResponse};
 use ozone_tables::OpenKey;
 
@@ -152,8 +152,7 @@ impl Page {
 
 /// Returns the path and the inode of an object, or `None` if it has no name.
 fn find(rows: &impl Rows, object_id: u64) -> Result<Option<(String, InodeRow)>> {
-    let found = locations::locate(&LocateRequest { object_id }, rows).and_then(|located| {
-        let inode = located.r#ref.unwrap_or_default();
+    let found = locations::locate(rows, object_id).and_then(|inode| {
         let row = namespace::find(rows, &inode)?.row;
         let above = inode.dir.and_then(|dir| paths::directory(rows, &dir));
         Ok(above.map(|above| {

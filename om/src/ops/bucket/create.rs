@@ -27,6 +27,7 @@ use crate::state::namespace::{self, ROW_VERSION, Slot};
 use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
 use crate::state::usage::{limits as quotas, users};
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// The properties of a new bucket.
@@ -285,7 +286,11 @@ fn check_name(apply: &Apply<'_>, volume: &VolumeRow, name: &str) -> Result<()> {
 /// Inserts a bucket or a link into its volume.
 fn insert(apply: &mut Apply<'_>, volume: VolumeRow, bucket: &BucketRow) -> Result<()> {
     quotas::check_volume_names(&volume)?;
-    apply.put_bucket(bucket);
+    apply.put_bucket(&BucketRow {
+        is_indexed: bucket.id().is_object_store() && apply.command.layout.has(Feature::PrefixIndex),
+        indexed_key: Default::default(),
+        ..bucket.clone()
+    });
     apply.put(
         tables::BUCKET_ID,
         &BucketIdKey::of_row(bucket),

@@ -57,6 +57,9 @@ impl WriteOperation for SettleCompactionRequest {
         if self.backfill > 0 {
             backfill(apply, self.backfill as usize)?;
         }
+        if let Some(root) = &self.unindexed {
+            namespace::prefixes::index::backfill(apply, root)?;
+        }
         if let Some(attempt) = &self.conversion {
             conversion::settle(apply, attempt)?;
         }

@@ -1,10 +1,11 @@
 //! Lookup and Locate: find an inode by name or by object id.
 
+use bytes::Bytes;
 use ozone_model::prefixes::entry_of;
 use ozone_proto::namespace::{LocateRequest, LocateResponse, LookupRequest, LookupResponse};
 
-use crate::access::rights::{Access, Mounts, Right};
-use crate::error::Result;
+use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
+use crate::error::{Result, refuse};
 use crate::leader::grants::Leasable;
 use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
 use crate::state::namespace::locations;
@@ -78,7 +79,15 @@ impl Operation for LocateRequest {
     }
 
     fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::ObjectId(self.object_id));
+        static NO_NAME: Bytes = Bytes::new();
+        visit(match &self.in_snapshot {
+            Some(root) if root.snapshot != 0 => Target::Entry(Some(root), &NO_NAME),
+            _ => Target::ObjectId(self.object_id),
+        });
+    }
+
+    fn needs(&self, visit: NeedVisitor<'_>) {
+        visit(Right::Stat, Target::ObjectId(self.object_id));
     }
 
     fn row_bound(&self) -> RowBound {
@@ -92,6 +101,21 @@ impl Operation for LocateRequest {
 
 impl ReadOperation for LocateRequest {
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
-        locations::locate(self, rows)
+        let mut location = if self.accepts_keys {
+            locations::locate_handle(rows, self.object_id)?
+        } else {
+            locations::locate(rows, self.object_id)?
+        };
+        if let Some(root) = self.in_snapshot {
+            // A checkpoint has the rows of other buckets too.
+            let dir = location
+                .dir
+                .as_mut()
+                .filter(|dir| dir.bucket_id == root.bucket_id);
+            dir.ok_or_else(|| refuse::stale(self.object_id))?.snapshot = root.snapshot;
+        }
+        Ok(LocateResponse {
+            r#ref: Some(location),
+        })
     }
 }

@@ -1,7 +1,8 @@
 //! RenamePrefix: renames a directory of an object-store bucket, that is all keys below it, in one command.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use ozone_model::prefixes::ancestors;
 use ozone_proto::namespace::{
     DirRef, InodeRow, RenamePrefixRequest, RenamePrefixResponse, RenameRequest,
 };
@@ -82,6 +83,7 @@ impl WriteOperation for RenamePrefixRequest {
                 )?;
             }
         }
+        let mut times = BTreeMap::new();
         for key in &keys {
             if keys.len() > MAX_KEYS || ctx.command.items_read.get() > MAX_ITEMS_READ {
                 let message = format!(
@@ -90,6 +92,7 @@ impl WriteOperation for RenamePrefixRequest {
                 );
                 return Err(OmError::refused(Status::CrossDevice, message));
             }
+            add_times(ctx, root, (key, self.from.len()), &mut times)?;
             let rename = rename_of(self, &key[self.from.len()..]);
             if let Some(principal) = &ctx.command.principal {
                 let needs = |visit: NeedVisitor<'_>| {
@@ -105,6 +108,9 @@ impl WriteOperation for RenamePrefixRequest {
         }
         if !keys.is_empty() {
             prefixes::keep_parent(ctx, root, self.from.as_bytes(), self.session)?;
+        }
+        for (rest, mtime_ns) in times {
+            prefixes::index::set_mtime(ctx, root, &[self.to.as_bytes(), rest].concat(), mtime_ns)?;
         }
         Ok(RenamePrefixResponse {
             keys: keys.len() as u64,
@@ -129,6 +135,25 @@ impl WriteOperation for RenamePrefixRequest {
         }
         Ok(())
     }
+}
+
+/// Adds the modification times of the moved directories above `key`, by their prefixes without the first `skipped` bytes.
+fn add_times<'k>(
+    apply: &Apply<'_>,
+    root: &DirRef,
+    (key, skipped): (&'k [u8], usize),
+    times: &mut BTreeMap<&'k [u8], u64>,
+) -> Result<()> {
+    for (depth, (prefix, id)) in ancestors(root.bucket_id, key).enumerate() {
+        if let Some(rest) = prefix.get(skipped..).filter(|it| !times.contains_key(it))
+            && let Some(mtime_ns) = prefixes::index::mtime(apply, root, id)?
+        {
+            // The new id takes a hash for each level.
+            apply.command.count_items_read(depth);
+            times.insert(rest, mtime_ns);
+        }
+    }
+    Ok(())
 }
 
 /// Returns the rename of the key that has `rest` after the prefix. Only a marker can replace a key.

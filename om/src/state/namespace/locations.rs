@@ -1,17 +1,19 @@
 //! The index from an object id to the location of its inode. It resolves file handles, which hold only the id, and
 //! references to renamed files.
 //!
-//! Keys of object stores are indexed only if they have blocks or were renamed. The location of a
+//! Layout 17 has indexed the keys of object stores only if they had blocks or were renamed. The location of a
 //! hard-linked inode can be stale: the bucket is enough to find it in `inodeTable`.
 
+use ozone_model::prefixes::is_number;
 use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
-use ozone_proto::namespace::{DirRef, InodeRef, InodeRow, LocateRequest, LocateResponse};
+use ozone_proto::namespace::{DirRef, InodeRef, InodeRow};
 use ozone_tables::{FileId, LocationKey};
 
-use super::{ROOT_ID, Slot, StoredInode};
-use crate::error::Result;
+use super::{ROOT_ID, Slot, StoredInode, prefixes};
+use crate::error::{Result, refuse, unless_refused};
 use crate::state::apply::Apply;
 use crate::state::content::extents;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -22,7 +24,7 @@ pub fn set(apply: &mut Apply<'_>, object: ObjectId, dir: &DirRef, name: &[u8]) {
     }
 }
 
-/// Records the name of a key of an object store, so that compaction finds the key from its blocks.
+/// Records the name of a key of an object store, so that compaction and file handles find it.
 pub(crate) fn set_key(apply: &mut Apply<'_>, row: &InodeRow, dir: &DirRef, name: &[u8]) {
     let has_blocks = || {
         row.extents_in_table
@@ -31,7 +33,8 @@ pub(crate) fn set_key(apply: &mut Apply<'_>, row: &InodeRow, dir: &DirRef, name:
                 .iter()
                 .any(|extent| extents::in_block(extent).is_some())
     };
-    if dir.is_object_store() && (row.has_moved || has_blocks()) {
+    let has_handle = apply.command.layout.has(Feature::PrefixIndex) && !row.is_delete_marker();
+    if dir.is_object_store() && (has_handle || row.has_moved || has_blocks()) {
         put(apply, row.id(), dir, name);
     }
 }
@@ -76,12 +79,13 @@ pub(crate) fn get(
 
 /// Returns the location of the inode in the oldest bucket that has this object id.
 fn in_any_bucket(rows: &impl Rows, object: ObjectId) -> Result<Option<InodeRef>> {
+    if is_number(object.0) {
+        return prefixes::index::locate(rows, object.0);
+    }
     let first = tables::LOCATION
         .scan(rows, &LocationKey::of_object(object), 1)?
         .pop();
-    Ok(first
-        .filter(|(key, _)| !key.bucket.is_object_store())
-        .map(|(_, location)| location))
+    Ok(first.map(|(_, location)| location))
 }
 
 /// Returns the inode at its recorded location, if that is in `bucket` of `volume`.
@@ -124,10 +128,30 @@ pub(crate) fn find_file_in(
     }
 }
 
-/// Serves Locate: returns the location of an inode. Fails with `STALE` if it has no name.
-pub fn locate(request: &LocateRequest, rows: &impl Rows) -> Result<LocateResponse> {
-    let object_id = request.object_id;
-    let mut location = in_any_bucket(rows, ObjectId(object_id))?.unwrap_or_else(|| {
+/// Like [`locate`], but also finds the files and directories that mounts show in object stores. Their name is a whole key.
+pub(crate) fn locate_handle(rows: &impl Rows, object_id: u64) -> Result<InodeRef> {
+    let location = in_any_bucket(rows, ObjectId(object_id))?.unwrap_or_default();
+    let Some(root) = location.dir.filter(DirRef::is_object_store) else {
+        return locate(rows, object_id);
+    };
+    // A noncurrent version, a marker and the object behind a draft have locations too.
+    let path = location.name.strip_suffix(b"/").unwrap_or(&location.name);
+    let is_shown = path
+        .split(|byte| *byte == b'/')
+        .all(|name| super::check_name(name).is_ok())
+        && unless_refused(prefixes::at_path(rows, &root, path))?
+            .flatten()
+            .is_some_and(|it| it.row.object_id == location.object_id);
+    is_shown
+        .then_some(location)
+        .ok_or_else(|| refuse::stale(object_id))
+}
+
+/// Returns the location of an inode. Fails with `STALE` if it has no name, or is in an object store.
+pub fn locate(rows: &impl Rows, object_id: u64) -> Result<InodeRef> {
+    let found = in_any_bucket(rows, ObjectId(object_id))?;
+    let found = found.filter(|it| !it.dir.is_some_and(|dir| dir.is_object_store()));
+    let mut location = found.unwrap_or_else(|| {
         // Volumes have an index of their own.
         let root = DirRef {
             parent_id: ROOT_ID,
@@ -142,7 +166,5 @@ pub fn locate(request: &LocateRequest, rows: &impl Rows) -> Result<LocateRespons
     if let Slot::Volume(name) = super::find(rows, &location)?.slot {
         location.name = name.into();
     }
-    Ok(LocateResponse {
-        r#ref: Some(location),
-    })
+    Ok(location)
 }

@@ -1,7 +1,7 @@
 //! Paths for people, from the ids that requests carry.
 
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{DirRef, InodeRef, LocateRequest};
+use ozone_proto::namespace::{DirRef, InodeRef};
 
 use crate::state::limits::MAX_DEPTH;
 use crate::state::namespace::{self, locations};
@@ -48,14 +48,12 @@ impl Place {
                     directory(rows, dir).unwrap_or_else(|| format!("#{}", namespace::id_of(dir)));
                 format!("{above}/{name}")
             }
-            Self::Object(id) => match locations::locate(&LocateRequest { object_id: *id }, rows)
-                .map(|it| it.r#ref)
-            {
-                Ok(Some(InodeRef {
+            Self::Object(id) => match locations::locate(rows, *id) {
+                Ok(InodeRef {
                     dir: Some(dir),
                     name,
                     ..
-                })) => Self::Entry(dir, String::from_utf8_lossy(&name).into_owned()).path(rows),
+                }) => Self::Entry(dir, String::from_utf8_lossy(&name).into_owned()).path(rows),
                 _ => format!("#{id}"),
             },
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ozone_kv::{Db, EncodeKey, ExtractError, KeyRange, RowSource, Selection, TableSpec, key_after};
+use ozone_model::prefixes::{ancestors, number_of};
 use ozone_proto::ids::{BucketId, VolumeId};
 use ozone_proto::namespace::SnapshotRow;
 use ozone_tables::{BucketIdKey, BucketKey, InodeId, RulesKey, VolumeIdKey, VolumeKey};
@@ -28,7 +29,7 @@ enum Scope {
     BelowNames,
     /// Keys that begin with a [`FileId`](ozone_tables::FileId).
     Files,
-    /// An object id, and then the bucket id.
+    /// Keys that begin with an object id or the number of a prefix, and end with the bucket id.
     Locations,
 }
 
@@ -75,7 +76,12 @@ pub(super) fn select(
     ] {
         let mut page = db.scan_raw(table, prefix, None, PAGE)?;
         while let Some((last, _)) = page.last() {
-            for (_, row) in &page {
+            for (key, row) in &page {
+                if table == tables::KEY.spec() {
+                    for (_, id) in ancestors(bucket.0, &key[prefix.len()..]).skip(1) {
+                        objects.insert(number_of(id));
+                    }
+                }
                 objects.insert(tables::INODE.decode_value_as::<InodeId>(row)?.id);
             }
             if !pace(page.iter().map(|(_, row)| row.len() as u64).sum()) {

@@ -13,6 +13,7 @@ mod diverged_om;
 mod doctor;
 mod encryption;
 mod expensive_requests;
+mod file_handles;
 mod fuzz;
 mod hadoop;
 mod incremental;

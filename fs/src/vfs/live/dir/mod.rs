@@ -10,6 +10,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use ozone_macros::boxed_async;
 use tokio::runtime::Handle;
 
 use crate::cache::attr::{Attr, AttrReply};
@@ -46,6 +47,7 @@ pub(crate) struct Directories {
     runtime: Handle,
 }
 
+#[boxed_async]
 impl Directories {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
@@ -85,6 +87,7 @@ impl Directories {
             inode,
             cursor: tokio::sync::Mutex::default(),
             next_page: parking_lot::Mutex::default(),
+            is_name_search: false.into(),
         }))
     }
 

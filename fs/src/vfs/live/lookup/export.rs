@@ -1,12 +1,13 @@
-//! File handles (`open_by_handle_at`, NFS export). A handle holds a node id. If the kernel does not cache that inode,
-//! it looks up `.` in it, whatever its kind, and `..` to connect a directory to the tree.
+//! Finds live inodes by their numbers, for [file handles](crate::vfs::export).
 
 use nix::errno::Errno;
+use ozone_macros::boxed_async;
 
 use crate::cache::attr::AttrReply;
 use crate::errno::Result;
 use crate::vfs::live::lookup::Lookups;
 
+#[boxed_async]
 impl Lookups {
     /// Resolves an inode number, which need not be cached, and counts one lookup. Fails with ESTALE if the inode has no
     /// name.
@@ -20,10 +21,10 @@ impl Lookups {
         Ok(self.entries.attr_reply(&inode))
     }
 
-    /// Like [`Self::lookup_self`], for the current parent of a directory.
-    pub(crate) async fn lookup_parent(&self, ino: u64) -> Result<AttrReply> {
+    /// Returns the number of the inode's current directory.
+    pub(crate) async fn parent_of(&self, ino: u64) -> Result<u64> {
         self.queue.drain().await?;
         let dir = self.sessions.namespace().locate(ino).await?.dir;
-        self.lookup_self(dir.ok_or(Errno::EPROTO)?.parent_id).await
+        Ok(dir.ok_or(Errno::EPROTO)?.parent_id)
     }
 }

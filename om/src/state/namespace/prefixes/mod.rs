@@ -1,8 +1,10 @@
 //! An object store as the tree that mounts see (docs/adr/0069).
 //!
 //! A directory exists while a key or a draft has its prefix, or while the mount that has emptied it lives. Its *marker*, the
-//! key that equals the prefix, stores its attributes. If both `a` and `a/b` exist, `a` is the directory.
+//! key that equals the prefix, stores its attributes, and the [`index`] its times.
+//! If both `a` and `a/b` exist, `a` is the directory.
 
+pub(crate) mod index;
 pub(crate) mod listing;
 pub(crate) mod notices;
 
@@ -127,7 +129,14 @@ fn describe(rows: &impl Rows, root: &DirRef, prefix: &[u8]) -> Result<StoredInod
         ..bucket.inode.unwrap_or_default()
     };
     let update_id = top.update_id;
-    let own = match super::child(rows, root, prefix)?.map(|it| it.row) {
+    let default_acl = top
+        .xattrs
+        .iter()
+        .find(|it| it.name == acl::DEFAULT)
+        .cloned();
+    let marker = super::child(rows, root, prefix)?.map(|it| it.row);
+    let marker_ctime_ns = marker.as_ref().map_or(0, |it| it.ctime_ns);
+    let mut own = match marker {
         Some(marker) if super::markers::is_directory(prefix, &marker) => marker,
         marker => {
             let above =
@@ -140,8 +149,18 @@ fn describe(rows: &impl Rows, root: &DirRef, prefix: &[u8]) -> Result<StoredInod
             }
         }
     };
+    let object_id = directory_id(root.bucket_id, prefix);
+    if let Some(indexed) = index::get(rows, root.bucket(), object_id)? {
+        own.mtime_ns = indexed.mtime_ns;
+        own.ctime_ns = indexed.ctime_ns.max(marker_ctime_ns);
+        own.update_id = own.update_id.max(indexed.update_id);
+        // New entries inherit from the bucket. rsync applies the umask itself unless their directory shows that.
+        own.xattrs.retain(|it| it.name != acl::DEFAULT);
+        own.xattrs.extend(default_acl);
+    }
     let row = InodeRow {
-        object_id: directory_id(root.bucket_id, prefix),
+        object_id,
+        is_indexed: bucket.is_indexed,
         // Each new or removed marker raises that of the bucket, so it never goes back.
         update_id: own.update_id.max(update_id),
         kind: InodeKind::Directory.into(),

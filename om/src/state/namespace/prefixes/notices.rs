@@ -17,7 +17,7 @@ use crate::state::apply::Apply;
 use crate::state::namespace::{child, drafts};
 use crate::tables;
 
-/// Settles the drafts of the changed keys, and rewrites their notices.
+/// Settles the drafts and the directories of the changed keys, and rewrites their notices.
 pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
     let changed = apply
         .changed
@@ -37,6 +37,7 @@ pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
         roots.push(root);
     }
     roots.dedup();
+    super::index::settle(apply)?;
 
     for root in roots {
         // Each key changes the time of its bucket. Mounts hear of that only with an entry of the root.
@@ -99,7 +100,7 @@ fn add_key(
 }
 
 /// Whether another directory has taken the path, as by a rename onto an empty one.
-fn is_replaced(apply: &Apply<'_>, root: &DirRef, prefix: &[u8]) -> Result<bool> {
+pub(super) fn is_replaced(apply: &Apply<'_>, root: &DirRef, prefix: &[u8]) -> Result<bool> {
     let old = child(&apply.command.begin(apply.rows.base()), root, prefix)?;
     let [old, new] = [old, child(apply, root, prefix)?].map(|marker| identity(&marker?.row));
     Ok(new.is_some() && new != old)

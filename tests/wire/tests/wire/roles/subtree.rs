@@ -88,6 +88,8 @@ async fn ids_lead_nowhere_else(cluster: &Daemons, file: &str) {
         }),
         Body::Locate(LocateRequest {
             object_id: other.as_ref().unwrap().object_id,
+            accepts_keys: true,
+            in_snapshot: None,
         }),
         Body::Link(LinkRequest {
             source: other.clone(),

@@ -3,7 +3,7 @@
 
 use ozone_model::ContentUsage;
 use ozone_proto::namespace::{BucketRow, DirRef, InodeRow};
-use ozone_proto::restore::{InodeCopy, RestoreJob};
+use ozone_proto::restore::{InodeCopy, RestoreJob, RestoreStep};
 use ozone_tables::FileId;
 
 use super::super::attributes;
@@ -58,9 +58,10 @@ impl<'a> NewFiles<'a> {
         &mut self,
         apply: &mut Apply<'_>,
         dir: &DirRef,
-        name: &[u8],
+        step: &RestoreStep,
         copy: &InodeCopy,
     ) -> Result<()> {
+        let name = &step.name[..];
         let mut row = InodeRow {
             update_id: apply.index,
             ctime_ns: apply.time_ns,
@@ -70,12 +71,14 @@ impl<'a> NewFiles<'a> {
             ..copy.row.clone().unwrap_or_default()
         };
         arrival::record(apply, &mut row);
+        row.kept_date_ms = arrival::kept(apply, step.kept_date_ms);
         attributes::restrict(&mut row, self.job, self.bucket);
         bucket_layout::of(dir)
             .row_key(&*apply, dir, name)?
             .put(&mut apply.rows, &row);
         locations::set(apply, row.id(), dir, name);
         locations::set_key(apply, &row, dir, name);
+        namespace::prefixes::index::add_parents(apply, dir, name)?;
         apply.account(dir, usage::of_name(false) + row.content_usage());
         self.references.add(FileId::of(dir, &row), &row);
         Ok(())
