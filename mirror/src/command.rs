@@ -61,7 +61,7 @@ pub enum MirrorCommand {
         #[command(flatten)]
         options: StoreOptions,
     },
-    /// Copies the objects of an S3 store into a new bucket.
+    /// Copies the current objects of an S3 store into a new bucket. Refuses to drop a protection without --waive.
     Import(Ends),
     /// Makes a target writable, in the state of its last complete round.
     Failover {

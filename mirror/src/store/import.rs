@@ -5,18 +5,21 @@ use std::vec::IntoIter;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use ozone_client::proto::{InodeKind, InodeRow, MirrorRound};
+use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::hdds::KeyValue;
 use ozone_client::wire::om::{BucketInfo, BucketLayoutProto};
+use ozone_client::wire::settings::{Encryption, TypedSetting};
 use ozone_common::names::validate_key_component;
 use sha2::{Digest, Sha256};
 
 use super::REQUESTS;
 use super::connection::Store;
+use super::import_checks::{check_bucket, check_object};
 use super::objects::{Object, Objects};
 use crate::bucket::{Bucket, if_found};
 use crate::error::Result;
 use crate::meter::Meter;
-use crate::protection::Protections;
+use crate::protection::{Protection, Protections};
 use crate::receiver::{Origin, Receiver};
 use crate::source::{Content, Entry, Piece};
 
@@ -41,6 +44,13 @@ pub(crate) async fn import(url: &str, to: &Bucket, meter: &Arc<Meter>) -> Result
         return Err(store.refusal("has no objects: check the prefix"));
     }
     let existing = if_found(to.client.objects().info_bucket(&to.volume, &to.name).await)?;
+    let mut waived = to.waived.clone();
+    if existing.as_ref().is_some_and(|it| {
+        Encryption::find(&it.settings).is_some() || it.metadata.contains(&gdpr_flag())
+    }) {
+        waived.push(Protection::Encryption);
+    }
+    check_bucket(&objects, &waived).await?;
     let layout = existing.map_or(BucketLayoutProto::ObjectStore, |it| it.bucket_layout());
     let template = BucketInfo {
         bucket_layout: Some(layout.into()),
@@ -86,7 +96,7 @@ pub(crate) async fn import(url: &str, to: &Bucket, meter: &Arc<Meter>) -> Result
         .try_flatten()
         .boxed();
     let entries = items
-        .map_ok(move |item| entry_of(objects.clone(), item))
+        .map_ok(|item| entry_of(objects.clone(), item, &waived))
         .try_buffered(REQUESTS)
         .boxed();
     receiver
@@ -214,12 +224,12 @@ impl Directories {
     }
 }
 
-async fn entry_of(objects: Arc<Objects>, item: Item) -> Result<Entry> {
+async fn entry_of(objects: Arc<Objects>, item: Item, waived: &[Protection]) -> Result<Entry> {
     let (path, row, content): (_, _, Content) = match item {
         Item::Directory(path, row) => (path, row, Box::new(|_| stream::empty().boxed())),
         Item::File(object, row) => (
             object.key.clone(),
-            describe(&objects, &object, row).await?,
+            describe(&objects, &object, row, waived).await?,
             content_of(objects, object.into()),
         ),
     };
@@ -232,12 +242,18 @@ async fn entry_of(objects: Arc<Objects>, item: Item) -> Result<Entry> {
     })
 }
 
-async fn describe(objects: &Objects, object: &Object, mut row: InodeRow) -> Result<InodeRow> {
+async fn describe(
+    objects: &Objects,
+    object: &Object,
+    mut row: InodeRow,
+    waived: &[Protection],
+) -> Result<InodeRow> {
     let pair = |key: &str, value: &[u8]| KeyValue {
         key: key.to_owned(),
         value: Some(String::from_utf8_lossy(value).into_owned()),
     };
     let headers = objects.headers(object).await?;
+    check_object(objects, &object.key, &headers, waived)?;
     for (name, value) in &headers {
         let kept = HEADERS
             .into_iter()
@@ -266,7 +282,9 @@ async fn describe(objects: &Objects, object: &Object, mut row: InodeRow) -> Resu
         .last_modified
         .parse()
         .map_err(|it: jiff::Error| objects.store.failure(it))?;
-    row.mtime_ns = u64::try_from(modified.as_nanosecond()).unwrap_or(0);
+    let modified_ns = u64::try_from(modified.as_nanosecond()).unwrap_or(0);
+    row.arrival_ms = modified_ns / 1_000_000;
+    row.mtime_ns = row.described_mtime_ns().unwrap_or(modified_ns);
     // A resumed import starts a file again if this number has changed.
     row.data_version = Sha256::digest(&object.e_tag)
         .iter()

@@ -6,6 +6,7 @@ mod format;
 mod head;
 mod history;
 mod import;
+mod import_checks;
 mod index;
 mod objects;
 mod packs;

@@ -170,14 +170,39 @@ impl Objects {
         quick_xml::de::from_reader(&body[..]).map_err(|it| self.store.failure(it))
     }
 
+    /// Returns the document of a setting of the bucket: empty if there is none, and `None` if the store refuses to tell.
+    pub(super) async fn setting(&self, name: &str) -> Result<Option<String>> {
+        let target = format!("?{name}=");
+        let response = self.send(&Method::GET, &target, &[]).await?;
+        match response.status() {
+            StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED => Ok(Some(String::new())),
+            status if status.is_client_error() && is_final(status) => Ok(None),
+            _ => {
+                let body = self.checked(&Method::GET, &target, response)?.into_body();
+                Ok(Some(String::from_utf8_lossy(&body).into_owned()))
+            }
+        }
+    }
+
     async fn call(
         &self,
         method: Method,
         target: &str,
         headers: &[(&str, &str)],
     ) -> Result<Response<Bytes>> {
+        let response = self.send(&method, target, headers).await?;
+        self.checked(&method, target, response)
+    }
+
+    /// Repeats the request after a transient failure.
+    async fn send(
+        &self,
+        method: &Method,
+        target: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<Response<Bytes>> {
         let request = Request::builder()
-            .method(&method)
+            .method(method)
             .uri(format!("{}{target}", self.store.endpoint));
         let request = headers.iter().fold(request, |request, (name, value)| {
             request.header(*name, *value)
@@ -185,17 +210,22 @@ impl Objects {
         let request = request
             .body(HttpRequestBody::empty())
             .map_err(|it| self.store.failure(it))?;
-        let is_final = |status: StatusCode| {
-            !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS
-        };
         let mut pauses = RETRY_PAUSES_MS.into_iter();
-        let response = loop {
+        loop {
             match (self.attempt(request.clone()).await, pauses.next()) {
-                (Ok(response), _) if is_final(response.status()) => break response,
+                (Ok(response), _) if is_final(response.status()) => return Ok(response),
                 (_, Some(pause)) => tokio::time::sleep(Duration::from_millis(pause)).await,
-                (last, None) => break last?,
+                (last, None) => return last,
             }
-        };
+        }
+    }
+
+    fn checked(
+        &self,
+        method: &Method,
+        target: &str,
+        response: Response<Bytes>,
+    ) -> Result<Response<Bytes>> {
         match response.status() {
             status if status.is_success() => Ok(response),
             StatusCode::PRECONDITION_FAILED => Err(self
@@ -237,4 +267,9 @@ impl Objects {
             body.bytes().await.map_err(|it| store.failure(it))?,
         ))
     }
+}
+
+fn is_final(status: StatusCode) -> bool {
+    status == StatusCode::NOT_IMPLEMENTED
+        || !(status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS)
 }

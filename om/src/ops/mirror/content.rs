@@ -110,6 +110,7 @@ pub(super) fn with_attributes(apply: &Apply<'_>, row: InodeRow, source: &InodeRo
         ctime_ns: source.ctime_ns,
         btime_ns: source.btime_ns,
         arrival_ms: arrival::of_mirrored(apply, source),
+        kept_date_ms: arrival::kept(apply, source.kept_date_ms.min(apply.command.now().wall_ms)),
         xattrs: source.xattrs.clone(),
         acls: source.acls.clone(),
         tags: source.tags.clone(),

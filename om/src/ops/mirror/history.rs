@@ -3,6 +3,9 @@
 //! A target can have further versions. Suppose that a rollback has put a copy of `v1` on top of a key, and that the
 //! source's current version `v2` is older than this copy. The OM then gives `v2` a later time, and thus another id:
 //! the right current version matters more than its id.
+//!
+//! A noncurrent version can arrive without its successor, which is omitted, skipped or still in transit. A *provisional*
+//! delete marker then covers it, until a newer entry of the source arrives.
 
 use ozone_proto::namespace::{
     DirRef, InodeRow, ObjectVersion, OpenHolders, Receipt, RemovedVersion,
@@ -13,6 +16,7 @@ use ozone_tables::VersionKey;
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, Slot, StoredInode, versions};
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// The number of times that a noncurrent version tries if other entries have its own.
@@ -89,6 +93,10 @@ pub(super) fn add(
     mut row: InodeRow,
     source: &InodeRow,
 ) -> Result<()> {
+    let provisional = provisional_marker(apply, root, key)?;
+    if let Some(marker) = &provisional {
+        erase(apply, root, key, marker)?;
+    }
     // A damaged or hidden copy gives way, unless it is locked.
     if let Some(mut old) = find(apply, root, key, source)? {
         if !old.row.object_lock().is_active(apply.command.now()) {
@@ -113,7 +121,36 @@ pub(super) fn add(
         free_time(apply, root, key, source)?,
         is_null,
     );
-    versions::merge(apply, root, key, row)
+    let id = row.object_id;
+    versions::merge(apply, root, key, row)?;
+    if source.noncurrent_key().is_some()
+        && apply.command.layout.has(Feature::ProvisionalMarkers)
+        && let Some(current) = namespace::child(apply, root, key)?
+        && (provisional.is_some() || current.row.object_id == id)
+    {
+        let mut marker = versions::new_marker(apply)?;
+        marker.object_version = Some(Box::new(ObjectVersion {
+            time_ms: current.row.version_time_ms().saturating_add(1),
+            is_delete_marker: true,
+            is_provisional: true,
+            ..Default::default()
+        }));
+        versions::merge(apply, root, key, marker)?;
+    }
+    Ok(())
+}
+
+/// Returns the newest entry of `key`, if that is a provisional marker.
+fn provisional_marker(apply: &Apply<'_>, root: &DirRef, key: &[u8]) -> Result<Option<InodeRow>> {
+    if namespace::child(apply, root, key)?.is_some() {
+        return Ok(None);
+    }
+    let newest = versions::newest_before(apply, root, key, u64::MAX)?;
+    Ok(newest.filter(|row| {
+        row.object_version
+            .as_ref()
+            .is_some_and(|it| it.is_provisional)
+    }))
 }
 
 fn free_time(apply: &Apply<'_>, root: &DirRef, key: &[u8], source: &InodeRow) -> Result<u64> {
@@ -153,7 +190,13 @@ pub(super) fn remove(apply: &mut Apply<'_>, root: &DirRef, removed: &RemovedVers
     if row.object_lock().is_active(apply.command.now()) || (uncovers && !removed.uncovers) {
         return Ok(());
     }
-    erase(apply, root, key, &row)
+    erase(apply, root, key, &row)?;
+    if let Some(marker) = provisional_marker(apply, root, key)?
+        && versions::newest_before(apply, root, key, marker.version_time_ms())?.is_none()
+    {
+        erase(apply, root, key, &marker)?;
+    }
+    Ok(())
 }
 
 /// Keeps the times of the root, which come from the source.

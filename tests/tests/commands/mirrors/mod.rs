@@ -3,6 +3,7 @@
 mod damage;
 mod late_requests;
 mod objects;
+mod omissions;
 mod protections;
 mod recovery;
 mod resync;

@@ -5,7 +5,7 @@ use ozone_tests::s3::S3;
 
 use super::*;
 
-const CUSTOMER_KEY: [(&str, &str); 3] = [
+pub(super) const CUSTOMER_KEY: [(&str, &str); 3] = [
     ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
     (
         "x-amz-server-side-encryption-customer-key",

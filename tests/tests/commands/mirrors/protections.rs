@@ -6,15 +6,15 @@ use ozone_tests::s3::S3;
 use super::store_objects::OwnStore;
 use super::*;
 
-const RUN: &str = "run s3v/source s3v/target";
+pub(super) const RUN: &str = "run s3v/source s3v/target";
 const VERSIONING: &str =
     "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
 const OBJECT_LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
 const COMPLIANCE: &str = "<Retention><Mode>COMPLIANCE</Mode><RetainUntilDate>2100-01-01T00:00:00Z</RetainUntilDate></Retention>";
-const HOLD: &str = "<LegalHold><Status>ON</Status></LegalHold>";
+pub(super) const HOLD: &str = "<LegalHold><Status>ON</Status></LegalHold>";
 
 /// Returns a cluster with the empty buckets `s3v/source` and `s3v/store`.
-fn start(layout: &str) -> OwnStore {
+pub(super) fn start(layout: &str) -> OwnStore {
     let cluster = Cluster::start(ClusterOptions {
         sets: vec!["ozone.acl.enabled=true".into()],
         ..Default::default()
@@ -27,7 +27,7 @@ fn start(layout: &str) -> OwnStore {
 }
 
 /// Returns the version id in the reply, if any.
-fn call(s3: &S3, method: &'static str, url: &str, body: impl AsRef<[u8]>) -> String {
+pub(super) fn call(s3: &S3, method: &'static str, url: &str, body: impl AsRef<[u8]>) -> String {
     let (path, query) = parse(url);
     let reply = s3.call_with_query(method, (path, &query), body.as_ref());
     assert!(reply.status < 300, "{method} {url}: {}", reply.text);
@@ -37,7 +37,7 @@ fn call(s3: &S3, method: &'static str, url: &str, body: impl AsRef<[u8]>) -> Str
         .to_owned()
 }
 
-fn get(s3: &S3, url: &str) -> String {
+pub(super) fn get(s3: &S3, url: &str) -> String {
     let (path, query) = parse(url);
     String::from_utf8_lossy(&s3.call_with_query("GET", (path, &query), b"").body).into_owned()
 }
@@ -53,7 +53,7 @@ fn parse(url: &str) -> (&str, Vec<(&str, &str)>) {
     )
 }
 
-fn history(s3: &S3, bucket: &str) -> Vec<String> {
+pub(super) fn history(s3: &S3, bucket: &str) -> Vec<String> {
     let listing = get(s3, &format!("/{bucket}?versions"));
     let is_compared = |element: &&str| {
         ["Key>", "VersionId>", "IsLatest>", "Size>"]
@@ -68,7 +68,7 @@ fn history(s3: &S3, bucket: &str) -> Vec<String> {
         .collect()
 }
 
-fn set_policy(s3: &S3, bucket: &str, rules: &[(&str, &str)]) {
+pub(super) fn set_policy(s3: &S3, bucket: &str, rules: &[(&str, &str)]) {
     let statements = Vec::from_iter(rules.iter().map(|(effect, keys)| {
         let resource = format!("arn:aws:s3:::{bucket}/{keys}");
         serde_json::json!({"Effect": effect, "Principal": "*", "Action": "s3:GetObject", "Resource": resource})
