@@ -3,17 +3,29 @@
 use std::future::Future;
 use std::hash::Hash;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dashmap::DashMap;
 use nix::errno::Errno;
 use ozone_client::{Client, ClientError, Namespace, Objects};
-use ozone_common::caller::{group_name, user_name};
+use ozone_common::caller::{find_user_name, group_name};
+use ozone_macros::boxed_async;
 
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 
 /// Maximum number of entries in each cache. Containers with user namespaces bring ever new ids.
 const MAX_CACHED: usize = 10_000;
+/// Pacing: how long a uid counts as having no account. Some directory services report an outage in that way.
+const MISSING_TTL: Duration = Duration::from_secs(1);
+
+/// The uid, the primary group, and the name of the account.
+type ClientKey = (u32, u32, Option<Arc<str>>);
+
+enum Account {
+    Named(Arc<str>),
+    MissingUntil(Duration),
+}
 
 /// Inserts into a cache of bounded size.
 pub(crate) fn remember<K: Eq + Hash, V>(cache: &DashMap<K, V>, key: K, value: V) {
@@ -29,11 +41,12 @@ pub(crate) struct Callers {
     namespace: Namespace,
     /// Serves the guarded calls of a mount whose kernel checks the others.
     guarded: Option<Box<Self>>,
-    cached: DashMap<(u32, u32), Namespace>,
-    objects: DashMap<(u32, u32), Objects>,
-    names: DashMap<u32, String>,
+    cached: DashMap<ClientKey, Namespace>,
+    objects: DashMap<ClientKey, Objects>,
+    accounts: DashMap<u32, Account>,
 }
 
+#[boxed_async]
 impl Callers {
     pub(crate) fn new(client: Client, namespace: Namespace) -> Self {
         Self {
@@ -42,7 +55,7 @@ impl Callers {
             guarded: None,
             cached: DashMap::new(),
             objects: DashMap::new(),
-            names: DashMap::new(),
+            accounts: DashMap::new(),
         }
     }
 
@@ -67,16 +80,40 @@ impl Callers {
             .filter(|_| dir.is_object_store())
     }
 
-    /// Returns the user name of `uid`.
-    pub(crate) async fn name(&self, uid: u32) -> String {
-        if let Some(cached) = self.names.get(&uid) {
-            return cached.value().clone();
+    /// Returns the user name of `uid`, or `None` if it has no account. Fails with `EACCES` if the user database fails.
+    pub(crate) async fn account(&self, uid: u32) -> Result<Option<Arc<str>>> {
+        let now = || self.client.config().clock.monotonic();
+        match self.accounts.get(&uid).as_deref() {
+            Some(Account::Named(name)) => return Ok(Some(name.clone())),
+            Some(Account::MissingUntil(end)) if now() < *end => return Ok(None),
+            _ => {}
         }
         // The lookup may block on a directory service.
-        let name = tokio::task::spawn_blocking(move || user_name(uid)).await;
-        let name = name.unwrap_or_else(|_| uid.to_string());
-        remember(&self.names, uid, name.clone());
-        name
+        let found = tokio::task::spawn_blocking(move || find_user_name(uid)).await;
+        let name = found.map_err(|_| Errno::EIO)?.map_err(|error| {
+            tracing::warn!(%error, "the mount refuses a user that it cannot identify");
+            Errno::EACCES
+        })?;
+        let name: Option<Arc<str>> = name.map(Arc::from);
+        let missing = Account::MissingUntil(now() + MISSING_TTL);
+        remember(
+            &self.accounts,
+            uid,
+            name.clone().map_or(missing, Account::Named),
+        );
+        Ok(name)
+    }
+
+    /// Like [`Self::account`], but a uid without an account is its own name.
+    pub(crate) async fn name(&self, uid: u32) -> Result<String> {
+        let name = self.account(uid).await?;
+        Ok(name.map_or_else(|| uid.to_string(), |it| it.to_string()))
+    }
+
+    /// The guards refuse new calls after a failed lookup. Accepted changes must still reach the OM, under the bare uid.
+    async fn key(&self, caller: &Caller) -> ClientKey {
+        let name = self.account(caller.uid).await.unwrap_or_default();
+        (caller.uid, caller.gid, name)
     }
 
     /// Returns the name of the caller, unless the mount acts for it as its own user.
@@ -85,27 +122,28 @@ impl Callers {
         if config.is_single_user || caller.uid == config.caller.uid {
             return None;
         }
-        Some(self.name(caller.uid).await.into())
+        let (uid, _, name) = self.key(caller).await;
+        Some(name.unwrap_or_else(|| uid.to_string().into()))
     }
 
     /// Returns a namespace client for the caller's user and primary group.
     pub(crate) async fn namespace(&self, caller: &Caller) -> Namespace {
-        let key = (caller.uid, caller.gid);
+        let key = self.key(caller).await;
         if let Some(cached) = self.of(caller).cached.get(&key) {
             return cached.value().clone();
         }
-        let namespace = self.namespace_of(caller, vec![caller.gid]).await;
+        let namespace = self.namespace_of(caller, &key, vec![caller.gid]).await;
         remember(&self.of(caller).cached, key, namespace.clone());
         namespace
     }
 
     /// Returns an object client for the caller's user and primary group.
     pub(crate) async fn objects(&self, caller: &Caller) -> Objects {
-        let key = (caller.uid, caller.gid);
+        let key = self.key(caller).await;
         if let Some(cached) = self.of(caller).objects.get(&key) {
             return cached.value().clone();
         }
-        let objects = match self.identity(caller, vec![caller.gid]).await {
+        let objects = match self.identity(caller, &key, vec![caller.gid]).await {
             Some(identity) => self.of(caller).client.as_caller(identity).objects().clone(),
             None => self.of(caller).client.objects().clone(),
         };
@@ -119,7 +157,8 @@ impl Callers {
         if gids.iter().all(|gid| *gid == caller.gid) {
             return None;
         }
-        Some(self.namespace_of(caller, gids).await)
+        let key = self.key(caller).await;
+        Some(self.namespace_of(caller, &key, gids).await)
     }
 
     /// Whether the OM takes the caller for the ordinary user whose credentials the mount has. The kernel's checks then do
@@ -133,19 +172,19 @@ impl Callers {
     async fn identity(
         &self,
         caller: &Caller,
+        key: &ClientKey,
         gids: Vec<u32>,
     ) -> Option<ozone_common::caller::Caller> {
         if self.is_squashed(caller) {
             return None;
         }
         let config = self.client.config();
-        resolve_identity(caller, gids)
-            .await
+        Some(resolve_identity(key, gids).await)
             .filter(|it| !config.is_single_user || it.user == config.caller.user)
     }
 
-    async fn namespace_of(&self, caller: &Caller, gids: Vec<u32>) -> Namespace {
-        match self.identity(caller, gids).await {
+    async fn namespace_of(&self, caller: &Caller, key: &ClientKey, gids: Vec<u32>) -> Namespace {
+        match self.identity(caller, key, gids).await {
             Some(identity) => self.of(caller).namespace.for_caller(&identity),
             None => self.of(caller).namespace.clone(),
         }
@@ -172,20 +211,24 @@ impl Callers {
     }
 }
 
-/// Resolves ids to the user and group names that the cluster uses.
-async fn resolve_identity(caller: &Caller, gids: Vec<u32>) -> Option<ozone_common::caller::Caller> {
-    let Caller { uid, gid, .. } = *caller;
+/// Adds the names of the groups. They restrict nothing: the OM looks up the groups of each caller that it checks.
+async fn resolve_identity(
+    (uid, gid, name): &ClientKey,
+    gids: Vec<u32>,
+) -> ozone_common::caller::Caller {
+    let ids = gids.clone();
     // The lookups may block on a directory service.
-    let names = tokio::task::spawn_blocking(move || {
-        let groups = gids.iter().map(|gid| group_name(*gid)).collect();
-        ozone_common::caller::Caller {
-            user: user_name(uid),
-            groups,
-            uid,
-            gid,
-            gids,
-            remote: None,
-        }
-    });
-    names.await.ok()
+    let groups =
+        tokio::task::spawn_blocking(move || Vec::from_iter(ids.into_iter().map(group_name)));
+    let groups = groups.await.unwrap_or_default();
+    ozone_common::caller::Caller {
+        user: name
+            .as_deref()
+            .map_or_else(|| uid.to_string(), str::to_owned),
+        groups,
+        uid: *uid,
+        gid: *gid,
+        gids,
+        remote: None,
+    }
 }

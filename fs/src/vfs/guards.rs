@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use ozone_client::acl;
+use ozone_macros::boxed_async;
 
 use crate::cache::inode::Inode;
 use crate::cache::leases::RequestEpoch;
@@ -19,8 +20,9 @@ use crate::wire::{CheckAccessRequest, CheckedRight, DirRef, GuardedCall, Guards,
 /// Pacing: no notice tells that a user has left a group of administrators.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
-/// By uid and bucket.
-pub(super) type GuardCache = DashMap<(u32, u64), CachedGuards>;
+/// The uid, whether it has an account, and the bucket.
+type GuardKey = (u32, bool, u64);
+pub(super) type GuardCache = DashMap<GuardKey, CachedGuards>;
 
 pub(super) struct CachedGuards {
     guards: Option<Arc<Guards>>,
@@ -28,6 +30,7 @@ pub(super) struct CachedGuards {
     until: Duration,
 }
 
+#[boxed_async]
 impl Vfs {
     /// Returns the caller, marked if the OM must check this call on the inode, or on its entry `name`.
     pub(super) async fn guarded(
@@ -37,6 +40,10 @@ impl Vfs {
         ino: u64,
         name: Option<&[u8]>,
     ) -> Result<Caller> {
+        if caller.uid != 0 && !self.sessions.client().config().is_single_user {
+            // No rule could bind a user whose name the host has failed to find.
+            self.callers.account(caller.uid).await?;
+        }
         // The OM checks all calls of these mounts anyway, but they may buffer a new mode.
         let is_checked = call != GuardedCall::SetMode
             && (self.asks_om() || self.sessions.client().config().is_single_user);
@@ -169,17 +176,24 @@ impl Vfs {
         if dir.bucket_id == 0 {
             return Ok(None);
         }
-        if let Some(cached) = self.guards.get(&(caller.uid, dir.bucket_id))
+        let has_account = self.callers.account(caller.uid).await?.is_some();
+        let id = (caller.uid, has_account, dir.bucket_id);
+        if let Some(cached) = self.guards.get(&id)
             && self.leases.now() < cached.until
             && self.leases.are_guards_valid(cached.issued)
         {
             return Ok(cached.guards.clone());
         }
-        Box::pin(self.fetch_guards(caller, dir)).await
+        Box::pin(self.fetch_guards(caller, dir, id)).await
     }
 
-    async fn fetch_guards(&self, caller: &Caller, dir: DirRef) -> Result<Option<Arc<Guards>>> {
-        let (id, now) = ((caller.uid, dir.bucket_id), self.leases.now());
+    async fn fetch_guards(
+        &self,
+        caller: &Caller,
+        dir: DirRef,
+        id: GuardKey,
+    ) -> Result<Option<Arc<Guards>>> {
+        let now = self.leases.now();
         let issued = self.leases.request_epoch();
         let request = CheckAccessRequest {
             guards_of: Some(dir),

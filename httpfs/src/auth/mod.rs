@@ -13,7 +13,7 @@ use ozone_client::authentication::{Acceptor, Networks, ProxyUsers};
 use ozone_client::proto::DelegationToken;
 use ozone_client::proto::RequestFacts;
 use ozone_client::{Claims, Client};
-use ozone_common::caller::{Caller, group_name, groups_of, user_id};
+use ozone_common::caller::{Caller, LookupError};
 use ozone_common::config::Config;
 use ozone_common::gateway::StartError;
 use ozone_common::http::TLS_KEY;
@@ -201,20 +201,17 @@ impl Authenticator {
             return Err(Exception::AccessControl
                 .with("A delegation token acts only for its owner: omit doas"));
         }
-        let look_up = move || {
-            let caller = Caller::named(&user);
-            let has_groups = is_proxy && user_id(&user) == Some(caller.uid);
-            let groups = if has_groups {
-                groups_of(&user, caller.gid)
+        let look_up = move || -> std::result::Result<_, LookupError> {
+            let account = if is_proxy {
+                Caller::of_account(&user)?
             } else {
-                Vec::new()
+                None
             };
-            (
-                caller,
-                groups.into_iter().map(group_name).collect::<Vec<_>>(),
-            )
+            let groups = account.map(|it| it.groups).unwrap_or_default();
+            Ok((Caller::try_named(&user)?, groups))
         };
-        let (mut caller, groups) = tokio::task::spawn_blocking(look_up).await?;
+        let found = tokio::task::spawn_blocking(look_up).await?;
+        let (mut caller, groups) = found.map_err(|error| Exception::Internal.with(error))?;
         if is_proxy {
             let allowed = self
                 .proxy_users

@@ -4,6 +4,7 @@ use std::ffi::CString;
 use std::fmt;
 use std::net::IpAddr;
 
+use nix::errno::Errno;
 use nix::unistd::{Gid, Group, Uid, User, getgrouplist, getgroups};
 
 /// The user on whose behalf a request runs.
@@ -39,9 +40,33 @@ impl Caller {
     }
 
     /// Returns a caller identified only by name, as in S3 requests. Ids come from the system's user database; an
-    /// unknown user gets id 65534.
+    /// unknown user gets id 65534. Fails if that database does.
+    pub fn try_named(user: &str) -> Result<Self, LookupError> {
+        let entry = answer(User::from_name(user), "user", user)?;
+        Ok(Self::of_entry(user, entry))
+    }
+
+    /// Like [`Self::try_named`], for a process that names its own user. A failed lookup counts as an unknown user.
     pub fn named(user: &str) -> Self {
-        let entry = User::from_name(user).ok().flatten();
+        Self::try_named(user).unwrap_or_else(|_| Self::of_entry(user, None))
+    }
+
+    /// Returns the account of `user` with all its groups, or `None` if it has none. Fails if the user database does.
+    pub fn of_account(user: &str) -> Result<Option<Self>, LookupError> {
+        let Some(entry) = answer(User::from_name(user), "user", user)? else {
+            return Ok(None);
+        };
+        let mut caller = Self::of_entry(user, Some(entry));
+        (caller.gids, caller.groups) = (groups_of(user, caller.gid), Vec::new());
+        for gid in &caller.gids {
+            caller
+                .groups
+                .push(find_group_name(*gid)?.unwrap_or_else(|| gid.to_string()));
+        }
+        Ok(Some(caller))
+    }
+
+    fn of_entry(user: &str, entry: Option<User>) -> Self {
         let (uid, gid) = entry.map_or((NOBODY, NOBODY), |e| (e.uid.as_raw(), e.gid.as_raw()));
         Self {
             user: user.to_owned(),
@@ -85,16 +110,60 @@ impl fmt::Display for Caller {
 /// The uid and gid of unknown users.
 pub const NOBODY: u32 = 65_534;
 
-/// Returns the name of a user, or the id as text if it is unknown.
-pub fn user_name(uid: u32) -> String {
-    let entry = User::from_uid(Uid::from_raw(uid)).ok().flatten();
-    entry.map_or_else(|| uid.to_string(), |entry| entry.name)
+/// The user database has failed, so the account may or may not exist.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "cannot look up the {subject}: {errno}: check the user database of that host with `getent`"
+)]
+pub struct LookupError {
+    subject: String,
+    errno: Errno,
 }
 
-/// Returns the name of a group, or the id as text if it is unknown.
+fn answer<T>(
+    result: nix::Result<Option<T>>,
+    kind: &str,
+    key: impl fmt::Display,
+) -> Result<Option<T>, LookupError> {
+    match result {
+        // Some sources of getpwnam(3) report a missing entry in this way.
+        Err(Errno::ENOENT | Errno::ESRCH) => Ok(None),
+        result => result.map_err(|errno| LookupError {
+            subject: format!("{kind} {key}"),
+            errno,
+        }),
+    }
+}
+
+/// Returns the name of a user, or `None` for a uid without an account. Fails if the user database does.
+pub fn find_user_name(uid: u32) -> Result<Option<String>, LookupError> {
+    Ok(answer(User::from_uid(Uid::from_raw(uid)), "uid", uid)?.map(|it| it.name))
+}
+
+/// Like [`find_user_name`], for a group.
+pub fn find_group_name(gid: u32) -> Result<Option<String>, LookupError> {
+    Ok(answer(Group::from_gid(Gid::from_raw(gid)), "gid", gid)?.map(|it| it.name))
+}
+
+/// Reverses [`find_group_name`].
+pub fn find_group_id(name: &str) -> Result<Option<u32>, LookupError> {
+    Ok(answer(Group::from_name(name), "group", name)?.map(|it| it.gid.as_raw()))
+}
+
+/// Returns the name of a user, or else the id as text. It hides a failed lookup, so no restriction may depend on it.
+pub fn user_name(uid: u32) -> String {
+    find_user_name(uid)
+        .ok()
+        .flatten()
+        .unwrap_or_else(|| uid.to_string())
+}
+
+/// Like [`user_name`], for a group.
 pub fn group_name(gid: u32) -> String {
-    let entry = Group::from_gid(Gid::from_raw(gid)).ok().flatten();
-    entry.map_or_else(|| gid.to_string(), |entry| entry.name)
+    find_group_name(gid)
+        .ok()
+        .flatten()
+        .unwrap_or_else(|| gid.to_string())
 }
 
 /// Returns all group ids of a user with the primary group `gid`.
@@ -117,10 +186,8 @@ pub fn user_id(name: &str) -> Option<u32> {
 
 /// Resolves a group name or a numeric id. Returns `None` for an unknown name.
 pub fn group_id(name: &str) -> Option<u32> {
-    let entry = Group::from_name(name).ok().flatten();
-    entry
-        .map(|entry| entry.gid.as_raw())
-        .or_else(|| name.parse().ok())
+    let entry = find_group_id(name).ok().flatten();
+    entry.or_else(|| name.parse().ok())
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::caller::{Caller, group_id, group_name, groups_of, user_id, user_name};
+use ozone_common::caller::{Caller, LookupError, find_group_id, find_group_name, find_user_name};
 use ozone_common::clock::Clock;
 use ozone_proto::namespace::AclType;
 use ozone_proto::om::OzoneAclInfo;
@@ -13,18 +13,21 @@ use parking_lot::Mutex;
 
 use crate::error::{OmError, Result};
 
-/// How long a result is cached.
+/// Pacing: how long an entry is cached.
 const CACHE_TTL: Duration = Duration::from_secs(60);
+/// The same for a missing entry, which is how some directory services report an outage. A failure is never cached.
+const MISSING_TTL: Duration = Duration::from_secs(1);
 /// Maximum number of results of one kind.
 const MAX_CACHED: usize = 10_000;
 
 /// Results with the time of their lookup.
-type Cache<K, V> = Mutex<HashMap<K, (Duration, V)>>;
+type Cache<K, V> = Mutex<HashMap<K, (Duration, Option<V>)>>;
 
 pub struct Users {
     clock: Arc<dyn Clock>,
-    by_name: Cache<String, Option<Arc<Caller>>>,
-    group_ids: Cache<String, Option<u32>>,
+    by_name: Cache<String, Arc<Caller>>,
+    by_uid: Cache<u32, Arc<Caller>>,
+    group_ids: Cache<String, u32>,
     user_names: Cache<u32, String>,
     group_names: Cache<u32, String>,
 }
@@ -34,6 +37,7 @@ impl Users {
         Self {
             clock,
             by_name: Mutex::default(),
+            by_uid: Mutex::default(),
             group_ids: Mutex::default(),
             user_names: Mutex::default(),
             group_names: Mutex::default(),
@@ -42,10 +46,14 @@ impl Users {
 
     /// Returns a user with all groups, or `None` if this host does not know the name.
     pub(crate) async fn find(&self, user: &str) -> Result<Option<Arc<Caller>>> {
-        self.cached(&self.by_name, user.to_owned(), |user| {
-            look_up(user).map(Arc::new)
-        })
-        .await
+        self.cached(&self.by_name, user.to_owned(), |user| look_up(user))
+            .await
+    }
+
+    /// Like [`Self::find`], by uid.
+    pub(crate) async fn find_by_uid(&self, uid: u32) -> Result<Option<Arc<Caller>>> {
+        let account = |uid: &u32| find_user_name(*uid)?.map_or(Ok(None), |name| look_up(&name));
+        self.cached(&self.by_uid, uid, account).await
     }
 
     /// Replaces the ids in entries from a client with those of their names.
@@ -54,8 +62,7 @@ impl Users {
             entry.id = match AclType::try_from(entry.r#type) {
                 Ok(AclType::User) => self.find(&entry.name).await?.map(|user| user.uid),
                 Ok(AclType::Group) => {
-                    let id =
-                        |name: &String| group_id(name).filter(|_| name.parse::<u32>().is_err());
+                    let id = |name: &String| find_group_id(name);
                     self.cached(&self.group_ids, entry.name.clone(), id).await?
                 }
                 _ => None,
@@ -67,34 +74,41 @@ impl Users {
     /// Names the entries that have only an id.
     pub(crate) async fn add_names(&self, entries: &mut [OzoneAclInfo]) -> Result<()> {
         for entry in entries.iter_mut().filter(|entry| entry.name.is_empty()) {
-            entry.name = match entry.r#type == i32::from(AclType::User) {
+            let name = match entry.r#type == i32::from(AclType::User) {
                 true => {
-                    self.cached(&self.user_names, entry.id(), |uid| user_name(*uid))
+                    self.cached(&self.user_names, entry.id(), |uid| find_user_name(*uid))
                         .await?
                 }
                 false => {
-                    self.cached(&self.group_names, entry.id(), |gid| group_name(*gid))
+                    self.cached(&self.group_names, entry.id(), |gid| find_group_name(*gid))
                         .await?
                 }
             };
+            entry.name = name.unwrap_or_else(|| entry.id().to_string());
         }
         Ok(())
     }
 
     /// `look_up` may block on a directory service.
-    async fn cached<K, V>(&self, cache: &Cache<K, V>, key: K, look_up: fn(&K) -> V) -> Result<V>
+    async fn cached<K, V>(
+        &self,
+        cache: &Cache<K, V>,
+        key: K,
+        look_up: fn(&K) -> Result<Option<V>, LookupError>,
+    ) -> Result<Option<V>>
     where
         K: Hash + Eq + Send + 'static,
         V: Clone + Send + 'static,
     {
         let now = self.clock.monotonic();
         if let Some((since, value)) = cache.lock().get(&key)
-            && now.saturating_sub(*since) < CACHE_TTL
+            && now.saturating_sub(*since) < value.as_ref().map_or(MISSING_TTL, |_| CACHE_TTL)
         {
             return Ok(value.clone());
         }
         let found = ozone_kv::blocking(move || (look_up(&key), key)).await;
         let (value, key) = found.map_err(|error| OmError::Start(error.to_string()))?;
+        let value = value?;
         let mut cache = cache.lock();
         if cache.len() >= MAX_CACHED {
             cache.clear();
@@ -104,11 +118,10 @@ impl Users {
     }
 }
 
-fn look_up(user: &str) -> Option<Caller> {
-    // `user_id` would accept a numeric name as a uid without a lookup.
-    user_id(user).filter(|_| user.parse::<u32>().is_err())?;
-    let mut caller = Caller::named(user);
-    caller.gids = groups_of(user, caller.gid);
-    caller.groups = caller.gids.iter().copied().map(group_name).collect();
-    Some(caller)
+fn look_up(user: &str) -> Result<Option<Arc<Caller>>, LookupError> {
+    // A mount gives this name to a uid without an account.
+    if user.parse::<u32>().is_ok() {
+        return Ok(None);
+    }
+    Ok(Caller::of_account(user)?.map(Arc::new))
 }

@@ -110,3 +110,9 @@ impl From<ozone_kv::BlockingError> for ApiError {
         Self::unavailable(error)
     }
 }
+
+impl From<ozone_common::caller::LookupError> for ApiError {
+    fn from(error: ozone_common::caller::LookupError) -> Self {
+        Self::unavailable(error)
+    }
+}

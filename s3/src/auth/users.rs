@@ -211,7 +211,8 @@ fn check_session(key: &LookupS3SecretResponse, headers: &HeaderMap) -> S3Result<
 /// Resolves the whole name of a user. The user database lookup blocks.
 async fn caller(user: &str) -> S3Result<Caller> {
     let user = user.to_owned();
-    let named = tokio::task::spawn_blocking(move || Caller::named(&user)).await;
+    let named = tokio::task::spawn_blocking(move || Caller::try_named(&user)).await;
+    let named = named.map_err(|error| s3_error!(error, InternalError))?;
     named.map_err(|error| s3_error!(error, InternalError))
 }
 

@@ -131,6 +131,18 @@ async fn identify(
     if context.anonymous() {
         claims.user_name = Some(ANONYMOUS.to_owned());
     }
+    let is_gateway =
+        claims.remote_address.is_some() || peer.service().is_some_and(|it| it.role != Role::Mount);
+    // A mount asks for its guards without `kernel_checked`. Its write-back must not depend on the user database.
+    if is_trusted
+        && !is_gateway
+        && !context.kernel_checked()
+        && let Ok(uid) = claims.user_name().parse::<u32>()
+        && context.uid == Some(uid)
+        && let Some(name) = Box::pin(name_of(uid, admins, users)).await?
+    {
+        claims.user_name = Some(name);
+    }
     let is_narrowed = context.anonymous() || context.session_policy.is_some();
     let checks_privileges = is_trusted && !context.unprivileged();
     if checks_privileges
@@ -181,6 +193,15 @@ async fn identify(
         true => restrict(request),
         false => Ok(()),
     }
+}
+
+/// Returns the user behind a uid that a mount's host has not found. The kernel gives that uid the user's files, so the user's
+/// restrictions must bind it too. It never becomes an administrator: a container may have the uid of the OM's own account.
+async fn name_of(uid: u32, admins: &Admins, users: &Users) -> Result<Option<String>> {
+    let account = users.find_by_uid(uid).await?;
+    Ok(account
+        .filter(|it| !admins.is_privileged(&it.user, Some(it)))
+        .map(|it| it.user.clone()))
 }
 
 fn set_ids(context: &mut CallContext, user: &Caller) {

@@ -228,3 +228,16 @@ fn a_token_in_hadoops_format_allows_no_more_than_the_role_of_a_gateway() {
         assert_eq!(check_role(&peer, &request).is_ok(), is_allowed);
     }
 }
+
+#[tokio::test]
+async fn a_bare_uid_from_a_mount_gets_its_account_unless_that_is_privileged() {
+    let ordinary = user_id("daemon").expect("every system has this user");
+    for (uid, expected) in [(ordinary, "daemon"), (0, "0"), (471_147, "471147")] {
+        let sent = request(&uid.to_string(), uid);
+        let verified = authenticate(&LOOPBACK, sent).await.unwrap();
+        assert_eq!(verified.user_info.unwrap().user_name(), expected);
+    }
+    let name = ordinary.to_string();
+    let own = authenticate(&caller(&name), request(&name, ordinary)).await;
+    assert_eq!(own.unwrap().user_info.unwrap().user_name(), name);
+}

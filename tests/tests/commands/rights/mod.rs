@@ -17,6 +17,7 @@ mod s3_users;
 mod tokens;
 mod trash;
 mod two_interfaces;
+mod user_database;
 mod user_mount;
 mod users;
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use nix::errno::Errno;
 use ozone_client::model::grants::NO_BYTES;
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 
 use crate::cache::attr::AttrReply;
 use crate::cache::handles::FileHandle;
@@ -49,6 +50,7 @@ pub(crate) struct Attributes {
     clock: Arc<dyn Clock>,
 }
 
+#[boxed_async]
 impl Attributes {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
@@ -116,7 +118,7 @@ impl Attributes {
             inode.with_row(|row| drop_privileges(&mut request, row, outsider));
         }
         if let Some(uid) = request.uid {
-            request.owner_name = self.callers.name(uid).await;
+            request.owner_name = self.callers.name(uid).await?;
         }
         if changes.size.is_some() {
             request.locking_session = self.lock_manager.locking_session(inode.id).await?;
@@ -145,7 +147,7 @@ impl Attributes {
         let may_lock = request.mode.is_some_and(|mode| mode & 0o222 == 0);
         if changes.size.is_some() || changes.mtime.is_some() || may_lock {
             // A later commit of buffered data would override this change, or meet an object lock.
-            Box::pin(self.flusher.write_out(&inode)).await;
+            self.flusher.write_out(&inode).await;
         }
         if changes.size.is_some() {
             request.locking_session = match file {
