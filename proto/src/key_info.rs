@@ -14,6 +14,38 @@ impl KeyValue {
     }
 }
 
+impl InodeRow {
+    /// Returns the modification time that rclone, s3fs, s3cmd or mc have stored as metadata, in ns since the epoch.
+    pub fn described_mtime_ns(&self) -> Option<u64> {
+        let value = |key: &str| {
+            self.metadata
+                .iter()
+                .find(|it| it.key == key)
+                .map(KeyValue::value)
+        };
+        let listed = |key: &str| {
+            value(key)?
+                .split('/')
+                .find_map(|it| it.strip_prefix("mtime:"))
+        };
+        [value("mtime"), listed("s3cmd-attrs"), listed("mc-attrs")]
+            .into_iter()
+            .flatten()
+            .find_map(parse_time_ns)
+    }
+}
+
+/// Parses seconds with an optional fraction, or mc's `seconds#nanoseconds`. The result fits an `i64`.
+fn parse_time_ns(text: &str) -> Option<u64> {
+    let (seconds, nanos) = match (text.split_once('#'), text.split_once('.')) {
+        (Some((seconds, nanos)), _) => (seconds, nanos.parse::<u32>().ok()?),
+        (_, Some((seconds, fraction))) => (seconds, format!("{fraction:0<9.9}").parse().ok()?),
+        _ => (text, 0),
+    };
+    let time_ns = u128::from(seconds.parse::<u64>().ok()?) * 1_000_000_000 + u128::from(nanos);
+    i64::try_from(time_ns).ok().map(i64::cast_unsigned)
+}
+
 impl KeyInfo {
     /// Returns the `Last-Modified` of S3, in ms since the epoch.
     pub fn last_modified_ms(&self) -> u64 {
@@ -43,6 +75,36 @@ impl KeyInfo {
             runs
         } else {
             &[]
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_times_of_known_tools_are_read_and_invalid_ones_are_ignored() {
+        for (key, value, expected) in [
+            ("mtime", "7", Some(7_000_000_000)),
+            ("mtime", "7.05", Some(7_050_000_000)),
+            ("mtime", "7.1234567891", Some(7_123_456_789)),
+            ("s3cmd-attrs", "atime:1/mtime:7/uid:0", Some(7_000_000_000)),
+            ("mc-attrs", "atime:1#2/mtime:7#5", Some(7_000_000_005)),
+            ("mtime", "-0.5", None),
+            ("mtime", "1557446400000", None),
+            ("mtime", "7.ü", None),
+            ("atime", "7", None),
+        ] {
+            let pair = KeyValue {
+                key: key.to_owned(),
+                value: Some(value.to_owned()),
+            };
+            let row = InodeRow {
+                metadata: vec![pair],
+                ..Default::default()
+            };
+            assert_eq!(row.described_mtime_ns(), expected, "{key}: {value}");
         }
     }
 }

@@ -114,6 +114,8 @@ pub struct InodeArrival {
     pub id: u64,
     #[prost(uint64, tag = "37")]
     pub arrival_ms: u64,
+    #[prost(uint64, tag = "137")]
+    pub kept_date_ms: u64,
 }
 
 impl Projection<InodeRow> for InodeArrival {}

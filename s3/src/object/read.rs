@@ -72,7 +72,24 @@ impl Key {
 
     fn headers(&self) -> Headers {
         let pairs = self.info.metadata.iter();
-        from_pairs(pairs.map(|pair| (pair.key.clone(), pair.value.clone().unwrap_or_default())))
+        let mut headers = from_pairs(
+            pairs.map(|pair| (pair.key.clone(), pair.value.clone().unwrap_or_default())),
+        );
+        headers.content_type = headers.content_type.or_else(|| self.derived_type());
+        headers
+    }
+
+    /// Returns the type of the key's extension, if another interface has written the content. An upload through S3 has a
+    /// checksum or parts. It gets no such type, as at Amazon, or a browser would run a page that was sent as plain bytes.
+    fn derived_type(&self) -> Option<String> {
+        if !self.info.is_file() || self.info.checksum().is_some() || !self.parts().is_empty() {
+            return None;
+        }
+        let (key, _) = ozone_client::wire::version::split(&self.info.key_name);
+        let (_, extension) = key.rsplit_once('.')?;
+        mime_guess::from_ext(extension)
+            .first_raw()
+            .map(str::to_owned)
     }
 
     pub(crate) fn state(&self) -> State<'_> {

@@ -1,11 +1,12 @@
 //! The metadata and the `Last-Modified` of files that other interfaces have changed.
 
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use ozone_tests::s3::S3;
+use ozone_tests::shell::run;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, content};
 
@@ -178,7 +179,7 @@ fn last_modified_is_the_time_at_which_the_content_came_under_its_key() {
         cluster.sh(&format!("snapshot restore s3v/{bucket} before"));
         for (key, expected) in [
             ("new/copied", 200),
-            ("dir/sub/file", 200),
+            ("dir/sub/file", 304),
             ("new/untouched", 304),
             (".snapshot/before/moved", 304),
         ] {
@@ -200,6 +201,9 @@ fn lifecycle_rules_count_from_the_arrival_of_a_file_or_its_directory() {
     };
     let exists = |path: &str| s3.call("HEAD", path, b"").status == 200;
     for bucket in BUCKETS {
+        s3.call("PUT", &format!("/{bucket}/new/restored"), b"old");
+        cluster.sh(&format!("snapshot create s3v/{bucket} before"));
+        s3.call("DELETE", &format!("/{bucket}/new/restored"), b"");
         prepare(&s3, bucket);
     }
     expire("obs", "new/untouched");
@@ -216,6 +220,10 @@ fn lifecycle_rules_count_from_the_arrival_of_a_file_or_its_directory() {
                 .iter()
                 .map(|key| format!("/{bucket}/{key}")),
         );
+        cluster.sh(&format!(
+            "snapshot restore s3v/{bucket} before new/restored"
+        ));
+        left.push(format!("/{bucket}/new/restored"));
         expire(bucket, "new/");
     }
     wait_for(TIMEOUT, || {
@@ -229,4 +237,172 @@ fn lifecycle_rules_count_from_the_arrival_of_a_file_or_its_directory() {
         });
         left.is_empty().then_some(()).ok_or(format!("{left:?}"))
     });
+}
+
+/// Returns the dates of a key in HEAD and in a listing.
+fn dates(s3: &S3, bucket: &str, key: &str) -> [String; 2] {
+    let page = s3.call_with_query("GET", (&format!("/{bucket}"), &[("prefix", key)]), b"");
+    [
+        last_modified(s3, &format!("/{bucket}/{key}")),
+        page.element("LastModified").to_owned(),
+    ]
+}
+
+#[test]
+fn a_clone_keeps_all_dates_and_a_restore_those_of_keys_without_other_content_since() {
+    // Each directory has the file `log/0`, and is deleted after its script.
+    const CASES: [(&str, &str, bool); 8] = [
+        ("deleted", "chmod 600 $d/log/0; echo x >$d/log/1", true),
+        ("purged", "", true),
+        ("moved", "mv $d elsewhere", true),
+        ("edited", "echo x >>$d/log/0; sync $d/log/0", false),
+        ("replaced", "mv older $d/log/0", false),
+        (
+            "recreated",
+            "rm -r $d; mkdir -p $d/log; echo x >$d/log/0; sync $d/log/0",
+            false,
+        ),
+        (
+            "later",
+            "rm $d/log/0; mkdir .snapshot/next; echo x >$d/log/0; sync $d/log/0",
+            false,
+        ),
+        (
+            "visited",
+            "rm -r $d; mv guest $d; sync $d; mv $d guest",
+            false,
+        ),
+    ];
+    let (cluster, s3) = start(&[]);
+    cluster.sh("bucket create --layout obs --versioning s3v/versions");
+    let buckets = ["fso", "obs", "versions"];
+    let keys = CASES.map(|it| format!("{}/log/0", it.0));
+    let all_dates = |bucket: &str| keys.each_ref().map(|key| dates(&s3, bucket, key));
+    let before = buckets.map(|bucket| {
+        for key in keys
+            .iter()
+            .map(String::as_str)
+            .chain(["older", "guest/log/0"])
+        {
+            s3.call("PUT", &format!("/{bucket}/{key}"), b"");
+        }
+        cluster.sh(&format!("snapshot create s3v/{bucket} good"));
+        all_dates(bucket)
+    });
+    past_second(&s3);
+    for (bucket, before) in buckets.into_iter().zip(before) {
+        let root = cluster.mountpoint().join("s3v").join(bucket);
+        if bucket == "fso" {
+            let mut command = std::process::Command::new(ozone_tests::cluster::binary());
+            command.args(["fs", "-rm", "-r", "-skipTrash", "/s3v/fso/purged"]);
+            command.env("OZONE_CONF_DIR", cluster.dir().join("conf"));
+            assert!(command.status().unwrap().success());
+        }
+        for (dir, script, _) in CASES {
+            run(
+                &root,
+                "sh",
+                &["-ec", &format!("d={dir}\n{script}\nrm -rf $d")],
+            );
+        }
+        cluster.sh(&format!(
+            "bucket clone s3v/{bucket} good s3v/{bucket}-clone"
+        ));
+        assert_eq!(all_dates(&format!("{bucket}-clone")), before, "{bucket}");
+        cluster.sh(&format!("snapshot restore s3v/{bucket} good"));
+        for ((old, new), (dir, _, keeps)) in before.iter().zip(all_dates(bucket)).zip(CASES) {
+            assert_eq!(
+                [0, 1].map(|at| old[at] == new[at]),
+                [keeps; 2],
+                "{bucket}/{dir}"
+            );
+        }
+        run(&root, "sh", &["-ec", "echo x >>deleted/log/0"]);
+        assert_ne!(dates(&s3, bucket, &keys[0]), before[0], "{bucket}");
+    }
+}
+
+#[test]
+fn a_file_from_a_mount_has_the_content_type_of_its_extension() {
+    let (cluster, s3) = start(&[]);
+    for bucket in BUCKETS {
+        for name in ["appended", "overwritten", "edited"] {
+            let key = format!("/{bucket}/{name}.html");
+            s3.call_with_headers(
+                ("PUT", &key, &[]),
+                &[("content-type", "text/x-own")],
+                b"old",
+            );
+        }
+        s3.call("PUT", &format!("/{bucket}/uploaded.html"), b"old");
+        let script = "echo new | tee -a new.html appended.html STYLE.CSS html
+            cp new.html overwritten.html; sed -i s/old/new/ edited.html";
+        run(
+            &cluster.mountpoint().join("s3v").join(bucket),
+            "sh",
+            &["-ec", script],
+        );
+        for (key, expected) in [
+            ("new.html", "text/html"),
+            ("overwritten.html", "text/html"),
+            ("edited.html", "text/html"),
+            ("STYLE.CSS", "text/css"),
+            ("appended.html", "text/x-own"),
+            ("uploaded.html", "binary/octet-stream"),
+            ("html", "binary/octet-stream"),
+        ] {
+            for query in [&[][..], &[("versionId", "null")]] {
+                let reply = s3.call_with_query("GET", (&format!("/{bucket}/{key}"), query), b"");
+                assert_eq!(
+                    reply.header("content-type"),
+                    Some(expected),
+                    "{bucket}/{key}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_mount_shows_the_time_in_the_metadata_of_an_upload_but_not_its_owner_or_mode() {
+    let (cluster, s3) = start(&[]);
+    let sent = [
+        ("x-amz-meta-mtime", "1557446400.25"),
+        ("x-amz-meta-uid", "1234"),
+        ("x-amz-meta-mode", "104777"),
+    ];
+    for bucket in BUCKETS {
+        let key = format!("/{bucket}/key");
+        let stat = || {
+            let found = cluster
+                .mountpoint()
+                .join(format!("s3v{key}"))
+                .metadata()
+                .unwrap();
+            (
+                (found.mtime(), found.mtime_nsec()),
+                (found.uid(), found.mode()),
+            )
+        };
+        s3.call("PUT", &key, b"");
+        let (_, rights) = stat();
+        for size in [0, 10, 9 << 20] {
+            s3.call("DELETE", &key, b"");
+            s3.call_with_headers(("PUT", &key, &[]), &sent, &content::bytes(1, size));
+            assert_eq!(
+                stat(),
+                ((1_557_446_400, 250_000_000), rights),
+                "{key}: {size}"
+            );
+            assert!(!last_modified(&s3, &key).contains("2019"));
+        }
+        // As `rclone touch` does.
+        let touch = [
+            ("x-amz-copy-source", key.as_str()),
+            ("x-amz-metadata-directive", "REPLACE"),
+            ("x-amz-meta-mtime", "7"),
+        ];
+        s3.call_with_headers(("PUT", &key, &[]), &touch, b"");
+        assert_eq!(stat().0, (7, 0), "{key}");
+    }
 }

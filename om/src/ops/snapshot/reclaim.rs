@@ -15,6 +15,7 @@ use crate::ops::operation::{Operation, RowBound, SnapshotStep, Space, Visitor, W
 use crate::state::apply::Apply;
 use crate::state::content::{block_refs, block_usage};
 use crate::state::snapshots::change_log;
+use crate::state::snapshots::departures;
 use crate::state::snapshots::span::SnapshotSpan;
 use crate::tables;
 
@@ -64,6 +65,7 @@ pub fn apply(
     if freed == limit
         || block_usage::unpin(apply, bucket, index, limit)? == limit
         || change_log::fold(apply, &span, limit)? == limit
+        || departures::forget(apply, &span, limit)? == limit
     {
         return Ok(ReclaimSnapshotResponse { done: false });
     }

@@ -55,7 +55,7 @@ fn describe(args: &KeyArgs, with_locations: bool, rows: &impl Rows) -> Result<Ke
     }
     let is_versioned = row.object_version.is_some() || versions::setting(rows, &root)?.is_some();
     let version_id = is_versioned.then(|| row.version_id().to_string());
-    let ancestors_ms = arrival::of_ancestors(rows, &root, names.key)?;
+    let ancestors_ms = arrival::date_of_ancestors(rows, &root, names.key)?;
     Ok(KeyInfo {
         version_id,
         arrival_time: Some(arrival::of_key(&row, ancestors_ms)),

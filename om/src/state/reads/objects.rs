@@ -99,7 +99,7 @@ pub struct PageBuilder<'a> {
     count: usize,
     /// Approximate encoded size of the page.
     bytes: usize,
-    /// For each directory that the walk has entered, the latest arrival among it and its ancestors.
+    /// For each directory that the walk has entered, the latest date among it and its ancestors.
     arrivals: Vec<u64>,
 }
 
@@ -178,7 +178,10 @@ impl PageBuilder<'_> {
                 continue;
             };
             let (time_ms, object_id) = (row.version_time_ms(), row.object_id);
-            listed.modification_time = Some(time_ms);
+            // Clients order the versions of a key by this time.
+            if row.object_version.is_some() || row.kept_date_ms == 0 {
+                listed.modification_time = Some(time_ms);
+            }
             listed.version_id = Some(row.version_id().to_string());
             listed.is_latest = Some(is_latest);
             listed.is_delete_marker = Some(row.is_delete_marker());
@@ -242,7 +245,8 @@ impl PageBuilder<'_> {
             return Ok(Flow::Stop);
         }
         cursor.descend(row.id(), &self.from);
-        self.arrivals.push(self.ancestors_ms().max(row.arrival_ms));
+        self.arrivals
+            .push(self.ancestors_ms().max(arrival::date(&row)));
         *if_empty = (inside && !explicit).then_some(row);
         Ok(Flow::Continue)
     }

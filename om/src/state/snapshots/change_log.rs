@@ -11,8 +11,10 @@ use ozone_tables::{ChangeLogEntry, ChangeLogKey, InodeKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;
+use crate::state::snapshots::departures;
 use crate::state::snapshots::span::SnapshotSpan;
 use crate::state::{namespace, snapshots};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -65,13 +67,16 @@ impl Changed {
         let Some(name) = &self.name else {
             return tables::INODE.contains(rows, &self.inode);
         };
-        let dir = DirRef {
+        Ok(namespace::child(rows, &self.dir(), name)?.is_some())
+    }
+
+    fn dir(&self) -> DirRef {
+        DirRef {
             volume_id: self.inode.volume.0,
             bucket_id: self.inode.bucket.0,
             parent_id: self.inode.object.0,
             snapshot: 0,
-        };
-        Ok(namespace::child(rows, &dir, name)?.is_some())
+        }
     }
 }
 
@@ -104,7 +109,13 @@ fn merge(
     changed: &Changed,
     key: &ChangeLogKey,
 ) -> Result<()> {
-    match tables::CHANGE_LOG.get(apply, key)? {
+    let logged = tables::CHANGE_LOG.get(apply, key)?;
+    if let Some(name) = &changed.name
+        && apply.command.layout.has(Feature::KeptDates)
+    {
+        departures::record(apply, before, (&changed.dir(), name), logged == Some(true))?;
+    }
+    match logged {
         Some(is_new) if is_new && !changed.exists(apply)? => {
             apply.delete(tables::CHANGE_LOG, key);
             if let Some(directory) = changed.directory(apply)? {

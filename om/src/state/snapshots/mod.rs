@@ -6,6 +6,7 @@
 
 pub mod change_log;
 pub mod changes;
+pub(crate) mod departures;
 pub mod diff;
 pub mod freed_space;
 pub(crate) mod holds;

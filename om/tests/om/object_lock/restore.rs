@@ -51,6 +51,7 @@ impl Vault {
                         holders: None,
                     }),
                     action,
+                    kept_date_ms: 0,
                 }],
                 ..Default::default()
             })

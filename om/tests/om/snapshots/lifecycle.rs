@@ -46,9 +46,11 @@ fn snapshots_preserve_their_trees_and_retain_exactly_their_blocks() {
             model.om.rows(tables::SNAPSHOT_BLOCK),
             model.om.rows(tables::SNAPSHOT_DELETED),
             model.om.rows(tables::CHANGE_LOG),
+            model.om.keys(tables::DEPARTURE).len(),
+            model.om.keys(tables::DEPARTURE_ORDER).len(),
             model.om.rows(tables::LINK),
         ];
-        assert_eq!(left, [0; 5], "seed {seed}");
+        assert_eq!(left, [0; 7], "seed {seed}");
         let checkpoints = dir.path().join("om.db/snapshots");
         let kept = std::fs::read_dir(checkpoints).map_or(0, Iterator::count);
         assert_eq!(kept, 0, "checkpoints of deleted snapshots");

@@ -20,7 +20,8 @@ use crate::state::content::file_map::{self, Change};
 use crate::state::content::{fencing, packing_queue};
 use crate::state::namespace::unlink::{self, NEVER_LINKED};
 use crate::state::namespace::{self, ROW_VERSION, Slot, StoredInode, versions};
-use crate::state::{object_lock, usage};
+use crate::state::snapshots::departures;
+use crate::state::{arrival, object_lock, usage};
 use crate::tables;
 
 pub(super) fn apply_all(
@@ -42,14 +43,10 @@ pub(super) fn apply_all(
             step,
         };
         match &step.action {
-            None => entry.remove(apply)?,
             Some(Action::Copy(copy)) if files.accepts(copy) => {
-                files.add(apply, &dir, &step.name, copy)?
+                files.add(apply, &dir, step, copy)?
             }
-            Some(Action::Copy(copy)) => entry.copy(apply, copy)?,
-            Some(Action::Link(object)) => entry.link(apply, *object)?,
-            Some(Action::Fetch(object)) => entry.fetch(apply, *object)?,
-            Some(Action::Attributes(row)) => entry.set_attributes(apply, row)?,
+            _ => entry.change(apply)?,
         }
     }
     files.finish(apply)
@@ -84,6 +81,29 @@ struct Entry<'a> {
 }
 
 impl Entry<'_> {
+    fn change(&self, apply: &mut Apply<'_>) -> Result<()> {
+        let (dir, name) = (&self.dir, &self.step.name[..]);
+        let date_ms = arrival::kept(apply, self.step.kept_date_ms);
+        // Other content may have come and gone since the plan.
+        let keeps_date = date_ms != 0 && departures::admits(apply, (dir, name), date_ms)?;
+        match &self.step.action {
+            None => self.remove(apply)?,
+            Some(Action::Copy(copy)) => self.copy(apply, copy)?,
+            Some(Action::Link(object)) => self.link(apply, *object)?,
+            Some(Action::Fetch(object)) => self.fetch(apply, *object)?,
+            Some(Action::Attributes(row)) => self.set_attributes(apply, row)?,
+        }
+        if keeps_date
+            && let Some(StoredInode { slot, mut row }) = namespace::child(apply, dir, name)?
+            // A file that moves back may have been edited since the plan.
+            && (namespace::is_dir(&row) || row.data_version < self.job.id)
+        {
+            row.kept_date_ms = date_ms;
+            apply.store(&slot, &row)?;
+        }
+        Ok(())
+    }
+
     fn reference(&self, object_id: u64) -> InodeRef {
         InodeRef {
             dir: Some(self.dir),

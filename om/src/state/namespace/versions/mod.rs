@@ -20,6 +20,9 @@ use crate::state::usage;
 use crate::store::rows::Rows;
 use crate::tables;
 
+/// For so long, in ms, a rename by its creator takes a new file out of the history of its first key.
+const TEMPORARY_MS: u64 = 60_000;
+
 /// Returns the versioning of the bucket of `dir`, or `None` if it was never set.
 pub fn setting(rows: &impl Rows, dir: &DirRef) -> Result<Option<Versioning>> {
     if !dir.is_object_store() {
@@ -152,17 +155,11 @@ pub fn supersede(
     Ok(())
 }
 
-/// Deletes `name` in a bucket with versioning, and returns the new delete marker.
-pub fn add_marker(
-    apply: &mut Apply<'_>,
-    root: &DirRef,
-    name: &[u8],
-    current: Option<StoredInode>,
-    holders: Option<&OpenHolders>,
-) -> Result<InodeRow> {
+/// Returns the inode of a delete marker, which has no version yet.
+pub(crate) fn new_marker(apply: &mut Apply<'_>) -> Result<InodeRow> {
     let object_id = apply.next_id()?;
     let caller = &apply.command.caller;
-    let mut marker = InodeRow {
+    Ok(InodeRow {
         version: ROW_VERSION,
         object_id,
         kind: InodeKind::File.into(),
@@ -174,7 +171,18 @@ pub fn add_marker(
         owner: caller.user.clone(),
         mtime_ns: apply.time_ns,
         ..Default::default()
-    };
+    })
+}
+
+/// Deletes `name` in a bucket with versioning, and returns the new delete marker.
+pub fn add_marker(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    name: &[u8],
+    current: Option<StoredInode>,
+    holders: Option<&OpenHolders>,
+) -> Result<InodeRow> {
+    let mut marker = new_marker(apply)?;
     supersede(apply, (root, name), current, &mut marker, holders)?;
     marker
         .object_version
@@ -217,6 +225,34 @@ pub fn remove(
         apply.touch_directory(root, 0)?;
     }
     Ok(Some(removed))
+}
+
+/// Takes the current version `row` out of the history of `name`, if the calling mount has just created it and it has no lock.
+/// Programs write a file under a temporary name, and rename it. After `true`, the caller must give `row` another key.
+pub(crate) fn withdraw_temporary(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    name: &[u8],
+    row: &mut InodeRow,
+) -> Result<bool> {
+    let (now, session) = (apply.command.now(), apply.command.session);
+    let is_temporary = row.object_version.as_ref().is_some_and(|it| {
+        session != 0 && it.creator == session && now.wall_ms.abs_diff(it.time_ms) < TEMPORARY_MS
+    });
+    if !is_temporary
+        || row.object_lock().is_active(now)
+        // The marker that has hidden an older version may be gone.
+        || newest_before(apply, root, name, row.version_time_ms())?
+            .is_some_and(|older| !older.is_delete_marker())
+    {
+        return Ok(false);
+    }
+    let key = flat::bucket_key(&*apply, root)?.object(name);
+    apply.delete(tables::KEY, &key);
+    apply.name_changed(root, name);
+    apply.account(root, -(usage::of_name(false) + row.content_usage()));
+    (row.origin_id, row.object_version, row.lock) = (0, None, None);
+    Ok(true)
 }
 
 /// Gives the place of the noncurrent version `found` to its `copy`, and makes `found` an orphan.

@@ -12,6 +12,7 @@ use super::super::attributes;
 use super::{Planner, scope};
 use crate::error::{Result, unless_refused};
 use crate::ops::copy::page;
+use crate::state::content::extents::inline_length;
 use crate::state::namespace::{self, Slot, StoredInode, locations};
 use crate::state::snapshots::changes::tree::Tree;
 use crate::state::usage::boundaries::Boundary;
@@ -39,6 +40,7 @@ impl Planner<'_> {
             ..Default::default()
         };
         self.push(entry, current, Some(Action::Copy(copy)));
+        self.keep_date(entry, wanted)?;
         self.report(current.map_or(Kind::Create, |_| Kind::Modify), entry)?;
         Ok(id)
     }
@@ -71,6 +73,7 @@ impl Planner<'_> {
         }
         if let Some(linked) = self.linked_inode(entry, wanted)? {
             self.push(entry, current, Some(Action::Link(linked)));
+            self.keep_date(entry, wanted)?;
             self.set_attributes(entry, wanted, linked);
             self.record_copy(wanted, linked);
             return self.report(kind, entry);
@@ -106,6 +109,7 @@ impl Planner<'_> {
             return Ok(());
         }
         self.push(entry, current, Some(Action::Copy(copy)));
+        self.keep_date(entry, wanted)?;
         self.record_copy(wanted, object_id);
         self.report(kind, entry)
     }
@@ -122,7 +126,7 @@ impl Planner<'_> {
             FileId::of(&self.job.source_root(), wanted),
             (offset, u64::MAX),
         );
-        let is_inline = |it| page::inline_length(it) > 0;
+        let is_inline = |it| inline_length(it) > 0;
         if !self.job.is_in_place()
             && (wanted.extents_in_table || wanted.extents.iter().any(is_inline))
         {

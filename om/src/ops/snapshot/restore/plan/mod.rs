@@ -12,7 +12,7 @@ mod walk;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{BucketRow, DirRef, Moment};
+use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, Moment};
 use ozone_proto::restore::restore_change::Kind;
 use ozone_proto::restore::restore_step::Action;
 use ozone_proto::restore::{
@@ -23,9 +23,10 @@ use prost::Message;
 
 use super::job::RESERVED_IDS;
 use crate::error::{Result, refuse};
+use crate::state::arrival;
 use crate::state::namespace::{self, StoredInode};
-use crate::state::snapshots;
 use crate::state::snapshots::changes::tree::Tree;
+use crate::state::snapshots::{self, departures};
 use crate::store::checkpoints::Checkpoints;
 use crate::store::rows::Rows;
 
@@ -245,9 +246,39 @@ impl<'a> Planner<'a> {
             name: entry.name.clone(),
             replaced,
             action,
+            kept_date_ms: 0,
         };
         self.effects.bytes += step.encoded_len();
         self.steps.push(step);
+    }
+
+    /// Lets the entry that the last step adds keep the date of `wanted`, unless its key may have had other content.
+    fn keep_date(&mut self, entry: &RestoreEntry, wanted: &InodeRow) -> Result<()> {
+        if let Some(start) = self.start {
+            let (home, target) = (self.live_dir(entry.source), self.live_dir(entry.target));
+            // Before the job, another directory of this path may have had the name without leaving a departure.
+            let is_foreign = entry.source != entry.target
+                && namespace::directory_location(
+                    &start,
+                    target.volume(),
+                    target.bucket(),
+                    target.parent(),
+                )?
+                .is_some();
+            // The names of a hard-linked file share one date.
+            let has_links = wanted.nlink > 1 && !namespace::is_dir(wanted);
+            if is_foreign
+                || has_links
+                || self.current(entry)?.is_some()
+                || !departures::is_last(&self.live, (&home, &entry.name), wanted)?
+            {
+                return Ok(());
+            }
+        }
+        if let Some(step) = self.steps.last_mut() {
+            step.kept_date_ms = arrival::date_to_keep(wanted);
+        }
+        Ok(())
     }
 
     fn path_of(&mut self, entry: &RestoreEntry) -> Result<Vec<u8>> {

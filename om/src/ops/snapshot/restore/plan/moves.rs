@@ -133,6 +133,7 @@ impl Planner<'_> {
             Some(current) if self.protection(&current)?.is_some() => Ok(None),
             _ if self.movable(id)?.is_some() => {
                 self.push(entry, None, Some(Action::Fetch(id)));
+                self.keep_date(entry, &wanted.row)?;
                 self.report(Kind::Move, entry)?;
                 Ok(Some(id))
             }
