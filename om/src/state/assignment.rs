@@ -103,12 +103,29 @@ fn last_change(rows: &impl Rows, root: &DirRef) -> Result<RedundancyChange> {
         .unwrap_or_default())
 }
 
-fn lacks(row: &InodeRow, change: &RedundancyChange) -> bool {
-    namespace::kind(row) == InodeKind::File
+fn lacks(
+    rows: &impl Rows,
+    root: &DirRef,
+    row: &InodeRow,
+    change: &RedundancyChange,
+) -> Result<bool> {
+    Ok(namespace::kind(row) == InodeKind::File
         && !row.is_delete_marker()
         && row.object_id < change.next_id
         && redundancy::named(row.replication) != redundancy::named(change.to)
-        && !object_lock::forbids_redundancy(row, change.to)
+        && !is_forbidden(rows, root, row, change.to)?)
+}
+
+/// Whether a lock forbids this redundancy: that of the file, or that of a version that reads its blocks.
+fn is_forbidden(
+    rows: &impl Rows,
+    root: &DirRef,
+    row: &InodeRow,
+    to: Option<Replication>,
+) -> Result<bool> {
+    let forbids = |row: &InodeRow| object_lock::forbids_redundancy(row, to);
+    let borrowers = || file_map::loans::borrowing_rows(rows, FileId::of(root, row));
+    Ok(forbids(row) || (row.extents_in_table && borrowers()?.iter().any(forbids)))
 }
 
 /// Reports each file that lacks the bucket's last change, and `None` for every other row. An error ends the scan. Returns
@@ -124,7 +141,7 @@ pub fn scan(
         return Ok(Some(change.index));
     }
     let mut visit = |dir: DirRef, name: &[u8], row: &InodeRow| {
-        let file = lacks(row, &change).then(|| InodeRef {
+        let file = lacks(rows, root, row, &change)?.then(|| InodeRef {
             dir: Some(dir),
             name: name.to_vec().into(),
             object_id: row.object_id,
@@ -171,7 +188,7 @@ pub(crate) fn advance(apply: &mut Apply<'_>, step: &AssignmentStep) -> Result<us
         }
         taken += 1;
         let found = match namespace::find(apply, file) {
-            Ok(found) if lacks(&found.row, &change) => found,
+            Ok(found) if lacks(apply, &root, &found.row, &change)? => found,
             Err(fault) if !fault.is_refusal() => return Err(fault),
             _ => continue,
         };
@@ -250,7 +267,7 @@ fn queue_blocks(
     limit: usize,
 ) -> Result<usize> {
     let file = FileId::of(&cursor.root.unwrap_or_default(), row);
-    let (page, more) = file_map::read(apply, file, row, cursor.offset, u64::MAX, limit)?;
+    let (page, more) = file_map::read_own(apply, file, row, cursor.offset, u64::MAX, limit)?;
     let blocks = page
         .iter()
         .filter_map(extents::in_block)

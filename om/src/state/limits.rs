@@ -20,6 +20,8 @@ pub const MAX_XATTRS: usize = 1024;
 /// Maximum number of extent rows that one command scans for the ranges that it replaces: 256 GiB of fragmented files.
 /// Truncations and plain holes stay below it ([`crate::ops::inode::incremental_truncate`]).
 pub const MAX_SCANNED_ROWS: usize = 1 << 16;
+/// Extents and ancestor directories read, after which a batch ends. A small part can rewrite a large row of extents.
+pub(crate) const MAX_ITEMS_READ: usize = 100_000;
 /// Highest number of a part.
 pub(crate) const MAX_PARTS: u32 = 10_000;
 /// Maximum bytes of a key's metadata, and separately of its tags.

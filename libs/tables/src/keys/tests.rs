@@ -81,6 +81,7 @@ fn binary_keys_keep_their_bytes() {
         with(&[20], b"\xfen\0\xff\xff\xff\xff\xff\xff\xff\xfe"),
     );
     pin(NullVersionKey::of(B, b"n"), with(&[20], b"\xffn"));
+    pin(LoanKey::of(F), with(&[20], b"\xfd\0\0\0\0\0\0\0\x1e"));
     pin(F.segment(7), numbers(&[20, 30, 7]));
     pin(InlineKey::new(F, 7), numbers(&[20, 30, 7]));
     pin(PackingDueKey::new(7, F), numbers(&[0, 7, 20, 30]));

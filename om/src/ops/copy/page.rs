@@ -16,8 +16,6 @@ use crate::store::rows::Rows;
 
 /// Maximum number of extents of a copy that must take a single command.
 pub(crate) const MAX_EXTENTS: usize = 50_000;
-/// Maximum inline bytes of such a copy. Packing soon moves a file's inline data to blocks.
-const MAX_INLINE: usize = 64 << 20;
 /// Maximum number of extents in a page. The page of a snapshot travels in the log.
 pub(super) const PAGE_EXTENTS: usize = 4096;
 /// A page ends with the extent that brings its inline data to this many bytes.
@@ -35,7 +33,7 @@ pub(crate) fn read(
     let (count, mut inline) = (found.len(), 0);
     found.retain(|extent| {
         let has_room = inline < PAGE_INLINE;
-        inline += inline_length(extent);
+        inline += extents::inline_length(extent);
         has_room
     });
     let last = found.last().filter(|_| more || found.len() < count);
@@ -93,14 +91,7 @@ pub(crate) fn share_all(
         let message = format!("cannot copy a key with more than {MAX_EXTENTS} extents");
         return Err(refuse::invalid(message));
     }
-    let inline: u64 = found.iter().map(inline_length).sum();
-    let total = &apply.command.copied_bytes;
-    total.update(|bytes| bytes.saturating_add(inline as usize));
-    if total.get() > MAX_INLINE {
-        return Err(refuse::invalid(format!(
-            "cannot copy over {MAX_INLINE} bytes of inline data: store the data in blocks, or retry after packing"
-        )));
-    }
+    file_map::inline::count_copied(apply, &found)?;
     load_inline(apply, file, &mut found)?;
     shift(&mut found, from, at);
     store_copied_extents(apply, target, &found)
@@ -141,14 +132,6 @@ pub(crate) fn check_file(source: &InodeRow) -> Result<()> {
         return Err(OmError::refused(Status::NotAFile, message));
     }
     Ok(())
-}
-
-/// Returns the bytes of the extent that the OM stores itself.
-pub(crate) fn inline_length(extent: &Extent) -> u64 {
-    match extent.source {
-        Some(Source::Inline(_)) => extent.stored_length(),
-        _ => 0,
-    }
 }
 
 fn load_inline(rows: &impl Rows, file: FileId, map: &mut [Extent]) -> Result<()> {

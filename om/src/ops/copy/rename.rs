@@ -1,11 +1,12 @@
-//! A rename in a bucket with versioning: a copy and a delete marker, in one command. Both keys keep their history.
+//! A rename in a bucket with versioning: a copy and a delete marker, in one command. Both keys keep their history,
+//! except for a temporary name.
 
 use ozone_proto::namespace::{DirRef, InodeRow, OpenHolders, RenameRequest, RenameResponse};
 
 use crate::error::{Result, refuse};
 use crate::ops::draft;
 use crate::state::apply::{Apply, without_location};
-use crate::state::namespace::{StoredInode, unlink};
+use crate::state::namespace::{StoredInode, unlink, versions};
 
 /// The reply has the object id of the target. Fails with `CROSS_DEVICE` if the caller has to copy the data.
 pub(crate) fn apply(
@@ -46,12 +47,14 @@ fn move_inode(
     mut row: InodeRow,
     apply: &mut Apply<'_>,
 ) -> Result<u64> {
-    let copy = draft::leave_copy(apply, root, &request.from_name, &mut row)?;
-    let unseen = OpenHolders {
-        object_id: copy.row.object_id,
-        sessions: Vec::new(),
-    };
-    unlink::drop_name(apply, root, &request.from_name, copy, Some(&unseen))?;
+    if !versions::withdraw_temporary(apply, root, &request.from_name, &mut row)? {
+        let copy = draft::leave_copy(apply, root, &request.from_name, &mut row)?;
+        let unseen = OpenHolders {
+            object_id: copy.row.object_id,
+            sessions: Vec::new(),
+        };
+        unlink::drop_name(apply, root, &request.from_name, copy, Some(&unseen))?;
+    }
     (row.has_moved, row.ctime_ns) = (true, apply.time_ns);
     draft::install(
         apply,

@@ -399,10 +399,18 @@ pub(crate) async fn limit_bucket(
     let names = (volume.to_owned(), bucket.to_owned());
     let leader = ctx.leader;
     let row = leader.read(move |rows| namespace::bucket(rows, &names.0, &names.1));
-    let root = namespace::bucket_root(&row.await?);
+    let row = row.await?;
+    let root = namespace::bucket_root(&row);
     ctx.pause_reservations(root.bucket_id);
     if adds_limit {
+        // A mount cannot tell whether a quota has room for the marker or the version that a buffered change leaves.
+        let (volume, bucket) = row
+            .versioning
+            .map(|_| (row.volume, row.name))
+            .unwrap_or_default();
         let request = LimitBucketRequest {
+            volume,
+            bucket,
             root: Some(root),
             mode: mode.into(),
         };
@@ -431,7 +439,11 @@ impl Operation for LimitBucketRequest {
         Access::Internal
     }
 
-    fn targets(&self, _visit: Visitor<'_>) {}
+    fn targets(&self, visit: Visitor<'_>) {
+        if !self.bucket.is_empty() {
+            visit(Target::Bucket(&self.volume, &self.bucket));
+        }
+    }
 
     fn row_bound(&self) -> RowBound {
         RowBound::Few

@@ -6,9 +6,9 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use ozone_model::prefixes::listed_by;
-use ozone_model::{PosixAcl, acl};
+use ozone_model::{BucketQuota, PosixAcl, acl};
 use ozone_proto::namespace::{
-    DelegateDirectoryRequest, DelegateDirectoryResponse, DirRef, Inode, ReadDirRequest,
+    DelegateDirectoryRequest, DelegateDirectoryResponse, DirRef, Inode, QuotaMode, ReadDirRequest,
     ReadDirResponse,
 };
 use ozone_tables::ChildKey;
@@ -25,6 +25,7 @@ use crate::state::namespace;
 use crate::state::object_lock;
 use crate::state::reads::listing;
 use crate::state::target::Target;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -159,9 +160,10 @@ async fn may_buffer(page: &ReadDirRequest, ctx: &Serve<'_>) -> Result<bool> {
         page.clone(),
         page.dir.unwrap_or_default(),
     );
+    let layout = ctx.leader.common_layout();
     let allowed = ctx.leader.read_cached(move |rows| {
         listing::listed_directory(&page, rows)?;
-        if dir.is_object_store() && !is_predictable(rows, &dir)? {
+        if dir.is_object_store() && !is_predictable(rows, &dir, layout)? {
             return Ok(false);
         }
         namespace::check_reachable(rows, &dir, &mut HashSet::new())?;
@@ -180,13 +182,15 @@ async fn may_buffer(page: &ReadDirRequest, ctx: &Serve<'_>) -> Result<bool> {
 
 /// Whether a mount can tell the outcome of its changes in an object store. Versions take quota, and keys inherit their ACLs
 /// from the bucket or a prefix instead of their directory.
-fn is_predictable(rows: &impl Rows, root: &DirRef) -> Result<bool> {
+fn is_predictable(rows: &impl Rows, root: &DirRef, layout: LayoutVersion) -> Result<bool> {
     let bucket = namespace::bucket_by_id(rows, root.volume(), root.bucket())?.unwrap_or_default();
     let has_prefixes = !crate::access::rules::of(rows, &bucket)?.prefixes.is_empty();
+    let knows_versions = bucket.versioning.is_none()
+        || (bucket.quota_mode() == QuotaMode::Unlimited && layout.has(Feature::TemporaryVersions));
     let top = bucket.inode.unwrap_or_default();
     let has_defaults =
         top.acl(acl::DEFAULT).is_some() || top.acls.iter().any(|entry| entry.is_default);
-    Ok(bucket.versioning.is_none() && !has_prefixes && !has_defaults)
+    Ok(knows_versions && !has_prefixes && !has_defaults)
 }
 
 /// Returns the files whose only name is in the directory, or `None` if it has more than `limit` files.

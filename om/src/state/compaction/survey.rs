@@ -285,10 +285,11 @@ fn read_snapshot(
     for (file, references) in referrers {
         let mut unseen: BTreeSet<BlockId> = references.keys().copied().collect();
         let found = locations::find_file_in(&checkpoint, VolumeId(snapshot.volume_id), file)?;
-        if let Some(found) = &found {
+        let found = file_map::loans::row_in_use(&checkpoint, file, found)?;
+        if let Some(row) = &found {
             visit_extents(
                 &checkpoint,
-                (file, &found.row),
+                (file, row),
                 &references,
                 |block, range, extent| {
                     unseen.remove(&block);
@@ -299,7 +300,7 @@ fn read_snapshot(
                     if finding.trimmed.overlaps(&range) {
                         finding.is_in_doubt = true;
                     } else {
-                        finding.snapshots.add_row(&finding.row, file, &found.row);
+                        finding.snapshots.add_row(&finding.row, file, row);
                         finding.snapshots.add_extent(file, extent);
                     }
                     finding.needed.insert(range);
@@ -330,7 +331,7 @@ pub(crate) fn visit_extents(
     for span in spans.iter() {
         let mut next = Some(span.start);
         while let Some(from) = next {
-            let (page, more) = file_map::read(rows, file, row, from, span.end, PAGE)?;
+            let (page, more) = file_map::read_own(rows, file, row, from, span.end, PAGE)?;
             for extent in &page {
                 if let Some((block, range)) = extents::in_block(extent)
                     && references.contains_key(&block)

@@ -30,6 +30,14 @@ pub(crate) fn counted_bytes(extent: &Extent) -> u64 {
     span.end - span.start
 }
 
+/// Returns the bytes of the extent that the OM stores itself.
+pub(crate) fn inline_length(extent: &Extent) -> u64 {
+    match extent.source {
+        Some(Source::Inline(_)) => extent.stored_length(),
+        _ => 0,
+    }
+}
+
 /// Counts the pairs of neighbours that a copy into one block would merge: plain ones, and those under one named key.
 pub(crate) fn seams(map: &[Extent]) -> usize {
     let can_merge = |a: &Extent, b: &Extent| match (a.secret(), b.secret()) {

@@ -9,7 +9,7 @@ use ozone_model::Redundancy;
 use ozone_proto::namespace::{Amount, BucketRow, DirRef, Extent, InodeRow, Usage};
 use ozone_tables::{BucketKey, Counter, FileId, VersionCreditKey};
 
-use crate::error::Result;
+use crate::error::{Result, unless_refused};
 use crate::state::apply::Apply;
 use crate::state::content::{extents, file_map};
 use crate::state::namespace::{self, versions};
@@ -131,7 +131,9 @@ fn shared_space(apply: &Apply<'_>, root: &DirRef, a: &InodeRow, b: &InodeRow) ->
         return Ok(0);
     }
     let map = |row: &InodeRow| {
-        file_map::read(apply, FileId::of(root, row), row, 0, u64::MAX, MAX_EXTENTS)
+        let found = file_map::read(apply, FileId::of(root, row), row, 0, u64::MAX, MAX_EXTENTS);
+        // A trial can miss a lender.
+        unless_refused(found).map(Option::unwrap_or_default)
     };
     let (first, second) = (map(a)?.0, map(b)?.0);
     apply.command.count_items_read(first.len() + second.len());

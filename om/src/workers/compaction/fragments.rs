@@ -122,7 +122,7 @@ impl Batch {
         } else {
             fragmented_files::QUIET_SEAMS
         };
-        let (page, more) = file_map::read(
+        let (page, more) = file_map::read_own(
             rows,
             file,
             &found.row,

@@ -203,7 +203,7 @@ impl BlockContent {
         };
         let mut from = queued.from;
         loop {
-            let (page, more) = file_map::read(rows, id, row, from, queued.to, PAGE)?;
+            let (page, more) = file_map::read_own(rows, id, row, from, queued.to, PAGE)?;
             for extent in &page {
                 if self.is_full() {
                     file.more = true;

@@ -3,6 +3,7 @@
 mod conversion;
 mod following;
 mod freed_space;
+mod loans;
 mod relocation;
 mod rig;
 mod space;

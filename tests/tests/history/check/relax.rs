@@ -101,7 +101,7 @@ fn allow_lost_changes(events: &mut [Event], recorded: &[Event]) {
     for (index, change) in recorded.iter().enumerate() {
         if !on_mount(change)
             || !change.changes()
-            || matches!(change.op, Op::Lock(_) | Op::Unlock(_) | Op::Versioned(_))
+            || matches!(change.op, Op::Lock(_) | Op::Unlock(_))
         {
             continue;
         }

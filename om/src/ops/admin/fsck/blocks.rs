@@ -8,6 +8,7 @@ use ozone_proto::namespace::{BlockRefRow, BlockRow, DirRef, InodeRef};
 use ozone_tables::{BlockRefKey, FileId, InodeKey};
 
 use crate::error::Result;
+use crate::state::content::file_map::loans;
 use crate::state::content::{block_refs, block_usage, conversion, move_journal};
 use crate::state::namespace::{links, locations};
 use crate::state::reads::paths;
@@ -131,7 +132,7 @@ fn path_of(rows: &impl Rows, file: FileId) -> Result<Option<String>> {
         return Ok(None);
     };
     let key = InodeKey::new(volume.volume(), file.bucket, file.object);
-    if tables::DELETED.contains(rows, &key)? {
+    if tables::DELETED.contains(rows, &key)? && loans::borrowing_rows(rows, file)?.is_empty() {
         return Ok(None);
     }
     let located = locations::get(rows, file.object, file.bucket)?

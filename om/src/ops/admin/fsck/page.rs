@@ -9,7 +9,8 @@ use ozone_proto::namespace::{Extent, InodeRow, extent::Source};
 use ozone_tables::{BlockRefKey, FileId};
 
 use super::blocks::listed;
-use crate::error::Result;
+use crate::error::{Result, unless_refused};
+use crate::state::content::file_map::loans;
 use crate::state::content::{block_refs, block_usage, extents, file_map};
 use crate::store::rows::Rows;
 use crate::tables;
@@ -61,7 +62,14 @@ impl<'a> Page<'a> {
             object: ObjectId(range.object),
         };
         let limit = self.budget.max(row.extents.len()).max(1);
-        let (extents, more) = file_map::read(tree, file, row, range.from, range.to, limit)?;
+        let found = loans::read_with_owners(tree, (file, row), (range.from, range.to), limit);
+        let Some((extents, more)) = unless_refused(found)? else {
+            // After its first page, the file may have been deleted.
+            if range.from == 0 {
+                self.add_fault(range.path, "it borrows extents, but has no lender".into());
+            }
+            return Ok(None);
+        };
         self.charge(extents.len() + range.path.len() / PATH_BYTES);
         let mut listed = FileExtents {
             path: range.path.clone(),
@@ -69,15 +77,20 @@ impl<'a> Page<'a> {
             repeated,
             ..FileExtents::default()
         };
-        for extent in &extents {
-            Self::add_extent(tree, file, extent, &mut listed)?;
+        let last = extents.last().filter(|_| more);
+        let rest = last.map(|(_, extent)| extents::end(extent));
+        let mut by_owner = BTreeMap::<_, Vec<_>>::new();
+        for (owner, extent) in extents {
+            Self::add_extent(tree, owner, &extent, &mut listed)?;
+            by_owner.entry(owner).or_default().push(extent);
         }
-        let is_whole = listed.bytes == row.allocated;
-        listed.fault = self
-            .check_blocks(file, &extents, tree.snapshot() == 0, is_whole)?
-            .or(listed.fault);
+        for (owner, map) in by_owner {
+            let is_whole = owner == file && listed.bytes == row.allocated;
+            listed.fault = self
+                .check_blocks(owner, &map, tree.snapshot() == 0, is_whole)?
+                .or(listed.fault);
+        }
         self.files.push(listed);
-        let rest = extents.last().filter(|_| more).map(extents::end);
         Ok(rest.map(|from| PartialFile { from, ..range }))
     }
 

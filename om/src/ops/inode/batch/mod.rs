@@ -30,15 +30,15 @@ use crate::ops::operation::{
     check_rights,
 };
 use crate::state::apply::{Apply, CommandContext};
+use crate::state::limits::MAX_ITEMS_READ;
 use crate::state::namespace;
 use crate::state::reads::inode::without_map;
 use crate::store::BatchOverlay;
+use crate::store::layout_version::Feature;
 
 /// Bytes of outcomes after which a batch ends. Each outcome has a whole inode, however small its part is.
 const MAX_REPLY: usize = 1 << 20;
-/// Extents and ancestor directories read, after which a batch ends. A small part can rewrite a large row of extents.
-const MAX_ITEMS_READ: usize = 100_000;
-/// The weight of a part's check of rights towards that limit.
+/// The weight of a part's check of rights towards [`MAX_ITEMS_READ`].
 const CHECK_COST: usize = 500;
 /// Maximum number of parts. Each reads, writes and returns a whole inode, however small the part is.
 const MAX_PARTS: usize = 1000;
@@ -342,8 +342,12 @@ pub fn apply(
     // Parts remove only empty directories, so all others stay reachable.
     let mut reachable_dirs = HashSet::new();
     let (mut reply_bytes, mut any_refused) = (0, false);
+    // A second edit of these versions would get the same data version, and so the same ETag.
+    let mut new_versions = HashSet::new();
     for part in &request.parts {
-        if any_refused && part.precondition.is_some() {
+        if (any_refused && part.precondition.is_some())
+            || edited_file(part).is_some_and(|id| new_versions.contains(&id))
+        {
             break;
         }
         let applied = command.apply(rows, |apply| {
@@ -363,6 +367,14 @@ pub fn apply(
             Err(refusal) if refusal.is_refusal() => refused(&refusal),
             Err(fault) => return Err(fault),
         };
+        if let Some(row) = outcome.inode.as_ref().and_then(|it| it.row.as_ref())
+            && row.object_version.is_some()
+            && row.nlink > 0
+            && row.data_version == command.index
+            && command.layout.has(Feature::TemporaryVersions)
+        {
+            new_versions.insert(row.object_id);
+        }
         any_refused |= !is_accepted(&outcome);
         reply_bytes += outcome.encoded_len();
         outcomes.push(outcome);
@@ -377,6 +389,16 @@ pub fn apply(
         _ => None,
     };
     Ok((BatchResponse { outcomes, created }, deduplicate(changes)))
+}
+
+/// Returns the id of the file whose content the part changes.
+fn edited_file(part: &BatchPart) -> Option<u64> {
+    let file = match part.change.as_ref()? {
+        Part::Commit(r) => &r.r#ref,
+        Part::SetAttr(r) if r.size.is_some() => &r.r#ref,
+        _ => return None,
+    };
+    Some(file.as_ref()?.object_id)
 }
 
 /// Applies one part, and returns the resulting inode.

@@ -27,6 +27,7 @@ use super::plan::Piece;
 use super::snapshot_use::deciding_snapshots;
 use super::survey::visit_extents;
 use crate::error::{OmError, Result};
+use crate::state::content::file_map::loans::row_in_use;
 use crate::state::content::move_journal::MAX_STEP;
 use crate::state::content::{block_usage, extents, file_map};
 use crate::state::namespace::{self, locations};
@@ -65,9 +66,9 @@ pub fn extents_of(
     for (key, reference) in references {
         let (file, blocks) = (key.file, BTreeMap::from([(key.block, *reference)]));
         if key.birth.is_none()
-            && let Some(live) = locations::find_file(rows, file)?
+            && let Some(live) = row_in_use(rows, file, locations::find_file(rows, file)?)?
         {
-            visit_extents(rows, (file, &live.row), &blocks, |_, _, it| add(file, it))?;
+            visit_extents(rows, (file, &live), &blocks, |_, _, it| add(file, it))?;
         }
         let indexes = deciding_snapshots(rows, key, reference, since, None, usize::MAX)?;
         if let (Some(&first), Some(&last)) = (indexes.first(), indexes.last()) {
@@ -80,12 +81,9 @@ pub fn extents_of(
         let read = checkpoints.open(&snapshot, rows).and_then(|checkpoint| {
             let readers = spans.iter().filter(|it| it.0.contains(&(bucket, index)));
             for &(_, file, ref blocks) in readers {
-                if let Some(old) =
-                    locations::find_file_in(&checkpoint, VolumeId(snapshot.volume_id), file)?
-                {
-                    visit_extents(&checkpoint, (file, &old.row), blocks, |_, _, it| {
-                        add(file, it)
-                    })?;
+                let old = locations::find_file_in(&checkpoint, VolumeId(snapshot.volume_id), file)?;
+                if let Some(old) = row_in_use(&checkpoint, file, old)? {
+                    visit_extents(&checkpoint, (file, &old), blocks, |_, _, it| add(file, it))?;
                 }
             }
             Ok(())

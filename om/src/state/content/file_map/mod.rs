@@ -5,21 +5,22 @@
 //! Invariant: an inline value never crosses a segment boundary, so one row determines whether the value is still in
 //! use. [`crate::state::content::block_refs`] updates the reference counts in the same atomic write.
 
+pub(crate) mod inline;
+pub(crate) mod loans;
 mod segments;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use bytes::Bytes;
-use ozone_kv::{Encoded, Raw};
+use ozone_kv::Encoded;
 use ozone_proto::encryption::Framing;
 use ozone_proto::namespace::{
-    BlockSource, Extent, ExtentSegment, InlineSource, InodeRow, MovedRange, PackedRange, Urgency,
-    extent::Source,
+    BlockSource, Extent, ExtentSegment, InodeRow, MovedRange, PackedRange, Urgency, extent::Source,
 };
-use ozone_tables::{ExtentKey, FileId, InlineKey};
+use ozone_tables::{ExtentKey, FileId};
 
+pub use self::inline::inline_bytes;
 use self::segments::{SegmentEditor, row_before};
-use crate::error::{OmError, Result};
+use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::{RefChange, Referrer};
 use crate::state::content::{extents, fragmented_files, relocation};
@@ -38,8 +39,27 @@ const PAGE: usize = 64;
 
 /// Returns up to `limit` extents of `row` in `[from, to)`, in order, and whether more follow.
 ///
-/// Only this function tells where the data of a snapshot is: the rows of its checkpoint may name freed blocks.
+/// `rows` must be a consistent view, because the extents may be those of a lender.
 pub fn read(
+    rows: &impl Rows,
+    file: FileId,
+    row: &InodeRow,
+    from: u64,
+    to: u64,
+    limit: usize,
+) -> Result<(Vec<Extent>, bool)> {
+    let (own, more) = read_own(rows, file, row, from, to, limit)?;
+    if !own.iter().any(loans::is_borrowed) {
+        return Ok((own, more));
+    }
+    let (found, more) = loans::read_with_owners(rows, (file, row), (from, to), limit)?;
+    Ok((found.into_iter().map(|(_, extent)| extent).collect(), more))
+}
+
+/// Like [`read`], for the references and inline values of the file itself. A borrowed range is an extent without a source.
+///
+/// Only this function tells where the data of a snapshot is: the rows of its checkpoint may name freed blocks.
+pub(crate) fn read_own(
     rows: &impl Rows,
     file: FileId,
     row: &InodeRow,
@@ -115,30 +135,6 @@ fn begins_by(page: &[(ExtentKey, Encoded<ExtentSegment>)], at: u64) -> Result<bo
     Ok(first.is_some_and(|extent| extent.file_offset <= at))
 }
 
-/// The stored bytes, in whole windows, of an inline extent of `length` bytes.
-pub fn inline_bytes(
-    rows: &impl Rows,
-    file: FileId,
-    inline: &InlineSource,
-    length: usize,
-) -> Result<Bytes> {
-    let fault = |what| {
-        OmError::Storage(format!(
-            "inlineTable {what} {} of inode {} in bucket {}",
-            inline.id, file.object, file.bucket
-        ))
-    };
-    let Raw(value) = tables::INLINE
-        .get(rows, &InlineKey::new(file, inline.id))?
-        .ok_or_else(|| fault("lacks"))?;
-    let value = Bytes::from(value);
-    let stored = inline.framing().stored(inline.offset.into(), length as u64);
-    if (value.len() as u64) < stored.end {
-        return Err(fault("has too few bytes in"));
-    }
-    Ok(value.slice(stored.start as usize..stored.end as usize))
-}
-
 /// One change of a file's map.
 #[derive(Debug, Default)]
 pub struct Change {
@@ -169,7 +165,7 @@ pub fn change(
     let mut refs = RefChange::default();
     change.extents.iter().for_each(|extent| refs.gain(extent));
     if row.extents_in_table {
-        let mut editor = SegmentEditor::load(&change, referrer.file, apply)?;
+        let mut editor = loans::begin_change(apply, referrer.file, &change)?;
         for (from, to) in change.holes {
             editor.punch(from, to);
         }
@@ -364,13 +360,15 @@ pub fn next_truncate_step(
     if !row.extents_in_table {
         return Ok(None);
     }
-    let end = file.segment(u64::MAX);
-    let page = tables::EXTENT.scan_back(rows, &file.segments(), &end, max_rows + 1)?;
-    if page.len() <= max_rows {
-        return Ok(None);
+    let mut step_size = None;
+    for file in loans::lenders(rows, file)?.into_iter().chain([file]) {
+        let end = file.segment(row.size / SEGMENT);
+        let page = tables::EXTENT.scan_back(rows, &file.segments(), &end, max_rows + 1)?;
+        if page.len() > max_rows {
+            step_size = step_size.max(Some(page[max_rows - 1].0.segment * SEGMENT));
+        }
     }
-    let step_size = page[max_rows - 1].0.segment * SEGMENT;
-    Ok(Some(step_size).filter(|step_size| *step_size > size))
+    Ok(step_size.filter(|step_size| *step_size > size))
 }
 
 /// Returns the end of the next step in punching `[from, to)`, so that one command removes at most `max_rows` rows of the
@@ -385,12 +383,14 @@ pub fn next_punch_step(
     if !row.extents_in_table {
         return Ok(None);
     }
-    let later = file.segments().after(&file.segment(from / SEGMENT));
-    let page = tables::EXTENT.scan_keys(rows, &later, max_rows + 1)?;
-    if page.len() <= max_rows {
-        return Ok(None);
+    let mut end = to;
+    for file in loans::lenders(rows, file)?.into_iter().chain([file]) {
+        let later = file.segments().after(&file.segment(from / SEGMENT));
+        let page = tables::EXTENT.scan_keys(rows, &later, max_rows + 1)?;
+        if let Some(beyond) = page.get(max_rows) {
+            end = end.min(beyond.segment * SEGMENT);
+        }
     }
-    let end = page[max_rows].segment * SEGMENT;
     Ok(Some(end).filter(|end| *end < to))
 }
 
@@ -468,10 +468,13 @@ fn segments_of(pieces: &[PackedRange]) -> BTreeSet<u64> {
 /// Releases up to `limit` rows of a deleted file's map. Returns true once the map is empty.
 pub fn release(
     apply: &mut Apply<'_>,
-    referrer: Referrer,
+    mut referrer: Referrer,
     row: &mut InodeRow,
     limit: usize,
 ) -> Result<bool> {
+    if row.extents_in_table && !loans::leave(apply, referrer.file)? {
+        return Ok(false);
+    }
     let mut refs = RefChange::default();
     refs.remove(&row.extents);
     row.extents.clear();
@@ -480,6 +483,10 @@ pub fn release(
     if row.extents_in_table {
         let page = tables::EXTENT.scan_encoded(apply, &referrer.file.segments(), limit)?;
         done = page.len() < limit;
+        referrer.until = referrer.until.max(loans::lent_until(apply, referrer.file)?);
+        if done {
+            loans::forget(apply, referrer.file)?;
+        }
         fragmented_files::remove(apply, referrer.file)?;
         for (key, value) in page {
             let segment = tables::EXTENT.decode(&value)?;

@@ -237,7 +237,7 @@ pub(super) fn row_before(
 }
 
 /// Sorts the ranges, and merges those that overlap or adjoin.
-fn merged(mut ranges: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
+pub(super) fn merged(mut ranges: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
     ranges.retain(|(from, to)| from < to);
     ranges.sort_unstable();
     let mut merged: Vec<(u64, u64)> = Vec::new();

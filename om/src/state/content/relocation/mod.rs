@@ -18,7 +18,7 @@ use ozone_proto::namespace::{BlockSource, Extent, Relocation};
 use ozone_tables::{FileId, RelocationKey};
 
 pub(super) use self::record::forget;
-pub(crate) use self::record::move_file;
+pub(crate) use self::record::{move_file, move_map};
 use crate::error::Result;
 use crate::state::content::extents;
 use crate::state::content::file_map::SEGMENT;

@@ -9,13 +9,14 @@ use ozone_common::ids::BlockId;
 use ozone_model::Redundancy;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
-    BlockRefRow, BlockSource, Extent, MovedRange, Relocation, RelocationRow, Urgency,
+    BlockRefRow, BlockSource, Extent, InodeRow, MovedRange, Relocation, RelocationRow, Urgency,
 };
 use ozone_tables::{BlockRefKey, FileId, RelocationByBlockKey, RelocationKey, SnapshotBlockKey};
 
 use super::{block_of, clip};
 use crate::error::Result;
 use crate::state::apply::Apply;
+use crate::state::content::block_refs::Referrer;
 use crate::state::content::file_map::{self, SEGMENT};
 use crate::state::content::{block_refs, block_usage, conversion};
 use crate::state::namespace::{ROW_VERSION, StoredInode, unlink};
@@ -34,10 +35,31 @@ pub(crate) fn move_file(
     target: &BlockSource,
     ranges: &[MovedRange],
 ) -> Result<()> {
-    let referrer = live
-        .as_ref()
-        .map(|it| unlink::referrer(apply, file, &it.slot))
-        .transpose()?;
+    let Some(StoredInode { slot, mut row }) = live else {
+        return move_snapshots(apply, (file, None), target, ranges);
+    };
+    let referrer = unlink::referrer(apply, file, &slot)?;
+    move_map(apply, (referrer, &mut row), target, ranges)?;
+    apply.store_unchanged(&slot, row)
+}
+
+/// Like [`move_file`], but does not store `row`.
+pub(crate) fn move_map(
+    apply: &mut Apply<'_>,
+    (referrer, row): (Referrer, &mut InodeRow),
+    target: &BlockSource,
+    ranges: &[MovedRange],
+) -> Result<()> {
+    move_snapshots(apply, (referrer.file, Some(referrer.until)), target, ranges)?;
+    file_map::redirect(apply, referrer, row, target, ranges)
+}
+
+fn move_snapshots(
+    apply: &mut Apply<'_>,
+    (file, until): (FileId, Option<u64>),
+    target: &BlockSource,
+    ranges: &[MovedRange],
+) -> Result<()> {
     if snapshots::any(apply, file.bucket)? {
         let mut by_source = BTreeMap::<_, Vec<_>>::new();
         for range in ranges.iter().filter(|it| it.length > 0) {
@@ -51,12 +73,8 @@ pub(crate) fn move_file(
                 target,
                 ranges,
             };
-            step.record(apply, referrer.map(|it| it.until))?;
+            step.record(apply, until)?;
         }
-    }
-    if let Some((StoredInode { slot, mut row }, referrer)) = live.zip(referrer) {
-        file_map::redirect(apply, referrer, &mut row, target, ranges)?;
-        apply.store_unchanged(&slot, row)?;
     }
     Ok(())
 }
