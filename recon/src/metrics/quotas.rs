@@ -14,7 +14,8 @@ use crate::mirror::{Node, Result, View};
 const MAX_EXPORTED: usize = 1000;
 /// The directories that one scrape reads.
 const MAX_DIRECTORIES: usize = 100_000;
-const MAX_PATH_BYTES: usize = 512;
+/// Leaves room for an id in the 300 characters at which a [`Page`] cuts a label.
+const MAX_PATH_BYTES: usize = 256;
 const OF_VOLUME: [&str; 4] = [
     metric::RECON_VOLUME_USED_BYTES,
     metric::RECON_VOLUME_USED_NAMES,
