@@ -14,8 +14,8 @@ fn crashed_writer(fixture: &Fixture, change: &str) -> (String, Program) {
         let path = fixture.mount.path().join(&key);
         let writer = Program::start(&path, "start() or write('old') or os.fsync(fd)");
         writer.run(change);
-        // A truncation follows the buffered writes, and the fsync of a directory sends queued changes. Neither publishes.
-        writer.run("os.ftruncate(fd, os.fstat(fd).st_size)");
+        // A search for holes commits buffered writes, and the fsync of a directory sends queued changes. Neither publishes.
+        writer.run("os.lseek(fd, 0, os.SEEK_HOLE) and None");
         fs::File::open(path.parent().unwrap())
             .unwrap()
             .sync_all()
