@@ -105,10 +105,9 @@ pub fn apply(request: &CommitKeyRequest, apply: &mut Apply<'_>) -> Result<Commit
     let root = opened.root;
     if let Some(expected) = etag::expected_generation(args) {
         let old = key_path::resolve(apply, &root, &args.key_name)?;
-        if let Some((dir, name, old)) = &old {
+        if let Some((_, _, old)) = &old {
             // Such a file grows without a new generation.
             write_lease::check_absent(&old.row)?;
-            writers::check_rewrite(apply, args, (dir, name), &old.row)?;
         }
         if old.is_none_or(|(_, _, old)| {
             old.row.update_id != expected
