@@ -211,6 +211,7 @@ def main():
     os.umask(0o022)
     faults = [f"{it}: add it to open_file_operations.py" for it in unclassified()]
     execute("admin encryption create team")
+    OWNER.create_bucket(Bucket="creates-the-volume")
     selected = [number for number, it in enumerate(OPERATIONS) if os.environ.get("ONLY", "") in it.name]
     with ThreadPoolExecutor(12) as threads:
         runs = [(OPERATIONS[it], [threads.submit(apply, it, layout) for layout in layouts_of(OPERATIONS[it])]) for it in selected]
