@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -25,6 +25,8 @@ use crate::output;
 /// The copy of the site's certificate and key, in the directory of the web services.
 // In no subdirectory: the web user could replace that by a link, which root would follow.
 const BUNDLE: &str = "public.pem";
+/// Exists in the configuration directory from a change until its restart, so that a repetition finishes an interrupted command.
+const PENDING: &str = "publish.pending";
 const SERVICES: [(Service, Endpoint, Holder); 2] = [
     (Service::S3g, Endpoint::S3, Holder::Gateway),
     (Service::Recon, Endpoint::Console, Holder::Recon),
@@ -59,9 +61,9 @@ pub(super) fn run(args: &PublicArgs, resets: bool, host: &Host) -> Result<()> {
     }
     preflight::check_writable(&host.conf_dir)?;
     let _lock = host.lock()?;
-    let before = settings::fetch(host)?;
-    let host = args.apply(&before, resets)?;
-    if args.renames(&before) {
+    let host = args.apply(&settings::fetch(host)?, resets)?;
+    // Also for unchanged names: an interrupted command may have stored them.
+    if !args.names().is_empty() && host.runs(Service::Scm) {
         let config = credentials::select(host.config.clone(), &[Holder::Administrator])?;
         fleet::restart::run(config, &SERVICES.map(|it| it.0), false, false).context(
             "the names are stored, but other hosts still need `ozone host restart --all s3g recon`",
@@ -127,7 +129,7 @@ impl PublicArgs {
         check_free(host, &wanted)?;
         let installed = kept
             .get(PUBLIC_FILE)
-            .filter(|it| !it.is_empty() && self.renames(host));
+            .filter(|it| !it.is_empty() && !self.names().is_empty());
         let Some(chain) = self.certificate.clone().or(installed.map(PathBuf::from)) else {
             return Ok((wanted, None));
         };
@@ -165,8 +167,10 @@ impl PublicArgs {
                 own.insert(PUBLIC_FILE.to_owned(), file.display().to_string());
             }
         }
-        let is_changed = resets || !own.is_empty() || !self.names().is_empty();
+        let pending = host.conf_dir.join(PENDING);
+        let is_changed = resets || !own.is_empty() || !self.names().is_empty() || pending.exists();
         if is_changed {
+            files::publish(&pending, "")?;
             let generated = load(&host.host_file())?
                 .without(&removed_keys(resets))
                 .with(own)?;
@@ -184,6 +188,9 @@ impl PublicArgs {
         settings::check_all(&host, &stale)?;
         control::stop(&host, &stale)?;
         control::bring_up(&host, &stale)?;
+        if is_changed {
+            std::fs::remove_file(pending)?;
+        }
         Ok(host)
     }
 }
@@ -259,9 +266,9 @@ pub(super) fn check_conflicts(host: &Host) -> Result<()> {
 /// Tries the public addresses of `wanted`. The restart frees those that `host` has now.
 fn check_free(host: &Host, wanted: &Host) -> Result<()> {
     for (_, _, address) in public_listeners(wanted)? {
-        let is_held = listeners(host)?.iter().any(|it| overlap(it.2, address));
+        let own = Vec::from_iter(listeners(host)?.into_iter().map(|it| it.2));
         if let Err(error) = TcpListener::bind(address)
-            && !(is_held && error.kind() == ErrorKind::AddrInUse)
+            && !(error.kind() == ErrorKind::AddrInUse && is_held_only_by(&own, address))
         {
             bail!(
                 "cannot listen on {address}: {error}: name a free port on an address of this host, and run this as root for one below 1024"
@@ -269,6 +276,33 @@ fn check_free(host: &Host, wanted: &Host) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Whether `address` is free once the listeners `own` have closed. Another program may have its port on another IP address.
+fn is_held_only_by(own: &[SocketAddr], address: SocketAddr) -> bool {
+    let is_own = |other| own.iter().any(|it| overlap(*it, other));
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(std::fs::read_to_string);
+    let lines = tables.iter().flatten().flat_map(|it| it.lines());
+    let mut listening = lines.filter_map(parse_listener);
+    is_own(address) && listening.all(|it| is_own(it) || !overlap(it, address))
+}
+
+/// Returns the address in a line of `/proc/net/tcp` or `tcp6`, if that socket listens.
+fn parse_listener(line: &str) -> Option<SocketAddr> {
+    const LISTEN: &str = "0A";
+    let mut fields = line.split_whitespace();
+    let (hex, port) = fields.nth(1)?.split_once(':')?;
+    fields.nth(1).filter(|state| *state == LISTEN)?;
+    let mut bytes = Vec::new();
+    for start in (0..hex.len()).step_by(8) {
+        let word = u32::from_str_radix(hex.get(start..start + 8)?, 16).ok()?;
+        bytes.extend(word.to_ne_bytes());
+    }
+    let ip = match <[u8; 4]>::try_from(bytes) {
+        Ok(octets) => IpAddr::from(octets),
+        Err(bytes) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_canonical(),
+    };
+    Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
 }
 
 /// Returns a line for each endpoint of `host`.
@@ -295,4 +329,19 @@ pub(super) fn describe(host: &Host) -> Result<Vec<String>> {
         }
     }
     Ok(lines)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_own_listener_does_not_hide_that_of_another_program() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let taken = listener.local_addr().unwrap();
+        let [own, any] = [[192, 0, 2, 1], [0_u8; 4]].map(|ip| SocketAddr::from((ip, taken.port())));
+        assert!(!is_held_only_by(&[own], any));
+        assert!(is_held_only_by(&[own], own));
+        assert!(is_held_only_by(&[taken], taken));
+    }
 }
