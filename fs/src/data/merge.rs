@@ -86,7 +86,9 @@ impl DataWriter {
         let index = inode.foreign_index();
         let is_outdated = inode.are_pages_outdated(write, index);
         let (mut content, mut outcome) = (pages.clone(), Stored::at(write.offset));
-        if is_outdated || inode.is_bypassed() {
+        let bypasses = inode.bypasses();
+        if is_outdated || !bypasses.is_empty() {
+            let own_writes = (!is_outdated).then_some(&bypasses[..]);
             let length = write.length.next_multiple_of(PAGE);
             let read = self.reader.read_once(inode, write.offset, length);
             let stored = self
@@ -97,7 +99,7 @@ impl DataWriter {
             let Merged {
                 bytes,
                 has_conflict,
-            } = inode.merge(write.offset, pages, &stored, !is_outdated);
+            } = inode.merge(write.offset, pages, &stored, own_writes);
             (content, outcome.has_conflict) = (bytes.into(), has_conflict);
             if stored.starts_with(&content) {
                 return Ok(outcome);

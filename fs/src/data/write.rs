@@ -191,7 +191,7 @@ impl DataWriter {
         if is_cached(file, write) {
             inode.patch_bases(write.offset, data);
         }
-        let bypass = bypasses_mappings(file, write).then(|| inode.begin_bypass());
+        let bypass = bypasses_mappings(file, write).then(|| inode.begin_bypass(write));
         if bypass.is_some() && inode.uses_page_cache() {
             self.dirty.drain_admitted();
         }
@@ -255,7 +255,7 @@ impl DataWriter {
         let start = (self.clock.monotonic(), inode.page_fills().reads);
         let turn = data.unadmitted.lock().await;
         // During the wait, the kernel can drop the pages and read them again without these bytes.
-        let _bypass = is_cached(file, write).then(|| inode.begin_bypass());
+        let _bypass = is_cached(file, write).then(|| inode.begin_bypass(write));
         if data.buffer.lock().is_lost() {
             self.flusher.write_out(inode).await;
         }

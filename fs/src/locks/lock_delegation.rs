@@ -160,7 +160,7 @@ impl LockManager {
                 return;
             }
             let locks = file.with(|state| state.locks().to_vec());
-            if let Ok(true) = self.store_locks(file, &session, &locks).await {
+            if let Ok(true) = self.store_locks(file, &session, &locks, false).await {
                 return;
             }
             drop(turn);

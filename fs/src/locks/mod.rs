@@ -227,7 +227,7 @@ impl LockManager {
         }
         let session = self.sessions.ensure_open().await?;
         self.locks.check(file.id)?;
-        let stored = self.store_locks(file, &session, &locks).await;
+        let stored = self.store_locks(file, &session, &locks, true).await;
         if !stored.inspect_err(|_| self.sync_locks_later(file))? {
             return Ok(false);
         }
@@ -248,28 +248,33 @@ impl LockManager {
     }
 
     /// Replaces the session's locks on the file at the OM. Returns false on a conflict or if the session has expired.
-    /// The caller holds the file's turn.
+    /// The caller holds the file's turn. A request that `acquires` a lock fails with EBUSY in a database that two mounts have open.
     async fn store_locks(
         &self,
         file: &LockedFile<'_>,
         session: &Session,
         locks: &[FileLock],
+        acquires: bool,
     ) -> Result<bool> {
         file.record();
-        let request = SetLocksRequest {
+        let request = |locks| SetLocksRequest {
             session: session.id(),
             bucket_id: file.bucket.unwrap_or_default(),
             object_id: file.id,
-            locks: locks.iter().map(|it| self.for_om(file, *it)).collect(),
+            locks,
             file: self.location_of(file),
         };
-        match self
-            .sessions
-            .namespace()
-            .set_locks(request)
-            .await
-            .map(|reply| reply.outcome())
-        {
+        let namespace = self.sessions.namespace();
+        let for_om = locks.iter().map(|it| self.for_om(file, *it)).collect();
+        let mut reply = namespace.set_locks(request(for_om)).await;
+        let conflict = reply.as_ref().ok().and_then(|it| it.conflict);
+        if conflict.is_some_and(|held| self.is_open_on_both(file, &held)) {
+            if acquires {
+                self.refuse(file)?;
+            }
+            reply = namespace.set_locks(request(locks.to_vec())).await;
+        }
+        match reply.map(|reply| reply.outcome()) {
             Ok(LockOutcome::Granted) => {
                 let mut table = self.locks.table.lock();
                 let current = session.check().is_ok();

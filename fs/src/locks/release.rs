@@ -126,7 +126,7 @@ impl LockManager {
         if self.locks.is_lost(file.id) {
             self.invalidate_locked_data(file).await;
         } else {
-            stored = self.store_locks(file, &session, &locks).await;
+            stored = self.store_locks(file, &session, &locks, false).await;
         }
         match stored {
             Err(error) if error.is(Errno::ENOLCK) => return Err(error),

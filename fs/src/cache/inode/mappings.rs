@@ -21,8 +21,8 @@ pub(crate) struct Mappings {
     index_at_open: Mutex<Option<u64>>,
     /// The bytes that have entered the page cache since the open, or since the last write that bypassed it.
     filled: AtomicUsize,
-    /// Number of writes whose bytes the kernel's pages may lack.
-    bypasses: AtomicU32,
+    /// The writes whose bytes the kernel's pages may lack.
+    bypasses: Mutex<Vec<Range<u64>>>,
     /// Number of write-backs between their read and their write.
     merges: AtomicU32,
 }
@@ -40,6 +40,18 @@ impl<'a> InProgress<'a> {
 impl Drop for InProgress<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// Lists a write among the bypasses until it is dropped.
+pub(crate) struct Bypass<'a>(&'a Mappings, Range<u64>);
+
+impl Drop for Bypass<'_> {
+    fn drop(&mut self) {
+        let mut all = self.0.bypasses.lock();
+        if let Some(at) = all.iter().position(|it| *it == self.1) {
+            all.swap_remove(at);
+        }
     }
 }
 
@@ -139,26 +151,27 @@ impl Inode {
             && !self.context.bases.are_at(self.id, write.bytes(), index)
     }
 
-    /// Whether pages may lack a write of this mount.
-    pub(crate) fn is_bypassed(&self) -> bool {
+    /// Returns the writes of this mount that pages may lack.
+    pub(crate) fn bypasses(&self) -> Vec<Range<u64>> {
         self.mappings()
-            .is_some_and(|it| it.bypasses.load(Ordering::SeqCst) > 0)
+            .map_or_else(Vec::new, |it| it.bypasses.lock().clone())
     }
 
     /// Whether a write under a delegation neither needs a merge nor disturbs one.
     pub(crate) fn passes_unmerged(&self, write: Write) -> bool {
         let needs_merge =
-            || self.is_bypassed() || self.are_pages_outdated(write, self.foreign_index());
+            || !self.bypasses().is_empty() || self.are_pages_outdated(write, self.foreign_index());
         self.mappings().is_none_or(|it| {
             it.merges.load(Ordering::SeqCst) == 0 && !(write.from_mapping && needs_merge())
         })
     }
 
     /// Begins a write that the pages may lack. The result must last until the kernel has dropped them.
-    pub(crate) fn begin_bypass(&self) -> Option<InProgress<'_>> {
+    pub(crate) fn begin_bypass(&self, write: Write) -> Option<Bypass<'_>> {
         let mappings = self.mappings()?;
         mappings.filled.store(0, Ordering::Relaxed);
-        Some(InProgress::new(&mappings.bypasses))
+        mappings.bypasses.lock().push(write.bytes());
+        Some(Bypass(mappings, write.bytes()))
     }
 
     /// Stops the admission of other writes until the result is dropped.
@@ -172,9 +185,9 @@ impl Inode {
         offset: u64,
         written: &[u8],
         stored: &[u8],
-        is_alone: bool,
+        own_writes: Option<&[Range<u64>]>,
     ) -> Merged {
         let bases = &self.context.bases;
-        bases.merge((self.id, offset), written, stored, is_alone)
+        bases.merge((self.id, offset), written, stored, own_writes)
     }
 }

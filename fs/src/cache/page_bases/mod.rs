@@ -162,13 +162,13 @@ impl PageBases {
     }
 
     /// Applies the stores in `written` to `stored`, the file's content in these whole pages. Both begin with the page at `offset`.
-    /// Drops the stores beyond the end of the file. With `is_alone`, only this mount has written since the kernel got the pages.
+    /// Drops the stores beyond the end of the file. With `own_writes`, the pages can lack only those writes of this mount.
     pub(crate) fn merge(
         &self,
         (ino, offset): (u64, u64),
         written: &[u8],
         stored: &[u8],
-        is_alone: bool,
+        own_writes: Option<&[Range<u64>]>,
     ) -> Merged {
         let (mut bytes, mut has_conflict) = (Vec::with_capacity(written.len()), false);
         let pages = written.chunks(PAGE).zip(stored.chunks(PAGE));
@@ -184,15 +184,21 @@ impl PageBases {
             });
             let length = ours.len().min(theirs.len());
             let (ours, theirs) = (&ours[..length], &theirs[..length]);
-            match base {
+            match (base, own_writes) {
                 // On one host, the write is the later change: the kernel has written the page back because of it.
-                Some(base) if is_alone || !collide(&base, ours, theirs) => {
+                (Some(base), _) if own_writes.is_some() || !collide(&base, ours, theirs) => {
                     bytes.extend((0..length).map(|at| match theirs[at] == base[at] {
                         true => ours[at],
                         false => theirs[at],
                     }));
                 }
-                None if is_alone && base_digest == UNKNOWN => bytes.extend(ours),
+                (None, Some(writes)) => bytes.extend((0..length).map(|at| {
+                    let position = page * PAGE as u64 + at as u64;
+                    match writes.iter().any(|it| it.contains(&position)) {
+                        true => theirs[at],
+                        false => ours[at],
+                    }
+                })),
                 _ => {
                     has_conflict |= ours != theirs;
                     bytes.extend(theirs);

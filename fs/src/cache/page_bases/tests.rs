@@ -21,7 +21,7 @@ fn with_base(update: Update, base: &str) -> PageBases {
 
 /// Returns the new content, and a `!` after a conflict.
 fn merge(bases: &PageBases, written: &str, stored: &str) -> String {
-    let merged = bases.merge((7, 0), written.as_bytes(), stored.as_bytes(), false);
+    let merged = bases.merge((7, 0), written.as_bytes(), stored.as_bytes(), None);
     String::from_utf8(merged.bytes).unwrap() + if merged.has_conflict { "!" } else { "" }
 }
 
@@ -39,6 +39,15 @@ fn a_copy_merges_different_bytes_and_a_digest_different_pages() {
     for (written, stored, expected) in cases {
         let found = [COPIES, DIGESTS].map(|it| merge(&with_base(it, "..."), written, stored));
         assert_eq!(found, expected, "{written} onto {stored}");
+    }
+}
+
+#[test]
+fn a_store_and_a_write_of_one_host_both_stay_without_a_copy() {
+    for bases in [with_base(DIGESTS, "..."), PageBases::new(Ledger::default())] {
+        let merged = bases.merge((7, 0), b"A..", b".w.", Some(&[1..2, 4096..4097]));
+        assert_eq!(merged.bytes, b"Aw.");
+        assert!(!merged.has_conflict);
     }
 }
 
