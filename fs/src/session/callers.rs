@@ -104,6 +104,14 @@ impl Callers {
         Ok(name)
     }
 
+    /// Fails with `EACCES` if the lookup of the caller fails, because no rule could bind that user.
+    pub(crate) async fn identify(&self, caller: &Caller) -> Result<()> {
+        if caller.uid != 0 && !self.client.config().is_single_user {
+            self.account(caller.uid).await?;
+        }
+        Ok(())
+    }
+
     /// Like [`Self::account`], but a uid without an account is its own name.
     pub(crate) async fn name(&self, uid: u32) -> Result<String> {
         let name = self.account(uid).await?;

@@ -36,6 +36,7 @@ impl Vfs {
         let Some(approvals) = &self.approvals else {
             return Ok(());
         };
+        self.callers.identify(caller).await?;
         if let Some(inode) = self.inodes.peek(ino) {
             approvals.prepare_check(&inode).await?;
             if inode.is_directory() && inode.is_in_object_store() {

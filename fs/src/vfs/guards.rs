@@ -40,10 +40,7 @@ impl Vfs {
         ino: u64,
         name: Option<&[u8]>,
     ) -> Result<Caller> {
-        if caller.uid != 0 && !self.sessions.client().config().is_single_user {
-            // No rule could bind a user whose name the host has failed to find.
-            self.callers.account(caller.uid).await?;
-        }
+        self.callers.identify(caller).await?;
         // The OM checks all calls of these mounts anyway, but they may buffer a new mode.
         let is_checked = call != GuardedCall::SetMode
             && (self.asks_om() || self.sessions.client().config().is_single_user);
