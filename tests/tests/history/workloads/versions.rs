@@ -121,8 +121,8 @@ impl Versions {
 }
 
 impl Program for Versions {
-    fn open(&mut self, _: &mut Client<'_>) -> bool {
-        true
+    fn open(&mut self, client: &mut Client<'_>) -> bool {
+        client.run(Op::Other("open"), "open dir . RDONLY")
     }
 
     fn step(&mut self, client: &mut Client<'_>) {
@@ -144,7 +144,10 @@ impl Program for Versions {
         }
     }
 
-    fn finish(&mut self, _: &mut Client<'_>) {}
+    fn finish(&mut self, client: &mut Client<'_>) {
+        // Without it, the checker would excuse the loss of each change, and ignore the later reads of its mount.
+        client.run(Op::Sync, "fsync dir");
+    }
 
     fn remote_step(&mut self, client: &mut Client<'_>) {
         let recent = self.ids.iter().nth_back(client.rng.random_range(0..3));
