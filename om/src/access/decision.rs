@@ -132,7 +132,7 @@ impl Principal {
         let names = [
             ("Volume", &place.volume),
             ("Bucket", &place.bucket),
-            ("Key", &place.key),
+            ("Key", place.label.as_ref().unwrap_or(&place.key)),
         ];
         let names = names.iter().filter(|(_, name)| !name.is_empty());
         let names: String = names

@@ -11,6 +11,7 @@ pub(crate) mod controls;
 mod decision;
 pub(crate) mod disabled;
 mod guards;
+mod guessed_ids;
 mod moves;
 pub(crate) mod new_objects;
 mod place;
@@ -142,6 +143,9 @@ impl Principal {
         let ground = self
             .decide(right, action, &place)
             .or_else(|refusal| self.ground_of_any_user(right, &place).ok_or(refusal))?;
+        if right == Right::Stat {
+            self.check_name_shown(target, &place)?;
+        }
         let is_recursive = right == Right::List
             && (matches!(target, Target::Listing(page) if place.flat_root.is_some() && page.prefix.is_none())
                 || matches!(target, Target::Key(..) | Target::BucketMetadata(..)));

@@ -4,7 +4,7 @@ use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     BucketRow, BucketRules, DirRef, InodeRef, InodeRow, Statement, VolumeRow,
 };
-use ozone_proto::om::{Standing, Status};
+use ozone_proto::om::Status;
 use ozone_proto::version::{self, VersionId};
 use ozone_tables::{BucketKey, InodeKey, VolumeKey};
 
@@ -48,6 +48,8 @@ pub(super) struct Place {
     pub(super) resolved: Option<(String, String)>,
     /// The path in the bucket, or the prefix of a listing.
     pub(super) key: String,
+    /// Replaces `key` in a refusal, if the caller may not know the path.
+    pub(super) label: Option<String>,
     pub(super) rules: BucketRules,
     pub(super) controls: Controls,
     pub(super) is_in_snapshot: bool,
@@ -142,10 +144,7 @@ impl Place {
             }
             Target::ObjectId(object_id) => {
                 // Other callers than mounts and gateways would learn the names of keys from guessed ids.
-                let is_host = !principal.is_confined
-                    || principal.is_for_any_user
-                    || principal.standing == Standing::Exempt;
-                let found = if right == Right::Stat && is_host {
+                let found = if right == Right::Stat && principal.may_resolve_ids() {
                     locations::locate_handle(rows, object_id)
                 } else {
                     locations::locate(rows, object_id)
@@ -168,6 +167,7 @@ impl Place {
         if let Some(root) = place.flat_root {
             place.add_markers(rows, &root)?;
         }
+        place.label = principal.label(target);
         place.close_outdated(right);
         place.close_stage(right);
         Ok(Some(place.without_suspended_grants()))

@@ -101,7 +101,8 @@ impl Principal {
                     Status::PermissionDenied,
                     format!(
                         "User {} doesn't have permission to move {} (statement {name} of the bucket policy may protect keys in it): move its entries one by one",
-                        self.identity.user, from.key
+                        self.identity.user,
+                        from.label.as_ref().unwrap_or(&from.key)
                     ),
                 ));
             }

@@ -6,6 +6,7 @@ use ozone_proto::om::{OmRequest, Standing};
 use prost::Message;
 
 use crate::state::message::session_of;
+use crate::store::layout_version::LayoutVersion;
 
 /// A caller whose rights are checked.
 #[derive(Debug, Clone)]
@@ -28,6 +29,8 @@ pub struct Principal {
     /// The OM's time of the request, since the epoch.
     pub(crate) time_ns: u64,
     pub(crate) session: u64,
+    /// The layout of a command; the newest for a read.
+    pub(crate) layout: LayoutVersion,
 }
 
 impl Principal {
@@ -62,6 +65,7 @@ impl Principal {
                 .and_then(|it| RequestFacts::decode(it).ok()),
             time_ns: decided.time_ns(),
             session: session_of(request),
+            layout: LayoutVersion::of(&decided),
         })
     }
 

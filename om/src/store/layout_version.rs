@@ -61,6 +61,8 @@ pub enum Feature {
     UploadedTimes,
     /// The target of a mirror hides a noncurrent version whose successor is missing.
     ProvisionalMarkers,
+    /// The refusal of a request by id, which the retry cache stores, has no path.
+    RefusalsWithoutPaths,
 }
 
 impl Feature {
@@ -79,6 +81,7 @@ impl Feature {
             | Self::GuardedRewrites
             | Self::KeptDates
             | Self::UploadedTimes
+            | Self::RefusalsWithoutPaths
             | Self::ProvisionalMarkers => 18,
         })
     }

@@ -9,5 +9,5 @@ mod measure;
 pub(crate) mod read;
 pub mod reclaim;
 pub mod rename;
-pub(crate) mod restore;
+pub mod restore;
 mod scheduled;

@@ -8,7 +8,7 @@ mod attributes;
 pub(crate) mod clone;
 mod control;
 pub(crate) mod job;
-pub(crate) mod plan;
+pub mod plan;
 mod preview;
 mod start;
 mod steps;

@@ -11,7 +11,7 @@ use ozone_tables::InodeKey;
 use super::super::attributes;
 use super::{Planner, scope};
 use crate::error::{Result, unless_refused};
-use crate::state::namespace::{self, StoredInode, bucket_layout, versions};
+use crate::state::namespace::{self, StoredInode, bucket_layout, drafts, versions};
 use crate::tables;
 
 impl Planner<'_> {
@@ -79,9 +79,12 @@ impl Planner<'_> {
         let Some(start) = self.start else {
             return Ok(None);
         };
-        let was_unnamed = row.update_id > self.job.id
-            && tables::ORPHAN.contains(start, &InodeKey::of(&self.job.target_root(), row.id()))?;
-        Ok(if was_unnamed || row.data_version > self.job.id {
+        let key = InodeKey::of(&self.job.target_root(), row.id());
+        let is_draft = |it: InodeRow| !it.draft_key.is_empty();
+        let was_hidden = row.update_id > self.job.id
+            && (tables::ORPHAN.contains(start, &key)?
+                || tables::INODE.get(start, &key)?.is_some_and(is_draft));
+        Ok(if was_hidden || row.data_version > self.job.id {
             // The undo snapshot lacks this content.
             Some("it was written during the restore: stop its writer, and restore again")
         } else if row.object_lock().is_active(self.now)
@@ -135,8 +138,22 @@ impl Planner<'_> {
         {
             return self.skip(entry, "object lock protects its attributes");
         }
+        // The draft would bring today's rights back, and the old ones were not granted to its content.
+        if !current.has_rights_of(&wanted) && self.has_draft(entry)? {
+            return self.skip(entry, "a mount is writing it: close it, and restore again");
+        }
         self.set_attributes(entry, &wanted, current.object_id);
         self.report(Kind::Modify, entry)
+    }
+
+    /// Whether the key has a mount's draft that the start of the job does not set aside.
+    fn has_draft(&self, entry: &RestoreEntry) -> Result<bool> {
+        let record = drafts::record(&self.live, &self.live_dir(entry.target), &entry.name)?;
+        Ok(record.is_some_and(|it| {
+            it.object_id != 0
+                && it.session != drafts::MIRROR
+                && (it.abandoned_ms == 0 || self.preview.is_none())
+        }))
     }
 
     fn differs(&self, current: &InodeRow, wanted: &InodeRow) -> bool {

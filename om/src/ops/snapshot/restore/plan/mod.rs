@@ -37,7 +37,7 @@ const MAX_BYTES: usize = 2 << 20;
 const MAX_EXTENTS: usize = 4096;
 
 /// Returns the command for the next `limit` entries.
-pub(crate) fn next(
+pub fn next(
     job: &RestoreJob,
     checkpoints: &Checkpoints,
     live: &impl Rows,
