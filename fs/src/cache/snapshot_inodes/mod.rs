@@ -55,7 +55,7 @@ pub(crate) fn slot_bits(ino: u64) -> Option<u64> {
 
 /// Returns the object id in a number of this table.
 pub(crate) fn object_of(ino: u64) -> u64 {
-    ino & (SNAPSHOT_INODES - 1)
+    ino % (1 << SLOT_SHIFT)
 }
 
 /// Returns the number of `.snapshot` in the live directory `dir`.
