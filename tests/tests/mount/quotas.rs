@@ -476,7 +476,7 @@ fn an_unlinked_file_takes_quota_until_its_close() {
 }
 
 #[test]
-fn an_evicted_mount_loses_the_quota_of_its_uploads_and_even_small_files_that_still_fit() {
+fn an_evicted_mount_keeps_only_the_quota_of_its_committed_bytes_and_adds_none() {
     let cluster = Cluster::start(ClusterOptions::single_replica().evicting_after(EVICTION_TIMEOUT));
     let store = object_store(&cluster, "--space-quota 1MB");
     let rival = File::create(cluster.bucket("vol", "files").join("lock")).unwrap();
@@ -486,12 +486,16 @@ fn an_evicted_mount_loses_the_quota_of_its_uploads_and_even_small_files_that_sti
     held.lock().unwrap();
     let [closed, mut continued] = ["closed", "continued"].map(|name| {
         let mut file = File::create(other.path().join("vol/store").join(name)).unwrap();
-        file.write_all(b"lost").unwrap();
+        file.write_all(b"some").unwrap();
         file
     });
     let paused = Paused::new(other.pid());
     rival.lock().unwrap();
-    fs::write(store.join("all"), vec![1; MIB as usize]).unwrap();
+    // A write is committed at once if the mount has no reservation yet.
+    let drafts = || ["closed", "continued"].map(|it| fs::read(store.join(it)).unwrap_or_default());
+    let kept = drafts();
+    let room = MIB as usize - kept.concat().len();
+    fs::write(store.join("all"), vec![1; room]).unwrap();
     fs::remove_file(store.join("all")).unwrap();
     drop(paused);
     assert_eq!(errno(closed.sync_all()), Errno::EIO);
@@ -500,5 +504,7 @@ fn an_evicted_mount_loses_the_quota_of_its_uploads_and_even_small_files_that_sti
         errno(written.and_then(|()| continued.sync_all())),
         Errno::EIO
     );
-    assert_eq!(fs::read_dir(&store).unwrap().count(), 0);
+    assert_eq!(drafts(), kept);
+    let keys = cluster.sh("key list vol/store");
+    assert!(!keys.contains("name"), "{keys}");
 }
