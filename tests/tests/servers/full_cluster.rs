@@ -164,6 +164,9 @@ fn full_disks_compact_stripes_and_postpone_a_conversion_that_takes_space() {
         run(&format!("sh key put vol/{bucket}/key {}", source.display()));
     }
     let (ballast, striped) = (fill(&disk), cluster.mountpoint().join("vol/striped/key"));
+    // Full datanodes close their pipelines, which frees the logs. Each of the five would report that space.
+    let end = ballast.metadata().unwrap().len() as i64;
+    fallocate(&ballast, FallocateFlags::empty(), end, 12 * MIB as i64).unwrap();
     wait_for(TIMEOUT, || {
         let stat = statvfs(&striped).unwrap();
         let free = stat.blocks_available() * stat.fragment_size();
