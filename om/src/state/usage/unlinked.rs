@@ -245,7 +245,9 @@ pub(crate) fn is_overdrawn_by_drafts(rows: &impl Rows, root: &DirRef) -> Result<
     let quotas = limits::on_path(rows, &bucket, &QuotaPath::default())?;
     Ok(quotas.into_iter().any(|(quota, used, unlinked)| {
         let all = used.amount() + unlinked;
-        unlinked.names > 0 && (quota.space.is_some_and(|it| all.space > it) || quota.names.is_some_and(|it| all.names > it))
+        unlinked.names > 0
+            && (quota.space.is_some_and(|it| all.space > it)
+                || quota.names.is_some_and(|it| all.names > it))
     }))
 }
 
