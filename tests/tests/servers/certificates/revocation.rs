@@ -248,7 +248,13 @@ fn a_revoked_sub_ca_signs_nothing_more_and_its_recorded_certificates_stay_valid(
         fs::metadata(cluster.daemons.dir().join("metadata/om/certs/trust.list"))
             .map_err(|error| error.to_string())
     });
-    assert_refused(&Refused::from(&cluster.ozone(1, &forge)), &["UnknownCA"]);
+    // The listeners of SCM may get the list after the OM.
+    wait_for(TIMEOUT, || {
+        let output = cluster.ozone(1, &forge);
+        assert_refused(&Refused::from(&output), &["CA"]);
+        let text = String::from_utf8(output.stderr).unwrap();
+        text.contains("UnknownCA").then_some(()).ok_or(text)
+    });
     cluster.daemons.kill9(Daemon::Om);
     cluster.daemons.start_one(Daemon::Om);
     cluster.daemons.succeed(&["sh", "volume", "create", "vol"]);
