@@ -7,13 +7,14 @@ use fuser::{FileHandle, LockOwner, OpenFlags, ReplyWrite, Request, WriteFlags};
 use futures::FutureExt;
 use ozone_client::timesheet::Waited;
 
+use crate::cache::inode::append_order::Part;
 use crate::cache::write_buffer::request::Write;
 use crate::counts;
 use crate::fuse::call::Call;
 use crate::fuse::convert::caller_of;
 use crate::fuse::start::record_latency;
 use crate::fuse::{Fuse, reply};
-use crate::ledger::change::is_resent;
+use crate::ledger::change::{RESENT, is_resent};
 use crate::profile::recording::note_bytes;
 use crate::vfs::arguments::FileRange;
 
@@ -90,7 +91,18 @@ impl Fuse {
         let sample = self.sample(req, &vfs, (call.op, call.node));
         let is_plain =
             !is_resent(req.request_id().0) && self.waits.abandoned.changes_before(&call).is_empty();
-        let admitted = match is_plain {
+        let part = Part {
+            request: req.request_id().0 & !RESENT,
+            offset: write.offset,
+            length: size,
+        };
+        let appended = write.append.then(|| vfs.unaliased(call.node)).flatten();
+        let turn = appended
+            .as_ref()
+            .filter(|_| is_plain)
+            .and_then(|it| it.try_append_turn(part));
+        let waits_at = appended.filter(|_| turn.is_none());
+        let admitted = match is_plain && waits_at.is_none() {
             true => vfs.admit_write(write),
             false => Ok(None),
         };
@@ -98,6 +110,7 @@ impl Fuse {
             Ok(Some(file)) => {
                 let mut reply = Some(reply);
                 let delay = vfs.buffer_write(file, data, || {
+                    drop(turn);
                     if let Some(sample) = sample {
                         sample.finish((0, size.into()), Waited::default());
                     }
@@ -118,7 +131,13 @@ impl Fuse {
             Err(error) => return reply::refuse("write", reply, &error),
         }
         let (vfs, caller, data) = (vfs.clone(), caller_of(req), Bytes::copy_from_slice(data));
-        let work = async move { vfs.write(&caller, write, data).await };
+        let work = async move {
+            let _turn = match waits_at {
+                Some(inode) => Some(inode.append_turn(part).await?),
+                None => turn,
+            };
+            vfs.write(&caller, write, data).await
+        };
         self.run(req, call, reply, work, respond);
     }
 }

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 
 use super::{BUCKET, CALLER, DIRTY_LIMIT, FILE_ID, Fixture, until};
 use crate::assembly::{DataPath, close_session_after_panic};
+use crate::cache::inode::append_order::Part;
 use crate::cache::write_buffer::request::Write;
 use crate::kernel::Stale;
 use crate::ledger::{Kind, Ledger};
@@ -315,6 +316,30 @@ async fn a_file_that_the_kernel_has_forgotten_stays_cached_until_its_loss_is_rep
     assert!(kept.check_fit_for_new_name().is_err());
     it.base.inodes.drop_unused(FILE_ID);
     assert!(it.base.inodes.peek(FILE_ID).is_none());
+}
+
+#[tokio::test]
+async fn an_early_part_of_an_append_waits_and_an_overtaken_one_fails() {
+    let it = Fixture::new().await;
+    let [first, second] = [0, 1].map(|n| Part {
+        request: 2 + n,
+        offset: n << 20,
+        length: 1 << 20,
+    });
+    assert!(it.file.try_append_turn(second).is_none());
+    drop(it.file.append_turn(second).await.unwrap());
+    assert!(it.file.try_append_turn(first).is_none());
+    assert!(it.file.append_turn(first).await.is_err());
+    let after_truncation = Part {
+        request: 4,
+        ..first
+    };
+    assert!(it.file.try_append_turn(after_truncation).is_some());
+    let continued_beyond_the_end = Part {
+        request: 5,
+        ..second
+    };
+    assert!(it.file.try_append_turn(continued_beyond_the_end).is_some());
 }
 
 #[tokio::test]

@@ -5,7 +5,9 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::caller::{Caller, LookupError, find_group_id, find_group_name, find_user_name};
+use ozone_common::caller::{
+    Caller, LookupError, MISSING_TTL, find_group_id, find_group_name, find_user_name,
+};
 use ozone_common::clock::Clock;
 use ozone_proto::namespace::AclType;
 use ozone_proto::om::OzoneAclInfo;
@@ -13,10 +15,10 @@ use parking_lot::Mutex;
 
 use crate::error::{OmError, Result};
 
-/// Pacing: how long an entry is cached.
+/// The user that replaces the administrators on a host that squashes root.
+pub(crate) const SQUASHED: &str = "nobody";
+/// Pacing: how long an entry is cached. A failure is never cached.
 const CACHE_TTL: Duration = Duration::from_secs(60);
-/// The same for a missing entry, which is how some directory services report an outage. A failure is never cached.
-const MISSING_TTL: Duration = Duration::from_secs(1);
 /// Maximum number of results of one kind.
 const MAX_CACHED: usize = 10_000;
 
@@ -123,5 +125,10 @@ fn look_up(user: &str) -> Result<Option<Arc<Caller>>, LookupError> {
     if user.parse::<u32>().is_ok() {
         return Ok(None);
     }
-    Ok(Caller::of_account(user)?.map(Arc::new))
+    let account = match Caller::of_account(user) {
+        // The groups of a directory service must stop neither the repair of its outage, nor the sessions of hosts that squash root.
+        Err(_) if matches!(user, "root" | SQUASHED) => Some(Caller::try_named(user)?),
+        found => found?,
+    };
+    Ok(account.map(Arc::new))
 }

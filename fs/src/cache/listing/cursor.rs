@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nix::errno::Errno;
 
 use crate::cache::leases::RequestEpoch;
 use crate::cache::listing::DOTS;
@@ -26,7 +27,11 @@ struct Page {
 /// The position of a handle in its directory.
 #[derive(Default)]
 pub(crate) struct Cursor {
+    /// The number of the handle, or 0 in a snapshot, which loses no names.
+    pub(crate) handle: u64,
     page: Option<Page>,
+    /// The earlier pages of the last call. The kernel may continue in one of them, after [`Positions`] has evicted it.
+    passed: Vec<Arc<PageIndex>>,
 }
 
 impl Cursor {
@@ -43,11 +48,21 @@ impl Cursor {
         F: FnMut(Bytes) -> Fut,
         Fut: Future<Output = Result<Fetched>>,
     {
+        let current = self.page.as_ref().map(|page| page.index.clone());
+        let held = self
+            .passed
+            .drain(..)
+            .chain(current)
+            .rfind(|it| it.find(position).is_some());
         let page = match self.page.take().and_then(|page| page.advance(position)) {
             Some(page) => page,
             None => {
-                let after = name_before(positions, position, &mut fetch).await?;
-                Page::new(positions, fetch(after).await?)
+                let after = match held.as_ref().and_then(|it| it.name_before(position)) {
+                    Some(name) => name,
+                    None => name_before(positions, position, &mut fetch).await?,
+                };
+                self.passed.extend(held);
+                Page::new(positions, self.handle, fetch(after).await?)
             }
         };
         let page = self.page.insert(page);
@@ -68,7 +83,10 @@ impl Cursor {
                 return Ok(());
             };
             match fetch(Bytes::copy_from_slice(name_of(last))).await {
-                Ok(fetched) => *page = Page::new(positions, fetched),
+                Ok(fetched) => {
+                    self.passed.push(page.index.clone());
+                    *page = Page::new(positions, self.handle, fetched);
+                }
                 // The entries so far count; the next call reports the failure.
                 Err(_) if given => return Ok(()),
                 Err(error) => return Err(error),
@@ -78,8 +96,8 @@ impl Cursor {
 }
 
 impl Page {
-    fn new(positions: &Positions, (entries, more, issued): Fetched) -> Self {
-        let index = positions.add(entries.iter().map(name_of));
+    fn new(positions: &Positions, handle: u64, (entries, more, issued): Fetched) -> Self {
+        let index = positions.add(handle, entries.iter().map(name_of));
         Self {
             entries,
             index,
@@ -101,7 +119,7 @@ fn name_of(entry: &wire::Inode) -> &[u8] {
 }
 
 /// The name after which a listing continues. One that is not cached is searched for in the directory. If it was also
-/// removed, the listing starts over: it repeats names rather than omit any.
+/// removed, the call fails with ESTALE: any guess could repeat or omit names.
 async fn name_before<F, Fut>(positions: &Positions, position: u64, fetch: &mut F) -> Result<Bytes>
 where
     F: FnMut(Bytes) -> Fut,
@@ -124,7 +142,7 @@ where
         }
         match entries.last().filter(|_| more) {
             Some(last) => after = Bytes::copy_from_slice(name_of(last)),
-            None => return Ok(Bytes::new()),
+            None => return Err(Errno::ESTALE.into()),
         }
     }
 }
@@ -132,8 +150,6 @@ where
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
-
-    use nix::errno::Errno;
 
     use super::*;
 
@@ -224,9 +240,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_position_that_is_not_cached_omits_no_name() {
+    async fn a_position_that_is_not_cached_is_found_or_refused() {
         let dir = Directory::new("acdefg", 9);
         assert_eq!(dir.read_on_new_handle(position_after(b"e")).await, "fg");
-        assert_eq!(dir.read_on_new_handle(position_after(b"b")).await, "acde");
+        let (mut cursor, mut at) = (Cursor::default(), position_after(b"b"));
+        let refused = dir.read(&mut cursor, &mut at).await;
+        assert!(refused.unwrap_err().is(Errno::ESTALE));
+    }
+
+    #[tokio::test]
+    async fn a_handle_continues_within_its_last_reply_without_the_cache() {
+        let mut dir = Directory::new("abcdefg", 9);
+        let (mut cursor, mut at) = (Cursor::default(), DOTS);
+        dir.read(&mut cursor, &mut at).await.unwrap();
+        (dir.names, dir.positions) = ("cdefg".into(), Positions::default());
+        at = position_after(b"b");
+        assert_eq!(dir.read(&mut cursor, &mut at).await.unwrap(), "cdef");
     }
 }

@@ -2,7 +2,7 @@
 //! mount. To continue a listing, the OM needs the name: a bounded cache of recently listed names provides it, also
 //! after the entry was removed.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +14,8 @@ use crate::ledger::{Kind, Ledger, Record};
 
 /// Size of the cache in bytes: about 130,000 names of 20 bytes.
 const CAPACITY: usize = 4 << 20;
+/// Number of pages that stay for each inherited handle. Its last reply can span several.
+const INHERITED_PAGES: usize = 8;
 
 /// The position after the entry `name`: 62 bits of FNV-1a. NFS clients keep positions, so the function must not change.
 pub(super) fn position_after(name: &[u8]) -> u64 {
@@ -38,6 +40,9 @@ struct Names {
     ends: Vec<u32>,
     #[prost(bytes = "vec", tag = "3")]
     text: Vec<u8>,
+    /// The handle that has listed them, or 0.
+    #[prost(uint64, tag = "4")]
+    handle: u64,
 }
 
 impl Names {
@@ -52,8 +57,8 @@ impl PageIndex {
         self.positions.iter().position(|cached| *cached == position)
     }
 
-    fn name(&self, index: usize) -> Bytes {
-        Bytes::copy_from_slice(self.names.get(index))
+    pub(super) fn name_before(&self, position: u64) -> Option<Bytes> {
+        Some(Bytes::copy_from_slice(self.names.get(self.find(position)?)))
     }
 
     fn bytes(&self) -> usize {
@@ -65,6 +70,8 @@ impl PageIndex {
 #[derive(Default)]
 pub(crate) struct Positions {
     cached: RwLock<PageQueue>,
+    /// The last pages of the handles that were open at the takeover. Their cursors have ended with that server.
+    inherited: HashMap<u64, VecDeque<Arc<PageIndex>>>,
     ledger: Ledger,
 }
 
@@ -77,19 +84,32 @@ struct PageQueue {
 impl Positions {
     /// Begins with the pages of the last server.
     pub(crate) fn new(ledger: Ledger) -> Self {
-        let this = Self {
-            cached: RwLock::default(),
+        let mut this = Self {
             ledger,
+            ..Self::default()
         };
         for (id, names) in this.ledger.all::<Names>(Kind::Listing) {
-            this.insert(names, Some(this.ledger.adopt(Kind::Listing, id)));
+            let handle = names.handle;
+            let page = this.insert(names, Some(this.ledger.adopt(Kind::Listing, id)));
+            if this.ledger.get::<()>(Kind::Handle, handle).is_some() {
+                let pages = this.inherited.entry(handle).or_default();
+                pages.push_front(page);
+                pages.truncate(INHERITED_PAGES);
+            }
         }
         this
     }
 
     /// Computes and caches the positions of a page.
-    pub(super) fn add<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> Arc<PageIndex> {
-        let mut page = Names::default();
+    pub(super) fn add<'a>(
+        &self,
+        handle: u64,
+        names: impl Iterator<Item = &'a [u8]>,
+    ) -> Arc<PageIndex> {
+        let mut page = Names {
+            handle,
+            ..Names::default()
+        };
         for name in names {
             page.text.extend_from_slice(name);
             page.ends.push(page.text.len() as u32);
@@ -123,7 +143,8 @@ impl Positions {
         cached
             .pages
             .iter()
-            .find_map(|page| Some(page.name(page.find(position)?)))
+            .chain(self.inherited.values().flatten())
+            .find_map(|page| page.name_before(position))
     }
 }
 
@@ -134,20 +155,35 @@ mod tests {
     #[test]
     fn the_oldest_names_are_evicted() {
         let positions = Positions::default();
-        positions.add([&b"first"[..], b"old"].into_iter());
+        positions.add(0, [&b"first"[..], b"old"].into_iter());
         let cached = || positions.name_before(position_after(b"old"));
         assert_eq!(cached().as_deref(), Some(&b"old"[..]));
         for _ in 0..CAPACITY / 1024 {
-            positions.add([&[0; 1024][..]].into_iter());
+            positions.add(0, [&[0; 1024][..]].into_iter());
         }
         assert_eq!(cached(), None);
+    }
+
+    #[test]
+    fn the_last_page_of_an_inherited_handle_is_not_evicted() {
+        let ledger = Ledger::open(Arc::new(tempfile::tempfile().unwrap())).unwrap();
+        ledger.put(Kind::Handle, 7, || 1_u64);
+        let dead = Positions::new(ledger.clone());
+        dead.add(7, [&b"open"[..]].into_iter());
+        dead.add(8, [&b"shut"[..]].into_iter());
+        let next = Positions::new(ledger.freeze());
+        for _ in 0..CAPACITY / 1024 {
+            next.add(9, [&[0; 1024][..]].into_iter());
+        }
+        let is_known = [b"open", b"shut"].map(|it| next.name_before(position_after(it)).is_some());
+        assert_eq!(is_known, [true, false]);
     }
 
     #[test]
     fn the_names_of_positions_survive_a_crash() {
         let ledger = Ledger::open(Arc::new(tempfile::tempfile().unwrap())).unwrap();
         let dead = Positions::new(ledger.clone());
-        dead.add([&b"first"[..], b"removed"].into_iter());
+        dead.add(0, [&b"first"[..], b"removed"].into_iter());
         let name = Positions::new(ledger.freeze()).name_before(position_after(b"removed"));
         assert_eq!(name.as_deref(), Some(&b"removed"[..]));
     }

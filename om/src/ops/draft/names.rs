@@ -42,8 +42,14 @@ fn occupant(
             "the name of a directory, and no other, ends with a slash",
         ));
     }
-    prefixes::parent(apply, root, name)?;
-    prefixes::at_path(apply, root, name.strip_suffix(b"/").unwrap_or(name))
+    let path = name.strip_suffix(b"/").unwrap_or(name);
+    if prefixes::parent(apply, root, name)?.is_indexed
+        && !is_directory
+        && prefixes::index::rules_out(apply, root, &[path, b"/"].concat())?
+    {
+        return namespace::entry(apply, root, path);
+    }
+    prefixes::at_path(apply, root, path)
 }
 
 /// Returns the directory of `name` with its new times. It follows the last change of the operation.
@@ -220,6 +226,7 @@ pub(crate) fn set_directory_attr(
 }
 
 /// Publishes a copy that shares the blocks of the source, unless the name exists. Programs commit by such a link.
+/// The copy of an abandoned draft is an abandoned draft too.
 pub(crate) fn link(
     request: &LinkRequest,
     source: &InodeRef,
@@ -260,7 +267,16 @@ pub(crate) fn link(
         ..super::copy(apply, root, (name, object_id), &source)?
     };
     super::settle_rights(apply, root, name, &mut row, true)?;
-    super::install(apply, root, name, &mut row, None)?;
+    if drafts::is_abandoned(apply, root, &source)? {
+        let record = DraftRow {
+            abandoned_ms: apply.time_ms().max(1),
+            ..drafts::new_record(apply, 0)
+        };
+        apply.name_changed(root, name);
+        row = drafts::insert(apply, root, name, row, record)?.row;
+    } else {
+        super::install(apply, root, name, &mut row, None)?;
+    }
     apply.touch_directory(root, 0)?;
     Ok(LinkResponse {
         inode: Some(namespace::inode(root, name, row)),
@@ -343,12 +359,8 @@ pub(crate) fn rename(
         None => {}
     }
     if from != to {
-        // An abandoned draft moves unpublished, as in the rotation of a log, unless that would take the target's object away.
-        let stays_draft = is_draft(&source)
-            && drafts::awaits_writer(apply, root, from)?
-            && (namespace::child(apply, root, from)?.is_some()
-                || namespace::child(apply, root, to)?.is_none());
-        if is_draft(&source) && !stays_draft {
+        // An abandoned draft moves unpublished, as in the rotation of a log.
+        if is_draft(&source) && !drafts::is_abandoned(apply, root, &source)? {
             // The crash of its writer must not leave the target without an object.
             super::publish::publish(apply, root, &mut source.clone(), None, None)?;
         }
@@ -380,15 +392,17 @@ pub(crate) fn move_key(
     if request.no_replace && drafts::at(apply, root, to)?.is_some() {
         return Err(refuse::exists(to));
     }
-    match drafts::is_written(apply, root, to)? {
+    let replaced = drafts::record(apply, root, to)?;
+    // Any other writer than the caller may be dead.
+    match replaced.is_some_and(|it| it.abandoned_ms == 0 && it.session == apply.command.session) {
         true => drafts::discard(apply, root, to, holders)?,
         false => kept_drafts::set_aside(apply, root, to, holders)?,
     }
     let draft = drafts::at(apply, root, from)?;
-    if namespace::child(apply, root, from)?.is_some() {
+    let moves_object =
+        namespace::child(apply, root, from)?.is_some() && !drafts::is_displaced(apply, root, from)?;
+    if moves_object {
         inode::rename::move_entry(request, apply)?;
-    } else if let Some(replaced) = namespace::child(apply, root, to)?.filter(|_| draft.is_some()) {
-        unlink::drop_name(apply, root, to, replaced, holders)?;
     }
     kept_drafts::on_rename(apply, root, from, to, request.exchange)?;
     if let Some(StoredInode { mut row, .. }) = draft {
@@ -397,7 +411,10 @@ pub(crate) fn move_key(
                 "a file that a mount is writing cannot become a marker",
             ));
         }
-        let record = drafts::take(apply, root, &mut row)?;
+        let mut record = drafts::take(apply, root, &mut row)?;
+        if !moves_object && apply.command.layout.has(Feature::KeptDrafts) {
+            record = drafts::displacing(record, displace(request, root, apply)?);
+        }
         (row.has_moved, row.ctime_ns) = (true, apply.time_ns);
         drafts::insert(apply, root, to, row, record)?;
         apply.name_changed(root, to);
@@ -406,4 +423,22 @@ pub(crate) fn move_key(
         apply.name_changed(root, to);
     }
     Ok(())
+}
+
+/// Settles the objects of both keys for a draft that moves alone. Returns the id of the one that it
+/// [displaces](drafts::is_displaced), or 0.
+fn displace(request: &RenameRequest, root: &DirRef, apply: &mut Apply<'_>) -> Result<u64> {
+    let (from, to) = (&request.from_name, &request.to_name);
+    if let Some(displaced) = namespace::child(apply, root, from)? {
+        unlink::drop_name(apply, root, from, displaced, None)?;
+    }
+    let Some(target) = namespace::child(apply, root, to)? else {
+        return Ok(0);
+    };
+    // An object whose own draft was just set aside counts again.
+    apply.usage.is_exempt = true;
+    // Open descriptors keep the target as an unlinked file, and S3 reads a copy.
+    super::writable(apply, &InodeRef::of(*root, to, &target.row), true)?;
+    drafts::discard(apply, root, to, request.holders.as_ref())?;
+    Ok(namespace::child(apply, root, to)?.map_or(0, |it| it.row.object_id))
 }

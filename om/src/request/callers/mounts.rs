@@ -8,14 +8,11 @@ use ozone_security::subtree::MountLimits;
 use super::{excluded, settle_caller};
 use crate::access::admins::{ACL_KEY, Admins};
 use crate::access::rights::Mounts;
-use crate::access::users::Users;
+use crate::access::users::{SQUASHED, Users};
 use crate::error::{OmError, Result};
 use crate::ops::operation::Operation;
 use crate::request::peer::Peer;
 use crate::state::target::Target;
-
-/// The user that replaces the administrators on a host that squashes root.
-const SQUASHED: &str = "nobody";
 
 fn denied(message: impl Into<String>) -> OmError {
     OmError::refused(Status::PermissionDenied, message.into())

@@ -108,7 +108,7 @@ impl Directories {
         plus: bool,
         sink: &mut Sink<'_>,
     ) -> Result<()> {
-        let handle = self.handles.dir(handle)?;
+        let (number, handle) = (handle, self.handles.dir(handle)?);
         self.replies.locked_again(handle.inode.id);
         let mut cursor = handle.cursor.lock().await;
         if position == 0 {
@@ -126,6 +126,7 @@ impl Directories {
         let emit = |entry: &wire::Inode, next, issued| {
             self.emit(inode, entry, next, plus.then_some(issued), sink)
         };
+        cursor.handle = number;
         match cursor.walk(&self.positions, position, fetch, emit).await {
             // A directory that was removed while open reads as empty.
             Err(error) if inode.is_unlinked() && error.is(Errno::ENOENT) => Ok(()),
