@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use indicatif::{ProgressBar, ProgressFinish};
 use ozone_client::objects::{BucketName, Objects};
+use ozone_client::proto::KeptDraft;
 use ozone_client::wire::restore::restore_change::Kind;
 use ozone_client::wire::restore::{
     PreviewRestoreRequest, RestoreChange, RestoreJob, RestoreSnapshotRequest, RestoreState,
@@ -13,7 +14,7 @@ use serde::Serialize;
 
 use super::{Target, bucket_of};
 use crate::error::{CliError, Result};
-use crate::output::{Format, print};
+use crate::output::{Format, print, print_stderr};
 use crate::shell::Shell;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -86,7 +87,8 @@ impl Restore {
     pub(super) async fn run(self, shell: &Shell<'_>) -> Result<()> {
         let address = self.target.address(shell).await?;
         let BucketName { volume, bucket } = bucket_of(&address)?;
-        let objects = shell.client(&address).await?.objects();
+        let client = shell.client(&address).await?;
+        let objects = client.objects();
         if self.status {
             let job = objects.restore_status(volume, bucket).await?;
             return self.format.print(&job.as_ref().map(JobView::from)).await;
@@ -107,13 +109,22 @@ impl Restore {
             no_undo: self.no_undo,
             ..Default::default()
         };
+        // An OM of release 0.5.0 keeps no drafts, and refuses this request.
+        let drafts = client.namespace().list_drafts(volume, bucket, "").await;
+        let drafts = drafts.unwrap_or_default();
         if self.dry_run {
-            return preview(objects, request).await;
+            preview(objects, request.clone()).await?;
+            let path = request.path.strip_prefix(b"./");
+            warn_of_drafts(&drafts, path.unwrap_or(&request.path));
+            return Ok(());
         }
         let mut job = match self.cancel {
             true => objects.cancel_restore(volume, bucket).await?,
             false => objects.start_restore(request).await?,
         };
+        if !self.cancel {
+            warn_of_drafts(&drafts, &job.path);
+        }
         if !self.no_wait {
             job = objects.await_restore(job, spinner()).await?;
         }
@@ -122,6 +133,20 @@ impl Restore {
             RestoreState::Failed => Err(incomplete(&job, &job.error)),
             RestoreState::Cancelled if !self.cancel => Err(incomplete(&job, "it was cancelled")),
             _ => Ok(()),
+        }
+    }
+}
+
+/// Names the abandoned drafts that a restore of `path` takes from the mounts. Its plan and its counts cover only objects.
+fn warn_of_drafts(drafts: &[KeptDraft], path: &[u8]) {
+    let is_prefix = matches!(path.last(), None | Some(b'/'));
+    for draft in drafts.iter().filter(|it| !it.is_set_aside) {
+        let rest = draft.key.as_bytes().strip_prefix(path);
+        if rest.is_some_and(|rest| is_prefix || matches!(rest.first(), None | Some(b'/'))) {
+            print_stderr(&format!(
+                "The restore sets aside the abandoned draft of {}, which no snapshot has. To keep it, run `ozone sh draft recover`.",
+                draft.key
+            ));
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::content::packing_queue;
-use crate::state::namespace::{self, bucket_layout, drafts, kept_drafts};
+use crate::state::namespace::{self, bucket_layout, drafts, kept_drafts, prefixes};
 use crate::state::principal::Principal;
 use crate::state::target::Target;
 use crate::store::layout_version::{Feature, LayoutVersion};
@@ -210,7 +210,7 @@ impl WriteOperation for RecoverDraftRequest {
         }
         check(apply, Right::Read, root, from, &row)?;
         bucket_layout::of(root).check_new_name(root, to)?;
-        if to.ends_with(b"/") || namespace::entry(apply, root, to)?.is_some() {
+        if to.ends_with(b"/") || prefixes::at_path(apply, root, to)?.is_some() {
             let message = format!(
                 "{} is a directory or exists: recover the draft under a free key, with --to",
                 self.to_key

@@ -2,18 +2,22 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use nix::sys::signal::Signal;
 use ozone_tests::wait::wait_for;
 use serde_json::Value;
 
-use super::drafts::{TIMEOUT, append};
+use super::drafts::{TIMEOUT, append, enable_versions};
 use super::fixture::Fixture;
 
 /// Kills a mount that has appended "new" to the files `grown`, and has replaced the objects `edited` by "edit".
 fn crash(fixture: &Fixture, grown: &[&str], edited: &[&str]) {
     edited.iter().for_each(|key| fixture.put(key, b"old"));
+    crash_in_existing(fixture, grown, edited);
+}
+
+fn crash_in_existing(fixture: &Fixture, grown: &[&str], edited: &[&str]) {
     let second = fixture.cluster.mount_again();
     let at = |key| second.path().join("s3v/bucket").join(key);
     let mut files = Vec::from_iter(grown.iter().map(|key| append(&at(*key), "new")));
@@ -100,7 +104,25 @@ fn an_edit_a_put_a_deletion_and_a_restore_set_a_draft_aside_for_its_recovery() {
     await_drafts(&fixture, "deleted* edited* put* restored");
     assert_eq!(fs::read(fixture.root().join("edited")).unwrap(), b"old");
     assert!(refusal(&fixture, "sh draft recover s3v/bucket/put").contains("--to"));
-    fixture.cluster.sh("snapshot restore s3v/bucket first");
+    fixture.put("dir/file", b"");
+    assert!(refusal(&fixture, "sh draft recover s3v/bucket/put --to dir").contains("directory"));
+    for (options, warnings) in [
+        ("deleted --dry-run", 0),
+        ("./restored --dry-run", 1),
+        ("", 1),
+    ] {
+        let line = format!("sh snapshot restore s3v/bucket first {options}");
+        let output = fixture
+            .cluster
+            .ozone(&Vec::from_iter(line.split_whitespace()));
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success(), "{line}: {said}");
+        assert_eq!(
+            said.matches("abandoned draft of").count(),
+            warnings,
+            "{line}: {said}"
+        );
+    }
     assert_eq!(fs::read(fixture.root().join("restored")).unwrap(), b"");
     for (key, content) in [
         ("deleted", "new"),
@@ -124,13 +146,25 @@ fn an_edit_a_put_a_deletion_and_a_restore_set_a_draft_aside_for_its_recovery() {
 }
 
 #[test]
-fn a_replaced_open_file_is_kept_only_if_its_mount_dies() {
+fn an_open_file_that_a_put_replaces_is_kept_only_if_its_mount_dies() {
+    replace_open_files(|fixture, key| fixture.put(key, b"put"));
+}
+
+#[test]
+fn an_open_file_that_a_rename_replaces_is_kept_only_if_its_mount_dies() {
+    replace_open_files(|fixture, key| {
+        fixture.put("next", b"put");
+        fs::rename(fixture.root().join("next"), fixture.root().join(key)).unwrap();
+    });
+}
+
+fn replace_open_files(replace: fn(&Fixture, &str)) {
     let fixture = Fixture::start();
     let second = fixture.cluster.mount_again();
     let [closed, _open] = ["closed", "open"].map(|key| {
         let file = append(&second.path().join("s3v/bucket").join(key), "new");
         assert_eq!(fs::read(fixture.root().join(key)).unwrap(), b"new");
-        fixture.put(key, b"put");
+        replace(&fixture, key);
         file
     });
     drop(closed);
@@ -182,6 +216,65 @@ fn a_deletion_in_a_gdpr_bucket_erases_the_drafts_of_its_key() {
         assert_eq!(fixture.call("DELETE", key, b"").status, 204);
     }
     fs::remove_file(fixture.root().join("d")).unwrap();
+    // A replacement is no deletion.
+    fixture.put("next", b"next");
+    fs::rename(fixture.root().join("next"), fixture.root().join("e")).unwrap();
     await_drafts(&fixture, "e*");
     assert_eq!(fs::read_dir(fixture.root()).unwrap().count(), 1);
+}
+
+#[test]
+fn no_call_of_a_reader_publishes_an_abandoned_edit() {
+    let fixture = Fixture::start();
+    let at = |key| fixture.root().join(key);
+    fixture.put("dir/table", b"old");
+    let reader = File::open(at("dir/table")).unwrap();
+    crash_in_existing(&fixture, &[], &["dir/table"]);
+    await_drafts(&fixture, "dir/table");
+    reader.sync_all().unwrap();
+    reader
+        .set_permissions(fs::Permissions::from_mode(0o600))
+        .unwrap();
+    fs::hard_link(at("dir/table"), at("dir/link")).unwrap();
+    fs::rename(at("dir/table"), at("dir/moved")).unwrap();
+    fs::rename(at("dir"), at("new")).unwrap();
+    assert_eq!(fixture.list(&[]), ["new/moved"]);
+    assert_eq!(fixture.get("new/moved").unwrap(), b"old");
+    drop(reader);
+    await_drafts(&fixture, "new/link new/moved*");
+    drop(append(&at("new/link"), "ed"));
+    assert_eq!(fixture.get("new/link").unwrap(), b"edited");
+}
+
+#[test]
+fn s3_keeps_the_object_over_which_an_abandoned_file_is_renamed() {
+    let fixture = Fixture::start();
+    let at = |key| fixture.root().join(key);
+    crash(&fixture, &["a", "b", "c", "d"], &[]);
+    await_drafts(&fixture, "a b c d");
+    for (sources, target) in [(["a", "b"], "plain"), (["c", "d"], "versioned")] {
+        let old = ozone_tests::content::bytes(1, 300_000);
+        fixture.put(target, &old);
+        let mut replaced = append(&at(target), "");
+        for source in sources {
+            fs::rename(at(source), at(target)).unwrap();
+            replaced.write_all(b"unlinked").unwrap();
+            replaced.sync_all().unwrap();
+            assert!(fixture.get(target).unwrap() == old);
+            assert_eq!(fs::read(at(target)).unwrap(), b"new");
+        }
+        drop(append(&at(target), "er"));
+        assert_eq!(fixture.get(target).unwrap(), b"newer");
+        enable_versions(&fixture);
+    }
+    await_drafts(&fixture, "plain* versioned*");
+}
+
+#[test]
+fn a_recursive_deletion_of_the_bucket_removes_files_that_are_being_written() {
+    let fixture = Fixture::start();
+    fixture.put("a/b/old", b"old");
+    let _open = ["new", "a/b/new", "a/b/old"].map(|key| append(&fixture.root().join(key), "new"));
+    fixture.cluster.sh("bucket delete -r -y s3v/bucket");
+    assert!(!fixture.root().exists());
 }
