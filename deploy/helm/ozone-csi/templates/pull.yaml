@@ -24,6 +24,8 @@ metadata:
 spec:
   nodeName: {{ quote .spec.nodeName }}
   restartPolicy: Never
+  # The next attempt reuses the name, and would take the end of this Pod for its own failure.
+  terminationGracePeriodSeconds: 0
   automountServiceAccountToken: false
   enableServiceLinks: false
   imagePullSecrets: {{ toJson $.Values.imagePullSecrets }}

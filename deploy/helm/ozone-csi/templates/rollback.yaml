@@ -54,6 +54,8 @@ kind: Pod
 {{ include "csi.rollbackHook" (list . 2) }}
 spec:
   restartPolicy: OnFailure
+  # The next attempt reuses the name, and would take the end of this Pod for its own failure.
+  terminationGracePeriodSeconds: 0
   serviceAccountName: {{ $name }}
   imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
   nodeSelector: {{ toJson .Values.controller.nodeSelector }}
