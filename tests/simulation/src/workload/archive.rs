@@ -218,7 +218,13 @@ impl<'a> Archive<'a> {
         }
         kept.retain(|(_, it)| Some(it.info.index) >= self.versions[0].backed_up_at);
         kept.sort_by_key(|(_, it)| (it.info.index, it.info.created_ms, it.info.member.clone()));
-        Ok(kept)
+        // The journal keeps moves from the oldest backup of a present OM on. `backup list` marks those before it.
+        let present = kept.last().map(|(_, it)| it.info.members.clone());
+        let is_present = |id| present.as_ref().is_some_and(|all| all.contains(id));
+        let first = kept
+            .iter()
+            .position(|(_, it)| it.info.members.first().is_some_and(is_present));
+        Ok(kept.split_off(first.unwrap_or(0)))
     }
 
     /// Restores a kept backup in place of all `oms`. It must bring back each file that has not changed since, and the
