@@ -7,7 +7,7 @@ set -euo pipefail
 cd "$(dirname "$0")"
 timeout 60 python3 -B - <<'PYTHON'
 import contextlib, fcntl, os, select, struct, subprocess, sys, time
-from minimal_fuse import GETATTR, LOOKUP, WRITE, Filesystem, libc
+from minimal_fuse import GETATTR, LOOKUP, OPEN, READ, WRITE, Filesystem, libc
 
 RENAME, SETLKW, POSIX_LOCKS, FLOCK_LOCKS = 12, 33, 1 << 1, 1 << 10
 print("Linux", os.uname().release)
@@ -33,6 +33,16 @@ def an_unlock_precedes_the_write_back_of_a_store(fs, file):
 def a_cached_read_outlasts_the_validity_of_the_attributes(fs, file):
     os.pread(file, 1, 0)
     return not sent(fs, lambda: os.pread(file, 1, 0))
+
+@case
+def auto_inval_data_drops_all_pages_after_an_own_write(*_):
+    with Filesystem(b"a" * 8192, capabilities=1 << 12) as fs:
+        file = os.open(fs.path, os.O_RDWR)
+        misses = lambda: READ in [it.opcode for it in sent(fs, lambda: os.pread(file, 1, 0))]
+        was_cached = misses() and not misses()
+        os.pwrite(file, b"x", 4096)
+        fs.mtime += 1
+        return was_cached and misses()
 
 @case
 def sendfile_splice_and_copy_file_range_stop_at_the_old_size(fs, file):
@@ -73,6 +83,20 @@ def link_fails_by_two_separate_lookups(fs, file):
 def a_rename_between_names_of_one_node_succeeds_unasked(fs, file):
     os.rename(fs.path, fs.dir + "/g")
     return RENAME not in [it.opcode for it in fs.requests]
+
+@case
+def a_pipe_opens_unasked_and_a_second_node_is_another_pipe(fs, file):
+    fs.mode, fs.node, fs.requests = 0o10644, 3, []
+    first = os.open(fs.path, os.O_RDWR)
+    fs.node += 1
+    second = os.open(fs.path, os.O_RDWR)
+    os.write(first, b"x")
+    return select.select([first, second], [], [], 0)[0] == [first] and OPEN not in [it.opcode for it in fs.requests]
+
+@case
+def a_lookup_does_not_say_that_it_is_for_a_rename(fs, file):
+    target = fs.dir + "/g"
+    return sent(fs, lambda: os.stat(target))[0] == sent(fs, lambda: os.rename(fs.path, target))[-1]
 
 @case
 def a_watch_on_a_second_node_of_the_file_gets_no_event(fs, file):
