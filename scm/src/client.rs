@@ -1,8 +1,9 @@
 //! Calls to the running SCMs, for administrators and for an SCM that joins.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::join_all;
 use ozone_common::config::scm_addresses;
 use ozone_common::waiting::Wait;
 use ozone_proto::scm::discovery_service_client::DiscoveryServiceClient;
@@ -17,13 +18,16 @@ use ozone_rpc::failover::{Failover, FailoverError, FailoverPolicy, StatusError};
 use ozone_security::identity::Role;
 use ozone_security::settings::{ClientIdentityError, client_identity};
 use ozone_security::signer::{polling_policy, scm_policy};
+use tokio::sync::OnceCell;
 use tonic::transport::Channel;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use crate::config::options::ScmOptions;
 
 /// Enough for the status of ten thousand datanodes.
 const MAX_REPLY: usize = 128 << 20;
+/// Pacing: the wait for the cluster ids of all SCMs. A later SCM is checked before it gets a call.
+const SURVEY_TIME: Duration = Duration::from_millis(500);
 
 /// Sends calls to the first SCM that accepts them.
 pub(crate) struct Caller {
@@ -123,8 +127,58 @@ pub enum AdminError {
     Unavailable(String),
 }
 
+/// Keeps the calls of a client within one cluster, where no certificate does.
+#[derive(Default)]
+struct SameCluster {
+    id: OnceLock<String>,
+    surveyed: OnceCell<()>,
+}
+
+impl SameCluster {
+    /// Fails with `FailedPrecondition` if an earlier SCM has named another cluster.
+    async fn check(&self, channel: Channel) -> Result<(), Status> {
+        let request = StatusRequest { leader_only: false };
+        let id = admin_service(channel)
+            .status(request)
+            .await?
+            .into_inner()
+            .cluster_id;
+        match self.id.get_or_init(|| id.clone()) {
+            first if *first == id => Ok(()),
+            first => Err(Status::failed_precondition(format!(
+                "the configured SCMs belong to two clusters, {first} and {id}: correct ozone.scm.client.address, or choose one with --scm"
+            ))),
+        }
+    }
+
+    /// Checks all SCMs that answer, because the first one may be the stranger.
+    async fn survey(&self, caller: &Caller) -> Result<(), AdminError> {
+        let mut checks = Vec::new();
+        for server in caller.failover.servers().iter() {
+            if let Ok(channel) = caller.channels.get(server) {
+                checks.push(tokio::time::timeout(SURVEY_TIME, self.check(channel)));
+            }
+        }
+        for outcome in join_all(checks).await {
+            if let Ok(Err(error)) = outcome
+                && error.code() == Code::FailedPrecondition
+            {
+                return Err(AdminError::Refused(error.message().to_owned()));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn admin_service(channel: Channel) -> ScmAdminServiceClient<Channel> {
+    ScmAdminServiceClient::new(channel).max_decoding_message_size(MAX_REPLY)
+}
+
 /// The client of the `ozone admin` commands that SCM answers.
-pub struct AdminClient(Caller);
+pub struct AdminClient {
+    caller: Caller,
+    same_cluster: Option<SameCluster>,
+}
 
 impl AdminClient {
     /// Creates a client of the SCM at `address`, or of all configured SCMs. Each call gives up after `deadline`. Blocking.
@@ -139,7 +193,7 @@ impl AdminClient {
                 .map_err(ClientIdentityError::from)?,
         };
         let (identity, _) = client_identity(&options.config)?;
-        Ok(Self(Caller::new(options, servers, identity, deadline)))
+        Ok(Self::of(options, servers, identity, deadline))
     }
 
     /// Creates a client of all configured SCMs that has other credentials than the configured ones.
@@ -150,7 +204,20 @@ impl AdminClient {
     ) -> Result<Self, AdminError> {
         let servers = scm_addresses(&options.config, "ozone.scm.client.address")
             .map_err(ClientIdentityError::from)?;
-        Ok(Self(Caller::new(options, servers, identity, deadline)))
+        Ok(Self::of(options, servers, identity, deadline))
+    }
+
+    fn of(
+        options: &ScmOptions,
+        servers: Vec<String>,
+        identity: ClientIdentity,
+        deadline: Duration,
+    ) -> Self {
+        let may_stray = servers.len() > 1 && matches!(identity, ClientIdentity::Plaintext);
+        Self {
+            caller: Caller::new(options, servers, identity, deadline),
+            same_cluster: may_stray.then(SameCluster::default),
+        }
     }
 
     /// Sends a call to the leader. `send` may run several times.
@@ -161,13 +228,20 @@ impl AdminClient {
     where
         R: Future<Output = Result<Response<T>, Status>>,
     {
-        match self
-            .0
-            .call(|channel| {
-                send(ScmAdminServiceClient::new(channel).max_decoding_message_size(MAX_REPLY))
-            })
-            .await
-        {
+        if let Some(cluster) = &self.same_cluster {
+            let survey = || Box::pin(cluster.survey(&self.caller));
+            cluster.surveyed.get_or_try_init(survey).await?;
+        }
+        let attempt = |channel: Channel| {
+            let call = send(admin_service(channel.clone()));
+            async move {
+                if let Some(cluster) = &self.same_cluster {
+                    Box::pin(cluster.check(channel)).await?;
+                }
+                call.await
+            }
+        };
+        match self.caller.call(attempt).await {
             Ok(response) => Ok(response.into_inner()),
             Err(FailoverError::Refused(error)) => Err(AdminError::Refused(error.to_string())),
             Err(error) => Err(AdminError::Unavailable(error.to_string())),

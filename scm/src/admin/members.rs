@@ -45,7 +45,15 @@ impl Membership {
 
     pub(crate) fn roles(&self) -> Result<Vec<ScmMember>, ScmError> {
         self.log.require_leader()?;
-        Ok(self.log.group().members().iter().map(to_wire).collect())
+        let group = self.log.group();
+        let describe = |member: &Member| match member.role {
+            MemberRole::Follower if !group.is_available(member.id) => ScmMember {
+                role: "UNAVAILABLE".to_owned(),
+                ..to_wire(member)
+            },
+            _ => to_wire(member),
+        };
+        Ok(group.members().iter().map(describe).collect())
     }
 
     /// Finds a member by its UUID or node id.

@@ -94,9 +94,7 @@ impl Admin {
         let roles = oms
             .map(|om| om.server_role)
             .chain(scms.into_iter().map(|scm| scm.role));
-        roles
-            .filter(|role| role == "LEADER" || role == "FOLLOWER")
-            .count()
+        roles.filter(|role| role != "LISTENER").count()
     }
 
     /// Creates a bucket in [`VOLUME`] with the features of the plan.

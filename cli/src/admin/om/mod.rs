@@ -306,7 +306,8 @@ async fn transfer(client: &Client, node: &str) -> Result<()> {
 /// Tries the followers in random order, because some may be down.
 async fn transfer_to_any(client: &Client) -> Result<()> {
     let mut followers = roles(client).await?;
-    followers.retain(|om| om.role == "FOLLOWER");
+    // A new leader may not have heard from a running follower yet.
+    followers.retain(|om| ["FOLLOWER", "UNAVAILABLE"].contains(&&*om.role));
     followers.sort_by_cached_key(|_| client.config().rng.u64());
     let mut outcome = Err(CliError::Argument(
         "there is no other OM to take over: add one with `ozone om --bootstrap`".to_owned(),

@@ -9,7 +9,7 @@ use ozone_proto::om::{
     ServiceInfo, ServiceListRequest, ServiceListResponse, ServicePort, TransferLeadershipRequest,
     TransferLeadershipResponse, service_port,
 };
-use ozone_raft::{Member, RaftError};
+use ozone_raft::{Group, Member, MemberRole, RaftError};
 
 use crate::access::rights::{Access, Mounts};
 use crate::error::{OmError, Result, refuse};
@@ -46,15 +46,21 @@ impl LeaderOperation for ServiceListRequest {
         let members = ctx.leader.group.members().into_iter();
         Ok(ServiceListResponse {
             cutoff_ms,
-            service_info: members.filter_map(service_info).collect(),
+            service_info: members
+                .filter_map(|it| service_info(&ctx.leader.group, it))
+                .collect(),
             encrypts: Some(true),
             ..Default::default()
         })
     }
 }
 
-fn service_info(member: Member) -> Option<ServiceInfo> {
+fn service_info(group: &Group, member: Member) -> Option<ServiceInfo> {
     let address = HostPort::parse_with(&member.info.client_address, 0).ok()?;
+    let role = match member.role {
+        MemberRole::Follower if !group.is_available(member.id) => "UNAVAILABLE",
+        role => role.as_str(),
+    };
     Some(ServiceInfo {
         node_type: NodeType::Om.into(),
         hostname: address.host,
@@ -64,7 +70,7 @@ fn service_info(member: Member) -> Option<ServiceInfo> {
         }],
         om_role: Some(OmRoleInfo {
             node_id: member.info.name,
-            server_role: member.role.as_str().to_owned(),
+            server_role: role.to_owned(),
         }),
         om_version: Some(0),
     })

@@ -25,7 +25,13 @@ const CONTENT: &str = "seq 100000";
 
 fn assert_three_managers(hosts: &Hosts, host: usize) {
     for service in ["om", "scm"] {
-        let roles = hosts.run(host, &format!("ozone admin {service} roles"));
+        let roles = ozone_tests::wait::wait_for(ozone_tests::scms::TIMEOUT, || {
+            let roles = hosts.run(host, &format!("ozone admin {service} roles"));
+            match roles.contains("UNAVAILABLE") {
+                true => Err(roles),
+                false => Ok(roles),
+            }
+        });
         assert_eq!(
             (roles.lines().count(), roles.matches("FOLLOWER").count()),
             (3, 2),

@@ -105,11 +105,13 @@ fn the_checksum_command_fails_while_an_om_is_down() {
     cluster.kill9(Daemon::OmNode(2));
     let error = refusal(&cluster, &["admin", "om", "checksum"]);
     assert!(error.contains("no checksum from om2"), "{error}");
-    let table = cluster.succeed(&["admin", "om", "roles", "--table"]);
-    assert!(
-        table.contains("| 127.0.0.1 |   om2   | FOLLOWER |"),
-        "{table}"
-    );
+    wait_for(TIMEOUT, || {
+        let table = cluster.succeed(&["admin", "om", "roles", "--table"]);
+        let is_shown = table.contains("| 127.0.0.1 |   om2   | UNAVAILABLE |");
+        (is_shown && table.contains("FOLLOWER"))
+            .then_some(())
+            .ok_or(table)
+    });
 }
 
 #[test]

@@ -419,3 +419,26 @@ fn a_corrupt_scm_restores_itself_while_it_runs_and_at_its_start() {
     cluster.daemons.assert_equal_replicas("scm");
     assert_readable(&cluster, 0);
 }
+
+#[test]
+fn a_dead_scm_is_unavailable_and_one_of_another_cluster_gets_no_command() {
+    let mut cluster = three_scms(&[]);
+    cluster.kill9(3);
+    wait_for(TIMEOUT, || {
+        let roles = cluster.roles();
+        let down = roles.iter().filter(|(_, (role, _))| role == "UNAVAILABLE");
+        down.map(|(n, _)| *n)
+            .eq([3])
+            .then_some(())
+            .ok_or(format!("{roles:?}"))
+    });
+    let mut other = Scms::single(options(&[]));
+    other.start_primary();
+    let key = "ozone.scm.client.address";
+    let stray = format!("{key}.scms.scm1={}", other.property(1, key));
+    assert_admin_refused(
+        &cluster,
+        &["scm", "roles", "--set", &stray],
+        &["two clusters", key],
+    );
+}
