@@ -32,6 +32,7 @@ use crate::data::reservations::Reservations;
 use crate::data::write::DataWriter;
 use crate::data::write_through::WriteThrough;
 use crate::errno::Result;
+use crate::kernel::NodeMask;
 use crate::kernel::entries::Entries;
 use crate::kernel::eviction::Evictor;
 use crate::kernel::invalidator::Invalidator;
@@ -369,6 +370,7 @@ impl DataPath {
             &base.handles,
             &base.dirty,
             &base.locks,
+            &base.losses,
             &metadata.invalidator,
             &metadata.delegations,
             &flusher,
@@ -380,7 +382,7 @@ impl DataPath {
             &base.tasks,
         );
         let publisher = Publisher::new(
-            &base.dirty,
+            (&base.dirty, &base.handles),
             &base.queue,
             &base.sessions,
             &metadata.requests,
@@ -400,8 +402,14 @@ impl DataPath {
 }
 
 /// Builds the component for file locks.
-pub(crate) fn lock_manager(base: &Base, metadata: &Metadata, data: &DataPath) -> Arc<LockManager> {
+pub(crate) fn lock_manager(
+    mask: NodeMask,
+    base: &Base,
+    metadata: &Metadata,
+    data: &DataPath,
+) -> Arc<LockManager> {
     LockManager::new(
+        mask,
         &base.leases,
         &base.inodes,
         &base.handles,

@@ -83,7 +83,10 @@ impl KernelView {
             && !other_link
             && !last.leased.is_some_and(covered);
         // The kernel moves directories itself. Pipes and sockets connect by inode, without an open that can be refused.
-        let eligible = matches!(attr.kind, InodeKind::File | InodeKind::Symlink);
+        let eligible = !matches!(
+            attr.kind,
+            InodeKind::Directory | InodeKind::Fifo | InodeKind::Socket
+        );
         if moved && eligible && attr.ino & COUNTER == 0 {
             self.moves = self.moves.wrapping_add(1);
             self.alias =
@@ -142,10 +145,15 @@ mod tests {
 
     #[test]
     fn only_a_move_by_another_client_gives_an_alias_until_it_is_used() {
+        assert_aliases(InodeKind::File);
+        assert_aliases(InodeKind::CharDevice);
+    }
+
+    fn assert_aliases(kind: InodeKind) {
         let leases = Leases::new(Arc::new(ManualClock::new(0)));
         leases.renewed(Duration::from_secs(1));
         let row = InodeRow {
-            kind: InodeKind::File.into(),
+            kind: kind.into(),
             ..Default::default()
         };
         let attr = Attr::of(7, &row);

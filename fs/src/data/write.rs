@@ -31,6 +31,7 @@ use crate::kernel::Stale;
 use crate::kernel::invalidator::Invalidator;
 use crate::ledger::change::Change;
 use crate::session::lock_table::Locks;
+use crate::session::losses::Losses;
 use crate::session::tasks::Tasks;
 use crate::session::timeouts::Timeouts;
 use crate::write_back::write_delegation::WriteDelegations;
@@ -59,6 +60,7 @@ pub(crate) struct DataWriter {
     handles: Arc<HandleTable>,
     pub(super) dirty: Arc<DirtyFiles>,
     locks: Arc<Locks>,
+    losses: Arc<Losses>,
     invalidator: Arc<Invalidator>,
     pub(super) delegations: Arc<WriteDelegations>,
     flusher: Arc<Flusher>,
@@ -77,6 +79,7 @@ impl DataWriter {
         handles: &Arc<HandleTable>,
         dirty: &Arc<DirtyFiles>,
         locks: &Arc<Locks>,
+        losses: &Arc<Losses>,
         invalidator: &Arc<Invalidator>,
         delegations: &Arc<WriteDelegations>,
         flusher: &Arc<Flusher>,
@@ -91,6 +94,7 @@ impl DataWriter {
             handles: handles.clone(),
             dirty: dirty.clone(),
             locks: locks.clone(),
+            losses: losses.clone(),
             invalidator: invalidator.clone(),
             delegations: delegations.clone(),
             flusher: flusher.clone(),
@@ -140,7 +144,7 @@ impl DataWriter {
             admission,
         } = to;
         if write.from_mapping {
-            file.inode.set_bases(write.bytes(), data, None);
+            self.after_write_back(&file.inode, write, data);
         } else if is_cached(&file, write) {
             file.inode.patch_bases(write.offset, data);
         }
@@ -209,7 +213,7 @@ impl DataWriter {
         }
         if write.from_mapping {
             // Not earlier: the next server would find no stores in the resent pages.
-            inode.set_bases(write.bytes(), data, None);
+            self.after_write_back(inode, write, data);
         }
         self.correct_offset(file, write, offset);
         let populated = inode.data().buffer.lock().is_cache_populated();
@@ -227,6 +231,11 @@ impl DataWriter {
             return Err(Errno::EIO.into());
         }
         Ok(())
+    }
+
+    fn after_write_back(&self, inode: &Arc<Inode>, write: Write, data: &[u8]) {
+        inode.note_write_back(write, data);
+        self.invalidator.repair_last_page(inode, write.bytes().end);
     }
 
     /// Whether no descriptor may be left to report that the write has ended with this server.
@@ -359,9 +368,11 @@ impl DataWriter {
             self.dirty.wait_for_room(&file.inode).await;
         }
         if delay.pages {
-            self.invalidator
-                .drop_pages(&file.inode, offset..offset + length)
-                .await;
+            let (inode, bytes) = (&file.inode, offset..offset + length);
+            self.invalidator.drop_pages(inode, bytes.clone()).await;
+            if inode.has_stores() && bytes.end == inode.attr().size {
+                self.invalidator.extend_before_reply(inode, bytes).await;
+            }
         }
     }
 
@@ -376,10 +387,20 @@ impl DataWriter {
             file.inode.note_page_write();
         }
         self.check_writable(file, write)
-            .inspect_err(|_| file.inode.note_refused_write())?;
+            .inspect_err(|_| self.note_refusal(file, write))?;
         file.inode
             .kernel_grew(write.offset.saturating_add(write.length as u64));
         Ok(())
+    }
+
+    /// Follows a failed write. The stores of a mapping have already succeeded, so they count as a loss, unless an earlier one
+    /// has caused the refusal.
+    pub(crate) fn note_refusal(&self, file: &FileHandle, write: Write) {
+        file.inode.note_refused_write();
+        if write.from_mapping && file.check_write(write).is_ok() {
+            self.losses.record();
+            file.inode.set_lost_stores(true);
+        }
     }
 
     pub(super) fn check_writable(&self, file: &FileHandle, write: Write) -> Result<()> {

@@ -80,6 +80,7 @@ impl Fuse {
         let page = Arc::new(Mutex::new(Some(reply)));
         let reply = Shared(page.clone());
         let work = async move {
+            let offset = offset.ok_or(nix::errno::Errno::ESTALE)?;
             let (mut lookups, mask) = (Vec::new(), vfs.nodes().mask);
             let mut sink = |mut entry: DirEntry<'_>| {
                 entry.attr.ino = mask.toggle(entry.attr.ino);

@@ -12,7 +12,7 @@ use prost::Message;
 
 use crate::ledger::{Kind, Ledger, Record};
 
-/// Positions that a handle remembers. A seek to an older one starts the listing over.
+/// Positions that a handle remembers. A seek to an older one fails the listing.
 const CAPACITY: usize = 1 << 18;
 /// Numbers run from 1 to this one, and then wrap.
 const LAST: u64 = i32::MAX as u64;
@@ -138,14 +138,14 @@ impl Numbering {
         }
     }
 
-    /// Reverses [`offset`](Self::offset).
-    pub(super) fn position(&self, offset: u64) -> u64 {
+    /// Reverses [`offset`](Self::offset). `None` for an offset that the handle does not remember.
+    pub(super) fn position(&self, offset: u64) -> Option<u64> {
         let Some(window) = self.0.as_ref().filter(|_| (1..=LAST).contains(&offset)) else {
-            return offset;
+            return Some(offset);
         };
         let window = window.lock();
         let index = (offset - 1 + LAST - window.evicted) % LAST;
-        window.positions.get(index as usize).copied().unwrap_or(0)
+        window.positions.get(index as usize).copied()
     }
 }
 
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_wrap_within_31_bits_and_an_evicted_one_starts_over() {
+    fn offsets_wrap_within_31_bits_and_an_evicted_one_is_refused() {
         let window = Window {
             evicted: LAST - 1,
             ..Window::default()
@@ -163,12 +163,15 @@ mod tests {
         assert_eq!([numbering.offset(70), numbering.offset(80)], [LAST, 1]);
         assert_eq!(
             [0, LAST, 1].map(|offset| numbering.position(offset)),
-            [0, 70, 80]
+            [0, 70, 80].map(Some)
         );
         for _ in 1..CAPACITY {
             numbering.offset(90);
         }
-        assert_eq!([LAST, 1].map(|offset| numbering.position(offset)), [0, 80]);
+        assert_eq!(
+            [LAST, 1].map(|offset| numbering.position(offset)),
+            [None, Some(80)]
+        );
     }
 
     #[test]
@@ -188,7 +191,7 @@ mod tests {
         }
         let ledger = ledger.freeze();
         let next = NarrowPositions::restore(&ledger);
-        assert_eq!(next.of(7).position(3 * run), 30 * run);
+        assert_eq!(next.of(7).position(3 * run), Some(30 * run));
         assert_eq!(next.of(7).offset(5), 3 * run + 1);
         assert_eq!(ledger.count(Kind::Numbered), 2);
         next.close(7, &ledger);

@@ -103,6 +103,34 @@ pub(crate) async fn can_write(thread: Option<NonZeroU32>, ino: u64) -> bool {
     matches!(found, Ok(Ok(Some(_))) | Err(_))
 }
 
+/// Whether the process has dirty pages in a shared, writable mapping of the inode `ino`. True after a timeout.
+pub(crate) async fn has_stores(process: u32, ino: u64) -> bool {
+    let find = move || {
+        let (number, ino) = (number_in_proc(NonZeroU32::new(process)?)?, ino.to_string());
+        let is_mapping = |line: &str| {
+            let mut fields = line.split(' ');
+            let mode = fields.nth(1).unwrap_or_default();
+            mode.contains('w') && mode.ends_with('s') && fields.nth(2) == Some(&ino)
+        };
+        // Unlike `smaps`, this visits no page.
+        read(&format!("/proc/{number}/maps"))?
+            .lines()
+            .find(|it| is_mapping(it))?;
+        let mut is_inside = false;
+        let is_dirty = |line: &str| {
+            is_inside = is_mapping(line) || (is_inside && !line.starts_with("VmFlags:"));
+            is_inside && line.contains("_Dirty:") && !line.ends_with(" 0 kB")
+        };
+        Some(
+            read(&format!("/proc/{number}/smaps"))?
+                .lines()
+                .any(is_dirty),
+        )
+    };
+    let found = tokio::time::timeout(PROC_TIMEOUT, tokio::task::spawn_blocking(find)).await;
+    matches!(found, Ok(Ok(Some(true))) | Err(_))
+}
+
 /// Returns the CPU time of a thread. The kernel takes no lock for this, so the call does not block.
 pub(crate) fn cpu_time(thread: NonZeroU32) -> Option<Duration> {
     let times = read(&format!("/proc/{}/schedstat", number_in_proc(thread)?))?;

@@ -17,7 +17,7 @@ use crate::ledger::{Kind, Ledger, Record};
 use crate::wire::batch_part::Change as PartChange;
 
 /// `FUSE_UNIQUE_RESEND`: the bit in the id of a request that the kernel sends again.
-const RESENT: u64 = 1 << 63;
+pub(crate) const RESENT: u64 = 1 << 63;
 
 tokio::task_local! {
     static CHANGE: Option<Arc<Change>>;

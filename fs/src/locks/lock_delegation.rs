@@ -2,6 +2,7 @@
 //!
 //! The delegation is durable and lasts as long as the session, so a lock in memory is as safe as one in the OM's table.
 
+use std::collections::BTreeSet;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,6 +74,7 @@ impl LockManager {
             let this = self.clone();
             self.tasks.spawn("lock-delegation", async move {
                 let session = this.sessions.current();
+                this.await_inherited_stores(bucket).await;
                 this.hand_over_locks(bucket).await;
                 this.set_delegation(&session, bucket, false).await;
                 this.forget_delegation(bucket);
@@ -128,11 +130,15 @@ impl LockManager {
     /// Sends the bucket's locks to the OM. Buffered data need not follow: the next holder recalls it when it opens or
     /// revalidates the file.
     async fn hand_over_locks(&self, bucket: u64) {
-        let files = self.locks.table.lock().files_in(bucket);
+        let mut files = BTreeSet::from_iter(self.locks.table.lock().files_in(bucket));
+        files.extend(self.unlocked_files(bucket));
         let send = |id| async move {
             let file = self.locks.file(id, Some(bucket));
             self.await_release(&file, file.gate.changed.notified())
                 .await;
+            let turn = file.gate.turn.lock().await;
+            self.write_stores_back(&file).await;
+            drop(turn);
             self.sync_locks(&file).await;
         };
         stream::iter(files)

@@ -4,6 +4,7 @@
 mod lock_delegation;
 mod release;
 mod shared_memory;
+mod stores;
 mod wait;
 
 use std::pin::pin;
@@ -14,14 +15,15 @@ use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
 use ozone_macros::boxed_async;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::cache::handles::HandleTable;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::data::flush::Flusher;
 use crate::errno::Result;
-use crate::kernel::Stale;
 use crate::kernel::invalidator::Invalidator;
+use crate::kernel::{NodeMask, Stale};
 use crate::session::lock_table::{LockedFile, Locks, Table, ranges};
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
@@ -40,6 +42,7 @@ pub(crate) struct OpenFile {
 
 /// Takes and releases file locks, and keeps locked data coherent.
 pub(crate) struct LockManager {
+    mask: NodeMask,
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
     handles: Arc<HandleTable>,
@@ -52,12 +55,15 @@ pub(crate) struct LockManager {
     clock: Arc<dyn Clock>,
     tasks: Tasks,
     stop: watch::Receiver<bool>,
+    /// Cancelled once a takeover has invalidated the open files.
+    pub(crate) inherited_pages: CancellationToken,
 }
 
 #[boxed_async]
 impl LockManager {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
+        mask: NodeMask,
         leases: &Arc<Leases>,
         inodes: &Arc<InodeTable>,
         handles: &Arc<HandleTable>,
@@ -72,6 +78,7 @@ impl LockManager {
         stop: &watch::Sender<bool>,
     ) -> Arc<Self> {
         Arc::new(Self {
+            mask,
             leases: leases.clone(),
             inodes: inodes.clone(),
             handles: handles.clone(),
@@ -84,6 +91,7 @@ impl LockManager {
             clock: clock.clone(),
             tasks: tasks.clone(),
             stop: stop.subscribe(),
+            inherited_pages: CancellationToken::new(),
         })
     }
 
@@ -201,6 +209,9 @@ impl LockManager {
             file.replace(table, locks);
         };
         self.check_not_evicted(handle)?;
+        if !lock.exclusive {
+            self.note_unlock(file, lock.owner).await;
+        }
         let mut is_stale = self.may_be_stale(file);
         if is_stale && self.can_decide_locally(&mut self.locks.table.lock(), file) {
             self.revalidate_locked_data(file).await?;
@@ -302,6 +313,7 @@ impl LockManager {
         let Some(inode) = self.inodes.peek(file.id) else {
             return;
         };
+        self.write_stores_back(file).await;
         self.flusher.write_out(&inode).await;
     }
 

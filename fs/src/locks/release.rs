@@ -104,6 +104,9 @@ impl LockManager {
         rest: impl FnOnce(&mut FileState) -> Vec<FileLock>,
     ) -> Result<()> {
         let _turn = file.gate.turn.lock().await;
+        if let Some(owner) = splitting {
+            self.note_unlock(file, owner).await;
+        }
         let locks = {
             let mut table = self.locks.table.lock();
             let locks = rest(table.file(file.id));

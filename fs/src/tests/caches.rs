@@ -239,6 +239,7 @@ async fn an_open_waits_for_a_repeated_read_and_fences_the_old_pages() {
 async fn a_lock_on_fenced_pages_times_out_like_other_calls() {
     let it = Fixture::new().await;
     let locks = lock_manager(
+        Default::default(),
         &it.base,
         &it.metadata,
         &DataPath::new(&it.base, &it.metadata),

@@ -15,6 +15,7 @@ use crate::wire::FileLock;
 /// Opens the file, and locks it under the delegation of its bucket.
 fn lock(it: &Fixture) -> JoinHandle<()> {
     let manager = lock_manager(
+        Default::default(),
         &it.base,
         &it.metadata,
         &DataPath::new(&it.base, &it.metadata),

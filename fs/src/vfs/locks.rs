@@ -2,6 +2,7 @@
 
 use std::future::Future;
 
+use nix::errno::Errno;
 use ozone_macros::boxed_async;
 
 use crate::errno::Result;
@@ -11,7 +12,7 @@ use crate::wire::FileLock;
 
 #[boxed_async]
 impl Vfs {
-    /// See [`crate::locks::LockManager::lock`].
+    /// See [`crate::locks::LockManager::lock`]. An exclusive lock in a snapshot fails with EROFS: it would exclude no other mount.
     pub(crate) async fn lock(
         &self,
         open: OpenFile,
@@ -21,6 +22,9 @@ impl Vfs {
         interrupted: impl Future<Output = ()>,
     ) -> Result<()> {
         let bucket = self.lock_bucket(open.handle)?;
+        if lock.exclusive && bucket.is_none() {
+            return Err(Errno::EROFS.into());
+        }
         self.lock_manager
             .lock(open, bucket, lock, uid, blocking, interrupted)
             .await

@@ -151,7 +151,7 @@ impl Vfs {
     ) -> (Self, Arc<LeaseRenewer>) {
         let metadata = Metadata::new(&base);
         let data = DataPath::new(&base, &metadata);
-        let lock_manager = lock_manager(&base, &metadata, &data);
+        let lock_manager = lock_manager(mask, &base, &metadata, &data);
         let renewer = spawn_tasks(&base, &metadata, &data, &lock_manager, due);
         let syncer = Syncer::new(
             &base.queue,

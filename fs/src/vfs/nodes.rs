@@ -2,6 +2,7 @@
 //! the [root](crate::vfs::root), and by the [mask](crate::kernel::NodeMask) of the epoch.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -10,7 +11,7 @@ use ozone_macros::boxed_async;
 use crate::cache::alias::{self, Entry, KernelView};
 use crate::cache::attr::AttrReply;
 use crate::cache::handles::open::Opened;
-use crate::cache::inode::ROOT;
+use crate::cache::inode::{Inode, ROOT};
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::Stale;
@@ -28,6 +29,11 @@ impl Vfs {
             self.kernel_view(ino, |file| file.used(self.mask.toggle(node)));
         }
         ino
+    }
+
+    /// Returns the live inode of `node`, unless that is an alias, for which the kernel has a separate lock and size.
+    pub(crate) fn unaliased(&self, node: u64) -> Option<Arc<Inode>> {
+        self.inodes.peek(self.nodes().ino(node))
     }
 
     /// Prepares attributes for the kernel.

@@ -35,3 +35,28 @@ fn readers_see_asynchronous_direct_writes() {
     let path = bucket.join("image");
     run(&bucket, "python3", &["-c", SCRIPT, path.to_str().unwrap()]);
 }
+
+const APPENDS: &str = r#"
+import ctypes, mmap, os, struct
+size, libc, one = (4 << 20) + 4096, ctypes.CDLL(None), ctypes.c_long(1)
+setup, submit, events = {"x86_64": (206, 209, 208), "aarch64": (0, 2, 4)}[os.uname().machine]
+file = os.open("log", os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_DIRECT)
+data, context, event = mmap.mmap(-1, size), ctypes.c_ulong(), (ctypes.c_int64 * 4)()
+data[:], address = os.urandom(size), ctypes.addressof(ctypes.c_char.from_buffer(data))
+request = ctypes.create_string_buffer(struct.pack("16xHHIQQq16x", 1, 0, file, address, size, 0))
+assert libc.syscall(setup, one, ctypes.byref(context)) == 0
+for _ in range(10):
+    assert libc.syscall(submit, context, one, ctypes.byref(ctypes.c_void_p(ctypes.addressof(request)))) == 1
+    assert libc.syscall(events, context, one, one, event, None) == 1 and event[2] == size, event[2]
+assert open("log", "rb").read() == data[:] * 10, "the parts are out of order"
+"#;
+
+#[test]
+fn the_parts_of_an_asynchronous_append_stay_in_order() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    run(
+        &cluster.bucket("vol", "bucket"),
+        "python3",
+        &["-c", APPENDS],
+    );
+}

@@ -186,7 +186,7 @@ fn counters_under_locks_and_in_sqlite_lose_no_update_from_two_mounts() {
 }
 
 #[test]
-fn objects_and_files_in_snapshots_can_be_locked_within_a_mount() {
+fn objects_take_all_locks_and_files_in_snapshots_only_shared_ones() {
     let cluster = Cluster::start(ClusterOptions::default());
     let shell = |line: &str| {
         assert!(
@@ -203,17 +203,52 @@ fn objects_and_files_in_snapshots_can_be_locked_within_a_mount() {
         Program::start(path, "start(os.O_WRONLY | os.O_CREAT)").run("write('x') or os.fsync(fd)");
     }
     shell("sh snapshot create vol/bucket snap1");
-    for path in [object, bucket.join(".snapshot/snap1/file")] {
-        let [holder, waiter] = [(); 2].map(|()| Program::start(&path, "start(os.O_RDONLY)"));
-        holder.run("lock('flock', 'write') or lock('fcntl', 'read')");
-        assert_eq!(waiter.eval("lock('flock', 'read')"), "EAGAIN");
-        assert_eq!(
-            waiter.eval("test('write')"),
-            format!("read 0 0 {}", holder.pid())
-        );
-        waiter.block_on("flock");
-        holder.run("os.close(fd)");
-        assert_eq!(waiter.reply(), "ok");
-        assert_eq!(waiter.eval("test('write')"), "none");
+    let reader = Program::start(&bucket.join(".snapshot/snap1/file"), "start(os.O_RDONLY)");
+    assert_eq!(reader.eval("lock('flock', 'write')"), "EROFS");
+    for kind in KINDS {
+        reader.run(&format!("lock('{kind}', 'read') or lock('{kind}', 'none')"));
     }
+    let [holder, waiter] = [(); 2].map(|()| Program::start(&object, "start(os.O_RDONLY)"));
+    holder.run("lock('flock', 'write') or lock('fcntl', 'read')");
+    assert_eq!(waiter.eval("lock('flock', 'read')"), "EAGAIN");
+    assert_eq!(
+        waiter.eval("test('write')"),
+        format!("read 0 0 {}", holder.pid())
+    );
+    waiter.block_on("flock");
+    holder.run("os.close(fd)");
+    assert_eq!(waiter.reply(), "ok");
+    assert_eq!(waiter.eval("test('write')"), "none");
+}
+
+#[test]
+fn the_next_holder_of_a_lock_sees_the_stores_of_a_mapping() {
+    let two = TwoMounts::start();
+    let [first] = two.open("file", [0]);
+    first.run("write('-') or os.fsync(fd) or map_file()");
+    await_lock_delegation(&two.cluster, &first);
+    first.run("lock('fcntl', 'write') or store(0, '0') or lock('fcntl', 'none')");
+    let [second] = two.open("file", [1]);
+    second.run("map_file()");
+    for (count, kind) in KINDS.repeat(2).into_iter().enumerate() {
+        let program = [&second, &first][count % 2];
+        program.run(&format!("lock('{kind}', 'write', wait=True)"));
+        assert_eq!(program.eval("chr(mapped[0])"), count.to_string());
+        program.run(&format!("store(0, '{}')", count + 1));
+        if count >= KINDS.len() {
+            program.run(&format!("lock('{kind}', 'read')"));
+        }
+        program.run(&format!("lock('{kind}', 'none')"));
+    }
+}
+
+#[test]
+fn an_unlock_keeps_the_pages_of_a_mapping_without_unwritten_stores() {
+    let two = TwoMounts::start();
+    let ([database], [neighbour]) = (two.open("file", [0]), two.open("other", [1]));
+    neighbour.run("lock('fcntl', 'write')");
+    database.run("write('-') or os.fsync(fd) or map_file() or lock('fcntl', 'write')");
+    database.run("store(0, 'x') or mapped.flush() or lock('fcntl', 'none')");
+    let resident = "open('/proc/self/smaps').read().split(path)[1].split('Rss:')[1].split()[0]";
+    assert_ne!(database.eval(resident), "0");
 }

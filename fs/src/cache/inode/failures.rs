@@ -16,7 +16,7 @@ pub(crate) struct Failures {
     count: u64,
     /// The value of `count` at the last report.
     reported: u64,
-    /// The value of `count` at the last eviction.
+    /// The value of `count` at the last eviction, or at the last release after a loss of stores.
     pub(super) at_eviction: u64,
     /// So many of the last evictions were crashes of a server, which leave the session and its locks.
     pub(super) crashes: u32,

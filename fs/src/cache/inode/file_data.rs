@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use crate::cache::handles::owners::Owners;
 use crate::cache::inode::Version;
+use crate::cache::inode::append_order::Part;
 use crate::cache::inode::draft::Draft;
 use crate::cache::inode::end_of_file::EndOfFile;
 use crate::cache::inode::mappings::Mappings;
@@ -33,6 +34,8 @@ pub(crate) struct FileData {
     pub(crate) resize: tokio::sync::Mutex<Option<AnsweredCall>>,
     /// Set once a handle could map the file for writing.
     pub(super) mappings: std::sync::OnceLock<Mappings>,
+    /// Locked during an append. Holds the last one.
+    pub(super) last_append: std::sync::OnceLock<Arc<tokio::sync::Mutex<Part>>>,
     /// The right to buffer writes.
     pub(crate) delegation: Mutex<Delegation>,
     /// Held while a write waits for a delegation, or is committed without one.

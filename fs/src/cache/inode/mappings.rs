@@ -2,9 +2,12 @@
 //!
 //! FUSE reports no `mmap`, so that is each file from its first open with `O_RDWR`.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
+use nix::errno::Errno;
 use parking_lot::Mutex;
 
 use crate::cache::inode::Inode;
@@ -23,8 +26,16 @@ pub(crate) struct Mappings {
     filled: AtomicUsize,
     /// The writes whose bytes the kernel's pages may lack.
     bypasses: Mutex<Vec<Range<u64>>>,
+    /// The bytes that the kernel may have cleared in its pages, because it took them to be beyond the end of the file.
+    cleared: Mutex<Vec<Weak<Range<u64>>>>,
+    /// Whether the kernel has ever written a page back.
+    has_stores: AtomicBool,
     /// Number of write-backs between their read and their write.
     merges: AtomicU32,
+    /// Whether a write-back was refused since the last fsync.
+    has_lost_stores: AtomicBool,
+    /// The processes that have given up an exclusive lock, and whose stores may still be in the kernel.
+    unlockers: Mutex<BTreeSet<u32>>,
 }
 
 /// Counts an operation until it is dropped.
@@ -101,11 +112,42 @@ impl Inode {
         if let Some(mappings) = self.mappings() {
             mappings.filled.store(0, Ordering::Relaxed);
             self.context.bases.forget_copies(self.id);
+            self.record_lost_stores();
         }
     }
 
-    fn base_update(&self, index: Option<u64>, length: usize) -> Option<Update> {
+    /// Makes a closed file report its lost stores, as after an eviction. In an open one, that would refuse the other pages too.
+    pub(super) fn record_lost_stores(&self) {
+        if self
+            .mappings()
+            .is_some_and(|it| it.has_lost_stores.swap(false, Ordering::Relaxed))
+        {
+            self.change_failures(|failures| {
+                failures.add(Errno::EIO.into());
+                failures.at_eviction = failures.count();
+            });
+        }
+    }
+
+    pub(crate) fn set_lost_stores(&self, are_lost: bool) {
+        if let Some(mappings) = self.mappings() {
+            mappings.has_lost_stores.store(are_lost, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns `None` if the file cannot have stores.
+    pub(crate) fn unlockers(&self) -> Option<&Mutex<BTreeSet<u32>>> {
+        self.mappings().map(|it| &it.unlockers)
+    }
+
+    /// Prepares a change of the bases of `bytes`. Only a write-back has no `index`.
+    fn base_update(&self, index: Option<u64>, bytes: Range<u64>) -> Option<Update> {
         let mappings = self.mappings()?;
+        let is_replaced =
+            |it: &Range<u64>| index.is_some() && bytes.start <= it.start && it.end <= bytes.end;
+        let stays = |it: &Weak<Range<u64>>| it.upgrade().is_some_and(|it| !is_replaced(&it));
+        mappings.cleared.lock().retain(stays);
+        let length = (bytes.end - bytes.start) as usize;
         let is_shared = !mappings.is_unchanged(self.foreign_index()) || self.has_other_writer();
         let filled = mappings.filled.fetch_add(length, Ordering::Relaxed);
         Some(Update {
@@ -118,7 +160,7 @@ impl Inode {
 
     /// Records that the pages of `bytes` have `data`, and then zeros. `index` is the foreign index from before it was read.
     pub(crate) fn set_bases(&self, bytes: Range<u64>, data: &[u8], index: Option<u64>) {
-        let Some(update) = self.base_update(index, data.len()) else {
+        let Some(update) = self.base_update(index, bytes.clone()) else {
             return;
         };
         let (whole, mut rest) = data.split_at(data.len() / PAGE * PAGE);
@@ -129,9 +171,46 @@ impl Inode {
         }
     }
 
+    /// Records that the kernel has written `data` back.
+    pub(crate) fn note_write_back(&self, write: Write, data: &[u8]) {
+        if let Some(mappings) = self.mappings() {
+            mappings.has_stores.store(true, Ordering::Relaxed);
+            self.set_bases(write.bytes(), data, None);
+        }
+    }
+
+    /// Whether a program is known to store to a mapping of the file.
+    pub(crate) fn has_stores(&self) -> bool {
+        self.mappings()
+            .is_some_and(|it| it.has_stores.load(Ordering::Relaxed))
+    }
+
+    /// Adds `bytes` to the [`Self::gaps`], until they are dropped or the kernel gets their content again.
+    pub(crate) fn note_cleared(&self, bytes: &Arc<Range<u64>>) {
+        if let Some(mappings) = self.mappings() {
+            mappings.cleared.lock().push(Arc::downgrade(bytes));
+        }
+    }
+
+    /// Returns the ranges in which a zero in the kernel's pages is no store.
+    pub(crate) fn gaps(&self) -> Vec<Range<u64>> {
+        let mut gaps = self.bypasses();
+        if let Some(mappings) = self.mappings() {
+            let cleared = mappings.cleared.lock();
+            gaps.extend(
+                cleared
+                    .iter()
+                    .filter_map(Weak::upgrade)
+                    .map(Arc::unwrap_or_clone),
+            );
+        }
+        gaps
+    }
+
     /// Records that a system call has put `data` into the kernel's pages.
     pub(crate) fn patch_bases(&self, offset: u64, data: &[u8]) {
-        if let Some(update) = self.base_update(Some(self.foreign_index()), data.len()) {
+        let bytes = offset..offset + data.len() as u64;
+        if let Some(update) = self.base_update(Some(self.foreign_index()), bytes) {
             self.context.bases.update(update, offset, data);
         }
     }
@@ -160,7 +239,7 @@ impl Inode {
     /// Whether a write under a delegation neither needs a merge nor disturbs one.
     pub(crate) fn passes_unmerged(&self, write: Write) -> bool {
         let needs_merge =
-            || !self.bypasses().is_empty() || self.are_pages_outdated(write, self.foreign_index());
+            || !self.gaps().is_empty() || self.are_pages_outdated(write, self.foreign_index());
         self.mappings().is_none_or(|it| {
             it.merges.load(Ordering::SeqCst) == 0 && !(write.from_mapping && needs_merge())
         })

@@ -1,5 +1,6 @@
 //! A cached inode of the live tree: its location, its row, and its buffered data.
 
+pub(crate) mod append_order;
 pub(crate) mod change_guard;
 pub(crate) mod draft;
 pub(crate) mod end_of_file;
@@ -491,6 +492,7 @@ impl Inode {
     /// draft, which a new name would publish.
     pub(crate) fn check_fit_for_new_name(&self) -> Result<()> {
         if !self.is_directory() && (!self.is_open() || self.only_closing()) {
+            self.record_lost_stores();
             self.report_loss()?;
         }
         match self.has_damaged_draft() {

@@ -163,8 +163,10 @@ impl Vfs {
     pub(crate) fn drop_inherited_pages(&self) {
         if self.takeover.inherited.is_some() {
             let invalidator = self.invalidator.clone();
+            let dropped = self.lock_manager.inherited_pages.clone();
             self.takeover.tasks.spawn("inherited-pages", async move {
                 invalidator.invalidate_open_files().await;
+                dropped.cancel();
             });
         }
     }
@@ -251,7 +253,7 @@ fn restore_files(base: &Base, named: &HashSet<u64>) -> Vec<Arc<Inode>> {
     let unsent = ledger.all::<u64>(Kind::Unsent);
     let files = BTreeSet::from_iter(unsent.iter().map(|(_, file)| *file));
     for file in files.into_iter().filter_map(|id| base.inodes.peek(id)) {
-        tracing::error!(inode = file.id, name = ?file.reference().name, "written data has ended with the last server and is lost");
+        tracing::error!(inode = file.id, name = ?file.reference().name, "the last server has ended: {}", file.describe_loss());
         file.record_crash();
     }
     for (id, _) in unsent {

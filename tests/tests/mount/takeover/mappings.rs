@@ -89,6 +89,40 @@ fn a_write_back_undoes_no_write_or_truncation() {
 }
 
 #[test]
+fn a_write_back_before_the_kernel_knows_the_size_clears_no_append() {
+    in_all_setups(|dirs| {
+        let paths = dirs.map(|it| it.join("file"));
+        let [mapper, other] = mappers(&paths, 2);
+        other.run("os.pwrite(fd, b'xx', 2) and os.fsync(fd)");
+        mapper.run("store(0, 'a') or mapped.flush() or store(1, 'b')");
+        assert_eq!(mapper.eval("os.fstat(fd).st_size"), "4");
+        mapper.run("mapped.flush()");
+        assert_content(&paths, "abxx");
+    });
+}
+
+#[test]
+fn write_backs_clear_no_concurrent_append_of_their_host() {
+    in_all_setups(|dirs| {
+        // Past the page cache, and through it.
+        for flags in ["os.O_WRONLY | os.O_APPEND", "os.O_RDWR"] {
+            let paths = dirs.each_ref().map(|it| it.join(flags));
+            fs::write(&paths[0], ".").unwrap();
+            let mapper = Program::start(&paths[0], "start() or map_file()");
+            let writer = Program::start(&paths[0], &format!("start({flags})"));
+            assert_eq!(mapper.eval("write_back_until_input()"), "started");
+            assert_eq!(
+                writer.eval("sum(os.pwrite(fd, b'x', 1 + at) for at in range(200))"),
+                "200"
+            );
+            mapper.send("store(0, 'a') or mapped.flush()");
+            assert_eq!([mapper.reply(), mapper.reply()], ["ok", "ok"]);
+            assert_content(&paths, &format!("a{}", "x".repeat(200)));
+        }
+    });
+}
+
+#[test]
 fn of_two_stores_to_one_byte_the_later_write_back_fails() {
     in_all_setups(|dirs| {
         let paths = dirs.map(|it| it.join("file"));
@@ -106,6 +140,22 @@ fn of_two_stores_to_one_byte_the_later_write_back_fails() {
         });
         assert!(is_refused);
     });
+}
+
+#[test]
+fn a_refused_store_of_a_program_that_has_exited_fails_the_next_rename_and_sync() {
+    let it = Fixture::start();
+    // The kernel may write the store back before the other mount's write.
+    let is_reported = (0..10).any(|round| {
+        let name = round.to_string();
+        let [mapper, writer] = mappers(&[it.here(&name), it.there(&name)], 2);
+        mapper.run("store(0, 'a')");
+        writer.run("write('b') or os.fsync(fd)");
+        drop((mapper, writer));
+        fs::rename(it.here(&name), it.here("done")).is_err()
+    });
+    assert!(is_reported);
+    assert!(fs::File::open(it.mount.path()).unwrap().sync_all().is_err());
 }
 
 #[test]

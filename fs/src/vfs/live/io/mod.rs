@@ -119,12 +119,14 @@ impl FileIo {
         }
         self.quota_modes.learn(inode).await;
         let written = self.writer.write(caller, &file, write, &data).await;
-        written.inspect_err(|_| inode.note_refused_write())
+        written.inspect_err(|_| self.writer.note_refusal(&file, write))
     }
 
     /// Makes all earlier writes to the file durable and commits them.
     pub(super) async fn fsync(&self, handle: u64) -> Result<()> {
         let file = self.handles.file(handle)?;
+        // The kernel sends this request only after it has reported a refused write-back.
+        file.inode.set_lost_stores(false);
         file.inode.data().was_synced.store(true, Ordering::Relaxed);
         self.flusher.write_out(&file.inode).await;
         self.queue.drain_inode(&file.inode).await?;
