@@ -407,6 +407,7 @@ impl OmClient {
             background: self.claims.background.then_some(true),
             bypass_governance: self.claims.bypass_governance.then_some(true),
             subtree: None,
+            unnamed_uid: None,
             keys: self.claims.keys.clone(),
             facts: self.claims.facts.clone(),
             kernel_checked: self.claims.kernel_checked.then_some(true),

@@ -2,7 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use ozone_common::caller::{groups_of, user_name};
+use nix::errno::Errno;
+use ozone_common::caller::{LookupError, find_user_name, groups_of};
 use ozone_macros::boxed_async;
 
 use crate::host::processes::Process;
@@ -35,13 +36,24 @@ impl Caller {
     }
 
     /// Returns the supplementary groups of the process, or else those of its user in the user database.
-    pub(crate) async fn groups(&self) -> Vec<u32> {
+    /// Fails with `EACCES` if that fails, because a group can have fewer rights than other users.
+    pub(crate) async fn groups(&self) -> Result<Vec<u32>, Errno> {
         if let Some(groups) = self.process_groups().await {
-            return groups;
+            return Ok(groups);
         }
         let Self { uid, gid, .. } = *self;
-        // The lookups may block on a directory service.
-        let listed = tokio::task::spawn_blocking(move || groups_of(&user_name(uid), gid));
-        listed.await.unwrap_or_default()
+        look_up(move || find_user_name(uid)?.map_or(Ok(vec![gid]), |name| groups_of(&name, gid)))
+            .await
     }
+}
+
+/// Runs a query of the user database, which may block on a directory service. Its failure is `EACCES`.
+pub(crate) async fn look_up<T: Send + 'static>(
+    query: impl FnOnce() -> Result<T, LookupError> + Send + 'static,
+) -> Result<T, Errno> {
+    let found = tokio::task::spawn_blocking(query).await;
+    found.map_err(|_| Errno::EIO)?.map_err(|error| {
+        tracing::warn!(%error, "the mount refuses a user that it cannot identify");
+        Errno::EACCES
+    })
 }

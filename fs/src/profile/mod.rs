@@ -128,7 +128,7 @@ async fn answer(
     let _ = stream.read(&mut [0]).await;
     let ((mut profile, inodes), vfs) = (recording.take(), vfs.get());
     let groups = match user {
-        Some(user) => user.groups().await,
+        Some(user) => user.groups().await?,
         None => Vec::new(),
     };
     let deadline = Instant::now() + NAMING_TIMEOUT;

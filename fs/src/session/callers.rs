@@ -8,19 +8,17 @@ use std::time::Duration;
 use dashmap::DashMap;
 use nix::errno::Errno;
 use ozone_client::{Client, ClientError, Namespace, Objects};
-use ozone_common::caller::{find_user_name, group_name};
+use ozone_common::caller::{MISSING_TTL, find_user_name, group_name};
 use ozone_macros::boxed_async;
 
 use crate::errno::{FsError, Result};
-use crate::host::caller::Caller;
+use crate::host::caller::{Caller, look_up};
 
 /// Maximum number of entries in each cache. Containers with user namespaces bring ever new ids.
 const MAX_CACHED: usize = 10_000;
-/// Pacing: how long a uid counts as having no account. Some directory services report an outage in that way.
-const MISSING_TTL: Duration = Duration::from_secs(1);
 
-/// The uid, the primary group, and the name of the account.
-type ClientKey = (u32, u32, Option<Arc<str>>);
+/// The uid, the primary group, and whether the uid has an account.
+type ClientKey = (u32, u32, bool);
 
 enum Account {
     Named(Arc<str>),
@@ -88,12 +86,7 @@ impl Callers {
             Some(Account::MissingUntil(end)) if now() < *end => return Ok(None),
             _ => {}
         }
-        // The lookup may block on a directory service.
-        let found = tokio::task::spawn_blocking(move || find_user_name(uid)).await;
-        let name = found.map_err(|_| Errno::EIO)?.map_err(|error| {
-            tracing::warn!(%error, "the mount refuses a user that it cannot identify");
-            Errno::EACCES
-        })?;
+        let name = look_up(move || find_user_name(uid)).await?;
         let name: Option<Arc<str>> = name.map(Arc::from);
         let missing = Account::MissingUntil(now() + MISSING_TTL);
         remember(
@@ -119,9 +112,31 @@ impl Callers {
     }
 
     /// The guards refuse new calls after a failed lookup. Accepted changes must still reach the OM, under the bare uid.
-    async fn key(&self, caller: &Caller) -> ClientKey {
-        let name = self.account(caller.uid).await.unwrap_or_default();
-        (caller.uid, caller.gid, name)
+    async fn known_name(&self, caller: &Caller) -> Option<Arc<str>> {
+        self.account(caller.uid).await.unwrap_or_default()
+    }
+
+    /// Returns the caller's client in `cache`. `create` gets `None` for the mount's own user.
+    async fn client_in<T: Clone>(
+        &self,
+        cache: &DashMap<ClientKey, T>,
+        caller: &Caller,
+        create: impl FnOnce(Option<ozone_common::caller::Caller>) -> T,
+    ) -> T {
+        let key = |has_account| (caller.uid, caller.gid, has_account);
+        let cached = |has_account| cache.get(&key(has_account)).map(|it| it.value().clone());
+        // The mount keeps a name, so only a uid without one needs a new lookup.
+        if let Some(client) = cached(true) {
+            return client;
+        }
+        let name = self.known_name(caller).await;
+        let has_account = name.is_some();
+        if let Some(client) = cached(has_account) {
+            return client;
+        }
+        let client = create(self.identity(caller, name, vec![caller.gid]).await);
+        remember(cache, key(has_account), client.clone());
+        client
     }
 
     /// Returns the name of the caller, unless the mount acts for it as its own user.
@@ -130,43 +145,36 @@ impl Callers {
         if config.is_single_user || caller.uid == config.caller.uid {
             return None;
         }
-        let (uid, _, name) = self.key(caller).await;
-        Some(name.unwrap_or_else(|| uid.to_string().into()))
+        let name = self.known_name(caller).await;
+        Some(name.unwrap_or_else(|| caller.uid.to_string().into()))
     }
 
     /// Returns a namespace client for the caller's user and primary group.
     pub(crate) async fn namespace(&self, caller: &Caller) -> Namespace {
-        let key = self.key(caller).await;
-        if let Some(cached) = self.of(caller).cached.get(&key) {
-            return cached.value().clone();
-        }
-        let namespace = self.namespace_of(caller, &key, vec![caller.gid]).await;
-        remember(&self.of(caller).cached, key, namespace.clone());
-        namespace
+        let own = self.of(caller);
+        self.client_in(&own.cached, caller, |it| own.namespace_of(it))
+            .await
     }
 
     /// Returns an object client for the caller's user and primary group.
     pub(crate) async fn objects(&self, caller: &Caller) -> Objects {
-        let key = self.key(caller).await;
-        if let Some(cached) = self.of(caller).objects.get(&key) {
-            return cached.value().clone();
-        }
-        let objects = match self.identity(caller, &key, vec![caller.gid]).await {
-            Some(identity) => self.of(caller).client.as_caller(identity).objects().clone(),
-            None => self.of(caller).client.objects().clone(),
-        };
-        remember(&self.of(caller).objects, key, objects.clone());
-        objects
+        let own = self.of(caller);
+        self.client_in(&own.objects, caller, |identity| match identity {
+            Some(identity) => own.client.as_caller(identity).objects().clone(),
+            None => own.client.objects().clone(),
+        })
+        .await
     }
 
     /// Returns a namespace client with the caller's supplementary groups; `None` if it has none.
     async fn namespace_with_groups(&self, caller: &Caller) -> Option<Namespace> {
-        let gids = caller.groups().await;
+        let gids = caller.groups().await.ok()?;
         if gids.iter().all(|gid| *gid == caller.gid) {
             return None;
         }
-        let key = self.key(caller).await;
-        Some(self.namespace_of(caller, &key, gids).await)
+        let name = self.known_name(caller).await;
+        let identity = self.identity(caller, name, gids).await;
+        Some(self.of(caller).namespace_of(identity))
     }
 
     /// Whether the OM takes the caller for the ordinary user whose credentials the mount has. The kernel's checks then do
@@ -180,21 +188,21 @@ impl Callers {
     async fn identity(
         &self,
         caller: &Caller,
-        key: &ClientKey,
+        name: Option<Arc<str>>,
         gids: Vec<u32>,
     ) -> Option<ozone_common::caller::Caller> {
         if self.is_squashed(caller) {
             return None;
         }
         let config = self.client.config();
-        Some(resolve_identity(key, gids).await)
+        Some(resolve_identity(caller, name, gids).await)
             .filter(|it| !config.is_single_user || it.user == config.caller.user)
     }
 
-    async fn namespace_of(&self, caller: &Caller, key: &ClientKey, gids: Vec<u32>) -> Namespace {
-        match self.identity(caller, key, gids).await {
-            Some(identity) => self.of(caller).namespace.for_caller(&identity),
-            None => self.of(caller).namespace.clone(),
+    fn namespace_of(&self, identity: Option<ozone_common::caller::Caller>) -> Namespace {
+        match identity {
+            Some(identity) => self.namespace.for_caller(&identity),
+            None => self.namespace.clone(),
         }
     }
 
@@ -221,7 +229,8 @@ impl Callers {
 
 /// Adds the names of the groups. They restrict nothing: the OM looks up the groups of each caller that it checks.
 async fn resolve_identity(
-    (uid, gid, name): &ClientKey,
+    Caller { uid, gid, .. }: &Caller,
+    name: Option<Arc<str>>,
     gids: Vec<u32>,
 ) -> ozone_common::caller::Caller {
     let ids = gids.clone();

@@ -3,6 +3,7 @@
 use std::ffi::CString;
 use std::fmt;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::unistd::{Gid, Group, Uid, User, getgrouplist, getgroups};
@@ -57,7 +58,7 @@ impl Caller {
             return Ok(None);
         };
         let mut caller = Self::of_entry(user, Some(entry));
-        (caller.gids, caller.groups) = (groups_of(user, caller.gid), Vec::new());
+        (caller.gids, caller.groups) = (groups_of(user, caller.gid)?, Vec::new());
         for gid in &caller.gids {
             caller
                 .groups
@@ -109,6 +110,9 @@ impl fmt::Display for Caller {
 
 /// The uid and gid of unknown users.
 pub const NOBODY: u32 = 65_534;
+
+/// Pacing: how long a cache keeps a missing entry. Some directory services report an outage in that way.
+pub const MISSING_TTL: Duration = Duration::from_secs(1);
 
 /// The user database has failed, so the account may or may not exist.
 #[derive(Debug, thiserror::Error)]
@@ -166,14 +170,20 @@ pub fn group_name(gid: u32) -> String {
         .unwrap_or_else(|| gid.to_string())
 }
 
-/// Returns all group ids of a user with the primary group `gid`.
-pub fn groups_of(user: &str, gid: u32) -> Vec<u32> {
-    let name = CString::new(user).ok();
-    let groups = name.and_then(|name| getgrouplist(&name, Gid::from_raw(gid)).ok());
-    groups.map_or_else(
-        || vec![gid],
-        |groups| groups.into_iter().map(Gid::as_raw).collect(),
-    )
+/// Returns all group ids of a user with the primary group `gid`. Fails if the user database does.
+pub fn groups_of(user: &str, gid: u32) -> Result<Vec<u32>, LookupError> {
+    let Ok(name) = CString::new(user) else {
+        return Ok(vec![gid]);
+    };
+    // getgrouplist(3) silently skips a source that fails. The search for a missing group asks each source, and has errors.
+    let probe = || answer(Group::from_name("ozone-no-such-group"), "groups of", user);
+    probe()?;
+    let groups = getgrouplist(&name, Gid::from_raw(gid)).map_err(|errno| LookupError {
+        subject: format!("groups of {user}"),
+        errno,
+    })?;
+    probe()?;
+    Ok(groups.into_iter().map(Gid::as_raw).collect())
 }
 
 /// Resolves a user name or a numeric id. Returns `None` for an unknown name.
@@ -204,8 +214,8 @@ mod tests {
 
     #[test]
     fn groups_include_the_primary_group() {
-        assert!(groups_of("root", 0).contains(&0));
-        assert_eq!(groups_of("no-such-user-here", 7), [7]);
+        assert!(groups_of("root", 0).unwrap().contains(&0));
+        assert_eq!(groups_of("no-such-user-here", 7).unwrap(), [7]);
     }
 
     #[test]

@@ -58,6 +58,8 @@ pub const NAMED_KEY: Table<NamedKeyId, NamedKey> = Table::new(META.name);
 pub const TOKEN: Table<TokenKey, DelegationToken> = Table::new(META.name);
 /// The records of users.
 pub const USER: Table<UserKey, UserRow> = Table::new(META.name);
+/// The uids for which an OM has found an account.
+pub const ACCOUNT: Table<AccountKey, ()> = Table::new(META.name);
 /// The further S3 keys of each user.
 pub const S3_USER: Table<S3UserKey, AccessId> = Table::new(META.name);
 /// Temporary S3 keys, in the order of their expiry.

@@ -1,4 +1,4 @@
-//! Keeps names from callers that guess object ids, which are consecutive.
+//! Keeps names and hidden files from callers that guess object ids, which are consecutive.
 
 use ozone_model::NativeAcl;
 use ozone_proto::om::Standing;
@@ -12,7 +12,7 @@ use crate::store::layout_version::Feature;
 
 impl Principal {
     /// Whether the caller is a trusted mount, a gateway or an administrator.
-    pub(super) fn may_resolve_ids(&self) -> bool {
+    pub(crate) fn may_resolve_ids(&self) -> bool {
         !self.is_confined || self.is_for_any_user || self.standing == Standing::Exempt
     }
 
@@ -31,15 +31,29 @@ impl Principal {
         Some(String::from_utf8_lossy(name).into_owned())
     }
 
-    /// Refuses a `Stat` whose reply names an id, unless the caller may list that name, owns the inode, or may enter it.
-    /// `.snapshot` needs the path of each directory in which a user can work. After `STALE`, clients search by name.
-    pub(super) fn check_name_shown(&self, target: Target<'_>, place: &Place) -> Result<()> {
-        let returns_name = match target {
-            Target::ObjectId(_) => true,
-            Target::Inode(Some(inode)) => place.is_in_snapshot && inode.name.is_empty(),
+    /// Refuses a request that asks for the name of an id, or uses a file without its name, unless the caller may list that
+    /// name, owns the inode, or may enter it. Requests name a directory only by its id, and `.snapshot` needs the path of
+    /// each one in which a user can work. After `STALE`, clients search by name.
+    pub(super) fn check_name_known(
+        &self,
+        right: Right,
+        target: Target<'_>,
+        place: &Place,
+    ) -> Result<()> {
+        let lacks_name = match target {
+            Target::ObjectId(_) => right == Right::Stat,
+            Target::Inode(Some(inode)) if place.is_directory() => {
+                right == Right::Stat && place.is_in_snapshot && inode.name.is_empty()
+            }
+            // The holder of a lock must be able to release it after a rename.
+            Target::Inode(Some(inode)) => {
+                inode.name != place.name
+                    && !matches!(right, Right::Name | Right::Lock)
+                    && self.layout.has(Feature::RefusalsWithoutPaths)
+            }
             _ => false,
         };
-        let is_checked = returns_name && place.depth == Depth::Key && !self.may_resolve_ids();
+        let is_checked = lacks_name && place.depth == Depth::Key && !self.may_resolve_ids();
         let Some(row) = place.target.as_ref().filter(|_| is_checked) else {
             return Ok(());
         };

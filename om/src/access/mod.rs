@@ -14,6 +14,7 @@ mod guards;
 mod guessed_ids;
 mod moves;
 pub(crate) mod new_objects;
+pub(crate) mod notices;
 mod place;
 pub(crate) mod policy;
 pub mod privileged_attributes;
@@ -143,9 +144,7 @@ impl Principal {
         let ground = self
             .decide(right, action, &place)
             .or_else(|refusal| self.ground_of_any_user(right, &place).ok_or(refusal))?;
-        if right == Right::Stat {
-            self.check_name_shown(target, &place)?;
-        }
+        self.check_name_known(right, target, &place)?;
         let is_recursive = right == Right::List
             && (matches!(target, Target::Listing(page) if place.flat_root.is_some() && page.prefix.is_none())
                 || matches!(target, Target::Key(..) | Target::BucketMetadata(..)));

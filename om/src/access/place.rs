@@ -48,6 +48,8 @@ pub(super) struct Place {
     pub(super) resolved: Option<(String, String)>,
     /// The path in the bucket, or the prefix of a listing.
     pub(super) key: String,
+    /// The name of an entry or an inode in its directory; in an object store, the whole key.
+    pub(super) name: Vec<u8>,
     /// Replaces `key` in a refusal, if the caller may not know the path.
     pub(super) label: Option<String>,
     pub(super) rules: BucketRules,
@@ -452,6 +454,7 @@ impl Place {
     ) -> Result<Self> {
         let mut place = Self::of_directory(rows, dir)?;
         place.push_name(name);
+        place.name = name.to_vec();
         place.descend(Depth::Key, row);
         Ok(place)
     }

@@ -10,6 +10,7 @@ use crate::access::disabled;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result};
 use crate::ops;
+use crate::ops::credentials::accounts;
 use crate::ops::operation::{Kind, WriteOperation};
 use crate::replica::Replica;
 use crate::state::{limits, namespace};
@@ -21,10 +22,13 @@ pub(crate) async fn authorize(
     replica: &Replica,
 ) -> Result<()> {
     let user = user_of(request);
+    let context = request.context.as_ref();
     if user != SUPERUSER && !is_for_all_users(request) {
         Box::pin(check_enabled(user, replica)).await?;
+        if let Some(uid) = context.and_then(|it| it.unnamed_uid) {
+            Box::pin(accounts::check_unnamed(uid, replica)).await?;
+        }
     }
-    let context = request.context.as_ref();
     let groups = context.map_or(&[][..], |context| &context.groups);
     match access {
         Access::Right(_) => Ok(()),
@@ -68,7 +72,7 @@ fn is_for_all_users(request: &OmRequest) -> bool {
         && (ops::kind(body) != Kind::Write || body.lease_effects().write_back)
 }
 
-fn user_of(request: &OmRequest) -> &str {
+pub(crate) fn user_of(request: &OmRequest) -> &str {
     let user = request.user_info.as_ref();
     user.map_or("", |user| user.user_name())
 }

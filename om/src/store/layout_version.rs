@@ -61,8 +61,10 @@ pub enum Feature {
     UploadedTimes,
     /// The target of a mirror hides a noncurrent version whose successor is missing.
     ProvisionalMarkers,
-    /// The refusal of a request by id, which the retry cache stores, has no path.
+    /// The refusal of a request by id, which the retry cache stores, has no path. A change needs the name of a hidden file.
     RefusalsWithoutPaths,
+    /// SetUser records the uids that have an account.
+    RecordedAccounts,
 }
 
 impl Feature {
@@ -82,6 +84,7 @@ impl Feature {
             | Self::KeptDates
             | Self::UploadedTimes
             | Self::RefusalsWithoutPaths
+            | Self::RecordedAccounts
             | Self::ProvisionalMarkers => 18,
         })
     }

@@ -1,14 +1,12 @@
 //! The sections of the report, and their bounds.
 
-use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use nix::libc::{O_NOFOLLOW, O_NONBLOCK};
 use ozone_common::config::{Config, ConfigSources, Source, keys};
 use ozone_common::http::fetch;
 use ozone_common::mount_table;
@@ -19,7 +17,7 @@ use tokio::process::Command;
 use super::redaction::REDACTED;
 use crate::daemon::blocking;
 use crate::error::describe;
-use crate::host::{self, Log};
+use crate::host::{self, Log, last_lines};
 
 /// Deadline of a section.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -220,23 +218,6 @@ fn end_of_log(path: &Path) -> io::Result<Vec<u8>> {
     Ok([older, newer].concat())
 }
 
-/// Returns the lines within the last `limit` bytes, and the unused part of the limit.
-fn last_lines(path: &Path, limit: u64) -> io::Result<(Vec<u8>, u64)> {
-    // The user of a service owns its log, and must not make root copy another file.
-    let mut file = File::options()
-        .read(true)
-        .custom_flags(O_NOFOLLOW | O_NONBLOCK)
-        .open(path)?;
-    let (length, mut bytes) = (file.metadata()?.len(), Vec::new());
-    file.seek(SeekFrom::Start(length.saturating_sub(limit)))?;
-    file.take(length.min(limit)).read_to_end(&mut bytes)?;
-    if length > limit {
-        let first = bytes.iter().position(|it| *it == b'\n');
-        bytes.drain(..first.map_or(bytes.len(), |at| at + 1));
-    }
-    Ok((bytes, limit.saturating_sub(length)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -252,9 +233,9 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_log_spans_a_rotation_and_follows_no_link() {
+    fn the_end_of_a_log_spans_a_rotation() {
         let dir = tempfile::tempdir().unwrap();
-        let [log, older, link] = ["om.log", "om.log.1", "scm.log"].map(|it| dir.path().join(it));
+        let [log, older] = ["om.log", "om.log.1"].map(|it| dir.path().join(it));
         fs::write(&log, "newest\n").unwrap();
         fs::write(older, "older\n".repeat(MAX_BYTES)).unwrap();
         let end = end_of_log(&log).unwrap();
@@ -263,7 +244,5 @@ mod tests {
                 && end.starts_with(b"older\n")
                 && end.ends_with(b"older\nnewest\n")
         );
-        std::os::unix::fs::symlink(log, &link).unwrap();
-        assert!(end_of_log(&link).is_err());
     }
 }

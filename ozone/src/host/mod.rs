@@ -13,6 +13,7 @@ mod fleet;
 mod foreground;
 mod fstab;
 mod growth;
+mod logs;
 mod members;
 mod preflight;
 mod public;
@@ -33,6 +34,7 @@ use ozone_common::config::Config;
 
 pub(crate) use self::account::{Tier, become_service_user};
 pub(crate) use self::control::{Log, logs_and_monitors};
+pub(crate) use self::logs::last_lines;
 pub(crate) use self::service::Service;
 pub(crate) use self::setup::{InitArgs, JoinArgs, init, join};
 use self::site::Host;

@@ -195,6 +195,23 @@ impl PublicArgs {
     }
 }
 
+/// Refuses the cluster's new settings `after` if they add a name that the site's certificate on `host` lacks.
+pub(super) fn check_new_names(host: &Host, after: &Values) -> Result<()> {
+    let Some(file) = host.config.get(PUBLIC_FILE).filter(|it| !it.is_empty()) else {
+        return Ok(());
+    };
+    let keys = Endpoint::ALL.map(|it| it.name_key().to_owned());
+    let names = after.iter().filter(|(key, _)| keys.contains(*key));
+    let wanted = Host::of(host.config.without(&keys).with(names)?)?;
+    let added = &served_names(&wanted)? - &served_names(host)?;
+    if !added.is_empty() {
+        public_bundle(file.as_ref(), file.as_ref(), &added).context(
+            "nothing was changed: set the name together with its certificate by `ozone host publish`, or add --force",
+        )?;
+    }
+    Ok(())
+}
+
 /// Returns the public names of the services of `host`.
 fn served_names(host: &Host) -> Result<BTreeSet<String>> {
     let own = SERVICES.into_iter().filter(|it| host.runs(it.0));

@@ -17,7 +17,8 @@ use ozone_common::supervisor::spawn_thread;
 
 use super::account::{Tier, spawn_with_low_ports};
 use super::block_on;
-use super::control::{State, capture, poll};
+use super::control::{State, poll};
+use super::logs::last_lines;
 use super::service::Service;
 use super::site::Host;
 use crate::output;
@@ -146,7 +147,11 @@ pub(super) fn stop(host: &Host, service: Service) -> Result<()> {
 
 pub(super) fn log_tail(host: &Host, service: Service) -> Result<String> {
     let file = log_file(host, service);
-    let tail = capture(Command::new("tail").arg("-n5").arg(&file))?;
+    let (bytes, _) = last_lines(&file, PRINTED_BYTES as u64)
+        .with_context(|| format!("cannot read {}", file.display()))?;
+    let text = String::from_utf8_lossy(&bytes);
+    let lines = Vec::from_iter(text.lines());
+    let tail = lines[lines.len().saturating_sub(5)..].join("\n");
     Ok(format!("{} ends with:\n{tail}", file.display()))
 }
 

@@ -43,7 +43,7 @@ pub(super) async fn usage(call: Call) -> Result<People> {
         }
         let user = |(name, usage): (String, Usage)| {
             let gids = user_id(&name)
-                .map(|_| groups_of(&name, Caller::named(&name).gid))
+                .and_then(|_| groups_of(&name, Caller::named(&name).gid).ok())
                 .unwrap_or_default();
             User {
                 owner: owner(&name, usage),

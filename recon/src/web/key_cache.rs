@@ -61,6 +61,8 @@ pub(crate) struct KeyCache {
     file: StateFile,
     /// By access id.
     keys: Mutex<BTreeMap<String, CachedKey>>,
+    /// The start of the last successful refresh.
+    refreshed: Mutex<Option<Instant>>,
 }
 
 impl KeyCache {
@@ -68,12 +70,21 @@ impl KeyCache {
     pub(crate) fn open(dir: &Path) -> Self {
         let file = StateFile::new(dir, "administrators.json");
         let keys = Mutex::new(file.load());
-        Self { file, keys }
+        Self {
+            file,
+            keys,
+            refreshed: Mutex::default(),
+        }
     }
 
     /// Returns the key, if an administrator had it at the last refresh.
     pub(super) fn get(&self, access_id: &str) -> Option<CachedKey> {
         self.keys.lock().get(access_id).cloned()
+    }
+
+    /// Whether the cache has news of the keys from after `time`.
+    pub(super) fn is_newer_than(&self, time: Instant) -> bool {
+        self.refreshed.lock().is_some_and(|it| it > time)
     }
 
     /// Keeps the cache current. Never returns.
@@ -113,6 +124,7 @@ impl KeyCache {
             current.extend(cached.map(|cached| (key.access_id, cached)));
         }
         *self.keys.lock() = current;
+        *self.refreshed.lock() = Some(started);
         Ok(pause)
     }
 }

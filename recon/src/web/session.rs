@@ -36,7 +36,7 @@ use crate::cluster::Service;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a request waits for that check. The console must stay usable while the OM hangs.
 const RECHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same for a change, which fails without the check.
+/// The same for a request that fails without the check, such as a change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Slows down guessing.
 const REFUSAL_DELAY: Duration = Duration::from_millis(300);
@@ -341,22 +341,28 @@ impl Sessions {
         cookie: Option<&SignedCookie<'_>>,
         is_change: bool,
     ) -> Option<Visitor> {
-        let timeout = if is_change {
-            CHANGE_TIMEOUT
-        } else {
-            RECHECK_TIMEOUT
-        };
         let is_alive = |session: &&Session| session.began.elapsed() < self.lifetime;
         let mut session = self.open.lock().get(id).filter(is_alive)?.clone();
+        let proof = match cookie {
+            Some(cookie) => Proof::Cookie(cookie),
+            None => Proof::Secret(session.key.as_ref()?),
+        };
+        // Only the key cache tells whether an idle session has ended before an outage, and it has only administrators.
+        let is_followed = app
+            .keys
+            .get(proof.access_key())
+            .is_some_and(|it| proof.fits_cache(&it))
+            || (session.user.standing.administrator && !app.keys.is_newer_than(session.checked));
         let (asked, mut is_unconfirmed) = (Instant::now(), false);
         let is_due =
             is_change || session.user.is_cached() || session.checked.elapsed() >= RECHECK_INTERVAL;
         if is_due && !has_leader(app) {
             is_unconfirmed = true;
         } else if is_due {
-            let proof = match cookie {
-                Some(cookie) => Proof::Cookie(cookie),
-                None => Proof::Secret(session.key.as_ref()?),
+            let timeout = if is_change || !is_followed {
+                CHANGE_TIMEOUT
+            } else {
+                RECHECK_TIMEOUT
             };
             let verdict = tokio::time::timeout(timeout, verify(app, proof)).await;
             match verdict {
@@ -370,6 +376,13 @@ impl Sessions {
                 }
                 _ => is_unconfirmed = true,
             }
+        }
+        // A sign-out at another Recon cannot arrive without an OM, so a cookie then shows at most the diagnosis.
+        if is_unconfirmed && app.secure && (!is_followed || (cookie.is_some() && !has_leader(app)))
+        {
+            session.user.key = None;
+            session.user.standing.administrator &= is_followed;
+            session.user.standing.reads_all = false;
         }
         Some(Visitor {
             user: Some(session.user),
@@ -483,7 +496,7 @@ async fn sign_out(
     }
     let outcome = match is_pending {
         true => Err(ApiError::unavailable(
-            "this browser has dropped the session, but other Recons accept a copy of its cookie until an OM leads: see `ozone doctor`",
+            "this browser has dropped the session, but other Recons learn of that only when an OM leads: see `ozone doctor`",
         )),
         false => Ok(Json(Visitor::guest(&app).session())),
     };

@@ -41,7 +41,7 @@ const DIAGNOSIS_PATHS: [&str; 13] = [
 #[derive(Clone)]
 pub(super) struct User {
     pub(super) caller: Caller,
-    /// `None` if only the key cache has confirmed the key.
+    /// `None` if no OM confirms the key now.
     pub(super) key: Option<Key>,
     pub(super) standing: StandingResponse,
     /// The ended sessions of the key. `None` until the OM records them, which needs a finalized upgrade.

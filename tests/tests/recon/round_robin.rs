@@ -133,3 +133,22 @@ fn without_an_om_a_session_shows_the_diagnosis_at_each_recon_and_its_sign_out_is
             .ok_or("still pending".to_owned())
     });
 }
+
+#[test]
+fn an_outage_revives_no_session_that_has_ended_at_another_recon() {
+    let mut site = Site::start();
+    let user = site.sign_in(&create_key(&site.daemons, USER));
+    let root = site.sign_in(&site.root);
+    // Recon answers this from its own copy of the namespace.
+    let usage = "people";
+    for session in [&user, &root] {
+        await_status(&session[1], usage, 200);
+    }
+    assert_eq!(user[0].send("DELETE", "session", "").status, 200);
+    site.daemons.kill9(Daemon::OmNode(1));
+    assert_eq!(root[0].send("DELETE", "session", "").status, 503);
+    for session in [&user, &root] {
+        await_status(&session[1], usage, 503);
+    }
+    root[1].get("findings");
+}

@@ -120,7 +120,7 @@ impl SnapshotTree {
             return Ok(None);
         };
         if !self.asks_om && caller.uid != 0 {
-            let groups = caller.groups().await;
+            let groups = caller.groups().await?;
             if !rows(&above).all(|row| may_access(row, caller, &groups, libc::X_OK.cast_unsigned()))
             {
                 return Err(Errno::EACCES.into());

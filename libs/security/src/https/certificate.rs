@@ -25,6 +25,8 @@ const NOTICE: Duration = Duration::from_secs(21 * 24 * 3600);
 const NOTICE_DIVISOR: u32 = 4;
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
+const UNSUPPORTED_KEY: &str = "the key is damaged or of an unsupported kind: use RSA with 2048, 3072 or 4096 bits, ECDSA with P-256 or P-384, or Ed25519";
+
 /// Returns the remaining time of a certificate that should have been renewed by now. It is zero after the expiry.
 fn overdue(certificate: &CertificateDer<'_>) -> Option<Duration> {
     let parsed = parse(certificate).ok()?;
@@ -104,7 +106,10 @@ impl Files {
         let key = PrivateKeyDer::from_pem_slice(&read(&self.key)?)
             .map_err(|_| malformed(&self.key, "no unencrypted PEM private key"))?;
         CertifiedKey::from_der(chain, key, &provider()).map_err(|error| {
-            let reason = format!("the key does not fit the certificate ({error})");
+            let reason = match error {
+                rustls::Error::General(_) => UNSUPPORTED_KEY.to_owned(),
+                error => format!("the key does not fit the certificate ({error})"),
+            };
             malformed(&self.key, reason)
         })
     }

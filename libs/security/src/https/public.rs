@@ -128,7 +128,16 @@ mod tests {
             file
         });
         public_bundle(&good, &good, &["s3.example.com".to_owned()].into()).unwrap();
+        // SEC 1: the version, the private number, and the curve P-521.
+        let der = [
+            &b"\x30\x50\x02\x01\x01\x04\x42"[..],
+            &[1; 66],
+            b"\xa0\x07\x06\x05\x2b\x81\x04\x00\x23",
+        ];
+        let p521 = dir.path().join("p521");
+        std::fs::write(&p521, block_pem("EC PRIVATE KEY", &der.concat())).unwrap();
         for (chain, key, host, reason) in [
+            (&good, &p521, "s3.example.com", "P-256 or P-384"),
             (&good, &good, "example.com", "not valid for example.com"),
             (&good, &expired, "s3.example.com", "does not fit"),
             (&expired, &expired, "s3.example.com", "valid only from"),

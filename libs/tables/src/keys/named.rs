@@ -71,6 +71,8 @@ named_keys! {
     struct S3UserKey tag(b"#S3KEY/");
     /// `#USER/<user>`
     struct UserKey tag(b"#USER/");
+    /// `#ACCOUNT/<uid>`
+    struct AccountKey tag(b"#ACCOUNT/");
     /// `#OWNER/`, bucket id (8 bytes, big endian), user, 0xff, gid (4 bytes, big endian). No UTF-8 text has 0xff.
     struct OwnerKey tag(b"#OWNER/");
 }
@@ -206,6 +208,13 @@ impl S3UserKey {
     /// Selects the further S3 keys of a user.
     pub fn of_user(user: &str) -> Keys<Self> {
         Keys::with_prefix(Self::new(user, "").0)
+    }
+}
+
+impl AccountKey {
+    /// The account with `uid`.
+    pub fn new(uid: u32) -> Self {
+        Self([Self::TAG, uid.to_string().as_bytes()].concat())
     }
 }
 

@@ -54,6 +54,7 @@ fn named_keys_keep_their_bytes() {
     pin(PartKey::new("u", 258), b"u/\0\0\x01\x02");
     pin(AccessId::new("ann"), "ann");
     pin(S3UserKey::new("ann", "id"), "#S3KEY/ann/id");
+    pin(AccountKey::new(7), "#ACCOUNT/7");
     pin(UserKey::new("ann"), "#USER/ann");
     pin(
         OwnerKey::new(B, "ann", 7),

@@ -172,6 +172,19 @@ pub(super) fn denied_prefixes<'s>(
     statement.resources.iter().filter_map(prefix).collect()
 }
 
+/// Returns the names with which the conditions of a statement compare the caller.
+pub(crate) fn users_in_conditions(statement: &Statement) -> Vec<String> {
+    let is_about_user = |it: &&Condition| {
+        it.key() == ConditionKey::User
+            || [keys::USER, keys::USER_ID, keys::USER_ARN].contains(&it.name.as_str())
+    };
+    let conditions = statement.conditions.iter().filter(is_about_user);
+    let names = conditions
+        .flat_map(|it| &it.values)
+        .filter_map(|it| it.rsplit('/').next());
+    names.map(str::to_owned).collect()
+}
+
 fn names_caller(statement: &Statement, caller: &Identity) -> bool {
     statement
         .users

@@ -11,6 +11,8 @@ use dashmap::{DashMap, DashSet};
 use ozone_common::metric::{LATENCY_BOUNDS, MOUNT_CALLS};
 use ozone_proto::namespace::{DirRef, InodeRef, MountCounts};
 
+use crate::state::principal::Principal;
+
 #[derive(Default)]
 struct SessionState {
     /// Id of the client that opened the session.
@@ -476,8 +478,11 @@ impl OpenFiles {
     }
 
     /// Updates a possibly stale reference to the inode's current location. Never changes its bucket.
-    pub fn refresh_location(&self, inode: Option<&mut InodeRef>) {
-        let Some(inode) = inode else { return };
+    /// The reference of a `caller` that may guess ids stays: it proves the knowledge of a name, and the reply repeats it.
+    pub fn refresh_location(&self, inode: Option<&mut InodeRef>, caller: Option<&Principal>) {
+        let Some(inode) = inode.filter(|_| caller.is_none_or(Principal::may_resolve_ids)) else {
+            return;
+        };
         let named = inode.dir.unwrap_or_default();
         if let Some(location) = self.locations.get(&inode.object_id)
             && (location.0.volume_id, location.0.bucket_id) == (named.volume_id, named.bucket_id)

@@ -33,7 +33,7 @@ fn renames_are_tracked_while_announcements_are_outstanding() {
             object_id: 42,
             ..Default::default()
         };
-        opens.refresh_location(Some(&mut inode));
+        opens.refresh_location(Some(&mut inode), None);
         inode.name
     };
     opens.announced(9, &[]);
@@ -91,7 +91,7 @@ fn a_location_is_dropped_with_the_last_session_that_had_the_file_open() {
             object_id: 42,
             ..InodeRef::default()
         };
-        opens.refresh_location(Some(&mut inode));
+        opens.refresh_location(Some(&mut inode), None);
         inode.name
     };
     opens.session_closed(7);
@@ -122,7 +122,7 @@ fn a_reference_follows_an_open_inode_that_another_client_renamed() {
         name: Default::default(),
         object_id: 42,
     };
-    opens.refresh_location(Some(&mut inode));
+    opens.refresh_location(Some(&mut inode), None);
     assert_eq!((inode.dir, &inode.name[..]), (Some(dir), &b"new"[..]));
     opens.released(7, 42);
     let mut later = InodeRef {
@@ -130,7 +130,7 @@ fn a_reference_follows_an_open_inode_that_another_client_renamed() {
         name: Default::default(),
         object_id: 42,
     };
-    opens.refresh_location(Some(&mut later));
+    opens.refresh_location(Some(&mut later), None);
     assert_eq!(later.dir, old);
 }
 
@@ -150,7 +150,7 @@ fn a_reference_is_not_redirected_to_another_bucket() {
             object_id: 42,
             ..Default::default()
         };
-        opens.refresh_location(Some(&mut inode));
+        opens.refresh_location(Some(&mut inode), None);
         assert_eq!(inode.dir, dir);
     }
 }

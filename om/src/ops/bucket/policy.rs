@@ -11,6 +11,7 @@ use crate::access::rights::{Access, Right};
 use crate::access::{policy, rules};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
+use crate::ops::credentials::accounts;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
 };
@@ -64,6 +65,9 @@ impl WriteOperation for SetBucketPolicyRequest {
                     &statement.users[..]
                 };
                 check_denial(named, ctx.leader).await?;
+                for user in named.iter().chain(&policy::users_in_conditions(statement)) {
+                    Box::pin(accounts::record(user, ctx.leader, ctx.proposer)).await?;
+                }
             }
         }
         Ok(())

@@ -72,7 +72,7 @@ impl WriteOperation for PatchKeyRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        ctx.leader.open_files.refresh_location(self.base.as_mut());
+        ctx.refresh_location(self.base.as_mut());
         self.put.prepare(ctx).await
     }
 

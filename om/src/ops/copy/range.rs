@@ -68,14 +68,14 @@ impl WriteOperation for CopyRangeRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        ctx.leader.open_files.refresh_location(self.target.as_mut());
+        ctx.refresh_location(self.target.as_mut());
         crate::ops::draft::downloads::keep(ctx, self.target.as_ref()).await?;
         self.page = None;
         if let Some(source) = source_in_snapshot(self).cloned() {
             let page = snapshot::page_of_inode(ctx, source, source_range(self));
             self.page = Some(Box::pin(page).await?.into());
         } else {
-            ctx.leader.open_files.refresh_location(self.source.as_mut());
+            ctx.refresh_location(self.source.as_mut());
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Operations on users, S3 secrets and delegation tokens.
 
+pub(crate) mod accounts;
 pub(crate) mod delegation_tokens;
 mod s3_encrypt;
 pub(crate) mod s3_keys;

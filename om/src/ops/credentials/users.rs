@@ -12,6 +12,7 @@ use ozone_proto::om::{
 use ozone_security::identity::Role;
 use ozone_tables::UserKey;
 
+use super::accounts;
 use super::s3_keys::access_ids;
 use super::s3_secret::{check_id, find};
 use crate::access::admins::ADMINS_KEY;
@@ -93,6 +94,7 @@ impl WriteOperation for SetUserRequest {
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         Box::pin(quota::user::prepare(self, ctx)).await?;
+        self.uid = None;
         if !self.disabled() {
             return Ok(());
         }
@@ -113,6 +115,7 @@ impl WriteOperation for SetUserRequest {
                  that runs the OM always stays one"
             )));
         }
+        self.uid = account.map(|it| it.uid);
         Ok(())
     }
 
@@ -137,6 +140,7 @@ impl WriteOperation for SetUserRequest {
             }
         }
         quota::user::apply(self, apply, &mut row)?;
+        accounts::apply(self, apply);
         match row == empty {
             true => apply.delete(tables::USER, &key),
             false => apply.put(tables::USER, &key, &row),

@@ -84,7 +84,7 @@ impl WriteOperation for CommitRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        ctx.leader.open_files.refresh_location(self.r#ref.as_mut());
+        ctx.refresh_location(self.r#ref.as_mut());
         draft::downloads::keep(ctx, self.r#ref.as_ref()).await
     }
 

@@ -8,6 +8,7 @@ use crate::error::Result;
 use crate::leader::Leader;
 use crate::leader::grants::Leasable;
 use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
+use crate::state::principal::Principal;
 use crate::state::reads::inode;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
@@ -45,8 +46,10 @@ impl Operation for GetAttrRequest {
 }
 
 impl ReadOperation for GetAttrRequest {
-    async fn prepare_read(&mut self, leader: &Leader) -> Result<()> {
-        leader.open_files.refresh_location(self.r#ref.as_mut());
+    async fn prepare_read(&mut self, leader: &Leader, principal: Option<&Principal>) -> Result<()> {
+        leader
+            .open_files
+            .refresh_location(self.r#ref.as_mut(), principal);
         Ok(())
     }
 

@@ -37,8 +37,10 @@ impl Operation for GetExtentsRequest {
 }
 
 impl ReadOperation for GetExtentsRequest {
-    async fn prepare_read(&mut self, leader: &Leader) -> Result<()> {
-        leader.open_files.refresh_location(self.r#ref.as_mut());
+    async fn prepare_read(&mut self, leader: &Leader, principal: Option<&Principal>) -> Result<()> {
+        leader
+            .open_files
+            .refresh_location(self.r#ref.as_mut(), principal);
         Ok(())
     }
 

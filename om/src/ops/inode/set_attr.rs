@@ -98,7 +98,7 @@ impl WriteOperation for SetAttrRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        ctx.leader.open_files.refresh_location(self.r#ref.as_mut());
+        ctx.refresh_location(self.r#ref.as_mut());
         draft::downloads::keep(ctx, self.size.and(self.r#ref.as_ref())).await
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use ozone_macros::boxed_async;
-use ozone_proto::namespace::{CreateRequest, OpenHolders};
+use ozone_proto::namespace::{CreateRequest, InodeRef, OpenHolders};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse};
@@ -82,7 +82,8 @@ impl Serve<'_> {
 pub(crate) struct Prepare<'a> {
     pub(crate) leader: &'a Leader,
     pub(crate) proposer: &'a dyn Proposer,
-    request: &'a OmRequest,
+    /// As the client has sent it.
+    pub(crate) request: &'a OmRequest,
     session: u64,
     pending_unlinks: Vec<PendingGuard<'a, u64>>,
     pending_create: Option<PendingGuard<'a, EntryName>>,
@@ -111,6 +112,13 @@ impl<'a> Prepare<'a> {
     /// Returns the caller, or `None` if its rights are not checked.
     pub(crate) fn principal(&self) -> Option<Principal> {
         Principal::of(self.request)
+    }
+
+    /// Updates a reference to an open file that was renamed, if the caller may learn its name.
+    pub(crate) fn refresh_location(&self, inode: Option<&mut InodeRef>) {
+        self.leader
+            .open_files
+            .refresh_location(inode, self.principal().as_ref());
     }
 
     /// Whether the OM itself has made the request. Authentication gives every other one a context.

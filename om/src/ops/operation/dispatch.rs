@@ -374,9 +374,9 @@ macro_rules! registry {
                 }
             }
 
-            async fn prepare_read(&mut self, leader: &Leader) -> Result<()> {
+            async fn prepare_read(&mut self, leader: &Leader, principal: Option<&Principal>) -> Result<()> {
                 match self {
-                    $(Body::$verb(op) => op.prepare_read(leader).await,)*
+                    $(Body::$verb(op) => op.prepare_read(leader, principal).await,)*
                     _ => Ok(()),
                 }
             }

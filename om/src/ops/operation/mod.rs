@@ -268,7 +268,11 @@ pub(crate) trait ReadOperation: Operation {
     }
 
     /// Runs on the leader before a read of the live tables.
-    async fn prepare_read(&mut self, _leader: &Leader) -> Result<()> {
+    async fn prepare_read(
+        &mut self,
+        _leader: &Leader,
+        _principal: Option<&Principal>,
+    ) -> Result<()> {
         Ok(())
     }
 

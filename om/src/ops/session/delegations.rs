@@ -58,7 +58,7 @@ impl LeaderOperation for DelegateRangeRequest {
         if !leader.open_files.has_leases(ctx.session) {
             return Err(refuse::session(ctx.session));
         }
-        let Some(file) = read_writable(self, leader)
+        let Some(file) = read_writable(self, ctx)
             .await?
             .filter(|it| ctx.grantor.accepts_writes(it))
         else {
@@ -67,7 +67,7 @@ impl LeaderOperation for DelegateRangeRequest {
         record(leader, ctx.proposer, ctx.session, dir.bucket_id).await?;
         let granted = ctx.grantor.delegate_range(&file, &bytes).await;
         // Only now is the size exact: no other client can change it through these bytes.
-        let inode = read_writable(self, leader).await?;
+        let inode = read_writable(self, ctx).await?;
         Ok(DelegateRangeResponse {
             granted: granted
                 .filter(|_| inode.is_some())
@@ -78,12 +78,15 @@ impl LeaderOperation for DelegateRangeRequest {
 }
 
 /// Returns the file, or `None` if its bucket is the read-only target of a mirror.
-async fn read_writable(request: &DelegateRangeRequest, leader: &Leader) -> Result<Option<Inode>> {
+async fn read_writable(request: &DelegateRangeRequest, ctx: &Serve<'_>) -> Result<Option<Inode>> {
+    let leader = ctx.leader;
     let mut get = GetAttrRequest {
         r#ref: request.r#ref.clone(),
         bytes: None,
     };
-    leader.open_files.refresh_location(get.r#ref.as_mut());
+    leader
+        .open_files
+        .refresh_location(get.r#ref.as_mut(), ctx.principal.as_deref());
     let found = leader.read_cached(move |rows| {
         let file = inode::get_attr(&get, rows)?.inode;
         let writable = mirror::check_writable(rows, namespace::ref_of(get.r#ref.as_ref())?.1);

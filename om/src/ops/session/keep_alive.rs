@@ -9,6 +9,7 @@ use ozone_proto::namespace::{
 };
 use ozone_tables::{OpenBlockKey, SessionScoped};
 
+use crate::access::notices;
 use crate::access::rights::{Access, Mounts};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
@@ -140,7 +141,14 @@ impl LeaderOperation for RenewLeasesRequest {
             true => orphans.of_session(self.session).await?,
             false => Vec::new(),
         };
-        let response = leader.grants.renew(self, may_delegate).await;
+        let mut response = leader.grants.renew(self, may_delegate).await;
+        if let Some(caller) = ctx.principal.clone().filter(|it| it.is_confined) {
+            let named = notices::directories(&response.invalidations);
+            let listable = leader.read_cached(move |rows| notices::listable(&caller, &named, rows));
+            // A failed read must not cost the session its leases.
+            let listable = Box::pin(listable).await.unwrap_or_default();
+            notices::hide_names(&mut response.invalidations, &listable);
+        }
         orphans.drop_unopened(self.session, kept).await?;
         // A deposed leader must not extend leases.
         leader.tenure.read_index().await?;

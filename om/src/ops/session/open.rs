@@ -11,6 +11,7 @@ use crate::ops::operation::{
     ContentAccess, LeaderOperation, Operation, ReadOperation, RowBound, Serve, Visitor,
 };
 use crate::ops::session::orphans::Orphans;
+use crate::state::principal::Principal;
 use crate::state::reads::inode;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
@@ -63,8 +64,10 @@ impl ReadOperation for OpenRequest {
         Some((self.session, self.r#ref.as_ref()?.object_id))
     }
 
-    async fn prepare_read(&mut self, leader: &Leader) -> Result<()> {
-        leader.open_files.refresh_location(self.r#ref.as_mut());
+    async fn prepare_read(&mut self, leader: &Leader, principal: Option<&Principal>) -> Result<()> {
+        leader
+            .open_files
+            .refresh_location(self.r#ref.as_mut(), principal);
         let Some(inode) = &self.r#ref else {
             return Ok(());
         };

@@ -17,6 +17,7 @@ use crate::access::users::Users;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{Operation, WriteOperation};
 use crate::request::peer::{Peer, Proof, Trust};
+use crate::state::message::unmarked_copy_source;
 
 /// The user of unsigned requests, in the log and as the owner of their keys. No user may have it.
 const ANONYMOUS: &str = "(anonymous)";
@@ -54,14 +55,15 @@ async fn settle_caller(
     Ok(())
 }
 
-/// Completes the facts for policies, or drops them if none applies. `is_relayed`: the peer has named a client of its own.
+/// Completes the facts for policies, or drops them if nothing reads them. `is_relayed`: the peer has named a client of its own.
 fn settle_facts(peer: &Peer, is_relayed: bool, request: &mut OmRequest) {
+    let are_needed = request
+        .leader_context
+        .is_some_and(|it| it.standing.is_some())
+        || unmarked_copy_source(request).is_some();
     let context = request.context.get_or_insert_default();
     let claimed = context.facts.take();
-    if request
-        .leader_context
-        .is_none_or(|it| it.standing.is_none())
-    {
+    if !are_needed {
         return;
     }
     let facts = match (peer.trust(), claimed) {
@@ -133,15 +135,23 @@ async fn identify(
     }
     let is_gateway =
         claims.remote_address.is_some() || peer.service().is_some_and(|it| it.role != Role::Mount);
+    context.unnamed_uid = None;
     // A mount asks for its guards without `kernel_checked`. Its write-back must not depend on the user database.
     if is_trusted
         && !is_gateway
         && !context.kernel_checked()
         && let Ok(uid) = claims.user_name().parse::<u32>()
         && context.uid == Some(uid)
-        && let Some(name) = Box::pin(name_of(uid, admins, users)).await?
     {
-        claims.user_name = Some(name);
+        // The kernel gives this uid the files of its user, so that user's restrictions must bind it too. It never becomes an
+        // administrator: a container may have the uid of the OM's own account.
+        match Box::pin(users.find_by_uid(uid)).await? {
+            Some(it) if !admins.is_privileged(&it.user, Some(&*it)) => {
+                claims.user_name = Some(it.user.clone())
+            }
+            Some(it) if admins.is_admin_with(&it.user, &it.groups) => {}
+            _ => context.unnamed_uid = Some(uid),
+        }
     }
     let is_narrowed = context.anonymous() || context.session_policy.is_some();
     let checks_privileges = is_trusted && !context.unprivileged();
@@ -193,15 +203,6 @@ async fn identify(
         true => restrict(request),
         false => Ok(()),
     }
-}
-
-/// Returns the user behind a uid that a mount's host has not found. The kernel gives that uid the user's files, so the user's
-/// restrictions must bind it too. It never becomes an administrator: a container may have the uid of the OM's own account.
-async fn name_of(uid: u32, admins: &Admins, users: &Users) -> Result<Option<String>> {
-    let account = users.find_by_uid(uid).await?;
-    Ok(account
-        .filter(|it| !admins.is_privileged(&it.user, Some(it)))
-        .map(|it| it.user.clone()))
 }
 
 fn set_ids(context: &mut CallContext, user: &Caller) {

@@ -1,6 +1,7 @@
 //! The request pipeline that all verbs share: leader check, authorization, recall of delegations, retry cache, prepare,
 //! Raft log and leases.
 
+mod closes;
 mod cover;
 mod epoch;
 mod observe;
@@ -108,6 +109,9 @@ impl Runner {
                 &targets.sessions,
                 request.version(),
             );
+        }
+        if matches!(body, Body::CheckAccess(_)) {
+            Box::pin(self.record_account(request)).await;
         }
         authorize::authorize(request, access, &self.leader).await?;
         if is_from_hadoop_client(request) {
@@ -466,7 +470,7 @@ impl Runner {
         leader.tenure.read_barrier().await?;
         // A body takes a kilobyte, and each future on the way would hold a copy.
         let mut prepared = Box::new(body.clone());
-        prepared.prepare_read(leader).await?;
+        prepared.prepare_read(leader, principal.as_deref()).await?;
         if !guard.meets_mounts() {
             return read::read_live(leader, body, prepared, principal)
                 .await

@@ -11,9 +11,9 @@ use super::Runner;
 use crate::access::new_objects;
 use crate::error::{Result, refuse};
 use crate::ops;
-use crate::ops::credentials::s3_keys;
+use crate::ops::credentials::{accounts, s3_keys};
 use crate::ops::operation::{Kind, Operation, WriteOperation, check_rights};
-use crate::request::checks;
+use crate::request::{authorize, checks};
 use crate::state::limits;
 use crate::state::principal::Principal;
 use crate::store::View;
@@ -85,6 +85,14 @@ impl Runner {
             .leader
             .read_cached(move |rows| principal.controls(rows, bucket));
         Box::pin(controls).await.unwrap_or(false)
+    }
+
+    /// Records the account of a mount's user, for restrictions that are older than the account, or set during an outage.
+    pub(super) async fn record_account(&self, request: &OmRequest) {
+        let user = authorize::user_of(request);
+        if let Err(error) = accounts::record(user, &self.leader, self).await {
+            tracing::debug!(%error, user, "cannot record an account: its next check of access retries");
+        }
     }
 
     /// Refuses a grant of S3 to an unknown user.

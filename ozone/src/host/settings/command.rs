@@ -8,16 +8,17 @@ use ozone_cli::json::Instant;
 use ozone_client::{Client, ClientConfig};
 use ozone_common::config::Config;
 use ozone_common::config::cluster::{self, Values};
+use ozone_common::config::public::Endpoint;
 use ozone_proto::scm::{ChangeSettingsRequest, ClusterSettings, Setting};
 use ozone_recon::cluster::Freshness;
 use ozone_recon::settings::{Reason, differences, unreported};
 use serde_json::{Value, json};
 
 use super::{checks, copy};
-use crate::host::block_on;
 use crate::host::credentials::{self, Holder};
 use crate::host::service::Service;
 use crate::host::site::{Host, SETUP_DEFAULTS};
+use crate::host::{block_on, public};
 use crate::{doctor, output};
 
 /// The readers of settings that `ozone host restart` does not control.
@@ -184,6 +185,9 @@ fn try_on_host(config: &Config, after: &Values, keys: &BTreeSet<&str>) -> Result
         .filter(|it| it.runs(Service::Scm));
     let host =
         host.context("only a manager can try a change: run this as root on one, or add --force")?;
+    if Endpoint::ALL.iter().any(|it| keys.contains(it.name_key())) {
+        public::check_new_names(&host, after)?;
+    }
     // The host's copy may lag. Its overrides must not hide a new value, which other hosts will use.
     let overrides = config.overrides();
     let mut options = Vec::new();

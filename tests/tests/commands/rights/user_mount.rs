@@ -25,3 +25,32 @@ fn the_owner_of_a_bucket_keeps_files_that_are_uploaded_after_their_close() {
         );
     }
 }
+
+#[test]
+fn a_mount_sees_the_changes_in_a_directory_that_its_user_may_not_list() {
+    let secure = Secure::start();
+    secure.cluster.bucket("vol", "tree");
+    secure.ok(ADMIN, "sh bucket create vol/flat --layout OBJECT_STORE");
+    assert!(secure.may_in_mount(
+        ADMIN,
+        "chmod 755 vol vol/* && mkdir -m 711 vol/tree/d vol/flat/d"
+    ));
+    let mount = secure.mount(OWNER);
+    for dir in ["vol/tree/d", "vol/flat/d"] {
+        for (script, expected) in [
+            ("echo 1 >a", [Some("1\n"), None]),
+            ("mv a b", [None, Some("1\n")]),
+            ("echo 2 >a && mv a b", [None, Some("2\n")]),
+            ("rm b", [None, None]),
+        ] {
+            assert!(secure.may_in_mount(ADMIN, &format!("cd {dir} && umask 22 && {script}")));
+            let seen =
+                ["a", "b"].map(|it| fs::read_to_string(mount.path().join(dir).join(it)).ok());
+            assert_eq!(
+                seen.each_ref().map(Option::as_deref),
+                expected,
+                "{dir}: {script}"
+            );
+        }
+    }
+}

@@ -182,11 +182,13 @@ fn publish(hosts: &Hosts) {
     });
     assert_eq!(processes[0], processes[1], "a renewal restarts nothing");
     hosts.eventually(1, &from_go(1));
-    hosts.refuses(
-        1,
+    for line in [
         "ozone host publish --public-name other",
-        "not valid for other",
-    );
+        "ozone config set ozone.web.public.s3.name=other",
+        "ozone config set ozone.web.public.console.name=other",
+    ] {
+        hosts.refuses(1, line, "not valid for other");
+    }
 
     hosts.run(1, "ozone host publish --reset --public-name other:443");
     hosts.refuses(1, &s3(1, CA), "Failed to connect");

@@ -16,6 +16,7 @@ mod expensive_requests;
 mod file_handles;
 mod fuzz;
 mod hadoop;
+mod hidden_names;
 mod incremental;
 mod interrupted_failback;
 mod neighbours;

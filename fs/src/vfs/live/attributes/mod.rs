@@ -248,7 +248,7 @@ impl Attributes {
         mode & SGID != 0
             && caller.uid != 0
             && caller.gid != gid
-            && !caller.groups().await.contains(&gid)
+            && !caller.groups().await.is_ok_and(|it| it.contains(&gid))
     }
 
     /// Clears only the capabilities, which any write does, even by root.

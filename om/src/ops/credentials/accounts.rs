@@ -1,0 +1,69 @@
+//! The record of the uids that have an account (docs/operations/users.md).
+//!
+//! A directory service may report an outage as a missing account. The record tells such a uid from one that never had an
+//! account. It is replicated, because an OM may restart or take over during the outage. The user database bounds its size.
+
+use ozone_model::native_acl::MISSING_RIGHT;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{SetUserRequest, Status};
+use ozone_tables::AccountKey;
+
+use crate::error::{OmError, Result};
+use crate::ops::operation::Proposer;
+use crate::replica::Replica;
+use crate::state::apply::Apply;
+use crate::state::message::internal_request;
+use crate::store::layout_version::Feature;
+use crate::tables;
+
+async fn is_recorded(uid: u32, replica: &Replica) -> Result<bool> {
+    let key = AccountKey::new(uid);
+    replica
+        .read_cached(move |rows| tables::ACCOUNT.contains(rows, &key))
+        .await
+}
+
+/// Records the account of `user`, if it has one.
+pub(crate) async fn record(user: &str, replica: &Replica, proposer: &dyn Proposer) -> Result<()> {
+    if replica.admins.is_admin(user) || !replica.common_layout().has(Feature::RecordedAccounts) {
+        return Ok(());
+    }
+    let Some(account) = replica.users.find(user).await? else {
+        return Ok(());
+    };
+    if is_recorded(account.uid, replica).await? {
+        return Ok(());
+    }
+    let body = Body::SetUser(SetUserRequest {
+        user: user.to_owned(),
+        uid: Some(account.uid),
+        ..Default::default()
+    });
+    proposer
+        .propose_without_revocation(internal_request(body))
+        .await
+}
+
+/// Adds the uid of the request to the record, or removes a uid that it enables.
+pub(super) fn apply(request: &SetUserRequest, apply: &mut Apply<'_>) {
+    if !apply.command.layout.has(Feature::RecordedAccounts) {
+        return;
+    }
+    if let Some(uid) = request.uid {
+        apply.put(tables::ACCOUNT, &AccountKey::new(uid), &());
+    } else if let (Some(false), Ok(uid)) = (request.disabled, request.user.parse()) {
+        apply.delete(tables::ACCOUNT, &AccountKey::new(uid));
+    }
+}
+
+/// Refuses a recorded uid that has no name now, because no rule for its user would bind it. A mount reports `EACCES`.
+pub(crate) async fn check_unnamed(uid: u32, replica: &Replica) -> Result<()> {
+    if !is_recorded(uid, replica).await? {
+        return Ok(());
+    }
+    let message = format!(
+        "uid {uid} has lost its account, and has no{MISSING_RIGHT}the cluster: check `getent passwd {uid}` on the host of the \
+         mount, or run `ozone user enable {uid}` if the account was deleted"
+    );
+    Err(OmError::refused(Status::PermissionDenied, message))
+}
