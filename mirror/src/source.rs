@@ -12,7 +12,7 @@ use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use ozone_client::objects::ChangedRange;
 use ozone_client::proto::{
     EntryChange, Inode, InodeKind, InodeRef, InodeRow, ListChangesRequest, ListChangesResponse,
-    MirrorRound, TreeEntry,
+    MirrorRound, ObjectVersion, TreeEntry,
 };
 use ozone_client::{Client, ClientError, FileReader};
 use prost::Message;
@@ -318,6 +318,17 @@ fn omit(side: &mut Option<TreeEntry>) -> bool {
 /// Whether `new` has replaced `old` by an overwrite or a restore, so that equal extents mean equal content.
 pub(crate) fn is_successor(old: &InodeRow, new: &InodeRow) -> bool {
     new.first_object_id == old.first_id() && old.encryption == new.encryption
+}
+
+/// Turns the row of the object `key` into that of a noncurrent version.
+pub(crate) fn make_noncurrent(row: &mut InodeRow, key: &Bytes) {
+    let null = ObjectVersion {
+        time_ms: row.version_time_ms(),
+        is_null: true,
+        ..Default::default()
+    };
+    let version = row.object_version.get_or_insert_with(|| Box::new(null));
+    version.key.clone_from(key);
 }
 
 /// Returns a copy that does not keep the page of the original in memory.

@@ -11,14 +11,14 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::stream::BoxStream;
 use ozone_client::proto::{
-    EntryChange, InodeRow, ObjectVersion, PlacedEntry, RemovedVersion, StagedEntry, TreeEntry,
+    EntryChange, InodeRow, PlacedEntry, RemovedVersion, StagedEntry, TreeEntry,
 };
 
 use super::changes::defer_grants;
 use super::locks;
 use super::writer::Writer;
 use crate::error::Result;
-use crate::source::{Base, Entry, Round, detached, row_of};
+use crate::source::{Base, Entry, Round, detached, make_noncurrent, row_of};
 
 /// The order of the entries. The marker of a directory protects the keys below it, so it arrives before them, and goes after them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -230,15 +230,7 @@ impl Removals {
 
 /// Returns the request that gives a version the attributes of `row`, without making it current.
 fn as_covered((key, mut row): (Bytes, InodeRow)) -> PlacedEntry {
-    let null = ObjectVersion {
-        time_ms: row.version_time_ms(),
-        is_null: true,
-        ..Default::default()
-    };
-    row.object_version
-        .get_or_insert_with(|| Box::new(null))
-        .key
-        .clone_from(&key);
+    make_noncurrent(&mut row, &key);
     PlacedEntry {
         path: key,
         row: Some(row),

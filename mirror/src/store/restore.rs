@@ -8,6 +8,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use ozone_client::acl;
 use ozone_client::proto::{InodeKind, InodeRow, MirrorRound};
+use ozone_client::wire::version;
 
 use super::connection::Store;
 use super::format::{CHUNK_BYTES, Chunk, Key, Record, Run, Skipped, Tree};
@@ -17,9 +18,9 @@ use super::packs;
 use crate::bucket::Bucket;
 use crate::error::{MirrorError, Result};
 use crate::meter::Meter;
-use crate::protection::{Carrier, Protections};
+use crate::protection::{Carrier, Protection, Protections};
 use crate::receiver::{Origin, Receiver};
-use crate::source::{Content, Entry, Piece};
+use crate::source::{Content, Entry, Piece, make_noncurrent};
 use crate::target::Target;
 
 const READ_AHEAD_CHUNKS: usize = 8;
@@ -65,7 +66,9 @@ pub(crate) async fn restore(
     };
     receiver.carrier = Carrier::new(tree.protections.clone().unwrap_or(latest));
     meter.announce(tree.live_bytes);
-    let entries = entries(store, &tree, meter).await?;
+    let mut walk = Walk::new(store, &tree, meter).await?;
+    walk.has_versions &= !to.waived.contains(&Protection::Versions);
+    let entries = stream::try_unfold(walk, Walk::step).boxed();
     receiver.copy(tree.round.clone(), entries, meter).await?;
     Ok(tree.round)
 }
@@ -76,20 +79,14 @@ pub(super) async fn entries(
     tree: &Tree,
     meter: &Arc<Meter>,
 ) -> Result<BoxStream<'static, Result<Entry>>> {
-    let index = Index::new(store);
-    let mut walk = Walk {
-        skipped: index.skipped(tree).await?,
-        meter: meter.clone(),
-        index,
-        runs: tree.runs.clone().into(),
-        open: Vec::new(),
-    };
-    walk.enter(Bytes::new(), 0);
+    let walk = Walk::new(store, tree, meter).await?;
     Ok(stream::try_unfold(walk, Walk::step).boxed())
 }
 
 /// Visits the entries depth first.
 struct Walk {
+    /// An older copy becomes a noncurrent version, and does not stand in for its successor.
+    has_versions: bool,
     skipped: HashSet<u64>,
     meter: Arc<Meter>,
     index: Index,
@@ -99,6 +96,20 @@ struct Walk {
 }
 
 impl Walk {
+    async fn new(store: Arc<Store>, tree: &Tree, meter: &Arc<Meter>) -> Result<Self> {
+        let index = Index::new(store);
+        let mut walk = Self {
+            has_versions: tree.round.has_versions,
+            skipped: index.skipped(tree).await?,
+            meter: meter.clone(),
+            index,
+            runs: tree.runs.clone().into(),
+            open: Vec::new(),
+        };
+        walk.enter(Bytes::new(), 0);
+        Ok(walk)
+    }
+
     fn enter(&mut self, path: Bytes, dir: u64) {
         let keys = Key::Entry(dir, b"").up_to(Key::Entry(dir.saturating_add(1), b""));
         self.open.push((path, self.index.scan(&self.runs, keys)));
@@ -117,7 +128,7 @@ impl Walk {
                 self.open.pop();
                 continue;
             };
-            let Some(Key::Entry(_, name)) = Key::decode(&record.key) else {
+            let Some(Key::Entry(dir, name)) = Key::decode(&record.key) else {
                 return Err(self.index.store.damage("its index has an invalid key"));
             };
             let path = Bytes::from(if parent.is_empty() {
@@ -145,12 +156,26 @@ impl Walk {
                             .name(&path, "is missing: the mirror has skipped it");
                         continue;
                     }
-                    self.meter
-                        .name(&path, "is an older copy: the mirror has skipped it");
-                    let now = self.index.place(&self.runs, &path, row.object_id).await?;
-                    // The mark knows only one name of a file.
-                    let stays = place.is_some() && place == now && row.nlink <= 1;
-                    row = older_copy(good, &row, !stays);
+                    if self.has_versions && row.object_version.is_some() && !path.ends_with(b"/") {
+                        self.meter
+                            .name(&path, "has only older versions: the mirror has skipped it");
+                        let address =
+                            version::address(&String::from_utf8_lossy(name), good.version_id());
+                        let key = Key::Entry(dir, address.as_bytes());
+                        let listed = self.index.get::<InodeRow>(&self.runs, key).await?;
+                        if listed.is_some_and(|it| !self.skipped.contains(&it.object_id)) {
+                            continue;
+                        }
+                        row = older_copy(good, &row, true);
+                        make_noncurrent(&mut row, &path);
+                    } else {
+                        self.meter
+                            .name(&path, "is an older copy: the mirror has skipped it");
+                        let now = self.index.place(&self.runs, &path, row.object_id).await?;
+                        // The mark knows only one name of a file.
+                        let stays = place.is_some() && place == now && row.nlink <= 1;
+                        row = older_copy(good, &row, !stays);
+                    }
                 }
             }
             if row.kind() == InodeKind::Directory {

@@ -5,7 +5,8 @@
 //! the right current version matters more than its id.
 //!
 //! A noncurrent version can arrive without its successor, which is omitted, skipped or still in transit. A *provisional*
-//! delete marker then covers it, until a newer entry of the source arrives.
+//! delete marker then covers it, until a newer entry of the source arrives. It also covers the version of an earlier round
+//! whose successor is skipped. That marker has the flag `kept`: the version below is the last good copy, and outlasts its original.
 
 use ozone_proto::namespace::{
     DirRef, InodeRow, ObjectVersion, OpenHolders, Receipt, RemovedVersion,
@@ -13,6 +14,7 @@ use ozone_proto::namespace::{
 use ozone_proto::version::VersionId;
 use ozone_tables::VersionKey;
 
+use super::content::close_outdated;
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, Slot, StoredInode, versions};
@@ -93,10 +95,7 @@ pub(super) fn add(
     mut row: InodeRow,
     source: &InodeRow,
 ) -> Result<()> {
-    let provisional = provisional_marker(apply, root, key)?;
-    if let Some(marker) = &provisional {
-        erase(apply, root, key, marker)?;
-    }
+    let provisional = uncover(apply, root, key)?;
     // A damaged or hidden copy gives way, unless it is locked.
     if let Some(mut old) = find(apply, root, key, source)? {
         if !old.row.object_lock().is_active(apply.command.now()) {
@@ -128,16 +127,102 @@ pub(super) fn add(
         && let Some(current) = namespace::child(apply, root, key)?
         && (provisional.is_some() || current.row.object_id == id)
     {
-        let mut marker = versions::new_marker(apply)?;
-        marker.object_version = Some(Box::new(ObjectVersion {
-            time_ms: current.row.version_time_ms().saturating_add(1),
-            is_delete_marker: true,
-            is_provisional: true,
-            ..Default::default()
-        }));
-        versions::merge(apply, root, key, marker)?;
+        cover(
+            apply,
+            root,
+            key,
+            &current.row,
+            provisional.is_some_and(|it| it.kept),
+        )?;
     }
     Ok(())
+}
+
+/// Puts a provisional marker on the version `current`.
+fn cover(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    key: &[u8],
+    current: &InodeRow,
+    is_last_copy: bool,
+) -> Result<()> {
+    let mut marker = versions::new_marker(apply)?;
+    marker.kept = is_last_copy;
+    marker.object_version = Some(Box::new(ObjectVersion {
+        time_ms: current.version_time_ms().saturating_add(1),
+        is_delete_marker: true,
+        is_provisional: true,
+        ..Default::default()
+    }));
+    versions::merge(apply, root, key, marker)
+}
+
+/// Removes and returns the provisional marker of `key`, if it has one.
+pub(super) fn uncover(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    key: &[u8],
+) -> Result<Option<InodeRow>> {
+    let found = provisional_marker(apply, root, key)?;
+    if let Some(marker) = &found {
+        erase(apply, root, key, marker)?;
+    }
+    Ok(found)
+}
+
+/// Follows the skip of the current object `source`, and covers the version that it has replaced.
+pub(super) fn cover_replaced(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    key: &[u8],
+    source: &InodeRow,
+) -> Result<()> {
+    // The marker of a directory must go on protecting its keys.
+    if !apply.command.layout.has(Feature::ProvisionalMarkers)
+        || key.ends_with(b"/")
+        || provisional_marker(apply, root, key)?.is_some_and(|it| it.kept)
+    {
+        return Ok(());
+    }
+    let was_covered = uncover(apply, root, key)?.is_some();
+    let Some(StoredInode { row, .. }) = namespace::child(apply, root, key)? else {
+        return Ok(());
+    };
+    // A repair skips the same content. So may the round after a rollback, whose copy has later times.
+    let is_same = (row.size, row.mtime_ns) == (source.size, source.mtime_ns)
+        && (row.ctime_ns == source.ctime_ns || row.version_time_ms() >= source.version_time_ms());
+    if is_same && !was_covered {
+        return Ok(());
+    }
+    // A full bucket must not keep the replaced version current.
+    apply.usage.is_exempt = true;
+    cover(apply, root, key, &row, true)
+}
+
+/// Makes the version `source` current again, if only a provisional marker covers it.
+pub(super) fn reinstate(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    key: &[u8],
+    source: &InodeRow,
+) -> Result<()> {
+    if let Some(found) = find(apply, root, key, source)?
+        && let Some(marker) = marker_on(apply, root, key, &found.row)?
+    {
+        erase(apply, root, key, &marker)?;
+    }
+    Ok(())
+}
+
+/// Returns the provisional marker that directly follows the version `row`.
+fn marker_on(
+    apply: &Apply<'_>,
+    root: &DirRef,
+    key: &[u8],
+    row: &InodeRow,
+) -> Result<Option<InodeRow>> {
+    let found = provisional_marker(apply, root, key)?;
+    Ok(found.filter(|it| it.version_time_ms() == row.version_time_ms().saturating_add(1)))
 }
 
 /// Returns the newest entry of `key`, if that is a provisional marker.
@@ -174,14 +259,20 @@ fn free_time(apply: &Apply<'_>, root: &DirRef, key: &[u8], source: &InodeRow) ->
     Err(refuse::exists(key))
 }
 
-/// Removes a version that the source no longer has. A locked one stays.
+/// Removes a version that the source no longer has. A locked one stays, and so does a last good copy.
 pub(super) fn remove(apply: &mut Apply<'_>, root: &DirRef, removed: &RemovedVersion) -> Result<()> {
     let key = &removed.key[..];
-    let Some(StoredInode { slot, row }) =
+    let Some(StoredInode { slot, mut row }) =
         find(apply, root, key, super::row_of(removed.row.as_ref())?)?
     else {
         return Ok(());
     };
+    if !removed.uncovers && marker_on(apply, root, key, &row)?.is_some_and(|it| it.kept) {
+        // No later revocation at the source reaches it.
+        let original = row.clone();
+        close_outdated(&mut row, &original, true);
+        return apply.store(&slot, &row);
+    }
     let time_ms = row.version_time_ms();
     let uncovers = !matches!(slot, Slot::Version(_))
         || (versions::newest_time(apply, root, key)? == Some(time_ms)

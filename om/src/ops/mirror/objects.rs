@@ -88,6 +88,10 @@ impl<'a> Objects<'a> {
         let source = super::row_of(entry.row.as_ref())?;
         let key = source.noncurrent_key().unwrap_or(&entry.path);
         self.check(key, source)?;
+        let is_current = source.noncurrent_key().is_none();
+        if is_current && self.is_version(source) {
+            history::reinstate(apply, &self.root, key, source)?;
+        }
         let is_intact = |it: &InodeRow| {
             !history::is_damaged(it) && (!entry.repairs || self.is_of_this_round(it))
         };
@@ -112,10 +116,12 @@ impl<'a> Objects<'a> {
                 self.insert_draft(apply, &name, row)?
             }
         };
+        let lacks_successor = entry.is_skipped && is_current;
+        if lacks_successor && self.bucket.versioning.is_some() {
+            history::cover_replaced(apply, &self.root, key, source)?;
+        }
         // A version lives on with rights of its own, unless it must stand in for its successor.
-        if self.bucket.versioning.is_none()
-            || (entry.is_skipped && source.noncurrent_key().is_none())
-        {
+        if self.bucket.versioning.is_none() || lacks_successor {
             let copy = namespace::child(apply, &self.root, key)?;
             close_old_copy(apply, copy, source, false)?;
         }
@@ -435,6 +441,9 @@ impl<'a> Objects<'a> {
     /// Makes `row` the current object of `key`, under a version id of this bucket.
     fn install(&self, apply: &mut Apply<'_>, key: &[u8], mut row: InodeRow) -> Result<()> {
         let root = &self.root;
+        if self.bucket.versioning.is_some() {
+            history::uncover(apply, root, key)?;
+        }
         // The first entry of a key is the null version, as at the source.
         if versions::newest_time(apply, root, key)?.is_some() {
             let old = namespace::child(apply, root, key)?;

@@ -6,6 +6,7 @@ use ozone_tests::content::{bytes, write_unsplit};
 use ozone_tests::corrupt;
 use ozone_tests::s3::S3;
 
+use super::protections::{call, get};
 use super::store_objects::OwnStore;
 use super::*;
 
@@ -191,6 +192,38 @@ fn unreadable_files_keep_their_last_copy_in_buckets_and_stores() {
     }
     for copy in [&target, &restore(0, &site, "newer")] {
         assert_equal(&source, copy, "without the damage");
+    }
+    site.0.kill9();
+}
+
+#[test]
+fn a_restore_brings_the_predecessor_of_an_unreadable_version_back_as_a_noncurrent_one() {
+    let (mut site, ..) = start();
+    let (s3, archive) = (&site.1, "run s3v/history s3://store/m");
+    site.0
+        .sh("bucket create --layout obs --versioning s3v/history");
+    let keys = ["kept", "expired"];
+    let old = keys.map(|key| call(s3, "PUT", &format!("/history/{key}"), "old"));
+    mirror(&site, archive);
+    let lost = bytes(1, MIB);
+    call(s3, "PUT", "/history/kept", &lost);
+    site.0.sh("key cp s3v/history kept expired");
+    call(
+        s3,
+        "DELETE",
+        &format!("/history/expired?versionId={}", old[1]),
+        "",
+    );
+    for (block, at) in places(&site.0, &lost) {
+        corrupt::flip(&block, at);
+    }
+    exiting_with(3, &site, archive);
+    exiting_with(3, &site, "restore s3://store/m s3v/copy");
+    exiting_with(3, &site, "restore s3://store/m s3v/plain --waive versions");
+    for (key, id) in keys.iter().zip(old) {
+        assert_eq!(s3.call("GET", &format!("/copy/{key}"), b"").status, 404);
+        assert_eq!(get(s3, &format!("/copy/{key}?versionId={id}")), "old");
+        assert_eq!(get(s3, &format!("/plain/{key}")), "old");
     }
     site.0.kill9();
 }

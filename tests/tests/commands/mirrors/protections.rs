@@ -457,22 +457,46 @@ fn the_marker_of_a_directory_goes_after_the_data_of_its_round() {
 }
 
 #[test]
-fn a_version_is_closed_while_it_stands_in_for_a_skipped_one_with_other_rights() {
-    let OwnStore(cluster, s3) = &start("obs");
-    let (guest, volume) = (S3::of(cluster, "guest"), cluster.mountpoint().join("s3v"));
+fn the_predecessor_of_a_skipped_version_is_covered_and_outlasts_its_original() {
+    let OwnStore(cluster, s3) = &start("obs --versioning");
+    let guest = S3::of(cluster, "guest");
     cluster.sh("bucket create --layout obs --space-quota 1MB s3v/target");
-    call(s3, "PUT", "/source?versioning", VERSIONING);
-    set_policy(s3, "source", &[("Allow", "*")]);
-    call(s3, "PUT", "/source/key", "old");
+    let keys = ["kept", "expired", "undone"];
+    let old = keys.map(|key| {
+        format!(
+            "{key}?versionId={}",
+            call(s3, "PUT", &format!("/source/{key}"), "old")
+        )
+    });
+    script(
+        &cluster.mountpoint().join("s3v"),
+        "chmod 755 source; chmod 644 source/*",
+    );
     mirror(cluster, RUN);
-    call(s3, "PUT", "/source/key", bytes(1, 2 * MIB));
-    script(&volume, "chmod 400 source/key");
+    let new = keys.map(|key| call(s3, "PUT", &format!("/source/{key}"), bytes(1, 2 * MIB)));
+    call(s3, "DELETE", &format!("/source/{}", old[1]), "");
+    let statuses = || keys.map(|key| s3.call("GET", &format!("/target/{key}"), b"").status);
+    for _ in 0..2 {
+        exiting_with(3, cluster, RUN);
+        assert_eq!(statuses(), [404; 3]);
+        let readers = old
+            .each_ref()
+            .map(|it| [s3, &guest].map(|user| get(user, &format!("/target/{it}")) == "old"));
+        assert_eq!(readers, [[true, true], [true, false], [true, true]]);
+    }
+    call(
+        s3,
+        "DELETE",
+        &format!("/source/undone?versionId={}", new[2]),
+        "",
+    );
     exiting_with(3, cluster, RUN);
-    assert_eq!(get(s3, "/target/key"), "old");
-    assert_eq!(guest.call("GET", "/target/key", b"").status, 403);
+    assert_eq!(statuses(), [404, 404, 200]);
 
     cluster.sh("bucket clrquota s3v/target --space-quota");
     mirror(cluster, RUN);
-    assert_eq!(history(s3, "source"), history(s3, "target"));
     mirror(cluster, "verify s3v/source s3v/target");
+    mirror(cluster, "failover s3v/target");
+    call(s3, "DELETE", &format!("/target/{}", old[1]), "");
+    assert_eq!(history(s3, "source"), history(s3, "target"));
 }
