@@ -374,6 +374,34 @@ fn the_read_of_a_version_does_not_pass_all_later_ones() {
 }
 
 #[test]
+fn a_read_stops_at_the_lender_that_has_its_range() {
+    let costs = [2, 12].map(|later| {
+        let mut it = Editor::new(true);
+        for cell in [200, 0].into_iter().chain(201..201 + later) {
+            it.write(cell, 1);
+            it.publish();
+        }
+        let store = it.rig.om.state.store().unwrap();
+        let oldest = it.versions(&*store).remove(0);
+        let rows = CountingRows {
+            rows: store.view(),
+            rows_read: Cell::new(0),
+        };
+        file_map::read(
+            &rows,
+            FileId::of(&it.rig.root, &oldest),
+            &oldest,
+            0,
+            CELL,
+            10,
+        )
+        .unwrap();
+        rows.rows_read.get()
+    });
+    assert_eq!(costs[0], costs[1]);
+}
+
+#[test]
 fn a_snapshot_reads_through_a_lender_that_was_deleted_before_it() {
     for stays_open in [false, true] {
         let mut it = Editor::new(true);

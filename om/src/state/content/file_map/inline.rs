@@ -49,8 +49,10 @@ fn find(rows: &impl Rows, file: FileId, id: u64) -> Result<Option<Raw>> {
     if let Some(own) = of(file)? {
         return Ok(Some(own));
     }
-    let mut lenders = loans::lenders(rows, file)?.into_iter();
-    lenders.find_map(|it| of(it).transpose()).transpose()
+    let mut lenders = loans::lenders(rows, file)?;
+    lenders
+        .find_map(|it| it.and_then(of).transpose())
+        .transpose()
 }
 
 /// Stores a new value, and returns its id. Refuses a command with too many.

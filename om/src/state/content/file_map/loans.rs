@@ -86,54 +86,76 @@ fn update(apply: &mut Apply<'_>, file: FileId, change: impl FnOnce(&mut LoanRow)
     Ok(())
 }
 
-/// Returns the members of the chain on one side of `file`, the nearest first.
+/// Returns the members of the chain on one side of `file`, the nearest first. It reads only as far as the caller goes.
 fn walk(
     rows: &impl Rows,
-    file: FileId,
+    (file, loan): (FileId, LoanRow),
     next: fn(&LoanRow) -> u64,
-) -> Result<Vec<(FileId, LoanRow)>> {
-    let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
-    let mut id = next(&find(rows, file)?);
-    // A trial can see a loop, because other commands allocate the same ids.
-    while id != 0 && seen.insert(id) {
-        let member = FileId::new(file.bucket, ObjectId(id));
-        let loan = find(rows, member)?;
-        id = next(&loan);
-        found.push((member, loan));
-    }
-    Ok(found)
+) -> impl Iterator<Item = Result<(FileId, LoanRow)>> {
+    let (mut id, mut seen) = (next(&loan), BTreeSet::new());
+    std::iter::from_fn(move || {
+        // A trial can see a loop, because other commands allocate the same ids.
+        let member =
+            (id != 0 && seen.insert(id)).then(|| FileId::new(file.bucket, ObjectId(id)))?;
+        let loan = find(rows, member).inspect(|loan| id = next(loan));
+        Some(loan.map(|loan| (member, loan)))
+    })
 }
 
 /// Returns the files through which `file` reads, the nearest first.
-pub(super) fn lenders(rows: &impl Rows, file: FileId) -> Result<Vec<FileId>> {
-    let found = walk(rows, file, |loan| loan.lender)?;
-    Ok(found.into_iter().map(|(lender, _)| lender).collect())
+pub(super) fn lenders(
+    rows: &impl Rows,
+    file: FileId,
+) -> Result<impl Iterator<Item = Result<FileId>>> {
+    let found = walk(rows, (file, find(rows, file)?), |loan| loan.lender);
+    Ok(found.map(|it| it.map(|(lender, _)| lender)))
 }
 
-fn borrowers(rows: &impl Rows, file: FileId) -> Result<Vec<Borrower>> {
-    let mut found = Vec::new();
-    for (file, loan) in walk(rows, file, |loan| loan.borrower)? {
+fn borrowers(
+    rows: &impl Rows,
+    lender: (FileId, LoanRow),
+) -> impl Iterator<Item = Result<Borrower>> {
+    walk(rows, lender, |loan| loan.borrower).map(move |member| {
+        let (file, loan) = member?;
         let death = tables::DELETED.get(rows, &inode_key(file, &loan))?;
         let death = death.map(|it| it.death);
-        found.push(Borrower { file, loan, death });
+        Ok(Borrower { file, loan, death })
+    })
+}
+
+/// Returns the nearest live borrower of a file, and its [`lent_until`].
+fn nearest_live(
+    apply: &Apply<'_>,
+    (file, loan): (FileId, LoanRow),
+) -> Result<(Option<Borrower>, u64)> {
+    let mut until = loan.lent_until;
+    for borrower in borrowers(apply, (file, loan)) {
+        let borrower = borrower?;
+        match borrower.death {
+            Some(death) => until = until.max(death).max(borrower.loan.lent_until),
+            None => return Ok((Some(borrower), apply.index)),
+        }
     }
-    Ok(found)
+    Ok((None, until))
 }
 
 fn inode_key(file: FileId, loan: &LoanRow) -> InodeKey {
     InodeKey::new(VolumeId(loan.volume_id), file.bucket, file.object)
 }
 
-fn live(chain: &[Borrower]) -> impl Iterator<Item = &Borrower> {
-    chain.iter().filter(|it| it.death.is_none())
-}
-
 /// Returns the rows of the live files that read through `file`.
 pub(crate) fn borrowing_rows(rows: &impl Rows, file: FileId) -> Result<Vec<InodeRow>> {
     let mut found = Vec::new();
-    for it in live(&borrowers(rows, file)?) {
-        let stored = locations::find_file_in(rows, VolumeId(it.loan.volume_id), it.file)?;
-        found.extend(stored.map(|it| it.row));
+    for it in borrowers(rows, (file, find(rows, file)?)) {
+        if let Borrower {
+            file,
+            loan,
+            death: None,
+        } = it?
+        {
+            let stored = locations::find_file_in(rows, VolumeId(loan.volume_id), file)?;
+            found.extend(stored.map(|it| it.row));
+        }
     }
     Ok(found)
 }
@@ -166,9 +188,7 @@ pub(crate) fn deleted_lender(
 
 /// Returns the log index up to which snapshots may read through `file`, even if they do not contain it.
 pub(crate) fn lent_until(apply: &Apply<'_>, file: FileId) -> Result<u64> {
-    let until = |it: Borrower| it.death.unwrap_or(apply.index).max(it.loan.lent_until);
-    let ends = borrowers(apply, file)?.into_iter().map(until);
-    Ok(ends.fold(find(apply, file)?.lent_until, u64::max))
+    Ok(nearest_live(apply, (file, find(apply, file)?))?.1)
 }
 
 /// Like [`super::read`], and names the owner of each extent.
@@ -178,13 +198,13 @@ pub(crate) fn read_with_owners(
     (mut from, to): (u64, u64),
     limit: usize,
 ) -> Result<(Owned, bool)> {
-    let (lenders, in_table, mut found) = (lenders(rows, file)?, row_in_table(), Owned::new());
+    let (in_table, mut found) = (row_in_table(), Owned::new());
     while from < to && found.len() <= limit {
         let (mut map, mut end) = (vec![(file, borrowed(from, to))], to);
-        for &owner in std::iter::once(&file).chain(&lenders) {
-            let Some((start, stop)) = gaps(&map).reduce(|first, last| (first.0, last.1)) else {
-                break;
-            };
+        let mut owners = std::iter::once(Ok(file)).chain(lenders(rows, file)?);
+        while let Some((start, stop)) = span_of_gaps(&map)
+            && let Some(owner) = owners.next().transpose()?
+        {
             let row = if owner == file { row } else { &in_table };
             let (own, more) = read_own(rows, owner, row, start, stop, limit.max(MIN_WINDOW))?;
             if let Some(last) = own.last().filter(|_| more) {
@@ -210,6 +230,10 @@ pub(crate) fn read_with_owners(
 fn gaps(map: &[(FileId, Extent)]) -> impl Iterator<Item = (u64, u64)> {
     let all = map.iter().map(|(_, extent)| extent);
     all.filter(|it| is_borrowed(it)).map(range)
+}
+
+fn span_of_gaps(map: &[(FileId, Extent)]) -> Option<(u64, u64)> {
+    gaps(map).reduce(|first, last| (first.0, last.1))
 }
 
 /// Replaces each borrowed extent with the `slice` that `lender` has of its range.
@@ -275,26 +299,29 @@ pub(crate) fn lend(
 
 /// Drops the borrowers of `file` if all are deleted, or takes a step towards the end of a long chain.
 fn shorten(apply: &mut Apply<'_>, file: FileId) -> Result<()> {
-    let chain = borrowers(apply, file)?;
-    let Some(nearest) = live(&chain).next() else {
-        return end_loan(apply, file);
+    let chain: Vec<_> = borrowers(apply, (file, find(apply, file)?)).collect::<Result<_>>()?;
+    let mut live = chain.iter().filter(|it| it.death.is_none());
+    let Some(nearest) = live.clone().next() else {
+        let ends = chain
+            .iter()
+            .map(|it| it.loan.lent_until.max(it.death.unwrap_or(0)));
+        return end_loan(apply, file, ends.fold(0, u64::max));
     };
     // Only the rename of a large directory has done so much work.
     if chain.len() >= LONG_CHAIN && apply.command.items_read.get() < MAX_ITEMS_READ {
-        let begun = live(&chain).find(|it| it.loan.filled > 0);
+        let begun = live.find(|it| it.loan.filled > 0);
         fill_page(apply, begun.unwrap_or(nearest))?;
     }
     Ok(())
 }
 
-/// Separates `lender` from its borrower, if it has one.
-fn end_loan(apply: &mut Apply<'_>, lender: FileId) -> Result<()> {
-    let borrower = FileId::new(lender.bucket, ObjectId(find(apply, lender)?.borrower));
+/// Separates `lender` from its borrower, if it has one. Snapshots up to the log index `until` may have that loan.
+fn end_loan(apply: &mut Apply<'_>, lender: FileId, until: u64) -> Result<()> {
+    let mut loan = find(apply, lender)?;
+    let borrower = FileId::new(lender.bucket, ObjectId(loan.borrower));
     if borrower.object.0 != 0 {
-        let until = lent_until(apply, lender)?;
-        update(apply, lender, |it| {
-            (it.borrower, it.lent_until) = (0, until)
-        })?;
+        (loan.borrower, loan.lent_until) = (0, until.max(loan.lent_until));
+        apply.put(tables::LOAN, &LoanKey::of(lender), &loan);
         update(apply, borrower, |it| (it.lender, it.filled) = (0, 0))?;
     }
     Ok(())
@@ -318,31 +345,31 @@ pub(super) fn begin_change(
         fill(apply, (file, &loan), ranges.collect())?;
     }
     let editor = SegmentEditor::load(change, file, apply)?;
-    if loan.borrower != 0 {
-        let chain = borrowers(apply, file)?;
-        if let Some(nearest) = live(&chain).next() {
-            // Each step of a truncation punches to the end, where the borrower has the extents of all earlier steps.
-            let holes = holes.filter(|(from, to)| from < to);
-            let removed = holes.flat_map(|&(from, to)| editor.slice(from, to));
-            let ranges = written.chain(removed.map(|it| range(&it)));
-            fill(apply, (nearest.file, &nearest.loan), ranges.collect())?;
-        }
+    if let (Some(nearest), _) = nearest_live(apply, (file, loan))? {
+        // Each step of a truncation punches to the end, where the borrower has the extents of all earlier steps.
+        let holes = holes.filter(|(from, to)| from < to);
+        let removed = holes.flat_map(|&(from, to)| editor.slice(from, to));
+        let ranges = written.chain(removed.map(|it| range(&it)));
+        fill(apply, (nearest.file, &nearest.loan), ranges.collect())?;
     }
     Ok(editor)
 }
 
 /// Takes a deleted file out of its chain. Returns false if that needs another command.
 pub(super) fn leave(apply: &mut Apply<'_>, file: FileId) -> Result<bool> {
-    let chain = borrowers(apply, file)?;
-    if let Some(nearest) = live(&chain).next() {
+    let loan = find(apply, file)?;
+    let (nearest, until) = nearest_live(apply, (file, loan))?;
+    if let Some(nearest) = nearest {
         if !apply.is_trial() {
-            fill_page(apply, nearest)?;
+            fill_page(apply, &nearest)?;
         }
         return Ok(false);
     }
-    end_loan(apply, file)?;
-    if let Some(&lender) = lenders(apply, file)?.first() {
-        end_loan(apply, lender)?;
+    end_loan(apply, file, until)?;
+    if loan.lender != 0 {
+        // `file` is now the last member of the chain.
+        let lender = FileId::new(file.bucket, ObjectId(loan.lender));
+        end_loan(apply, lender, lent_until(apply, lender)?)?;
     }
     Ok(true)
 }
@@ -368,7 +395,11 @@ fn fill_page(apply: &mut Apply<'_>, Borrower { file, loan, .. }: &Borrower) -> R
     fill(apply, (file, loan), vec![(from, end.unwrap_or(u64::MAX))])?;
     match end {
         Some(end) => update(apply, file, |it| it.filled = end),
-        None => end_loan(apply, FileId::new(file.bucket, ObjectId(loan.lender))),
+        None => end_loan(
+            apply,
+            FileId::new(file.bucket, ObjectId(loan.lender)),
+            apply.index,
+        ),
     }
 }
 
@@ -395,9 +426,13 @@ fn fill(
         return Ok(());
     }
     gaps(&map).for_each(|(from, to)| editor.punch(from, to));
-    for lender in lenders(apply, file)? {
+    for member in walk(apply, (file, *loan), |it| it.lender) {
+        let (lender, _) = member?;
         let lent = load(apply, lender, gaps(&map).collect())?;
         map = substitute(map, lender, |from, to| lent.slice(from, to));
+        if gaps(&map).next().is_none() {
+            break;
+        }
     }
     let new = adopt(apply, file, map)?;
     let root = DirRef::root(VolumeId(loan.volume_id), file.bucket);

@@ -361,7 +361,8 @@ pub fn next_truncate_step(
         return Ok(None);
     }
     let mut step_size = None;
-    for file in loans::lenders(rows, file)?.into_iter().chain([file]) {
+    for file in loans::lenders(rows, file)?.chain([Ok(file)]) {
+        let file = file?;
         let end = file.segment(row.size / SEGMENT);
         let page = tables::EXTENT.scan_back(rows, &file.segments(), &end, max_rows + 1)?;
         if page.len() > max_rows {
@@ -384,7 +385,8 @@ pub fn next_punch_step(
         return Ok(None);
     }
     let mut end = to;
-    for file in loans::lenders(rows, file)?.into_iter().chain([file]) {
+    for file in loans::lenders(rows, file)?.chain([Ok(file)]) {
+        let file = file?;
         let later = file.segments().after(&file.segment(from / SEGMENT));
         let page = tables::EXTENT.scan_keys(rows, &later, max_rows + 1)?;
         if let Some(beyond) = page.get(max_rows) {
