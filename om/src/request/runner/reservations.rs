@@ -1,4 +1,4 @@
-//! Repeats a change that only open files, or the quota reservations of mounts or of the purge, keep from applying.
+//! Repeats a change that only the quota reservations of mounts or of the purge keep from applying.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,8 +15,6 @@ use crate::state::usage::limits::PURGE_SESSION;
 
 /// Deadline: how long a change waits for mounts that use their reservations. A silent one is waited for, or evicted.
 const MAX_WAIT: Duration = Duration::from_secs(15);
-/// Deadline: how long a change waits for the report of a close. The kernel sends that after close(2) has returned.
-const CLOSE_WAIT: Duration = Duration::from_secs(3);
 /// The pause between attempts. After a recall it starts with the shorter one, and doubles.
 const POLL: Duration = Duration::from_millis(250);
 const RECALL_POLL: Duration = Duration::from_millis(30);
@@ -53,17 +51,8 @@ impl Runner {
     /// Mounts return unused reservations unasked. A move out of a scope recalls those in use too.
     pub(super) async fn execute_when_unreserved(&self, request: &OmRequest) -> Result<OmResponse> {
         let (mut deadline, mut pause, mut poll) = (None, None, POLL);
-        let mut first_refusal = None;
         loop {
-            let mut response = self.execute(request).await?;
-            if response.awaits_close.take().is_some() {
-                let now = self.leader.now();
-                let waited = now.saturating_sub(*first_refusal.get_or_insert(now));
-                if waited < CLOSE_WAIT {
-                    self.leader.clock.sleep(RECALL_POLL.max(waited / 4)).await;
-                    continue;
-                }
-            }
+            let mut response = self.execute_when_closed(request).await?;
             if response.status() != Status::QuotaReserved {
                 return Ok(response);
             }
