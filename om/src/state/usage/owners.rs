@@ -9,7 +9,7 @@ use ozone_kv::{KeyCodec, Table};
 use ozone_model::ContentUsage;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, InodeShare, OwnerUsage, Usage};
-use ozone_tables::{BucketIdKey, ObjectKey, OwnerKey, OwnerShare};
+use ozone_tables::{BucketIdKey, BucketIds, ObjectKey, OwnerKey, OwnerShare};
 
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
@@ -82,9 +82,8 @@ fn sum_changes<K: KeyCodec>(
 }
 
 fn bucket_of(rows: &impl Rows, key: &ObjectKey) -> Result<BucketId> {
-    let id = tables::BUCKET
-        .get(rows, &key.bucket())?
-        .map(|bucket| bucket.id());
+    let found: Option<BucketIds> = tables::BUCKET.get_as(rows, &key.bucket())?;
+    let id = found.and_then(|it| it.inode).map(|it| BucketId(it.id));
     id.ok_or_else(|| OmError::Storage("keyTable: a row has no bucket".into()))
 }
 

@@ -10,12 +10,12 @@ use bytes::Bytes;
 use ozone_model::prefixes::{MAX_KEY, ancestors, directory_id, number_of, split};
 use ozone_proto::ids::{BucketId, VolumeId};
 use ozone_proto::namespace::{BucketRow, DirRef, InodeRef, PrefixRow};
-use ozone_tables::PrefixKey;
+use ozone_tables::{InodeId, ObjectKey, PrefixKey};
 
 use super::{drafts_in, exists_around, notices, past};
 use crate::error::{Result, unless_refused};
 use crate::state::apply::Apply;
-use crate::state::namespace::{self, flat, locations};
+use crate::state::namespace::{self, drafts, flat, locations};
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -28,8 +28,14 @@ fn row_key(bucket: BucketId, id: u64) -> PrefixKey {
 }
 
 /// Returns the row of a directory. One from layout 17 has none until a change or the backfill reaches it.
-pub(super) fn get(rows: &impl Rows, bucket: BucketId, id: u64) -> Result<Option<PrefixRow>> {
+pub(crate) fn get(rows: &impl Rows, bucket: BucketId, id: u64) -> Result<Option<PrefixRow>> {
     tables::PREFIX.get(rows, &row_key(bucket, id))
+}
+
+/// Whether an indexed bucket surely lacks the directory `prefix`. That saves two searches for each file that a mount names.
+pub(crate) fn rules_out(apply: &Apply<'_>, root: &DirRef, prefix: &[u8]) -> Result<bool> {
+    let id = directory_id(root.bucket_id, prefix);
+    Ok(apply.unindexed_keys.is_empty() && get(apply, root.bucket(), id)?.is_none())
 }
 
 /// One directory above a key.
@@ -43,14 +49,20 @@ struct Step<'k> {
 
 /// Returns the directories of `key` without the root, the deepest first.
 fn upwards<'k>(root: &DirRef, key: &'k [u8]) -> Vec<Step<'k>> {
-    let all = Vec::from_iter(ancestors(root.bucket_id, key));
-    let step = |pair: &[(&'k [u8], u64)]| Step {
-        prefix: pair[1].0,
-        id: pair[1].1,
-        parent_id: pair[0].1,
-        entry: first_entry(&key[pair[1].0.len()..]),
-    };
-    all.windows(2).rev().map(step).collect()
+    let mut parent_id = root.bucket_id;
+    let mut steps =
+        Vec::from_iter(
+            ancestors(root.bucket_id, key)
+                .skip(1)
+                .map(|(prefix, id)| Step {
+                    prefix,
+                    id,
+                    parent_id: std::mem::replace(&mut parent_id, id),
+                    entry: first_entry(&key[prefix.len()..]),
+                }),
+        );
+    steps.reverse();
+    steps
 }
 
 /// Returns `path` up to and with its first slash.
@@ -96,7 +108,8 @@ impl Step<'_> {
         }
         let entry_of = |key: &[u8]| Bytes::copy_from_slice(first_entry(&key[self.prefix.len()..]));
         let bucket = flat::bucket_key(apply, root)?;
-        for after in [self.entry, &[]] {
+        let wrapped = (!self.entry.is_empty()).then_some(&b""[..]);
+        for after in std::iter::once(self.entry).chain(wrapped) {
             let keys = past(bucket.objects(self.prefix), after);
             if let Some(key) = tables::KEY.scan_keys(apply, &keys, 1)?.pop() {
                 return Ok(Some(entry_of(key.name())));
@@ -133,16 +146,17 @@ fn settle_key(
     key: &[u8],
     gone: &mut HashSet<u64>,
 ) -> Result<bool> {
-    let Some(new) = unless_refused(namespace::entry(apply, root, key))? else {
+    let Some(bucket) = unless_refused(flat::bucket_key(&*apply, root))? else {
         // The operation has deleted the bucket too.
         remove_path(apply, root, key);
         return Ok(false);
     };
-    let new = new.map(|it| it.row.object_id);
-    let old = namespace::entry(&apply.command.begin(apply.rows.base()), root, key);
-    let old = unless_refused(old)?.flatten().map(|it| it.row.object_id);
+    let object = bucket.object(key);
+    let new = entry_id(apply, root, &object)?;
     // A marker is no entry of its directory, and a published draft is the same entry.
-    let mut has_changed = !key.ends_with(b"/") && (new.is_none() || new != old);
+    let mut has_changed = !key.ends_with(b"/")
+        && (new.is_none()
+            || new != entry_id(&apply.command.begin(apply.rows.base()), root, &object)?);
     let mut exists = new.is_some();
     for step in upwards(root, key) {
         if gone.contains(&step.id) {
@@ -182,6 +196,14 @@ fn settle_key(
         (exists, has_changed) = (true, is_new);
     }
     Ok(has_changed)
+}
+
+/// Returns the object id of a [`namespace::entry`], without decoding its row.
+fn entry_id(rows: &impl Rows, root: &DirRef, key: &ObjectKey) -> Result<Option<u64>> {
+    match drafts::record(rows, root, key.name())? {
+        Some(draft) if draft.object_id != 0 => Ok(Some(draft.object_id)),
+        _ => Ok(tables::KEY.get_as(rows, key)?.map(|InodeId { id }| id)),
+    }
 }
 
 /// Whether a directory without a row was there before the operation.
@@ -271,6 +293,15 @@ pub(crate) fn locate(rows: &impl Rows, number: u64) -> Result<Option<InodeRef>> 
     let [(key, row)] = &found[..] else {
         return Ok(None);
     };
+    Ok(prefix_of(rows, key)?.map(|prefix| InodeRef {
+        dir: Some(DirRef::root(VolumeId(row.volume_id), key.bucket)),
+        name: prefix.into(),
+        object_id: key.id,
+    }))
+}
+
+/// Returns the path of a directory, unless a row on that path is missing.
+pub(crate) fn prefix_of(rows: &impl Rows, key: &PrefixKey) -> Result<Option<Vec<u8>>> {
     let (mut prefix, mut id) = (Vec::new(), key.id);
     // Colliding ids could form a cycle.
     while id != key.bucket.0 && prefix.len() < MAX_KEY {
@@ -279,9 +310,5 @@ pub(crate) fn locate(rows: &impl Rows, number: u64) -> Result<Option<InodeRef>> 
         };
         (prefix, id) = ([&above.name[..], b"/", &prefix].concat(), above.parent_id);
     }
-    Ok(Some(InodeRef {
-        dir: Some(DirRef::root(VolumeId(row.volume_id), key.bucket)),
-        name: prefix.into(),
-        object_id: key.id,
-    }))
+    Ok(Some(prefix))
 }

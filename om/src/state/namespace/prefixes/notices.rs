@@ -11,7 +11,7 @@ use ozone_model::prefixes::{
 };
 use ozone_proto::namespace::{Change, DirRef};
 
-use super::exists_around;
+use super::{exists_around, index};
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::namespace::{child, drafts};
@@ -37,7 +37,7 @@ pub(crate) fn settle(apply: &mut Apply<'_>) -> Result<()> {
         roots.push(root);
     }
     roots.dedup();
-    super::index::settle(apply)?;
+    index::settle(apply)?;
 
     for root in roots {
         // Each key changes the time of its bucket. Mounts hear of that only with an entry of the root.
@@ -85,10 +85,15 @@ fn add_key(
             }
             break;
         }
-        let existed = exists_around(&apply.command.begin(apply.rows.base()), root, prefix, key)?;
-        if existed == exists_around(apply, root, prefix, key)?
-            && !(key == prefix && is_replaced(apply, root, prefix)?)
-        {
+        // The row saves a search, which each PUT would otherwise make twice in the trial and twice in apply.
+        let exists = |rows: &Apply<'_>| -> Result<bool> {
+            Ok(
+                (!prefix.is_empty() && index::get(rows, root.bucket(), id)?.is_some())
+                    || exists_around(rows, root, prefix, key)?,
+            )
+        };
+        let existed = exists(&apply.command.begin(apply.rows.base()))?;
+        if existed == exists(apply)? && !(key == prefix && is_replaced(apply, root, prefix)?) {
             break;
         }
         if existed {
