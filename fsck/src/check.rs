@@ -144,7 +144,8 @@ impl<'a> Check<'a> {
                 limit,
                 skip_faults: false,
             };
-            let page = self.cluster.extents(list.clone()).await?;
+            let (page, miscounts) = self.cluster.extents(list.clone()).await?;
+            self.report.add_miscounts(miscounts);
             let mut items = Vec::new();
             for file in page.files {
                 self.report.add_file(&file);
@@ -192,14 +193,10 @@ impl<'a> Check<'a> {
         if trimmed.is_empty() {
             return Ok(());
         }
-        let mut page = self.cluster.extents(list.clone()).await?;
+        let (mut page, _) = self.cluster.extents(list.clone()).await?;
         if let cursor @ Some(_) = page.next {
-            page.files.extend(
-                self.cluster
-                    .extents(ListExtents { cursor, ..list })
-                    .await?
-                    .files,
-            );
+            let (next, _) = self.cluster.extents(ListExtents { cursor, ..list }).await?;
+            page.files.extend(next.files);
         }
         for file in page.files {
             for extent in file.extents {

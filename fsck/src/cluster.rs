@@ -87,8 +87,8 @@ impl Cluster {
         reply.await
     }
 
-    /// Returns a page of extents. Rows that stay unreadable become a fault in it.
-    pub(crate) async fn extents(&self, mut list: ListExtents) -> Result<ExtentPage> {
+    /// Returns a page of extents, and the wrong quota charges and index rows. Rows that stay unreadable become a fault in it.
+    pub(crate) async fn extents(&self, mut list: ListExtents) -> Result<(ExtentPage, Vec<String>)> {
         let mut retries = 0..OM_RETRIES;
         loop {
             list.skip_faults = retries.next().is_none();
@@ -98,7 +98,10 @@ impl Cluster {
                 {
                     tokio::time::sleep(OM_RETRY_DELAY).await;
                 }
-                reply => return Ok(reply?.extents.unwrap_or_default()),
+                reply => {
+                    let reply = reply?;
+                    return Ok((reply.extents.unwrap_or_default(), reply.miscounts));
+                }
             }
         }
     }

@@ -252,7 +252,7 @@ impl Report {
         self.add_deleted_blocks(deleted);
     }
 
-    /// Records blocks whose live bytes the OM counts wrongly.
+    /// Records wrong counts of the OM: the live bytes of blocks, quota charges and index rows.
     pub(crate) fn add_miscounts(&mut self, found: Vec<String>) {
         self.counts.miscounted += found.len() as u64;
         self.miscounts.extend(found);
@@ -444,7 +444,7 @@ impl fmt::Display for Report {
             )?;
         }
         for miscount in &self.miscounts {
-            writeln!(f, "MISCOUNTED {miscount}")?;
+            writeln!(f, "MISCOUNTED {}", printable(miscount))?;
         }
         if self.is_truncated {
             writeln!(f, "More are affected: raise --max-listed to see them.")?;
@@ -461,7 +461,7 @@ impl fmt::Display for Report {
             ),
             ("Blocks that are being written", counts.open_blocks as u64),
             ("Blocks that await deletion", counts.queued_blocks as u64),
-            ("Blocks with wrong counts", counts.miscounted),
+            ("Wrong counts or index rows", counts.miscounted),
             ("Unreferenced blocks", counts.unreferenced),
             (
                 "Leaked blocks now queued for deletion",

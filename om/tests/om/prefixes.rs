@@ -6,10 +6,12 @@ use ozone_model::prefixes::{ancestors, directory_id, number_of, split};
 use ozone_om::state::{namespace, snapshots};
 use ozone_om::store::rows::Rows;
 use ozone_om::{ops, tables};
+use ozone_proto::fsck::ListExtents;
 use ozone_proto::namespace::*;
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
+use ozone_tables::{LocationKey, PrefixKey};
 
 use crate::fixture::snapshot;
 use crate::object_store::object_store;
@@ -60,6 +62,27 @@ fn backfill(om: &mut Om, root: DirRef) {
     );
 }
 
+/// Returns the faults that fsck finds in the index, with the smallest pages.
+fn faults(om: &Om) -> Vec<String> {
+    let (store, mut cursor, mut found) = (om.state.store().unwrap(), None, Vec::new());
+    loop {
+        let request = ListExtents {
+            path: "/".into(),
+            cursor,
+            limit: 1,
+            skip_faults: false,
+        };
+        let (page, faults) =
+            ops::admin::fsck::extents::list(request, &*store, &om.state.checkpoints).unwrap();
+        found.extend(faults);
+        cursor = page.next;
+        if cursor.is_none() {
+            found.sort();
+            return found;
+        }
+    }
+}
+
 /// Returns the entries of each directory but the root.
 fn tree(keys: &BTreeSet<&'static str>) -> BTreeMap<&'static [u8], BTreeSet<&'static [u8]>> {
     let mut tree = BTreeMap::<_, BTreeSet<_>>::new();
@@ -96,6 +119,7 @@ fn a_directory_gets_a_new_time_exactly_with_its_entries_and_has_a_row_while_it_e
             assert_eq!(put(&mut om, key), Status::Ok);
         }
         let (new, now) = (tree(&keys), om.log.len() as u64 * 1_000_000_000);
+        assert_eq!(faults(&om), [""; 0]);
         for (prefix, entries) in &new {
             let expected = if old.get(prefix) == Some(entries) {
                 times[prefix]
@@ -114,6 +138,33 @@ fn a_directory_gets_a_new_time_exactly_with_its_entries_and_has_a_row_while_it_e
             "{key} in {keys:?}"
         );
     }
+}
+
+#[test]
+fn the_time_of_a_large_directory_costs_as_much_as_that_of_a_small_one() {
+    let cpu_ns = || -> u64 {
+        let fields = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
+        fields.split(' ').next().unwrap().parse().unwrap()
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let root = object_store(&mut om);
+    let [small, large] = [("small/", 5), ("large/", 5000)].map(|(prefix, entries)| {
+        let key = |number: u32| format!("{prefix}{number:05}");
+        for number in 0..entries {
+            assert_eq!(put(&mut om, &key(number)), Status::Ok);
+        }
+        let began = cpu_ns();
+        // As in a queue, each deletion takes the entry that the row names.
+        for number in 0..300 {
+            assert_eq!(put(&mut om, &key(entries + number)), Status::Ok);
+            let before = mtime(&om, root, prefix.as_bytes());
+            assert_eq!(delete(&mut om, &key(number)), Status::Ok);
+            assert!(mtime(&om, root, prefix.as_bytes()) > before);
+        }
+        cpu_ns() - began
+    });
+    assert!(large < 4 * small, "{large} ns beside {small} ns");
 }
 
 #[test]
@@ -142,6 +193,7 @@ fn keys_of_the_previous_layout_get_times_at_once_and_handles_from_the_backfill()
     let shown = mtime(&om, root, b"z/y/");
     for is_done in [false, true] {
         backfill(&mut om, root);
+        assert_eq!(faults(&om), [""; 0]);
         assert_eq!(
             namespace::bucket(&*store, "vol", "bucket")
                 .unwrap()
@@ -175,4 +227,38 @@ fn a_defragmented_snapshot_keeps_its_directories() {
     let past = om.state.checkpoints.open(&row, &*store).unwrap();
     assert_eq!(locate(&past, number(root, b"a/b/")).unwrap(), b"a/b/");
     assert_eq!(locate(&*store, number(root, b"a/b/")), None);
+}
+
+#[test]
+fn fsck_names_missing_wrong_and_leftover_rows() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let root = object_store(&mut om);
+    for key in ["a/1", "a/b/1", "c/1", "d/", "e/1"] {
+        assert_eq!(put(&mut om, key), Status::Ok);
+    }
+    let store = om.state.store().unwrap();
+    let (mut changes, id) = (store.overlay(), directory_id(root.bucket_id, b"a/"));
+    tables::PREFIX.delete(
+        &mut changes,
+        &PrefixKey::new(number_of(id), id, root.bucket()),
+    );
+    let bucket = namespace::flat::bucket_key(&*store, &root).unwrap();
+    for key in ["c/1", "d/"] {
+        tables::KEY.delete(&mut changes, &bucket.object(key.as_bytes()));
+    }
+    let file = namespace::child(&*store, &root, b"e/1").unwrap().unwrap();
+    tables::LOCATION.delete(
+        &mut changes,
+        &LocationKey::new(file.row.id(), root.bucket()),
+    );
+    store.write(changes).unwrap();
+    let expected = [
+        ".../b/: the rows above this directory do not lead to it",
+        "a/1: its directory has no row",
+        "c/: the row of this directory names a missing entry",
+        "d/: the row has outlasted its directory",
+        "e/1: its file handle does not lead to it",
+    ];
+    assert_eq!(faults(&om), expected.map(|it| format!("/vol/bucket/{it}")));
 }

@@ -2,7 +2,7 @@
 
 pub(crate) mod checksum;
 pub(crate) mod clients;
-pub(crate) mod fsck;
+pub mod fsck;
 pub(crate) mod leaked_blocks_delete;
 mod lost_files;
 pub(crate) mod members;

@@ -11,20 +11,24 @@ use ozone_proto::namespace::{DirRef, InodeKind, InodeRow};
 use ozone_tables::{BucketIdKey, BucketKey, FileId, LastCommandKey, PartKey, VersionKey};
 
 use super::page::Page;
-use super::scope;
+use super::{prefixes, scope};
 use crate::error::{OmError, Result};
 use crate::state::namespace::versions;
+use crate::state::usage::unlinked;
 use crate::state::{limits, namespace, snapshots};
 use crate::store::checkpoints::Checkpoints;
 use crate::store::rows::Rows;
 use crate::tables;
 
-/// Returns the next page. It may be empty although more follow.
-pub(crate) fn list(
+/// Most orphans of a bucket whose charges are summed. The sum needs one view of the database, and so one request.
+const MAX_SUMMED_ORPHANS: usize = 50_000;
+
+/// Returns the next page, and describes the wrong charges and index rows. It may be empty although more follow.
+pub fn list(
     request: ListExtents,
     live: &impl Rows,
     checkpoints: &Checkpoints,
-) -> Result<ExtentPage> {
+) -> Result<(ExtentPage, Vec<String>)> {
     let index = tables::LAST_COMMAND
         .get(live, &LastCommandKey)?
         .map_or(0, |last| last.0);
@@ -44,7 +48,17 @@ pub(crate) fn list(
     let mut more = true;
     while more && !walk.page.is_full() {
         if walk.at.stage() == Stage::NextBucket {
-            more = walk.next_bucket(live)? || walk.begin_second_sweep(index);
+            let has_checked = match walk.next_directory(live) {
+                Err(error) if request.skip_faults => {
+                    walk.page.add_miscount(
+                        "/",
+                        &format!("the remaining directories are not checked: {error}"),
+                    );
+                    false
+                }
+                outcome => outcome?,
+            };
+            more = has_checked || walk.next_bucket(live)? || walk.begin_second_sweep(index);
         } else if let Err(error) = walk.visit_bucket(live, checkpoints) {
             if !request.skip_faults {
                 return Err(error);
@@ -53,10 +67,11 @@ pub(crate) fn list(
         }
         walk.page.charge(1);
     }
-    Ok(ExtentPage {
-        files: walk.page.into_files(),
+    let page = ExtentPage {
+        files: walk.page.files,
         next: more.then_some(walk.at),
-    })
+    };
+    Ok((page, walk.page.miscounts))
 }
 
 struct Walk<'a> {
@@ -71,6 +86,8 @@ struct Tree<'a> {
     root: DirRef,
     bucket: BucketKey,
     path: String,
+    /// Whether each live key has its rows in `locationTable`.
+    is_indexed: bool,
     /// The id and the path of the directory that was visited last.
     directory: Option<(ObjectId, String)>,
 }
@@ -114,6 +131,16 @@ impl Walk<'_> {
         });
     }
 
+    /// The directories of all object stores share one range of rows, which a check of `/` visits before its first bucket.
+    fn next_directory(&mut self, live: &impl Rows) -> Result<bool> {
+        if self.scope.buckets != "/" || !self.at.bucket.is_empty() || self.at.second_sweep {
+            return Ok(false);
+        }
+        let next = prefixes::check_next_row(live, &self.at.after, &mut self.page)?;
+        self.at.after = next.unwrap_or_default().into();
+        Ok(!self.at.after.is_empty())
+    }
+
     /// Returns false after the last bucket.
     fn next_bucket(&mut self, live: &impl Rows) -> Result<bool> {
         let wanted = &self.scope.buckets[..];
@@ -154,6 +181,7 @@ impl Walk<'_> {
             bucket: key,
             root: namespace::bucket_root(&bucket),
             path: format!("/{}/{}", bucket.volume, bucket.name),
+            is_indexed: bucket.is_indexed,
             directory: None,
         };
         if self.at.stage() == Stage::NextSnapshot {
@@ -239,7 +267,16 @@ impl Walk<'_> {
         };
         if self.covers(key.name()) {
             let path = format!("{}/{}", tree.path, String::from_utf8_lossy(key.name()));
-            self.add(tree, path, &tables::KEY.decode(&value)?)?;
+            let row = tables::KEY.decode(&value)?;
+            if tree.is_indexed
+                && self.at.snapshot == 0
+                && !self.at.second_sweep
+                && let Some(fault) =
+                    prefixes::check_key(&tree.rows, &tree.root, key.name(), row.id())?
+            {
+                self.page.add_miscount(&path, fault);
+            }
+            self.add(tree, path, &row)?;
         }
         Ok(true)
     }
@@ -327,12 +364,32 @@ impl Walk<'_> {
         Ok(is_inside.then(|| names.join("/")))
     }
 
+    /// Compares the counters of a bucket's orphans with their charges.
+    fn check_counters(&mut self, tree: &Tree<'_>) -> Result<()> {
+        let orphans = BucketIdKey::of(&tree.root).inodes();
+        let found = tables::ORPHAN.scan_keys(tree.rows, &orphans, MAX_SUMMED_ORPHANS + 1)?;
+        self.page.charge(found.len());
+        if found.len() <= MAX_SUMMED_ORPHANS
+            && !unlinked::compare(&tree.rows, &tree.root)?.is_empty()
+        {
+            self.page.miscounts.push(format!(
+                "{0}: its quotas count unlinked files and drafts wrongly: run `ozone repair om quota --buckets {0}`",
+                tree.path
+            ));
+        }
+        Ok(())
+    }
+
     fn next_orphan(&mut self, tree: &Tree<'_>) -> Result<bool> {
         let orphans = BucketIdKey::of(&tree.root).inodes();
         let Some((_, value)) = self.next_row(tree, tables::ORPHAN, orphans)? else {
+            if !self.at.second_sweep {
+                self.check_counters(tree)?;
+            }
             return Ok(false);
         };
         let orphan = tables::ORPHAN.decode(&value)?;
+        let miscount = unlinked::miscount(&orphan).filter(|_| !self.at.second_sweep);
         let mut row = orphan.inode.unwrap_or_default();
         row.update_id = row.update_id.max(orphan.death);
         let path = match orphan.is_kept {
@@ -344,6 +401,9 @@ impl Walk<'_> {
             ),
             false => format!("{}/#{} (unlinked and open)", tree.path, row.object_id),
         };
+        self.page
+            .miscounts
+            .extend(miscount.map(|it| format!("{path}: {it}")));
         self.add(tree, path, &row)?;
         Ok(true)
     }

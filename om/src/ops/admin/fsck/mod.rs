@@ -1,8 +1,9 @@
 //! Fsck: the OM's answers to `ozone admin fsck` (docs/adr/0020). Each is bounded, and no listing leaves state in the OM.
 
 pub(crate) mod blocks;
-pub(crate) mod extents;
+pub mod extents;
 mod page;
+mod prefixes;
 mod scope;
 
 use ozone_proto::fsck::fsck_request::Query;
@@ -70,7 +71,8 @@ fn answer(query: Query, rows: &impl Rows, replica: &Replica) -> Result<FsckRespo
     };
     match query {
         Query::Extents(list) => {
-            reply.extents = Some(extents::list(list, rows, &replica.state.checkpoints)?);
+            let (page, miscounts) = extents::list(list, rows, &replica.state.checkpoints)?;
+            (reply.extents, reply.miscounts) = (Some(page), miscounts);
         }
         Query::Referenced(list) => {
             let (page, miscounts) = blocks::referenced(rows, &list)?;

@@ -24,7 +24,8 @@ pub(super) struct Page<'a> {
     /// Holds the block references of snapshots too.
     live: &'a dyn Rows,
     budget: usize,
-    files: Vec<FileExtents>,
+    pub(super) files: Vec<FileExtents>,
+    pub(super) miscounts: Vec<String>,
 }
 
 impl<'a> Page<'a> {
@@ -33,6 +34,7 @@ impl<'a> Page<'a> {
             live,
             budget: (limit as usize).clamp(1, MAX_ITEMS),
             files: Vec::new(),
+            miscounts: Vec::new(),
         }
     }
 
@@ -44,8 +46,10 @@ impl<'a> Page<'a> {
         self.budget = self.budget.saturating_sub(rows);
     }
 
-    pub(super) fn into_files(self) -> Vec<FileExtents> {
-        self.files
+    /// Adds a fault in an index, which leaves the data readable.
+    pub(super) fn add_miscount(&mut self, path: &str, fault: &str) {
+        self.charge(1 + path.len() / PATH_BYTES);
+        self.miscounts.push(format!("{path}: {fault}"));
     }
 
     /// Adds a range of a file in `tree`. Returns the rest if it does not fit, which happens only to maps in
