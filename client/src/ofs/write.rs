@@ -2,13 +2,14 @@
 
 use ozone_model::{PosixAcl, Redundancy, acl};
 use ozone_proto::namespace::{Inode, InodeRef, SetAttrRequest};
+use ozone_proto::om::{KeyInfo, Status};
 use tokio::io::AsyncRead;
 
 use super::error::{OfsError, Result};
 use super::path::{Level, OfsPath};
 use super::{Ofs, key_name};
 use crate::namespace::location_of;
-use crate::objects::{NewCopy, NewKey, S3Key, Upload};
+use crate::objects::{CopyFrom, NewCopy, NewKey, S3Key, Upload};
 
 /// Options for a new file.
 #[derive(Debug, Clone, Default)]
@@ -64,7 +65,7 @@ impl Ofs {
     }
 
     /// Like [`create`](Self::create), with the extents of the file `from`. Returns false, and changes nothing, if the
-    /// caller has to read and write the data instead.
+    /// caller has to read and write the data instead. That never applies to a copy onto itself.
     pub async fn share(&self, from: &OfsPath, to: &OfsPath, new: NewFile) -> Result<bool> {
         self.check_target(to, &new).await?;
         let options = NewCopy {
@@ -74,7 +75,35 @@ impl Ofs {
         };
         let (source, target) = (from.key(), to.key());
         let (from, to) = (key_name(from, &source), key_name(to, &target));
-        Ok(self.client.objects().share_key(from, to, options).await?)
+        let objects = self.client.objects();
+        if objects.share_key(from, to, options).await? {
+            return Ok(true);
+        }
+        if !new.overwrite || source != target {
+            return Ok(false);
+        }
+        let place = |it: KeyInfo| it.inode?.r#ref;
+        let replaced = match objects.key_info(to).await {
+            // The caller has read the source, so this is another file.
+            Err(error)
+                if error.is_missing_right() || error.om_status() == Some(Status::KeyNotFound) =>
+            {
+                return Ok(false);
+            }
+            found => place(found?),
+        };
+        if place(objects.key_info(from).await?).map(|it| it.dir) != replaced.map(|it| it.dir) {
+            return Ok(false);
+        }
+        // The caller's upload would count as a replacement, which may drop the writes of a mount.
+        let itself = CopyFrom {
+            name: from,
+            etag: None,
+            replace_metadata: true,
+            replace_tags: true,
+        };
+        Box::pin(objects.copy_data(itself, to, S3Key::default(), new.replication)).await?;
+        Ok(true)
     }
 
     async fn check_target(&self, path: &OfsPath, new: &NewFile) -> Result<()> {

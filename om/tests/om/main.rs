@@ -40,6 +40,7 @@ mod snapshots;
 mod state;
 mod support;
 mod temporary_versions;
+mod unmarked_copies;
 mod upload_reservations;
 mod versions;
 mod wire;

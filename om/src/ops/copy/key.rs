@@ -14,7 +14,7 @@ use crate::access::{new_objects, policy};
 use crate::error::Result;
 use crate::ops::key::commit::{put, with_content};
 use crate::ops::key::create::{check_path, new_inode};
-use crate::ops::key::writers;
+use crate::ops::key::{unmarked_copies, writers};
 use crate::ops::multipart;
 use crate::ops::operation::{
     Content, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
@@ -89,6 +89,7 @@ impl WriteOperation for CopyKeyRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        unmarked_copies::check_start(self, ctx).await?;
         writers::prepare(&mut self.key_args, ctx).await
     }
 
@@ -264,6 +265,7 @@ fn update_metadata(
     if let Slot::Key { dir, name } = &found.slot
         && request.replace_metadata()
         && let Some(mut draft) = drafts::at(apply, dir, name)?
+        && !drafts::is_displaced(apply, dir, name)?
     {
         let pairs = row
             .metadata

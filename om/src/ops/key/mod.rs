@@ -11,4 +11,5 @@ pub(crate) mod read;
 pub mod rename;
 mod rename_prefix;
 pub mod tags;
+pub mod unmarked_copies;
 pub(crate) mod writers;

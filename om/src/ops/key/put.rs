@@ -5,7 +5,7 @@ use ozone_proto::om::{KeyArgs, OzoneAclInfo, PutKeyRequest, PutKeyResponse, Stat
 
 use super::commit::{create_parents, store_key};
 use super::create::{check_path, new_inode};
-use super::writers;
+use super::{unmarked_copies, writers};
 use crate::access::new_objects;
 use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor, Right};
@@ -78,6 +78,7 @@ impl WriteOperation for PutKeyRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        unmarked_copies::mark(&mut self.key_args, ctx).await?;
         writers::prepare(&mut self.key_args, ctx).await
     }
 

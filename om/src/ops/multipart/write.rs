@@ -13,7 +13,7 @@ use crate::access::policy::BEGINS_UPLOAD;
 use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::Result;
-use crate::ops::key::writers;
+use crate::ops::key::{unmarked_copies, writers};
 use crate::ops::multipart;
 use crate::ops::operation::{
     Content, ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
@@ -117,6 +117,10 @@ impl WriteOperation for MultipartCommitUploadPartRequest {
 
     fn validate(&self) -> Result<()> {
         limits::check_key(&self.key_args)
+    }
+
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        unmarked_copies::mark(&mut self.key_args, ctx).await
     }
 
     fn content(&mut self) -> Vec<Content<'_>> {
