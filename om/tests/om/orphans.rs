@@ -1,6 +1,7 @@
 //! The quota of unlinked open files, and the files that a rewrite leaves behind.
 
 use ozone_om::{ops, tables};
+use ozone_proto::fsck::ListExtents;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -154,6 +155,32 @@ fn an_orphan_from_before_the_finalization_counts_from_its_next_write() {
     assert!(it.grow(&file, 16).success());
     assert_eq!(it.grow(&file, 21).status(), FULL);
     it.close(&file);
+}
+
+#[test]
+fn fsck_finds_wrong_charges_and_counters_of_orphans() {
+    let mut it = Rig::new("home");
+    it.unlinked();
+    let check = || {
+        let list = ListExtents {
+            limit: 1000,
+            ..Default::default()
+        };
+        let (store, checkpoints) = (it.om.state.store().unwrap(), &it.om.state.checkpoints);
+        let (_, found) = ops::admin::fsck::extents::list(list, &*store, checkpoints).unwrap();
+        found.join("\n")
+    };
+    assert_eq!(check(), "");
+    it.om.edit(tables::UNLINKED, |_, row| row.space += 7);
+    assert!(check().contains("repair om quota --buckets /vol/bucket"));
+    it.om.edit(tables::ORPHAN, |_, row| {
+        row.charge.as_mut().unwrap().amount.as_mut().unwrap().space += 7;
+    });
+    assert!(check().contains("(unlinked and open)") && !check().contains("repair"));
+    it.om.edit(tables::ORPHAN, |_, row| {
+        (row.is_kept, row.charge) = (true, None)
+    });
+    assert!(check().contains("(draft "));
 }
 
 #[test]

@@ -78,6 +78,13 @@ fn space_of(orphan: &OrphanRow) -> u64 {
     inode.map_or(0, |row| row.content_usage().amount().space)
 }
 
+fn amount_of(orphan: &OrphanRow) -> Amount {
+    Amount {
+        space: space_of(orphan),
+        names: orphan.is_kept.into(),
+    }
+}
+
 /// Returns the first charge of an orphan that had no name in the live tree, and belongs below `directories`.
 pub(crate) fn placed(apply: &Apply<'_>, directories: &[u64]) -> Option<OrphanCharge> {
     let directory = *directories.first()?;
@@ -132,10 +139,7 @@ pub(super) fn release(apply: &mut Apply<'_>) -> Result<Vec<Stored>> {
 
 /// Returns the amount for which the orphan counts. A download or an incomplete copy ends by itself, and takes none.
 fn due(rows: &impl Rows, orphan: &OrphanRow) -> Result<Amount> {
-    let amount = Amount {
-        space: space_of(orphan),
-        names: orphan.is_kept.into(),
-    };
+    let amount = amount_of(orphan);
     if orphan.is_kept || amount.space == 0 {
         return Ok(amount);
     }
@@ -146,6 +150,17 @@ fn due(rows: &impl Rows, orphan: &OrphanRow) -> Result<Amount> {
         }
     }
     Ok(Amount::default())
+}
+
+/// Describes a charge that contradicts its orphan. Only a kept draft must have one: others may have had no mount as a holder.
+pub(crate) fn miscount(orphan: &OrphanRow) -> Option<String> {
+    let (found, due) = (charged(orphan), amount_of(orphan));
+    (found != due && (orphan.is_kept || found != Amount::default())).then(|| {
+        format!(
+            "quotas count {} bytes and {} names for it, instead of {} and {}: close, recover or delete it",
+            found.space, found.names, due.space, due.names
+        )
+    })
 }
 
 /// Renews the charge of an orphan. Fails with `QUOTA_EXCEEDED` if it has grown beyond a quota.
@@ -288,7 +303,7 @@ pub(crate) fn check_closed(rows: &impl Rows, bucket: &BucketRow) -> Result<()> {
 }
 
 /// Returns the differences between the charges in a bucket and its counters. Blocks.
-pub(super) fn compare(rows: &impl Rows, root: &DirRef) -> Result<Vec<Correction>> {
+pub(crate) fn compare(rows: &impl Rows, root: &DirRef) -> Result<Vec<Correction>> {
     let mut sums: BTreeMap<u64, Usage> = BTreeMap::new();
     tables::ORPHAN.for_each(rows, BucketIdKey::of(root).inodes(), |_, orphan| {
         shares(&orphan).for_each(|(id, it)| *sums.entry(id).or_default() += it);
