@@ -229,11 +229,7 @@ def _(file):
 
 @case("sh bucket delete -r", PER_BUCKET, REMOVES)
 def _(file):
-    try:
-        file.run("sh bucket delete -r -y {b}")
-    except Exception as error:
-        # An unpublished file keeps its bucket.
-        assert "not empty" in str(error) and not keys(file), error
+    file.run("sh bucket delete -r -y {b}")
 
 
 for kind, uri in {"volume": "/s3v", "bucket": "{b}", "prefix": "{b}/dirty/", "key": "{p}"}.items():

@@ -79,8 +79,14 @@ pub(crate) async fn empty_bucket(objects: &Objects, volume: &str, bucket: &str) 
         .await?
         .is_some()
     {
-        return delete_versions(objects, volume, bucket).await;
+        delete_versions(objects, volume, bucket).await?;
+    } else {
+        delete_keys(objects, volume, bucket).await?;
     }
+    Ok(objects.delete_unpublished(volume, bucket).await?)
+}
+
+async fn delete_keys(objects: &Objects, volume: &str, bucket: &str) -> Result<()> {
     let page = Page {
         limit: PAGE_SIZE as u32,
         ..Page::default()

@@ -18,6 +18,7 @@ mod s3;
 mod settings;
 mod snapshot_holds;
 mod snapshots;
+mod unpublished;
 mod upload;
 mod users;
 mod versions;
