@@ -11,7 +11,7 @@ use ozone_macros::boxed_async;
 use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
 
 use crate::cache::dirty_files::DirtyFiles;
-use crate::cache::handles::FileHandle;
+use crate::cache::handles::{FileHandle, HandleTable};
 use crate::cache::inode::Inode;
 use crate::cache::inode::draft::{Draft, Edit};
 use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
@@ -29,6 +29,7 @@ pub(crate) type Editing<'a> = Option<RwLockReadGuard<'a, ()>>;
 /// Publishes the changes of this mount. No method has an effect on a file of a filesystem bucket.
 pub(crate) struct Publisher {
     dirty: Arc<DirtyFiles>,
+    handles: Arc<HandleTable>,
     queue: Arc<WriteBackQueue>,
     sessions: Arc<Sessions>,
     requests: Arc<Requests>,
@@ -40,7 +41,7 @@ pub(crate) struct Publisher {
 #[boxed_async]
 impl Publisher {
     pub(crate) fn new(
-        dirty: &Arc<DirtyFiles>,
+        (dirty, handles): (&Arc<DirtyFiles>, &Arc<HandleTable>),
         queue: &Arc<WriteBackQueue>,
         sessions: &Arc<Sessions>,
         requests: &Arc<Requests>,
@@ -50,6 +51,7 @@ impl Publisher {
     ) -> Arc<Self> {
         Arc::new(Self {
             dirty: dirty.clone(),
+            handles: handles.clone(),
             queue: queue.clone(),
             sessions: sessions.clone(),
             requests: requests.clone(),
@@ -139,7 +141,7 @@ impl Publisher {
         let was_lost = is_lost(inode);
         let outcome = Box::pin(self.publish_alone(inode)).await;
         if let Err(error) = &outcome {
-            tracing::warn!(inode = inode.id, name = ?inode.reference().name, %error, "cannot publish the object: its committed bytes stay as a draft");
+            tracing::warn!(inode = inode.id, name = ?inode.reference().name, %error, "cannot publish the object: {}", inode.describe_loss());
             if !was_lost {
                 self.losses.record();
                 inode.record_failure(error.clone());
@@ -173,8 +175,9 @@ impl Publisher {
         if is_own && let Err(error) = self.report_abandoned(inode).await {
             tracing::debug!(inode = inode.id, %error, "the OM finds the abandoned draft after its last close");
         }
-        for owners in inode.data().editors.lock().iter() {
-            owners.has_lost.store(true, Ordering::Release);
+        let editors = inode.data().editors.lock().clone();
+        for owners in &editors {
+            self.handles.set_lost(owners, true);
         }
         inode.data().was_given_up.store(is_own, Ordering::Release);
         // Only the OM knows whether the draft has only grown.
@@ -300,7 +303,7 @@ pub(crate) fn check_publishable(inode: &Inode, file: Option<&FileHandle>) -> Res
         true => is_lost(inode),
         false => inode.has_damaged_draft(),
     };
-    if is_doomed || owners.is_some_and(|it| it.has_lost.load(Ordering::Acquire)) {
+    if is_doomed || owners.is_some_and(|it| it.has_lost()) {
         inode.note_refused_write();
         return Err(inode
             .unreported_failure(&0.into())

@@ -68,7 +68,7 @@ impl Eviction {
     }
 
     fn record_loss(&self, file: &Inode) {
-        tracing::error!(inode = file.id, name = ?file.reference().name, "written data has ended with the session and is lost");
+        tracing::error!(inode = file.id, name = ?file.reference().name, "the session has ended: {}", file.describe_loss());
         self.losses.record();
         file.record_failure(Errno::EIO.into());
         file.record_eviction();

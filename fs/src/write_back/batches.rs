@@ -324,7 +324,11 @@ impl BatchSender {
         let is_unlink = matches!(part.change.change, Some(Change::Unlink(_)));
         let lost = !(is_unlink && (error.is(Errno::ENOENT) || error.is(Errno::EEXIST)));
         if lost {
-            tracing::error!(inode = inode.id, %error, "a buffered change was refused and is lost");
+            let effect = match part.change.change {
+                Some(Change::Commit(_) | Change::Publish(_)) => inode.describe_loss(),
+                _ => "it is lost",
+            };
+            tracing::error!(inode = inode.id, %error, "a buffered change was refused: {effect}");
             self.losses.record();
             // Other queued changes of the inode get their own outcomes.
             inode.record_failure(error.clone());

@@ -8,7 +8,7 @@
 
 use std::collections::HashSet;
 use std::num::NonZeroU32;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use prost::Message;
@@ -19,14 +19,14 @@ use crate::host::processes::Process;
 const MAX_THREADS: usize = 64;
 
 /// The processes that have opened, written or truncated a file through one handle.
-#[derive(Default)]
 pub(crate) struct Owners {
+    pub(super) handle: u64,
     /// The threads of the calls without a lock owner.
     threads: Mutex<HashSet<Option<NonZeroU32>>>,
     /// The lock owners that have written since their last close.
     writers: Mutex<HashSet<u64>>,
     /// Whether the mount has given up their changes, and the file has not been emptied since.
-    pub(crate) has_lost: AtomicBool,
+    pub(super) has_lost: AtomicBool,
 }
 
 /// The record of [`Owners`].
@@ -36,6 +36,8 @@ pub(super) struct OwnersRecord {
     threads: Vec<u32>,
     #[prost(fixed64, repeated, tag = "2")]
     writers: Vec<u64>,
+    #[prost(bool, tag = "3")]
+    has_lost: bool,
 }
 
 /// The process that closes a descriptor.
@@ -48,6 +50,14 @@ pub(crate) enum Closer {
 }
 
 impl Owners {
+    pub(crate) fn new(handle: u64) -> Self {
+        Self::from_record(handle, OwnersRecord::default())
+    }
+
+    pub(crate) fn has_lost(&self) -> bool {
+        self.has_lost.load(Ordering::Acquire)
+    }
+
     /// Returns whether the owner is new.
     pub(crate) fn add(&self, thread: Option<NonZeroU32>, lock_owner: Option<u64>) -> bool {
         if let Some(lock_owner) = lock_owner {
@@ -65,12 +75,17 @@ impl Owners {
                 .map(|it| it.map_or(0, NonZeroU32::get)),
         );
         let writers = Vec::from_iter(self.writers.lock().iter().copied());
-        OwnersRecord { threads, writers }
+        OwnersRecord {
+            threads,
+            writers,
+            has_lost: self.has_lost(),
+        }
     }
 
-    pub(super) fn from_record(record: OwnersRecord) -> Self {
+    pub(super) fn from_record(handle: u64, record: OwnersRecord) -> Self {
         Self {
-            has_lost: false.into(),
+            handle,
+            has_lost: record.has_lost.into(),
             threads: Mutex::new(record.threads.into_iter().map(NonZeroU32::new).collect()),
             writers: Mutex::new(record.writers.into_iter().collect()),
         }

@@ -58,7 +58,7 @@ impl Handle {
         }
     }
 
-    fn from_record(record: HandleRecord, inode: Arc<Inode>) -> Self {
+    fn from_record(number: u64, record: HandleRecord, inode: Arc<Inode>) -> Self {
         let failures_seen = AtomicU64::new(record.failures_seen);
         if record.is_directory {
             return Self::Dir(Arc::new(DirHandle {
@@ -79,7 +79,9 @@ impl Handle {
         if record.evictions != inode.eviction_count() {
             inode.note_evicted_handle();
         }
-        let owners = record.owners.map(|it| Arc::new(Owners::from_record(it)));
+        let owners = record
+            .owners
+            .map(|it| Arc::new(Owners::from_record(number, it)));
         if let Some(owners) = &owners {
             inode.data().editors.lock().push(owners.clone());
         }
@@ -119,6 +121,13 @@ impl HandleTable {
         }
     }
 
+    /// Records whether the mount has given up the changes of `owners`.
+    pub(crate) fn set_lost(&self, owners: &Owners, has_lost: bool) {
+        if owners.has_lost.swap(has_lost, Ordering::AcqRel) != has_lost {
+            self.update_record(owners.handle);
+        }
+    }
+
     /// Precedes the release, which the next server completes even if the kernel does not repeat it.
     pub(crate) fn remove_record(&self, number: u64) {
         self.ledger.remove(Kind::Handle, number);
@@ -129,7 +138,7 @@ impl HandleTable {
         for (number, record) in self.ledger.all::<HandleRecord>(Kind::Handle) {
             if let Some(inode) = inodes.peek(record.ino) {
                 self.handles
-                    .insert(number, Handle::from_record(record, inode));
+                    .insert(number, Handle::from_record(number, record, inode));
             }
         }
     }

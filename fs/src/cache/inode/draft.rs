@@ -36,6 +36,16 @@ pub(crate) enum Edit<'a> {
 }
 
 impl Inode {
+    /// Returns the effect of a failed write-back or publication, for the log.
+    pub(crate) fn describe_loss(&self) -> &'static str {
+        match self.is_in_object_store() && !self.is_unlinked() {
+            true => {
+                "unsent writes are dropped, and committed ones stay as a draft: see `ozone sh draft list`, then `ozone sh draft recover`"
+            }
+            false => "unsent data is lost",
+        }
+    }
+
     /// Whether the OM still has the draft of changes that this mount has given up after a loss, and will set it aside.
     /// One that has only grown is a valid file, which the next writer continues.
     pub(crate) fn has_damaged_draft(&self) -> bool {

@@ -202,7 +202,7 @@ impl Flusher {
         // An eviction has reported its loss, and later handles have no part in it.
         let is_reported = data.buffer.lock().is_lost();
         if let Some(error) = outcome.err().filter(|_| !is_reported) {
-            tracing::error!(inode = inode.id, %error, "written data could not be committed and is lost");
+            tracing::error!(inode = inode.id, %error, "written data could not be committed: {}", inode.describe_loss());
             self.losses.record();
             if error.is_transient() || error.is(Errno::ETIMEDOUT) {
                 data.may_commit_late.store(true, Ordering::Release);

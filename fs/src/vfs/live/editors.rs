@@ -4,7 +4,6 @@
 //! close is the last. So does the release of the last handle that may write.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use nix::libc;
 use ozone_macros::boxed_async;
@@ -12,7 +11,7 @@ use ozone_macros::boxed_async;
 use super::attributes::Attributes;
 use super::open::Opener;
 use crate::cache::attr::AttrReply;
-use crate::cache::handles::owners::Closer;
+use crate::cache::handles::owners::{Closer, Owners};
 use crate::cache::handles::{FileHandle, HandleTable};
 use crate::cache::inode::Inode;
 use crate::cache::inode::draft::Edit;
@@ -61,7 +60,7 @@ impl Editors {
         let inode = &file.inode;
         if inode.is_in_object_store() && (file.writable || has_created) {
             self.publisher.forget_lost(inode).await;
-            let owners = file.owners.get_or_init(Arc::default);
+            let owners = file.owners.get_or_init(|| Arc::new(Owners::new(handle)));
             owners.add(caller.pid, None);
             inode.data().editors.lock().push(owners.clone());
             // A create that has found another client's file may have left it as it was.
@@ -137,7 +136,7 @@ impl Editors {
             && matches!(edit, Edit::Emptied)
             && let Some(owners) = file.and_then(|it| it.owners.get())
         {
-            owners.has_lost.store(false, Ordering::Release);
+            self.handles.set_lost(owners, false);
         }
         let outcome = self.publisher.end_edit(editing, inode, edit, outcome);
         let Some(own) = own else { return outcome };

@@ -1,8 +1,12 @@
 //! A crash loses a write to an open file of an object store.
 
 use std::fs;
+use std::process::Command;
 
-use super::Fixture;
+use ozone_tests::cluster::{Paused, SecondMount, binary};
+use ozone_tests::{Cluster, ClusterOptions};
+
+use super::{Fixture, await_device};
 use crate::locks::program::{Program, wait_until};
 
 /// Returns a key with the object "old", and a program that has committed `change` to it and has then lost a write.
@@ -29,7 +33,12 @@ fn crashed_writer(fixture: &Fixture, change: &str) -> (String, Program) {
 
 #[test]
 fn a_log_that_is_opened_again_keeps_its_committed_and_its_later_lines() {
-    let fixture = Fixture::start();
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let fixture = Fixture::with(|_| {
+        let mut command = Command::new(binary());
+        command.stderr(log.reopen().unwrap());
+        command
+    });
     let (key, old) = crashed_writer(&fixture, "os.pwrite(fd, b' before', 3) and None");
     let object = || fixture.cluster.sh(&format!("key cat {key}"));
     let new = Program::start(
@@ -40,6 +49,9 @@ fn a_log_that_is_opened_again_keeps_its_committed_and_its_later_lines() {
     assert_eq!(object(), "old");
     new.run("os.close(fd)");
     assert_eq!(object(), "old before after");
+    wait_until("the mount logs the remedy", || {
+        fs::read_to_string(&log).unwrap().contains("draft recover")
+    });
 }
 
 #[test]
@@ -58,4 +70,35 @@ fn a_write_to_a_damaged_edit_fails_at_once_and_the_edit_can_be_recovered() {
         .cluster
         .sh(&format!("draft recover {key} --to found"));
     assert_eq!(fixture.cluster.sh("key cat vol/store/found"), "bld");
+}
+
+#[test]
+fn a_descriptor_whose_write_has_timed_out_still_fails_after_a_crash() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    cluster.bucket("vol", "bucket");
+    cluster.sh("bucket create --layout obs vol/store");
+    let mount = SecondMount::start(cluster.om_address(), tempfile::tempdir().unwrap(), "soft=2");
+    await_device(mount.guard_pid());
+    let fixture = Fixture { mount, cluster };
+    let path = fixture.mount.path().join("vol/store/log");
+    let old = Program::start(&path, "start() or write('old') or os.fsync(fd)");
+    // On a busy machine, the mount may send the write before the pause.
+    wait_until("a write is lost", || {
+        old.eval("os.pwrite(fd, b'x' * 300000, 3)");
+        let paused = Paused::new(fixture.cluster.pid());
+        old.eval("os.lseek(fd, 0, os.SEEK_HOLE)");
+        drop(paused);
+        wait_until("the cluster answers", || {
+            fs::write(fixture.here("probe"), "").is_ok()
+        });
+        old.eval("os.pwrite(fd, b'late', 3)") == "ETIMEDOUT"
+    });
+    let _new = Program::start(
+        &path,
+        "start(os.O_WRONLY | os.O_APPEND) or write(' after') or os.fsync(fd)",
+    );
+    fixture.crash();
+    // An unreported loss alone would fail the write.
+    old.eval("os.fsync(fd)");
+    assert_eq!(old.eval("os.pwrite(fd, b'late', 3)"), "ETIMEDOUT");
 }
