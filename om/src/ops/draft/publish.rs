@@ -67,6 +67,7 @@ impl WriteOperation for PublishRequest {
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let location = self.r#ref.clone().unwrap_or_default();
+        let file = location.object_id;
         let record = ctx.leader.read_cached(move |rows| {
             drafts::record(
                 rows,
@@ -74,7 +75,11 @@ impl WriteOperation for PublishRequest {
                 &location.name,
             )
         });
-        let base = unless_refused(record.await)?.flatten().map(|it| it.base_id);
+        let record = unless_refused(record.await)?.flatten();
+        // A mount of release 0.5.0 does not mark the fsync of a reader.
+        self.is_reader |= record.is_none_or(|it| it.session != self.session)
+            && !ctx.leader.open_files.may_have_writer(file, &[self.session]);
+        let base = record.map(|it| it.base_id);
         self.holders = ctx.begin_unlink(base.filter(|id| *id != 0));
         Ok(())
     }
@@ -85,7 +90,7 @@ impl WriteOperation for PublishRequest {
         let mut row = namespace::find(apply, location)?.row;
         if super::applies(apply, root)
             && !row.draft_key.is_empty()
-            && !(self.is_reader && drafts::awaits_writer(apply, root, &row.draft_key)?)
+            && !(self.is_reader && drafts::is_abandoned(apply, root, &row)?)
         {
             let md5 = Some(&*self.md5).filter(|it| !it.is_empty() && self.md5_length == row.size);
             publish(apply, root, &mut row, md5, self.holders.as_ref())?;
@@ -106,13 +111,14 @@ pub(super) fn publish(
     holders: Option<&OpenHolders>,
 ) -> Result<()> {
     let name = row.draft_key.clone();
+    let displaces = drafts::is_displaced(apply, root, &name)?;
     let record = drafts::take(apply, root, row)?;
     if let Some(md5) =
         md5.filter(|_| record.has_one_writer && record.session == apply.command.session)
     {
         etag::set(row, md5);
     }
-    super::settle_rights(apply, root, &name, row, record.base_id != 0)?;
+    super::settle_rights(apply, root, &name, row, record.base_id != 0 && !displaces)?;
     // No client has seen a copy that this command has made.
     let unseen = (record.began == apply.index).then(|| OpenHolders {
         object_id: record.base_id,

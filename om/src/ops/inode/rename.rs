@@ -313,7 +313,7 @@ fn replace(
             super::unlink::detach_directory(apply, &moves.to, moves.to_name, ObjectId(id))?;
             0
         }
-        (false, false) => unlink::drop_name(apply, &moves.to, moves.to_name, target, keep)?.nlink,
+        (false, false) => unlink::remove_name(apply, &moves.to, moves.to_name, target, keep)?.nlink,
     };
     Ok((id, left))
 }

@@ -12,7 +12,7 @@ use crate::ops::operation::{
     LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation, visit_key,
 };
 use crate::state::apply::Apply;
-use crate::state::namespace::{self, key_path};
+use crate::state::namespace::{self, drafts, kept_drafts, key_path};
 use crate::state::target::Target;
 use crate::store::Store;
 
@@ -121,6 +121,10 @@ pub fn apply(request: &RenameKeyRequest, apply: &mut Apply<'_>) -> Result<Rename
     };
     if root.is_object_store() {
         inode::rename::check_markers(&rename, apply)?;
+        if drafts::is_displaced(apply, &root, &rename.from_name)? {
+            // The caller means the object, and may have no right to the draft.
+            kept_drafts::set_aside(apply, &root, &rename.from_name, None)?;
+        }
         draft::names::move_key(&rename, &root, apply)?;
     } else {
         inode::rename::apply(&rename, apply)?;

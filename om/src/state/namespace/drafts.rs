@@ -3,6 +3,7 @@
 //! A draft is in `inodeTable`, so all code that finds a file by its id finds it. [`tables::DRAFT`] has its name. It counts
 //! as usage like a key.
 
+use ozone_common::ids::SessionId;
 use ozone_model::ContentUsage;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, DraftRow, InodeRow, KeptDraftRow, OpenHolders};
@@ -44,9 +45,33 @@ pub(crate) fn is_written(rows: &impl Rows, root: &DirRef, name: &[u8]) -> Result
     Ok(record(rows, root, name)?.is_some_and(|it| it.object_id != 0 && it.abandoned_ms == 0))
 }
 
-/// Whether `name` has an abandoned draft that stays the file of the mounts. Only a writer or its owner publishes that.
-pub(crate) fn awaits_writer(rows: &impl Rows, root: &DirRef, name: &[u8]) -> Result<bool> {
-    Ok(record(rows, root, name)?.is_some_and(|it| it.has_only_grown && it.abandoned_ms != 0))
+/// Whether `row` is an abandoned draft. Only a writer or its owner publishes that.
+pub(crate) fn is_abandoned(apply: &Apply<'_>, root: &DirRef, row: &InodeRow) -> Result<bool> {
+    if row.draft_key.is_empty() || !apply.command.layout.has(Feature::KeptDrafts) {
+        return Ok(false);
+    }
+    let Some(record) = record(apply, root, &row.draft_key)? else {
+        return Ok(false);
+    };
+    // The leader marks the drafts of a session only after its end.
+    Ok(record.abandoned_ms != 0 || !tables::SESSION.contains(apply, &SessionId(record.session))?)
+}
+
+/// Whether the object of `name` is *displaced*: a rename has put an abandoned draft of another file over it. S3 shows the
+/// object until the publication. The two may have different owners, so they share neither attributes nor further renames.
+pub(crate) fn is_displaced(rows: &impl Rows, root: &DirRef, name: &[u8]) -> Result<bool> {
+    Ok(record(rows, root, name)?
+        .is_some_and(|it| it.base_id != 0 && it.began == 0 && it.base_size.is_some()))
+}
+
+/// Returns `record` for a draft that [displaces](is_displaced) the object `base_id`, or has none if that is 0.
+pub(crate) fn displacing(record: DraftRow, base_id: u64) -> DraftRow {
+    DraftRow {
+        base_id,
+        began: 0,
+        base_size: Some(record.base_size()),
+        ..record
+    }
 }
 
 /// Returns the record for a draft that the calling mount begins with `base_size` bytes.
@@ -182,15 +207,18 @@ pub(super) fn settle(apply: &mut Apply<'_>, root: &DirRef, name: &[u8]) -> Resul
 /// Stores `row` after a change of its rights or tags. An object and its draft are one file, so the other gets them too.
 pub(crate) fn store_attributes(apply: &mut Apply<'_>, slot: &Slot, row: &InodeRow) -> Result<()> {
     apply.store(slot, row)?;
-    let other = match slot {
-        Slot::Key { dir, name } => at(apply, dir, name)?,
+    let (root, name, other) = match slot {
+        Slot::Key { dir, name } => (*dir, &name[..], at(apply, dir, name)?),
         Slot::Draft(key) => {
-            let root = DirRef::root(key.volume, key.bucket);
-            super::child(apply, &root, &row.draft_key)?
+            let (root, name) = (DirRef::root(key.volume, key.bucket), &row.draft_key[..]);
+            (root, name, super::child(apply, &root, name)?)
         }
-        _ => None,
+        _ => return Ok(()),
     };
     let Some(other) = other else { return Ok(()) };
+    if is_displaced(apply, &root, name)? {
+        return Ok(());
+    }
     let mut new = InodeRow {
         tags: row.tags.clone(),
         ..super::prefixes::with_rights_of(other.row.clone(), row)

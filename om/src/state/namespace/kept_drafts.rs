@@ -99,7 +99,7 @@ pub(crate) fn set_aside_below(apply: &mut Apply<'_>, root: &DirRef, path: &[u8])
 
 /// Follows each release of an orphan.
 ///
-/// Suppose that a PUT replaces a file that mount A is writing. The OM cannot know whether A still lives, and keeps the draft.
+/// Suppose that a PUT or a rename replaces a file that mount A is writing. The OM cannot know whether A still lives, and keeps the draft.
 /// If A then closes the file, there was no fault, and the draft ends like any replaced file.
 pub(super) fn on_release(
     apply: &mut Apply<'_>,

@@ -41,12 +41,12 @@ pub fn drop_name(
     Ok(row)
 }
 
-/// Like [`drop_name`], but keeps no version.
+/// Like [`drop_name`], but keeps no version and erases no draft.
 ///
 /// After its last name, the inode is queued for reclamation, or becomes an orphan of the sessions in `keep`. If `keep`
 /// does not refer to this inode, the name changed after the leader prepared the command. The inode then becomes an
 /// orphan of all sessions.
-pub(super) fn remove_name(
+pub(crate) fn remove_name(
     apply: &mut Apply<'_>,
     dir: &DirRef,
     name: &[u8],

@@ -30,7 +30,7 @@ pub(super) fn append(path: &Path, text: &str) -> File {
     file
 }
 
-fn enable_versions(fixture: &Fixture) {
+pub(super) fn enable_versions(fixture: &Fixture) {
     let body = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     assert_eq!(
         fixture
