@@ -160,6 +160,12 @@ macro_rules! registry {
                 }
             }
 
+            fn records_account(&self) -> bool {
+                match self {
+                    $(Body::$verb(op) => op.records_account(),)*
+                }
+            }
+
             fn content_access(&self) -> Option<ContentAccess> {
                 match self {
                     $(Body::$verb(op) => op.content_access(),)*

@@ -108,6 +108,11 @@ pub(crate) trait Operation {
         false
     }
 
+    /// Whether the leader first records that the caller has an account.
+    fn records_account(&self) -> bool {
+        false
+    }
+
     /// Whether the request only keeps a session or its leases alive. The audit log leaves it out.
     fn is_heartbeat(&self) -> bool {
         false

@@ -76,6 +76,10 @@ impl Operation for CheckAccessRequest {
     fn is_cancellable(&self) -> bool {
         true
     }
+
+    fn records_account(&self) -> bool {
+        true
+    }
 }
 
 impl ReadOperation for CheckAccessRequest {

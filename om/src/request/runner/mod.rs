@@ -110,7 +110,7 @@ impl Runner {
                 request.version(),
             );
         }
-        if matches!(body, Body::CheckAccess(_)) {
+        if body.records_account() {
             Box::pin(self.record_account(request)).await;
         }
         authorize::authorize(request, access, &self.leader).await?;
