@@ -217,6 +217,8 @@ impl WriteOperation for RecoverDraftRequest {
             );
             return Err(OmError::refused(Status::KeyAlreadyExists, message));
         }
+        // It counts in full already, and may have exceeded the quota by that.
+        apply.usage.is_exempt |= kept.is_set_aside;
         let mut row = kept_drafts::take(apply, root, &key, &kept)?;
         // The object may have become private since the draft was set aside.
         row.chmod(row.mode & 0o700, CopiedBits::Revoked);
