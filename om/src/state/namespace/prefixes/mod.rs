@@ -53,7 +53,7 @@ fn past<K: ozone_kv::KeyCodec>(keys: Keys<K>, after: &[u8]) -> Keys<K> {
 /// their order leaves tombstones before it.
 fn exists_around(rows: &impl Rows, root: &DirRef, prefix: &[u8], key: &[u8]) -> Result<bool> {
     Ok(prefix.is_empty()
-        || super::child(rows, root, prefix)?.is_some()
+        || tables::KEY.contains(rows, &flat::bucket_key(rows, root)?.object(prefix))?
         || has_names(rows, root, prefix, Some(&key[prefix.len()..]))?
         || has_names(rows, root, prefix, None)?)
 }
