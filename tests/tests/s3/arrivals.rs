@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use ozone_tests::s3::S3;
 use ozone_tests::shell::run;
@@ -213,30 +213,32 @@ fn lifecycle_rules_count_from_the_arrival_of_a_file_or_its_directory() {
             .ok_or("no day has passed".to_owned())
     });
 
-    let (began, mut left) = (std::time::Instant::now(), Vec::new());
+    let await_expiry = |began: Instant, bucket: &str, mut left: Vec<&str>| {
+        expire(bucket, "new/");
+        wait_for(TIMEOUT, || {
+            left.retain(|key| {
+                let stays = exists(&format!("/{bucket}/{key}"));
+                assert!(
+                    stays || began.elapsed() >= Duration::from_secs(2),
+                    "{bucket}/{key} has expired early"
+                );
+                stays
+            });
+            left.is_empty().then_some(()).ok_or(format!("{left:?}"))
+        });
+    };
     for bucket in BUCKETS {
-        left.extend(
-            arrive(&cluster, bucket)
-                .iter()
-                .map(|key| format!("/{bucket}/{key}")),
-        );
+        let (began, clone) = (Instant::now(), format!("{bucket}-clone"));
+        cluster.sh(&format!("bucket clone s3v/{bucket} before s3v/{clone}"));
+        await_expiry(began, &clone, vec!["new/restored"]);
+
+        let (began, mut keys) = (Instant::now(), arrive(&cluster, bucket));
         cluster.sh(&format!(
             "snapshot restore s3v/{bucket} before new/restored"
         ));
-        left.push(format!("/{bucket}/new/restored"));
-        expire(bucket, "new/");
+        keys.push("new/restored");
+        await_expiry(began, bucket, keys);
     }
-    wait_for(TIMEOUT, || {
-        left.retain(|path| {
-            let stays = exists(path);
-            assert!(
-                stays || began.elapsed() >= Duration::from_secs(2),
-                "{path} has expired early"
-            );
-            stays
-        });
-        left.is_empty().then_some(()).ok_or(format!("{left:?}"))
-    });
 }
 
 /// Returns the dates of a key in HEAD and in a listing.
