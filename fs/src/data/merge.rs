@@ -1,5 +1,6 @@
 //! The write-back of mapped pages that may lack other writes: it merges their stores into the file, or fails (docs/adr/0097).
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -86,8 +87,8 @@ impl DataWriter {
         let index = inode.foreign_index();
         let is_outdated = inode.are_pages_outdated(write, index);
         let (mut content, mut outcome) = (pages.clone(), Stored::at(write.offset));
-        let bypasses = inode.bypasses();
-        if is_outdated || !bypasses.is_empty() {
+        let (bypasses, gaps) = (inode.bypasses(), inode.gaps());
+        if is_outdated || !bypasses.is_empty() || !gaps.is_empty() {
             let own_writes = (!is_outdated).then_some(&bypasses[..]);
             let length = write.length.next_multiple_of(PAGE);
             let read = self.reader.read_once(inode, write.offset, length);
@@ -96,10 +97,11 @@ impl DataWriter {
                 .run_bounded(read)
                 .await?
                 .ok_or(Errno::EAGAIN)?;
+            let pages = fill_gaps(write.offset, pages, &stored, &gaps);
             let Merged {
                 bytes,
                 has_conflict,
-            } = inode.merge(write.offset, pages, &stored, own_writes);
+            } = inode.merge(write.offset, &pages, &stored, own_writes);
             (content, outcome.has_conflict) = (bytes.into(), has_conflict);
             if stored.starts_with(&content) {
                 return Ok(outcome);
@@ -159,6 +161,17 @@ fn tenure_of(inode: &Inode) -> (u64, u64) {
     inode.data().delegation.lock().tenure()
 }
 
+/// Returns `pages` with the `stored` bytes in the place of their zeros within `gaps`. Both begin at `offset`.
+fn fill_gaps(offset: u64, pages: &[u8], stored: &[u8], gaps: &[Range<u64>]) -> Vec<u8> {
+    let mut pages = pages.to_vec();
+    for ((at, ours), theirs) in (offset..).zip(&mut pages).zip(stored) {
+        if *ours == 0 && gaps.iter().any(|it| it.contains(&at)) {
+            *ours = *theirs;
+        }
+    }
+    pages
+}
+
 /// Returns the runs of `new` that differ from `old`. Both begin at `offset`.
 fn changes(offset: u64, new: &Bytes, old: &[u8]) -> Vec<Piece> {
     let (mut pieces, mut end) = (Vec::new(), 0);
@@ -174,6 +187,12 @@ fn changes(offset: u64, new: &Bytes, old: &[u8]) -> Vec<Piece> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_zeros_in_a_gap_are_no_stores() {
+        let found = fill_gaps(10, b"\0\0A\0\0", b"wwww", &[11..13, 14..20]);
+        assert_eq!(found, b"\0wA\0\0");
+    }
 
     #[test]
     fn the_last_attempt_writes_no_unchanged_byte() {

@@ -4,6 +4,7 @@
 //!
 //! Backpressure: over its limit of uncommitted data, the mount still buffers a write at once, but delays the reply.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -195,7 +196,7 @@ impl DataWriter {
         if is_cached(file, write) {
             inode.patch_bases(write.offset, data);
         }
-        let bypass = bypasses_mappings(file, write).then(|| inode.begin_bypass(write));
+        let bypass = bypasses_mappings(file, write).then(|| inode.begin_bypass(write.bytes()));
         if bypass.is_some() && inode.uses_page_cache() {
             self.dirty.drain_admitted();
         }
@@ -233,6 +234,26 @@ impl DataWriter {
         Ok(())
     }
 
+    /// Runs `change`, which clears `bytes` at the OM. A concurrent write-back would bring their old content back.
+    pub(crate) async fn punch(
+        &self,
+        inode: &Arc<Inode>,
+        bytes: Range<u64>,
+        change: BoxFuture<'_, Result<()>>,
+    ) -> Result<()> {
+        if !inode.may_be_mapped() || !inode.uses_page_cache() {
+            return change.await;
+        }
+        let turn = inode.data().unadmitted.lock().await;
+        let _bypass = inode.begin_bypass(bytes.clone());
+        self.dirty.drain_admitted();
+        self.flusher.write_out(inode).await;
+        change.await?;
+        drop(turn);
+        self.invalidator.drop_pages(inode, bytes).await;
+        Ok(())
+    }
+
     fn after_write_back(&self, inode: &Arc<Inode>, write: Write, data: &[u8]) {
         inode.note_write_back(write, data);
         self.invalidator.repair_last_page(inode, write.bytes().end);
@@ -264,7 +285,7 @@ impl DataWriter {
         let start = (self.clock.monotonic(), inode.page_fills().reads);
         let turn = data.unadmitted.lock().await;
         // During the wait, the kernel can drop the pages and read them again without these bytes.
-        let _bypass = is_cached(file, write).then(|| inode.begin_bypass(write));
+        let _bypass = is_cached(file, write).then(|| inode.begin_bypass(write.bytes()));
         if data.buffer.lock().is_lost() {
             self.flusher.write_out(inode).await;
         }
@@ -388,6 +409,11 @@ impl DataWriter {
         }
         self.check_writable(file, write)
             .inspect_err(|_| self.note_refusal(file, write))?;
+        // Any other write does not protect its last page, and leaves the repair to the write-back.
+        let is_protected = || file.inode.has_stores() && leaves_stale_pages(file, write, false);
+        if is_cached(file, write) || is_protected() {
+            file.inode.note_own_end(write.bytes().end);
+        }
         file.inode
             .kernel_grew(write.offset.saturating_add(write.length as u64));
         Ok(())

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::end_of_file::Fills;
-use crate::cache::page_bases::{Merged, PAGE, Update, ZEROS, padded};
+use crate::cache::page_bases::{Merged, PAGE, Update, padded};
 use crate::cache::write_buffer::request::Write;
 
 /// So many bytes of an open file get copies before a second writer is known.
@@ -28,6 +28,8 @@ pub(crate) struct Mappings {
     bypasses: Mutex<Vec<Range<u64>>>,
     /// The bytes that the kernel may have cleared in its pages, because it took them to be beyond the end of the file.
     cleared: Mutex<Vec<Weak<Range<u64>>>>,
+    /// The latest foreign index at a system call's write, and the highest end of such writes at that index.
+    own_end: Mutex<(u64, u64)>,
     /// Whether the kernel has ever written a page back.
     has_stores: AtomicBool,
     /// Number of write-backs between their read and their write.
@@ -179,6 +181,22 @@ impl Inode {
         }
     }
 
+    /// Records the start of a write that ends at `end`.
+    pub(crate) fn note_own_end(&self, end: u64) {
+        if let Some(mappings) = self.mappings() {
+            let new = (self.foreign_index(), end);
+            let mut own_end = mappings.own_end.lock();
+            *own_end = new.max(*own_end);
+        }
+    }
+
+    /// Whether a write of this mount has reached `size` since the last change by another client.
+    pub(crate) fn is_own_size(&self, size: u64) -> bool {
+        let wanted = (self.foreign_index(), size);
+        self.mappings()
+            .is_some_and(|it| *it.own_end.lock() >= wanted)
+    }
+
     /// Whether a program is known to store to a mapping of the file.
     pub(crate) fn has_stores(&self) -> bool {
         self.mappings()
@@ -215,15 +233,6 @@ impl Inode {
         }
     }
 
-    /// Records a new hole. The kernel drops its whole pages, and clears its part of the others.
-    pub(crate) fn punch_bases(&self, hole: Range<u64>) {
-        let first_end = hole.start.next_multiple_of(PAGE as u64).min(hole.end);
-        let last_start = (hole.end - hole.end % PAGE as u64).max(first_end);
-        for (start, end) in [(hole.start, first_end), (last_start, hole.end)] {
-            self.patch_bases(start, &ZEROS[..(end - start) as usize]);
-        }
-    }
-
     /// Whether the pages of a write-back may lack another client's change up to the foreign `index`.
     pub(crate) fn are_pages_outdated(&self, write: Write, index: u64) -> bool {
         self.mappings().is_some_and(|it| !it.is_unchanged(index))
@@ -245,12 +254,12 @@ impl Inode {
         })
     }
 
-    /// Begins a write that the pages may lack. The result must last until the kernel has dropped them.
-    pub(crate) fn begin_bypass(&self, write: Write) -> Option<Bypass<'_>> {
+    /// Begins a change of `bytes` that the pages may lack. The result must last until the kernel has dropped them.
+    pub(crate) fn begin_bypass(&self, bytes: Range<u64>) -> Option<Bypass<'_>> {
         let mappings = self.mappings()?;
         mappings.filled.store(0, Ordering::Relaxed);
-        mappings.bypasses.lock().push(write.bytes());
-        Some(Bypass(mappings, write.bytes()))
+        mappings.bypasses.lock().push(bytes.clone());
+        Some(Bypass(mappings, bytes))
     }
 
     /// Stops the admission of other writes until the result is dropped.

@@ -19,7 +19,7 @@ use crate::ledger::{Kind, Ledger, Record};
 
 /// The bytes of a base. The pages of each kernel are multiples of it.
 pub(crate) const PAGE: usize = 4096;
-pub(crate) static ZEROS: Page = [0; PAGE];
+static ZEROS: Page = [0; PAGE];
 /// Number of pages in a [`Group`].
 const GROUP: usize = 16;
 /// The memory of a mount for digests, which cover about 10 GiB, and for copies. In bytes.
@@ -185,6 +185,7 @@ impl PageBases {
             let length = ours.len().min(theirs.len());
             let (ours, theirs) = (&ours[..length], &theirs[..length]);
             match (base, own_writes) {
+                (_, Some([])) => bytes.extend(ours),
                 // On one host, the write is the later change: the kernel has written the page back because of it.
                 (Some(base), _) if own_writes.is_some() || !collide(&base, ours, theirs) => {
                     bytes.extend((0..length).map(|at| match theirs[at] == base[at] {

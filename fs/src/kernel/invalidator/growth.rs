@@ -5,6 +5,7 @@
 //! discards the new size and the read finds the end of the file. Mount A therefore raises the size by a notification
 //! before it replies, and before it grants a lock.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use ozone_macros::boxed_async;
@@ -12,6 +13,7 @@ use ozone_macros::boxed_async;
 use crate::cache::inode::Inode;
 use crate::cache::inode::end_of_file::SeenSize;
 use crate::kernel::invalidator::{INVALIDATION_TIMEOUT, Invalidator};
+use crate::kernel::{Stale, page_size};
 
 #[boxed_async]
 impl Invalidator {
@@ -29,13 +31,43 @@ impl Invalidator {
         }
         self.await_unfinished(inode).await;
         // As a task, because a cancelled caller must not admit a truncation. A panic has failed the mount.
-        let sent = self.clone().send_size(inode.clone(), size);
+        let sent = self
+            .clone()
+            .send_size(inode.clone(), size.bytes, Some(size));
         let _ = self.runtime.spawn(sent).await;
     }
 
-    async fn send_size(self: Arc<Self>, inode: Arc<Inode>, size: SeenSize) {
+    /// Follows a write-back up to `end`. Within a page, that is the kernel's size, and the kernel has cleared the rest of the page
+    /// (findings/fuse-write-back-clears-an-append.sh). If the file is longer, the next write-back must not store those zeros.
+    pub(crate) fn repair_last_page(self: &Arc<Self>, inode: &Arc<Inode>, end: u64) {
+        let size = inode.attr().size;
+        let cleared = end..size.min(end.next_multiple_of(page_size() as u64));
+        // A direct write repairs the page itself. The kernel spares a cached one, whose bytes an invalidation could drop.
+        if cleared.is_empty() || inode.is_own_size(size) {
+            return;
+        }
+        let (this, file, cleared) = (self.clone(), inode.clone(), Arc::new(cleared));
+        inode.note_cleared(&cleared);
+        self.distrust_pages(inode, async move {
+            this.before_invalidation(&file).await;
+            this.spawn_invalidation(vec![vec![Stale::Bytes(file.id, end..size)]])
+                .await;
+            this.extend(file, end..size).await;
+            drop(cleared);
+        });
+    }
+
+    /// Raises the kernel's size to the end of `bytes`, and drops the pages in which it may have cleared them until then.
+    pub(super) async fn extend(self: Arc<Self>, inode: Arc<Inode>, bytes: Range<u64>) {
+        self.clone().send_size(inode.clone(), bytes.end, None).await;
+        self.spawn_invalidation(vec![vec![Stale::Bytes(inode.id, bytes)]])
+            .await;
+    }
+
+    /// After a success, [`Self::raise_size`] has nothing to do for as long as the size is `seen`.
+    async fn send_size(self: Arc<Self>, inode: Arc<Inode>, size: u64, seen: Option<SeenSize>) {
         let no_truncation = inode.data().kernel_size.lock().await;
-        let (ino, bytes) = (inode.id, size.bytes.min(inode.attr().size));
+        let (ino, bytes) = (inode.id, size.min(inode.attr().size));
         let Some(kernel) = self.kernel().filter(|_| bytes > 0).cloned() else {
             return;
         };
@@ -49,8 +81,7 @@ impl Invalidator {
             done = &mut raised => Some(done.is_ok()),
             () = self.clock.sleep(INVALIDATION_TIMEOUT) => None,
         };
-        inode.data().end.lock().raised =
-            (in_time == Some(true) && bytes == size.bytes).then_some(size);
+        inode.data().end.lock().raised = seen.filter(|_| in_time == Some(true) && bytes == size);
         inode.kernel_grew(bytes);
         drop(no_truncation);
         if in_time.is_none() {

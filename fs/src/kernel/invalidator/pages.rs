@@ -41,7 +41,24 @@ impl Invalidator {
     /// Invalidates pages, and waits for that while the request has a caller. Once that is killed, another process can
     /// lock one of the pages for a write that waits for this request. Returns false after a panic.
     pub(crate) async fn invalidate_before_reply(self: &Arc<Self>, stale: Vec<Vec<Stale>>) -> bool {
-        let mut done = pin!(self.spawn_invalidation(stale));
+        Self::unless_abandoned(self.spawn_invalidation(stale)).await
+    }
+
+    /// Has the kernel take the size after a direct write of `bytes`, whose pages were just dropped. It would do so only
+    /// after the reply, and a write-back until then would clear them.
+    pub(crate) async fn extend_before_reply(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        bytes: Range<u64>,
+    ) {
+        let task = self
+            .runtime
+            .spawn(self.clone().extend(inode.clone(), bytes));
+        Self::unless_abandoned(async { task.await.is_ok() }).await;
+    }
+
+    async fn unless_abandoned(done: impl Future<Output = bool>) -> bool {
+        let mut done = pin!(done);
         poll_fn(|context| match IS_ABANDONED.try_with(|()| ()) {
             Ok(()) => Poll::Ready(true),
             Err(_) => done.as_mut().poll(context),

@@ -1,5 +1,5 @@
 """Evaluates each input line and prints its value, "ok" for none, or the name of the error."""
-import ctypes, errno, fcntl, mmap, os, signal, sqlite3, struct, sys, time
+import ctypes, errno, fcntl, mmap, os, select, signal, sqlite3, struct, sys, time
 
 TYPES = {"read": fcntl.F_RDLCK, "write": fcntl.F_WRLCK, "none": fcntl.F_UNLCK}
 FLOCK = {"read": fcntl.LOCK_SH, "write": fcntl.LOCK_EX, "none": fcntl.LOCK_UN}
@@ -84,6 +84,24 @@ def fill(first, row, syncs):
         store(at, row)
         if syncs:
             mapped.flush()
+
+
+def write_back_until_input():
+    """Keeps the first page dirty, and starts its write-back as the kernel's timer does."""
+    start_write_back, whole = ctypes.CDLL(None).sync_file_range, ctypes.c_int64(0)
+    print("started", flush=True)
+    while not select.select([sys.stdin], [], [], 0)[0]:
+        store(0, "a")
+        start_write_back(fd, whole, whole, 2)
+
+
+def punch_and_reread(at):
+    """Clears one byte, and returns its value past the page cache."""
+    direct = os.open(path, os.O_RDONLY | os.O_DIRECT)
+    assert ctypes.CDLL(None).fallocate(fd, 3, ctypes.c_int64(at), ctypes.c_int64(1)) == 0
+    value = os.pread(direct, 1, at)[0]
+    os.close(direct)
+    return value
 
 
 class Wal:

@@ -123,6 +123,22 @@ fn write_backs_clear_no_concurrent_append_of_their_host() {
 }
 
 #[test]
+fn write_backs_fill_no_concurrent_hole_of_their_host() {
+    in_all_setups(|dirs| {
+        let paths = [0, 0].map(|at| dirs[at].join("file"));
+        let [mapper, puncher] = mappers(&paths, 20);
+        assert_eq!(mapper.eval("write_back_until_input()"), "started");
+        assert_eq!(
+            puncher.eval("sum(punch_and_reread(at) for at in range(1, 20))"),
+            "0"
+        );
+        mapper.send("store(0, 'a') or mapped.flush()");
+        assert_eq!([mapper.reply(), mapper.reply()], ["ok", "ok"]);
+        assert_content(&paths, &format!("a{}", "\0".repeat(19)));
+    });
+}
+
+#[test]
 fn of_two_stores_to_one_byte_the_later_write_back_fails() {
     in_all_setups(|dirs| {
         let paths = dirs.map(|it| it.join("file"));

@@ -69,10 +69,20 @@ impl FileIo {
             session: self.requests.session_for(&file).await?,
             ..Default::default()
         };
-        let _resize = self.invalidator.begin_resize(caller, &file.inode).await;
-        self.committer.commit(&file.inode, change, false).await?;
-        if zeros {
-            file.inode.punch_bases(range.offset..end);
+        let commit = Box::pin(async {
+            let _resize = self.invalidator.begin_resize(caller, &file.inode).await;
+            self.committer
+                .commit(&file.inode, change, false)
+                .await
+                .map(drop)
+        });
+        match zeros {
+            true => {
+                self.writer
+                    .punch(&file.inode, range.offset..end, commit)
+                    .await?
+            }
+            false => commit.await?,
         }
         file.inode.await_pages().await;
         Ok(())
