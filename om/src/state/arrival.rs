@@ -49,6 +49,18 @@ pub(crate) fn uploaded_mtime_ns(apply: &Apply<'_>, key: &str, row: &InodeRow) ->
         .unwrap_or(apply.time_ns)
 }
 
+/// Drops the metadata that contradicts a new modification time. rclone would show the old time, and a copy would get it.
+pub(crate) fn drop_other_mtime(apply: &Apply<'_>, row: &mut InodeRow) {
+    if apply.command.layout.has(Feature::UploadedTimes)
+        && !namespace::is_dir(row)
+        && row
+            .described_mtime_ns()
+            .is_some_and(|it| it != row.mtime_ns)
+    {
+        row.metadata.retain(|pair| !pair.describes_content());
+    }
+}
+
 /// Returns the arrival of an inode that a mirror has received. As in S3's replication, it is that of the source.
 pub(crate) fn of_mirrored(apply: &Apply<'_>, source: &InodeRow) -> u64 {
     source.arrival_ms.min(apply.command.now().wall_ms)

@@ -406,5 +406,9 @@ fn a_mount_shows_the_time_in_the_metadata_of_an_upload_but_not_its_owner_or_mode
         ];
         s3.call_with_headers(("PUT", &key, &[]), &touch, b"");
         assert_eq!(stat().0, (7, 0), "{key}");
+        let script = format!("touch -d @9 s3v{key}; sync s3v{key}");
+        run(&cluster.mountpoint(), "sh", &["-ec", &script]);
+        let shown = s3.call("HEAD", &key, b"");
+        assert_eq!(shown.header("x-amz-meta-mtime"), None, "{key}");
     }
 }

@@ -253,11 +253,13 @@ fn set_times(
     } else {
         request.mtime_ns.unwrap_or(row.mtime_ns)
     };
-    if let Slot::Key { dir, name } = slot
-        && name.ends_with(b"/")
-        && (request.mtime_now || request.mtime_ns.is_some())
-    {
-        prefixes::index::set_mtime(apply, dir, name, row.mtime_ns)?;
+    if request.mtime_now || request.mtime_ns.is_some() {
+        match slot {
+            Slot::Key { dir, name } if name.ends_with(b"/") => {
+                prefixes::index::set_mtime(apply, dir, name, row.mtime_ns)?;
+            }
+            _ => arrival::drop_other_mtime(apply, row),
+        }
     }
     row.ctime_ns = now;
     Ok(())
