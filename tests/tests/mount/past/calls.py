@@ -63,7 +63,7 @@ def of_file(path):
         yield "sendfile", copied(os.memfd_create("copy"), lambda to, at: os.sendfile(to, fd, at, LENGTH))
         yield "fadvise", attempt(os.posix_fadvise, fd, 0, 0, os.POSIX_FADV_DONTNEED)
         yield "fsync", attempt(os.fsync, fd), attempt(os.fdatasync, fd)
-        yield "flock", [attempt(fcntl.flock, it, fcntl.LOCK_EX | fcntl.LOCK_NB) for it in (first, second)]
+        yield "flock", [attempt(fcntl.flock, it, fcntl.LOCK_SH | fcntl.LOCK_NB) for it in (first, second)]
         fcntl.flock(first, fcntl.LOCK_UN)
         fcntl.lockf(first, fcntl.LOCK_SH, 10)
         yield "getlk", fcntl.fcntl(second, fcntl.F_OFD_GETLK, struct.pack("hhqqi4x", fcntl.F_WRLCK, 0, 0, 0, 0))
