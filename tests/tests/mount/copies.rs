@@ -159,8 +159,22 @@ fn copies_of_staged_keys_share_their_stripes_after_the_conversion() {
     };
     // A copy that arises during the conversion would get its own stripe.
     options.sets.push("ozone.om.conversion.delay=1h".to_owned());
+    options
+        .sets
+        .push("ozone.om.freed.block.grace=1s".to_owned());
+    options
+        .sets
+        .push("ozone.block.deleting.service.interval=500ms".to_owned());
     let cluster = Cluster::start(options);
     copy_two_keys(&cluster, SIZE);
+    // So would the snapshot of a source that awaits its purge. The space of a later deletion returns only after that.
+    let volume = cluster.mountpoint().join("s3v");
+    cluster.sh(&format!(
+        "key put s3v/flat/last {}",
+        volume.join("tree/live").display()
+    ));
+    assert_content(&volume.join("flat/last"), &bytes(1, SIZE));
+    cluster.sh("key delete s3v/flat/last");
     await_stored(&cluster, 2 * 3 * 2);
     cluster.succeed(&["admin", "compact", "/"]);
     await_stored(&cluster, 2 * (2 + 2));
