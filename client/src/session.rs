@@ -2,7 +2,7 @@
 //! client for as long as its session lives.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -40,6 +40,8 @@ pub struct Session {
     keepalive_task: Mutex<Option<AbortHandle>>,
     pools: Mutex<Vec<Arc<BlockPool>>>,
     counts: OnceLock<fn() -> MountCounts>,
+    /// The `declined_seq` of each renewal.
+    declined: AtomicU64,
 }
 
 impl Session {
@@ -130,6 +132,7 @@ impl Session {
             readers: tokio::sync::Mutex::default(),
             keepalive_task: Mutex::default(),
             pools: Mutex::default(),
+            declined: AtomicU64::new(0),
             counts: expired.map(|old| old.counts.clone()).unwrap_or_default(),
         });
         let keepalive_task = supervisor::spawn(
@@ -304,6 +307,11 @@ impl Session {
         .await
     }
 
+    /// Declines the offers of directories to other sessions, up to the notice `seq`. Must precede its acknowledgement.
+    pub fn decline_offers(&self, seq: u64) {
+        self.declined.store(seq, Ordering::Release);
+    }
+
     /// Reports that all leases from before the cache reset with the number `reset` have expired.
     pub async fn report_lapsed(&self, seen: u64, reset: u64) -> Result<()> {
         let request = RenewLeasesRequest {
@@ -325,6 +333,7 @@ impl Session {
 
     async fn send_renewal(&self, mut request: RenewLeasesRequest) -> Result<RenewLeasesResponse> {
         request.session = self.id;
+        request.declined_seq = self.declined.load(Ordering::Acquire);
         match self
             .om
             .call_within(Request::RenewLeases(request), self.lease)

@@ -35,7 +35,9 @@ use crate::errno::Result;
 use crate::kernel::NodeMask;
 use crate::kernel::entries::Entries;
 use crate::kernel::eviction::Evictor;
+use crate::kernel::fences::Fences;
 use crate::kernel::invalidator::Invalidator;
+use crate::kernel::moves::Moves;
 use crate::kernel::overlay::Overlays;
 use crate::kernel::own_changes::OwnChanges;
 use crate::kernel::pending_replies::PendingReplies;
@@ -200,6 +202,8 @@ impl Base {
 pub(crate) struct Metadata {
     pub(crate) invalidator: Arc<Invalidator>,
     pub(crate) overlays: Arc<Overlays>,
+    pub(crate) fences: Arc<Fences>,
+    pub(crate) moves: Arc<Moves>,
     pub(crate) entries: Arc<Entries>,
     pub(crate) replies: Arc<PendingReplies>,
     pub(crate) requests: Arc<Requests>,
@@ -218,16 +222,21 @@ impl Metadata {
         let (leases, inodes, clock) = (&base.leases, &base.inodes, &base.clock);
         let invalidator = Invalidator::new(inodes, clock, &base.runtime, base.tasks.supervisor());
         let overlays = Overlays::new(inodes);
+        let ledger = &base.settings.ledger;
+        let fences = Fences::new(&invalidator, &overlays, ledger, clock, &base.tasks);
+        let moves = Moves::new(inodes, &invalidator, &fences, clock);
         let entries = Entries::new(
             &base.settings,
             leases,
             inodes,
             &invalidator,
             &overlays,
+            &fences,
+            &moves,
             clock,
             &base.runtime,
         );
-        let replies = PendingReplies::new(inodes, &invalidator, &entries, clock);
+        let replies = PendingReplies::new(inodes, &invalidator, &entries, &fences, clock);
         let requests = Requests::new(&base.queue, &base.sessions, &base.callers);
         let own_changes = OwnChanges::new(
             leases,
@@ -288,6 +297,8 @@ impl Metadata {
         Self {
             invalidator,
             overlays,
+            fences,
+            moves,
             entries,
             replies,
             requests,
@@ -465,6 +476,7 @@ pub(crate) fn spawn_tasks(
         &base.inodes,
         &metadata.invalidator,
         &metadata.entries,
+        &metadata.fences,
         &metadata.own_changes,
         &metadata.local_opens,
         &base.clock,

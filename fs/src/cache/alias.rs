@@ -30,10 +30,16 @@ pub(crate) fn inode_of(node: u64) -> u64 {
     }
 }
 
+/// Identifies a name of the directory with the inode number `dir`.
+pub(crate) fn location_hash(dir: u64, name: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (dir, name).hash(&mut hasher);
+    hasher.finish()
+}
+
 /// A directory entry that is passed to the kernel.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Entry {
-    /// Hash of directory and name.
     location_hash: u64,
     ctime_ns: i64,
     /// The epoch of the request, if its reply granted a lease.
@@ -42,10 +48,8 @@ pub(crate) struct Entry {
 
 impl Entry {
     pub(crate) fn new(dir: u64, name: &[u8], attr: &Attr, leased: Option<RequestEpoch>) -> Self {
-        let mut hasher = DefaultHasher::new();
-        (dir, name).hash(&mut hasher);
         Self {
-            location_hash: hasher.finish(),
+            location_hash: location_hash(dir, name),
             ctime_ns: attr.ctime_ns,
             leased,
         }

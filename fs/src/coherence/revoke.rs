@@ -1,13 +1,10 @@
 //! Invalidation of names and attributes, in memory and in the kernel, before the mount acknowledges a notice.
 //!
 //! Nothing here waits for a change or, without a deadline, for a lock in the kernel: a system call that holds the lock of
-//! a directory may be waiting for this very acknowledgement. The mount removes a name from the kernel by the first of
-//! these that works: `INVAL_ENTRY`, which needs that lock; `INC_EPOCH`, which drops all names; waiting until it
-//! expires. Afterwards the directory is contended: its names get no validity, so further changes need none of the
-//! three.
+//! a directory may be waiting for this very acknowledgement. See [`crate::kernel::fences`]. Afterwards the directory is
+//! contended: its names get no validity, so further changes need no work in the kernel.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,7 +16,8 @@ use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::kernel::entries::Entries;
-use crate::kernel::invalidator::{Invalidation, Invalidator};
+use crate::kernel::fences::{Fences, StaleDirectories};
+use crate::kernel::invalidator::Invalidator;
 use crate::kernel::own_changes::OwnChanges;
 use crate::kernel::{BARRIER, KERNEL_LOCK_TIMEOUT, Stale};
 
@@ -39,11 +37,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 struct Plan {
     attributes: Vec<Arc<Inode>>,
     pages: Vec<Arc<Inode>>,
-    names: Vec<(Arc<Inode>, Bytes)>,
-    /// When the last of these names expires.
-    expiry: Duration,
-    /// When the last name expires in the directories that are offered to another mount.
-    offered_expiry: Duration,
+    names: StaleDirectories,
+    /// The directories whose stale names are unknown, and when these expire.
+    all_names: Vec<(u64, Duration)>,
+    verdict: Verdict,
+}
+
+/// The mount's answer to the offers of its directories to other sessions.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub(crate) enum Verdict {
+    #[default]
+    Accepted,
+    /// The kernel has valid names in one of them, and cannot drop just these.
+    Declined,
 }
 
 /// Carries out revocations.
@@ -54,6 +61,7 @@ pub(crate) struct Revoker {
     inodes: Arc<InodeTable>,
     invalidator: Arc<Invalidator>,
     entries: Arc<Entries>,
+    fences: Arc<Fences>,
     own_changes: Arc<OwnChanges>,
     local_opens: Arc<LocalOpens>,
     clock: Arc<dyn Clock>,
@@ -69,6 +77,7 @@ impl Revoker {
         inodes: &Arc<InodeTable>,
         invalidator: &Arc<Invalidator>,
         entries: &Arc<Entries>,
+        fences: &Arc<Fences>,
         own_changes: &Arc<OwnChanges>,
         local_opens: &Arc<LocalOpens>,
         clock: &Arc<dyn Clock>,
@@ -80,6 +89,7 @@ impl Revoker {
             inodes: inodes.clone(),
             invalidator: invalidator.clone(),
             entries: entries.clone(),
+            fences: fences.clone(),
             own_changes: own_changes.clone(),
             local_opens: local_opens.clone(),
             clock: clock.clone(),
@@ -87,7 +97,7 @@ impl Revoker {
     }
 
     /// Invalidates the names and attributes that `changes` affect. Can be cancelled and repeated.
-    pub(crate) async fn invalidate(&self, changes: &[Change]) {
+    pub(crate) async fn invalidate(&self, changes: &[Change]) -> Verdict {
         let mut plan = Plan::default();
         for change in changes
             .iter()
@@ -106,8 +116,8 @@ impl Revoker {
             self.invalidator.before_invalidation(inode).await;
         }
         self.invalidate_attributes(plan.attributes).await;
-        self.invalidate_names(plan.names, plan.expiry).await;
-        self.entries.expire_names(plan.offered_expiry).await;
+        self.fences.invalidate(plan.names).await;
+        self.fences.invalidate_all_names(&plan.all_names).await;
         for inode in &plan.pages {
             self.invalidator.before_invalidation(inode).await;
         }
@@ -125,6 +135,7 @@ impl Revoker {
         if let Err(error) = self.local_opens.report_any_of(&files).await {
             tracing::warn!(%error, "read delegations ended, but open files could not be reported");
         }
+        plan.verdict
     }
 
     /// Ends all leases in memory, and with them the read delegations.
@@ -163,9 +174,12 @@ impl Revoker {
         {
             let mut names = dir.names().lock();
             names.invalidate_all(self.leases.next_epoch());
-            plan.offered_expiry = plan
-                .offered_expiry
-                .max(self.entries.expiry(&names).unwrap_or_default());
+            names.contended_until = self.clock.monotonic() + CONTENTION_PERIOD;
+            match self.entries.expiry(&names) {
+                Some(_) if change.offered => plan.verdict = Verdict::Declined,
+                Some(expiry) => plan.all_names.push((dir.id, expiry)),
+                None => {}
+            }
         }
     }
 
@@ -176,7 +190,7 @@ impl Revoker {
 
         let now = self.clock.monotonic();
         if change.own {
-            // Otherwise each new directory would cost an epoch.
+            // Otherwise each new directory would cost a fence.
             self.entries
                 .contend(dir.children().bucket_id, now + CONTENTION_PERIOD);
         }
@@ -188,8 +202,12 @@ impl Revoker {
         drop(names);
         // Removing an expired entry lets the kernel free its inode.
         if expiry.is_some() || (!change.own && (was_quiet || !self.ttl.is_zero())) {
-            plan.expiry = plan.expiry.max(expiry.unwrap_or_default());
-            plan.names.push((dir, change.name.clone()));
+            // An invalidation after the call would unhash the entry that it has made.
+            let name = match change.own && self.own_changes.is_changing(dir.id, &change.name) {
+                true => Bytes::from_static(BARRIER),
+                false => change.name.clone(),
+            };
+            plan.names.add(&dir, name, expiry);
         }
     }
 
@@ -207,10 +225,8 @@ impl Revoker {
                 if in_flight {
                     names.invalidate_all(self.leases.next_epoch());
                 }
-                if let Some(expiry) = self.entries.expiry(&names) {
-                    plan.expiry = plan.expiry.max(expiry);
-                    plan.names
-                        .push((inode.clone(), Bytes::from_static(BARRIER)));
+                if let expiry @ Some(_) = self.entries.expiry(&names) {
+                    plan.names.add(&inode, Bytes::from_static(BARRIER), expiry);
                 }
             }
             plan.attributes.push(inode);
@@ -238,32 +254,9 @@ impl Revoker {
                 for inode in inodes {
                     inode.kernel_view.lock().overtake_offer();
                 }
-                return self
-                    .entries
-                    .expire_names(self.entries.latest_expiry())
-                    .await;
+                return self.entries.expire_all_names().await;
             }
             self.clock.sleep(POLL_INTERVAL).await;
         }
-    }
-
-    async fn invalidate_names(&self, names: Vec<(Arc<Inode>, Bytes)>, expiry: Duration) {
-        let stale = |(dir, name): (Arc<Inode>, Bytes)| (Stale::Name { dir: dir.id, name }, dir);
-        let (stale, dirs): (Vec<_>, Vec<_>) = names.into_iter().map(stale).unzip();
-        let locked = dirs
-            .iter()
-            .any(|dir| dir.changing.load(Ordering::Acquire) > 0);
-        if dirs.is_empty() {
-            return;
-        }
-        if !locked
-            && let Invalidation::Done = self
-                .invalidator
-                .invalidate_within(vec![stale], &dirs, KERNEL_LOCK_TIMEOUT)
-                .await
-        {
-            return;
-        }
-        self.entries.expire_names(expiry).await;
     }
 }

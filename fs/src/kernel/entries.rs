@@ -7,7 +7,6 @@ use dashmap::DashMap;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_macros::boxed_async;
-use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use crate::cache::alias::Entry;
@@ -16,9 +15,11 @@ use crate::cache::implied;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::{Leases, RequestEpoch};
-use crate::cache::names::{CachedName, NameCache, Validity};
+use crate::cache::names::{CachedName, NameCache};
 use crate::errno::Result;
+use crate::kernel::fences::Fences;
 use crate::kernel::invalidator::Invalidator;
+use crate::kernel::moves::Moves;
 use crate::kernel::overlay::Overlays;
 use crate::settings::Settings;
 use crate::wire;
@@ -39,38 +40,42 @@ pub(crate) enum LookupReply {
 pub(crate) struct Entries {
     /// Shared buckets in which this mount changes names, and until when all their directories are contended.
     contended: DashMap<u64, Duration>,
-    /// When the last epoch began.
-    epoch: Mutex<Duration>,
     ttl: Duration,
     asks_om: bool,
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
     invalidator: Arc<Invalidator>,
     overlays: Arc<Overlays>,
+    fences: Arc<Fences>,
+    moves: Arc<Moves>,
     clock: Arc<dyn Clock>,
     runtime: Handle,
 }
 
 #[boxed_async]
 impl Entries {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
         settings: &Settings,
         leases: &Arc<Leases>,
         inodes: &Arc<InodeTable>,
         invalidator: &Arc<Invalidator>,
         overlays: &Arc<Overlays>,
+        fences: &Arc<Fences>,
+        moves: &Arc<Moves>,
         clock: &Arc<dyn Clock>,
         runtime: &Handle,
     ) -> Arc<Self> {
         Arc::new(Self {
             contended: DashMap::default(),
-            epoch: Mutex::default(),
             ttl: settings.ttl,
             asks_om: settings.asks_om,
             leases: leases.clone(),
             inodes: inodes.clone(),
             invalidator: invalidator.clone(),
             overlays: overlays.clone(),
+            fences: fences.clone(),
+            moves: moves.clone(),
             clock: clock.clone(),
             runtime: runtime.clone(),
         })
@@ -144,6 +149,7 @@ impl Entries {
         let leased = (attrs.valid > self.ttl).then_some(issued);
         let entry = Entry::new(parent.id, name, &attrs.attr, leased);
         inode.kernel_view.lock().record_entry(entry);
+        self.moves.record(inode, parent.id, name);
         self.offer(inode, attrs)
     }
 
@@ -172,14 +178,26 @@ impl Entries {
     /// is not queued, because that commit will change them.
     pub(crate) fn attr_reply(&self, inode: &Inode) -> AttrReply {
         let dirty = inode.has_unqueued_data();
+        let is_fenced = inode.is_directory() && self.fences.is_raised(inode.id);
         inode.mark_size_reported();
-        let valid = self.valid(!dirty && inode.lease_to_kernel() && !inode.is_resizing());
+        let valid =
+            self.valid(!dirty && !is_fenced && inode.lease_to_kernel() && !inode.is_resizing());
         let attr = self.shown_attr(inode);
         inode.set_likely_kernel_size(attr.size);
         AttrReply {
             valid,
             entry_valid: self.ttl,
             attr,
+        }
+    }
+
+    /// Like [`Self::attr_reply`], after a change. The kernel applies such a reply even after a later invalidation, which
+    /// would open the fence of a directory.
+    pub(crate) fn changed_attr_reply(&self, inode: &Inode) -> AttrReply {
+        let attrs = self.attr_reply(inode);
+        match inode.is_directory() {
+            true => AttrReply::new(attrs.attr, self.ttl),
+            false => attrs,
         }
     }
 
@@ -219,10 +237,7 @@ impl Entries {
             return self.ttl;
         }
         let left = self.leases.remaining();
-        names.validity.extend(Validity {
-            given: now,
-            until: now + left + SLACK,
-        });
+        names.valid_until = names.valid_until.max(now + left + SLACK);
         left.max(self.ttl)
     }
 
@@ -250,9 +265,11 @@ impl Entries {
         self.contended.retain(|_, until| now < *until);
     }
 
-    /// Returns when the kernel has no name left that would be valid until `expiry`. Needs no lock in the kernel.
-    pub(crate) async fn expire_names(&self, expiry: Duration) {
-        if self.clock.monotonic() < expiry && !self.begin_epoch().await {
+    /// Returns when the kernel has no valid name left. A new epoch is faster than their expiry, but it also unhashes
+    /// working directories and drops the pages of closed files, so it is only for a broken assumption.
+    pub(crate) async fn expire_all_names(&self) {
+        let expiry = self.latest_expiry();
+        if !self.begin_epoch().await {
             metrics::counter!(metric::FS_DENTRY_EXPIRY_WAITS).increment(1);
             self.clock
                 .sleep(expiry.saturating_sub(self.clock.monotonic()))
@@ -262,8 +279,7 @@ impl Entries {
 
     /// When the kernel's last valid name of a directory expires; `None` if it has none.
     pub(crate) fn expiry(&self, names: &NameCache) -> Option<Duration> {
-        let Validity { given, until } = names.validity;
-        (given >= *self.epoch.lock() && self.clock.monotonic() < until).then_some(until)
+        Some(names.valid_until).filter(|until| self.clock.monotonic() < *until)
     }
 
     /// When everything that the kernel has received under the leases so far expires.
@@ -272,21 +288,19 @@ impl Entries {
     }
 
     /// Invalidates all names in the kernel. False if that is unsupported or unsafe.
-    pub(crate) async fn begin_epoch(&self) -> bool {
+    async fn begin_epoch(&self) -> bool {
         if self.overlays.is_overlaid() {
             return false;
         }
         let Some(kernel) = self.invalidator.kernel().cloned() else {
             return true;
         };
-        let now = self.clock.monotonic();
         let begun = self
             .runtime
             .spawn_blocking(move || kernel.invalidate_all_names());
         let begun = begun.await.unwrap_or(false);
         if begun {
             metrics::counter!(metric::FS_DENTRY_CACHE_RESETS).increment(1);
-            *self.epoch.lock() = now;
         }
         begun
     }

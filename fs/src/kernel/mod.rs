@@ -2,7 +2,9 @@
 
 pub(crate) mod entries;
 pub(crate) mod eviction;
+pub(crate) mod fences;
 pub(crate) mod invalidator;
+pub(crate) mod moves;
 pub(crate) mod overlay;
 pub(crate) mod own_changes;
 pub(crate) mod pending_replies;
@@ -14,7 +16,7 @@ use bytes::Bytes;
 
 use crate::cache::inode::ROOT;
 
-/// Deadline for a kernel lock that no change by this mount holds. Generous, because a new epoch is expensive.
+/// Deadline for a kernel lock that no change by this mount holds. Its directory is fenced afterwards.
 pub(crate) const KERNEL_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 /// Invalidating any name waits for the directory's lock, and so for the end of a change in progress.
 pub(crate) const BARRIER: &[u8] = b".ozone-barrier";

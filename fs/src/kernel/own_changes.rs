@@ -13,6 +13,7 @@ use ozone_common::clock::Clock;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::cache::alias::location_hash;
 use crate::cache::inode::Inode;
 use crate::cache::inode::change_guard::ChangeGuard;
 use crate::cache::leases::Leases;
@@ -42,6 +43,8 @@ pub(crate) struct OwnChange<'a> {
 /// Tracks the changes that await their replies.
 pub(crate) struct OwnChanges {
     in_flight: Mutex<Vec<u64>>,
+    /// The [`location_hash`] of each name in flight.
+    names: Mutex<Vec<u64>>,
     replies: Arc<PendingReplies>,
     leases: Arc<Leases>,
     sessions: Arc<Sessions>,
@@ -61,6 +64,7 @@ impl OwnChanges {
     ) -> Arc<Self> {
         Arc::new(Self {
             in_flight: Mutex::default(),
+            names: Mutex::default(),
             replies: replies.clone(),
             leases: leases.clone(),
             sessions: sessions.clone(),
@@ -94,7 +98,13 @@ impl OwnChanges {
             _ => vec![dir.id],
         });
         change.name = Some((dir, name, ChangeGuard::new(dir)));
+        self.names.lock().push(location_hash(dir.id, name));
         change
+    }
+
+    /// Whether a system call is changing `name` in `dir`. The kernel updates its entry when that call ends.
+    pub(crate) fn is_changing(&self, dir: u64, name: &[u8]) -> bool {
+        self.names.lock().contains(&location_hash(dir, name))
     }
 
     fn own_change(&self, inodes: Vec<u64>) -> OwnChange<'_> {
@@ -174,14 +184,21 @@ impl Drop for OwnChange<'_> {
     fn drop(&mut self) {
         let (replies, inodes) = (&self.all.replies, self.inodes.iter().copied());
         match &self.name {
-            Some((dir, ..)) => replies.add_names(dir.id, inodes),
+            Some((dir, name, _)) => {
+                replies.add_names(dir.id, inodes);
+                remove_one(&mut self.all.names.lock(), location_hash(dir.id, name));
+            }
             None => inodes.for_each(|id| replies.add_attributes(id, self.thread)),
         }
         let mut in_flight = self.all.in_flight.lock();
         for id in &self.inodes {
-            if let Some(at) = in_flight.iter().position(|other| other == id) {
-                in_flight.swap_remove(at);
-            }
+            remove_one(&mut in_flight, *id);
         }
+    }
+}
+
+fn remove_one(numbers: &mut Vec<u64>, number: u64) {
+    if let Some(at) = numbers.iter().position(|other| *other == number) {
+        numbers.swap_remove(at);
     }
 }

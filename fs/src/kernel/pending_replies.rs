@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use crate::cache::inode::table::InodeTable;
 use crate::kernel::entries::Entries;
+use crate::kernel::fences::{Fences, StaleDirectories};
 use crate::kernel::invalidator::Invalidator;
 use crate::kernel::{BARRIER, KERNEL_LOCK_TIMEOUT, Stale};
 
@@ -48,6 +49,7 @@ pub(crate) struct PendingReplies {
     inodes: Arc<InodeTable>,
     invalidator: Arc<Invalidator>,
     entries: Arc<Entries>,
+    fences: Arc<Fences>,
     clock: Arc<dyn Clock>,
 }
 
@@ -57,6 +59,7 @@ impl PendingReplies {
         inodes: &Arc<InodeTable>,
         invalidator: &Arc<Invalidator>,
         entries: &Arc<Entries>,
+        fences: &Arc<Fences>,
         clock: &Arc<dyn Clock>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -66,6 +69,7 @@ impl PendingReplies {
             inodes: inodes.clone(),
             invalidator: invalidator.clone(),
             entries: entries.clone(),
+            fences: fences.clone(),
             clock: clock.clone(),
         })
     }
@@ -121,10 +125,14 @@ impl PendingReplies {
 
     /// Returns when the kernel shows the changes of all attributes, and those of the names in `directories`.
     pub(crate) async fn settle(&self, directories: &[u64]) {
-        let stale = self.pass_locks(directories).await;
-        if let Some(expiry) = stale.iter().map(|reply| reply.expiry).max() {
-            self.entries.expire_names(expiry).await;
+        let (locked, stale) = self.pass_locks(directories).await;
+        let mut barriers = StaleDirectories::default();
+        for (id, reply) in locked.into_iter().zip(&stale) {
+            if let Some(dir) = self.inodes.peek(id) {
+                barriers.add(&dir, BARRIER.into(), Some(reply.expiry));
+            }
         }
+        self.fences.invalidate_locked(barriers).await;
         self.invalidate(stale).await;
         self.settle_attributes(|_| true).await;
     }
@@ -155,8 +163,8 @@ impl PendingReplies {
         }
     }
 
-    /// Waits until the locks of the directories have been free. After a timeout, returns the replies that are in doubt.
-    async fn pass_locks(&self, directories: &[u64]) -> Vec<Reply> {
+    /// Waits until the locks of the directories have been free. After a timeout, returns those in doubt, and their replies.
+    async fn pass_locks(&self, directories: &[u64]) -> (Vec<u64>, Vec<Reply>) {
         let deadline = self.clock.monotonic() + KERNEL_LOCK_TIMEOUT;
         let mut awaited = self.pending_in(directories).0;
         while !awaited.is_empty() {
@@ -171,19 +179,19 @@ impl PendingReplies {
             awaited = loop {
                 tokio::select! {
                     biased;
-                    _ = &mut passed => return Vec::new(),
+                    _ = &mut passed => return Default::default(),
                     () = self.clock.sleep(POLL_INTERVAL) => {}
                 }
                 let (left, replies) = self.pending_in(&awaited);
                 if self.clock.monotonic() > deadline {
-                    return replies;
+                    return (left, replies);
                 }
                 if left.len() < awaited.len() {
                     break left;
                 }
             };
         }
-        Vec::new()
+        Default::default()
     }
 
     /// Returns those of the directories that have a pending reply, and these replies.

@@ -72,6 +72,8 @@ pub(crate) enum Kind {
     Append = 37,
     /// The digests of some cached pages of a file with several writers.
     PageBases = 40,
+    /// A fenced directory, by its inode number.
+    Fence = 41,
 }
 
 struct Shared {

@@ -4,21 +4,32 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::poll;
+use futures::{FutureExt, poll};
 
 use super::{FILE_ID, Fixture, LEASE, file, until};
 use crate::assembly::{DataPath, lock_manager};
+use crate::cache::inode::Inode;
 use crate::cache::inode::change_guard::ChangeGuard;
 use crate::coherence::renewal::open_files;
-use crate::coherence::revoke::Revoker;
-use crate::kernel::Stale;
+use crate::coherence::revoke::{Revoker, Verdict};
 use crate::kernel::entries::LookupReply;
 use crate::kernel::invalidator::locked_pages::MAX_BLOCKED;
+use crate::kernel::{BARRIER, Stale};
 use crate::locks::OpenFile;
 
 use crate::wire::Change;
 
 async fn revoke(it: &Fixture, object_id: u64, name: &'static str) {
+    let change = Change {
+        object_id,
+        name: name.into(),
+        revoke: true,
+        ..Default::default()
+    };
+    assert_eq!(handle(it, change).await, Verdict::Accepted);
+}
+
+async fn handle(it: &Fixture, change: Change) -> Verdict {
     let Fixture { base, metadata, .. } = it;
     let revoker = Revoker::new(
         &base.settings,
@@ -26,17 +37,29 @@ async fn revoke(it: &Fixture, object_id: u64, name: &'static str) {
         &base.inodes,
         &metadata.invalidator,
         &metadata.entries,
+        &metadata.fences,
         &metadata.own_changes,
         &metadata.local_opens,
         &base.clock,
     );
-    let change = Change {
-        object_id,
-        name: name.into(),
-        revoke: true,
-        ..Default::default()
-    };
-    revoker.invalidate(&[change]).await;
+    revoker.invalidate(&[change]).await
+}
+
+fn name_in(dir: &Inode, name: &'static [u8]) -> Stale {
+    let (dir, name) = (dir.id, name.into());
+    Stale::Name { dir, name }
+}
+
+/// Whether a path through the directory has to wait.
+fn is_fenced(it: &Fixture) -> bool {
+    let passed = it.metadata.fences.pass(it.dir.id).now_or_never();
+    passed.is_none()
+}
+
+/// Lets the time pass that the fences need to notice a free lock.
+async fn until_lifted(it: &Fixture) {
+    it.clock.advance(LEASE / 4);
+    until(|| !is_fenced(it)).await;
 }
 
 /// Returns how long the kernel may keep the name, or `None` on a cache miss.
@@ -61,11 +84,7 @@ async fn the_kernel_keeps_no_name_beyond_the_leases() {
 async fn a_revoked_name_leaves_both_caches_and_its_directory_is_contended() {
     let it = Fixture::new().await;
     revoke(&it, it.dir.id, "file").await;
-    let name = Stale::Name {
-        dir: it.dir.id,
-        name: "file".into(),
-    };
-    assert_eq!(*it.kernel.invalidated.lock(), [name]);
+    assert_eq!(*it.kernel.invalidated.lock(), [name_in(&it.dir, b"file")]);
     assert_eq!(validity(&it, b"file"), None);
     it.metadata
         .entries
@@ -86,12 +105,78 @@ async fn revoked_attributes_are_invalidated_once_and_fetched_again() {
 }
 
 #[tokio::test]
-async fn a_name_in_a_locked_directory_is_revoked_by_a_new_epoch() {
+async fn a_locked_directory_is_fenced_until_its_revoked_name_is_gone() {
+    let it = Fixture::new().await;
+    let valid = || it.metadata.entries.attr_reply(&it.dir).valid;
+    assert_eq!(valid(), LEASE);
+    let locked = ChangeGuard::new(&it.dir);
+    revoke(&it, it.dir.id, "file").await;
+    assert_eq!(*it.kernel.attributes.lock(), [it.dir.id]);
+    assert!(is_fenced(&it) && valid().is_zero());
+    drop(locked);
+    until_lifted(&it).await;
+    assert_eq!(*it.kernel.invalidated.lock(), [name_in(&it.dir, b"file")]);
+    assert_eq!(it.kernel.epochs.load(Ordering::Relaxed), 0);
+}
+
+#[tokio::test]
+async fn a_fence_ends_when_the_names_expire() {
     let it = Fixture::new().await;
     let _locked = ChangeGuard::new(&it.dir);
     revoke(&it, it.dir.id, "file").await;
+    it.clock.advance(2 * LEASE);
+    until_lifted(&it).await;
     assert!(it.kernel.invalidated.lock().is_empty());
-    assert_eq!(it.kernel.epochs.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test]
+async fn the_entry_that_an_own_call_makes_stays_in_the_kernel() {
+    let it = Fixture::new().await;
+    let call = it.metadata.own_changes.changing_name(&it.dir, b"new");
+    let own = Change {
+        object_id: it.dir.id,
+        name: "new".into(),
+        revoke: true,
+        own: true,
+        ..Default::default()
+    };
+    assert_eq!(handle(&it, own).await, Verdict::Accepted);
+    assert!(is_fenced(&it));
+    drop(call);
+    until_lifted(&it).await;
+    assert_eq!(*it.kernel.invalidated.lock(), [name_in(&it.dir, BARRIER)]);
+}
+
+#[tokio::test]
+async fn a_stale_entry_is_also_invalidated_where_a_rename_takes_it() {
+    let it = Fixture::new().await;
+    let locked = ChangeGuard::new(&it.dir);
+    revoke(&it, it.dir.id, "file").await;
+    for (from, to) in [(&b"file"[..], &b"moved"[..]), (b"unchanged", b"kept")] {
+        let fences = &it.metadata.fences;
+        fences.follow_rename((it.dir.id, from), (&it.dir, to)).await;
+    }
+    drop(locked);
+    until_lifted(&it).await;
+    let invalidated = it.kernel.invalidated.lock();
+    assert!(invalidated.len() == 2 && invalidated.contains(&name_in(&it.dir, b"moved")));
+}
+
+#[tokio::test]
+async fn an_offer_is_declined_until_the_names_in_the_kernel_have_expired() {
+    let it = Fixture::new().await;
+    let offer = Change {
+        object_id: it.dir.id,
+        revoke: true,
+        all_names: true,
+        offered: true,
+        ..Default::default()
+    };
+    assert_eq!(handle(&it, offer.clone()).await, Verdict::Declined);
+    assert!(!is_fenced(&it));
+    it.clock.advance(2 * LEASE);
+    assert_eq!(handle(&it, offer).await, Verdict::Accepted);
+    assert_eq!(it.kernel.epochs.load(Ordering::Relaxed), 0);
 }
 
 #[tokio::test]

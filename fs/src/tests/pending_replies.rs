@@ -62,15 +62,19 @@ async fn a_return_does_not_wait_for_the_next_call() {
 }
 
 #[tokio::test]
-async fn a_directory_that_stays_locked_loses_its_names_and_attributes() {
+async fn a_directory_that_stays_locked_is_fenced_and_loses_its_attributes() {
     let it = after_queued_unlink().await;
     let _call = it.kernel.lock.lock().await;
     let mut settled = pin!(settle(&it));
     assert!(poll!(&mut settled).is_pending());
     it.clock.advance(2 * KERNEL_LOCK_TIMEOUT);
     settled.await;
-    assert_eq!(it.kernel.epochs.load(Ordering::Relaxed), 1);
-    assert_eq!(*it.kernel.attributes.lock(), [FILE_ID, it.dir.id]);
+    let path = it.metadata.fences.pass(it.dir.id);
+    assert!(path.now_or_never().is_none());
+    assert_eq!(
+        *it.kernel.attributes.lock(),
+        [it.dir.id, FILE_ID, it.dir.id]
+    );
 }
 
 #[tokio::test]

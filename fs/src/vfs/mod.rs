@@ -59,7 +59,9 @@ use crate::disk_cache::DiskCache;
 use crate::errno::Result;
 use crate::host::boot_clock::BootClock;
 use crate::kernel::entries::Entries;
+use crate::kernel::fences::Fences;
 use crate::kernel::invalidator::Invalidator;
+use crate::kernel::moves::Moves;
 use crate::kernel::overlay::Overlays;
 use crate::kernel::pending_replies::PendingReplies;
 use crate::kernel::{KernelCache, NodeMask};
@@ -102,6 +104,8 @@ pub(crate) struct Vfs {
     timeouts: Arc<Timeouts>,
     invalidator: Arc<Invalidator>,
     overlays: Arc<Overlays>,
+    fences: Arc<Fences>,
+    moves: Arc<Moves>,
     entries: Arc<Entries>,
     replies: Arc<PendingReplies>,
     writer: Arc<DataWriter>,
@@ -191,6 +195,8 @@ impl Vfs {
             timeouts: base.timeouts,
             invalidator: metadata.invalidator,
             overlays: metadata.overlays,
+            fences: metadata.fences,
+            moves: metadata.moves,
             entries: metadata.entries,
             replies: metadata.replies,
             writer: data.writer,

@@ -64,7 +64,8 @@ impl Vfs {
                 self.replies.discard_names(ino).await;
                 // After a failed creation or rename, the kernel keeps the negative entry of the new name.
                 let expiry = self.entries.expiry(&inode.names().lock());
-                self.entries.expire_names(expiry.unwrap_or_default()).await;
+                let dir = expiry.map(|expiry| (ino, expiry));
+                self.fences.invalidate_all_names(dir.as_slice()).await;
             }
             Some(inode) => self.invalidator.invalidate_file(inode).await,
             None => drop(
@@ -128,6 +129,14 @@ impl Vfs {
             return Ok(LookupReply::Inode(attrs));
         }
         let inode = self.inodes.peek(attr.ino);
+        if let Some(inode) = inode.as_ref().filter(|_| name != b"." && name != b"..")
+            && let Some(former) = self.moves.record(inode, self.ino(parent), name)
+        {
+            let parent = self.ino(parent);
+            self.moves
+                .remove_former_entry(inode.id, former, parent)
+                .await;
+        }
         let alias = if name == b"." {
             // A file handle is resolved: the kernel expects the same node id.
             Some(self.mask.toggle(parent)).filter(|node| alias::is_alias(*node))

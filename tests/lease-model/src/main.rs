@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn waiting_for_the_directory_lock_without_a_deadline_is_a_deadlock() {
         let config = Config {
-            rules: Rules::ALL.without(Rule::KernelEpoch),
+            rules: Rules::ALL.without(Rule::Fence),
             entry_lock: true,
             ..config_of("busy")
         };

@@ -110,10 +110,10 @@ impl Mount {
         };
         for name in (0..2).filter(|name| names & 1 << name != 0) {
             self.memory[name] = Cached::Unknown;
-            if rules.has(Rule::KernelEpoch) || !in_use {
-                self.kernel[name] = Cached::Unknown;
-            } else {
+            if in_use {
                 self.deferred |= 1 << name;
+            } else {
+                self.kernel[name] = Cached::Unknown;
             }
         }
     }

@@ -11,8 +11,8 @@ pub(crate) enum Rule {
     DropOldAnswers,
     /// A mount invalidates the names of its own change before it sends the change.
     ForgetOwn,
-    /// The mount acknowledges after its kernel has dropped the names, by the epoch, which takes no lock.
-    KernelEpoch,
+    /// If the kernel cannot drop a name because the directory is locked, new calls wait until it has.
+    Fence,
     /// A file that another client has renamed is a new node for the kernel.
     NewNode,
     /// A lease starts when its renewal is sent, not when the reply arrives.
@@ -99,7 +99,7 @@ impl Rule {
         Rule::NoLeaseMeanwhile,
         Rule::DropOldAnswers,
         Rule::ForgetOwn,
-        Rule::KernelEpoch,
+        Rule::Fence,
         Rule::NewNode,
         Rule::CountFromSending,
         Rule::Margin,

@@ -110,7 +110,7 @@ borg_restore() {
 step_mpi() {
   local io
   for io in ompio ^ompio; do
-    env -i PATH=/usr/sbin:/usr/bin HOME="$SHARED" mpirun.openmpi --allow-run-as-root --host "$NET.$NEW:2,$NET.$OLD:2" --wdir /tmp \
+    env -i PATH=/usr/sbin:/usr/bin HOME="$SHARED" mpirun.openmpi --allow-run-as-root --host "$NET.$NEW:2,$NET.$OLD:2" --wdir "$DIR" \
       --map-by node --bind-to none --mca plm_rsh_agent "env $SHARED/tests/site/run.sh mpi_login" --mca plm_rsh_no_tree_spawn 1 \
       --mca mpi_yield_when_idle 1 --mca pml ob1 --mca btl self,tcp --mca io $io --mca sharedfp lockedfile \
       /usr/bin/python3 -m mpi4py /run/site/tests/site/steps/ranks.py "$DIR/${io/^ompio/romio}"

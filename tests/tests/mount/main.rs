@@ -21,6 +21,7 @@ mod locks;
 mod many_files;
 mod mappings;
 mod mounting;
+mod neighbours;
 mod open_readers;
 mod outage;
 mod page_cache_bypass;

@@ -24,23 +24,6 @@ pub(crate) enum CachedName {
     Unknown,
 }
 
-/// Bounds on the lifetime of a directory's entries in the kernel's cache, in monotonic time.
-#[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Validity {
-    /// When the kernel last received a cacheable entry.
-    pub(crate) given: Duration,
-    /// When all have expired.
-    pub(crate) until: Duration,
-}
-
-impl Validity {
-    /// Covers the names of `other` too.
-    pub(crate) fn extend(&mut self, other: Self) {
-        self.given = self.given.max(other.given);
-        self.until = self.until.max(other.until);
-    }
-}
-
 /// The range in which the cache holds every name of the directory.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 enum Coverage {
@@ -78,7 +61,8 @@ pub(crate) struct NameCache {
     added: u64,
     /// Number of files that were looked up at the OM.
     misses: u32,
-    pub(crate) validity: Validity,
+    /// When the entries that the kernel has received expire, in monotonic time.
+    pub(crate) valid_until: Duration,
     /// Until this time the kernel may not cache the directory's names.
     pub(crate) contended_until: Duration,
 }

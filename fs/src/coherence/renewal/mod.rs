@@ -17,13 +17,13 @@ use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::coherence::orphans::OrphanQueue;
 use crate::coherence::recalls::Recalls;
-use crate::coherence::revoke::Revoker;
+use crate::coherence::revoke::{Revoker, Verdict};
 use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::Invalidator;
 use crate::locks::LockManager;
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
-use crate::wire::{self, RenewLeasesResponse};
+use crate::wire::RenewLeasesResponse;
 use crate::write_back::quotas::Quotas;
 
 /// Delay before a failed renewal is retried.
@@ -157,8 +157,7 @@ impl LeaseRenewer {
         seen: u64,
     ) {
         self.entries.expire_contention();
-        self.invalidate_renewing(&renewal.invalidations, session, seen)
-            .await;
+        self.invalidate_renewing(renewal, session, seen).await;
         let renew = || self.renew_while_busy(session, seen);
         if renewal.invalidate_all {
             with_renewals(&*self.clock, self.recalls.give_up_directories(), renew).await;
@@ -215,12 +214,17 @@ impl LeaseRenewer {
     /// Invalidates names and attributes, and renews the leases if that takes long.
     async fn invalidate_renewing(
         &self,
-        changes: &[wire::Change],
+        renewal: &RenewLeasesResponse,
         session: &Arc<Session>,
         seen: u64,
     ) {
         let renew = || async { drop(self.extend(session, seen, 0).await) };
-        with_renewals(&*self.clock, self.revoker.invalidate(changes), renew).await;
+        let invalidation = async {
+            if self.revoker.invalidate(&renewal.invalidations).await == Verdict::Declined {
+                session.decline_offers(renewal.seq);
+            }
+        };
+        with_renewals(&*self.clock, invalidation, renew).await;
     }
 
     /// Renews the leases while the mount works on the changes after `seen`. Carries out revocations and
@@ -232,8 +236,7 @@ impl LeaseRenewer {
             if renewal.invalidations.is_empty() {
                 return;
             }
-            self.invalidate_renewing(&renewal.invalidations, session, seen)
-                .await;
+            self.invalidate_renewing(&renewal, session, seen).await;
             revoked = renewal.seq;
         }
     }

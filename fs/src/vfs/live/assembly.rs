@@ -32,6 +32,7 @@ pub(crate) fn live_tree(
         &base.sessions,
         &base.callers,
         &metadata.invalidator,
+        &metadata.fences,
         &metadata.entries,
         &metadata.requests,
     );
@@ -102,6 +103,8 @@ pub(crate) fn live_tree(
         &base.losses,
         &metadata.requests,
         &metadata.own_changes,
+        &metadata.fences,
+        &metadata.moves,
         &metadata.quota_modes,
         &metadata.local_opens,
         &metadata.write_back,

@@ -112,6 +112,12 @@ impl Vfs {
         }
         let (mut vfs, renewer) = Self::assemble(base, due, disk_cache, mask);
         vfs.root.store(root, Ordering::Relaxed);
+        vfs.fences
+            .resume(LAST_LEASE.saturating_sub(began.elapsed()));
+        for inode in inherited.iter().filter_map(|ino| vfs.inodes.peek(*ino)) {
+            vfs.moves
+                .record(&inode, inode.parent().parent_id, &inode.reference().name);
+        }
         vfs.takeover.inherited = Some(inherited.into_iter().collect());
         while let Err(error) = Box::pin(vfs.catch_up(&named)).await {
             if !error.is_transient() && !error.is(Errno::ETIMEDOUT) {

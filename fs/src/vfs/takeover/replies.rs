@@ -4,7 +4,6 @@ use bytes::Bytes;
 use nix::errno::Errno;
 use ozone_macros::boxed_async;
 
-use crate::cache::alias::Entry;
 use crate::cache::attr::AttrReply;
 use crate::errno::Result;
 use crate::host::caller::Caller;
@@ -74,10 +73,7 @@ impl Vfs {
             .unwrap_or(moved);
         self.inodes
             .moved(moved, to_dir, Bytes::copy_from_slice(to.name));
-        if let Some(inode) = self.inodes.peek(moved) {
-            let entry = Entry::new(to.parent, to.name, &inode.attr(), None);
-            inode.kernel_view.lock().renamed(entry);
-        }
+        self.moves.renamed(moved, to.parent, to.name);
         Ok(())
     }
 }

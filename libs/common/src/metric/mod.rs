@@ -127,9 +127,11 @@ table! {
     FS_DISK_CACHE_WRITTEN_BYTES = Counter("fs_disk_cache_written_bytes_total", "bytes", []):
         "Data from datanodes that the disk cache has stored.";
     FS_DENTRY_CACHE_RESETS = Counter("fs_dentry_cache_resets_total", "resets", []):
-        "Invalidations of all names in the kernel because a directory was locked during a lease revocation.";
+        "Invalidations of all names in the kernel because it took over a second to apply a reply.";
     FS_DENTRY_EXPIRY_WAITS = Counter("fs_dentry_expiry_waits_total", "waits", []):
-        "Lease revocations that had to wait for names in the kernel to expire.";
+        "Times that paths through a directory, or lease revocations, had to wait for names in the kernel to expire.";
+    FS_DIRECTORY_FENCES = Counter("fs_directory_fences_total", "fences", []):
+        "Times that paths through a directory had to wait because the kernel could not drop a changed name at once.";
     FS_PREFETCHED_FILES = Counter("fs_prefetched_files_total", "files", []):
         "Reads of small files that the mount had fetched ahead.";
     FS_REQUEST_SECONDS = Histogram("fs_request_seconds", "seconds", [op]):

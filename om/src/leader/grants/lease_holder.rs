@@ -38,6 +38,8 @@ struct State {
     /// The lease is not extended until the session acknowledges this number.
     overdue: Option<u64>,
     next: u64,
+    /// The session has declined the offers up to this number.
+    declined: u64,
     /// Sequence number of a cache reset that is not acknowledged yet.
     reset_seq: Option<u64>,
     queue: Vec<(u64, Change)>,
@@ -67,6 +69,7 @@ impl LeaseHolder {
                 void: true,
                 overdue: None,
                 next: first,
+                declined: 0,
                 reset_seq: None,
                 queue: Vec::new(),
                 recalls: Vec::new(),
@@ -193,6 +196,17 @@ impl LeaseHolder {
         self.state.lock().queue.retain(open);
         self.revoked
             .send_if_modified(|known| last > std::mem::replace(known, last.max(*known)));
+    }
+
+    /// The session declines the offers up to `last`. Must precede their acknowledgement.
+    pub(super) fn decline_offers(&self, last: u64) {
+        let mut state = self.state.lock();
+        state.declined = state.declined.max(last);
+    }
+
+    /// Whether the session has declined the offer with this number.
+    pub(super) fn has_declined(&self, number: u64) -> bool {
+        self.state.lock().declined >= number
     }
 
     /// Extends the lease no further, and waits until it has expired.

@@ -196,6 +196,9 @@ impl Grants {
     ) -> RenewLeasesResponse {
         let session = request.session;
         let now = self.clock.monotonic();
+        if let Some(holder) = self.holder(session) {
+            holder.decline_offers(holder.own_number(request.declined_seq));
+        }
         let holder = self.record_renewal(session, request.acked_seq, now);
         let acked =
             [request.revoked_seq, request.acked_seq].map(|number| holder.own_number(number));

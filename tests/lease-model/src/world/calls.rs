@@ -22,7 +22,8 @@ impl World {
             self.call(program, Stage::Calling, op);
             return true;
         };
-        if op.changes() != 0 && self.directory_in_use(host, config) {
+        let is_fenced = config.rules.has(Rule::Fence) && self.mounts[host].deferred != 0;
+        if is_fenced || (op.changes() != 0 && self.directory_in_use(host, config)) {
             return false;
         }
         Rc::make_mut(&mut self.history).begin_call(program, op, mark);

@@ -142,7 +142,7 @@ impl Attributes {
                 drop(truncation);
                 inode.await_pages().await;
             }
-            return Ok(self.entries.attr_reply(&inode));
+            return Ok(self.entries.changed_attr_reply(&inode));
         }
         let may_lock = request.mode.is_some_and(|mode| mode & 0o222 == 0);
         if changes.size.is_some() || changes.mtime.is_some() || may_lock {
@@ -165,7 +165,7 @@ impl Attributes {
                 inode.owner_was_set();
             }
         }
-        Ok(self.entries.attr_reply(&inode))
+        Ok(self.entries.changed_attr_reply(&inode))
     }
 
     /// Precedes a change that only the owner, or a holder of `capabilities`, may make. Another host may have given the inode

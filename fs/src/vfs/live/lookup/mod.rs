@@ -17,6 +17,7 @@ use crate::cache::leases::Leases;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::{Entries, LookupReply};
+use crate::kernel::fences::Fences;
 use crate::kernel::invalidator::Invalidator;
 use crate::session::callers::Callers;
 use crate::session::requests::Requests;
@@ -34,6 +35,7 @@ pub(crate) struct Lookups {
     sessions: Arc<Sessions>,
     callers: Arc<Callers>,
     invalidator: Arc<Invalidator>,
+    fences: Arc<Fences>,
     entries: Arc<Entries>,
     requests: Arc<Requests>,
 }
@@ -49,6 +51,7 @@ impl Lookups {
         sessions: &Arc<Sessions>,
         callers: &Arc<Callers>,
         invalidator: &Arc<Invalidator>,
+        fences: &Arc<Fences>,
         entries: &Arc<Entries>,
         requests: &Arc<Requests>,
     ) -> Arc<Self> {
@@ -60,6 +63,7 @@ impl Lookups {
             sessions: sessions.clone(),
             callers: callers.clone(),
             invalidator: invalidator.clone(),
+            fences: fences.clone(),
             entries: entries.clone(),
             requests: requests.clone(),
         })
@@ -112,6 +116,9 @@ impl Lookups {
 
     pub(super) async fn get_attr(&self, ino: u64) -> Result<AttrReply> {
         let inode = self.inodes.get(ino)?;
+        if inode.is_directory() {
+            self.fences.pass(ino).await;
+        }
         self.invalidator.await_resize(&inode).await;
         self.requests.revalidate(&inode).await?;
         let attrs = self.entries.attr_reply(&inode);

@@ -12,6 +12,8 @@ use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::data::flush::Flusher;
 use crate::errno::Result;
+use crate::kernel::fences::Fences;
+use crate::kernel::moves::Moves;
 use crate::kernel::own_changes::OwnChanges;
 use crate::session::losses::Losses;
 use crate::session::requests::Requests;
@@ -29,6 +31,8 @@ pub(crate) struct Remover {
     losses: Arc<Losses>,
     requests: Arc<Requests>,
     own_changes: Arc<OwnChanges>,
+    fences: Arc<Fences>,
+    moves: Arc<Moves>,
     quota_modes: Arc<QuotaModes>,
     local_opens: Arc<LocalOpens>,
     write_back: Arc<MetadataWriteBack>,
@@ -45,6 +49,8 @@ impl Remover {
         losses: &Arc<Losses>,
         requests: &Arc<Requests>,
         own_changes: &Arc<OwnChanges>,
+        fences: &Arc<Fences>,
+        moves: &Arc<Moves>,
         quota_modes: &Arc<QuotaModes>,
         local_opens: &Arc<LocalOpens>,
         write_back: &Arc<MetadataWriteBack>,
@@ -58,6 +64,8 @@ impl Remover {
             losses: losses.clone(),
             requests: requests.clone(),
             own_changes: own_changes.clone(),
+            fences: fences.clone(),
+            moves: moves.clone(),
             quota_modes: quota_modes.clone(),
             local_opens: local_opens.clone(),
             write_back: write_back.clone(),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ozone_macros::boxed_async;
 
-use crate::cache::alias::Entry;
 use crate::cache::inode::Inode;
 use crate::cache::inode::row_cache::update_parent;
 use crate::cache::names::CachedName;
@@ -67,7 +66,7 @@ impl Remover {
             .queue_rename(caller, (&source, &destination), &request)
         {
             share_validity(&source, &destination);
-            self.entry_moved(moved.id, to);
+            self.moves.renamed(moved.id, to.parent, to.name);
             return Ok(());
         }
         self.queue.forget_files();
@@ -107,11 +106,21 @@ impl Remover {
         let reply = update_parent(source, reply, issued, |reply| reply.from_parent.take());
         let reply = update_parent(destination, reply, issued, |reply| reply.to_parent.take())?;
         change.record_files(&[reply.object_id, reply.replaced_id]);
+        let fences = &self.fences;
+        fences
+            .follow_rename((source.id, from.name), (destination, to.name))
+            .await;
+        if request.exchange {
+            fences
+                .follow_rename((destination.id, to.name), (source, from.name))
+                .await;
+        }
         match request.exchange {
             true => {
                 self.inodes
                     .moved(reply.replaced_id, source.children(), request.from_name);
-                self.entry_moved(reply.replaced_id, from);
+                self.moves
+                    .renamed(reply.replaced_id, from.parent, from.name);
             }
             _ if reply.replaced_id != 0 && reply.replaced_id != reply.object_id => {
                 let left = reply.replaced_nlink;
@@ -121,7 +130,7 @@ impl Remover {
         }
         self.inodes
             .moved(reply.object_id, destination.children(), request.to_name);
-        self.entry_moved(reply.object_id, to);
+        self.moves.renamed(reply.object_id, to.parent, to.name);
         Ok(())
     }
 
@@ -174,20 +183,13 @@ impl Remover {
             dir.names().lock().invalidate(name, epoch);
         }
     }
-
-    /// Records a rename by this mount, after which the kernel moves its entry to `to`.
-    fn entry_moved(&self, ino: u64, to: Name<'_>) {
-        if let Some(inode) = self.inodes.peek(ino) {
-            let entry = Entry::new(to.parent, to.name, &inode.attr(), None);
-            inode.kernel_view.lock().renamed(entry);
-        }
-    }
 }
 
 /// An entry keeps its validity when the kernel moves it between two directories.
 fn share_validity(one: &Inode, other: &Inode) {
     for (from, to) in [(one, other), (other, one)] {
-        let validity = from.names().lock().validity;
-        to.names().lock().validity.extend(validity);
+        let until = from.names().lock().valid_until;
+        let mut names = to.names().lock();
+        names.valid_until = names.valid_until.max(until);
     }
 }

@@ -57,10 +57,13 @@ impl Offer<'_> {
                 .iter()
                 .map(|rival| self.invalidate(*rival, files)),
         );
-        tokio::select! {
+        let is_accepted = tokio::select! {
             biased;
-            _ = dropped => {}
-            () = grants.clock.sleep(OFFER_TIMEOUT) => return false,
+            verdicts = dropped => !verdicts.contains(&false),
+            () = grants.clock.sleep(OFFER_TIMEOUT) => false,
+        };
+        if !is_accepted {
+            return false;
         }
         // The lock keeps the rivals from getting new leases before they are unregistered.
         let mut table = grants.table.lock();
@@ -79,21 +82,23 @@ impl Offer<'_> {
         true
     }
 
-    async fn invalidate(&self, session: u64, files: Option<&[u64]>) {
+    /// Returns false if the session declines: its kernel still has valid names of the directory.
+    async fn invalidate(&self, session: u64, files: Option<&[u64]>) -> bool {
         let grants = self.grants;
+        let Some(holder) = grants.holder(session) else {
+            return true;
+        };
         let Some(files) = files else {
-            if let Some(holder) = grants.holder(session) {
-                holder
-                    .wait_acked(holder.invalidate_all(), &*grants.clock)
-                    .await;
-            }
-            return;
+            let reset = holder.invalidate_all();
+            holder.wait_acked(reset, &*grants.clock).await;
+            return true;
         };
         let is_cached = |file: &u64| grants.holders(*file).any(|id| id == session);
         let revocation = |object_id| Change {
             object_id,
             revoke: true,
             all_names: object_id == self.dir.object,
+            offered: object_id == self.dir.object,
             ..Default::default()
         };
         let objects = files
@@ -101,9 +106,9 @@ impl Offer<'_> {
             .copied()
             .filter(is_cached)
             .chain([self.dir.object]);
-        grants
-            .revoke_from(session, objects.map(revocation).collect())
-            .await;
+        let number = holder.push(objects.map(revocation).collect());
+        holder.wait_revoked(number, &*grants.clock).await;
+        !holder.has_declined(number)
     }
 }
 

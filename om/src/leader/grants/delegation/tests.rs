@@ -4,8 +4,8 @@ use futures::{FutureExt, poll};
 use ozone_common::clock::{Clock, ManualClock};
 use ozone_model::grants::ALL_BYTES;
 use ozone_proto::namespace::{
-    DirRef, Inode, InodeKind, InodeRef, InodeRow, Moment, Recall, ReturnDelegationRequest,
-    UnsentFile, UnsentFiles,
+    DirRef, Inode, InodeKind, InodeRef, InodeRow, Moment, Recall, RenewLeasesRequest,
+    ReturnDelegationRequest, UnsentFile, UnsentFiles,
 };
 
 use super::*;
@@ -286,6 +286,36 @@ async fn a_grant_takes_the_leases_of_others_unless_they_come_back() {
         renew(&grants, &clock, 8, renewal.seq).await;
         assert_eq!(confirmed.await, !comes_back);
         assert_eq!(grants.holders(FILE).count(), usize::from(comes_back));
+    }
+}
+
+#[tokio::test]
+async fn a_declined_offer_grants_nothing_and_does_not_affect_the_next() {
+    let (clock, grants) = grants();
+    let mut seen = attach(&grants, &clock, 8).await;
+    access(&grants, DIR, 8).await.register_directories();
+    attach(&grants, &clock, HOLDER).await;
+    record(&grants, HOLDER).await;
+    let mut declined_seq = 0;
+    for declines in [true, false] {
+        let offer = grants.try_offer(DIR, HOLDER).unwrap().unwrap();
+        let mut confirmed = Box::pin(offer.confirm(Some(&[]), |_, _| false));
+        assert!(poll!(&mut confirmed).is_pending());
+        let renewal = renew(&grants, &clock, 8, seen).await;
+        assert!(renewal.invalidations.iter().all(|it| it.offered));
+        seen = renewal.seq;
+        if declines {
+            declined_seq = seen;
+        }
+        let answer = RenewLeasesRequest {
+            session: 8,
+            acked_seq: seen,
+            declined_seq,
+            ..Default::default()
+        };
+        assert!(grants.renew(&answer, true).now_or_never().is_none());
+        assert_eq!(confirmed.await, !declines);
+        assert_eq!(grants.holders(DIR.object).any(|it| it == 8), declines);
     }
 }
 

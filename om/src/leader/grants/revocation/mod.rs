@@ -180,7 +180,7 @@ impl Grants {
         revocation
     }
 
-    pub(super) async fn revoke_from(&self, session: u64, changes: Vec<Change>) {
+    async fn revoke_from(&self, session: u64, changes: Vec<Change>) {
         if let Some(holder) = self.holder(session) {
             let number = holder.push(changes);
             holder.wait_revoked(number, &*self.clock).await;
