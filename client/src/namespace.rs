@@ -178,8 +178,21 @@ impl Namespace {
         let request = GetAttrRequest {
             r#ref: Some(inode),
             bytes: (*bytes != ALL_BYTES).then(|| byte_range(bytes)),
+            for_stat: false,
         };
         complete_inode(call!(self.om, GetAttr, request)?.inode)
+    }
+
+    /// Like [`get_attr`](Self::get_attr), but waits for no data of other mounts. Also returns whether the row has the
+    /// size and the times of such writes. It then lacks their extents, and must not be read from.
+    pub async fn stat(&self, inode: InodeRef) -> Result<(Inode, bool)> {
+        let request = GetAttrRequest {
+            r#ref: Some(inode),
+            bytes: None,
+            for_stat: true,
+        };
+        let reply = call!(self.om, GetAttr, request)?;
+        Ok((complete_inode(reply.inode)?, reply.shows_unsent))
     }
 
     /// Fails with `PERMISSION_DENIED` unless the caller has the right, and with `INVALID_REQUEST` if ACLs are off.

@@ -10,7 +10,7 @@ use ozone_common::supervisor;
 use ozone_proto::namespace::{
     BlockLocation, BlockSource, CloseSessionRequest, KeepAliveRequest, KeepAliveResponse,
     MountCounts, OpenSessionRequest, OpenSessionResponse, RenewLeasesRequest, RenewLeasesResponse,
-    ReturnDelegationRequest,
+    ReturnDelegationRequest, ReturnDelegationResponse,
 };
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
@@ -323,12 +323,18 @@ impl Session {
     }
 
     /// Answers a recall. `request.session` is filled in.
-    pub async fn return_delegations(&self, request: ReturnDelegationRequest) -> Result<()> {
+    pub async fn return_delegations(
+        &self,
+        request: ReturnDelegationRequest,
+    ) -> Result<ReturnDelegationResponse> {
         let request = Request::ReturnDelegation(ReturnDelegationRequest {
             session: self.id,
             ..request
         });
-        self.om.call_within(request, self.lease).await.map(drop)
+        match self.om.call_within(request, self.lease).await? {
+            Some(Response::ReturnDelegation(response)) => Ok(response),
+            _ => Ok(ReturnDelegationResponse::default()),
+        }
     }
 
     async fn send_renewal(&self, mut request: RenewLeasesRequest) -> Result<RenewLeasesResponse> {

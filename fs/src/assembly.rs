@@ -21,6 +21,7 @@ use crate::coherence::orphans::{OrphanQueue, OrphanReleaser};
 use crate::coherence::recalls::Recalls;
 use crate::coherence::renewal::LeaseRenewer;
 use crate::coherence::revoke::Revoker;
+use crate::coherence::stalls::StallReporter;
 use crate::data::background::BackgroundFlusher;
 use crate::data::commit::Committer;
 use crate::data::flush::Flusher;
@@ -481,6 +482,15 @@ pub(crate) fn spawn_tasks(
         &metadata.local_opens,
         &base.clock,
     );
+    let stalls = StallReporter::new(
+        &base.dirty,
+        &base.queue,
+        &base.sessions,
+        &metadata.requests,
+        &metadata.replies,
+        &metadata.delegations,
+        &base.clock,
+    );
     let recalls = Recalls::new(
         &metadata.replies,
         &base.inodes,
@@ -491,6 +501,7 @@ pub(crate) fn spawn_tasks(
         &metadata.delegations,
         &metadata.local_opens,
         &data.flusher,
+        stalls,
         &reservations,
         &base.clock,
         &base.tasks,

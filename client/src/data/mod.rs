@@ -205,6 +205,11 @@ impl Data {
         self.env.datanodes.write_demand()
     }
 
+    /// Returns for how long this client has tried in vain to reach any datanode.
+    pub fn silence(&self) -> std::time::Duration {
+        self.env.datanodes.silence()
+    }
+
     /// Whether a writer of this client has just found the disks full.
     pub fn is_out_of_space(&self) -> bool {
         self.env.throttle.is_out_of_space()

@@ -242,6 +242,7 @@ impl FakeOm {
             }
             Request::GetAttr(_) => ResponseBody::GetAttr(GetAttrResponse {
                 inode: Some(self.inode()),
+                shows_unsent: false,
             }),
             Request::GetExtents(request) => ResponseBody::GetExtents(self.extents(&request)),
             Request::StatFs(_) => ResponseBody::StatFs(StatFsResponse {

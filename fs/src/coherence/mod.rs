@@ -4,3 +4,4 @@ pub(crate) mod orphans;
 pub(crate) mod recalls;
 pub(crate) mod renewal;
 pub(crate) mod revoke;
+pub(crate) mod stalls;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashSet;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, stream};
 use ozone_client::{ClientError, Session};
@@ -11,11 +12,13 @@ use ozone_common::clock::Clock;
 use ozone_macros::boxed_async;
 use prost::Message;
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::write_buffer::Commit;
+use crate::coherence::stalls::{StallReporter, Unflushed};
 use crate::data::background::with_permit;
 use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
 use crate::data::reservations::Reservations;
@@ -63,6 +66,7 @@ pub(crate) struct Recalls {
     delegations: Arc<WriteDelegations>,
     local_opens: Arc<LocalOpens>,
     flusher: Arc<Flusher>,
+    stalls: StallReporter,
     reservations: Arc<Reservations>,
     clock: Arc<dyn Clock>,
     tasks: Tasks,
@@ -82,6 +86,7 @@ impl Recalls {
         delegations: &Arc<WriteDelegations>,
         local_opens: &Arc<LocalOpens>,
         flusher: &Arc<Flusher>,
+        stalls: StallReporter,
         reservations: &Arc<Reservations>,
         clock: &Arc<dyn Clock>,
         tasks: &Tasks,
@@ -98,6 +103,7 @@ impl Recalls {
             delegations: delegations.clone(),
             local_opens: local_opens.clone(),
             flusher: flusher.clone(),
+            stalls,
             reservations: reservations.clone(),
             clock: clock.clone(),
             tasks: tasks.clone(),
@@ -161,16 +167,19 @@ impl Recalls {
         let directories = self.queue.begin_return(Some(&object_ids));
         object_ids.retain(|id| directories.binary_search(id).is_err());
         let permits = &Semaphore::new(FLUSH_CONCURRENCY);
+        let unflushed = &Unflushed::default();
         let returns = FuturesUnordered::new();
         for id in object_ids {
             let file = self
                 .inodes
                 .peek(id)
-                .inspect(|file| self.delegations.revoke(file));
+                .inspect(|file| self.delegations.revoke(file))
+                .inspect(|file| unflushed.add(file));
             returns.push(
                 async move {
                     if let Some(file) = file {
                         with_permit(permits, &*self.clock, || self.flush_file(&file)).await;
+                        unflushed.remove(&file);
                     }
                     vec![id]
                 }
@@ -186,7 +195,24 @@ impl Recalls {
                 .boxed(),
             );
         }
-        // The flushes go on during a return.
+        let is_done = CancellationToken::new();
+        let answers = async {
+            self.return_each(number, returns, session).await;
+            is_done.cancel();
+        };
+        futures::join!(
+            answers,
+            self.stalls.run(number, unflushed, session, &is_done)
+        );
+    }
+
+    /// Returns the objects as the `flushes` yield them. Those go on during a return.
+    async fn return_each(
+        &self,
+        number: u64,
+        flushes: FuturesUnordered<BoxFuture<'_, Vec<u64>>>,
+        session: &Session,
+    ) {
         let answer = |ids: Vec<Vec<u64>>| {
             let request = ReturnDelegationRequest {
                 number,
@@ -195,10 +221,8 @@ impl Recalls {
             };
             self.answer(session, move || request.clone())
         };
-        returns
-            .ready_chunks(MAX_RETURNED)
-            .for_each_concurrent(None, answer)
-            .await;
+        let flushed = flushes.ready_chunks(MAX_RETURNED);
+        flushed.for_each_concurrent(None, answer).await;
     }
 
     /// Lets a burst of changes end, so that mounts which share a directory or a file work in turns.
@@ -223,7 +247,7 @@ impl Recalls {
     async fn answer(&self, session: &Session, request: impl Fn() -> ReturnDelegationRequest) {
         while session.check().is_ok() {
             match session.return_delegations(request()).await {
-                Ok(()) | Err(ClientError::SessionExpired) => return,
+                Ok(_) | Err(ClientError::SessionExpired) => return,
                 Err(error) => tracing::debug!(%error, "cannot return delegations: retrying"),
             }
             self.clock.sleep(RETRY_DELAY).await;

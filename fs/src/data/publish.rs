@@ -233,7 +233,9 @@ impl Publisher {
                 .clone()
                 .filter(|_| draft.began.elapsed() >= CONFIRM_AFTER)
         };
-        let Some(written) = inode.data().draft.lock().as_deref().and_then(old) else {
+        let written = inode.data().draft.lock().as_deref().and_then(old);
+        // The publication of a lost draft fails anyway, and must not wait for the datanodes that caused the loss.
+        let Some(written) = written.filter(|_| !is_lost(inode)) else {
             return Ok(());
         };
         self.queue.drain_inode(inode).await?;

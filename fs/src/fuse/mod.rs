@@ -112,7 +112,7 @@ impl Filesystem for Fuse {
             // Only reads and seeks name a handle.
             match fh {
                 Some(handle) => vfs.attributes_for_read(ino.0, handle.0).await,
-                None => vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await,
+                None => vfs.attributes_of(ino.0, |ino| vfs.stat(ino)).await,
             }
         };
         self.run(req, ("getattr", ino.0), reply, work, reply::attr);
@@ -131,7 +131,7 @@ impl Filesystem for Fuse {
             return reply.error(Errno::ENOSYS);
         }
         let vfs = self.vfs.get();
-        let work = async move { vfs.attributes_of(ino.0, |ino| vfs.get_attr(ino)).await };
+        let work = async move { vfs.attributes_of(ino.0, |ino| vfs.stat(ino)).await };
         self.run(req, ("statx", ino.0), reply, work, reply::statx);
     }
 

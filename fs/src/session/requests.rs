@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use nix::errno::Errno;
-use ozone_client::model::grants::ALL_BYTES;
+use ozone_client::model::grants::{ALL_BYTES, NO_BYTES};
 use ozone_client::{ClientError, Namespace};
 use ozone_macros::boxed_async;
 
@@ -15,7 +15,7 @@ use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::session::callers::Callers;
 use crate::session::sessions::Sessions;
-use crate::wire::InodeRef;
+use crate::wire::{InodeRef, InodeRow};
 use crate::write_back_queue::WriteBackQueue;
 
 /// Orders requests behind this mount's earlier changes.
@@ -103,19 +103,35 @@ impl Requests {
         self.fetch(inode, &ALL_BYTES).await
     }
 
-    /// An unlinked inode that the OM has deleted keeps its cached row.
-    async fn fetch(&self, inode: &Inode, bytes: &Range<u64>) -> Result<()> {
+    /// Like [`Self::revalidate`], but the size and the times may lack the buffered writes of other mounts.
+    pub(crate) async fn revalidate_metadata(&self, inode: &Inode) -> Result<()> {
+        if inode.is_leased() {
+            return Ok(());
+        }
+        self.fetch(inode, &NO_BYTES).await
+    }
+
+    /// Like [`Self::revalidate`], but waits for no data. Returns the row instead of caching it if it shows unsent writes.
+    pub(crate) async fn stat(&self, inode: &Inode) -> Result<Option<InodeRow>> {
+        if inode.is_leased() {
+            return Ok(None);
+        }
         let issued = inode.request_epoch();
-        match self
-            .call_with_location(inode, |location| {
-                self.sessions.namespace().get_attr_for(location, bytes)
-            })
-            .await
-        {
-            Ok(found) => inode.update_from_read(found, issued),
-            Err(error)
-                if inode.is_unlinked() && (error.is(Errno::ENOENT) || error.is(Errno::ESTALE)) => {}
-            Err(error) => return Err(error),
+        let call = |location| self.sessions.namespace().stat(location);
+        match unless_deleted(inode, self.call_with_location(inode, call).await)? {
+            Some((found, true)) => return Ok(found.row),
+            Some((found, false)) => inode.update_from_read(found, issued),
+            None => {}
+        }
+        Ok(None)
+    }
+
+    /// Fetches a row that has the buffered writes of other mounts to `bytes`.
+    pub(crate) async fn fetch(&self, inode: &Inode, bytes: &Range<u64>) -> Result<()> {
+        let issued = inode.request_epoch();
+        let call = |location| self.sessions.namespace().get_attr_for(location, bytes);
+        if let Some(found) = unless_deleted(inode, self.call_with_location(inode, call).await)? {
+            inode.update_from_read(found, issued);
         }
         Ok(())
     }
@@ -143,5 +159,17 @@ impl Requests {
                 return Err(error);
             }
         }
+    }
+}
+
+/// An unlinked inode that the OM has deleted keeps its cached row.
+fn unless_deleted<T>(inode: &Inode, outcome: Result<T>) -> Result<Option<T>> {
+    match outcome {
+        Err(error)
+            if inode.is_unlinked() && (error.is(Errno::ENOENT) || error.is(Errno::ESTALE)) =>
+        {
+            Ok(None)
+        }
+        outcome => outcome.map(Some),
     }
 }

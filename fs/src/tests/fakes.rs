@@ -66,7 +66,10 @@ impl FakeOm {
                 let mut found = file();
                 found.row.as_mut().unwrap().data_version =
                     self.data_version.load(Ordering::Relaxed);
-                Response::GetAttr(GetAttrResponse { inode: Some(found) })
+                Response::GetAttr(GetAttrResponse {
+                    inode: Some(found),
+                    shows_unsent: false,
+                })
             }
             Request::Commit(commit) => Response::Commit(CommitResponse {
                 inode: self.apply(Change::Commit(commit))?,

@@ -66,7 +66,7 @@ impl Vfs {
 
     /// Serves access(2) and the check of chdir(2), which only reach a mount with `rights=om`.
     pub(crate) async fn access(&self, caller: &Caller, ino: u64, mask: i32) -> Result<()> {
-        let attr = self.get_attr(ino).await?.attr;
+        let attr = self.stat(ino).await?.attr;
         let is_file = attr.kind != crate::wire::InodeKind::Directory;
         if mask & libc::X_OK != 0 && is_file && attr.mode & 0o111 == 0 {
             return Err(Errno::EACCES.into());

@@ -398,6 +398,12 @@ impl Vfs {
         route!(self, kind, |tree| tree.get_attr(ino).await)
     }
 
+    /// Like [`Self::get_attr`], but waits for no data that another mount has buffered.
+    pub(crate) async fn stat(&self, ino: u64) -> Result<AttrReply> {
+        let kind = TreeKind::of_inode(ino);
+        route!(self, kind, |tree| tree.stat(ino).await)
+    }
+
     /// Changes attributes and returns the new ones.
     pub(crate) async fn set_attr(
         &self,

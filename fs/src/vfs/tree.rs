@@ -30,6 +30,10 @@ pub(super) trait Tree {
 
     async fn get_attr(&self, ino: u64) -> Result<AttrReply>;
 
+    async fn stat(&self, ino: u64) -> Result<AttrReply> {
+        self.get_attr(ino).await
+    }
+
     async fn read_link(&self, ino: u64) -> Result<Bytes>;
 
     async fn get_xattr(&self, ino: u64, name: &[u8]) -> Result<Bytes>;

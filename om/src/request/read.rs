@@ -10,12 +10,13 @@ use ozone_proto::om::om_response::Body as Reply;
 
 use crate::access::{AsOf, Remembered, Visible};
 use crate::error::Result;
-use crate::leader::grants::Footprint;
+use crate::leader::grants::{Footprint, UnsentWrites};
 use crate::ops;
 use crate::ops::operation::{Operation, ReadOperation, RowBound, check_rights};
 use crate::replica::Replica;
 use crate::request::targets::RequestTargets;
 use crate::request::targets::recorder::Recorder;
+use crate::request::targets::unsent::WithUnsent;
 use crate::state::principal::Principal;
 use crate::state::snapshots;
 use crate::state::snapshots::reads::split;
@@ -38,23 +39,41 @@ pub(crate) async fn read_live(
     Ok(reply)
 }
 
+/// The result of [`read_recorded`].
+pub(crate) struct Recorded {
+    pub(crate) outcome: Result<Reply>,
+    pub(crate) footprint: Footprint,
+    /// The unsent writes that have not met their row.
+    pub(crate) unapplied: Vec<Arc<UnsentWrites>>,
+}
+
 /// Like [`read_live`], but does not complete the reply. Returns it or the refusal, with the directories and the
-/// `bytes` of the files that it rests on.
+/// `bytes` of the files that it rests on. The rows show the `unsent` writes.
 pub(crate) async fn read_recorded(
     replica: &Replica,
     prepared: Box<Body>,
     principal: Option<Arc<Principal>>,
     bytes: Range<u64>,
-) -> Result<(Result<Reply>, Footprint)> {
+    unsent: Vec<Arc<UnsentWrites>>,
+) -> Result<Recorded> {
     let (bound, mut lists_keys) = (prepared.row_bound(), false);
     prepared.targets(&mut |target| lists_keys |= matches!(target, Target::Key(..)));
     let read = move |rows: &View<'_>| {
-        let recorder = Recorder::new(rows, !lists_keys);
-        match read_checked(&prepared, principal.as_deref(), &recorder) {
-            Err(fault) if !fault.is_refusal() => Err(fault),
-            Err(refusal) => Ok((Err(refusal), recorder.into_footprint(&NO_BYTES))),
-            reply => Ok((reply, recorder.into_footprint(&bytes))),
+        let rows = WithUnsent::new(rows, &unsent);
+        let recorder = Recorder::new(&rows, !lists_keys);
+        let (mut outcome, bytes) = match read_checked(&prepared, principal.as_deref(), &recorder) {
+            Err(fault) if !fault.is_refusal() => return Err(fault),
+            Err(refusal) => (Err(refusal), &NO_BYTES),
+            reply => (reply, &bytes),
+        };
+        if let Ok(Reply::GetAttr(reply)) = &mut outcome {
+            reply.shows_unsent = !unsent.is_empty();
         }
+        Ok(Recorded {
+            outcome,
+            footprint: recorder.into_footprint(bytes),
+            unapplied: rows.unapplied(),
+        })
     };
     on_view(replica, bound, read).await
 }

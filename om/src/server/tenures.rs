@@ -35,6 +35,7 @@ use crate::workers::recount::Recount;
 use crate::workers::restore::Restorer;
 use crate::workers::s3_secrets::EncryptSecrets;
 use crate::workers::schedules::Scheduler;
+use crate::workers::stalls::StallWatch;
 use crate::workers::write_leases::WriteLeaseWatch;
 use crate::workers::{
     BackupGate, EmptyTrash, Journal, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions,
@@ -148,6 +149,7 @@ impl Tenures {
             retention: duration("ozone.om.session.retention")?,
         });
         let channels = self.channels.clone();
+        workers.spawn(StallWatch::new(runner.clone(), channels.clone()));
         workers.spawn(InlinePacker::new(runner.clone(), channels));
         let compaction = Settings {
             enabled: self

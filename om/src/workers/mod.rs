@@ -23,6 +23,7 @@ pub(crate) mod s3_secrets;
 pub mod saved_metrics;
 pub(crate) mod schedules;
 mod snapshots;
+pub(crate) mod stalls;
 mod trash;
 mod uploads;
 pub(crate) mod write_leases;

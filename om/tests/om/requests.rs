@@ -346,7 +346,7 @@ impl Fixture {
         vec![
             Body::GetAttr(GetAttrRequest {
                 r#ref: location(),
-                bytes: None,
+                ..Default::default()
             }),
             Body::GetExtents(GetExtentsRequest {
                 r#ref: location(),

@@ -91,6 +91,10 @@ pub(crate) enum Rule {
     NameUnsent,
     /// Those count as got by the call that names them.
     ReclaimCall,
+    /// A mount reports the unsent writes of a recalled file after its other changes are applied.
+    ReportLast,
+    /// The report serves reads of the size only until the row changes.
+    ReportSameRow,
 }
 
 impl Rule {
@@ -107,7 +111,7 @@ impl Rule {
         Rule::Grace,
     ];
 
-    pub(crate) const DELEGATIONS: [Rule; 34] = [
+    pub(crate) const DELEGATIONS: [Rule; 36] = [
         Rule::HoldAll,
         Rule::OwnLinks,
         Rule::LeaseToChange,
@@ -142,6 +146,8 @@ impl Rule {
         Rule::InheritedRecall,
         Rule::NameUnsent,
         Rule::ReclaimCall,
+        Rule::ReportLast,
+        Rule::ReportSameRow,
     ];
 
     pub(crate) fn all() -> impl Iterator<Item = Rule> {

@@ -38,6 +38,7 @@ mod shared_files;
 mod shared_names;
 mod short_circuit;
 mod source_trees;
+mod stalls;
 mod takeover;
 mod tree_model;
 mod unprivileged;

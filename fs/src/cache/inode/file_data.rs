@@ -13,6 +13,7 @@ use crate::cache::inode::Version;
 use crate::cache::inode::append_order::Part;
 use crate::cache::inode::draft::Draft;
 use crate::cache::inode::end_of_file::EndOfFile;
+use crate::cache::inode::forfeiture::Forfeiture;
 use crate::cache::inode::mappings::Mappings;
 use crate::cache::inode::write_delegation::Delegation;
 use crate::cache::inode::writer_lock::WriterLock;
@@ -42,6 +43,7 @@ pub(crate) struct FileData {
     pub(crate) unadmitted: tokio::sync::Mutex<()>,
     /// Writes to datanodes. Locked for a whole flush, so that flushes are ordered.
     pub(crate) writer: WriterLock,
+    pub(crate) forfeiture: Forfeiture,
     /// Held while the mount populates the kernel's page cache for the file.
     pub(crate) populating: tokio::sync::Mutex<()>,
     /// Notified when a flush has put its last commit into the write-back queue.

@@ -6,6 +6,7 @@ pub(crate) mod draft;
 pub(crate) mod end_of_file;
 mod failures;
 pub(crate) mod file_data;
+mod forfeiture;
 mod mappings;
 mod open_state;
 mod pages;
@@ -367,13 +368,18 @@ impl Inode {
 
     /// Returns the attributes that applications see, including uncommitted writes.
     pub(crate) fn attr(&self) -> Attr {
+        self.attr_with(None)
+    }
+
+    /// Like [`Self::attr`], with `row` instead of the cached one.
+    pub(crate) fn attr_with(&self, row: Option<&wire::InodeRow>) -> Attr {
         // Reads the buffer before the row, so that a concurrent commit is seen twice rather than missed.
         let buffer = self.data.get().map(|data| {
             let buffer = data.buffer.lock();
             (buffer.end(), buffer.times(), buffer.bytes() as u64)
         });
         let state = self.state.lock();
-        let mut attr = Attr::of(self.id, &state.row);
+        let mut attr = Attr::of(self.id, row.unwrap_or(&state.row));
         attr.identity = state.identity;
         if state.unlinked {
             attr.nlink = 0;

@@ -326,7 +326,8 @@ impl Flusher {
         if pieces.is_empty() && data.buffer.lock().in_flight_bytes() == 0 {
             return Ok(());
         }
-        let committed = match self.send(inode, writer, pieces).await {
+        let sent = data.forfeiture.cancels(self.send(inode, writer, pieces));
+        let committed = match sent.await {
             Ok(extents) => {
                 self.committer
                     .commit_extents(inode, data, extents, true)

@@ -140,13 +140,16 @@ impl Flusher {
             outcome
         };
         // Neither stage cancels the other: the OM could apply a cancelled commit after a later one.
-        let (committed, pause) = futures::join!(commit, self.feed(&mut stream, &succeeded));
+        let forfeiture = &inode.data().forfeiture;
+        let feed = forfeiture.cancels(self.feed(&mut stream, &succeeded));
+        let (committed, pause) = futures::join!(commit, feed);
         committed?;
         let pause = pause?;
         if pause.is_some() {
             let _waiting = Waiting::for_datanodes();
             for (offset, bytes) in stream.backlog.drain(..) {
-                stream.writer.write(offset, bytes).await?;
+                let write = async { Ok(stream.writer.write(offset, bytes).await?) };
+                forfeiture.cancels(write).await?;
             }
         }
         Ok((commits, pause))

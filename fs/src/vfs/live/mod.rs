@@ -140,7 +140,11 @@ impl Tree for LiveTree {
     }
 
     async fn get_attr(&self, ino: u64) -> Result<AttrReply> {
-        self.lookups.get_attr(ino).await
+        self.lookups.get_attr(ino, false).await
+    }
+
+    async fn stat(&self, ino: u64) -> Result<AttrReply> {
+        self.lookups.get_attr(ino, true).await
     }
 
     async fn read_link(&self, ino: u64) -> Result<Bytes> {

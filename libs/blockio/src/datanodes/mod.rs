@@ -12,6 +12,7 @@ mod recent_cells;
 use std::collections::HashMap;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ozone_proto::monitor::LoadOrigin;
 use ozone_rpc::channel::Channels;
@@ -88,6 +89,11 @@ impl Datanodes {
             streams: self.streams.with_origin(origin.encode_to_vec().into()),
             shared: self.shared.clone(),
         })
+    }
+
+    /// Returns for how long calls have waited, while no datanode has answered one or taken its data.
+    pub fn silence(&self) -> Duration {
+        self.streams.silence()
     }
 
     /// Returns the recent failures, which an allocator should avoid.

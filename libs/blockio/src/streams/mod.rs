@@ -5,6 +5,7 @@
 mod link;
 mod order;
 mod queue;
+mod silence;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,9 +30,13 @@ use crate::location::{BlockRange, Member};
 use crate::progress;
 use link::{Kind, Link};
 use queue::Position;
+use silence::Silence;
 
 /// Pacing: the interval between probes for a live quorum.
 const QUORUM_PROBE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Bytes that leave within this time of a call's start may only have filled a socket.
+const SOCKET_TIME: Duration = Duration::from_secs(1);
 
 type Links = DashMap<(Arc<str>, Kind), Arc<Link>>;
 
@@ -39,6 +44,7 @@ type Links = DashMap<(Arc<str>, Kind), Arc<Link>>;
 #[derive(Debug)]
 pub struct Streams {
     links: Arc<Links>,
+    silence: Arc<Silence>,
     /// The encoded `LoadOrigin` of all requests. Empty for the cluster's own work.
     origin: Bytes,
     client_id: Bytes,
@@ -50,6 +56,7 @@ pub struct Streams {
 pub struct PendingCall {
     responses: UnboundedReceiver<Result<Response, String>>,
     link: Arc<Link>,
+    silence: Arc<Silence>,
     id: u64,
     /// `None` if the address is invalid.
     liveness: Option<Arc<Liveness>>,
@@ -66,6 +73,7 @@ impl Streams {
     pub fn new(channels: Arc<Channels>) -> Self {
         Self {
             links: Arc::default(),
+            silence: Arc::default(),
             origin: Bytes::new(),
             client_id: Bytes::copy_from_slice(uuid::Uuid::new_v4().as_bytes()),
             channels,
@@ -75,6 +83,7 @@ impl Streams {
     pub(crate) fn with_origin(&self, origin: Bytes) -> Self {
         Self {
             links: self.links.clone(),
+            silence: self.silence.clone(),
             origin,
             client_id: self.client_id.clone(),
             channels: self.channels.clone(),
@@ -91,8 +100,10 @@ impl Streams {
         let link = self.link(&address, Kind::of(&request));
         let (sender, responses) = unbounded_channel();
         let started = Instant::now();
+        self.silence.extend(started);
         PendingCall {
             responses,
+            silence: self.silence.clone(),
             id: link.send(&self.channels, &address, request, sender),
             link,
             liveness: self.channels.liveness(&address).ok(),
@@ -102,6 +113,10 @@ impl Streams {
             timeout,
             has_timed_out: false,
         }
+    }
+
+    pub(crate) fn silence(&self) -> Duration {
+        self.silence.length(Instant::now())
     }
 
     /// Like [`send`](Self::send), to a member.
@@ -161,7 +176,17 @@ impl PendingCall {
     /// Cancel safe.
     pub async fn response(&mut self) -> Result<Response> {
         let (link, id) = (self.link.clone(), self.id);
-        let response = progress::follow(self.receive(), || link.progress(id)).await?;
+        let (silence, sent) = (self.silence.clone(), self.started + SOCKET_TIME);
+        let sample = || {
+            let latest = link.progress(id);
+            match latest.is_some_and(|at| at > sent && at.elapsed() < SOCKET_TIME) {
+                true => silence.end(),
+                false => silence.extend(Instant::now()),
+            }
+            latest
+        };
+        let response = progress::follow(self.receive(), sample).await?;
+        silence.end();
         // A read advances only with data that it can use, which a damaged replica or too few units do not give.
         if response.result() == Code::Success && !matches!(response.body, Some(Reply::ReadBlock(_)))
         {

@@ -4,12 +4,13 @@
 //! An active request only prevents new delegations. It does not exclude other requests, so the guards cannot deadlock.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use super::Grants;
 use super::footprint::{Footprint, Scope, Use, hull};
-use super::table::{Claim, Table};
+use super::table::{Claim, Table, UnsentWrites};
 use super::users::Requester;
 
 /// Marks a request as active until dropped.
@@ -34,6 +35,8 @@ struct Covered {
     has_ticket: bool,
     /// Whether the request proceeds beside the delegations of others.
     passes: bool,
+    /// Set if the reports of stalled files serve the request. Those that the last recall has not waited for.
+    unsent: Option<Vec<Arc<UnsentWrites>>>,
 }
 
 impl Covered {
@@ -94,6 +97,34 @@ impl AccessGuard<'_> {
 
     pub(crate) fn passes(&self) -> bool {
         self.covered.lock().passes
+    }
+
+    /// From now on, the request waits for no stalled file. It must show their [`unsent`](Self::unsent) writes.
+    pub(crate) fn accept_unsent(&self) {
+        self.covered.lock().unsent = Some(Vec::new());
+    }
+
+    /// Returns the writes that the last recall has not waited for.
+    pub(crate) fn unsent(&self) -> Vec<Arc<UnsentWrites>> {
+        self.covered.lock().unsent.clone().unwrap_or_default()
+    }
+
+    /// Takes the `unapplied` writes, which have not met their row. Returns false if the `footprint` shows one of their
+    /// files: the request must recall again, and then waits for the next report.
+    pub(crate) fn check_unsent(
+        &self,
+        unapplied: &[Arc<UnsentWrites>],
+        footprint: &Footprint,
+    ) -> bool {
+        let is_shown = |writes: &&Arc<UnsentWrites>| {
+            let scope = |bucket: &u64| Scope::new(*bucket, writes.file.object_id);
+            (self.buckets.iter().map(scope)).any(|file| footprint.shown.contains_key(&file))
+        };
+        let outdated = Vec::from_iter(unapplied.iter().filter(is_shown));
+        for writes in &outdated {
+            self.grants.table.lock().outdate(writes);
+        }
+        outdated.is_empty()
     }
 
     /// Adds to the request's footprint. Returns false if the rows that it has read since the last
@@ -187,7 +218,14 @@ impl AccessGuard<'_> {
         if covered.began == 0 {
             covered.began = covered.since;
         }
-        let found = self.in_the_way(covered, &table);
+        let mut found = self.in_the_way(covered, &table);
+        if let Some(unsent) = &mut covered.unsent {
+            unsent.clear();
+            found.retain(|(holder, file)| {
+                let writes = table.unsent_writes(*holder, file.object);
+                writes.map(|it| unsent.push(it)).is_none()
+            });
+        }
         if !found.is_empty() {
             table.count_recalls(&found);
             table.recall(&found, &|holder, objects| {

@@ -32,12 +32,14 @@ use ozone_common::clock::Clock;
 use ozone_model::RangeSet;
 use ozone_model::grants::{Caps, Intent, conflicts};
 use ozone_proto::namespace::{
-    Change, RenewLeasesRequest, RenewLeasesResponse, ReturnDelegationRequest, SessionRow,
+    Change, RenewLeasesRequest, RenewLeasesResponse, ReturnDelegationRequest,
+    ReturnDelegationResponse, SessionRow,
 };
 use parking_lot::Mutex;
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, RwLock};
 
+pub(crate) use self::table::{Blockage, UnsentWrites};
 use crate::leader::grants::bucket_users::BucketUsers;
 use crate::leader::grants::grace::GracePeriod;
 use crate::leader::grants::lease_holder::LeaseHolder;
@@ -281,6 +283,45 @@ impl Grants {
         let is_done = unsent.is_none_or(|it| table.reclaim(session, &it.files, call, now));
         self.changed.notify_waiters();
         is_done
+    }
+
+    /// Records the files of a recall whose data the session has not sent yet.
+    pub(crate) fn report_stalls(
+        &self,
+        request: &ReturnDelegationRequest,
+    ) -> ReturnDelegationResponse {
+        if request.stalled.is_empty() {
+            return ReturnDelegationResponse::default();
+        }
+        let (now, wall_ms) = (self.clock.monotonic(), self.clock.wall_ms());
+        let response = self.table.lock().report_stalls(request, now, wall_ms);
+        self.changed.notify_waiters();
+        response
+    }
+
+    /// Returns those of the `delegations` that are stalled files whose holder reaches no datanode.
+    pub(crate) fn cut_off_among(&self, delegations: &[(u64, Scope)]) -> Vec<(u64, Scope)> {
+        let (mut table, all) = (self.table.lock(), delegations.iter().copied());
+        all.filter(|(holder, file)| table.is_cut_off(*holder, file.object))
+            .collect()
+    }
+
+    /// Records that a client waits for the data of these stalled files.
+    pub(crate) fn note_stall_rival(&self, files: &[(u64, Scope)]) {
+        let (mut table, now) = (self.table.lock(), self.clock.monotonic());
+        for (holder, file) in files {
+            table.note_rival(*holder, file.object, now);
+        }
+    }
+
+    /// Returns the stalled files for which a client waits, and whose holder reaches no datanode.
+    pub(crate) fn blockages(&self) -> Vec<Blockage> {
+        self.table.lock().blockages(self.clock.monotonic())
+    }
+
+    /// Makes the holder drop its unsent writes to the file.
+    pub(crate) fn forfeit(&self, blockage: &Blockage) {
+        self.table.lock().forfeit(blockage.holder, blockage.object);
     }
 
     /// Asks `session` to return the lock delegation of a bucket. Delivery is not guaranteed: callers repeat it.

@@ -41,7 +41,10 @@ impl Operation for GetAttrRequest {
     }
 
     fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::Bytes(self.bytes.map_or(ALL_BYTES, bytes_of)))
+        Some(match self.for_stat {
+            true => ContentAccess::Sizes,
+            false => ContentAccess::Bytes(self.bytes.map_or(ALL_BYTES, bytes_of)),
+        })
     }
 }
 

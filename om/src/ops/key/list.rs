@@ -31,7 +31,7 @@ impl Operation for ListKeysRequest {
     }
 
     fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
+        Some(ContentAccess::Sizes)
     }
 }
 
@@ -69,7 +69,7 @@ impl Operation for ListObjectsRequest {
     }
 
     fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
+        Some(ContentAccess::Sizes)
     }
 }
 

@@ -62,6 +62,8 @@ impl Space {
 pub(crate) enum ContentAccess {
     /// All bytes, or the size, the times or the ETag.
     All,
+    /// The size and the times, in a reply from which no client reads content. The report of a stalled file serves it.
+    Sizes,
     Bytes(Range<u64>),
     /// The caller wants to buffer writes to these bytes.
     Claim(Range<u64>),
@@ -75,7 +77,7 @@ impl ContentAccess {
         match access {
             Some(Self::Bytes(bytes) | Self::Claim(bytes)) => bytes,
             Some(Self::Listed) if is_mount => NO_BYTES,
-            Some(Self::All | Self::Listed) => ALL_BYTES,
+            Some(Self::All | Self::Sizes | Self::Listed) => ALL_BYTES,
             None => NO_BYTES,
         }
     }

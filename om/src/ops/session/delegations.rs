@@ -82,7 +82,7 @@ async fn read_writable(request: &DelegateRangeRequest, ctx: &Serve<'_>) -> Resul
     let leader = ctx.leader;
     let mut get = GetAttrRequest {
         r#ref: request.r#ref.clone(),
-        bytes: None,
+        ..Default::default()
     };
     leader
         .open_files
@@ -121,9 +121,11 @@ impl Operation for ReturnDelegationRequest {
 
 impl LeaderOperation for ReturnDelegationRequest {
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
-        ctx.leader.waits.note_return(self.session);
+        if self.stalled.is_empty() {
+            ctx.leader.waits.note_return(self.session);
+        }
         match ctx.leader.grants.returned(self, ctx.grantor.call) {
-            true => Ok(ReturnDelegationResponse {}),
+            true => Ok(ctx.leader.grants.report_stalls(self)),
             false => Err(refuse::invalid(
                 "too many files have unsent writes: send some, and try again",
             )),

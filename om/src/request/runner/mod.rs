@@ -31,7 +31,7 @@ use crate::leader::grants::{AccessGuard, Grantor, ReadStamp, Scope};
 use crate::ops;
 use crate::ops::inode::incremental_truncate;
 use crate::ops::operation::{
-    Kind, LeaderOperation, Operation, Prepare, ReadOperation, Serve, WriteOperation,
+    ContentAccess, Kind, LeaderOperation, Operation, Prepare, ReadOperation, Serve, WriteOperation,
 };
 use crate::ops::session::delegations;
 use crate::ops::session::orphans::Orphans;
@@ -153,6 +153,10 @@ impl Runner {
         let guard = self
             .enter(body, targets, session_of(request), principal.is_some())
             .await?;
+        // Not in `enter`, which also admits the reads of followers: they lack the reports.
+        if matches!(body.content_access(), Some(ContentAccess::Sizes)) {
+            guard.accept_unsent();
+        }
         let opens = body.opens();
         let open = opens.map(|(session, id)| self.leader.open_files.begin_open(session, id));
         let mut rounds = 0;
@@ -476,14 +480,19 @@ impl Runner {
                 .await
                 .map(Some);
         }
-        let (outcome, footprint) = read::read_recorded(
+        let read::Recorded {
+            outcome,
+            footprint,
+            unapplied,
+        } = read::read_recorded(
             leader,
             prepared,
             principal.clone(),
             self.bytes_of(body, guard),
+            guard.unsent(),
         )
         .await?;
-        if !guard.cover(&footprint) {
+        if !guard.cover(&footprint) || !guard.check_unsent(&unapplied, &footprint) {
             return Ok(None);
         }
         let mut reply = outcome?;

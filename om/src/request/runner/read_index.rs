@@ -57,9 +57,10 @@ impl Runner {
                     Box::new(body.clone()),
                     None,
                     self.bytes_of(body, &guard),
+                    Vec::new(),
                 )
                 .await?
-                .1
+                .footprint
             };
             // As if changed, so that no mount moves a delegated directory into them before the follower reads.
             let roots = guard.buckets().iter().copied().map(Scope::root);

@@ -52,7 +52,8 @@ impl Runner {
         }
         loop {
             let changed = leader.grants.changed();
-            let holders: BTreeMap<u64, Scope> = guard.recall().into_iter().collect();
+            let delegations = guard.recall();
+            let holders: BTreeMap<u64, Scope> = delegations.iter().copied().collect();
             let waited = leader.now().saturating_sub(began);
             if holders.is_empty() {
                 return Ok(());
@@ -64,9 +65,11 @@ impl Runner {
                     return Err(OmError::refused(Status::Timeout, message));
                 }
                 let evicts = holders.keys().any(|it| leader.is_overdue(*it));
-                if evicts {
+                let cut_off = leader.grants.cut_off_among(&delegations);
+                if evicts || !cut_off.is_empty() {
                     self.check_rival(request, body).await?;
                 }
+                leader.grants.note_stall_rival(&cut_off);
                 for (holder, scope) in holders {
                     if (evicts && leader.note_rival(holder)) || waited >= CHECK_INTERVAL {
                         let wait = Wait {

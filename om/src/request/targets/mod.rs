@@ -3,6 +3,7 @@
 pub(crate) mod buckets;
 pub(crate) mod footprint;
 pub(crate) mod recorder;
+pub(crate) mod unsent;
 pub(crate) mod write_leases;
 
 use ozone_proto::namespace::{DirRef, InodeRef, ReadDirRequest};
@@ -166,7 +167,12 @@ mod tests {
             ..Default::default()
         });
         assert_eq!(ids(&rename), [5, 3]);
-        let get = |r#ref| Body::GetAttr(GetAttrRequest { r#ref, bytes: None });
+        let get = |r#ref| {
+            Body::GetAttr(GetAttrRequest {
+                r#ref,
+                ..Default::default()
+            })
+        };
         assert_eq!(ids(&get(inode(dir(5), 42))), [5]);
         let bucket = get(inode(Some(VOLUME), 7));
         assert_eq!(ids(&bucket), [7], "the bucket itself");

@@ -111,7 +111,10 @@ pub fn snapshots_attr(request: &GetAttrRequest, rows: &impl Rows) -> Result<GetA
         false => snapshots::child(dir, &location.name, rows)?
             .ok_or_else(|| refuse::stale(location.object_id))?,
     };
-    Ok(GetAttrResponse { inode: Some(inode) })
+    Ok(GetAttrResponse {
+        inode: Some(inode),
+        shows_unsent: false,
+    })
 }
 
 /// Strips the extent map from a row. Readers fetch it with GetExtents.
@@ -134,7 +137,10 @@ pub fn get_attr(request: &GetAttrRequest, rows: &impl Rows) -> Result<GetAttrRes
         Some((parent, name)) => namespace::inode(&dir.with_parent(parent), &name, row),
         None => namespace::inode(dir, &location.name, row),
     });
-    Ok(GetAttrResponse { inode })
+    Ok(GetAttrResponse {
+        inode,
+        shows_unsent: false,
+    })
 }
 
 /// Open: the current attributes. The leader records the open separately.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use ozone_model::RangeSet;
 use ozone_model::grants::{ALL_BYTES, Caps, Intent, NO_BYTES, conflicts};
 
-use super::tree::{FILE, Objects, P, Q};
+use super::tree::{Data, FILE, Objects, P, Q};
 use crate::rules::{Rule, Rules};
 
 /// The objects, in the order of the grants.
@@ -129,6 +129,8 @@ pub(super) struct Session {
     /// The recalls that are not answered yet.
     recalls: [u8; 4],
     pub(super) notices: Notices,
+    /// The reported writes to the recalled file.
+    pub(super) stall: Option<Data>,
 }
 
 impl Session {
@@ -151,7 +153,7 @@ impl Session {
     pub(super) fn release(&mut self, call: u8, rules: Rules) {
         if self.file_call <= call || !rules.has(Rule::ReleaseCall) {
             self.grants.remove(FILE, Caps::BUFFER);
-            self.recalls[index_of(FILE)] = 0;
+            (self.recalls[index_of(FILE)], self.stall) = (0, None);
         }
     }
 
@@ -181,6 +183,7 @@ impl Session {
             return false;
         }
         *number = 0;
+        self.stall.take_if(|_| answer.object == FILE);
         self.grants.remove(answer.object, Caps::BUFFER);
         if answer.has_unsent {
             self.delegate(&Extent {
@@ -192,6 +195,14 @@ impl Session {
             }
         }
         answer.has_unsent
+    }
+
+    /// Takes the report of unsent writes for the recall `number`.
+    pub(super) fn take_report(&mut self, number: u8, writes: Data) {
+        if self.recalls[index_of(FILE)] == number {
+            self.stall = Some(writes);
+            self.grants.remove(FILE, Caps::BUFFER_ATTRS);
+        }
     }
 
     /// Drops the soft state.

@@ -43,6 +43,8 @@ struct Budget {
     releases: u8,
     /// A return or a release arrives a second time.
     copies: u8,
+    /// A mount reports the unsent writes of the recalled file.
+    stalls: u8,
 }
 
 impl Model for Config {

@@ -237,6 +237,13 @@ impl Mount {
         })
     }
 
+    /// Returns the number of the file's recall, and the writes that delay its answer.
+    pub(super) fn report(&self, rules: Rules) -> Option<(u8, Data)> {
+        let number = self.returning[index_of(FILE)];
+        let is_last = self.queued() & FILE == 0 || !rules.has(Rule::ReportLast);
+        (number != 0 && self.has_writes() && is_last).then_some((number, self.writes))
+    }
+
     /// Closes the file. Returns false if it has no delegated bytes, or unsent changes.
     pub(super) fn release(&mut self) -> bool {
         let is_ready = self.bytes != RangeSet::default() && self.unsent() & FILE == 0;

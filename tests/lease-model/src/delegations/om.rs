@@ -37,6 +37,8 @@ struct Task {
     footprint: Extent,
     /// Whether it reads without an entry in the log.
     is_read: bool,
+    /// Whether the reports of unsent writes serve it.
+    is_stat: bool,
     /// For a read: the mounts whose delegation of the file it ignores.
     newer: [bool; MOUNTS],
     /// For a read: whether it has waited for the file, and the mounts from which it has recalled that.
@@ -153,8 +155,8 @@ impl Om {
         let mut is_free = true;
         for mount in other_mounts(client) {
             let session = &mut self.sessions[mount];
-            let held =
-                task.conflicts_with(&session.grants) & if task.newer[mount] { !FILE } else { ALL };
+            let passes = task.newer[mount] || task.is_stat && session.stall.is_some();
+            let held = task.conflicts_with(&session.grants) & if passes { !FILE } else { ALL };
             if session.recall(held) & FILE != 0 && task.is_read {
                 self.starves |= std::mem::replace(&mut task.recalled[mount], true);
             }
@@ -181,11 +183,17 @@ impl Om {
             return (!self.is_revoking(objects)).then(|| self.apply(client, op, rules));
         }
         self.tasks[client].is_read = op.is_read() && op != Op::Snapshot;
+        self.tasks[client].is_stat = op == Op::Stat;
         if !self.enter(client, footprint, rules) {
             return None;
         }
         if op.is_read() {
-            let ret = self.tree.apply(op);
+            let mut tree = self.tree;
+            let stalls = other_mounts(client).filter_map(|mount| self.sessions[mount].stall);
+            stalls
+                .filter(|_| op == Op::Stat)
+                .for_each(|writes| tree.write(writes));
+            let ret = tree.apply(op);
             return Some(self.reply(client, Some(ret), objects, rules));
         }
         for session in &mut self.sessions {
@@ -201,6 +209,7 @@ impl Om {
     }
 
     fn apply(&mut self, client: usize, op: Op, rules: Rules) -> Reply {
+        self.outdate_reports(self.tree.objects(op), rules);
         let ret = self.change(rules, |tree| tree.apply(op));
         self.tasks[client] = Task::default();
         let file = Extent {
@@ -224,6 +233,13 @@ impl Om {
             (0..MOUNTS).for_each(|mount| self.set_newer(mount, false));
         }
         result
+    }
+
+    /// Each command for the file gives its row a new version, even if it changes nothing else.
+    fn outdate_reports(&mut self, changed: Objects, rules: Rules) {
+        if changed & FILE != 0 && rules.has(Rule::ReportSameRow) {
+            self.sessions.iter_mut().for_each(|it| it.stall = None);
+        }
     }
 
     fn is_listed(&self, mount: usize, rules: Rules) -> bool {
@@ -343,6 +359,7 @@ impl Om {
         let op = match request {
             WriteBack::Batch(op) => op,
             WriteBack::Commit(writes) => {
+                self.outdate_reports(FILE, rules);
                 self.change(rules, |tree| tree.write(writes));
                 let is_covered = other_mounts(mount).any(|other| {
                     let session = &self.sessions[other];
@@ -363,6 +380,7 @@ impl Om {
         };
         self.sessions[mount].delegate(&Extent { objects, bytes });
         self.sessions[mount].grants.add(objects, Caps::CACHE);
+        self.outdate_reports(self.tree.objects(op), rules);
         let ret = self.change(rules, |tree| tree.apply(op));
         if objects == FILE {
             self.set_newer(mount, !rules.has(Rule::InheritedAreOld));

@@ -166,6 +166,22 @@ fn disturbed() -> Vec<Scenario<Config>> {
             |config| (config.budget.releases, config.budget.copies) = (1, 1),
         ),
         scenario(
+            "stalled",
+            "a holder reports its unsent writes, sends them, and truncates the file",
+            [&[Write(0, 1), Truncate], &[], &[Stat, Stat]],
+            |config| config.budget.stalls = 1,
+        ),
+        scenario(
+            "stalled-new",
+            "the holder of a new file has a queued change beside its unsent writes",
+            [
+                &[CreateFile(P), Write(0, 1), Chmod],
+                &[],
+                &[Lookup(P), Lookup(P)],
+            ],
+            |config| (config.links, config.budget.stalls) = (0, 1),
+        ),
+        scenario(
             "reopened",
             "a release arrives again, at a new leader",
             [&[Write(0, 1), Write(0, 2)], &[], &[Stat]],

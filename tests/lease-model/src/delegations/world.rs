@@ -32,6 +32,8 @@ pub(crate) enum Action {
     /// The mount receives its notices.
     Notify(usize),
     Answer(usize, Objects),
+    /// The mount reports the writes that delay its answer.
+    Report(usize),
     Release(usize),
     /// The copy of a return or a release arrives.
     Repeat,
@@ -129,8 +131,9 @@ impl World {
             }
             actions.extend([Send(client), Receive(client)]);
             if client < MOUNTS {
-                actions
-                    .extend([Local, Batch, Commit, Notify, Release].map(|action| action(client)));
+                actions.extend(
+                    [Local, Batch, Commit, Notify, Report, Release].map(|action| action(client)),
+                );
                 actions.extend([P, Q, FILE, WHOLE].map(|object| Ask(client, object)));
                 actions.extend(RECALLABLE.map(|object| Answer(client, object)));
             }
@@ -145,7 +148,7 @@ impl World {
         match action {
             Expire(0) => self.is_halted,
             Evict => self.is_halted && self.om.sessions[0].may_have_buffered(),
-            Expire(_) | Halt | Failover | Release(_) | Repeat | ClearRecord(_) => false,
+            Expire(_) | Halt | Failover | Report(_) | Release(_) | Repeat | ClearRecord(_) => false,
             _ => true,
         }
     }
@@ -267,6 +270,11 @@ impl World {
                 self.budget.releases -= 1;
                 self.post(mount, Message::Release(self.om.sessions[mount].call), rules);
                 self.om.sessions[mount].call += 1;
+            }
+            Action::Report(mount) => {
+                let (number, writes) = self.mounts[mount].report(rules)?;
+                spend(&mut self.budget.stalls)?;
+                self.om.sessions[mount].take_report(number, writes);
             }
             Action::Repeat => {
                 let (mount, message) = self.copy.take()?;

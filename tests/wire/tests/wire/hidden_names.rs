@@ -32,7 +32,7 @@ fn uses(file: &InodeRef, session: u64) -> [Body; 4] {
         }),
         Body::GetAttr(GetAttrRequest {
             r#ref: file(),
-            bytes: None,
+            ..Default::default()
         }),
         Body::GetExtents(GetExtentsRequest {
             r#ref: file(),

@@ -154,7 +154,7 @@ async fn only_a_caller_that_may_write_gets_a_range_or_recalls_one() {
             session: holder.session,
             number,
             object_ids: vec![id(&file)],
-            unsent: None,
+            ..Default::default()
         };
         holder.call(Body::ReturnDelegation(request)).await.status()
     };
@@ -213,8 +213,8 @@ async fn a_background_snapshot_passes_a_silent_mount_but_recalls_the_writes_of_o
     let reclaim = ReturnDelegationRequest {
         number: writer.renew().await[0].number,
         session: writer.session,
-        object_ids: Vec::new(),
         unsent: Some(UnsentFiles { files }),
+        ..Default::default()
     };
     writer.user.succeed(Body::ReturnDelegation(reclaim)).await;
 

@@ -31,7 +31,7 @@ impl Attributes {
         check(name)?;
         // The row of an open file is recent enough for the kernel's check before each write.
         if !(name.starts_with(SECURITY) && inode.is_open()) {
-            self.requests.revalidate(&inode).await?;
+            self.requests.revalidate_metadata(&inode).await?;
         }
         if name == acl::ACCESS
             && let Some(row) = implied::reflected(&self.inodes, &inode)
@@ -44,7 +44,7 @@ impl Attributes {
 
     pub(crate) async fn xattrs(&self, ino: u64) -> Result<Vec<XAttr>> {
         let inode = self.inodes.get(ino)?;
-        self.requests.revalidate(&inode).await?;
+        self.requests.revalidate_metadata(&inode).await?;
         Ok(inode.with_row(|row| row.xattrs.clone()))
     }
 

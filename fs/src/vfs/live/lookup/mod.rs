@@ -114,14 +114,22 @@ impl Lookups {
         }
     }
 
-    pub(super) async fn get_attr(&self, ino: u64) -> Result<AttrReply> {
+    /// With `for_stat`, the reply may show writes that another mount has not sent yet.
+    pub(super) async fn get_attr(&self, ino: u64, for_stat: bool) -> Result<AttrReply> {
         let inode = self.inodes.get(ino)?;
         if inode.is_directory() {
             self.fences.pass(ino).await;
         }
         self.invalidator.await_resize(&inode).await;
-        self.requests.revalidate(&inode).await?;
-        let attrs = self.entries.attr_reply(&inode);
+        let unsent = match for_stat {
+            true => self.requests.stat(&inode).await?,
+            false => self.requests.revalidate(&inode).await.map(|()| None)?,
+        };
+        let mut attrs = self.entries.attr_reply(&inode);
+        if let Some(row) = unsent {
+            attrs = AttrReply::new(inode.attr_with(Some(&row)), self.ttl);
+            inode.set_likely_kernel_size(attrs.attr.size);
+        }
         self.invalidator
             .before_reporting_size(&inode, attrs.attr.size)
             .await;

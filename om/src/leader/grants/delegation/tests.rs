@@ -102,7 +102,7 @@ fn give_back(grants: &Grants, session: u64, recalls: &[Recall]) -> Vec<u64> {
                 session,
                 number: recall.number,
                 object_ids: recall.object_ids.clone(),
-                unsent: None,
+                ..Default::default()
             },
             0
         ));

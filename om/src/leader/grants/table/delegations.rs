@@ -340,6 +340,7 @@ impl Table {
     ) -> Option<&mut Delegation> {
         let delegation = self.delegate(claim.session, claim.file, caps | Caps::WRITER, now)?;
         delegation.bytes.insert(bytes);
+        delegation.stall = None;
         (delegation.call, delegation.used) = (delegation.call.max(claim.call), now);
         Some(delegation)
     }
@@ -370,6 +371,7 @@ impl Table {
             replies: 0,
             used: now,
             benefit: Benefit::default(),
+            stall: None,
         };
         let grant = self.add(session, scope.object, caps)?;
         Some(grant.delegation.get_or_insert_with(|| Box::new(new())))

@@ -4,6 +4,7 @@
 
 mod buckets;
 mod delegations;
+mod stalls;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
@@ -16,6 +17,7 @@ use ozone_model::grants::{Caps, Intent, conflicts};
 pub(super) use self::delegations::{Claim, RangeRefusal};
 #[cfg(test)]
 pub(super) use self::delegations::{IDLE_TIME, MAX_DIRECTORIES};
+pub(crate) use self::stalls::{Blockage, UnsentWrites};
 use super::LEASE_DURATION;
 use super::footprint::Scope;
 use super::users::{Benefit, Requester, Users};
@@ -58,6 +60,7 @@ struct Delegation {
     /// Time of the grant or of the last change.
     used: Duration,
     benefit: Benefit,
+    stall: Option<Box<stalls::Stall>>,
 }
 
 /// The grants of one session.
@@ -80,6 +83,8 @@ pub(super) struct Table {
     by_bucket: BTreeSet<(u64, u64, u64)>,
     /// Bucket and session of the delegations from earlier leaders. Bucket 0 stands for all.
     inherited: BTreeSet<(u64, u64)>,
+    /// Holder and object of the stalled files for which a client has recently waited.
+    awaited_stalls: BTreeSet<(u64, u64)>,
     users: HashMap<Scope, Users>,
     /// Counts requests, and the beginnings and ends of delegations.
     events: u64,

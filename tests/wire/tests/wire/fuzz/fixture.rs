@@ -86,7 +86,7 @@ pub(super) async fn inodes(root: &User, depth: usize) -> Vec<InodeRow> {
     let Reply::GetAttr(top) = root
         .succeed(Body::GetAttr(GetAttrRequest {
             r#ref: Some(top),
-            bytes: None,
+            ..Default::default()
         }))
         .await
     else {

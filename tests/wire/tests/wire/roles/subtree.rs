@@ -80,7 +80,7 @@ async fn ids_lead_nowhere_else(cluster: &Daemons, file: &str) {
     for body in [
         Body::GetAttr(GetAttrRequest {
             r#ref: other.clone(),
-            bytes: None,
+            ..Default::default()
         }),
         Body::GetExtents(GetExtentsRequest {
             r#ref: other.clone(),

@@ -1,0 +1,123 @@
+//! Shows a read the sizes and times that stalled files will have (docs/adr/0103).
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ozone_kv::{Row, RowSource, TableSpec};
+use ozone_proto::namespace::{InodeKind, InodeRow};
+use ozone_tables::InodeId;
+use prost::Message;
+
+use crate::error::{OmError, Result};
+use crate::leader::grants::UnsentWrites;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// Passes reads on, and adds unsent writes to the rows of their files. Such a row lacks their extents, so it is only
+/// for replies from which no client reads content.
+pub(crate) struct WithUnsent<'a> {
+    rows: &'a dyn Rows,
+    unsent: &'a [Arc<UnsentWrites>],
+    /// The indexes of those that have met their row.
+    applied: RefCell<BTreeSet<usize>>,
+}
+
+impl<'a> WithUnsent<'a> {
+    pub(crate) fn new(rows: &'a dyn Rows, unsent: &'a [Arc<UnsentWrites>]) -> Self {
+        Self {
+            rows,
+            unsent,
+            applied: RefCell::default(),
+        }
+    }
+
+    /// Returns the writes that have met no row in the state that their holder knows.
+    pub(crate) fn unapplied(&self) -> Vec<Arc<UnsentWrites>> {
+        let (applied, all) = (self.applied.borrow(), self.unsent.iter().enumerate());
+        let others = all.filter(|(index, _)| !applied.contains(index));
+        others.map(|(_, writes)| writes.clone()).collect()
+    }
+
+    fn patch(&self, table: TableSpec, value: &mut Vec<u8>) -> Result<()> {
+        let has_files = || {
+            [
+                tables::FILE.spec(),
+                tables::INODE.spec(),
+                tables::KEY.spec(),
+            ]
+        };
+        if self.unsent.is_empty() || !has_files().contains(&table) {
+            return Ok(());
+        }
+        let InodeId { id } = tables::FILE.decode_value_as(value)?;
+        for (index, writes) in self.unsent.iter().enumerate() {
+            if writes.file.object_id != id {
+                continue;
+            }
+            let mut row = tables::FILE.decode_value(value)?;
+            if row.kind() == InodeKind::File && row.update_id == writes.file.update_id {
+                add(&mut row, writes);
+                *value = row.encode_to_vec();
+                self.applied.borrow_mut().insert(index);
+            }
+        }
+        Ok(())
+    }
+
+    fn patch_all(&self, table: TableSpec, mut found: Vec<Row>) -> Result<Vec<Row>> {
+        for (_, value) in &mut found {
+            self.patch(table, value)?;
+        }
+        Ok(found)
+    }
+}
+
+fn add(row: &mut InodeRow, writes: &UnsentWrites) {
+    let file = &writes.file;
+    row.size = row.size.max(file.end);
+    let allocated = row.allocated.saturating_add(file.bytes);
+    row.allocated = allocated.min(row.size.max(row.allocated));
+    (row.mtime_ns, row.ctime_ns) = (file.mtime_ns, row.ctime_ns.max(file.ctime_ns));
+    (row.arrival_ms, row.kept_date_ms) = (row.arrival_ms.max(writes.arrival_ms), 0);
+    // No commit has this version, so the ETag differs from that of the old content.
+    row.data_version = row.data_version.wrapping_add(file.ctime_ns);
+}
+
+impl RowSource for WithUnsent<'_> {
+    type Error = OmError;
+
+    fn get_raw(&self, table: TableSpec, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        let mut found = self.rows.get_raw(table, key)?;
+        if let Some(value) = &mut found {
+            self.patch(table, value)?;
+        }
+        Ok(found)
+    }
+
+    fn scan_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        self.patch_all(table, self.rows.scan_raw(table, prefix, after, limit)?)
+    }
+
+    fn scan_back_raw(
+        &self,
+        table: TableSpec,
+        prefix: &[u8],
+        at: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        self.patch_all(table, self.rows.scan_back_raw(table, prefix, at, limit)?)
+    }
+}
+
+impl Rows for WithUnsent<'_> {
+    fn check_may_block(&self) -> Result<()> {
+        self.rows.check_may_block()
+    }
+}

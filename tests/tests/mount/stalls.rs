@@ -1,0 +1,141 @@
+//! A file whose data cannot reach the datanodes holds up only its own bytes.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::PathBuf;
+
+use ozone_tests::cluster::{EVICTION_KEY, EVICTION_TIMEOUT, Paused, SecondMount};
+use ozone_tests::network::{HUB, Network, Subnet};
+use ozone_tests::wait::outlast;
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
+
+use crate::locks::program::Program;
+
+const SUBNET: Subnet = Subnet::Loopback;
+const DATANODE: usize = 1;
+const WRITER: usize = 2;
+const SIZE: u64 = 3 << 20;
+
+/// A cluster with a mount of its own, and with a second one on the host `WRITER`.
+struct Site {
+    second: SecondMount,
+    cluster: Daemons,
+    network: Network,
+}
+
+impl Site {
+    fn start() -> Self {
+        let network = Network::new(SUBNET, WRITER);
+        let mut cluster = Daemons::new(DaemonOptions {
+            properties: vec![
+                ("ozone.scm.stale.node.interval", "5m"),
+                ("ozone.scm.dead.node.interval", "10m"),
+            ],
+            ..DaemonOptions::single_replica()
+        });
+        cluster.set(EVICTION_KEY, &format!("{}s", EVICTION_TIMEOUT.as_secs()));
+        let hub = SUBNET.address(HUB).to_string();
+        for (key, value) in cluster.properties().clone() {
+            if key.ends_with(".address") {
+                cluster.set(&key, &value.replace("127.0.0.1", &hub));
+            }
+        }
+        cluster.succeed(&["scm", "--init"]);
+        cluster.start_one(Daemon::Scm);
+        for key in ["hdds.datanode.client.address", "hdds.datanode.hostname"] {
+            cluster.set_datanode_property(1, key, &SUBNET.address(DATANODE).to_string());
+        }
+        network.on(DATANODE, || cluster.start_one(Daemon::Datanode(1)));
+        cluster.succeed(&["om", "--init"]);
+        cluster.start_one(Daemon::Om);
+        cluster.start_one(Daemon::Mount);
+        cluster.bucket("vol", "fso");
+        cluster.succeed(&["sh", "bucket", "create", "vol/obs", "--layout", "obs"]);
+        let (om, dir) = (cluster.property("ozone.om.address"), tempfile::tempdir());
+        let second = network.on(WRITER, || SecondMount::start(om, dir.unwrap(), "rw"));
+        Self {
+            second,
+            cluster,
+            network,
+        }
+    }
+
+    fn here(&self, path: &str) -> PathBuf {
+        self.cluster.mountpoint().join("vol").join(path)
+    }
+
+    /// Opens a new file on the second mount, and gives it the durable content `old`.
+    fn open(&self, path: &str) -> Program {
+        let path = self.second.path().join("vol").join(path);
+        Program::start(&path, "start() or write('old') or os.fsync(fd)")
+    }
+
+    /// Has the `writer` of `path` buffer `SIZE` bytes and a new mode, and asserts that the other mount shows them.
+    fn assert_shows_unsent(&self, writer: &Program, path: &str) {
+        writer.run(&format!("os.fchmod(fd, 0o600) or write('x' * {SIZE})"));
+        let shown = fs::metadata(self.here(path)).unwrap();
+        assert_eq!(
+            (shown.len(), shown.permissions().mode() & 0o777),
+            (SIZE, 0o600)
+        );
+        let mtime_ns = shown.mtime() * 1_000_000_000 + shown.mtime_nsec();
+        assert_eq!(
+            writer.eval("os.fstat(fd).st_mtime_ns"),
+            mtime_ns.to_string()
+        );
+    }
+}
+
+#[test]
+fn a_mount_that_reaches_no_datanode_loses_only_the_writes_that_a_reader_waits_for() {
+    let site = Site::start();
+    let paths = [
+        "fso/read",
+        "obs/read",
+        "fso/kept",
+        "obs/kept",
+        "fso/removed",
+    ];
+    let writers = paths.map(|path| site.open(path));
+    writers[0].run("lock('flock', 'write')");
+    site.network.set_linked(WRITER, DATANODE, false);
+    for (writer, path) in writers.iter().zip(paths) {
+        site.assert_shows_unsent(writer, path);
+    }
+    let keys = site.cluster.succeed(&["sh", "key", "list", "vol/fso"]);
+    assert_eq!(keys.matches(&SIZE.to_string()).count(), 3, "{keys}");
+    fs::remove_file(site.here("fso/removed")).unwrap();
+
+    let readers = ["fso/read", "obs/read"].map(|path| Program::at(&site.here(path)));
+    for reader in &readers {
+        reader.send("start(os.O_RDONLY) or read()");
+    }
+    for (reader, writer) in readers.iter().zip(&writers) {
+        assert_eq!(reader.reply(), "old");
+        assert_eq!(writer.eval("os.fsync(fd)"), "EIO");
+    }
+    assert_eq!(readers[0].eval("lock('flock', 'read')"), "EAGAIN");
+
+    site.network.set_linked(WRITER, DATANODE, true);
+    for (writer, path) in writers.iter().zip(paths).skip(2).take(2) {
+        writer.run("os.fsync(fd)");
+        assert_eq!(fs::read(site.here(path)).unwrap().len() as u64, SIZE);
+    }
+    writers[4].run("os.fsync(fd)");
+    drop((readers, writers));
+    site.cluster.assert_fsck_passes("/vol");
+}
+
+#[test]
+fn an_outage_of_the_datanodes_delays_no_stat_and_costs_no_writes() {
+    let site = Site::start();
+    let writer = site.open("fso/file");
+    let paused = Paused::new(site.cluster.pid(Daemon::Datanode(1)));
+    site.assert_shows_unsent(&writer, "fso/file");
+    let reader = Program::at(&site.here("fso/file"));
+    reader.send("start(os.O_RDONLY) or read()[:3]");
+    outlast(3 * EVICTION_TIMEOUT, || reader.assert_waiting());
+    drop(paused);
+    assert_eq!(reader.reply(), "xxx");
+    writer.run("os.fsync(fd)");
+}
