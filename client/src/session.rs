@@ -10,7 +10,7 @@ use ozone_common::supervisor;
 use ozone_proto::namespace::{
     BlockLocation, BlockSource, CloseSessionRequest, KeepAliveRequest, KeepAliveResponse,
     MountCounts, OpenSessionRequest, OpenSessionResponse, RenewLeasesRequest, RenewLeasesResponse,
-    ReturnDelegationRequest, ReturnDelegationResponse,
+    ReturnDelegationRequest, ReturnDelegationResponse, ReturnedLeases,
 };
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
@@ -286,8 +286,21 @@ impl Session {
     /// Renews the leases, and acknowledges invalidations up to `seen`.
     /// This is a long poll: the OM replies when it has invalidations, or after a short time.
     pub async fn renew_leases(&self, seen: u64) -> Result<RenewLeasesResponse> {
+        self.return_and_renew(seen, Vec::new(), false).await
+    }
+
+    /// Like [`Self::renew_leases`], and gives up the `returned` leases. A session that `is_resting` gets no lease, and
+    /// the OM may hold its poll for several seconds.
+    pub async fn return_and_renew(
+        &self,
+        seen: u64,
+        returned: Vec<ReturnedLeases>,
+        is_resting: bool,
+    ) -> Result<RenewLeasesResponse> {
         self.send_renewal(RenewLeasesRequest {
             acked_seq: seen,
+            returned,
+            is_resting,
             ..Default::default()
         })
         .await

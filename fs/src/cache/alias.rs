@@ -8,6 +8,7 @@
 //! inode number again after the first request for the alias: by then the racing rename has looked up its target.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::num::NonZeroU64;
 
 use crate::cache::attr::Attr;
 use crate::cache::leases::{Leases, RequestEpoch};
@@ -64,13 +65,15 @@ pub(crate) struct KernelView {
     revoked: u64,
     moves: u16,
     /// The alias that lookups return at present.
-    alias: Option<u64>,
+    alias: Option<NonZeroU64>,
     /// Whether a reply that creates the kernel's inode, with valid attributes, may be in flight.
     pub(crate) offered: bool,
     /// Whether an invalidation has stopped waiting for such a reply.
     overtaken: bool,
     /// Whether the kernel got valid attributes since they were last invalidated.
     pub(crate) cached: bool,
+    /// When it last got some, in ms on the clock of leases.
+    pub(crate) cached_at_ms: u64,
     /// Whether an overlay has used the inode.
     pub(crate) in_layer: bool,
 }
@@ -93,11 +96,12 @@ impl KernelView {
         );
         if moved && eligible && attr.ino & COUNTER == 0 {
             self.moves = self.moves.wrapping_add(1);
-            self.alias =
-                Some(ALIAS | (u64::from(self.moves) << COUNTER_SHIFT) & COUNTER | attr.ino);
+            self.alias = NonZeroU64::new(
+                ALIAS | (u64::from(self.moves) << COUNTER_SHIFT) & COUNTER | attr.ino,
+            );
             self.offered = false;
         }
-        self.alias
+        self.alias.map(NonZeroU64::get)
     }
 
     /// Records an entry that the kernel gets while no rename can be looking it up.
@@ -133,7 +137,7 @@ impl KernelView {
 
     /// Records that the kernel has sent a request for `node`.
     pub(crate) fn used(&mut self, node: u64) {
-        self.alias.take_if(|alias| *alias == node);
+        self.alias.take_if(|alias| alias.get() == node);
     }
 }
 

@@ -2,10 +2,11 @@
 //! it is invalidated or renewals stop.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
+use tokio::sync::Notify;
 
 /// The logical time at which a request was sent. Its reply is not cached if a later change affects it.
 #[derive(Debug, Clone, Copy)]
@@ -31,6 +32,9 @@ pub(crate) struct Leases {
     rules_changed: AtomicU64,
     /// The id of the current session.
     session: Arc<AtomicU64>,
+    /// Whether a call has wanted a lease since [`Self::take_use`].
+    is_used: AtomicBool,
+    first_use: Notify,
 }
 
 impl Leases {
@@ -44,6 +48,8 @@ impl Leases {
             suspended: AtomicU64::new(0),
             rules_changed: AtomicU64::new(0),
             session: Arc::default(),
+            is_used: AtomicBool::new(false),
+            first_use: Notify::new(),
         }
     }
 
@@ -90,7 +96,24 @@ impl Leases {
 
     /// Whether a lease granted in `generation` is still valid.
     pub(crate) fn is_valid(&self, generation: u64) -> bool {
+        if !self.is_used.load(Ordering::Relaxed) {
+            self.is_used.store(true, Ordering::Release);
+            self.first_use.notify_waiters();
+        }
         self.suspended.load(Ordering::Acquire) == 0 && self.is_current(generation) && self.alive()
+    }
+
+    /// Returns whether a call has asked for the validity of a lease since the last time.
+    pub(crate) fn take_use(&self) -> bool {
+        self.is_used.swap(false, Ordering::AcqRel)
+    }
+
+    /// Waits until [`Self::take_use`] would return true.
+    pub(crate) async fn wait_for_use(&self) {
+        let used = self.first_use.notified();
+        if !self.is_used.load(Ordering::Acquire) {
+            used.await;
+        }
     }
 
     /// Whether no cache reset has followed `generation`. The OM then still has the delegations from that time.

@@ -3,5 +3,6 @@
 pub(crate) mod orphans;
 pub(crate) mod recalls;
 pub(crate) mod renewal;
+pub(crate) mod returns;
 pub(crate) mod revoke;
 pub(crate) mod stalls;

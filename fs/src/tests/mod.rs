@@ -7,6 +7,7 @@ mod locks;
 mod orphans;
 mod pending_replies;
 mod releases;
+mod returns;
 mod write_back;
 
 use std::sync::Arc;

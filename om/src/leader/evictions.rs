@@ -53,6 +53,8 @@ impl Leader {
     /// Whether a rival would evict the session now.
     pub(crate) fn is_overdue(&self, session: u64) -> bool {
         let silence = self.open_files.silence(session, self.now());
-        silence.is_some_and(|it| it >= self.eviction_timeout) && self.open_files.has_leases(session)
+        silence.is_some_and(|it| it >= self.eviction_timeout)
+            && self.open_files.has_leases(session)
+            && !self.grants.is_resting(session)
     }
 }

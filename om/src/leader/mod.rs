@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Duration;
 
-use ozone_kv::Keys;
+use ozone_kv::{Keys, Machine};
 use ozone_proto::epoch::Position;
 use ozone_proto::namespace::{
     Change, DirRef, InodeRef, Moment, OpenHolders, Replication, SessionRow,
@@ -130,7 +130,7 @@ impl Leader {
             open_files: OpenFiles::default(),
             pending_unlinks: Pending::default(),
             pending_creates: Pending::default(),
-            grants: Grants::new(lease_clock.clone()),
+            grants: Grants::new(lease_clock.clone()).sized_for(Machine::of_process().memory),
             evictions: Evictions::default(),
             eviction_timeout,
             lease_clock,
@@ -274,7 +274,11 @@ impl Leader {
     /// a cached name.
     fn holders(&self, object: u64, by: u64) -> Vec<u64> {
         let mut held = self.open_files.holders(object);
-        held.extend(self.grants.holders(object).filter(|session| *session != by));
+        held.extend(
+            self.grants
+                .listeners(object)
+                .filter(|session| *session != by),
+        );
         held.sort_unstable();
         held.dedup();
         held

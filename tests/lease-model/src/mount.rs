@@ -27,7 +27,7 @@ impl Cached {
 pub(crate) enum Renewal {
     None,
     Sent { acknowledges: bool },
-    Replied { invalidations: u8 },
+    Replied { invalidations: u8, has_lease: bool },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -45,6 +45,8 @@ pub(crate) struct Mount {
     pub(crate) deferred: u8,
     /// Ticks until the mount's clock may skip a tick again.
     pub(crate) steady: u8,
+    /// Whether the return of the lease on the first name is on its way.
+    pub(crate) is_returning: bool,
 }
 
 impl Mount {
@@ -58,6 +60,7 @@ impl Mount {
             memory: [Cached::Unknown; 2],
             deferred: 0,
             steady: 0,
+            is_returning: false,
         }
     }
 
@@ -88,20 +91,19 @@ impl Mount {
         self.renewal = Renewal::Sent { acknowledges };
     }
 
-    /// Handles the reply to a renewal. `in_use` means that a system call holds the directory lock.
-    pub(crate) fn handle_renewal_reply(
-        &mut self,
-        invalidations: u8,
-        lease: u8,
-        in_use: bool,
-        rules: Rules,
-    ) {
+    /// Takes the `lease`, if any, from the reply to a renewal.
+    pub(crate) fn extend(&mut self, lease: Option<u8>, rules: Rules) {
         self.renewal = Renewal::None;
-        self.left = match rules.has(Rule::CountFromSending) {
-            true => self.left.max(self.renewal_left),
-            false => lease,
+        self.left = match lease {
+            None => self.left,
+            Some(_) if rules.has(Rule::CountFromSending) => self.left.max(self.renewal_left),
+            Some(lease) => lease,
         };
         self.renewal_left = 0;
+    }
+
+    /// Handles the notices in that reply. `in_use` means that a system call holds the directory lock.
+    pub(crate) fn invalidate(&mut self, invalidations: u8, in_use: bool, rules: Rules) {
         self.ack_due |= invalidations != 0;
         let names = if invalidations & INVALIDATE_ALL != 0 {
             3

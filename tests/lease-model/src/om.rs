@@ -1,5 +1,6 @@
 //! The OM: its durable state, and the soft state of its leader.
 
+use crate::mount::Renewal;
 use crate::rules::Rule;
 use crate::spec::{Files, MOUNTS, Op, PROGRAMS, Ret};
 use crate::world::Config;
@@ -43,6 +44,10 @@ pub(crate) struct Session {
     pub(crate) unsent: u8,
     /// Invalidations that were sent but not acknowledged.
     unacked: u8,
+    /// Whether changes have proceeded without the acknowledgement of some of those.
+    has_missed: bool,
+    /// Whether the mount has got a lease on the first name since it gave that up.
+    is_leased_again: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -173,14 +178,16 @@ impl Om {
             return false;
         }
         session.holds |= objects;
+        session.is_leased_again |= config.returns > 0 && objects & 1 != 0;
         objects != 0
     }
 
-    /// Handles a renewal, and returns the invalidations for its reply.
-    pub(crate) fn renew(&mut self, mount: usize, acknowledges: bool, config: &Config) -> u8 {
+    /// Handles a renewal, and returns its reply.
+    pub(crate) fn renew(&mut self, mount: usize, acknowledges: bool, config: &Config) -> Renewal {
         let session = &mut self.sessions[mount];
-        session.left = config.om_lease();
+        let had_expired = std::mem::replace(&mut session.left, config.om_lease()) == 0;
         if acknowledges {
+            session.has_missed = false;
             let acked = std::mem::take(&mut session.unacked);
             session.holds &= !acked;
             if acked & INVALIDATE_ALL != 0 {
@@ -188,12 +195,24 @@ impl Om {
             }
         }
         session.unacked |= std::mem::take(&mut session.unsent);
-        session.unacked
+        session.has_missed |= had_expired && session.unacked & !INVALIDATE_ALL != 0;
+        Renewal::Replied {
+            invalidations: session.unacked,
+            has_lease: !(session.has_missed && config.rules.has(Rule::CatchUp)),
+        }
     }
 
-    fn expire_leases(&mut self, mount: usize) {
+    /// Stands for the number of the reply that a return names. An earlier one would only end fewer leases.
+    pub(crate) fn number_return(&mut self, mount: usize) {
+        self.sessions[mount].is_leased_again = false;
+    }
+
+    /// Handles the return of the lease on the first name.
+    pub(crate) fn take_back(&mut self, mount: usize, config: &Config) {
         let session = &mut self.sessions[mount];
-        (session.holds, session.unacked, session.unsent) = (0, 0, INVALIDATE_ALL);
+        if !(session.is_leased_again && config.rules.has(Rule::ReturnNumber)) {
+            session.holds &= !1;
+        }
     }
 
     fn invalidate(&mut self, changes: u8, except: Option<usize>) {
@@ -202,18 +221,11 @@ impl Om {
         }
     }
 
-    fn all_acknowledged(&mut self, changes: u8, except: Option<usize>) -> bool {
-        for mount in (0..MOUNTS).filter(|mount| Some(*mount) != except) {
-            let session = self.sessions[mount];
-            if (session.unsent | session.unacked) & changes == 0 {
-                continue;
-            }
-            if session.left > 0 {
-                return false;
-            }
-            self.expire_leases(mount);
-        }
-        true
+    fn all_acknowledged(&self, changes: u8, except: Option<usize>) -> bool {
+        let others = (0..MOUNTS).filter(|mount| Some(*mount) != except);
+        others
+            .map(|mount| self.sessions[mount])
+            .all(|it| (it.unsent | it.unacked) & changes == 0 || it.left == 0)
     }
 
     /// Applies a request at most once. Returns `None` for a duplicate below the low-water mark.

@@ -23,6 +23,12 @@ pub(crate) enum Rule {
     LowWaterMark,
     /// A new leader applies no change before every session has invalidated its cache, or a lease has passed.
     Grace,
+    /// A return ends no lease that the mount has got after giving it up.
+    ReturnNumber,
+    /// A mount returns a lease after the name has expired in its kernel.
+    ExpireBeforeReturn,
+    /// A session whose lease has ended gets the next one after it has acknowledged the notices that it missed.
+    CatchUp,
     /// A mount buffers a change only if it holds every directory that the change touches.
     HoldAll,
     /// A file with several names is covered only if the mount has made them, and held their directories ever since.
@@ -98,7 +104,7 @@ pub(crate) enum Rule {
 }
 
 impl Rule {
-    pub(crate) const LEASES: [Rule; 10] = [
+    pub(crate) const LEASES: [Rule; 13] = [
         Rule::RevokeFirst,
         Rule::NoLeaseMeanwhile,
         Rule::DropOldAnswers,
@@ -109,6 +115,9 @@ impl Rule {
         Rule::Margin,
         Rule::LowWaterMark,
         Rule::Grace,
+        Rule::ReturnNumber,
+        Rule::ExpireBeforeReturn,
+        Rule::CatchUp,
     ];
 
     pub(crate) const DELEGATIONS: [Rule; 36] = [

@@ -23,6 +23,8 @@ const CONFIG: Config = Config {
     drift: false,
     duplicates: 0,
     failovers: 0,
+    returns: 0,
+    busy: false,
     entry_lock: false,
 };
 
@@ -42,10 +44,14 @@ fn scenario(
 }
 
 pub(crate) fn all() -> Vec<Scenario> {
-    [cached_names(), retries_and_failovers()]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        cached_names(),
+        returns_and_lapses(),
+        retries_and_failovers(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
 
 fn cached_names() -> Vec<Scenario> {
@@ -91,6 +97,31 @@ fn cached_names() -> Vec<Scenario> {
             "a mount looks up a name twice, and its clock may be slow",
             [&[Lookup(0), Lookup(0)], &[], &[Create(0)]],
             |config| (config.lease, config.drift) = (3, true),
+        ),
+    ]
+}
+
+fn returns_and_lapses() -> Vec<Scenario> {
+    vec![
+        scenario(
+            "returns",
+            "a mount returns a lease at any time, and looks the name up again",
+            [
+                &[Lookup(0), Lookup(0), Lookup(0)],
+                &[],
+                &[Create(0), Unlink(0)],
+            ],
+            |config| (config.returns, config.failovers) = (2, 1),
+        ),
+        scenario(
+            "late",
+            "a mount misses notices, and renews its lease while it is busy",
+            [
+                &[Lookup(0), Lookup(0), Lookup(0)],
+                &[],
+                &[Create(0), Unlink(0)],
+            ],
+            |config| (config.busy, config.returns) = (true, 1),
         ),
     ]
 }

@@ -30,6 +30,10 @@ pub(crate) struct Config {
     pub(crate) duplicates: u8,
     /// Maximum number of leader changes.
     pub(crate) failovers: u8,
+    /// Maximum number of returns of the lease on the first name.
+    pub(crate) returns: u8,
+    /// Whether a mount may be busy, and take only the lease from the reply to a renewal.
+    pub(crate) busy: bool,
     /// Whether mounts wait for the kernel to invalidate each name, which requires the directory lock.
     pub(crate) entry_lock: bool,
 }
@@ -131,6 +135,11 @@ pub(crate) enum Action {
     Renew(usize),
     Renewal(usize),
     RenewalReply(usize),
+    BusyReply(usize),
+    /// A mount gives up a lease.
+    GiveUp(usize),
+    /// The return reaches the OM.
+    Return(usize),
     KernelInvalidate(usize),
     FailOver,
     /// Time advances. The given mount's clock skips this tick.
@@ -153,6 +162,7 @@ pub(crate) struct World {
     history: Rc<History>,
     duplicates: u8,
     failovers: u8,
+    returns: u8,
     pub(crate) fault: Option<Fault>,
     /// The results of system calls, while a trace is printed.
     pub(crate) trace_results: Option<Vec<String>>,
@@ -176,6 +186,7 @@ impl World {
             history: Rc::new(History::new(Files::default())),
             duplicates: config.duplicates,
             failovers: config.failovers,
+            returns: config.returns,
             fault: None,
             trace_results: None,
         }
@@ -245,6 +256,12 @@ impl World {
                     Renewal::Replied { .. } => Action::RenewalReply(number),
                 },
             );
+            add(config.busy, Action::BusyReply(number));
+            add(
+                self.returns > 0 && !mount.is_returning,
+                Action::GiveUp(number),
+            );
+            add(mount.is_returning, Action::Return(number));
             add(mount.deferred != 0, Action::KernelInvalidate(number));
             add(
                 config.drift && mount.steady == 0,

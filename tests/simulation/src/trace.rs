@@ -12,7 +12,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::layer::{Context, Layer};
 use tracing_subscriber::prelude::*;
 
-use crate::check::{RESET_MESSAGE, RESET_TARGET};
+use crate::check::{LAPSE_MESSAGES, RESET_TARGET};
 use crate::kernel;
 
 const DEFAULT_LEVELS: &str = "info,openraft=off";
@@ -30,14 +30,14 @@ impl<S: Subscriber> Layer<S> for ResetRecorder {
             return;
         }
         event.record(&mut |_: &Field, value: &dyn fmt::Debug| {
-            if format!("{value:?}") == RESET_MESSAGE {
+            if LAPSE_MESSAGES.contains(&format!("{value:?}").as_str()) {
                 RESETS.lock().push((kernel::process_name(), kernel::now()));
             }
         });
     }
 }
 
-/// The times from `since` on at which the OM has demanded a cache reset of a process.
+/// The times from `since` on at which the OM has demanded a cache reset of a process, or has sent it missed notices.
 pub(crate) fn cache_resets(process: &str, since: Duration) -> Vec<Duration> {
     let resets = RESETS.lock();
     let own = resets.iter().filter(|it| it.0 == process && it.1 >= since);

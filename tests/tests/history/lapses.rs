@@ -6,16 +6,19 @@ use std::time::Duration;
 use ozone_tests::wait::wait_for;
 
 use crate::TIMEOUT;
-use crate::check::{Event, Lapse, NEVER, RESET_MESSAGE, STALL, Via};
+use crate::check::{Event, LAPSE_MESSAGES, Lapse, NEVER, STALL, Via};
 use crate::client::Root;
 use crate::round::{Effect, set_up};
 use crate::worker::Worker;
 
-/// The cache resets that each mount has logged.
+/// The cache resets and the missed notices that each mount has logged.
 fn count_resets(roots: &[Root]) -> Vec<usize> {
     let count = |log| {
-        String::from_utf8_lossy(&std::fs::read(log).unwrap())
-            .matches(RESET_MESSAGE)
+        let log = std::fs::read(log).unwrap();
+        let log = String::from_utf8_lossy(&log);
+        LAPSE_MESSAGES
+            .iter()
+            .flat_map(|it| log.matches(*it))
             .count()
     };
     roots
@@ -99,7 +102,7 @@ pub(crate) fn await_current_pages(worker: &mut Worker) {
 }
 
 /// A file that one mount has cached, and that another overwrites while the first is silent. No later open or write drops
-/// its page, so the cache reset must.
+/// its page, so the missed notice or the cache reset must.
 pub(crate) struct Canary {
     reader: Worker,
     writer: Worker,

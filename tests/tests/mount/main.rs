@@ -33,6 +33,7 @@ mod queued_names;
 mod queued_uploads;
 mod quotas;
 mod read_ahead;
+mod returned_leases;
 mod shared_content;
 mod shared_files;
 mod shared_names;

@@ -87,6 +87,7 @@ impl Table {
             .recalls
             .iter_mut()
             .flat_map(|recall| &mut recall.object_ids)
+            .chain(&mut reply.wanted_back)
         {
             *id = self.number(Tree::Live, *id);
         }

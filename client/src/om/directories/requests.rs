@@ -172,6 +172,13 @@ impl Table {
                 to_root(&mut it.bucket);
                 None
             }
+            Request::RenewLeases(it) => {
+                for returned in &mut it.returned {
+                    let numbers = returned.directories.iter();
+                    returned.directories = numbers.filter_map(|it| self.owned_id(*it)).collect();
+                }
+                None
+            }
             Request::ReturnDelegation(it) => {
                 it.object_ids
                     .iter_mut()

@@ -225,6 +225,15 @@ impl Table {
             .map_or(number, |entry| entry.id)
     }
 
+    /// Like [`id`](Self::id), unless the live directory has lost its path. The lease on that id may be its successor's.
+    pub(super) fn owned_id(&self, number: u64) -> Option<u64> {
+        let Some(entry) = self.entries.get(&(Tree::Live, number)) else {
+            return Some(number);
+        };
+        let owner = self.numbers.get(&(Tree::Live, entry.id));
+        owner.is_none_or(|it| *it == number).then_some(entry.id)
+    }
+
     /// Returns the root of the directory's bucket, and its prefix.
     pub(super) fn place(&mut self, tree: Tree, number: u64) -> Option<(DirRef, Bytes)> {
         let entry = self.entries.get_mut(&(tree, number))?;
@@ -352,6 +361,11 @@ mod tests {
         let second = see(4, 13);
         assert_eq!(see(5, 12), second);
         assert!(table.is_replaced(first) && !table.is_replaced(second));
+        let id = prefixes::directory_id(3, b"a/");
+        assert_eq!(
+            [first, second].map(|it| table.owned_id(it)),
+            [None, Some(id)]
+        );
     }
 
     #[test]

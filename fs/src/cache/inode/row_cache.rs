@@ -104,7 +104,10 @@ impl Inode {
     pub(crate) fn lease_to_kernel(&self) -> bool {
         let state = self.state.lock();
         let leased = self.context.leases.is_valid(state.leased);
-        self.kernel_view.lock().cached |= leased;
+        if leased {
+            let mut view = self.kernel_view.lock();
+            (view.cached, view.cached_at_ms) = (true, self.context.leases.now().as_millis() as u64);
+        }
         leased
     }
 

@@ -1,5 +1,6 @@
 //! The name cache of a directory: positive and negative entries that are covered by leases.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::time::Duration;
@@ -63,12 +64,15 @@ pub(crate) struct NameCache {
     misses: u32,
     /// When the entries that the kernel has received expire, in monotonic time.
     pub(crate) valid_until: Duration,
+    /// Number of rounds of notices since the last lookup or listing.
+    unused_notices: Cell<u8>,
     /// Until this time the kernel may not cache the directory's names.
     pub(crate) contended_until: Duration,
 }
 
 impl NameCache {
     pub(crate) fn find(&self, name: &[u8], leases: &Leases) -> CachedName {
+        self.unused_notices.set(0);
         if !leases.is_valid(self.generation) {
             return CachedName::Unknown;
         }
@@ -88,6 +92,7 @@ impl NameCache {
         limit: usize,
         leases: &Leases,
     ) -> Option<(Vec<(Bytes, u64)>, bool)> {
+        self.unused_notices.set(0);
         if self.coverage != Coverage::All || !leases.is_valid(self.generation) {
             return None;
         }
@@ -123,6 +128,22 @@ impl NameCache {
         (self.entries.len() < MAX_NAMES).then_some((self.misses, after))
     }
 
+    /// Counts a round of notices of other clients' changes. Returns their number since the last lookup or listing.
+    pub(crate) fn count_notice(&mut self) -> u8 {
+        let count = self.unused_notices.get_mut();
+        *count = count.saturating_add(1);
+        *count
+    }
+
+    /// Returns the inode numbers of the entries. They may be incomplete or stale.
+    pub(crate) fn inodes(&self) -> Vec<u64> {
+        self.entries
+            .values()
+            .copied()
+            .filter(|id| *id != 0)
+            .collect()
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
@@ -152,6 +173,7 @@ impl NameCache {
             return false;
         }
         self.pages += 1;
+        self.unused_notices.set(0);
         let mut last = Bytes::new();
         for (name, id) in page {
             last = Bytes::copy_from_slice(name);

@@ -13,10 +13,12 @@ use ozone_common::clock::Clock;
 use ozone_macros::boxed_async;
 use tokio::sync::watch;
 
+use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::coherence::orphans::OrphanQueue;
 use crate::coherence::recalls::Recalls;
+use crate::coherence::returns::Returns;
 use crate::coherence::revoke::{Revoker, Verdict};
 use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::Invalidator;
@@ -30,8 +32,8 @@ use crate::write_back::quotas::Quotas;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Pacing of the renewals during a long invalidation. A lease lasts one second.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
-/// A new leader skips at least this many sequence numbers. A wrong guess costs only time.
-const NEW_LEADER_GAP: u64 = 1 << 20;
+/// Pacing: a mount without calls and open files for this long rests, and takes no lease until the next call.
+const REST_DELAY: Duration = Duration::from_secs(30);
 
 /// Renews the leases, and dispatches the notices in the OM's replies.
 pub(crate) struct LeaseRenewer {
@@ -89,20 +91,33 @@ impl LeaseRenewer {
         // Whether the last reply demanded a cache reset. Pages read during the reset are checked again: they may come
         // from a cached row, or exceed the number of reads that the OM tracks.
         let mut was_reset = false;
+        let mut returns = Returns::new(&self.leases, &self.inodes, &self.clock);
+        let (mut returned, mut used) = (Vec::new(), self.clock.monotonic());
         loop {
             let session = self.sessions.current();
             if session.id() != session_id {
                 (seen, session_id) = (0, session.id());
+                returns.clear();
+                returned.clear();
             }
+            if returned.is_empty() {
+                returned = returns.take_due();
+            }
+            let is_resting = self.is_idle(&mut used) && returns.is_empty() && !was_reset;
             let sent = self.leases.now();
             let reply = tokio::select! {
-                reply = session.renew_leases(seen) => reply,
+                reply = session.return_and_renew(seen, returned.clone(), is_resting) => reply,
+                () = self.leases.wait_for_use(), if is_resting => continue,
                 _ = stop.changed() => return,
             };
             match reply {
                 Ok(renewal) => {
+                    returned.clear();
                     if renewal.invalidate_all {
                         tracing::debug!(seen, seq = renewal.seq, "the OM demands a cache reset");
+                        returns.clear();
+                    } else if renewal.lease_ms == 0 && !is_resting {
+                        tracing::debug!(seen, seq = renewal.seq, "the mount has missed notices");
                     }
                     for notice in renewal.invalidations.iter().filter(|it| it.encrypts) {
                         self.sessions
@@ -128,6 +143,7 @@ impl LeaseRenewer {
                     if was_reset && !renewal.invalidate_all {
                         with_renewals(&*self.clock, self.revalidate_open_files(), renew).await;
                     }
+                    returns.collect(&renewal);
                     was_reset = renewal.invalidate_all;
                     seen = renewal.seq;
                 }
@@ -147,6 +163,17 @@ impl LeaseRenewer {
                 }
             }
         }
+    }
+
+    /// Whether the mount has had no call and no open file for [`REST_DELAY`]. `used` is the last time with one.
+    fn is_idle(&self, used: &mut Duration) -> bool {
+        let now = self.clock.monotonic();
+        // Pages and mappings of open files are used without a call, and no change would wait for their invalidation.
+        let has_open_file = || self.inodes.any(Inode::is_open_or_opening);
+        if self.leases.take_use() || (now >= *used + REST_DELAY && has_open_file()) {
+            *used = now;
+        }
+        now >= *used + REST_DELAY
     }
 
     /// Handles the invalidations in the reply to a renewal that acknowledged changes up to `seen`.
@@ -173,11 +200,7 @@ impl LeaseRenewer {
             let dropping = async {
                 // Names and attributes in the kernel expire with the leases. Pages do not.
                 self.clock.sleep(self.leases.remaining()).await;
-                // A new leader would hold the requests until its grace period ends, which waits for this reset.
-                match renewal.seq.abs_diff(seen) < NEW_LEADER_GAP {
-                    true => self.revalidate_open_files().await,
-                    false => self.invalidator.invalidate_open_files().await,
-                }
+                self.revalidate_open_files().await;
             };
             with_renewals(&*self.clock, dropping, renew).await;
         }

@@ -1,20 +1,35 @@
 //! The lease state of one session: its expiry time, and its pending invalidations and recalls.
 //!
 //! A *cache reset* invalidates the session's whole cache, and replaces all invalidations queued before it.
+//!
+//! No change waits for a session whose lease has expired, but its invalidations are still queued. It gets its next lease
+//! after it has acknowledged them.
 
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
 use ozone_proto::namespace::{Change, Recall};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
-use super::LEASE_DURATION;
+use super::{LEASE_DURATION, REST_TIMEOUT};
 
 /// Maximum number of pending invalidations. An overflow becomes a cache reset.
 const MAX_PENDING: usize = 10_000;
 /// Deadline: how long a session that keeps renewing may leave a notice unacknowledged. Then its lease is no longer extended.
 pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long a renewal may wait for notices.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Poll {
+    /// The session waits for its lease.
+    None,
+    Short,
+    /// Like `Short`, for a session that has begun to rest. Changes wait for it until its last lease has expired.
+    Unleased,
+    /// The session rests, and no change waits for it.
+    Long,
+}
 
 pub(super) struct LeaseHolder {
     /// First sequence number under this leader.
@@ -22,6 +37,8 @@ pub(super) struct LeaseHolder {
     state: Mutex<State>,
     /// Wakes a waiting renewal.
     wakeup: Notify,
+    /// The same for [`Poll::Long`].
+    alarm: Notify,
     /// Highest sequence number that the session has acknowledged.
     seen: watch::Sender<u64>,
     /// Highest sequence number up to which the session has acknowledged revocations.
@@ -31,10 +48,14 @@ pub(super) struct LeaseHolder {
 struct State {
     /// When the leases end, unless they are renewed.
     until: Duration,
-    /// The lease was found expired, so changes may have proceeded without this session. It must reset its cache.
+    /// When the next renewal of a resting session is due.
+    rests_until: Duration,
+    /// The lease was found expired, so changes may have proceeded without this session.
     expired: bool,
-    /// The leases have expired, and none was granted since.
+    /// The session was lost, and has got no lease since.
     void: bool,
+    /// Changes have proceeded without the session. Its replies carry no lease until it acknowledges this number.
+    missed: Option<u64>,
     /// The lease is not extended until the session acknowledges this number.
     overdue: Option<u64>,
     next: u64,
@@ -43,6 +64,8 @@ struct State {
     /// Sequence number of a cache reset that is not acknowledged yet.
     reset_seq: Option<u64>,
     queue: Vec<(u64, Change)>,
+    /// Sequence number of the last invalidation that ends a [`Poll::Long`].
+    urgent: u64,
     /// A cache reset does not replace these. The table sends one for each delegation at most.
     recalls: Vec<Recall>,
 }
@@ -65,16 +88,20 @@ impl LeaseHolder {
             first,
             state: Mutex::new(State {
                 until: Duration::ZERO,
+                rests_until: Duration::ZERO,
                 expired: true,
                 void: true,
+                missed: None,
                 overdue: None,
                 next: first,
                 declined: 0,
                 reset_seq: None,
                 queue: Vec::new(),
+                urgent: 0,
                 recalls: Vec::new(),
             }),
             wakeup: Notify::new(),
+            alarm: Notify::new(),
             seen: watch::Sender::new(0),
             revoked: watch::Sender::new(0),
         }
@@ -95,30 +122,64 @@ impl LeaseHolder {
     }
 
     /// Records a renewal at `now` that acknowledges the notices up to `seen`.
-    pub(super) fn renew(&self, now: Duration, seen: u64) {
+    pub(super) fn renew(&self, now: Duration, seen: u64, wants_rest: bool) -> Poll {
         let mut state = self.state.lock();
-        let lapsed = state.is_expired(now);
-        if lapsed {
+        let had_expired = state.is_expired(now);
+        // A server that has taken the mount over knows nothing of the notices that the last one has acknowledged.
+        let is_lost = state.is_lost(now) || (had_expired && seen < self.first);
+        if is_lost {
             state.queue_reset();
         }
+        // A reset needs a lease, or it would be repeated for ever.
+        let is_resting = wants_rest && state.reset_seq.is_none();
+        state.rests_until = (now + REST_TIMEOUT) * u32::from(is_resting);
         state.overdue.take_if(|number| *number <= seen);
-        if state.overdue.is_none() {
+        let was_late = state.missed.take_if(|number| *number <= seen).is_some();
+        let is_extended = state.overdue.is_none() && !is_resting;
+        if is_extended {
+            if had_expired && !state.queue.is_empty() {
+                state.missed = Some(state.number());
+            }
             state.expired = false;
             state.until = now + LEASE_DURATION;
         }
         state.queue.retain(|(number, _)| *number > seen);
         state.recalls.retain(|recall| recall.number > seen);
         state.reset_seq = state.reset_seq.filter(|number| *number > seen);
-        state.void = (state.void || lapsed) && state.reset_seq.is_some();
+        state.void = (state.void || is_lost) && state.reset_seq.is_some();
         drop(state);
         self.seen
             .send_if_modified(|known| seen > std::mem::replace(known, seen.max(*known)));
         self.wakeup.notify_one();
+        match is_resting {
+            true if had_expired => Poll::Long,
+            true => Poll::Unleased,
+            false if is_extended && (had_expired || was_late) => Poll::None,
+            false => Poll::Short,
+        }
     }
 
-    /// Returns whether the lease has expired. The next renewal then resets the session's cache.
-    pub(super) fn is_expired(&self, now: Duration) -> bool {
-        self.state.lock().is_expired(now)
+    /// Returns whether the session needs no notices: its lease has expired, and its next renewal resets its cache.
+    pub(super) fn is_lost(&self, now: Duration) -> bool {
+        self.state.lock().is_lost(now)
+    }
+
+    /// If the session may get no leases now, requests a cache reset and returns its number.
+    pub(super) fn reset_if_expired(&self, now: Duration) -> Option<u64> {
+        let mut state = self.state.lock();
+        let is_due = state.is_expired(now) || state.reset_seq.is_some();
+        let number = is_due.then(|| state.queue_reset());
+        self.wake(state);
+        number
+    }
+
+    fn wake(&self, state: MutexGuard<'_, State>) {
+        let is_urgent = state.has_urgent();
+        drop(state);
+        self.wakeup.notify_one();
+        if is_urgent {
+            self.alarm.notify_waiters();
+        }
     }
 
     /// Returns whether the session may get leases now, and the number of its next notice.
@@ -130,9 +191,17 @@ impl LeaseHolder {
         )
     }
 
-    /// Returns when the leases were last extended.
+    /// Returns when the leases were last extended, or when a rest ends.
     pub(super) fn renewed(&self) -> Duration {
-        self.state.lock().until.saturating_sub(LEASE_DURATION)
+        let state = self.state.lock();
+        state
+            .until
+            .saturating_sub(LEASE_DURATION)
+            .max(state.rests_until)
+    }
+
+    pub(super) fn is_resting(&self, now: Duration) -> bool {
+        now < self.state.lock().rests_until
     }
 
     /// Requests a cache reset unless one is pending. Returns the sequence number that acknowledges it.
@@ -142,8 +211,7 @@ impl LeaseHolder {
             Some(number) => number,
             None => state.queue_reset(),
         };
-        drop(state);
-        self.wakeup.notify_one();
+        self.wake(state);
         number
     }
 
@@ -156,8 +224,7 @@ impl LeaseHolder {
             object_ids,
             is_inherited,
         });
-        drop(state);
-        self.wakeup.notify_one();
+        self.wake(state);
         number
     }
 
@@ -169,12 +236,15 @@ impl LeaseHolder {
         } else {
             for change in changes {
                 let number = state.number();
+                // The other notices only concern the cache, or free space.
+                if !change.revoke && !change.unlinked && change.name.is_empty() {
+                    state.urgent = number;
+                }
                 state.queue.push((number, change));
             }
         }
         let last = state.next - 1;
-        drop(state);
-        self.wakeup.notify_one();
+        self.wake(state);
         last
     }
 
@@ -249,13 +319,27 @@ impl LeaseHolder {
         }
     }
 
+    /// Waits until something is pending that a resting session must not leave for later.
+    pub(super) async fn wait_urgent(&self) {
+        loop {
+            let alarm = self.alarm.notified();
+            if self.state.lock().has_urgent() {
+                return;
+            }
+            alarm.await;
+        }
+    }
+
     /// Returns the unacknowledged invalidations. They stay queued.
-    pub(super) fn pending_invalidations(&self) -> RenewalReply {
-        let state = self.state.lock();
+    pub(super) fn reply(&self, poll: Poll) -> RenewalReply {
+        let mut state = self.state.lock();
         debug_assert!(state.numbers_grow(), "sequence numbers do not grow");
+        let has_lease =
+            matches!(poll, Poll::None | Poll::Short) && state.overdue.or(state.missed).is_none();
         RenewalReply {
-            seq: state.next - 1,
-            lease: state.overdue.map_or(LEASE_DURATION, |_| Duration::ZERO),
+            // A number of its own separates the grants before this reply from the later ones.
+            seq: state.number(),
+            lease: LEASE_DURATION * u32::from(has_lease),
             changes: state.queue.iter().map(|(_, c)| c.clone()).collect(),
             recalls: state.recalls.clone(),
             reset_seq: state.reset_seq,
@@ -280,6 +364,17 @@ impl State {
     fn is_expired(&mut self, now: Duration) -> bool {
         self.expired |= now >= self.until;
         self.expired
+    }
+
+    fn is_lost(&mut self, now: Duration) -> bool {
+        self.is_expired(now) && (self.void || self.reset_seq.is_some())
+    }
+
+    fn has_urgent(&self) -> bool {
+        self.reset_seq.is_some()
+            || !self.recalls.is_empty()
+            || self.queue.len() > MAX_PENDING / 2
+            || self.queue.first().is_some_and(|it| it.0 <= self.urgent)
     }
 
     fn queue_reset(&mut self) -> u64 {

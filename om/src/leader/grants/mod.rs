@@ -4,13 +4,15 @@
 //! change, it revokes the conflicting leases ([`crate::request::runner::revoke`]): it sends invalidations to the
 //! holders, and waits until they acknowledge or have been silent for [`LEASE_DURATION`]. No client therefore sees a
 //! change while a mount still shows the old state. A lease covers a file's attributes and content, and also a directory's
-//! entries. A session keeps its grant after an invalidation, until it resets its whole cache or the object is delegated.
+//! entries. A session keeps its grant after an invalidation, until it returns the lease, resets its whole cache, or the
+//! object is delegated.
 //!
 //! A *delegation* lets a session buffer changes. Conflicting requests wait until the session has sent them and returned
 //! the delegation, or until it is evicted.
 
 mod access_guard;
 mod bucket_users;
+mod budget;
 mod delegation;
 mod footprint;
 mod grace;
@@ -39,10 +41,10 @@ use parking_lot::Mutex;
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, RwLock};
 
-pub(crate) use self::table::{Blockage, UnsentWrites};
 use crate::leader::grants::bucket_users::BucketUsers;
+use crate::leader::grants::budget::Budget;
 use crate::leader::grants::grace::GracePeriod;
-use crate::leader::grants::lease_holder::LeaseHolder;
+use crate::leader::grants::lease_holder::{LeaseHolder, Poll};
 use crate::leader::grants::revocation::InFlight;
 use crate::leader::grants::stripes::Stripes;
 use crate::leader::grants::table::Table;
@@ -52,20 +54,21 @@ pub(crate) use crate::leader::grants::delegation::{Grantor, RETRY_DELAY};
 pub(crate) use crate::leader::grants::footprint::{Footprint, Scope};
 pub(crate) use crate::leader::grants::replies::Leasable;
 pub use crate::leader::grants::revocation::{Author, Revocation, UnsharedChange};
+pub(crate) use crate::leader::grants::table::{Blockage, UnsentWrites};
 
 /// Lifetime of a lease after a renewal. It bounds a writer's wait for a dead mount, and the delay of the first write
 /// after a crash.
 pub const LEASE_DURATION: Duration = Duration::from_secs(1);
 /// Longest time that a renewal waits for invalidations.
 const POLL_TIMEOUT: Duration = Duration::from_millis(250);
+/// The same for a resting session. Shorter than the deadline of its call, which is the lease of the session.
+const REST_TIMEOUT: Duration = Duration::from_secs(8);
 /// Gap in sequence numbers between leaders. Far exceeds the invalidations that one reply can carry.
 const SEQUENCE_GAP: u64 = 1 << 20;
 /// Highest valid sequence number: numbering starts at the leader's clock in ns. Higher values from a session are
 /// clamped to prevent overflow.
 const MAX_SEQUENCE: u64 = i64::MAX as u64;
-/// Maximum number of leased inodes for one session. Beyond it, the session must reset its cache.
-const MAX_LEASED_INODES: usize = 500_000;
-/// So many more are tracked during that reset, and so many grants are removed under one lock.
+/// So many grants beyond its limit are tracked during the reset of a session, and so many grants are removed under one lock.
 const PAGE: usize = 10_000;
 
 /// The value of the change counter before a read. [`Grants::lease`] uses it to detect concurrent changes.
@@ -95,6 +98,7 @@ pub struct Grants {
     clock: Arc<dyn Clock>,
     /// Locked before the state of a [`LeaseHolder`].
     table: Mutex<Table>,
+    budget: Budget,
     /// Signals that a delegation has ended, or can be recalled.
     changed: Notify,
     /// Held shared while a bucket is added to the row of a session, and exclusively while buckets are removed.
@@ -117,6 +121,7 @@ impl Grants {
         Self {
             clock,
             table: Mutex::default(),
+            budget: Budget::default(),
             changed: Notify::new(),
             recording: RwLock::default(),
             sessions: DashMap::new(),
@@ -166,14 +171,13 @@ impl Grants {
         self.wait_grace_period(0).await;
     }
 
-    /// Removes the leases of a session that must reset its cache anyway. Others no longer count it as a writer.
+    /// Removes the leases of a session without a valid one, which must then reset its cache. Others no longer count it
+    /// as a writer.
     pub(crate) fn forget_expired(&self, session: u64) {
-        if let Some((false, next)) = self
-            .holder(session)
-            .map(|it| it.cache_state(self.clock.monotonic()))
-        {
+        let holder = self.holder(session);
+        if let Some(reset) = holder.and_then(|it| it.reset_if_expired(self.clock.monotonic())) {
             self.table.lock().forget_writer(session);
-            self.forget_all(session, next);
+            self.forget_all(session, reset);
         }
     }
 
@@ -201,7 +205,7 @@ impl Grants {
         if let Some(holder) = self.holder(session) {
             holder.decline_offers(holder.own_number(request.declined_seq));
         }
-        let holder = self.record_renewal(session, request.acked_seq, now);
+        let (holder, poll) = self.record_renewal(request, now);
         let acked =
             [request.revoked_seq, request.acked_seq].map(|number| holder.own_number(number));
         holder.acknowledge_revocations(acked[0].max(acked[1]));
@@ -210,23 +214,39 @@ impl Grants {
         }
         let send = |holder, objects| self.send_recall(holder, objects);
         self.table.lock().trim(session, may_delegate, now, &send);
-        tokio::select! {
-            () = holder.wait_pending() => {}
-            () = self.clock.sleep(POLL_TIMEOUT) => {}
+        let wanted_back = self.wanted_back(session, holder.cache_state(now).1, now);
+        match poll {
+            Poll::None => {}
+            _ if !wanted_back.is_empty() => {}
+            // The next leader would wait for a session whose row lists a bucket.
+            Poll::Long if !self.table.lock().lists_buckets(session) => tokio::select! {
+                () = holder.wait_urgent() => {}
+                () = self.clock.sleep(REST_TIMEOUT) => {}
+            },
+            Poll::Long | Poll::Short | Poll::Unleased => tokio::select! {
+                () = holder.wait_pending() => {}
+                () = self.clock.sleep(POLL_TIMEOUT) => {}
+            },
         }
-        let pending = holder.pending_invalidations();
+        let pending = holder.reply(poll);
         RenewLeasesResponse {
             seq: pending.seq,
             invalidations: pending.changes,
             recalls: pending.recalls,
             invalidate_all: pending.reset_seq.is_some(),
             protocol: ozone_proto::CLIENT_VERSION,
+            wanted_back,
             lease_ms: u64::try_from(pending.lease.as_millis()).unwrap_or(u64::MAX),
         }
     }
 
-    /// Records a renewal at `now` that acknowledges the notices up to `seen`.
-    fn record_renewal(&self, session: u64, seen: u64, now: Duration) -> Arc<LeaseHolder> {
+    /// Records a renewal that has arrived at `now`.
+    fn record_renewal(
+        &self,
+        request: &RenewLeasesRequest,
+        now: Duration,
+    ) -> (Arc<LeaseHolder>, Poll) {
+        let (session, seen) = (request.session, request.acked_seq);
         let holder = self.holder_or_new(session, seen);
         let seen = holder.own_number(seen);
         match seen >= holder.first {
@@ -237,8 +257,8 @@ impl Grants {
             // The kernel caches pages without a lease, so the grants from during the reset stay.
             self.forget_all(session, reset);
         }
-        holder.renew(now, seen);
-        holder
+        let poll = holder.renew(now, seen, request.is_resting);
+        (holder, poll)
     }
 
     /// `seen` is the last sequence number that the session has acknowledged to any leader.
@@ -364,6 +384,12 @@ impl Grants {
         self.sessions.contains_key(&session)
     }
 
+    /// Whether the session is silent only because the leader holds its poll.
+    pub(crate) fn is_resting(&self, session: u64) -> bool {
+        self.holder(session)
+            .is_some_and(|it| it.is_resting(self.clock.monotonic()))
+    }
+
     fn holder(&self, session: u64) -> Option<Arc<LeaseHolder>> {
         self.sessions.get(&session).map(|h| h.value().clone())
     }
@@ -385,6 +411,11 @@ impl Grants {
     }
 
     /// Returns the sessions that may cache the inode.
+    pub(crate) fn listeners(&self, object: u64) -> impl Iterator<Item = u64> + use<> {
+        Vec::from_iter(self.table.lock().listeners(object)).into_iter()
+    }
+
+    /// Returns the sessions that may cache the inode, or a file in it.
     pub fn holders(&self, object: u64) -> impl Iterator<Item = u64> + use<> {
         Vec::from_iter(self.table.lock().holders(object)).into_iter()
     }
@@ -396,33 +427,36 @@ impl Grants {
 
     /// Grants `session` leases on `objects`, which were read after `read_stamp`. Returns whether it has got them all.
     pub fn lease(&self, session: u64, read_stamp: ReadStamp, objects: &[u64]) -> bool {
-        let found = self.lease_each(session, read_stamp, objects);
+        let found = self.lease_each(session, read_stamp, objects, &[]);
         found.iter().all(|it| it.is_some_and(permits_lease))
     }
 
     /// Registers the session as a holder of `objects`, and returns for each the capabilities of other sessions that exclude
     /// local opens. Returns `None` instead if the session's lease has expired, a cache reset is pending, or the object
-    /// may have changed since `read_stamp` although no other session buffers it.
+    /// may have changed since `read_stamp` although no other session buffers it. The session is never asked for the
+    /// `lasting` objects, which are no inodes.
     fn lease_each(
         &self,
         session: u64,
         read_stamp: ReadStamp,
         objects: &[u64],
+        lasting: &[u64],
     ) -> Vec<Option<Caps>> {
         let mut table = self.table.lock();
         let count = table.objects_of(session).len();
-        let Some(holder) = self
-            .holder(session)
-            .filter(|_| count < MAX_LEASED_INODES + PAGE)
-        else {
-            return vec![None; objects.len()];
-        };
-        if count + objects.len() > MAX_LEASED_INODES {
+        let (holder, limit) = (self.holder(session), self.budget.limit(&table));
+        if let Some(holder) = holder.as_ref().filter(|_| count + objects.len() > limit) {
             holder.invalidate_all();
         }
+        let Some(holder) = holder.filter(|_| count < limit + PAGE) else {
+            return vec![None; objects.len()];
+        };
         let (may_cache, next) = holder.cache_state(self.clock.monotonic());
         let lease = |object: &u64| {
-            let is_open = table.add_cache(session, *object, next);
+            let is_open = match lasting.contains(object) {
+                true => table.add_cache(session, *object, next),
+                false => table.add_lease(session, *object, next),
+            };
             let foreign = table.foreign(*object, session, &Intent::OpenLocally);
             // Checked after registering: a change that missed the new holder is still in flight, or already counted.
             let is_known =
@@ -482,7 +516,7 @@ impl Grants {
         self.count(changes.iter().map(|change| change.object_id), by);
         let mut concerned: BTreeMap<u64, (Vec<Change>, bool)> = BTreeMap::new();
         for change in changes {
-            for session in self.holders(change.object_id).filter(|id| *id != by) {
+            for session in self.listeners(change.object_id).filter(|id| *id != by) {
                 if let Some(notice) = notice(session, &change) {
                     let (changes, awaited) = concerned.entry(session).or_default();
                     changes.push(change.clone());

@@ -118,16 +118,17 @@ impl Grants {
     ) {
         // A directory of an object store may show the rights of its bucket.
         let has_prefixes = reply.inode_ids().any(prefixes::is_directory_id);
-        let rights = buckets
+        let rights: Vec<u64> = buckets
             .iter()
             .filter(|_| has_prefixes)
-            .map(|bucket| prefixes::rights_id(*bucket));
+            .map(|bucket| prefixes::rights_id(*bucket))
+            .collect();
         let objects: Vec<u64> = reply
             .inode_ids()
-            .chain(rights)
+            .chain(rights.iter().copied())
             .chain(reply.directory)
             .collect();
-        let found = self.lease_each(session, read_stamp, &objects);
+        let found = self.lease_each(session, read_stamp, &objects, &rights);
         // A file that another session writes has no lease, and does not keep the names from having theirs.
         let is_leased = |foreign: &Option<Caps>| foreign.is_some_and(super::permits_lease);
         let is_whole = found.iter().all(Option::is_some)

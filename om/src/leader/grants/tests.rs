@@ -104,7 +104,7 @@ async fn a_change_does_not_wait_for_its_author() {
 }
 
 #[tokio::test]
-async fn a_silent_holder_expires_and_must_reset_its_cache() {
+async fn a_late_holder_gets_its_lease_after_it_has_acknowledged_the_notices_that_it_missed() {
     let (clock, grants) = grants();
     let seen = attach(&grants, &clock, 7).await;
     assert!(grants.lease(7, grants.read_stamp(), &[FILE]));
@@ -113,7 +113,71 @@ async fn a_silent_holder_expires_and_must_reset_its_cache() {
     clock.advance(LEASE_DURATION);
     changing.await;
     assert!(!grants.lease(7, grants.read_stamp(), &[FILE]));
+    let [_, missed] = [
+        renew(&grants, &clock, 7, seen).await,
+        renew(&grants, &clock, 7, seen).await,
+    ];
+    assert_eq!((missed.invalidate_all, missed.lease_ms), (false, 0));
+    assert_eq!(missed.invalidations, change());
+    let before = clock.monotonic();
+    assert!(renew(&grants, &clock, 7, missed.seq).await.lease_ms > 0);
+    assert_eq!(clock.monotonic(), before, "the reply waits for nothing");
+}
+
+#[tokio::test]
+async fn a_holder_whose_grants_were_dropped_must_reset_its_cache() {
+    let (clock, grants) = grants();
+    let seen = attach(&grants, &clock, 7).await;
+    assert!(grants.lease(7, grants.read_stamp(), &[FILE]));
+    clock.advance(LEASE_DURATION);
+    grants.forget_expired(7);
+    assert!(grants.holders(FILE).next().is_none());
     assert!(renew(&grants, &clock, 7, seen).await.invalidate_all);
+}
+
+#[tokio::test]
+async fn a_server_that_takes_a_mount_over_must_reset_its_cache() {
+    let (clock, grants) = grants();
+    attach(&grants, &clock, 7).await;
+    clock.advance(LEASE_DURATION);
+    assert!(renew(&grants, &clock, 7, 0).await.invalidate_all);
+}
+
+#[tokio::test]
+async fn a_resting_session_delays_no_change_and_is_woken_only_by_urgent_notices() {
+    let (clock, grants) = grants();
+    let request = RenewLeasesRequest {
+        session: 7,
+        acked_seq: attach(&grants, &clock, 7).await,
+        is_resting: true,
+        ..Default::default()
+    };
+    assert!(grants.lease(7, grants.read_stamp(), &[FILE]));
+    let mut last = Box::pin(grants.renew(&request, true));
+    assert!(poll!(&mut last).is_pending());
+    clock.advance(LEASE_DURATION);
+    assert_eq!(last.await.lease_ms, 0);
+
+    let mut resting = Box::pin(grants.renew(&request, true));
+    assert!(poll!(&mut resting).is_pending());
+    let author = Author {
+        session: 0,
+        caches_old_state: false,
+    };
+    assert!(poll!(Box::pin(grants.revoke(&change(), author))).is_ready());
+    clock.advance(REST_TIMEOUT / 2);
+    assert!(poll!(&mut resting).is_pending());
+    assert_eq!(grants.held_by(7).age, Duration::ZERO);
+    grants.send_recall(7, vec![FILE]);
+    let woken = resting.await;
+    assert_eq!(
+        (
+            woken.lease_ms,
+            woken.invalidations.len(),
+            woken.recalls.len()
+        ),
+        (0, 1, 1)
+    );
 }
 
 #[tokio::test]

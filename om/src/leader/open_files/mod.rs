@@ -10,6 +10,7 @@ use bytes::Bytes;
 use dashmap::{DashMap, DashSet};
 use ozone_common::metric::{LATENCY_BOUNDS, MOUNT_CALLS};
 use ozone_proto::namespace::{DirRef, InodeRef, MountCounts};
+use parking_lot::Mutex;
 
 use crate::state::principal::Principal;
 
@@ -91,6 +92,8 @@ pub struct OpenFiles {
     /// By session and inode. Locked before the other maps.
     attempts: DashMap<(u64, u64), Attempts>,
     sessions: DashMap<u64, SessionState>,
+    /// Index of the sessions that have not announced their open files. Changed under the lock of the session.
+    unannounced: Mutex<BTreeSet<u64>>,
     /// The current locations of open inodes that were renamed.
     locations: DashMap<u64, (DirRef, Vec<u8>)>,
 }
@@ -102,7 +105,9 @@ impl OpenFiles {
         self.writers.clear();
         self.locations.clear();
         self.sessions.clear();
+        self.unannounced.lock().clear();
         for (id, client) in sessions {
+            self.unannounced.lock().insert(id);
             self.sessions.insert(
                 id,
                 SessionState {
@@ -130,6 +135,7 @@ impl OpenFiles {
     /// The session is the successor of an expired one, and has to announce its open files.
     pub fn session_resumed(&self, session: u64) {
         if let Some(mut state) = self.sessions.get_mut(&session) {
+            self.unannounced.lock().insert(session);
             state.announced = false;
         }
         self.release_all(session);
@@ -280,6 +286,7 @@ impl OpenFiles {
     /// Removes a session and its open files.
     pub fn session_closed(&self, session: u64) {
         self.sessions.remove(&session);
+        self.unannounced.lock().remove(&session);
         self.release_all(session);
     }
 
@@ -312,9 +319,18 @@ impl OpenFiles {
     }
 
     fn waits_for_announcements(&self) -> bool {
-        self.sessions
-            .iter()
-            .any(|session| session.may_have_all_open())
+        self.with_all_open().next().is_some()
+    }
+
+    /// Returns the sessions that may have any file open.
+    fn with_all_open(&self) -> impl Iterator<Item = u64> {
+        let unannounced = Vec::from_iter(self.unannounced.lock().iter().copied());
+        let is_unknown = |id: &u64| {
+            self.sessions
+                .get(id)
+                .is_some_and(|it| it.may_have_all_open())
+        };
+        unannounced.into_iter().filter(is_unknown)
     }
 
     /// Records a keepalive. Returns whether the session must announce its open files, or `None` if it is unknown.
@@ -337,6 +353,7 @@ impl OpenFiles {
         }
         if let Some(mut state) = self.sessions.get_mut(&session) {
             state.announced = true;
+            self.unannounced.lock().remove(&session);
         }
         self.prune_locations();
     }
@@ -441,12 +458,7 @@ impl OpenFiles {
             .get(&object)
             .map(|h| h.clone())
             .unwrap_or_default();
-        held.extend(
-            self.sessions
-                .iter()
-                .filter(|s| s.may_have_all_open())
-                .map(|s| *s.key()),
-        );
+        held.extend(self.with_all_open());
         held.into_iter().collect()
     }
 

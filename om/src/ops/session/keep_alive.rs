@@ -141,6 +141,8 @@ impl LeaderOperation for RenewLeasesRequest {
             true => orphans.of_session(self.session).await?,
             false => Vec::new(),
         };
+        let is_open = |file| leader.open_files.may_have_open(self.session, file);
+        leader.grants.take_back(self, is_open);
         let mut response = leader.grants.renew(self, may_delegate).await;
         if let Some(caller) = ctx.principal.clone().filter(|it| it.is_confined) {
             let named = notices::directories(&response.invalidations);

@@ -9,17 +9,18 @@
 use std::collections::BTreeSet;
 
 use ozone_common::ids::SessionId;
-use ozone_proto::ids::ObjectId;
+use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::DropOrphansRequest;
 use ozone_proto::om::om_request::Body;
-use ozone_tables::{SessionOrphanKey, SessionScoped};
+use ozone_tables::{InodeKey, SessionOrphanKey, SessionScoped};
 
-use crate::error::Result;
+use crate::error::{Result, unless_refused};
 use crate::leader::Leader;
 use crate::ops::operation::Proposer;
 use crate::state::message::internal_request;
-use crate::state::namespace::unlink;
+use crate::state::namespace::{locations, unlink};
 use crate::store::Store;
+use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of files that one command releases.
@@ -69,21 +70,32 @@ impl<'a> Orphans<'a> {
     }
 
     /// Releases new orphans for the sessions that have neither an open handle nor a notice. `notified` has the session and
-    /// the object id of each notice.
+    /// the object id of each notice. The files are in the `buckets`, or anywhere if there are none.
     ///
     /// A lease does not prove a notice. Suppose that mount A's lookup reads a file just before B replaces it. If A becomes
     /// a leaseholder only after the notices have left, it never learns of the orphan.
     pub(crate) async fn release_unneeded(
         &self,
-        gone: &[u64],
+        (gone, buckets): (&[u64], &[u64]),
         notified: &BTreeSet<(u64, u64)>,
     ) -> Result<()> {
-        let mut pairs = Vec::new();
-        for id in gone {
-            let sessions_without = self.leader.open_files.sessions_without(*id).into_iter();
-            pairs.extend(sessions_without.map(|session| (session, *id)));
+        if gone.is_empty() {
+            return Ok(());
         }
-        pairs.retain(|pair| !notified.contains(pair));
+        let (opens, files, buckets) = (&self.leader.open_files, gone.to_vec(), buckets.to_vec());
+        let kept = self
+            .leader
+            .read_cached(move |rows| kept_in(rows, &buckets, &files));
+        let mut pairs = kept.await?.unwrap_or_else(|| {
+            let of_file = |id: u64| {
+                opens
+                    .sessions_without(id)
+                    .into_iter()
+                    .map(move |it| (it, id))
+            };
+            gone.iter().copied().flat_map(of_file).collect()
+        });
+        pairs.retain(|pair| !notified.contains(pair) && !opens.may_have_open(pair.0, pair.1));
         self.release_unopened(pairs).await
     }
 
@@ -111,6 +123,23 @@ impl<'a> Orphans<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns the (session, object id) pairs in the rows of the orphans `files`, or `None` if their buckets are unknown.
+fn kept_in(rows: &impl Rows, buckets: &[u64], files: &[u64]) -> Result<Option<Vec<(u64, u64)>>> {
+    let mut pairs = Vec::new();
+    for bucket in buckets {
+        let location = unless_refused(locations::locate_handle(rows, *bucket))?;
+        let Some(volume) = location.and_then(|it| it.dir) else {
+            return Ok(None);
+        };
+        for id in files {
+            let key = InodeKey::new(volume.volume(), BucketId(*bucket), ObjectId(*id));
+            let orphan = tables::ORPHAN.get(rows, &key)?.unwrap_or_default();
+            pairs.extend(orphan.sessions.into_iter().map(|session| (session, *id)));
+        }
+    }
+    Ok((!buckets.is_empty()).then_some(pairs))
 }
 
 /// Returns the (session, object id) pairs in which the file is an orphan of the session.

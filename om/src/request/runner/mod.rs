@@ -371,7 +371,7 @@ impl Runner {
         let mut response = decode(response)?;
         // The reply may come from an earlier leader, whose soft state is lost.
         self.register_opens(request, &response);
-        self.send_invalidations(&mut response, session_of(request), &[])
+        self.send_invalidations(&mut response, (session_of(request), &[]), &[])
             .await;
         Ok(Some(response))
     }
@@ -426,7 +426,7 @@ impl Runner {
                 self.leader.await_creators(&response.invalidations).await;
             }
         }
-        self.send_invalidations(&mut response, session, &revoked)
+        self.send_invalidations(&mut response, (session, guard.buckets()), &revoked)
             .await;
         if let (Some(body), Some(reply)) = (&request.body, &mut response.body) {
             self.grant_leases(guard, principal, read_stamp, body, reply)

@@ -42,7 +42,7 @@ impl Proposer for Runner {
                 break applied;
             }
         };
-        self.send_invalidations(&mut response, session, &revoked)
+        self.send_invalidations(&mut response, (session, &[]), &revoked)
             .await;
         Ok(response)
     }
@@ -101,11 +101,11 @@ impl Runner {
     }
 
     /// Removes the invalidations from the reply, and sends them to all leaseholders except `session`. `revoked` lists
-    /// the leases that were already revoked before apply.
+    /// the leases that were already revoked before apply. `buckets` are those of the command, if they are known.
     pub(super) async fn send_invalidations(
         &self,
         response: &mut OmResponse,
-        session: u64,
+        (session, buckets): (u64, &[u64]),
         revoked: &[Change],
     ) {
         let changes = std::mem::take(&mut response.invalidations);
@@ -129,7 +129,7 @@ impl Runner {
         };
         let notified = self.leader.grants.announce(changes, session, notice).await;
         if let Err(error) = Orphans::new(&self.leader, self)
-            .release_unneeded(&gone, &notified)
+            .release_unneeded((&gone, buckets), &notified)
             .await
         {
             tracing::warn!(%error, "cannot release unlinked files: they keep their space until their sessions end");

@@ -116,7 +116,7 @@ impl Runner {
 
     pub(super) fn is_silent(&self, session: u64) -> bool {
         let silence = self.leader.open_files.silence(session, self.leader.now());
-        silence.is_some_and(|it| it >= JOB_SILENCE)
+        silence.is_some_and(|it| it >= JOB_SILENCE) && !self.leader.grants.is_resting(session)
     }
 
     /// Records for the doctor that a job does not wait for `holders`, and returns its error.

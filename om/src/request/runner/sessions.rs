@@ -56,6 +56,7 @@ impl Runner {
             };
             delegations::propose(self, command).await?;
         }
+        leader.grants.enforce_budget();
         delegations::clear_records(leader, self).await
     }
 

@@ -2,7 +2,8 @@
 
 use super::{Action, Config, Stage, World};
 use crate::mount::{Cached, Renewal};
-use crate::om::{Reply, Request};
+use crate::om::{INVALIDATE_ALL, Reply, Request};
+use crate::rules::Rule;
 use crate::spec::{Op, PROGRAMS};
 
 impl World {
@@ -35,6 +36,11 @@ impl World {
                 "mount {mount} receives the reply to its renewal: {:?}",
                 self.mounts[mount].renewal
             ),
+            Action::BusyReply(mount) => {
+                format!("mount {mount} takes only the lease from the reply")
+            }
+            Action::GiveUp(mount) => format!("mount {mount} gives up its lease on name 0"),
+            Action::Return(mount) => format!("OM receives the return of mount {mount}"),
             Action::KernelInvalidate(mount) => {
                 format!("the kernel of mount {mount} completes a deferred invalidation")
             }
@@ -74,23 +80,14 @@ impl World {
                 let Renewal::Sent { acknowledges } = self.mounts[mount].renewal else {
                     return false;
                 };
-                let invalidations = self.om.renew(mount, acknowledges, config);
-                self.mounts[mount].renewal = Renewal::Replied { invalidations };
+                self.mounts[mount].renewal = self.om.renew(mount, acknowledges, config);
             }
-            Action::RenewalReply(mount) => {
-                let Renewal::Replied { invalidations } = self.mounts[mount].renewal else {
-                    return false;
-                };
-                if invalidations != 0 {
-                    self.mark_replies_stale(mount, config);
-                }
-                let in_use = self.directory_in_use(mount, config);
-                self.mounts[mount].handle_renewal_reply(
-                    invalidations,
-                    config.mount_lease(),
-                    in_use,
-                    config.rules,
-                );
+            Action::RenewalReply(mount) => return self.take_renewal(mount, false, config),
+            Action::BusyReply(mount) => return self.take_renewal(mount, true, config),
+            Action::GiveUp(mount) => self.give_up(mount, config),
+            Action::Return(mount) => {
+                self.mounts[mount].is_returning = false;
+                self.om.take_back(mount, config);
             }
             Action::KernelInvalidate(mount) => {
                 if self.directory_in_use(mount, config) {
@@ -115,6 +112,38 @@ impl World {
             }
         }
         true
+    }
+
+    /// Handles the reply to a renewal. A busy mount leaves the notices for the next one.
+    fn take_renewal(&mut self, mount: usize, is_busy: bool, config: &Config) -> bool {
+        let Renewal::Replied {
+            invalidations,
+            has_lease,
+        } = self.mounts[mount].renewal
+        else {
+            return false;
+        };
+        if is_busy && invalidations & INVALIDATE_ALL != 0 {
+            return false;
+        }
+        self.mounts[mount].extend(has_lease.then(|| config.mount_lease()), config.rules);
+        if !is_busy && invalidations != 0 {
+            self.mark_replies_stale(mount, config);
+            let in_use = self.directory_in_use(mount, config);
+            self.mounts[mount].invalidate(invalidations, in_use, config.rules);
+        }
+        true
+    }
+
+    fn give_up(&mut self, number: usize, config: &Config) {
+        self.returns -= 1;
+        self.om.number_return(number);
+        self.mark_replies_stale(number, config);
+        let mount = &mut self.mounts[number];
+        (mount.memory[0], mount.is_returning) = (Cached::Unknown, true);
+        if config.rules.has(Rule::ExpireBeforeReturn) {
+            mount.kernel[0] = Cached::Unknown;
+        }
     }
 
     fn renew(&mut self, mount: usize, config: &Config) -> bool {

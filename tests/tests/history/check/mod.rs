@@ -17,9 +17,12 @@ pub(crate) const NEVER: Duration = Duration::MAX;
 pub(crate) const STALL: Duration = Duration::from_millis(400);
 /// Assumption: the time in which a mount finishes an invalidation that nothing holds up any more.
 pub(crate) const CATCH_UP: Duration = Duration::from_secs(1);
-/// The module and the debug message with which a mount logs that its leases have lapsed.
+/// The module and the debug messages with which a mount logs that its leases have lapsed.
 pub(crate) const RESET_TARGET: &str = "ozone_fs::coherence::renewal";
-pub(crate) const RESET_MESSAGE: &str = "the OM demands a cache reset";
+pub(crate) const LAPSE_MESSAGES: [&str; 2] = [
+    "the OM demands a cache reset",
+    "the mount has missed notices",
+];
 
 /// The interface of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

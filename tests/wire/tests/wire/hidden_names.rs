@@ -96,7 +96,9 @@ async fn a_notice_names_only_an_entry_that_its_session_may_list() {
             ..Default::default()
         };
         let mut round = async || {
-            let Reply::RenewLeases(renewed) = user.succeed(Body::RenewLeases(renewal)).await else {
+            let Reply::RenewLeases(renewed) =
+                user.succeed(Body::RenewLeases(renewal.clone())).await
+            else {
                 panic!("no renewal");
             };
             renewal.acked_seq = renewed.seq;

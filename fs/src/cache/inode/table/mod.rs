@@ -11,6 +11,7 @@ use bytes::Bytes;
 use dashmap::DashMap;
 use dashmap::mapref::entry::Entry;
 use nix::errno::Errno;
+use parking_lot::Mutex;
 
 use crate::cache::alias::KernelView;
 use crate::cache::inode::failures::FailuresRecord;
@@ -26,6 +27,16 @@ use crate::wire;
 
 /// Ends a walk towards the root, because stale locations can form a cycle.
 const MAX_DEPTH: usize = 4096;
+/// Most inodes that wait for the return of their leases. The OM asks for further ones when it needs the room.
+const MAX_UNCACHED: usize = 250_000;
+
+/// An inode on which the mount may have a lease, although it is not in the table.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Uncached {
+    pub(crate) id: u64,
+    /// False if it may be a directory with files.
+    pub(crate) is_file: bool,
+}
 
 pub(crate) struct InodeTable {
     inodes: DashMap<u64, Arc<Inode>>,
@@ -35,6 +46,8 @@ pub(crate) struct InodeTable {
     invalidations: Invalidations,
     /// Number of inodes that were ever added. Serves as the clock for eviction.
     inserts: AtomicU64,
+    /// Locked last.
+    uncached: Mutex<Vec<Uncached>>,
 }
 
 impl InodeTable {
@@ -59,6 +72,7 @@ impl InodeTable {
             context,
             invalidations: Invalidations::default(),
             inserts: AtomicU64::new(0),
+            uncached: Mutex::default(),
         }
     }
 
@@ -140,6 +154,37 @@ impl InodeTable {
         if let Some(inode) = self.peek(ino) {
             inode.invalidate();
         }
+    }
+
+    /// Notes the inodes of a reply that are not cached, so that their leases are returned.
+    pub(crate) fn note_uncached(&self, found: &[wire::Inode]) {
+        let rows = found.iter().filter_map(|it| it.row.as_ref());
+        for row in rows.filter(|row| !self.inodes.contains_key(&row.object_id)) {
+            self.push_uncached(row.object_id, row.kind() != wire::InodeKind::Directory);
+        }
+    }
+
+    fn push_uncached(&self, id: u64, is_file: bool) {
+        let mut uncached = self.uncached.lock();
+        if uncached.len() < MAX_UNCACHED {
+            uncached.push(Uncached { id, is_file });
+        }
+    }
+
+    /// Removes up to `limit` of the inodes that were evicted or [noted](Self::note_uncached). Some may be cached again.
+    pub(crate) fn take_uncached(&self, limit: usize) -> Vec<Uncached> {
+        let mut uncached = self.uncached.lock();
+        let left = uncached.len().saturating_sub(limit);
+        let taken = uncached.split_off(left);
+        uncached.shrink_to(2 * left);
+        taken
+    }
+
+    /// Keeps the requests from before `epoch` from caching the inode under a lease. Returns false if it is cached already.
+    pub(crate) fn exclude(&self, ino: u64, epoch: u64) -> bool {
+        // In this order, as in `invalidate`.
+        self.invalidations.record(ino, epoch);
+        !self.inodes.contains_key(&ino)
     }
 
     /// Caches the inode in the reply to a request that was sent at `issued`, and counts one kernel lookup.
@@ -283,6 +328,9 @@ impl InodeTable {
                 let changed = inode.state.lock().changed;
                 self.invalidations.record(ino, changed);
                 inode.remove_records();
+                // A removed directory has no files, and only in an object store can its id come back.
+                let is_gone = inode.is_unlinked() && !inode.is_in_object_store();
+                self.push_uncached(ino, is_gone || !inode.is_directory());
             }
             unused
         });

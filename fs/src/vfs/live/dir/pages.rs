@@ -82,6 +82,7 @@ impl Directories {
         if page.leased && dir.children().bucket_id != 0 && self.leases.is_valid(issued.generation) {
             self.cache_page(dir, &after, &page, issued)?;
         }
+        self.inodes.note_uncached(&page.entries);
         Ok((page.entries, page.more, issued))
     }
 

@@ -238,7 +238,7 @@ async fn a_delegation_and_its_recall_outlast_the_lease_and_end_with_the_session(
     assert!(poll!(&mut foreign).is_pending());
     clock.advance(LEASE_DURATION * 3600);
     let renewal = renew(&grants, &clock, HOLDER, seen).await;
-    assert!(renewal.invalidate_all && renewal.recalls[0].object_ids == [DIR.object]);
+    assert_eq!(renewal.recalls[0].object_ids, [DIR.object]);
     renew(&grants, &clock, HOLDER, renewal.seq).await;
     assert!(poll!(&mut foreign).is_pending());
     grants.session_closed(HOLDER);

@@ -218,9 +218,10 @@ impl Grants {
         (!unshared.buckets.iter().any(shared)).then_some(unshared)
     }
 
+    /// Whether the session uses its cache, or will do so again after the notices that it has missed.
     pub(super) fn may_cache(&self, session: u64) -> bool {
         let holder = self.holder(session);
-        holder.is_some_and(|holder| !holder.is_expired(self.clock.monotonic()))
+        holder.is_some_and(|holder| !holder.is_lost(self.clock.monotonic()))
     }
 
     /// Waits until other clients' unshared changes in the bucket are applied, and their authors no longer show the old

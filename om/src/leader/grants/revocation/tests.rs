@@ -85,13 +85,15 @@ async fn a_client_that_enters_a_bucket_waits_for_unshared_changes() {
 }
 
 #[tokio::test]
-async fn a_bucket_is_shared_until_the_other_sessions_lease_expires() {
+async fn a_bucket_is_shared_until_the_other_session_must_reset_its_cache() {
     let (clock, grants) = grants();
     attach(&grants, &clock, 7).await;
     assert!(grants.begin_unshared(vec![BUCKET], GATEWAY).is_some());
     drop(grants.enter(vec![BUCKET], 7).await);
     assert!(grants.begin_unshared(vec![BUCKET], GATEWAY).is_none());
     clock.advance(LEASE_DURATION);
+    assert!(grants.begin_unshared(vec![BUCKET], GATEWAY).is_none());
+    grants.forget_expired(7);
     assert!(grants.begin_unshared(vec![BUCKET], GATEWAY).is_some());
 }
 
@@ -113,5 +115,6 @@ async fn a_session_that_renews_and_never_acknowledges_loses_its_lease() {
     assert!(waited >= ACK_TIMEOUT.max(extended + LEASE_DURATION));
     let renewal = renew(&grants, &clock, 7, seen).await;
     assert!(poll!(Box::pin(grants.applied(change.to_vec(), 0))).is_ready());
-    assert!(renew(&grants, &clock, 7, renewal.seq).await.lease_ms > 0);
+    let missed = renew(&grants, &clock, 7, renewal.seq).await;
+    assert!(renew(&grants, &clock, 7, missed.seq).await.lease_ms > 0);
 }

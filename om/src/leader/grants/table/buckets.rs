@@ -95,6 +95,12 @@ impl Table {
         true
     }
 
+    /// Whether the session's row may list a bucket.
+    pub(crate) fn lists_buckets(&self, session: u64) -> bool {
+        let buckets = self.sessions.get(&session).map(|it| &it.buckets);
+        buckets.is_some_and(|it| !it.is_listed || !it.used.is_empty())
+    }
+
     pub(super) fn is_recorded(&self, bucket: u64, session: u64) -> bool {
         let holdings = self.sessions.get(&session);
         holdings.is_some_and(|it| it.buckets.used.contains_key(&bucket))

@@ -4,6 +4,7 @@
 
 mod buckets;
 mod delegations;
+mod returns;
 mod stalls;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -17,6 +18,7 @@ use ozone_model::grants::{Caps, Intent, conflicts};
 pub(super) use self::delegations::{Claim, RangeRefusal};
 #[cfg(test)]
 pub(super) use self::delegations::{IDLE_TIME, MAX_DIRECTORIES};
+pub(super) use self::returns::{Age, Returned};
 pub(crate) use self::stalls::{Blockage, UnsentWrites};
 use super::LEASE_DURATION;
 use super::footprint::Scope;
@@ -34,6 +36,10 @@ struct Grant {
     caps: Caps,
     /// The number of the session's next notice when it last got [`Caps::CACHE`]. Earlier notices do not take that away.
     sequence: u64,
+    /// The same number when it last got a lease that it can return, or 0 if it has none.
+    leased: u64,
+    /// Whether only an offer of this directory concerns the session: it has returned the lease, but may cache files in it.
+    is_trace: bool,
     delegation: Option<Box<Delegation>>,
 }
 
@@ -69,6 +75,8 @@ struct Holdings {
     objects: HashSet<u64>,
     delegated: BTreeSet<Scope>,
     next_trim: Duration,
+    /// When the session may next be asked to return leases.
+    next_ask: Duration,
     /// Whether another client has met an idle delegation since the last trim. It is likely to meet the others too.
     is_in_the_way: bool,
     buckets: buckets::Buckets,
@@ -78,6 +86,8 @@ struct Holdings {
 pub(super) struct Table {
     /// By object id.
     grants: HashMap<u64, Vec<Grant>>,
+    /// The number of all grants.
+    count: usize,
     sessions: HashMap<u64, Holdings>,
     /// Index of the delegations: bucket, session and object.
     by_bucket: BTreeSet<(u64, u64, u64)>,
@@ -123,6 +133,12 @@ impl Table {
     /// Returns the sessions that have a grant.
     pub(super) fn holders(&self, object: u64) -> impl Iterator<Item = u64> {
         self.of(object).map(|grant| grant.session)
+    }
+
+    /// Returns the sessions that get notices of the object's changes.
+    pub(super) fn listeners(&self, object: u64) -> impl Iterator<Item = u64> {
+        let listening = self.of(object).filter(|grant| !grant.is_trace);
+        listening.map(|grant| grant.session)
     }
 
     /// Returns the sessions that must drop their caches before the object changes.
@@ -174,6 +190,7 @@ impl Table {
         let at = grants.iter().position(|it| it.session == session);
         if let Some(at) = at.filter(|at| !is_kept(&grants[*at])) {
             grants.remove(at);
+            self.count -= 1;
             if let Some(holdings) = holdings {
                 holdings.objects.remove(&object);
             }
@@ -355,11 +372,15 @@ impl Table {
                 session,
                 caps,
                 sequence: 0,
+                leased: 0,
+                is_trace: false,
                 delegation: None,
             });
+            self.count += 1;
         }
         let grant = self.grant(session, object)?;
         grant.caps |= caps;
+        grant.is_trace = false;
         Some(grant)
     }
 

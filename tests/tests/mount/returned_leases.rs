@@ -1,0 +1,121 @@
+//! A mount returns the leases that it no longer uses, and keeps the pages that have not changed.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use ozone_tests::cluster::{SecondMount, cluster_dir};
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, DaemonOptions, Daemons, content, metrics};
+
+use crate::locks::program::Program;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const FILES: usize = 60;
+
+/// Returns the number of the mount's grants.
+fn leases(daemons: &Daemons) -> usize {
+    let frame = daemons.succeed(&["top", "-n", "1", "-d", "1s", "--json"]);
+    let (_, rest) = frame.split_once("\"leases\":").expect(&frame);
+    let mut numbers = rest.trim_start().split(|it: char| !it.is_ascii_digit());
+    numbers.next().unwrap().parse().unwrap()
+}
+
+fn put(daemons: &Daemons, key: &str, bytes: &[u8]) {
+    let source = daemons.dir().join("source");
+    fs::write(&source, bytes).unwrap();
+    daemons.succeed(&["sh", "key", "put", key, source.to_str().unwrap()]);
+}
+
+#[test]
+fn a_former_reader_returns_a_changing_directory_and_still_sees_its_changes() {
+    let daemons = Daemons::start(DaemonOptions::single_replica());
+    for volume in ["vol", "s3v"] {
+        let dir = daemons.bucket(volume, "bucket").join("dir");
+        fs::create_dir(&dir).unwrap();
+        (0..FILES).for_each(|n| fs::write(dir.join(n.to_string()), "old").unwrap());
+        let mut added = 0;
+        let mut add = || {
+            added += 1;
+            put(&daemons, &format!("{volume}/bucket/dir/new{added}"), b"new");
+        };
+        wait_for(TIMEOUT, || {
+            add();
+            (0..FILES).for_each(|n| drop(fs::read(dir.join(n.to_string())).unwrap()));
+            let count = leases(&daemons);
+            (count >= FILES)
+                .then_some(())
+                .ok_or(format!("only {count} leases"))
+        });
+        wait_for(TIMEOUT, || {
+            add();
+            let count = leases(&daemons);
+            (count < FILES / 2)
+                .then_some(())
+                .ok_or(format!("still {count} leases"))
+        });
+        add();
+        put(&daemons, &format!("{volume}/bucket/dir/0"), b"changed");
+        daemons.succeed(&["sh", "key", "delete", &format!("{volume}/bucket/dir/1")]);
+        assert_eq!(fs::read(dir.join("0")).unwrap(), b"changed");
+        assert!(!dir.join("1").exists() && dir.join(format!("new{added}")).exists());
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), FILES + added - 1);
+        fs::remove_dir_all(&dir).unwrap();
+        wait_for(TIMEOUT, || match leases(&daemons) {
+            count if count < FILES / 2 => Ok(()),
+            count => Err(format!("{count} leases after the removal")),
+        });
+    }
+}
+
+#[test]
+fn a_new_leader_costs_only_the_pages_of_the_open_files_that_have_changed() {
+    let mut daemons = Daemons::start(DaemonOptions::single_replica());
+    let bucket = daemons.bucket("vol", "bucket");
+    put(&daemons, "vol/bucket/large", &content::bytes(1, 4 << 20));
+    put(&daemons, "vol/bucket/small", b"old");
+    let [large, small] =
+        ["large", "small"].map(|name| Program::start(&bucket.join(name), "start(os.O_RDONLY)"));
+    let port = daemons.http_port(Daemon::Datanode(1));
+    let fetched = || {
+        let before = metrics::served_bytes(port);
+        assert_eq!(
+            large.eval("len(os.pread(fd, 4 << 20, 0))"),
+            (4 << 20).to_string()
+        );
+        metrics::served_bytes(port) - before
+    };
+    assert!(fetched() >= 4 << 20);
+    // A slow machine can miss the deadline of the check, and a full one evicts pages.
+    wait_for(TIMEOUT, || {
+        daemons.kill9(Daemon::Om);
+        daemons.start_one(Daemon::Om);
+        // A change waits for the mount's cache reset.
+        let name = format!("after{}", fs::read_dir(&bucket).unwrap().count());
+        put(&daemons, &format!("vol/bucket/{name}"), b"");
+        assert!(bucket.join(name).exists());
+        match fetched() {
+            0 => Ok(()),
+            bytes => Err(format!("{bytes} bytes were fetched again")),
+        }
+    });
+
+    assert_eq!(small.eval("read()"), "old");
+    let om = daemons.property("ozone.om.address").to_owned();
+    let dir = cluster_dir("writer");
+    let writer = SecondMount::start(&om, dir, "");
+    daemons.signal(Daemon::Mount, Signal::SIGSTOP);
+    let path = writer.path().join("vol/bucket/small");
+    let file = fs::File::options().write(true).open(path).unwrap();
+    file.write_all_at(b"new", 0).unwrap();
+    file.sync_all().unwrap();
+    drop(file);
+    daemons.kill9(Daemon::Om);
+    daemons.start_one(Daemon::Om);
+    daemons.signal(Daemon::Mount, Signal::SIGCONT);
+    wait_for(TIMEOUT, || match &*small.eval("read()") {
+        "new" => Ok(()),
+        old => Err(format!("the mount still reads {old}")),
+    });
+}
