@@ -114,17 +114,12 @@ impl Namespace {
         call!(self.om, QueryLock, request)
     }
 
-    /// Takes (`hold`) or returns the right to grant the locks of a bucket in memory.
-    pub async fn delegate_locks(
-        &self,
-        session: u64,
-        bucket_id: u64,
-        hold: bool,
-    ) -> Result<LockResponse> {
+    /// Returns the right to grant the locks of a bucket in memory, which a mount of release 0.5.0 has taken.
+    pub async fn return_bucket_locks(&self, session: u64, bucket_id: u64) -> Result<LockResponse> {
         let request = DelegateLocksRequest {
             session,
             bucket_id,
-            acquire: hold,
+            acquire: false,
             contended: false,
         };
         call!(self.om, DelegateLocks, request)

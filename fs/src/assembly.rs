@@ -178,7 +178,7 @@ impl Base {
             inodes,
             snapshot_inodes: Arc::new(SnapshotInodes::new(ledger.clone())),
             handles: Arc::new(HandleTable::new(settings.direct_io, ledger.clone())),
-            positions: Arc::new(Positions::new(ledger)),
+            positions: Arc::new(Positions::new(ledger.clone())),
             dirty,
             sessions: Arc::new(sessions),
             approvals: settings.asks_om.then(|| Approvals::new(&queue, &callers)),
@@ -187,7 +187,7 @@ impl Base {
             timeouts: Arc::new(Timeouts::new(settings.soft, clock.clone())),
             losses,
             releases: Arc::new(releases),
-            quotas: Arc::default(),
+            quotas: Arc::new(Quotas::restore(ledger)),
 
             settings,
             clock,
@@ -503,6 +503,7 @@ pub(crate) fn spawn_tasks(
         &data.flusher,
         stalls,
         &reservations,
+        lock_manager,
         &base.clock,
         &base.tasks,
     );
@@ -516,7 +517,6 @@ pub(crate) fn spawn_tasks(
         &base.quotas,
         &metadata.invalidator,
         &metadata.entries,
-        lock_manager,
         &revoker,
         &recalls,
         orphans,

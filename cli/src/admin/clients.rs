@@ -119,7 +119,7 @@ fn to_text(listing: &ListClientsResponse) -> String {
 fn describe_lock(held: &LockReport) -> String {
     let path = &held.path;
     let Some(lock) = &held.lock else {
-        return format!("  grants the locks in {path} itself, until another mount asks for one");
+        return format!("  grants the locks of {path} itself, until another mount asks for one");
     };
     let mode = if lock.exclusive { "write" } else { "read" };
     let extent = match (lock.flock, lock.start, lock.end) {

@@ -1,4 +1,4 @@
-//! Gives up the right to buffer changes: for a file, for a directory, or because of a new quota.
+//! Gives up the right to buffer changes: for a file or a directory. Passes on the recalls of reservations and lock delegations.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use dashmap::DashSet;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, stream};
-use ozone_client::{ClientError, Session};
+use ozone_client::{ClientError, QUOTA_RECALLS_VERSION, Session};
 use ozone_common::clock::Clock;
 use ozone_macros::boxed_async;
 use prost::Message;
@@ -24,10 +24,10 @@ use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
 use crate::data::reservations::Reservations;
 use crate::kernel::pending_replies::PendingReplies;
 use crate::ledger::{Kind, Record};
-
+use crate::locks::LockManager;
 use crate::session::sessions::Sessions;
 use crate::session::tasks::Tasks;
-use crate::wire::{Change, Recall, ReturnDelegationRequest, UnsentFile, UnsentFiles};
+use crate::wire::{Recall, RenewLeasesResponse, ReturnDelegationRequest, UnsentFile, UnsentFiles};
 use crate::write_back::local_opens::LocalOpens;
 use crate::write_back::quotas::Quotas;
 use crate::write_back::write_delegation::WriteDelegations;
@@ -68,6 +68,7 @@ pub(crate) struct Recalls {
     flusher: Arc<Flusher>,
     stalls: StallReporter,
     reservations: Arc<Reservations>,
+    lock_manager: Arc<LockManager>,
     clock: Arc<dyn Clock>,
     tasks: Tasks,
 }
@@ -88,6 +89,7 @@ impl Recalls {
         flusher: &Arc<Flusher>,
         stalls: StallReporter,
         reservations: &Arc<Reservations>,
+        lock_manager: &Arc<LockManager>,
         clock: &Arc<dyn Clock>,
         tasks: &Tasks,
     ) -> Arc<Self> {
@@ -105,6 +107,7 @@ impl Recalls {
             flusher: flusher.clone(),
             stalls,
             reservations: reservations.clone(),
+            lock_manager: lock_manager.clone(),
             clock: clock.clone(),
             tasks: tasks.clone(),
         })
@@ -115,7 +118,11 @@ impl Recalls {
     pub(super) fn handle(self: &Arc<Self>, recalls: &[Recall], session: &Arc<Session>) {
         for recall in recalls.iter().filter(|it| !it.is_inherited) {
             let key = (session.id(), recall.number);
-            if self.running.insert(key) {
+            if let Some(reserved) = recall.reservation {
+                self.quotas.recall(reserved);
+            } else if let Some(locks) = recall.locks {
+                self.lock_manager.recall(locks);
+            } else if self.running.insert(key) {
                 let record = self.record(recall, session);
                 let (this, recall, session) = (self.clone(), recall.clone(), session.clone());
                 self.tasks.spawn("recall", async move {
@@ -264,8 +271,8 @@ impl Recalls {
     pub(super) fn reclaim(self: &Arc<Self>, number: u64, session: &Arc<Session>) {
         let recall = Recall {
             number,
-            object_ids: Vec::new(),
             is_inherited: true,
+            ..Default::default()
         };
         let record = self.record(&recall, session);
         let (this, session) = (self.clone(), session.clone());
@@ -372,11 +379,14 @@ impl Recalls {
         self.replies.settle(directories).await;
     }
 
-    /// Handles the notices of new quotas among `changes`. The OM sets the limits after their acknowledgement.
-    pub(super) async fn handle_quota_notices(&self, changes: &[Change]) {
-        for notice in changes.iter().filter(|change| change.quota) {
+    /// Handles the notices of new quotas in a reply. Only an OM of release 0.5.0 has not recalled the buffered changes
+    /// before, and relies on the acknowledgement instead.
+    pub(super) async fn handle_quota_notices(&self, reply: &RenewLeasesResponse) {
+        for notice in reply.invalidations.iter().filter(|change| change.quota) {
             self.quotas.forget(Some(notice.object_id));
-            if let Err(error) = self.reservations.flush_bucket(notice.object_id).await {
+            if reply.protocol < QUOTA_RECALLS_VERSION
+                && let Err(error) = self.reservations.flush_bucket(notice.object_id).await
+            {
                 tracing::warn!(%error, "cannot send buffered changes before a quota is set");
             }
         }

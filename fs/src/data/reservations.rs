@@ -1,9 +1,10 @@
 //! Keeps buffered changes within quotas: renews reservations ([`crate::write_back::quotas`]).
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
 use ozone_client::ClientError;
 use ozone_common::clock::Clock;
@@ -53,22 +54,35 @@ impl Reservations {
         })
     }
 
-    /// Renews and returns reservations, until `stop`.
+    /// Renews and returns reservations, until `stop`. A renewal that waits for a file delays no other.
     pub(crate) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
         let mut next_round = self.clock.monotonic() + RENEWAL_INTERVAL;
+        let mut running = FuturesUnordered::new();
         loop {
-            tokio::select! {
-                () = self.quotas.low.notified() => {}
-                () = self.clock.sleep(next_round.saturating_sub(self.clock.monotonic())) => {}
-                _ = stop.changed() => return,
+            let mut due = pin!(self.await_round(next_round));
+            loop {
+                tokio::select! {
+                    () = &mut due => break,
+                    Some(()) = running.next() => {}
+                    // A flush must not be dropped halfway.
+                    _ = stop.changed() => return running.collect().await,
+                }
             }
             let is_early = self.clock.monotonic() < next_round;
             if !is_early {
                 next_round = self.clock.monotonic() + RENEWAL_INTERVAL;
             }
             let renewals = self.quotas.begin_renewals(is_early).into_iter();
-            join_all(renewals.map(|renewal| self.renew_reservation(renewal))).await;
-            self.clock.sleep(MIN_PAUSE).await;
+            running.extend(renewals.map(|renewal| self.renew_reservation(renewal)));
+        }
+    }
+
+    /// Returns at the time `latest`, or when a credit is running out.
+    async fn await_round(&self, latest: Duration) {
+        self.clock.sleep(MIN_PAUSE).await;
+        tokio::select! {
+            () = self.quotas.low.notified() => {}
+            () = self.clock.sleep(latest.saturating_sub(self.clock.monotonic())) => {}
         }
     }
 
@@ -86,7 +100,7 @@ impl Reservations {
     async fn renew_reservation(&self, renewal: Renewal) {
         // Afterwards, `keep` covers all that is buffered.
         if self.flush_bucket(renewal.root.bucket_id).await.is_err() {
-            return;
+            return self.quotas.abandon_renewal(renewal);
         }
         let request = ReserveQuotaRequest {
             session: self.sessions.current().id(),
@@ -100,7 +114,10 @@ impl Reservations {
             Err(ClientError::Om { .. } | ClientError::SessionExpired) => {
                 self.quotas.end_renewal(renewal, None)
             }
-            Err(error) => tracing::debug!(%error, "cannot renew a quota reservation"),
+            Err(error) => {
+                tracing::debug!(%error, "cannot renew a quota reservation");
+                self.quotas.abandon_renewal(renewal);
+            }
         }
     }
 }

@@ -56,9 +56,9 @@ pub(crate) enum Kind {
     Batch = 29,
     /// The effect of a request without a reply, by the kernel's id of it.
     Effect = 30,
-    /// The locks on a file, by its inode number.
+    /// The locks on a file whose lock delegation the session may hold too, by its inode number.
     Locks = 31,
-    /// A lock delegation that the session may hold, by bucket.
+    /// A lock delegation that a server of release 0.5.0 may have taken, by bucket.
     LockDelegation = 32,
     /// A recall that the OM does not repeat.
     Recall = 33,
@@ -74,6 +74,8 @@ pub(crate) enum Kind {
     PageBases = 40,
     /// A fenced directory, by its inode number.
     Fence = 41,
+    /// A quota reservation that the session may hold, by the directory of its scope.
+    Reservation = 60,
 }
 
 struct Shared {

@@ -1,161 +1,154 @@
-//! Lock delegations: the only mount that uses locks in a bucket grants them in memory.
+//! Lock delegations: the only mount that locks a file grants its locks in memory (docs/adr/0102).
 //!
 //! The delegation is durable and lasts as long as the session, so a lock in memory is as safe as one in the OM's table.
 
-use std::collections::BTreeSet;
-use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
-use ozone_client::{ClientError, Session};
+use ozone_client::ClientError;
 use tokio::sync::Notify;
 
 use crate::ledger::Kind;
-use crate::locks::LockManager;
-use crate::session::lock_table::{Delegation, LockedFile};
-use crate::wire::{Change, LockOutcome};
+use crate::locks::{LockManager, Purpose};
+use crate::session::lock_table::{Delegation, LockedFile, Table};
+use crate::wire::DelegatedLocks;
 
-/// An unused delegation is returned after this time: if the mount died, it would delay all locks in the bucket.
+/// An unused delegation is returned after this time: if the mount died, it would delay all locks on the file.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause before a refused delegation is requested again.
-const BACKOFF: Duration = Duration::from_secs(3);
 /// Pause before a failed request is repeated.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Files whose locks are sent concurrently.
-const CONCURRENCY: usize = 64;
+
+/// How the mount has learnt of a delegation. It uses only a granted one, and returns the others at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Granted,
+    /// The OM has recalled it, or may have granted it with a lost reply.
+    Suspected,
+    /// The last server may have had it.
+    Inherited,
+}
 
 impl LockManager {
-    /// Starts to return the delegations that the OM recalls with these changes.
-    pub(crate) fn recall(&self, changes: &[Change]) {
-        for change in changes.iter().filter(|change| change.recall_locks) {
-            if let Some(delegation) = self.locks.table.lock().delegations.get(&change.object_id) {
-                delegation.recalled.notify_one();
-            }
-        }
+    /// Starts to return a delegation. The reply that grants it may still be in flight.
+    pub(crate) fn recall(self: &Arc<Self>, locks: DelegatedLocks) {
+        self.sync_locks_later(&self.locks.file(locks.object_id, Some(locks.bucket_id)));
     }
 
-    /// Requests the delegation of the file's bucket in the background.
-    pub(super) fn request_delegation(self: &Arc<Self>, file: &LockedFile<'_>) {
-        let Some(bucket) = file.bucket else { return };
-        let recalled = match self.locks.table.lock().delegations.entry(bucket) {
-            Entry::Vacant(entry) => entry.insert(Delegation::default()).recalled.clone(),
-            Entry::Occupied(_) => return,
+    /// Returns the file's delegation and corrects the OM's table, in the background. Must follow a request that has failed
+    /// with an unknown outcome.
+    pub(super) fn sync_locks_later(self: &Arc<Self>, file: &LockedFile<'_>) {
+        let mut table = self.locks.table.lock();
+        self.begin_delegation(&mut table, file, Origin::Suspected);
+        let delegation = &mut table.file(file.id).delegation;
+        delegation.iter_mut().for_each(Delegation::recall);
+    }
+
+    /// Starts the task that holds and returns the file's delegation, unless it has one.
+    pub(super) fn begin_delegation(
+        self: &Arc<Self>,
+        table: &mut Table,
+        file: &LockedFile<'_>,
+        origin: Origin,
+    ) {
+        let Some(recalled) = table.add_delegation(file.id, origin == Origin::Granted) else {
+            return;
         };
-        self.locks.ledger().put(Kind::LockDelegation, bucket, || ());
-        let this = self.clone();
+        let (this, id, bucket) = (self.clone(), file.id, file.bucket);
         self.tasks.spawn("lock-delegation", async move {
-            let session = this.sessions.current();
-            if this.set_delegation(&session, bucket, true).await {
-                this.hold_delegation(&session, bucket, &recalled).await;
-                this.hand_over_locks(bucket).await;
-                this.set_delegation(&session, bucket, false).await;
-            } else {
-                this.clock.sleep(BACKOFF).await;
+            let file = this.locks.file(id, bucket);
+            match origin {
+                Origin::Granted => this.hold_delegation(&file, &recalled).await,
+                Origin::Suspected => {}
+                Origin::Inherited => {
+                    let inode = Vec::from_iter(this.inodes.peek(id));
+                    this.await_inherited_stores(inode).await;
+                }
             }
-            this.forget_delegation(bucket);
+            Box::pin(this.return_delegation(&file)).await;
+            Box::pin(this.sync_locks(&file)).await;
         });
-    }
-
-    fn forget_delegation(&self, bucket: u64) {
-        self.locks.ledger().remove(Kind::LockDelegation, bucket);
-        self.locks.table.lock().delegations.remove(&bucket);
     }
 
     /// Sends the restored locks on `files` to the OM in the background, and returns the delegations of the last server.
     pub(crate) fn resume(self: &Arc<Self>, files: Vec<(u64, Option<u64>)>) {
-        for (bucket, ()) in self.locks.ledger().all::<()>(Kind::LockDelegation) {
-            self.locks
-                .table
-                .lock()
-                .delegations
-                .entry(bucket)
-                .or_default();
-            let this = self.clone();
-            self.tasks.spawn("lock-delegation", async move {
-                let session = this.sessions.current();
-                this.await_inherited_stores(bucket).await;
-                this.hand_over_locks(bucket).await;
-                this.set_delegation(&session, bucket, false).await;
-                this.forget_delegation(bucket);
-            });
-        }
         for (id, bucket) in files {
             let file = self.locks.file(id, bucket);
             if bucket.is_some() {
-                self.sync_locks_later(&file);
+                self.begin_delegation(&mut self.locks.table.lock(), &file, Origin::Inherited);
             }
+        }
+        for (bucket, ()) in self.locks.ledger().all::<()>(Kind::LockDelegation) {
+            let this = self.clone();
+            self.tasks.spawn("lock-delegation", async move {
+                this.return_bucket(bucket).await;
+                this.locks.ledger().remove(Kind::LockDelegation, bucket);
+            });
         }
     }
 
-    /// Takes or returns the delegation. Repeats the request until its outcome is known.
-    async fn set_delegation(&self, session: &Session, bucket: u64, hold: bool) -> bool {
+    /// Returns the delegation of a whole bucket, which a server of release 0.5.0 has taken.
+    async fn return_bucket(self: &Arc<Self>, bucket: u64) {
+        let (session, mut open) = (self.sessions.current(), self.inodes.open());
+        open.retain(|inode| inode.parent().bucket_id == bucket);
+        self.await_inherited_stores(open).await;
+        let files = self.locks.table.lock().files_in(bucket);
+        for id in files {
+            self.sync_locks(&self.locks.file(id, Some(bucket))).await;
+        }
         while session.check().is_ok() {
-            match self
-                .sessions
-                .namespace()
-                .delegate_locks(session.id(), bucket, hold)
-                .await
-            {
-                Ok(reply) => return reply.outcome() == LockOutcome::Granted,
-                Err(ClientError::SessionExpired) => break,
-                Err(error) => {
-                    tracing::debug!(bucket, hold, %error, "lock delegation request failed")
-                }
+            let namespace = self.sessions.namespace();
+            match namespace.return_bucket_locks(session.id(), bucket).await {
+                Ok(_) | Err(ClientError::SessionExpired) => return,
+                Err(error) => tracing::debug!(bucket, %error, "cannot return a lock delegation"),
             }
             self.clock.sleep(RETRY_DELAY).await;
         }
-        false
     }
 
-    /// Grants locks in memory until the delegation is recalled, idle or expired.
-    async fn hold_delegation(&self, session: &Session, bucket: u64, recalled: &Notify) {
-        let extend = |wanted: fn(&Delegation) -> bool| {
-            let mut table = self.locks.table.lock();
-            let current = session.check().is_ok();
-            let delegation = table.delegations.entry(bucket).or_default();
-            delegation.held = current && wanted(delegation);
-            delegation.used = false;
+    /// Returns when the delegation is recalled, idle or expired.
+    async fn hold_delegation(&self, file: &LockedFile<'_>, recalled: &Notify) {
+        let extend = |delegation: &mut Delegation| {
+            delegation.held &= std::mem::take(&mut delegation.used);
             delegation.held
         };
-        let mut held = extend(|_| true);
-        while held {
-            held = tokio::select! {
-                () = recalled.notified() => extend(|_| false),
-                () = self.clock.sleep(IDLE_TIMEOUT) => extend(|delegation| delegation.used),
-            };
+        loop {
+            tokio::select! {
+                biased;
+                () = recalled.notified() => return,
+                () = self.clock.sleep(IDLE_TIMEOUT) => {}
+            }
+            if !file.with(|state| state.delegation.as_mut().is_some_and(extend)) {
+                return;
+            }
         }
     }
 
-    /// Sends the bucket's locks to the OM. Buffered data need not follow: the next holder recalls it when it opens or
+    /// Sends the file's locks to the OM. Buffered data need not follow: the next holder recalls it when it opens or
     /// revalidates the file.
-    async fn hand_over_locks(&self, bucket: u64) {
-        let mut files = BTreeSet::from_iter(self.locks.table.lock().files_in(bucket));
-        files.extend(self.unlocked_files(bucket));
-        let send = |id| async move {
-            let file = self.locks.file(id, Some(bucket));
-            self.await_release(&file, file.gate.changed.notified())
-                .await;
+    async fn return_delegation(self: &Arc<Self>, file: &LockedFile<'_>) {
+        self.await_release(file, file.gate.changed.notified()).await;
+        loop {
             let turn = file.gate.turn.lock().await;
-            self.write_stores_back(&file).await;
+            self.write_stores_back(file).await;
+            let session = self.sessions.current();
+            let locks = file.with(|state| state.locks().to_vec());
+            if session.check().is_err()
+                || self.locks.is_lost(file.id)
+                || self
+                    .store_locks(file, &session, &locks, Purpose::Return)
+                    .await
+                    .is_ok()
+            {
+                // During the turn, or a new grant could be left without a task.
+                return self.locks.table.lock().remove_delegation(file.id);
+            }
             drop(turn);
-            self.sync_locks(&file).await;
-        };
-        stream::iter(files)
-            .for_each_concurrent(CONCURRENCY, send)
-            .await;
-    }
-
-    /// Corrects the OM's table in the background, after a request failed with an unknown outcome.
-    pub(super) fn sync_locks_later(self: &Arc<Self>, file: &LockedFile<'_>) {
-        let (this, id, bucket) = (self.clone(), file.id, file.bucket);
-        self.tasks.spawn("lock-sync", async move {
-            this.sync_locks(&this.locks.file(id, bucket)).await
-        });
+            self.clock.sleep(RETRY_DELAY).await;
+        }
     }
 
     /// Returns when the OM has the file's locks, or the session has expired.
-    async fn sync_locks(&self, file: &LockedFile<'_>) {
+    async fn sync_locks(self: &Arc<Self>, file: &LockedFile<'_>) {
         loop {
             let turn = file.gate.turn.lock().await;
             let session = self.sessions.current();
@@ -166,7 +159,10 @@ impl LockManager {
                 return;
             }
             let locks = file.with(|state| state.locks().to_vec());
-            if let Ok(true) = self.store_locks(file, &session, &locks, false).await {
+            if let Ok(true) = self
+                .store_locks(file, &session, &locks, Purpose::Update)
+                .await
+            {
                 return;
             }
             drop(turn);

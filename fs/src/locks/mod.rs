@@ -24,6 +24,7 @@ use crate::data::flush::Flusher;
 use crate::errno::Result;
 use crate::kernel::invalidator::Invalidator;
 use crate::kernel::{NodeMask, Stale};
+use crate::locks::lock_delegation::Origin;
 use crate::session::lock_table::{LockedFile, Locks, Table, ranges};
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
@@ -38,6 +39,16 @@ pub(crate) struct OpenFile {
     pub(crate) ino: u64,
     /// Number of the handle.
     pub(crate) handle: u64,
+}
+
+/// The reason for sending the locks on a file to the OM.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// A new lock, with which the mount asks for the file's lock delegation.
+    Acquire,
+    Update,
+    /// The end of the lock delegation. It meets a conflict if the session has none.
+    Return,
 }
 
 /// Takes and releases file locks, and keeps locked data coherent.
@@ -175,8 +186,7 @@ impl LockManager {
 
     /// Whether the mount knows all locks on the file. A live lease proves that the session has not expired.
     fn can_decide_locally(&self, table: &mut Table, file: &LockedFile<'_>) -> bool {
-        file.bucket
-            .is_none_or(|bucket| table.use_delegation(bucket) && self.leases.alive())
+        file.bucket.is_none() || (table.use_delegation(file.id) && self.leases.alive())
     }
 
     /// Fails with EIO for a handle of the live tree that has lost changes or locks.
@@ -238,7 +248,9 @@ impl LockManager {
         }
         let session = self.sessions.ensure_open().await?;
         self.locks.check(file.id)?;
-        let stored = self.store_locks(file, &session, &locks, true).await;
+        let stored = self
+            .store_locks(file, &session, &locks, Purpose::Acquire)
+            .await;
         if !stored.inspect_err(|_| self.sync_locks_later(file))? {
             return Ok(false);
         }
@@ -254,48 +266,55 @@ impl LockManager {
             }
             grant(&mut table, locks);
         }
-        self.request_delegation(file);
         Ok(true)
     }
 
     /// Replaces the session's locks on the file at the OM. Returns false on a conflict or if the session has expired.
-    /// The caller holds the file's turn. A request that `acquires` a lock fails with EBUSY in a database that two mounts have open.
+    /// The caller holds the file's turn. A request for a new lock fails with EBUSY in a database that two mounts have open.
     async fn store_locks(
-        &self,
+        self: &Arc<Self>,
         file: &LockedFile<'_>,
         session: &Session,
         locks: &[FileLock],
-        acquires: bool,
+        purpose: Purpose,
     ) -> Result<bool> {
         file.record();
+        let delegate = file.with(|state| state.delegation.is_some())
+            || (purpose == Purpose::Acquire && self.locks.table.lock().has_room_for_delegation());
         let request = |locks| SetLocksRequest {
             session: session.id(),
             bucket_id: file.bucket.unwrap_or_default(),
             object_id: file.id,
             locks,
             file: self.location_of(file),
+            delegate,
+            contended: false,
+            returns: purpose == Purpose::Return,
         };
         let namespace = self.sessions.namespace();
         let for_om = locks.iter().map(|it| self.for_om(file, *it)).collect();
         let mut reply = namespace.set_locks(request(for_om)).await;
         let conflict = reply.as_ref().ok().and_then(|it| it.conflict);
         if conflict.is_some_and(|held| self.is_open_on_both(file, &held)) {
-            if acquires {
+            if purpose == Purpose::Acquire {
                 self.refuse(file)?;
             }
             reply = namespace.set_locks(request(locks.to_vec())).await;
         }
-        match reply.map(|reply| reply.outcome()) {
-            Ok(LockOutcome::Granted) => {
+        match reply.map(|reply| (reply.outcome(), reply.delegated)) {
+            Ok((LockOutcome::Granted, delegated)) => {
                 let mut table = self.locks.table.lock();
                 let current = session.check().is_ok();
                 if current {
                     let state = table.file(file.id);
                     (state.stored, state.uncertain) = (locks.to_vec(), false);
+                    if delegated {
+                        self.begin_delegation(&mut table, file, Origin::Granted);
+                    }
                 }
                 Ok(current)
             }
-            Ok(LockOutcome::TooMany) => Err(Errno::ENOLCK.into()),
+            Ok((LockOutcome::TooMany, _)) => Err(Errno::ENOLCK.into()),
             Ok(_) => Ok(false),
             Err(ClientError::SessionExpired) => {
                 session.probe().await;

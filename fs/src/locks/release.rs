@@ -7,7 +7,7 @@ use nix::errno::Errno;
 use ozone_macros::boxed_async;
 
 use crate::errno::Result;
-use crate::locks::{LockManager, OpenFile};
+use crate::locks::{LockManager, OpenFile, Purpose};
 use crate::session::lock_table::{FileState, LockedFile, ranges};
 use crate::wire::{FileLock, LockQuery};
 
@@ -129,7 +129,9 @@ impl LockManager {
         if self.locks.is_lost(file.id) {
             self.invalidate_locked_data(file).await;
         } else {
-            stored = self.store_locks(file, &session, &locks, false).await;
+            stored = self
+                .store_locks(file, &session, &locks, Purpose::Update)
+                .await;
         }
         match stored {
             Err(error) if error.is(Errno::ENOLCK) => return Err(error),

@@ -2,8 +2,11 @@
 //!
 //! FUSE offers that only by dropping the file's pages. So the mount first asks `/proc` whether the former holder has any stores.
 
+use std::sync::Arc;
+
 use ozone_macros::boxed_async;
 
+use crate::cache::inode::Inode;
 use crate::host::processes::has_stores;
 use crate::locks::LockManager;
 use crate::session::lock_table::LockedFile;
@@ -32,19 +35,10 @@ impl LockManager {
         unlockers.lock().extend(held.map(|it| it.pid));
     }
 
-    /// Returns the files in `bucket` that need [`Self::write_stores_back`].
-    pub(super) fn unlocked_files(&self, bucket: u64) -> Vec<u64> {
-        let open = self.inodes.open().into_iter();
-        open.filter(|it| it.unlockers().is_some_and(|all| !all.lock().is_empty()))
-            .filter(|it| it.parent().bucket_id == bucket)
-            .map(|it| it.id)
-            .collect()
-    }
-
-    /// Waits for the write-back of the stores in `bucket` whose unlock the last server may have seen.
-    pub(super) async fn await_inherited_stores(&self, bucket: u64) {
-        for inode in self.inodes.open() {
-            if inode.may_be_mapped() && inode.parent().bucket_id == bucket {
+    /// Waits for the write-back of those stores to `files` whose unlock the last server may have seen.
+    pub(super) async fn await_inherited_stores(&self, files: Vec<Arc<Inode>>) {
+        for inode in files {
+            if inode.may_be_mapped() {
                 self.inherited_pages.cancelled().await;
                 self.invalidator.await_unfinished(&inode).await;
             }

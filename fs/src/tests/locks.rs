@@ -12,7 +12,7 @@ use crate::kernel::Stale;
 use crate::locks::OpenFile;
 use crate::wire::FileLock;
 
-/// Opens the file, and locks it under the delegation of its bucket.
+/// Opens the file, and locks it under its lock delegation.
 fn lock(it: &Fixture) -> JoinHandle<()> {
     let manager = lock_manager(
         Default::default(),
@@ -20,8 +20,7 @@ fn lock(it: &Fixture) -> JoinHandle<()> {
         &it.metadata,
         &DataPath::new(&it.base, &it.metadata),
     );
-    let mut table = it.base.locks.table.lock();
-    table.delegations.entry(BUCKET.bucket_id).or_default().held = true;
+    it.base.locks.table.lock().add_delegation(FILE_ID, true);
     let open = OpenFile {
         ino: FILE_ID,
         handle: it.base.handles.open(&it.file, 0).handle,

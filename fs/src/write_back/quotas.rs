@@ -11,7 +11,8 @@ use ozone_client::model::Redundancy;
 use tokio::sync::Notify;
 
 use crate::cache::inode::{Inode, QuotaAccount};
-use crate::wire::{Amount, DirRef, QuotaMode, ReserveQuotaResponse};
+use crate::ledger::{Kind, Ledger};
+use crate::wire::{Amount, DirRef, QuotaMode, ReserveQuotaResponse, ReservedScope};
 
 /// The cost of a new name.
 pub(crate) const NAME: Amount = Amount { space: 0, names: 1 };
@@ -25,6 +26,7 @@ pub(crate) struct Quotas {
     generation: AtomicU64,
     /// Signals that a credit is running out.
     pub(crate) low: Notify,
+    ledger: Ledger,
 }
 
 #[derive(Debug, Default)]
@@ -47,6 +49,7 @@ struct Credit {
     is_used: bool,
     /// Whether the next renewal must return the reservation.
     is_recalled: bool,
+    is_renewing: bool,
 }
 
 /// A renewal of a reservation in progress.
@@ -61,6 +64,35 @@ pub(crate) struct Renewal {
 }
 
 impl Quotas {
+    /// Begins with the reservations of the last server, which the first renewals return.
+    pub(crate) fn restore(ledger: Ledger) -> Self {
+        let quotas = Self {
+            ledger,
+            ..Self::default()
+        };
+        for (scope, root) in quotas.ledger.all(Kind::Reservation) {
+            quotas.adopt(root, scope);
+        }
+        quotas
+    }
+
+    /// Records that the OM holds a reservation for the session. Unless a call uses it, the next renewal returns it.
+    fn adopt(&self, root: DirRef, scope: u64) {
+        let mut bucket = self.buckets.entry(root.bucket_id).or_default();
+        bucket.root = root;
+        let credit = bucket.credits.entry(scope).or_default();
+        credit.share.get_or_insert_default();
+    }
+
+    /// Has a reservation returned in the background.
+    pub(crate) fn recall(&self, reserved: ReservedScope) {
+        let root = reserved.root.unwrap_or_default();
+        self.adopt(root, reserved.scope);
+        if !reserved.only_if_idle {
+            self.forget(Some(root.bucket_id));
+        }
+    }
+
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Ordering::SeqCst)
     }
@@ -132,10 +164,7 @@ impl Quotas {
             credit.left = credit.left - cost;
         }
         credit.is_used = true;
-        if credit
-            .share
-            .is_none_or(|share| !(credit.left + credit.left).covers(share))
-        {
+        if credit.is_low() {
             self.low.notify_one();
         }
         is_allowed
@@ -163,6 +192,9 @@ impl Quotas {
                 .credits
                 .retain(|_, credit| credit.is_used || credit.share.is_some());
             for (scope, credit) in &mut bucket.credits {
+                if credit.is_renewing {
+                    continue;
+                }
                 let is_recalled = std::mem::take(&mut credit.is_recalled);
                 let wants_more = std::mem::take(&mut credit.is_used) && !is_recalled;
                 if !wants_more {
@@ -173,6 +205,8 @@ impl Quotas {
                 }
                 // The OM may grant the request even if its reply is lost.
                 credit.share.get_or_insert_default();
+                self.ledger.put(Kind::Reservation, *scope, || root);
+                credit.is_renewing = true;
                 renewals.push(Renewal {
                     root,
                     scope: *scope,
@@ -201,6 +235,20 @@ impl Quotas {
         let credit = bucket.credits.entry(renewal.scope).or_default();
         credit.share = renewal.wants_more.then_some(share);
         credit.left = (credit.left + granted).zip(share, u64::min);
+        credit.is_renewing = false;
+        if !renewal.wants_more {
+            self.ledger.remove(Kind::Reservation, renewal.scope);
+        }
+        if credit.is_recalled || (credit.is_used && credit.is_low()) {
+            self.low.notify_one();
+        }
+    }
+
+    /// Ends a renewal whose outcome is unknown.
+    pub(crate) fn abandon_renewal(&self, renewal: Renewal) {
+        if let Some(mut bucket) = self.buckets.get_mut(&renewal.root.bucket_id) {
+            bucket.credits.entry(renewal.scope).or_default().is_renewing = false;
+        }
     }
 }
 
@@ -219,6 +267,11 @@ impl Bucket {
 }
 
 impl Credit {
+    fn is_low(&self) -> bool {
+        self.share
+            .is_none_or(|share| !(self.left + self.left).covers(share))
+    }
+
     /// Even a change without a cost needs a reservation: only that keeps inodes in their scope.
     fn allows(&self, cost: Amount) -> bool {
         self.left != Amount::default() && self.left.covers(cost)
@@ -315,6 +368,35 @@ mod tests {
         assert_eq!((last.keep, last.wants_more), (Amount::default(), false));
         quotas.end_renewal(last, reply(0, 0));
         assert!(quotas.begin_renewals(false).is_empty());
+    }
+
+    #[test]
+    fn the_next_server_returns_the_reservations_of_the_last() {
+        let ledger = Ledger::open(tempfile::tempfile().unwrap().into()).unwrap();
+        let last = Quotas::restore(ledger.clone());
+        last.learn(ROOT, QuotaMode::Bucket, None, 0);
+        last.spend(ACCOUNT, NAME);
+        last.begin_renewals(false);
+        let next = Quotas::restore(ledger.clone());
+        let returned = next.begin_renewals(false)[0];
+        assert_eq!((returned.root, returned.wants_more), (ROOT, false));
+        next.end_renewal(returned, reply(0, 0));
+        assert_eq!(ledger.count(Kind::Reservation), 0);
+    }
+
+    #[test]
+    fn a_recall_returns_an_unknown_reservation_while_the_renewal_of_another_waits() {
+        for only_if_idle in [false, true] {
+            let (quotas, _waiting) = renewing();
+            quotas.recall(ReservedScope {
+                root: Some(ROOT),
+                scope: 7,
+                only_if_idle,
+            });
+            let begun = quotas.begin_renewals(!only_if_idle).into_iter();
+            let begun = Vec::from_iter(begun.map(|it| (it.scope, it.wants_more)));
+            assert_eq!(begun, [(7, false)]);
+        }
     }
 
     #[test]

@@ -45,6 +45,8 @@ pub enum Feature {
     KeptDrafts,
     /// Each directory of an object store has a row, and each key and draft has a location.
     PrefixIndex,
+    /// SetLocks grants and returns the lock delegation of a file.
+    FileLockDelegations,
     /// A default ACL replaces the umask of a mount in object stores too.
     DefaultAclOverUmask,
     /// The copy that takes the place of an object borrows its map.
@@ -78,6 +80,7 @@ impl Feature {
             | Self::SignOuts
             | Self::KeptDrafts
             | Self::PrefixIndex
+            | Self::FileLockDelegations
             | Self::DefaultAclOverUmask
             | Self::ChargedOrphans
             | Self::GuardedRewrites

@@ -19,24 +19,30 @@ fn outcome(om: &mut Om, body: Body) -> LockOutcome {
 }
 
 /// Locks each of the first `count` bytes.
-fn set(om: &mut Om, session: u64, object_id: u64, count: u64) -> LockOutcome {
+fn locking(session: u64, object_id: u64, count: u64) -> SetLocksRequest {
     let lock = |start| FileLock {
         start,
         end: start,
         exclusive: true,
         ..Default::default()
     };
-    let locks = (0..count).map(lock).collect();
-    outcome(
-        om,
-        Body::SetLocks(SetLocksRequest {
-            file: None,
-            session,
-            bucket_id: 7,
-            object_id,
-            locks,
-        }),
-    )
+    SetLocksRequest {
+        session,
+        bucket_id: 7,
+        object_id,
+        locks: (0..count).map(lock).collect(),
+        ..Default::default()
+    }
+}
+
+fn set(om: &mut Om, session: u64, object_id: u64, count: u64) -> LockOutcome {
+    outcome(om, Body::SetLocks(locking(session, object_id, count)))
+}
+
+/// Returns whether the session has the delegation of the file after it has asked for it.
+fn is_delegated(om: &mut Om, mut request: SetLocksRequest) -> bool {
+    request.delegate = true;
+    matches!(om.call(Body::SetLocks(request)).body, Some(Reply::SetLocks(reply)) if reply.delegated)
 }
 
 fn delegate(om: &mut Om, session: u64, hold: bool) -> LockOutcome {
@@ -65,6 +71,44 @@ fn a_delegation_and_locks_of_another_session_exclude_each_other() {
     assert_eq!(set(om, b, 2, 1), Delegated);
     delegate(om, a, false);
     assert_eq!(set(om, b, 2, 1), Granted);
+}
+
+#[test]
+fn the_delegation_of_a_file_excludes_only_its_locks_and_lasts_until_its_return() {
+    let dir = tempfile::tempdir().unwrap();
+    let om = &mut Om::open(dir.path());
+    let (a, b) = (om.open_session(), om.open_session());
+    let contended = |mut request: SetLocksRequest| {
+        request.contended = true;
+        request
+    };
+    let give_back = |om: &mut Om, mut request: SetLocksRequest| {
+        request.returns = true;
+        outcome(om, Body::SetLocks(request))
+    };
+    assert!(!is_delegated(om, locking(a, 1, 0)));
+    assert!(!is_delegated(om, contended(locking(a, 1, 1))));
+    assert!(is_delegated(om, locking(a, 1, 1)) && is_delegated(om, locking(b, 2, 1)));
+    assert!(is_delegated(om, contended(locking(a, 1, 0))));
+    assert_eq!(set(om, b, 1, 0), Granted);
+    assert_eq!(give_back(om, locking(b, 1, 1)), Conflict);
+    assert_eq!(set(om, b, 1, 1), Delegated);
+    assert_eq!(delegate(om, b, true), Conflict);
+    assert_eq!(give_back(om, locking(a, 1, 1)), Granted);
+    assert_eq!(set(om, b, 1, 1), Conflict);
+    // A return needs no right, so it must not serve as an ordinary request.
+    assert_eq!(give_back(om, locking(a, 3, 1)), Conflict);
+
+    let mut beside = locking(b, 1, 2);
+    beside.locks.remove(0);
+    assert!(!is_delegated(om, beside));
+    assert!(is_delegated(om, locking(b, 2, 0)));
+    om.call(Body::CloseSession(CloseSessionRequest {
+        session: b,
+        ..Default::default()
+    }));
+    assert_eq!(set(om, a, 2, 1), Granted);
+    assert_eq!(delegate(om, a, true), Granted);
 }
 
 #[test]

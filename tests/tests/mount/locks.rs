@@ -7,7 +7,7 @@ pub(crate) mod program;
 use std::path::PathBuf;
 
 use nix::sys::signal::Signal;
-use ozone_tests::cluster::SecondMount;
+use ozone_tests::cluster::{Paused, SecondMount};
 use ozone_tests::{Cluster, ClusterOptions, content};
 
 use self::program::{Program, signal, wait_until};
@@ -54,7 +54,7 @@ fn rounds() -> usize {
 
 /// Locks and unlocks until that needs no request to the OM.
 fn await_lock_delegation(cluster: &Cluster, program: &Program) {
-    let requests = || ["SetLocks", "QueryLock", "DelegateLocks"].map(|op| cluster.om_requests(op));
+    let requests = || ["SetLocks", "QueryLock"].map(|op| cluster.om_requests(op));
     wait_until("locks are granted in memory", || {
         let before = requests();
         program
@@ -111,7 +111,26 @@ fn a_mount_alone_locks_in_memory_and_another_mount_sees_those_locks() {
     let shared = holder.eval("microseconds_per_pair(50)");
     let local =
         Program::open(&two.cluster.scratch().join("file")).eval("microseconds_per_pair(1000)");
-    println!("lock and unlock, µs: alone {alone}, shared bucket {shared}, local disk {local}");
+    println!("lock and unlock, µs: alone {alone}, shared file {shared}, local disk {local}");
+}
+
+#[test]
+fn a_lock_on_another_file_neither_ends_a_delegation_nor_waits_for_its_paused_mount() {
+    let two = TwoMounts::start();
+    let ([own], [neighbour]) = (two.open("file", [0]), two.open("other", [1]));
+    await_lock_delegation(&two.cluster, &neighbour);
+    neighbour.run("lock('flock', 'write')");
+    // Recalls the directory, which the other mount may hold since its create.
+    own.run("os.close(os.open(path + '.new', os.O_CREAT)) or os.fsync(fd)");
+    let paused = Paused::new(two.second.pid());
+    own.run("lock('flock', 'write')");
+    drop(paused);
+    assert_eq!(two.cluster.om_requests("QueryLock"), 0);
+    await_lock_delegation(&two.cluster, &own);
+    await_lock_delegation(&two.cluster, &neighbour);
+    let [rival] = two.open("other", [0]);
+    assert_eq!(rival.eval("lock('flock', 'write')"), "EAGAIN");
+    neighbour.run("write('kept') or os.fsync(fd)");
 }
 
 #[test]

@@ -10,6 +10,7 @@ use nix::errno::Errno;
 use nix::sys::statvfs::statvfs;
 use ozone_tests::cluster::{EVICTION_TIMEOUT, Paused};
 use ozone_tests::content::{number, rng};
+use ozone_tests::metrics::directory_recalls;
 use ozone_tests::s3::S3;
 use ozone_tests::shell::errno;
 use ozone_tests::tree::Change;
@@ -141,6 +142,39 @@ fn a_write_that_needs_the_reservation_of_a_paused_mount_waits_for_its_eviction()
     let _paused = Paused::new(other.pid());
     let written = fill(&bucket.join("live/file"), 4096 * 45);
     assert_eq!(written, (16 * MIB - 4096) / (4096 * 45) * (4096 * 45));
+}
+
+#[test]
+fn a_new_quota_of_a_user_waits_for_the_closed_files_of_a_paused_mount() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    cluster.sh("volume create vol");
+    cluster.sh("bucket create vol/bucket --user daemon");
+    let other = cluster.mount_again();
+    let bucket = other.path().join("vol/bucket");
+    cluster.await_delegation(&bucket);
+    File::open(&bucket).unwrap().sync_all().unwrap();
+    let limit = (fs::read_dir(&bucket).unwrap().count() + 10).to_string();
+    let names = Vec::from_iter((0..30).map(|n| format!("closed{n}")));
+    for name in &names {
+        fs::write(bucket.join(name), name).unwrap();
+    }
+    let port = cluster.om_http();
+    let (recalls, paused) = (directory_recalls(port), Paused::new(other.pid()));
+    std::thread::scope(|threads| {
+        let command =
+            threads.spawn(|| cluster.ozone(&["user", "quota", "daemon", "--names", &limit]));
+        wait_for(TIMEOUT, || {
+            (command.is_finished() || directory_recalls(port) > recalls)
+                .then_some(())
+                .ok_or("the command has neither ended nor recalled".to_owned())
+        });
+        drop(paused);
+        assert!(!command.join().unwrap().status.success());
+    });
+    for name in names {
+        let path = cluster.mountpoint().join("vol/bucket").join(&name);
+        assert_eq!(fs::read_to_string(path).unwrap(), name);
+    }
 }
 
 #[test]

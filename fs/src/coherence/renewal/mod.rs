@@ -22,7 +22,6 @@ use crate::coherence::returns::Returns;
 use crate::coherence::revoke::{Revoker, Verdict};
 use crate::kernel::entries::Entries;
 use crate::kernel::invalidator::Invalidator;
-use crate::locks::LockManager;
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
 use crate::wire::RenewLeasesResponse;
@@ -44,7 +43,6 @@ pub(crate) struct LeaseRenewer {
     quotas: Arc<Quotas>,
     invalidator: Arc<Invalidator>,
     entries: Arc<Entries>,
-    lock_manager: Arc<LockManager>,
     revoker: Arc<Revoker>,
     recalls: Arc<Recalls>,
     orphans: OrphanQueue,
@@ -62,7 +60,6 @@ impl LeaseRenewer {
         quotas: &Arc<Quotas>,
         invalidator: &Arc<Invalidator>,
         entries: &Arc<Entries>,
-        lock_manager: &Arc<LockManager>,
         revoker: &Arc<Revoker>,
         recalls: &Arc<Recalls>,
         orphans: OrphanQueue,
@@ -76,7 +73,6 @@ impl LeaseRenewer {
             quotas: quotas.clone(),
             invalidator: invalidator.clone(),
             entries: entries.clone(),
-            lock_manager: lock_manager.clone(),
             revoker: revoker.clone(),
             recalls: recalls.clone(),
             orphans,
@@ -127,7 +123,6 @@ impl LeaseRenewer {
                     if renewal.invalidations.iter().any(|it| it.rules) {
                         self.leases.invalidate_guards();
                     }
-                    self.lock_manager.recall(&renewal.invalidations);
                     self.recalls.handle(&renewal.recalls, &session);
                     let renew = || self.renew_while_busy(&session, seen);
                     if renewal.invalidate_all {
@@ -189,7 +184,7 @@ impl LeaseRenewer {
         if renewal.invalidate_all {
             with_renewals(&*self.clock, self.recalls.give_up_directories(), renew).await;
         }
-        let quota_notices = self.recalls.handle_quota_notices(&renewal.invalidations);
+        let quota_notices = self.recalls.handle_quota_notices(renewal);
         with_renewals(&*self.clock, quota_notices, renew).await;
         if renewal.invalidate_all {
             self.quotas.forget(None);

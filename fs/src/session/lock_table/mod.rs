@@ -21,6 +21,8 @@ use crate::wire::FileLock;
 
 /// A user may hold this many locks for each one that stays free, so that several users that leak locks leave some too.
 const HELD_PER_FREE: usize = 4;
+/// The mount asks for no further lock delegation while it has this many.
+const MAX_DELEGATIONS: usize = 4096;
 
 #[derive(Default)]
 pub(crate) struct Locks {
@@ -40,13 +42,14 @@ pub(crate) struct Table {
     count_by_user: HashMap<u32, usize>,
     /// By lock owner: the files and `fcntl` locks that it waits for.
     waiters: HashMap<u64, Vec<(u64, FileLock)>>,
-    /// By bucket; an entry belongs to the task that requests and returns the delegation.
-    pub(crate) delegations: HashMap<u64, Delegation>,
+    /// Number of files with a [`Delegation`].
+    delegations: usize,
 }
 
-/// The right to grant the locks of a bucket in memory.
+/// The right to grant the locks of a file in memory, which the session may have. It belongs to the task that returns it.
 #[derive(Default)]
 pub(crate) struct Delegation {
+    /// Whether the mount may use it.
     pub(crate) held: bool,
     /// Whether a lock was requested since the last check for idleness.
     pub(crate) used: bool,
@@ -68,6 +71,7 @@ pub(crate) struct FileState {
     pub(crate) uids: HashMap<u64, u32>,
     /// Until this time, the release of a closed handle with locks may be in flight.
     pub(crate) closing_until: Duration,
+    pub(crate) delegation: Option<Delegation>,
     gate: Arc<Gate>,
     /// Number of [`LockedFile`]s.
     users: usize,
@@ -146,11 +150,8 @@ impl Locks {
     pub(crate) fn lose(&self) -> Vec<u64> {
         let mut files = Vec::new();
         let mut table = self.table.lock();
-        for delegation in table.delegations.values_mut() {
-            delegation.held = false;
-            delegation.recalled.notify_one();
-        }
         table.files.retain(|id, file| {
+            file.delegation.iter_mut().for_each(Delegation::recall);
             (file.stored, file.uncertain) = (Vec::new(), false);
             if file.bucket.is_some() && !file.locks.is_empty() && self.lost.insert(*id) {
                 tracing::error!(inode = id, "locks expired with the session: the file's descriptors fail until they are closed");
@@ -181,12 +182,33 @@ impl Table {
         files.map(|(id, _)| *id).collect()
     }
 
-    /// Whether the mount holds the delegation of the bucket; counts as a use of it.
-    pub(crate) fn use_delegation(&mut self, bucket: u64) -> bool {
-        self.delegations.get_mut(&bucket).is_some_and(|delegation| {
+    /// Whether the mount holds the delegation of the file; counts as a use of it.
+    pub(crate) fn use_delegation(&mut self, id: u64) -> bool {
+        self.file(id).delegation.as_mut().is_some_and(|delegation| {
             delegation.used = true;
             delegation.held
         })
+    }
+
+    /// Whether the mount may ask for another delegation.
+    pub(crate) fn has_room_for_delegation(&self) -> bool {
+        self.delegations < MAX_DELEGATIONS
+    }
+
+    /// Gives the file a delegation, and returns the signal of its recall. Returns `None` if it has one.
+    pub(crate) fn add_delegation(&mut self, id: u64, held: bool) -> Option<Arc<Notify>> {
+        if self.file(id).delegation.is_some() {
+            return None;
+        }
+        self.delegations += 1;
+        let delegation = self.file(id).delegation.insert(Delegation::default());
+        delegation.held = held;
+        Some(delegation.recalled.clone())
+    }
+
+    /// The caller holds [`Gate::turn`].
+    pub(crate) fn remove_delegation(&mut self, id: u64) {
+        self.delegations -= usize::from(self.file(id).delegation.take().is_some());
     }
 
     /// Applies `change` to the count of each user, with the number of its locks on the file.
@@ -211,6 +233,14 @@ impl Table {
             true => Err(Errno::ENOLCK.into()),
             false => Ok(()),
         }
+    }
+}
+
+impl Delegation {
+    /// Ends its use, and has it returned.
+    pub(crate) fn recall(&mut self) {
+        self.held = false;
+        self.recalled.notify_one();
     }
 }
 
@@ -239,7 +269,7 @@ impl FileState {
     }
 
     fn is_unused(&self) -> bool {
-        self.users == 0 && self.locks.is_empty() && self.is_stored()
+        self.users == 0 && self.locks.is_empty() && self.is_stored() && self.delegation.is_none()
     }
 }
 

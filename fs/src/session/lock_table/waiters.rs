@@ -39,20 +39,17 @@ impl Locks {
     }
 
     /// Whether the owner can be in a cycle through another mount: it holds a lock, and a process of this mount waits
-    /// in a bucket that is not delegated.
+    /// for a file that is not delegated.
     pub(crate) fn may_deadlock_remotely(&self, owner: u64) -> bool {
         let table = self.table.lock();
         let waits = table.waiters.values().flatten();
-        let mut buckets = waits.filter_map(|(file, _)| table.files.get(file)?.bucket);
-        buckets.any(|bucket| {
-            table
-                .delegations
-                .get(&bucket)
-                .is_none_or(|found| !found.held)
-        }) && table
-            .files
-            .values()
-            .any(|file| file.handles.contains_key(&owner))
+        let mut files = waits.filter_map(|(file, _)| table.files.get(file));
+        files
+            .any(|file| file.bucket.is_some() && file.delegation.as_ref().is_none_or(|it| !it.held))
+            && table
+                .files
+                .values()
+                .any(|file| file.handles.contains_key(&owner))
     }
 }
 

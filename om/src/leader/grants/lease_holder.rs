@@ -223,9 +223,22 @@ impl LeaseHolder {
             number,
             object_ids,
             is_inherited,
+            ..Default::default()
         });
         self.wake(state);
         number
+    }
+
+    /// Queues the recall of a grant in the log, unless one is pending for it.
+    pub(super) fn recall_logged(&self, recall: Recall) {
+        let mut state = self.state.lock();
+        let is_same =
+            |it: &Recall| (it.reservation, it.locks) == (recall.reservation, recall.locks);
+        if !state.recalls.iter().any(is_same) {
+            let number = state.number();
+            state.recalls.push(Recall { number, ..recall });
+            self.wake(state);
+        }
     }
 
     /// Queues invalidations, and returns the sequence number that acknowledges all of them.

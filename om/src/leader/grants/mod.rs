@@ -34,7 +34,7 @@ use ozone_common::clock::Clock;
 use ozone_model::RangeSet;
 use ozone_model::grants::{Caps, Intent, conflicts};
 use ozone_proto::namespace::{
-    Change, RenewLeasesRequest, RenewLeasesResponse, ReturnDelegationRequest,
+    Change, Recall, RenewLeasesRequest, RenewLeasesResponse, ReturnDelegationRequest,
     ReturnDelegationResponse, SessionRow,
 };
 use parking_lot::Mutex;
@@ -344,7 +344,15 @@ impl Grants {
         self.table.lock().forfeit(blockage.holder, blockage.object);
     }
 
-    /// Asks `session` to return the lock delegation of a bucket. Delivery is not guaranteed: callers repeat it.
+    /// Recalls a grant that is a row in the database. The session may not have the reply that grants it yet, so callers
+    /// repeat this while the row lasts.
+    pub(crate) fn recall_logged(&self, session: u64, recall: Recall) {
+        if let Some(holder) = self.holder(session) {
+            holder.recall_logged(recall);
+        }
+    }
+
+    /// Asks a mount of release 0.5.0 to return the lock delegation of a bucket. Delivery is not guaranteed: callers repeat it.
     pub fn recall_locks(&self, session: u64, bucket: u64) {
         let recall = Change {
             object_id: bucket,

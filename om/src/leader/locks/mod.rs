@@ -11,8 +11,8 @@ use std::time::Duration;
 use ozone_model::LockRules;
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
-    DelegateLocksRequest, FileLock, LockOutcome, LockQuery, LockResponse, QueryLockRequest,
-    SetLocksRequest,
+    DelegateLocksRequest, DelegatedLocks, FileLock, LockOutcome, LockQuery, LockResponse,
+    QueryLockRequest, Recall, SetLocksRequest,
 };
 use tokio::sync::Notify;
 
@@ -22,6 +22,7 @@ use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::leader::waits::Wait;
 use crate::state::locks::{bucket_locks, conflict, file_locks, reply};
+use crate::store::layout_version::Feature;
 
 /// Longest time that a query waits.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,7 +30,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const PRECEDENCE: Duration = Duration::from_millis(50);
 /// How long a test waits for the release that may follow a close.
 const CLOSE_GRACE: Duration = Duration::from_millis(250);
-/// How long a lock request keeps its bucket from being delegated to another session.
+/// How long a lock request keeps its file and its bucket from being delegated to another session.
 const CONTENTION_WINDOW: Duration = Duration::from_secs(10);
 /// Deadline: how long a test waits for the eviction of a holder.
 const EVICTION_WAIT: Duration = Duration::from_secs(3);
@@ -43,9 +44,9 @@ pub struct Locks {
     woken: Expiring<u64>,
     /// Files of which a descriptor with locks was just closed.
     closing: Expiring<()>,
-    /// By bucket: the session of the last request.
+    /// By file and by bucket: the session of the last request.
     last_user: Expiring<u64>,
-    /// Buckets that must not be delegated.
+    /// Files and buckets that must not be delegated.
     contended: Expiring<()>,
 }
 
@@ -78,22 +79,34 @@ impl Locks {
         &self.changed[usize::try_from(file % STRIPES).unwrap_or(0)]
     }
 
-    fn note_use(&self, bucket: u64, session: u64, now: Duration) {
-        if self
-            .last_user
-            .get(bucket, now)
-            .is_some_and(|(last, _)| last != session)
-        {
-            self.contended.insert(bucket, (), now);
+    fn note_use(&self, objects: &[u64], session: u64, now: Duration) {
+        for &id in objects {
+            let last = self.last_user.get(id, now);
+            if last.is_some_and(|(last, _)| last != session) {
+                self.contended.insert(id, (), now);
+            }
+            self.last_user.insert(id, session, now);
         }
-        self.last_user.insert(bucket, session, now);
     }
 }
 
-/// Lets a woken waiter go first. Otherwise a process that unlocks and locks in a loop would starve other mounts.
-pub(crate) async fn prepare_set(request: &SetLocksRequest, leader: &Leader) {
+/// Decides whether the file may be delegated, and lets a woken waiter go first. Otherwise a process that unlocks and
+/// locks in a loop would starve other mounts.
+pub(crate) async fn prepare_set(request: &mut SetLocksRequest, leader: &Leader) -> Result<()> {
     let (locks, now) = (&leader.locks, leader.now());
-    locks.note_use(request.bucket_id, request.session, now);
+    // A return needs no right, so only this keeps strangers from filling the log.
+    if request.returns && leader.open_files.keep_alive(request.session, now).is_none() {
+        return Err(refuse::session(request.session));
+    }
+    locks.note_use(
+        &[request.bucket_id, request.object_id],
+        request.session,
+        now,
+    );
+    request.contended = locks.contended.get(request.object_id, now).is_some();
+    if !leader.common_layout().has(Feature::FileLockDelegations) {
+        (request.delegate, request.returns) = (false, false);
+    }
     let changed = locks.stripe(request.object_id).notified();
     if let Some((first, until)) = locks.woken.get(request.object_id, now)
         && first != request.session
@@ -103,12 +116,13 @@ pub(crate) async fn prepare_set(request: &SetLocksRequest, leader: &Leader) {
             () = leader.clock.sleep(until.saturating_sub(now)) => {}
         }
     }
+    Ok(())
 }
 
 /// Decides whether recent requests of other sessions forbid the delegation.
 pub(crate) fn prepare_delegate(request: &mut DelegateLocksRequest, leader: &Leader) {
     let (locks, now) = (&leader.locks, leader.now());
-    locks.note_use(request.bucket_id, request.session, now);
+    locks.note_use(&[request.bucket_id], request.session, now);
     request.contended = locks.contended.get(request.bucket_id, now).is_some();
 }
 
@@ -118,7 +132,7 @@ pub(crate) async fn query(request: &QueryLockRequest, leader: &Leader) -> Result
     if leader.open_files.keep_alive(request.session, now).is_none() {
         return Err(refuse::session(request.session));
     }
-    locks.note_use(request.bucket_id, request.session, now);
+    locks.note_use(&[request.bucket_id, file], request.session, now);
     match request.query() {
         LockQuery::Closing => {
             locks.closing.insert(file, (), now);
@@ -130,6 +144,7 @@ pub(crate) async fn query(request: &QueryLockRequest, leader: &Leader) -> Result
         }
         LockQuery::Wait => {
             locks.contended.insert(request.bucket_id, (), now);
+            locks.contended.insert(file, (), now);
             let response = tokio::select! {
                 biased;
                 response = wait_until_free(request, now + POLL_TIMEOUT, leader) => response?,
@@ -153,7 +168,7 @@ async fn wait_until_free(
     until: Duration,
     leader: &Leader,
 ) -> Result<LockResponse> {
-    let (began, mut recalled) = (leader.now(), false);
+    let (began, mut recalled) = (leader.now(), None);
     // A mount tests its own locks itself. It waits for them here only for the sake of deadlock detection.
     let counts = |session| request.query() == LockQuery::Wait || session != request.session;
     let note_wait = |holder, pid| {
@@ -168,16 +183,22 @@ async fn wait_until_free(
     loop {
         let changed = leader.locks.stripe(request.object_id).notified();
         let (response, until) = match blockers(request.clone(), leader).await? {
-            Blockers::Delegate(session) if counts(session) => {
-                if !std::mem::replace(&mut recalled, true) {
-                    leader.grants.recall_locks(session, request.bucket_id);
-                } else {
+            Blockers::Delegate(session, locks) if counts(session) => {
+                if recalled.replace((session, locks)) == Some((session, locks)) {
                     note_wait(session, 0);
+                } else if locks.is_some() {
+                    let recall = Recall {
+                        locks,
+                        ..Default::default()
+                    };
+                    leader.grants.recall_logged(session, recall);
+                } else {
+                    leader.grants.recall_locks(session, request.bucket_id);
                 }
                 leader.note_rival(session);
                 (reply(LockOutcome::Delegated), began + POLL_TIMEOUT)
             }
-            Blockers::Delegate(_) => return Ok(reply(LockOutcome::Granted)),
+            Blockers::Delegate(..) => return Ok(reply(LockOutcome::Granted)),
             Blockers::Locks(mut held) => {
                 held.retain(|lock| counts(lock.session));
                 let Some(lock) = held.first().copied() else {
@@ -210,8 +231,8 @@ async fn wait_until_free(
 }
 
 enum Blockers {
-    /// Only this session knows the locks of the bucket.
-    Delegate(u64),
+    /// Only this session knows the locks of the file or, without one, of the whole bucket.
+    Delegate(u64, Option<DelegatedLocks>),
     /// The conflicting locks.
     Locks(Vec<FileLock>),
 }
@@ -225,20 +246,24 @@ fn wanted(request: &QueryLockRequest) -> FileLock {
 
 async fn blockers(request: QueryLockRequest, leader: &Leader) -> Result<Blockers> {
     let wanted = wanted(&request);
-    leader
-        .read_cached(
-            move |rows| match bucket_locks(rows, BucketId(request.bucket_id))?.delegate {
-                0 => {
-                    let mut locks = file_locks(
-                        rows,
-                        BucketId(request.bucket_id),
-                        ObjectId(request.object_id),
-                    )?;
-                    locks.retain(|lock| lock.conflicts_with(&wanted));
-                    Ok(Blockers::Locks(locks))
-                }
-                session => Ok(Blockers::Delegate(session)),
-            },
-        )
-        .await
+    let (bucket_id, object_id) = (request.bucket_id, request.object_id);
+    let found = leader.read_cached(move |rows| {
+        let delegate = bucket_locks(rows, BucketId(bucket_id))?.delegate;
+        if delegate != 0 {
+            return Ok(Blockers::Delegate(delegate, None));
+        }
+        let mut row = file_locks(rows, BucketId(bucket_id), ObjectId(object_id))?;
+        row.locks.retain(|lock| lock.conflicts_with(&wanted));
+        Ok(match row.delegate {
+            0 => Blockers::Locks(row.locks),
+            session => Blockers::Delegate(
+                session,
+                Some(DelegatedLocks {
+                    bucket_id,
+                    object_id,
+                }),
+            ),
+        })
+    });
+    found.await
 }

@@ -75,12 +75,16 @@ fn locks_of(session: u64, rows: &impl Rows) -> Result<(Vec<LockReport>, bool)> {
             });
         } else if bucket_locks(rows, bucket)?.delegate == 0 {
             let path = Place::Object(file.0).path(rows);
-            let locks = file_locks(rows, bucket, file)?.into_iter();
-            let own = locks.filter(|lock| lock.session == session);
-            found.extend(own.map(|lock| LockReport {
+            let row = file_locks(rows, bucket, file)?;
+            let own = row.locks.into_iter().filter(|lock| lock.session == session);
+            let locks = match row.delegate {
+                0 => own.map(Some).collect(),
+                _ => vec![None],
+            };
+            found.extend(locks.into_iter().map(|lock| LockReport {
                 session,
                 path: path.clone(),
-                lock: Some(lock),
+                lock,
             }));
         }
         if found.len() > MAX_LOCKS_OF_SESSION {

@@ -12,7 +12,7 @@ use ozone_proto::om::{OmRequest, OmResponse};
 use super::{Operation, check_rights};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
-use crate::leader::grants::Grantor;
+use crate::leader::grants::{AccessGuard, Grantor};
 use crate::leader::pending::{EntryName, PendingGuard};
 use crate::state::message::internal_request;
 use crate::state::principal::Principal;
@@ -29,6 +29,13 @@ pub(crate) trait Proposer: Sync {
 
     /// Returns whether the request, or each part of a batch, would be accepted now. Changes nothing.
     async fn would_accept(&self, request: OmRequest) -> Result<Vec<bool>>;
+
+    /// Recalls all delegations in a bucket that is no target of `request`. None is granted while the result lasts.
+    fn recall_bucket<'a>(
+        &'a self,
+        request: &'a OmRequest,
+        bucket: u64,
+    ) -> BoxFuture<'a, Result<AccessGuard<'a>>>;
 
     /// Proposes a command in the name of the OM. A refusal is an error.
     fn propose_checked(&self, body: Body) -> BoxFuture<'_, Result<Option<Reply>>> {

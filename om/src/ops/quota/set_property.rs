@@ -1,7 +1,7 @@
 //! SetVolumeProperty, SetBucketProperty and SetDirectoryQuota: owners, quotas and the default replication.
 //!
-//! A new quota takes two commands. LimitBucket makes mounts stop buffering without a reservation. After they have sent
-//! their buffers, the request itself sets the limits, so no acknowledged write is refused (docs/guide/quotas.md).
+//! A new quota recalls all buffered changes, and takes two commands. LimitBucket makes mounts stop buffering without a
+//! reservation. The request itself then sets the limits, so no acknowledged write is refused (docs/guide/quotas.md).
 
 use std::sync::LazyLock;
 
@@ -33,9 +33,6 @@ use crate::state::target::Target;
 use crate::state::usage::{boundaries, held, limits as quotas, scopes, users};
 use crate::store::rows::Rows;
 use crate::tables;
-
-/// How long a new quota waits for mounts: less than it takes until a slow mount loses its lease.
-const FLUSH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Ozone's fields are unsigned, with 2^64-1 for no quota.
 fn requested(space: Option<u64>, names: Option<u64>) -> [Option<i64>; 2] {
@@ -385,7 +382,8 @@ pub(super) fn check_mode(bucket: &BucketRow, is_limited: bool, needed: QuotaMode
     }
 }
 
-/// If a request `adds_limit`, raises the bucket's mode, and waits until all mounts follow it and have sent their buffers.
+/// If a request `adds_limit`, raises the bucket's mode, and waits until no mount caches the old one. The caller has
+/// recalled all delegations in the bucket, so no mount has buffered changes there.
 pub(crate) async fn limit_bucket(
     ctx: &mut Prepare<'_>,
     (volume, bucket): (&str, &str),
@@ -423,13 +421,8 @@ pub(crate) async fn limit_bucket(
         quota: true,
         ..Default::default()
     };
-    tokio::select! {
-        () = leader.grants.broadcast(notice) => Ok(()),
-        () = leader.clock.sleep(FLUSH_TIMEOUT) => Err(OmError::refused(
-            Status::QuotaError,
-            "A mount is still sending buffered changes, which the quota might refuse: set it again.",
-        )),
-    }
+    leader.grants.broadcast(notice).await;
+    Ok(())
 }
 
 impl Operation for LimitBucketRequest {

@@ -30,7 +30,10 @@ pub(crate) async fn prepare(request: &SetUserRequest, ctx: &mut Prepare<'_>) -> 
     }
     let request = request.clone();
     let (_, buckets) = ctx.leader.read(move |rows| plan(rows, &request)).await?;
+    let (proposer, request) = (ctx.proposer, ctx.request);
+    // One at a time, so that a wait for one mount keeps no other bucket from being delegated.
     for bucket in buckets {
+        let _recalled = proposer.recall_bucket(request, bucket.id().0).await?;
         // No mount can reach an unfinished clone.
         let names = (&*bucket.volume, &*bucket.name);
         limit_bucket(ctx, names, !bucket.hidden, QuotaMode::Bucket).await?;

@@ -55,7 +55,9 @@ impl Operation for SetLocksRequest {
     }
 
     fn needs(&self, visit: NeedVisitor<'_>) {
-        if self.locks.is_empty() {
+        if self.returns {
+            // Others wait for the locks that the delegate has granted, even if it has lost its right since.
+        } else if self.locks.is_empty() {
             visit(Right::Name, Target::ObjectId(self.bucket_id));
         } else {
             visit(Right::Enter, Target::ObjectId(self.bucket_id));
@@ -89,8 +91,7 @@ impl WriteOperation for SetLocksRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        locks::prepare_set(self, ctx.leader).await;
-        Ok(())
+        locks::prepare_set(self, ctx.leader).await
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -201,7 +202,8 @@ impl LeaderOperation for QueryLockRequest {
     }
 }
 
-/// Applies SetLocks: all locks of the request are stored, or nothing changes.
+/// Applies SetLocks: all locks of the request are stored, or nothing changes. A file is delegated only while no other
+/// session holds a lock on it.
 pub fn set(request: &SetLocksRequest, apply: &mut Apply<'_>) -> Result<LockResponse> {
     let (session, bucket, file) = (
         request.session,
@@ -216,7 +218,20 @@ pub fn set(request: &SetLocksRequest, apply: &mut Apply<'_>) -> Result<LockRespo
     if delegate != 0 && delegate != session && !request.locks.is_empty() {
         return Ok(reply(LockOutcome::Delegated));
     }
-    let (old, mut locks): (Vec<_>, Vec<_>) = file_locks(apply, bucket, file)?
+    let before = file_locks(apply, bucket, file)?;
+    let was_delegate = before.delegate == session;
+    if request.returns && !was_delegate {
+        return Ok(reply(LockOutcome::Conflict));
+    }
+    if before.delegate != 0 && !was_delegate {
+        // The session has no locks there that it could release.
+        return Ok(reply(match request.locks.is_empty() {
+            true => LockOutcome::Granted,
+            false => LockOutcome::Delegated,
+        }));
+    }
+    let (old, mut locks): (Vec<_>, Vec<_>) = before
+        .locks
         .into_iter()
         .partition(|lock| lock.session == session);
     if locks.len() + request.locks.len() > FileLock::MAX_PER_FILE {
@@ -232,15 +247,24 @@ pub fn set(request: &SetLocksRequest, apply: &mut Apply<'_>) -> Result<LockRespo
             return Ok(conflict(*held));
         }
     }
-    if !account(apply, row, old.len(), new.len()) {
+    // Only a request with locks has proved its right.
+    let is_free = locks.is_empty() && !request.locks.is_empty() && !request.contended;
+    let delegated = request.delegate && !request.returns && (was_delegate || is_free);
+    let removed = old.len() + usize::from(was_delegate);
+    let added = new.len() + usize::from(delegated);
+    if !account(apply, row, removed, added) {
         return Ok(reply(LockOutcome::TooMany));
     }
     locks.extend(new);
-    store_file(apply, bucket, file, locks);
-    if old.is_empty() != request.locks.is_empty() {
-        index(apply, session, bucket, file, old.is_empty())?;
+    let delegate = if delegated { session } else { 0 };
+    store_file(apply, FileId::new(bucket, file), locks, delegate);
+    if (removed > 0) != (added > 0) {
+        index(apply, session, bucket, file, added > 0)?;
     }
-    Ok(reply(LockOutcome::Granted))
+    Ok(LockResponse {
+        delegated,
+        ..reply(LockOutcome::Granted)
+    })
 }
 
 /// Applies DelegateLocks. A bucket is delegated only while no other session holds a lock in it.
@@ -279,10 +303,11 @@ pub fn end_session(apply: &mut Apply<'_>, session: u64) -> Result<()> {
     for key in tables::SESSION_LOCK.scan_keys(apply, &held, PAGE_FILES)? {
         let (bucket, file) = (key.file.bucket, key.file.object);
         if file != BucketLocksKey::OBJECT {
-            let mut locks = file_locks(apply, bucket, file)?;
+            // A file with a delegate is in the index of no other session.
+            let mut locks = file_locks(apply, bucket, file)?.locks;
             visited += locks.len();
             locks.retain(|lock| lock.session != session);
-            store_file(apply, bucket, file, locks);
+            store_file(apply, key.file, locks, 0);
         }
         index(apply, session, bucket, file, false)?;
         if visited >= PAGE_LOCKS {
@@ -307,15 +332,23 @@ fn account(apply: &mut Apply<'_>, mut row: SessionRow, removed: usize, added: us
     fits
 }
 
-fn store_file(apply: &mut Apply<'_>, bucket: BucketId, file: ObjectId, locks: Vec<FileLock>) {
-    let (key, version) = (FileLocksKey::new(FileId::new(bucket, file)), ROW_VERSION);
-    match locks.is_empty() {
+fn store_file(apply: &mut Apply<'_>, file: FileId, locks: Vec<FileLock>, delegate: u64) {
+    let (key, version) = (FileLocksKey::new(file), ROW_VERSION);
+    match locks.is_empty() && delegate == 0 {
         true => apply.delete(tables::LOCK, &key),
-        false => apply.put(tables::LOCK, &key, &FileLocksRow { version, locks }),
+        false => apply.put(
+            tables::LOCK,
+            &key,
+            &FileLocksRow {
+                version,
+                locks,
+                delegate,
+            },
+        ),
     }
 }
 
-/// Records that a session begins or ceases to hold locks on a file, or the delegation of a bucket.
+/// Records that a session begins or ceases to hold locks or a delegation of a file, or the delegation of a bucket.
 fn index(
     apply: &mut Apply<'_>,
     session: u64,

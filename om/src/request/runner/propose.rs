@@ -3,13 +3,15 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use ozone_macros::boxed_async;
+use ozone_model::grants::ALL_BYTES;
 use ozone_proto::namespace::Change;
 use ozone_proto::om::{LeaderContext, OmRequest, OmResponse};
 use prost::Message;
 
 use crate::error::Result;
-use crate::leader::grants::Notice;
+use crate::leader::grants::{AccessGuard, Notice};
 use crate::ops::operation::{Proposer, WriteOperation};
 use crate::ops::session::orphans::Orphans;
 use crate::replica::admission;
@@ -56,6 +58,19 @@ impl Proposer for Runner {
         self.leader
             .read(move |store| state_machine::accepted(&request, store))
             .await
+    }
+
+    fn recall_bucket<'a>(
+        &'a self,
+        request: &'a OmRequest,
+        bucket: u64,
+    ) -> BoxFuture<'a, Result<AccessGuard<'a>>> {
+        Box::pin(async move {
+            let guard = self.leader.grants.enter(vec![bucket], 0).await;
+            guard.cover_all(&ALL_BYTES);
+            self.recall(request, &guard).await?;
+            Ok(guard)
+        })
     }
 }
 

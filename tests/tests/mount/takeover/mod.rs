@@ -149,6 +149,34 @@ fn locks_and_their_waiters_survive_a_crash_and_an_upgrade() {
 }
 
 #[test]
+fn the_next_server_returns_lock_delegations_with_the_locks_in_memory() {
+    let fixture = Fixture::start();
+    let [held, freed] = ["held", "freed"].map(|name| lock_holder(&fixture.here(name)));
+    held.run("lock('fcntl', 'write') or lock('flock', 'none')");
+    freed.run("lock('flock', 'none')");
+    fixture.crash();
+    let [held_there, freed_there] = ["held", "freed"].map(|it| Program::open(&fixture.there(it)));
+    assert_eq!(held_there.eval("lock('fcntl', 'write')"), "EAGAIN");
+    held_there.run("lock('flock', 'write')");
+    freed_there.run("lock('flock', 'write')");
+}
+
+#[test]
+fn an_upgrade_strands_no_quota_reservation() {
+    let fixture = Fixture::start();
+    fs::create_dir(fixture.there("limited")).unwrap();
+    let limit = format!("key setquota {BUCKET}/limited --space-quota 1GB");
+    fixture.cluster.sh(&limit);
+    let before = fixture.cluster.om_requests("ReserveQuota");
+    wait_until("the mount has a reservation", || {
+        fs::write(fixture.here("limited/file"), "x").unwrap();
+        fixture.cluster.om_requests("ReserveQuota") > before
+    });
+    fixture.upgrade();
+    fs::rename(fixture.there("limited/file"), fixture.there("file")).unwrap();
+}
+
+#[test]
 fn names_and_closed_files_survive_a_crash_without_fsync() {
     let fixture = Fixture::start();
     fs::create_dir(fixture.here("dir")).unwrap();

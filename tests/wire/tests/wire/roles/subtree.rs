@@ -169,11 +169,11 @@ async fn locks_and_usage_end_at_the_subtree(cluster: &Daemons, file: &str) {
     };
     let set_locks = |dir: DirRef, object_id, count| {
         Body::SetLocks(SetLocksRequest {
-            file: None,
             session,
             bucket_id: dir.bucket_id,
             object_id,
             locks: vec![FileLock::default(); count],
+            ..Default::default()
         })
     };
     for body in [
