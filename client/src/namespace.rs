@@ -336,6 +336,14 @@ impl Namespace {
         call!(self.om, DelegateRange, request)
     }
 
+    /// Requests the delegation of a directory with any page of its entries.
+    pub async fn delegate_page(
+        &self,
+        request: DelegateDirectoryRequest,
+    ) -> Result<DelegateDirectoryResponse> {
+        call!(self.om, DelegateDirectory, request)
+    }
+
     /// Requests the delegation of `dir` with its first `limit` entries, for a session that has wanted to buffer so many
     /// `changes` there.
     pub async fn delegate_directory(
@@ -349,12 +357,13 @@ impl Namespace {
             limit,
             ..Default::default()
         });
+        let request = DelegateDirectoryRequest {
+            page,
+            changes,
+            wants_links: false,
+        };
         let asked = self.om.encryption().stamp();
-        let reply = call!(
-            self.om,
-            DelegateDirectory,
-            DelegateDirectoryRequest { page, changes }
-        )?;
+        let reply = self.delegate_page(request).await?;
         if reply.encrypts {
             self.om
                 .encryption()

@@ -22,10 +22,16 @@ pub const PAGE_BYTES: u64 = 128 << 10;
 type BlockResult = Result<Vec<Bytes>, BlockError>;
 
 /// Identifies the content of a page within a cluster.
-#[derive(Debug, Clone, Copy)]
-pub struct PageKey([u64; 5]);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct PageKey(pub(super) [u64; 5]);
 
 impl PageKey {
+    /// The file's birth time is part of the key, because a cluster that was restored from a backup allocates block ids again.
+    pub(super) fn new(range: &BlockRange, birth_ns: u64) -> Self {
+        let (block, offset) = (range.location.source(), range.offset);
+        Self([block.container, block.local, offset, range.length, birth_ns])
+    }
+
     /// Returns the encoding, which outlives the process.
     pub fn bytes(self) -> impl Iterator<Item = u8> {
         self.0.into_iter().flat_map(u64::to_be_bytes)
@@ -71,14 +77,12 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    /// Splits `range`, which a file has at `file_offset`. The file's birth time is part of the keys, because a cluster
-    /// that was restored from a backup allocates block ids again.
+    /// Splits `range`, which a file has at `file_offset`.
     pub(super) fn new(range: BlockRange, file_offset: u64, birth_ns: u64) -> Self {
-        let (block, mut pages, mut done) = (range.location.source(), Vec::new(), 0);
+        let (mut pages, mut done) = (Vec::new(), 0);
         while done < range.length {
             let length = (PAGE_BYTES - (file_offset + done) % PAGE_BYTES).min(range.length - done);
-            let start = range.part(done, length).offset;
-            let key = PageKey([block.container, block.local, start, length, birth_ns]);
+            let key = PageKey::new(&range.part(done, length), birth_ns);
             pages.push((key, done..done + length));
             done += length;
         }

@@ -10,6 +10,7 @@ mod pool;
 mod probe;
 mod read_ahead;
 mod reader;
+mod recent;
 mod retries;
 mod space;
 pub(crate) mod uncommitted;
@@ -30,6 +31,7 @@ use tokio::time::Instant;
 use self::group_commit::Groups;
 use self::key_pin::KeyPin;
 use self::reader::Purpose;
+use self::recent::RecentReads;
 use self::retries::Retries;
 use self::space::Throttle;
 use crate::config::ClientConfig;
@@ -38,6 +40,7 @@ use crate::session::Session;
 use crate::{OwnSession, Result};
 
 pub use cache::{PAGE_BYTES, PageKey, PageStore};
+pub use extent_map::Run;
 pub use ozone_blockio::erasure::Codec;
 pub use ozone_blockio::{
     BlockError, BlockReplica, ContainerReplica, ProgressWatch, inline_extents,
@@ -60,6 +63,7 @@ pub(crate) struct DataEnv {
     throttle: Arc<Throttle>,
     groups: Arc<Groups>,
     pages: Option<Arc<dyn PageStore>>,
+    recent: Arc<RecentReads>,
 }
 
 /// Access to block data. Cheap to clone.
@@ -79,6 +83,7 @@ impl Data {
             throttle: Throttle::new(),
             groups: Arc::default(),
             pages: None,
+            recent: Arc::default(),
             config,
         };
         let env = Arc::new(env);

@@ -7,28 +7,32 @@
 
 use std::ops::Range;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
-use ozone_blockio::{BlockReader, join};
-use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse, Inode, InodeRef};
+use ozone_blockio::{BlockRange, BlockReader, join};
+use ozone_proto::namespace::{
+    CommitRequest, GetExtentsRequest, GetExtentsResponse, Inode, InodeRef,
+};
 use ozone_proto::om::Status;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::cache::{self, PageStore, Pages};
-use super::extent_map::{ExtentMap, Piece};
+use super::cache::{self, PageKey, PageStore, Pages};
+use super::extent_map::{ExtentMap, Piece, Run};
 use super::key_pin::KeyPin;
 use super::read_ahead::{self, Budget, Part, ReadAhead};
+use super::recent::RecentReads;
 use super::{Data, Retries};
 use crate::namespace::{Namespace, location_of};
 use crate::timesheet::{Timesheet, Waiting};
 use crate::{ClientError, Result};
 
-/// Maximum file range in bytes, and maximum number of extents, per `GetExtents` call.
+/// Maximum file range in bytes for a read, and maximum number of extents, per `GetExtents` call.
 const MAP_WINDOW: u64 = 1 << 30;
 const MAP_LIMIT: u32 = 2048;
 /// Up to this file size, the first `GetExtents` call starts at offset 0 regardless of the read's offset.
@@ -63,6 +67,9 @@ pub(super) enum Purpose {
 struct Shared {
     blocks: BlockReader,
     pages: Option<Arc<dyn PageStore>>,
+    recent: Arc<RecentReads>,
+    /// Whether reads use `recent`.
+    keeps_reads: AtomicBool,
     namespace: Namespace,
     purpose: Purpose,
     deadline: Duration,
@@ -80,6 +87,8 @@ struct State {
     map: ExtentMap,
     /// Incremented when the map is invalidated. Responses to earlier requests are discarded.
     generation: u64,
+    /// The number of commits that have patched the map. Unlike a new generation, they refresh no location.
+    patches: u64,
     /// Each read holds a clone from its first failure to its end. Meanwhile the OM must refresh the locations of every
     /// page, because a cached one proves no loss.
     failed_reads: Arc<()>,
@@ -104,26 +113,29 @@ struct MapQuery {
     wanted: u64,
     requested: Range<u64>,
     generation: u64,
+    patches: u64,
     fresh: bool,
 }
 
-enum MapLookup {
-    /// The pieces and the generation of the map.
-    Hit(Vec<Piece>, u64),
+enum MapLookup<T> {
+    Hit(T),
     Miss(MapQuery),
 }
 
 impl MapQuery {
-    fn new(state: &State, wanted: u64, size: u64) -> Result<Self> {
+    /// Asks for the uncached part of `range`, and for the uncached bytes after it within `window`.
+    fn new(state: &State, range: &Range<u64>, size: u64, window: u64) -> Result<Self> {
         let start = match state.map.is_empty() && size <= WHOLE_MAP_MAX_SIZE {
             true => 0,
-            false => state.map.first_uncached(wanted),
+            false => state.map.first_uncached(range),
         };
+        let end = state.map.next_start(range.end).unwrap_or(size).min(size);
         Ok(Self {
             location: location_of(&state.inode)?.clone(),
-            wanted,
-            requested: start..size.min(start.saturating_add(MAP_WINDOW)),
+            wanted: range.start,
+            requested: start..end.min(start.saturating_add(window)),
             generation: state.generation,
+            patches: state.patches,
             fresh: Arc::strong_count(&state.failed_reads) > 1,
         })
     }
@@ -149,6 +161,7 @@ impl FileReader {
             inode,
             map: ExtentMap::default(),
             generation: 0,
+            patches: 0,
             failed_reads: Arc::default(),
             previous_map: None,
             refresh_error: None,
@@ -156,6 +169,8 @@ impl FileReader {
         let shared = Shared {
             blocks: BlockReader::new(datanodes),
             pages: env.pages.clone(),
+            recent: env.recent.clone(),
+            keeps_reads: AtomicBool::new(false),
             namespace,
             purpose,
             deadline: env.config.data_deadline,
@@ -183,9 +198,26 @@ impl FileReader {
 
     /// Returns the pieces of the whole file, if its map is cached.
     pub(super) fn cached_pieces(&self) -> Option<Vec<Piece>> {
-        match self.shared.cached(&(0..u64::MAX)).ok()? {
-            MapLookup::Hit(pieces, _) => Some(pieces),
+        let all = 0..u64::MAX;
+        match self.shared.cached(&all, MAP_WINDOW, State::pieces).ok()? {
+            MapLookup::Hit((pieces, _)) => Some(pieces),
             MapLookup::Miss(_) => None,
+        }
+    }
+
+    /// Returns the run of data or of a hole that begins at `offset`, or `None` at the end of the file.
+    pub async fn run_at(&self, offset: u64) -> Result<Option<Run>> {
+        let run = |state: &State, byte: Range<u64>| {
+            Ok(state.map.run(byte.start).filter(|_| !byte.is_empty()))
+        };
+        let mut retries = Retries::new(self.shared.deadline);
+        loop {
+            // A hole of any length costs one request.
+            let byte = offset..offset.saturating_add(1);
+            match self.shared.look_up(byte, u64::MAX, run).await {
+                Ok(run) => return Ok(run),
+                Err(error) => retries.pause(error).await?,
+            }
         }
     }
 
@@ -207,6 +239,11 @@ impl FileReader {
     /// beyond `end`. This also holds for the clones of the reader.
     pub fn will_read_to(&self, end: u64) {
         self.read_ahead.lock().announce(end);
+    }
+
+    /// Serves repeated reads from the client's memory from now on, for a caller without a cache of its own.
+    pub fn keep_reads(&self) {
+        self.shared.keeps_reads.store(true, Ordering::Relaxed);
     }
 
     /// Reads `len` bytes at `offset`. The result is shorter only at the end of the file.
@@ -252,6 +289,27 @@ impl FileReader {
         state.inode = inode;
         if !same {
             self.shared.invalidate(&mut state);
+        }
+    }
+
+    /// Follows a change of the content by this client, whose reply has `found`. Patches the map if the change is a `commit`
+    /// of exactly the content that the reader knows.
+    ///
+    /// The caller must report all parts of a batch, in their order, because they share one data version. Suppose that the
+    /// first part writes X and the second Y to the same byte. After the first, the map has X under the final version, so the
+    /// second must drop it.
+    pub fn follow_change(&self, commit: Option<&CommitRequest>, found: &Inode) {
+        let mut state = self.shared.state.lock();
+        let Some(((known, size), (new, _))) = content(&state.inode).zip(content(found)) else {
+            return;
+        };
+        if known == new {
+            self.shared.invalidate(&mut state);
+        } else if let Some(commit) = commit.filter(|_| found.previous_data_version == Some(known)) {
+            state.map.patch(commit, size);
+            state.inode.row.clone_from(&found.row);
+            state.patches += 1;
+            self.shared.drop_content(&mut state);
         }
     }
 
@@ -398,28 +456,61 @@ impl Shared {
             Piece::Hole(length) => Ok(zeros(*length)),
             Piece::Inline(data) => Ok(vec![data.clone()]),
             Piece::Block(range) => {
+                let key = self.recent_key(range);
+                if let Some(content) = key.and_then(|key| self.recent.get(key)) {
+                    return Ok(vec![content]);
+                }
                 let _waiting = Waiting::for_datanodes();
-                Ok(self.blocks.read(range).await?)
+                let content = self.blocks.read(range).await?;
+                if let Some(key) = key {
+                    self.recent.put(key, &content);
+                }
+                Ok(content)
             }
         }
     }
 
-    /// Returns the pieces of a range and the generation of the map. Fetches missing extents from the OM.
-    async fn pieces(&self, range: Range<u64>) -> Result<(Vec<Piece>, u64)> {
-        if let MapLookup::Hit(pieces, generation) = self.cached(&range)? {
-            return Ok((pieces, generation));
+    /// Returns the key of a range that belongs in memory.
+    fn recent_key(&self, range: &BlockRange) -> Option<PageKey> {
+        if !self.keeps_reads.load(Ordering::Relaxed) {
+            return None;
         }
-        // Calls to the OM have large futures, which every read would otherwise allocate and move.
-        Box::pin(self.fetch_pieces(range)).await
+        let state = self.state.lock();
+        RecentReads::admits(range.length, state.size()?)
+            .then(|| PageKey::new(range, state.birth_ns()))
     }
 
-    async fn fetch_pieces(&self, range: Range<u64>) -> Result<(Vec<Piece>, u64)> {
+    /// Returns the pieces of a range and the generation of the map. Fetches missing extents from the OM.
+    async fn pieces(&self, range: Range<u64>) -> Result<(Vec<Piece>, u64)> {
+        self.look_up(range, MAP_WINDOW, State::pieces).await
+    }
+
+    /// Calls `read` once the map has the range. A request to the OM covers up to `window` bytes.
+    async fn look_up<T>(
+        &self,
+        range: Range<u64>,
+        window: u64,
+        read: fn(&State, Range<u64>) -> Result<T>,
+    ) -> Result<T> {
+        if let MapLookup::Hit(found) = self.cached(&range, window, read)? {
+            return Ok(found);
+        }
+        // Calls to the OM have large futures, which every read would otherwise allocate and move.
+        Box::pin(self.fetch_map(range, window, read)).await
+    }
+
+    async fn fetch_map<T>(
+        &self,
+        range: Range<u64>,
+        window: u64,
+        read: fn(&State, Range<u64>) -> Result<T>,
+    ) -> Result<T> {
         let _waiting = Waiting::for_om();
         let _guard = self.fetch_lock.lock().await;
         let mut changes = 0;
         while changes < MAX_CHANGES {
-            let query = match self.cached(&range)? {
-                MapLookup::Hit(pieces, generation) => return Ok((pieces, generation)),
+            let query = match self.cached(&range, window, read)? {
+                MapLookup::Hit(found) => return Ok(found),
                 MapLookup::Miss(query) => query,
             };
             let page = self.fetch_page(&query).await;
@@ -462,15 +553,19 @@ impl Shared {
     }
 
     /// Looks up the range, clipped to the file size, in the cached map.
-    fn cached(&self, range: &Range<u64>) -> Result<MapLookup> {
+    fn cached<T>(
+        &self,
+        range: &Range<u64>,
+        window: u64,
+        read: fn(&State, Range<u64>) -> Result<T>,
+    ) -> Result<MapLookup<T>> {
         let state = self.state.lock();
         let size = state.size().unwrap_or(0);
         let range = range.start.min(size)..range.end.min(size);
-        if range.is_empty() || state.map.covers(&range) {
-            let pieces = state.map.pieces(range)?;
-            return Ok(MapLookup::Hit(pieces, state.generation));
+        if state.map.covers(&range) {
+            return read(&state, range).map(MapLookup::Hit);
         }
-        MapQuery::new(&state, range.start, size).map(MapLookup::Miss)
+        MapQuery::new(&state, &range, size, window).map(MapLookup::Miss)
     }
 
     /// Caches a page of the map. Returns false if the file has changed or the map was invalidated meanwhile.
@@ -486,6 +581,10 @@ impl Shared {
             ));
         };
         let changed = !state.is_preserved_in(inode);
+        if changed && state.patches != query.patches {
+            // The page may be from before the commit.
+            return Ok(false);
+        }
         if changed && matches!(self.purpose, Purpose::Download(_)) {
             // The download would mix two versions.
             return Err(ClientError::om(
@@ -543,8 +642,13 @@ impl Shared {
 
     fn invalidate(&self, state: &mut State) {
         state.map = ExtentMap::default();
-        state.previous_map = None;
         state.generation += 1;
+        self.drop_content(state);
+    }
+
+    /// Drops all that derives from the content, except the current map.
+    fn drop_content(&self, state: &mut State) {
+        state.previous_map = None;
         if let Some(read_ahead) = self.read_ahead.upgrade() {
             read_ahead.lock().clear();
         }
@@ -553,6 +657,11 @@ impl Shared {
 }
 
 impl State {
+    /// Returns the pieces of a cached range, and the generation of the map.
+    fn pieces(&self, range: Range<u64>) -> Result<(Vec<Piece>, u64)> {
+        Ok((self.map.pieces(range)?, self.generation))
+    }
+
     fn birth_ns(&self) -> u64 {
         self.inode.row.as_ref().map_or(0, |row| row.btime_ns)
     }

@@ -142,6 +142,23 @@ impl Committer {
         Ok(())
     }
 
+    /// Like [`Self::commit`], for a change through `file` that preallocates or punches a range.
+    pub(crate) async fn commit_allocation(
+        &self,
+        file: &FileHandle,
+        mut change: wire::CommitRequest,
+    ) -> Result<()> {
+        if change.holes.is_empty() {
+            self.queue.wait_for_room().await;
+            file.check_not_evicted()?;
+            if self.content.queue_preallocation(&file.inode, &change) {
+                return Ok(());
+            }
+        }
+        change.session = self.requests.session_for(file).await?;
+        self.commit(&file.inode, change, false).await
+    }
+
     /// Commits the first page of a copy into `file`, and returns its length in bytes.
     pub(crate) async fn copy_page(
         &self,
@@ -201,11 +218,13 @@ impl Committer {
             })
         };
         self.queue.drain().await?;
-        if change.fencing_token.is_some() {
+        let found = match change.fencing_token {
             // A recall waits for it, so it must wait for no rename. The OM finds a moved file by its id.
-            return Ok(call(inode.reference()).await?);
-        }
-        self.requests.call_with_location(inode, call).await
+            Some(_) => call(inode.reference()).await?,
+            None => self.requests.call_with_location(inode, call).await?,
+        };
+        inode.data().follow_change(Some(change), &found);
+        Ok(found)
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use nix::errno::Errno;
+use ozone_client::data::Run;
 use ozone_client::model::grants::NO_BYTES;
 use ozone_macros::boxed_async;
 
@@ -62,6 +63,9 @@ impl DataReader {
                 let _locked = fills_pages.then(|| ChangeGuard::new(inode));
                 self.refresh(inode, bytes.clone()).await?;
                 file.check_not_evicted()?;
+            }
+            if file.keeps_reads {
+                self.reader(inode).keep_reads();
             }
             let index = fills_pages.then(|| inode.foreign_index());
             if let Some(data) = self.read_once(inode, offset, len).await? {
@@ -153,6 +157,12 @@ impl DataReader {
             }
             read => read,
         }
+    }
+
+    /// Returns the run of committed data or of a hole that begins at `offset`, or `None` at the end of the file.
+    pub(crate) async fn run_at(&self, inode: &Inode, offset: u64) -> Result<Option<Run>> {
+        let run = |_| async move { self.reader(inode).run_at(offset).await };
+        self.requests.call_with_location(inode, run).await
     }
 
     /// Returns the file's reader, updated to the cached row.

@@ -101,6 +101,7 @@ impl Step {
             PartChange::Unlink(_) => Some(Self::Unlink),
             PartChange::Rename(_) => Some(Self::Rename),
             PartChange::SetAttr(_) => Some(Self::SetAttr),
+            PartChange::Commit(commit) if commit.preallocate.is_some() => Some(Self::Commit),
             PartChange::Commit(_) | PartChange::Publish(_) => None,
         }
     }

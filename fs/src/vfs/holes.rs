@@ -2,24 +2,22 @@
 
 use nix::errno::Errno;
 use nix::libc;
+use ozone_client::data::Run;
 
 use crate::errno::Result;
-use crate::wire::{Extent, GetExtentsResponse};
 
-/// Number of extents per request to the OM.
-pub(super) const EXTENTS_PER_REQUEST: u32 = 1000;
 /// A shorter gap before an extent counts as data, so that `cp` does not copy a fragmented file in tiny pieces.
 const MIN_HOLE: u64 = 4096;
 
-/// Serves SEEK_DATA and SEEK_HOLE in a file of `size` bytes. `extents` requests its map from an offset on.
+/// Serves SEEK_DATA and SEEK_HOLE in a file of `size` bytes. `run_at` is that of its reader.
 pub(super) async fn seek<F>(
     size: u64,
     offset: u64,
     whence: i32,
-    extents: impl Fn(u64) -> F,
+    run_at: impl Fn(u64) -> F,
 ) -> Result<u64>
 where
-    F: Future<Output = Result<GetExtentsResponse>>,
+    F: Future<Output = Result<Option<Run>>>,
 {
     if offset >= size {
         return Err(Errno::ENXIO.into());
@@ -29,80 +27,68 @@ where
         libc::SEEK_HOLE => false,
         _ => return Err(Errno::EINVAL.into()),
     };
-    let mut at = offset;
-    while at < size {
-        let page = extents(at).await?;
-        let (found, end) = scan(&page.extents, at, data);
-        if let Some(found) = found.filter(|found| *found < size) {
-            return Ok(found);
+    // No extent lies between the two.
+    let (mut gap, mut at) = (offset, offset);
+    while at < size
+        && (data || at - gap < MIN_HOLE)
+        && let Some(run) = run_at(at).await?
+    {
+        if !run.is_hole {
+            if data {
+                return Ok(if at - gap < MIN_HOLE { gap } else { at });
+            }
+            gap = run.end;
         }
-        let is_last = !page.more || end == at;
-        at = end;
-        if is_last {
-            break;
-        }
+        at = run.end;
     }
-    // The rest of the file is a hole.
     match data {
         true => Err(Errno::ENXIO.into()),
-        false => Ok(at.min(size)),
+        false => Ok(gap.min(size)),
     }
-}
-
-/// Searches from `at` for data, or for a hole between extents. Also returns the end of the scanned extents.
-fn scan(extents: &[Extent], mut at: u64, data: bool) -> (Option<u64>, u64) {
-    for extent in extents {
-        let end = extent.file_offset.saturating_add(extent.length);
-        if end <= at {
-            continue;
-        }
-        let is_hole = extent.file_offset.saturating_sub(at) >= MIN_HOLE;
-        if data {
-            return (Some(if is_hole { extent.file_offset } else { at }), end);
-        }
-        if is_hole {
-            return (Some(at), end);
-        }
-        at = end;
-    }
-    (None, at)
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+    use nix::libc::{SEEK_DATA, SEEK_HOLE};
+
     use super::*;
 
-    fn extents(ranges: &[(u64, u64)]) -> Vec<Extent> {
-        let extent = |(from, to): &(u64, u64)| Extent {
-            file_offset: *from,
-            length: to - from,
-            source: None,
+    /// Seeks in a file of 50,000 bytes, whose holes come in runs of at most 3,000 bytes.
+    fn find(extents: &[(u64, u64)], offset: u64, whence: i32) -> Option<u64> {
+        let run_at = |at: u64| {
+            let next = extents.iter().find(|(_, end)| *end > at);
+            let (start, end) = next.copied().unwrap_or((50_000, 50_000));
+            let is_hole = at < start;
+            let end = if is_hole { start.min(at + 3000) } else { end };
+            std::future::ready(Ok(Some(Run { end, is_hole })))
         };
-        ranges.iter().map(extent).collect()
+        let found = seek(50_000, offset, whence, run_at).now_or_never();
+        found.unwrap().ok()
     }
 
     #[test]
     fn holes_lie_between_extents_that_do_not_touch() {
-        let map = extents(&[(0, 10_000), (10_000, 20_000), (30_000, 40_000)]);
-        assert_eq!(scan(&map, 5_000, false), (Some(20_000), 40_000));
-        assert_eq!(scan(&map, 25_000, false), (Some(25_000), 40_000));
-        assert_eq!(scan(&map[..2], 5_000, false), (None, 20_000));
-        assert_eq!(scan(&map[2..], 35_000, false), (None, 40_000));
+        let map = [(0, 10_000), (10_000, 20_000), (30_000, 40_000)];
+        assert_eq!(find(&map, 5_000, SEEK_HOLE), Some(20_000));
+        assert_eq!(find(&map, 25_000, SEEK_HOLE), Some(25_000));
+        assert_eq!(find(&map, 35_000, SEEK_HOLE), Some(40_000));
+        assert_eq!(find(&[(0, 50_000)], 0, SEEK_HOLE), Some(50_000));
     }
 
     #[test]
     fn data_begins_where_an_extent_does() {
-        let map = extents(&[(10_000, 20_000), (30_000, 40_000)]);
-        assert_eq!(scan(&map, 0, true).0, Some(10_000));
-        assert_eq!(scan(&map, 15_000, true).0, Some(15_000));
-        assert_eq!(scan(&map, 20_000, true).0, Some(30_000));
-        assert_eq!(scan(&map, 40_000, true).0, None);
+        let map = [(10_000, 20_000), (30_000, 40_000)];
+        assert_eq!(find(&map, 0, SEEK_DATA), Some(10_000));
+        assert_eq!(find(&map, 15_000, SEEK_DATA), Some(15_000));
+        assert_eq!(find(&map, 20_000, SEEK_DATA), Some(30_000));
+        assert_eq!(find(&map, 40_000, SEEK_DATA), None);
     }
 
     #[test]
     fn a_gap_of_less_than_a_page_is_data() {
-        let map = extents(&[(10, 20), (30, 40)]);
-        assert_eq!(scan(&map, 0, true).0, Some(0));
-        assert_eq!(scan(&map, 0, false), (None, 40));
+        let map = [(10, 20), (30, 40)];
+        assert_eq!(find(&map, 0, SEEK_DATA), Some(0));
+        assert_eq!(find(&map, 0, SEEK_HOLE), Some(40));
     }
 }

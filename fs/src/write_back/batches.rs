@@ -271,6 +271,9 @@ impl BatchSender {
             Ok(_) => false,
         };
         let (inode, found) = (&part.inode, outcome.as_ref().ok().and_then(Option::as_ref));
+        if let Some(found) = found.filter(|_| part.is_commit() || part.is_truncation()) {
+            inode.data().follow_change(part.whole_commit(), found);
+        }
         if part.is_truncation() {
             inode.complete_queued_truncation();
         }

@@ -113,7 +113,7 @@ impl Releaser {
             }
             let is_due = is_due(inode);
             if is_due {
-                self.queue.end_row_delegation(inode.id);
+                self.queue.begin_release(inode.id);
             }
             if !is_due {
                 if !inode.is_open() {
@@ -149,6 +149,7 @@ impl Releaser {
                 tracing::warn!(%error, "closed files are still held open by the OM");
             }
         }
+        self.queue.end_releases();
         for (inode, opening) in locked {
             inode.released();
             drop(opening);

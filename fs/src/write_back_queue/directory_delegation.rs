@@ -1,6 +1,6 @@
 //! The directory delegations that the mount holds, and its reserved object ids. They share the queue's lock.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -44,7 +44,12 @@ pub(super) struct Delegations {
     expired_at: u64,
     /// The files with a row delegation (docs/adr/0029), each with the epoch of its create.
     rows: HashMap<u64, u64>,
-    /// No part with a higher sequence number relies on one of those. Every return waits for it.
+    /// The files with a row delegation that covers all their names (docs/adr/0100), each with the epoch of its request.
+    link_rows: HashMap<u64, u64>,
+    /// The files whose release is under way, and the epoch at which the last one ended.
+    releasing: HashSet<u64>,
+    released_at: u64,
+    /// No part with a higher sequence number relies on a row delegation. Every return waits for it.
     last_row_part: u64,
 }
 
@@ -66,7 +71,8 @@ impl QueueGuard<'_> {
     /// Like [`holds`](Self::holds), for the delegations that cover the inode's row.
     pub(crate) fn covers(&mut self, inodes: &InodeTable, inode: &Inode) -> bool {
         let since = self.state.delegations.rows.get(&inode.id);
-        if since.is_some_and(|since| inode.is_undisturbed_since(*since)) {
+        if since.is_some_and(|since| inode.is_undisturbed_since(*since)) || self.holds_links(inode)
+        {
             self.state.delegations.last_row_part = self.state.added + 1;
             return true;
         }
@@ -74,6 +80,11 @@ impl QueueGuard<'_> {
             Some(directories) => directories.into_iter().all(|dir| self.holds(dir)),
             None => inodes.home(inode).is_some_and(|dir| self.holds(dir)),
         }
+    }
+
+    /// Whether the file has a delegation of its own that covers all its names.
+    pub(crate) fn holds_links(&self, file: &Inode) -> bool {
+        self.state.delegations.holds_links(file)
     }
 
     /// Takes the delegation of the directory that the next part creates.
@@ -88,6 +99,10 @@ impl QueueGuard<'_> {
 
     /// Records that a covered file gets a further name in `dir`.
     pub(crate) fn add_link(&mut self, file: &Inode, dir: u64) {
+        if self.state.delegations.link_rows.contains_key(&file.id) {
+            // Unless the file has an entry already, its other directories are unknown.
+            return self.move_link(file, dir);
+        }
         let linked = &mut self.state.delegations.linked;
         if linked.len() >= MAX_LINKED {
             linked.retain(|id, _| *id == file.id);
@@ -131,9 +146,40 @@ impl WriteBackQueue {
         }
     }
 
-    /// Queues no further changes under the file's row delegation. Returns whether the mount had it.
+    /// Accepts the row delegation of a file with several names, in the reply to a request that was sent at `issued`.
+    pub(crate) fn add_link_delegation(&self, file: u64, issued: RequestEpoch) {
+        let delegations = &mut self.state.lock().delegations;
+        let ended_at = delegations.recalled_at.max(delegations.released_at);
+        if ended_at <= issued.epoch && !delegations.releasing.contains(&file) {
+            delegations.link_rows.insert(file, issued.epoch);
+        }
+    }
+
+    /// Whether the changes of a file with several names may be buffered.
+    pub(crate) fn covers_links(&self, file: &Inode) -> bool {
+        let delegations = &self.state.lock().delegations;
+        delegations.holds_links(file) || delegations.linked.contains_key(&file.id)
+    }
+
+    /// Queues no further changes under the row delegation of a new file. Returns whether the mount had it.
     pub(crate) fn end_row_delegation(&self, file: u64) -> bool {
         self.state.lock().delegations.rows.remove(&file).is_some()
+    }
+
+    /// Ends both kinds of row delegation, and accepts none of the file until [`end_releases`](Self::end_releases).
+    pub(crate) fn begin_release(&self, file: u64) {
+        let delegations = &mut self.state.lock().delegations;
+        delegations.rows.remove(&file);
+        delegations.link_rows.remove(&file);
+        delegations.releasing.insert(file);
+    }
+
+    /// Voids the row delegations in all replies that are in flight, because a release may have ended them.
+    pub(crate) fn end_releases(&self) {
+        let delegations = &mut self.state.lock().delegations;
+        if !std::mem::take(&mut delegations.releasing).is_empty() {
+            delegations.released_at = self.leases.next_epoch();
+        }
     }
 
     /// Drops the delegation of a directory whose removal from an object store has ended it.
@@ -181,9 +227,13 @@ impl WriteBackQueue {
             Some(recalled) => {
                 for file in recalled {
                     state.delegations.rows.remove(file);
+                    state.delegations.link_rows.remove(file);
                 }
             }
-            None => state.delegations.rows.clear(),
+            None => {
+                state.delegations.rows.clear();
+                state.delegations.link_rows.clear();
+            }
         }
         let directories = &mut state.delegations.directories;
         let mut begun =
@@ -229,6 +279,7 @@ impl WriteBackQueue {
         state.delegations = Delegations {
             recalled_at: now,
             expired_at: now,
+            releasing: std::mem::take(&mut state.delegations.releasing),
             ..Delegations::default()
         };
         (state.ids, state.last_cancelled, state.due) = (0..0, state.added, state.added);
@@ -263,6 +314,11 @@ impl WriteBackQueue {
 }
 
 impl Delegations {
+    fn holds_links(&self, file: &Inode) -> bool {
+        let since = self.link_rows.get(&file.id);
+        since.is_some_and(|since| file.is_leased_since(*since))
+    }
+
     /// Admits no further parts under the returning `directories`. Returns the last part that relies on them or on a row.
     fn close(&mut self, directories: &[u64], added: u64) -> u64 {
         let mut last = self.last_row_part.min(added);

@@ -122,8 +122,21 @@ impl Part {
         matches!(self.change.change, Some(Change::Commit(_)))
     }
 
+    /// Returns the commit, unless an upload supplies its extents.
+    pub(crate) fn whole_commit(&self) -> Option<&wire::CommitRequest> {
+        match &self.change.change {
+            Some(Change::Commit(commit)) if self.upload.is_none() => Some(commit),
+            _ => None,
+        }
+    }
+
+    /// Whether the part has set the size in the cached row. That includes a buffered preallocation.
     pub(crate) fn is_truncation(&self) -> bool {
-        matches!(&self.change.change, Some(Change::SetAttr(request)) if request.size.is_some())
+        match &self.change.change {
+            Some(Change::SetAttr(request)) => request.size.is_some(),
+            Some(Change::Commit(commit)) => commit.preallocate.and(commit.fencing_token).is_some(),
+            _ => false,
+        }
     }
 }
 

@@ -34,7 +34,8 @@ bitflags::bitflags! {
         const WRITER = 1 << 1;
         /// It may buffer changes of the directory, of its entries, and of those of its files that it caches.
         const BUFFER_NAMES = 1 << 2;
-        /// It may buffer the close and the attributes of a file that it has created.
+        /// It may buffer the close and the attributes of a file that it has created, or the attributes and the names of
+        /// a file that has several.
         const BUFFER_ATTRS = 1 << 3;
         /// It may buffer writes to some bytes of the file.
         const BUFFER_DATA = 1 << 4;

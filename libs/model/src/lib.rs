@@ -9,6 +9,7 @@ pub mod hadoop;
 mod key_kind;
 mod lock;
 pub mod native_acl;
+pub mod preallocation;
 pub mod prefixes;
 mod quota;
 mod range_set;

@@ -39,6 +39,8 @@ pub enum Feature {
     CopiedAclBits,
     /// SetAttr has `group_bits`.
     GroupBits,
+    /// The reply to a commit, which the retry cache stores, has the previous data version.
+    PreviousDataVersions,
     /// The row of a key lists the console sessions that have signed out.
     SignOuts,
     /// Abandoned drafts are kept.
@@ -77,6 +79,7 @@ impl Feature {
             | Self::BorrowedMaps
             | Self::TemporaryVersions
             | Self::GroupBits
+            | Self::PreviousDataVersions
             | Self::SignOuts
             | Self::KeptDrafts
             | Self::PrefixIndex

@@ -31,8 +31,10 @@ pub(crate) enum Rule {
     CatchUp,
     /// A mount buffers a change only if it holds every directory that the change touches.
     HoldAll,
-    /// A file with several names is covered only if the mount has made them, and held their directories ever since.
+    /// Directories cover a file with several names only if the mount has made those, and held the directories ever since.
     OwnLinks,
+    /// The OM delegates the row of a file with several names only if no other session has a lease on it.
+    UnsharedLinks,
     /// The holder of a directory buffers a change of one of its files only with a lease on that file.
     LeaseToChange,
     /// A mount buffers an append only if it holds all bytes from the end of the file on.
@@ -120,9 +122,10 @@ impl Rule {
         Rule::CatchUp,
     ];
 
-    pub(crate) const DELEGATIONS: [Rule; 36] = [
+    pub(crate) const DELEGATIONS: [Rule; 37] = [
         Rule::HoldAll,
         Rule::OwnLinks,
+        Rule::UnsharedLinks,
         Rule::LeaseToChange,
         Rule::AppendToEnd,
         Rule::RevokeBeforeGrant,

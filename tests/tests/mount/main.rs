@@ -13,6 +13,7 @@ mod disk_cache;
 mod evicted_descriptors;
 mod eviction;
 mod exact_reads;
+mod extent_maps;
 mod file_servers;
 mod inline_packing;
 mod large_files;

@@ -12,6 +12,7 @@ use ozone_tests::shell::{self, errno};
 use ozone_tests::tree::compare;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
+use rustix::fs::FallocateFlags;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const FILES: usize = 200;
@@ -161,4 +162,53 @@ fn a_name_that_renames_keep_replacing_can_always_be_opened() {
             fs::rename(&new, path).unwrap();
         }
     });
+}
+
+/// Sets ACLs as `setfacl` and `cp -a` do, and preallocates as rsync does.
+fn set_acls_and_preallocate(dir: &Path) {
+    let allocate = |file: &File, flags, length| rustix::fs::fallocate(file, flags, 0, length);
+    shell::run(dir, "setfacl", &["-m", "d:u:7:rx,g:8:rwx", "."]);
+    for n in 0..50 {
+        let mut file = File::create_new(dir.join(format!("f{n}"))).unwrap();
+        let flags = [FallocateFlags::empty(), FallocateFlags::KEEP_SIZE][n % 2];
+        allocate(&file, flags, 8192).unwrap();
+        file.write_all(b"content").unwrap();
+    }
+    fs::create_dir(dir.join("sub")).unwrap();
+    shell::run(dir, "setfacl", &["-R", "-m", "u:9:r", "."]);
+    shell::run(dir, "setfacl", &["-b", "f1"]);
+    shell::run(dir, "setfacl", &["-k", "sub"]);
+}
+
+#[test]
+fn acls_and_preallocations_are_batched_and_match_the_oms_result() {
+    if has_object_stores() {
+        return;
+    }
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    let describe = |dir: &Path| {
+        let script = "getfacl -n . *; stat -c '%n %a %s %b' f*";
+        shell::run(dir, "sh", &["-c", script])
+    };
+    let buffered = std::cell::RefCell::default();
+    let work = |dir: &Path| {
+        set_acls_and_preallocate(dir);
+        buffered.replace(describe(dir));
+    };
+    let dir = within_requests(
+        &cluster,
+        &bucket,
+        (&["Batch", "SetAttr", "Commit"], 12),
+        work,
+    );
+    let other = cluster.mount_again_with("sync");
+    let there = other.path().join("vol/bucket");
+    let stored = there.join(dir.file_name().unwrap());
+    assert_eq!(describe(&stored), buffered.take());
+    let unbuffered = there.join("unbuffered");
+    fs::create_dir(&unbuffered).unwrap();
+    set_acls_and_preallocate(&unbuffered);
+    assert_eq!(describe(&stored), describe(&unbuffered));
+    compare(&unbuffered, &stored, "without write-back");
 }

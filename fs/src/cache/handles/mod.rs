@@ -23,6 +23,8 @@ pub(crate) struct FileHandle {
     pub(crate) writable: bool,
     /// Whether writes bypass the page cache.
     pub(crate) direct: bool,
+    /// Whether the mount keeps its reads in memory, in place of the page cache.
+    pub(crate) keeps_reads: bool,
     /// Whether a close may store the file in the page cache. Such a handle has no mapping.
     pub(crate) populates: bool,
     /// Whether a descriptor was closed, so that the handle's release probably follows.

@@ -147,6 +147,10 @@ impl HandleTable {
             inode: inode.clone(),
             writable: is_writable(flags),
             direct,
+            // A reader that only follows a growing file reads each byte once.
+            keeps_reads: direct
+                && !self.is_direct_requested(flags)
+                && (sharing.has_other_writer || is_writable(flags)),
             populates: direct && is_write_only(flags) && !sharing.has_other_writer,
             has_met_other_mount: AtomicBool::new(false),
             closing: AtomicBool::new(false),

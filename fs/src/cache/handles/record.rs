@@ -33,6 +33,8 @@ struct HandleRecord {
     closing: bool,
     #[prost(uint64, optional, tag = "12")]
     index_at_open: Option<u64>,
+    #[prost(bool, tag = "110")]
+    keeps_reads: bool,
 }
 
 impl Handle {
@@ -43,6 +45,7 @@ impl Handle {
                 is_directory: false,
                 writable: file.writable,
                 direct: file.direct,
+                keeps_reads: file.keeps_reads,
                 failures_seen: file.failures_seen.load(Ordering::Acquire),
                 evictions: file.evictions,
                 owners: file.owners.get().map(|owners| owners.to_record()),
@@ -89,6 +92,7 @@ impl Handle {
             inode,
             writable: record.writable,
             direct: record.direct,
+            keeps_reads: record.keeps_reads,
             populates: false,
             has_met_other_mount: AtomicBool::new(false),
             closing: AtomicBool::new(record.closing),

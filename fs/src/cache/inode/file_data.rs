@@ -18,6 +18,7 @@ use crate::cache::inode::mappings::Mappings;
 use crate::cache::inode::write_delegation::Delegation;
 use crate::cache::inode::writer_lock::WriterLock;
 use crate::cache::write_buffer::WriteBuffer;
+use crate::wire;
 
 #[derive(Default)]
 pub(crate) struct FileData {
@@ -66,6 +67,15 @@ pub(crate) struct FileData {
     pub(crate) editors: Mutex<Vec<Arc<Owners>>>,
     /// Reads committed data. Created by the first read.
     pub(crate) reader: Mutex<Option<Reader>>,
+}
+
+impl FileData {
+    /// See [`FileReader::follow_change`]. Must precede the update of the cached row, after which a read drops the old map.
+    pub(crate) fn follow_change(&self, commit: Option<&wire::CommitRequest>, found: &wire::Inode) {
+        if let Some(cached) = &*self.reader.lock() {
+            cached.reader.follow_change(commit, found);
+        }
+    }
 }
 
 /// A reader, and the file version that its extent map belongs to.

@@ -92,6 +92,12 @@ impl Inode {
         self.state.lock().has_new_owner = false;
     }
 
+    /// Whether the file has a lease, and no invalidation has arrived since `epoch`.
+    pub(crate) fn is_leased_since(&self, epoch: u64) -> bool {
+        let state = self.state.lock();
+        self.context.leases.is_valid(state.leased) && state.invalidated_at <= epoch
+    }
+
     /// Whether the file has kept its lease and its only name since `epoch`.
     pub(crate) fn is_undisturbed_since(&self, epoch: u64) -> bool {
         let state = self.state.lock();

@@ -116,6 +116,15 @@ impl NameCache {
         ids.filter(|id| *id != 0).take(limit).collect()
     }
 
+    /// Returns the cached name that has `count` others between it and `name`, or else the start of the directory.
+    pub(crate) fn preceding(&self, name: &[u8], count: usize) -> Bytes {
+        let mut earlier = self
+            .entries
+            .range::<[u8], _>((Bound::Unbounded, Bound::Excluded(name)));
+        let found = earlier.nth_back(count);
+        found.map(|(name, _)| name.clone()).unwrap_or_default()
+    }
+
     /// Counts a file that was looked up at the OM. Returns their number and the name after which a listing would
     /// continue, unless the cache is complete or full.
     pub(crate) fn count_miss(&mut self) -> Option<(u32, Bytes)> {

@@ -66,7 +66,6 @@ pub(crate) fn live_tree(
     let io = FileIo::new(
         &base.handles,
         &base.queue,
-        &base.sessions,
         &metadata.invalidator,
         &metadata.requests,
         &metadata.quota_modes,

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use nix::errno::Errno;
 use nix::libc;
-use ozone_client::Namespace;
 use ozone_client::namespace::LookupResult;
+use ozone_client::{FileReader, Namespace};
 
 use crate::cache::attr::{Attr, AttrReply};
 use crate::cache::handles::open::Opened;
@@ -18,7 +18,7 @@ use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::listing::PAGE;
 use crate::cache::listing::positions::Positions;
-use crate::cache::snapshot_inodes::{Node, SnapshotInodes, View};
+use crate::cache::snapshot_inodes::{Handle, Node, SnapshotInodes, View};
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::kernel::entries::LookupReply;
@@ -26,7 +26,7 @@ use crate::session::callers::Callers;
 use crate::session::sessions::Sessions;
 use crate::settings::Settings;
 use crate::vfs::arguments::NewNode;
-use crate::vfs::holes::{self, EXTENTS_PER_REQUEST};
+use crate::vfs::holes;
 use crate::vfs::listing::{DirEntry, Sink, emit_dots};
 use crate::vfs::live::attributes::xattr;
 use crate::vfs::manage_snapshots;
@@ -143,6 +143,14 @@ impl SnapshotTree {
             self.snapshots.forget(attrs.attr.ino, 1);
         }
         Ok(full)
+    }
+
+    fn reader<'a>(&self, handle: &'a Handle) -> &'a FileReader {
+        handle.reader(|| {
+            self.sessions
+                .data_for(handle.user.get().cloned())
+                .reader(handle.node.found())
+        })
     }
 }
 
@@ -274,12 +282,7 @@ impl Tree for SnapshotTree {
         if len == 0 {
             return Ok(Bytes::new());
         }
-        let reader = handle.reader(|| {
-            self.sessions
-                .data_for(handle.user.get().cloned())
-                .reader(node.found())
-        });
-        let data = reader.read(offset, len).await?;
+        let data = self.reader(&handle).read(offset, len).await?;
         // The kernel would pad a short read with zeros.
         match data.len() == len {
             true => Ok(data),
@@ -288,14 +291,10 @@ impl Tree for SnapshotTree {
     }
 
     async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64> {
-        let size = self.snapshots.handle(handle)?.node.size;
-        let (file, namespace) = (&self.copy_source(handle).await?, self.sessions.namespace());
-        let extents = |at| async move {
-            Ok(namespace
-                .get_extents(file.clone(), at, size - at, EXTENTS_PER_REQUEST)
-                .await?)
-        };
-        holes::seek(size, offset, whence, extents).await
+        let handle = self.snapshots.handle(handle)?;
+        let reader = self.reader(&handle);
+        let run_at = |at| async move { Ok(reader.run_at(at).await?) };
+        holes::seek(handle.node.size, offset, whence, run_at).await
     }
 
     async fn copy_source(&self, handle: u64) -> Result<wire::InodeRef> {

@@ -1,4 +1,4 @@
-//! Queued commits and truncations.
+//! Queued commits, truncations and preallocations.
 //!
 //! Closing a small file queues its bytes, ahead of any later rename or link: as inline extents, or with an [`Upload`].
 //! They also stay in the write buffer, which serves reads until the OM has replied.
@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ozone_client::inline_extents;
 use ozone_client::model::grants::ALL_BYTES;
+use ozone_client::model::preallocation;
 use ozone_common::clock::Clock;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -159,6 +160,39 @@ impl ContentWriteBack {
         queued.is_some()
     }
 
+    /// Queues a commit that only preallocates a range, and may extend the file. Returns false if it must be synchronous.
+    pub(crate) fn queue_preallocation(&self, inode: &Arc<Inode>, commit: &CommitRequest) -> bool {
+        if self.sync || inode.is_in_object_store() || self.locks.check(inode.id).is_err() {
+            return false;
+        }
+        let queued = self.queue.defer_inode(&self.inodes, inode, |queue| {
+            // The reply to an earlier commit would bring a size that the cached row no longer accepts.
+            let is_clean = inode.data().buffer.lock().is_clean();
+            if !is_clean || !inode.is_leased() || inode.is_unlinked() || !self.may_resize(inode) {
+                return None;
+            }
+            let time_ns = self.clock.wall_ns();
+            inode.apply_queued_truncation(|row| {
+                preallocation::apply(commit, row);
+                row.size = row.size.max(commit.size);
+                (row.mtime_ns, row.ctime_ns) = (time_ns, time_ns);
+            });
+            let change = Change::Commit(CommitRequest {
+                r#ref: Some(inode.reference()),
+                fencing_token: Some(ozone_client::wire::BUFFERED),
+                ..commit.clone()
+            });
+            let inode = inode.clone();
+            queue.push(Part::new(None, inode, change, time_ns, &self.leases));
+            Some(())
+        });
+        queued.is_some()
+    }
+
+    fn may_resize(&self, inode: &Inode) -> bool {
+        inode.is_create_unanswered() || self.delegations.may_buffer(inode, &ALL_BYTES)
+    }
+
     /// Queues the publication of a file that `is_whole`. Returns false if that needs its own request.
     pub(crate) fn queue_publication(
         &self,
@@ -241,9 +275,7 @@ impl ContentWriteBack {
         let is_cheap = |row: &wire::InodeRow| {
             row.kind() == InodeKind::File && (row.size <= MAX_TRUNCATED_BYTES || size >= row.size)
         };
-        let may_buffer =
-            inode.is_create_unanswered() || self.delegations.may_buffer(inode, &ALL_BYTES);
-        if !inode.with_row(is_cheap) || !may_buffer {
+        if !inode.with_row(is_cheap) || !self.may_resize(inode) {
             return false;
         }
         let freed = inode.data().buffer.lock().truncate(size);

@@ -1,6 +1,7 @@
 //! Requests directory delegations (docs/adr/0028). The first change in a directory waits for the answer, which costs less
 //! than a synchronous change.
 
+mod links;
 mod siblings;
 
 use std::collections::HashMap;
@@ -11,6 +12,7 @@ use ozone_common::clock::Clock;
 use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 
+use self::links::LinkRequests;
 use self::siblings::Series;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
@@ -54,6 +56,7 @@ enum Answer {
 pub(crate) struct DirectoryDelegations {
     refusals: Mutex<HashMap<u64, Refusal>>,
     series: Mutex<Series>,
+    links: Mutex<LinkRequests>,
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
     queue: Arc<WriteBackQueue>,
@@ -75,6 +78,7 @@ impl DirectoryDelegations {
         Arc::new(Self {
             refusals: Mutex::default(),
             series: Mutex::default(),
+            links: Mutex::default(),
             leases: leases.clone(),
             inodes: inodes.clone(),
             queue: queue.clone(),

@@ -1,8 +1,8 @@
-//! Queued changes of attributes: mode, owner, times, size and extended attributes other than ACLs.
+//! Queued changes of attributes: mode, owner, times, size, extended attributes and ACLs.
 
 use std::sync::Arc;
 
-use ozone_client::acl;
+use ozone_client::acl::{self, Acl};
 use ozone_client::model::{CopiedBits, PosixAcl};
 use ozone_client::wire::BUFFERED;
 use ozone_macros::boxed_async;
@@ -10,7 +10,7 @@ use ozone_macros::boxed_async;
 use crate::cache::inode::Inode;
 use crate::host::caller::Caller;
 use crate::wire::batch_part::Change;
-use crate::wire::{InodeRow, Precondition, SetAttrRequest};
+use crate::wire::{InodeKind, InodeRow, Precondition, SetAttrRequest, XAttr};
 use crate::write_back::metadata::MetadataWriteBack;
 use crate::write_back_queue::part::Part;
 
@@ -98,7 +98,32 @@ impl MetadataWriteBack {
 }
 
 fn may_need_privileges(request: &SetAttrRequest) -> bool {
-    request.uid.or(request.gid).or(request.mode).is_some() || !request.set_xattrs.is_empty()
+    request.uid.or(request.gid).or(request.mode).is_some()
+        || !request.set_xattrs.is_empty()
+        || changes_acl(request)
+}
+
+fn changes_acl(request: &SetAttrRequest) -> bool {
+    let set = request.set_xattrs.iter().map(|xattr| &xattr.name);
+    set.chain(&request.remove_xattrs)
+        .any(|name| acl::is_acl(name))
+}
+
+/// Whether the OM will accept the request's changes of ACLs, and derive nothing else from them. It merges them with
+/// native entries, and with the rights that a directory takes from its parent or from the bucket of an object store.
+fn has_plain_acls(request: &SetAttrRequest, inode: &Inode) -> bool {
+    if !changes_acl(request) {
+        return true;
+    }
+    let is_object = inode.is_in_object_store() || inode.children().is_object_store();
+    inode.with_row(|row| {
+        let is_valid = |xattr: &XAttr| {
+            Acl::parse(&xattr.value).is_some()
+                && (xattr.name == acl::ACCESS || row.kind() == InodeKind::Directory)
+        };
+        let mut acls = request.set_xattrs.iter().filter(|it| acl::is_acl(&it.name));
+        !is_object && row.acls.is_empty() && !row.follows_parent && acls.all(is_valid)
+    })
 }
 
 /// Whether the OM derives new permissions from the native entries of `row`. Its result depends on its layout, and on the order
@@ -139,11 +164,10 @@ fn merge(last: &mut Part, request: &SetAttrRequest, time_ns: u64) -> bool {
     true
 }
 
-/// Whether the OM will accept the request's changes of extended attributes, and store them as they are.
+/// Whether the OM will accept the request's changes of extended attributes, and store them as [`change`] does.
 fn has_plain_xattrs(request: &SetAttrRequest, inode: &Inode) -> bool {
     let (set, removed) = (&request.set_xattrs, &request.remove_xattrs);
-    let mut names = set.iter().map(|xattr| &xattr.name).chain(removed);
-    !names.any(|name| acl::is_acl(name))
+    has_plain_acls(request, inode)
         && inode.with_row(|row| {
             let all = || row.xattrs.iter().chain(set);
             let bytes: usize = all().map(|x| x.name.len() + x.value.len()).sum();
@@ -181,7 +205,13 @@ fn change(row: &mut InodeRow, request: &SetAttrRequest, time_ns: u64) {
     let is_replaced = |name| request.set_xattrs.iter().any(|xattr| xattr.name == name);
     row.xattrs
         .retain(|x| !request.remove_xattrs.contains(&x.name) && !is_replaced(x.name.clone()));
-    row.xattrs.extend(request.set_xattrs.iter().cloned());
+    for xattr in &request.set_xattrs {
+        let is_access = xattr.name == acl::ACCESS;
+        match is_access.then(|| Acl::parse(&xattr.value)).flatten() {
+            Some(acl) => row.set_access_acl(&acl),
+            None => row.xattrs.push(xattr.clone()),
+        }
+    }
     if let Some(size) = request.size {
         row.allocated = row.allocated.min(size);
         if size <= row.size {

@@ -149,7 +149,7 @@ impl MetadataWriteBack {
         })
     }
 
-    /// Asks for the delegations that a change of `name` needs: that of `dir`, and that of a directory with this name.
+    /// Asks for the delegations that a change of `name` needs: that of `dir`, and that of a directory or a linked file with this name.
     /// Returns whether the mount has them. The kernel has locked `dir` for this call.
     pub(crate) async fn acquire_entry(&self, dir: &Inode, name: &[u8]) -> bool {
         self.replies.locked_again(dir.id);
@@ -159,9 +159,20 @@ impl MetadataWriteBack {
         let CachedName::Inode(child) = dir.names().lock().find(name, &self.leases) else {
             return true;
         };
-        match self.inodes.peek(child).filter(|child| child.is_directory()) {
-            Some(child) => self.directories.acquire(&child).await,
+        match self.inodes.peek(child) {
+            Some(child) if child.is_directory() => self.directories.acquire(&child).await,
+            Some(file) => {
+                self.acquire_links(dir, name, &file).await;
+                true
+            }
             None => true,
+        }
+    }
+
+    /// Asks for the row of a file that has `name` in `dir`, if it has further names.
+    async fn acquire_links(&self, dir: &Inode, name: &[u8], file: &Inode) {
+        if self.approvals.is_none() && file.with_row(|row| row.nlink > 1) {
+            self.directories.acquire_link(dir, name, file).await;
         }
     }
 
@@ -201,10 +212,13 @@ impl MetadataWriteBack {
         if inode.is_directory() {
             self.replies.locked_again(inode.id);
             self.directories.acquire(inode).await;
-        } else if inode.with_row(|row| row.nlink == 1)
-            && let Some(dir) = self.inodes.peek(inode.parent().parent_id)
-        {
-            self.directories.acquire(&dir).await;
+        } else if let Some(dir) = self.inodes.peek(inode.parent().parent_id) {
+            if inode.with_row(|row| row.nlink == 1) {
+                self.directories.acquire(&dir).await;
+            } else {
+                self.acquire_links(&dir, &inode.reference().name, inode)
+                    .await;
+            }
         }
     }
 
@@ -215,6 +229,14 @@ impl MetadataWriteBack {
         for dir in part.entries.iter().map(|entry| &entry.dir).chain(removed) {
             let files = part.replaced.iter().chain([&part.inode]);
             self.replies.add_names(dir.id, files.map(|file| file.id));
+        }
+        // Another client can recall a file through another name, without these directories.
+        if queue.holds_links(&part.inode) {
+            let thread = part.caller.and_then(|caller| caller.pid);
+            self.replies.add_attributes(part.inode.id, thread);
+        }
+        if let Some(replaced) = part.replaced.as_ref().filter(|it| queue.holds_links(it)) {
+            self.replies.add_attributes(replaced.id, None);
         }
         queue.push(part);
     }

@@ -169,9 +169,9 @@ impl MetadataWriteBack {
                 && !inode.is_directory()
                 && !inode.is_unlinked()
                 && inode.with_row(|row| row.nlink < MAX_LINKS);
-            // A row delegation of the file does not cover further names.
+            // The row delegation of a new file does not cover further names.
             if !linkable
-                || !queue.holds(inode.parent().parent_id)
+                || !(queue.holds_links(inode) || queue.holds(inode.parent().parent_id))
                 || !queue.covers(&self.inodes, inode)
                 || self.cached_child(parent, &request.name)?.is_some()
                 || !self

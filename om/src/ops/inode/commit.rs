@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use ozone_common::checksum::crc32c;
 use ozone_common::ids::{BlockId, SessionId};
-use ozone_model::ContentUsage;
+use ozone_model::{ContentUsage, preallocation};
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{CommitRequest, CommitResponse, Extent, InodeKind, WriteMode};
+use ozone_proto::namespace::{CommitRequest, CommitResponse, Extent, Inode, InodeKind, WriteMode};
 use ozone_proto::om::Status;
 use ozone_tables::FileId;
 
@@ -30,6 +30,7 @@ use crate::state::namespace::{self, unlink};
 use crate::state::object_lock;
 use crate::state::target::Target;
 use crate::state::{gdpr, limits};
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// Bytes that a key or a part may carry inline.
@@ -169,9 +170,12 @@ pub(crate) fn write(
         .map(|h| (h.offset, h.offset.saturating_add(h.length)))
         .collect();
     let referrer = unlink::referrer(apply, file, &found.slot)?;
-    let before = row.content_usage();
+    let (before, previous_version) = (row.content_usage(), row.data_version);
     file_map::change(apply, referrer, &mut row, Change { holes, extents })?;
-    super::preallocate::apply(request, &mut row)?;
+    if let Some(range) = &request.preallocate {
+        limits::check_file_range(range.offset, range.length)?;
+    }
+    preallocation::apply(request, &mut row);
     row.size = row.size.max(size).max(reach);
     apply.account_content(dir, &found.slot, before, &row)?;
     apply.usage.is_buffered = request
@@ -187,9 +191,12 @@ pub(crate) fn write(
     row.update_id = apply.index;
     apply.command.caller.drop_privileges_on_write(&mut row);
     apply.store(&found.slot, &row)?;
-    Ok(CommitResponse {
-        inode: Some(namespace::inode(dir, &location.name, row)),
-    })
+    let shows_previous = apply.command.layout.has(Feature::PreviousDataVersions);
+    let inode = Inode {
+        previous_data_version: shows_previous.then_some(previous_version),
+        ..namespace::inode(dir, &location.name, row)
+    };
+    Ok(CommitResponse { inode: Some(inode) })
 }
 
 /// Returns the extents with absolute offsets. The offsets of an append are relative to the file size `size`.

@@ -9,7 +9,6 @@ pub(crate) mod incremental_truncate;
 pub mod link;
 pub(crate) mod lookup;
 pub mod pack_inline;
-pub(crate) mod preallocate;
 pub mod purge;
 pub(crate) mod read_dir;
 pub mod rename;

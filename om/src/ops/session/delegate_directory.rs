@@ -15,7 +15,7 @@ use ozone_tables::ChildKey;
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse, unless_refused};
-use crate::leader::grants::{LEASE_DURATION, Leasable, RETRY_DELAY, Scope};
+use crate::leader::grants::{Grantor, LEASE_DURATION, Leasable, RETRY_DELAY, Scope};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
 use crate::ops::session::delegations;
 use crate::state::apply::without_location;
@@ -72,6 +72,12 @@ impl Operation for DelegateDirectoryRequest {
                 .is_some_and(|row| !namespace::is_dir(row))
         });
         Some(Leasable::inodes(files.chain(&mut reply.directory)).with_absence(leased))
+    }
+
+    fn grant_delegations(&self, reply: &mut Self::Reply, grantor: &Grantor<'_>) {
+        if let Some(page) = reply.page.as_mut().filter(|_| self.wants_links) {
+            page.entries.iter_mut().for_each(|it| grantor.linked(it));
+        }
     }
 }
 

@@ -133,7 +133,8 @@ fn entry_key(table: TableSpec, key: &[u8]) -> Option<ChildKey> {
     has_entries.then(|| ChildKey::decode(key).ok()).flatten()
 }
 
-/// Returns a directory of a hard-linked file. Any will do: a mount changes the file in memory only while it holds all.
+/// Returns a directory of a hard-linked file. Any will do: a mount changes the file in memory only while it holds all, or
+/// the file itself.
 pub(super) fn directory_of_link(rows: &impl Rows, key: &InodeKey) -> Result<Option<Scope>> {
     let file = FileId {
         bucket: key.bucket,

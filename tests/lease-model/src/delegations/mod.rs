@@ -26,6 +26,8 @@ pub(crate) struct Config {
     programs: [&'static [Op]; PROGRAMS],
     /// The directories that name the file at the start.
     links: Objects,
+    /// Whether mounts request the row of the file while it has several names.
+    asks_links: bool,
     budget: Budget,
 }
 

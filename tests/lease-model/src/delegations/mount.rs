@@ -33,6 +33,8 @@ pub(super) struct Mount {
     returning: [u8; 4],
     /// Whether this mount has linked the file, and held its directories ever since.
     owns_links: bool,
+    /// Whether the delegation of the attributes covers all names of the file.
+    holds_links: bool,
     queue: Vec<Part>,
     /// They follow the queued changes of the file.
     writes: Data,
@@ -104,7 +106,8 @@ impl Mount {
         if objects & !self.cached & if needs_file { ALL } else { DIRECTORIES } != 0 {
             return None;
         }
-        if objects & FILE != 0 && !is_new && !(op == Op::Chmod && self.held & FILE != 0) {
+        let holds_row = self.held & FILE != 0 && (op == Op::Chmod || self.holds_links);
+        if objects & FILE != 0 && !is_new && !holds_row {
             let is_covered =
                 self.view.nlink() <= 1 || self.owns_links || !rules.has(Rule::OwnLinks);
             if !is_covered || self.view.links() == 0 {
@@ -130,7 +133,7 @@ impl Mount {
                 self.cached |= FILE;
             }
             Op::Rmdir => self.held &= !Q,
-            Op::Link(_) => self.owns_links = true,
+            Op::Link(_) => self.owns_links |= !self.holds_links,
             Op::Truncate => (self.writes, self.size) = (Data::default(), 0),
             _ => {}
         }
@@ -160,6 +163,7 @@ impl Mount {
                 return self.invalidate(self.view.objects(op));
             }
             Request::Call(_) => {}
+            Request::Links => self.unrecalled = FILE,
             Request::Delegate(ref wanted) => {
                 (self.unrecalled, self.unsent_end) = (wanted.objects, size_of(self.writes));
             }
@@ -178,10 +182,12 @@ impl Mount {
             return;
         }
         self.held |= match request {
-            Request::Call(_) => granted,
+            Request::Call(_) | Request::Links => granted,
             Request::Delegate(_) => granted & DIRECTORIES,
         };
-        if granted == FILE {
+        if *request == Request::Links {
+            self.holds_links |= granted == FILE;
+        } else if granted == FILE {
             self.bytes.insert(reply.granted.bytes.clone());
             self.size = reply.tree.size().max(unsent_end);
         }
@@ -271,6 +277,7 @@ impl Mount {
         self.unrecalled &= !objects;
         self.owns_links &= objects & DIRECTORIES == 0;
         if objects & FILE != 0 {
+            self.holds_links = false;
             self.give_up_bytes();
         }
     }

@@ -12,6 +12,8 @@ pub(super) enum Request {
     Call(Op),
     /// For a directory, or for bytes of the file.
     Delegate(Extent),
+    /// For the row of the file, if it has several names.
+    Links,
 }
 
 /// A request with buffered changes.
@@ -114,6 +116,7 @@ impl Om {
             _ if self.refuses(client, rules) => self.reply(client, None, 0, rules),
             Request::Call(op) => self.call(client, *op, rules)?,
             Request::Delegate(wanted) => self.delegate(client, wanted, rules)?,
+            Request::Links => self.delegate_row(client, rules)?,
         };
         self.tasks[client] = Task::default();
         Some(reply)
@@ -298,6 +301,32 @@ impl Om {
             self.sessions[other].revoke(revoked);
         }
         None
+    }
+
+    /// Enters only the directory that it lists, and neither recalls the file nor revokes a lease.
+    fn delegate_row(&mut self, mount: usize, rules: Rules) -> Option<Reply> {
+        if !self.enter(mount, Extent::without_bytes(P), rules) {
+            return None;
+        }
+        let foreign = match rules.has(Rule::UnsharedLinks) {
+            true => Caps::BUFFER | Caps::CACHE,
+            false => Caps::BUFFER,
+        };
+        let is_shared = other_mounts(mount).any(|other| {
+            let session = &self.sessions[other];
+            (session.grants.with(foreign) | session.offer.objects) & FILE != 0
+        });
+        let row = Extent::without_bytes(FILE);
+        if is_shared
+            || self.tree.links() != DIRECTORIES
+            || !self.may_offer(mount, &row, rules)
+            || !self.is_listed(mount, rules)
+        {
+            return Some(self.reply(mount, Some(Ret::Refused), 0, rules));
+        }
+        let reply = self.grant(mount, row, FILE, rules);
+        self.sessions[mount].grants.add(FILE, Caps::BUFFER_ATTRS);
+        Some(reply)
     }
 
     fn grant(&mut self, mount: usize, granted: Extent, shown: Objects, rules: Rules) -> Reply {

@@ -16,6 +16,7 @@ fn scenario(
         rules: Rules::ALL,
         programs,
         links: P,
+        asks_links: false,
         budget: Budget::default(),
     };
     change(&mut config);
@@ -133,6 +134,25 @@ fn names() -> Vec<Scenario<Config>> {
             "two mounts hold one name each of the file",
             [&[Chmod, Stat, Chmod], &[Stat, Unlink(Q), Stat], &[Stat]],
             |config| config.links = DIRECTORIES,
+        ),
+        scenario(
+            "link-row",
+            "a mount holds the row of the file, whose other name another mount uses",
+            [
+                &[Unlink(P), Link(P), Chmod],
+                &[Lookup(Q), Stat, Unlink(Q)],
+                &[Lookup(Q)],
+            ],
+            |config| (config.links, config.asks_links) = (DIRECTORIES, true),
+        ),
+        scenario(
+            "link-row-failover",
+            "the leader changes while two mounts want the row of the file",
+            [&[Unlink(P), Chmod], &[Chmod, Stat], &[]],
+            |config| {
+                (config.links, config.asks_links) = (DIRECTORIES, true);
+                (config.budget.failovers, config.budget.pauses) = (1, 1);
+            },
         ),
         scenario(
             "unlinked",

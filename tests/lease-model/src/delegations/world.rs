@@ -22,6 +22,8 @@ pub(crate) enum Action {
     Send(usize),
     /// The mount requests the delegation of a directory, or of the bytes that it writes next.
     Ask(usize, Objects),
+    /// The mount requests the row of the file, through its name in the first directory.
+    AskLinks(usize),
     /// The OM works on the client's request.
     Serve(usize),
     Receive(usize),
@@ -135,6 +137,7 @@ impl World {
                     [Local, Batch, Commit, Notify, Report, Release].map(|action| action(client)),
                 );
                 actions.extend([P, Q, FILE, WHOLE].map(|object| Ask(client, object)));
+                actions.extend(config.asks_links.then_some(AskLinks(client)));
                 actions.extend(RECALLABLE.map(|object| Answer(client, object)));
             }
         }
@@ -229,6 +232,15 @@ impl World {
                 }
             }
             Action::Ask(mount, object) => self.ask(mount, object, config)?,
+            Action::AskLinks(mount) => {
+                self.ready_op(mount, config).filter(|op| !op.is_read())?;
+                let asked = &mut self.programs[mount].asked;
+                if *asked & FILE == 0 && self.mounts[mount].may_ask(FILE) {
+                    *asked |= FILE;
+                    self.send(mount, Request::Links);
+                    self.serve(mount, config);
+                }
+            }
             Action::Serve(client) => self.serve(client, config)?,
             Action::Receive(client) => {
                 let reply = self.programs[client].reply.take()?;

@@ -2,6 +2,7 @@
 
 mod crossing;
 mod faults;
+mod links;
 mod requests;
 mod visibility;
 

@@ -135,7 +135,7 @@ impl Attributes {
             return Ok(());
         }
         request.set_xattrs.push(xattr);
-        self.apply(caller, inode, request).await
+        self.queue_or_apply(caller, inode, request).await
     }
 
     /// Fails with ENODATA if the attribute does not exist, unless it is an ACL.

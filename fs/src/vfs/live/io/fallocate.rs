@@ -7,7 +7,7 @@ use ozone_macros::boxed_async;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::vfs::arguments::FileRange;
-use crate::vfs::holes::{self, EXTENTS_PER_REQUEST};
+use crate::vfs::holes;
 use crate::vfs::live::io::FileIo;
 use crate::wire::{ByteRange, CommitRequest};
 
@@ -66,15 +66,11 @@ impl FileIo {
             holes: if zeros { vec![hole] } else { Vec::new() },
             preallocate: allocates.then_some(hole),
             size: if grows { end } else { 0 },
-            session: self.requests.session_for(&file).await?,
             ..Default::default()
         };
         let commit = Box::pin(async {
             let _resize = self.invalidator.begin_resize(caller, &file.inode).await;
-            self.committer
-                .commit(&file.inode, change, false)
-                .await
-                .map(drop)
+            self.committer.commit_allocation(&file, change).await
         });
         match zeros {
             true => {
@@ -93,19 +89,9 @@ impl FileIo {
         let file = self.handles.usable_file(handle)?;
         self.flusher.write_out(&file.inode).await;
         file.report_failure()?;
+        self.queue.drain_inode(&file.inode).await?;
         self.requests.revalidate(&file.inode).await?;
-        let size = file.inode.attr().size;
-        let extents = |at| {
-            self.requests
-                .call_with_location(&file.inode, move |location| {
-                    self.sessions.namespace().get_extents(
-                        location,
-                        at,
-                        size - at,
-                        EXTENTS_PER_REQUEST,
-                    )
-                })
-        };
-        holes::seek(size, offset, whence, extents).await
+        let run_at = |at| self.reader.run_at(&file.inode, at);
+        holes::seek(file.inode.attr().size, offset, whence, run_at).await
     }
 }

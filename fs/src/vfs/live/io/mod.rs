@@ -20,7 +20,6 @@ use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::invalidator::Invalidator;
 use crate::session::requests::Requests;
-use crate::session::sessions::Sessions;
 use crate::vfs::live::attributes::Attributes;
 use crate::write_back::quota_modes::QuotaModes;
 use crate::write_back_queue::WriteBackQueue;
@@ -29,7 +28,6 @@ use crate::write_back_queue::WriteBackQueue;
 pub(crate) struct FileIo {
     handles: Arc<HandleTable>,
     queue: Arc<WriteBackQueue>,
-    sessions: Arc<Sessions>,
     invalidator: Arc<Invalidator>,
     requests: Arc<Requests>,
     quota_modes: Arc<QuotaModes>,
@@ -47,7 +45,6 @@ impl FileIo {
     pub(crate) fn new(
         handles: &Arc<HandleTable>,
         queue: &Arc<WriteBackQueue>,
-        sessions: &Arc<Sessions>,
         invalidator: &Arc<Invalidator>,
         requests: &Arc<Requests>,
         quota_modes: &Arc<QuotaModes>,
@@ -61,7 +58,6 @@ impl FileIo {
         Arc::new(Self {
             handles: handles.clone(),
             queue: queue.clone(),
-            sessions: sessions.clone(),
             invalidator: invalidator.clone(),
             requests: requests.clone(),
             quota_modes: quota_modes.clone(),

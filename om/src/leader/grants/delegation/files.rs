@@ -1,4 +1,4 @@
-//! Delegations of files: of byte ranges, and of the row of a new file in a shared directory (docs/adr/0029, 0068).
+//! Delegations of files: of byte ranges, and of the row of a file that is new or has several names (docs/adr/0029, 0068, 0100).
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -107,6 +107,30 @@ impl<'a> Grantor<'a> {
                 .lock()
                 .take_over_file(claim, grants.clock.monotonic());
         }
+    }
+
+    /// Delegates the row of a listed file that has several names, unless another client caches or uses it.
+    pub(crate) fn linked(&self, inode: &mut Inode) {
+        let dir = inode.r#ref.as_ref().and_then(|it| it.dir);
+        let Some((dir, row)) = dir.zip(inode.row.as_ref()) else {
+            return;
+        };
+        // The read delegation shows that the mount has the lease, and may decide about rights.
+        let is_eligible = inode.read_delegated
+            && row.nlink > 1
+            && row.kind() != InodeKind::Directory
+            && row.lock.is_none()
+            && !dir.is_object_store();
+        if !is_eligible {
+            return;
+        }
+        let (grants, session) = (self.guard.grants, self.guard.session());
+        let file = Scope::new(dir.bucket_id, row.object_id);
+        let claim = self.guard.claim(file, self.call);
+        let mut table = grants.table.lock();
+        inode.row_delegated = grants.is_unchanged(file.object, session, self.read_stamp)
+            && grants.is_grace_over(session)
+            && table.delegate_row(claim, grants.clock.monotonic());
     }
 
     /// Delegates `bytes` of the file, or more, and returns the range after other mounts have dropped their caches.

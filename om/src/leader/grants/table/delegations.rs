@@ -178,11 +178,7 @@ impl Table {
     /// Delegates all bytes of a file, and with `has_row` its row, if no other client caches or uses it.
     pub(crate) fn delegate_unshared(&mut self, claim: Claim, has_row: bool, now: Duration) -> Caps {
         let (file, session) = (claim.file, claim.session);
-        let foreign = self.foreign(file.object, session, &Intent::Change(ALL_BYTES));
-        if !foreign.is_empty()
-            || self.has_other_writer(file.object, session)
-            || self.check_range(claim, &ALL_BYTES).is_err()
-        {
+        if !self.is_unshared(claim) {
             return Caps::empty();
         }
         let mut caps = Caps::BUFFER_DATA;
@@ -192,6 +188,31 @@ impl Table {
         );
         self.delegate_bytes(claim, caps, ALL_BYTES, now);
         caps
+    }
+
+    /// Delegates only the row of a file, if no other client caches or uses it. Such delegations come in pages,
+    /// so they leave half of the session's room to the others.
+    pub(crate) fn delegate_row(&mut self, claim: Claim, now: Duration) -> bool {
+        let (file, session) = (claim.file, claim.session);
+        let held = self.sessions.get(&session).map(|it| it.delegated.len());
+        if held.is_none_or(|count| count >= MAX_DELEGATIONS / 2)
+            || !self.is_unshared(claim)
+            || !self.busy_for(file, session, now).is_zero()
+        {
+            return false;
+        }
+        let found = self.delegate(session, file, Caps::BUFFER_ATTRS, now);
+        found
+            .map(|it| (it.call, it.used) = (it.call.max(claim.call), now))
+            .is_some()
+    }
+
+    fn is_unshared(&mut self, claim: Claim) -> bool {
+        let (object, session) = (claim.file.object, claim.session);
+        let foreign = self.foreign(object, session, &Intent::Change(ALL_BYTES));
+        foreign.is_empty()
+            && !self.has_other_writer(object, session)
+            && self.check_range(claim, &ALL_BYTES).is_ok()
     }
 
     /// Delegates a file in which the session has buffered writes already, under a delegation that is about to end.
