@@ -15,7 +15,7 @@ use std::{env, io};
 use ozone_tests::cluster::binary;
 
 use crate::cost::Cost;
-use crate::plan::{Plan, Verdict};
+use crate::plan::{Budgets, Plan, Verdict};
 use crate::site::Site;
 
 const BUDGET: Duration = Duration::from_mins(20);
@@ -27,7 +27,9 @@ const CHECKS: &str = "settings fsck doctor";
 fn a_go_client_and_two_mounts_work_after_the_installation() {
     let mut site = Site::install(&binary(), None);
     let steps = format!("old_kernel go_client sqlite:fso {CHECKS}");
-    assert_eq!(run(&mut site, &steps), [""; 0], "these steps have failed");
+    // Beside other tests, late replies cause further requests.
+    let failed = run(&mut site, &steps, &Budgets::default());
+    assert_eq!(failed, [""; 0], "these steps have failed");
 }
 
 #[test]
@@ -42,7 +44,7 @@ fn real_programs_work_on_an_installed_site() {
     let program = setting("BINARY").map_or_else(binary, PathBuf::from);
 
     let mut site = Site::install(&program, Some(cache.join("ozone-tools")));
-    let mut failed = run(&mut site, &steps);
+    let mut failed = run(&mut site, &steps, &Budgets::read());
     let (took, budget) = (began.elapsed().as_secs(), BUDGET.as_secs());
     println!("site-test: {took} s, of a budget of {budget} s on two cores");
     if setting("KEEP_SITE").is_some() {
@@ -51,7 +53,7 @@ fn real_programs_work_on_an_installed_site() {
         for line in io::stdin().lines().map(Result::unwrap) {
             match Plan::read().select(&line) {
                 Ok(_) if line.trim().is_empty() => {}
-                Ok(_) => failed.extend(run(&mut site, &line)),
+                Ok(_) => failed.extend(run(&mut site, &line, &Budgets::read())),
                 Err(error) => println!("{error}"),
             }
         }
@@ -59,16 +61,17 @@ fn real_programs_work_on_an_installed_site() {
     assert_eq!(failed, [""; 0], "these steps have failed");
 }
 
-/// Runs the named steps, prints their costs, and returns those with a wrong result.
-fn run(site: &mut Site, names: &str) -> Vec<String> {
+/// Runs the named steps, prints their costs, and returns those with a wrong result or beyond their budget.
+fn run(site: &mut Site, names: &str, budgets: &Budgets) -> Vec<String> {
     let plan = Plan::read();
     let mut table = format!("{:24}{:20}{}", "step", "result", Cost::HEADER);
     let mut failed = Vec::new();
     for step in plan.select(names).unwrap() {
         let before = Cost::read(site);
         let outcome = site.run(step);
-        let verdict = plan.judge(step, &outcome);
         let cost = Cost::read(site).since(&before);
+        let outcome = outcome.and_then(|()| budgets.check(step, &cost));
+        let verdict = plan.judge(step, &outcome);
         let row = format!("{step:24}{:20}{cost}", verdict.label());
         println!("{row}");
         table = format!("{table}\n{row}");

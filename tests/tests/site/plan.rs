@@ -1,8 +1,9 @@
-//! The lists of steps and of expected failures.
+//! The lists of steps, of expected failures and of budgets.
 
 use std::collections::HashMap;
 use std::fs;
 
+use crate::cost::Work;
 use crate::site::REPOSITORY;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,14 +31,59 @@ pub(crate) struct Plan {
     symptoms: HashMap<String, String>,
 }
 
+/// The most OM requests and KiB of each step that runs programs without a fault.
+#[derive(Default)]
+pub(crate) struct Budgets(HashMap<String, [u64; 2]>);
+
+fn read(name: &str) -> String {
+    fs::read_to_string(format!("{REPOSITORY}/tests/site/{name}")).unwrap()
+}
+
+fn is_entry(line: &&str) -> bool {
+    !line.is_empty() && !line.starts_with('#')
+}
+
+impl Budgets {
+    pub(crate) fn read() -> Self {
+        let (budgets, plan) = (Self::parse(&read("budgets.txt")), Plan::read());
+        for step in budgets.0.keys() {
+            assert!(plan.steps.contains(step), "{step} is no step");
+        }
+        budgets
+    }
+
+    fn parse(text: &str) -> Self {
+        let budget = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [step, requests, kib] => (
+                step.to_owned(),
+                [requests, kib].map(|it| it.parse().unwrap()),
+            ),
+            _ => panic!("expected a step, its requests and its KiB: {line}"),
+        };
+        Self(text.lines().filter(is_entry).map(budget).collect())
+    }
+
+    /// A step with a budget may also reset no cache.
+    pub(crate) fn check(&self, step: &str, work: &Work) -> Result<(), String> {
+        match self.0.get(step) {
+            Some([requests, kib])
+                if work.requests > *requests || work.kib > *kib || work.resets > 0 =>
+            {
+                Err(format!(
+                    "tests/site/budgets.txt allows {requests} requests, {kib} KiB and no cache reset"
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
 impl Plan {
     pub(crate) fn read() -> Self {
-        let read = |name| fs::read_to_string(format!("{REPOSITORY}/tests/site/{name}")).unwrap();
         Self::parse(&read("steps.txt"), &read("expected-failures.txt"))
     }
 
     fn parse(steps: &str, failures: &str) -> Self {
-        let is_entry = |line: &&str| !line.is_empty() && !line.starts_with('#');
         let steps = steps.lines().filter(is_entry);
         let steps = Vec::from_iter(steps.flat_map(str::split_whitespace).map(str::to_owned));
         let symptoms = failures.lines().filter(is_entry).map(|line| {
@@ -82,6 +128,21 @@ fn a_listed_step_must_fail_with_its_symptom() {
     assert_eq!(judge("git:obs", "not found"), Verdict::Failed);
     assert_eq!(judge("git:fso", "it misses files"), Verdict::Failed);
     assert_eq!(plan.judge("git:obs", &Ok(())), Verdict::UnexpectedPass);
+}
+
+#[test]
+fn a_step_with_a_budget_must_keep_it_and_reset_no_cache() {
+    let budgets = Budgets::parse("git:fso 10 20");
+    let fits = |step, (requests, kib, resets)| {
+        let mut work = Work::default();
+        (work.requests, work.kib, work.resets) = (requests, kib, resets);
+        budgets.check(step, &work).is_ok()
+    };
+    assert!(fits("git:fso", (10, 20, 0)) && fits("rack_loss", (11, 21, 1)));
+    for work in [(11, 0, 0), (0, 21, 0), (0, 0, 1)] {
+        assert!(!fits("git:fso", work));
+    }
+    assert!(!Budgets::read().0.is_empty());
 }
 
 #[test]

@@ -160,6 +160,8 @@ table! {
         "Latency of OM requests.";
     OM_REQUESTS = Counter("om_requests_total", "requests", [op, status]):
         "OM requests that have completed.";
+    OM_CACHE_RESETS = Counter("om_cache_resets_total", "resets", []):
+        "Times that a mount with leases of this leader had to drop them all.";
     OM_DIRECTORY_DELEGATIONS = Counter("om_directory_delegations_total", "directories", []):
         "Directory delegations that mounts have got.";
     OM_DIRECTORY_RECALLS = Counter("om_directory_recalls_total", "directories", []):

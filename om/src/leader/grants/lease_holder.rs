@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
+use ozone_common::metric;
 use ozone_proto::namespace::{Change, Recall};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
@@ -391,6 +392,9 @@ impl State {
     }
 
     fn queue_reset(&mut self) -> u64 {
+        if !self.void && self.reset_seq.is_none() {
+            metrics::counter!(metric::OM_CACHE_RESETS).increment(1);
+        }
         self.queue.clear();
         let number = self.number();
         *self.reset_seq.insert(number)
