@@ -10,6 +10,7 @@ use futures::{FutureExt, StreamExt, stream};
 use ozone_client::{ClientError, QUOTA_RECALLS_VERSION, Session};
 use ozone_common::clock::Clock;
 use ozone_macros::boxed_async;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -277,30 +278,40 @@ impl Recalls {
         let record = self.record(&recall, session);
         let (this, session) = (self.clone(), session.clone());
         self.tasks.spawn("recall", async move {
-            let request = || ReturnDelegationRequest {
-                number,
-                unsent: Some(this.unsent_files()),
-                ..Default::default()
+            let (asked, named) = (this.inodes.request_epoch(), Mutex::default());
+            let request = || {
+                let files = this.unsent_files();
+                let name = |file: &Arc<Inode>| UnsentFile {
+                    bucket_id: file.parent().bucket_id,
+                    object_id: file.id,
+                };
+                let unsent = Some(UnsentFiles {
+                    files: files.iter().map(name).collect(),
+                });
+                *named.lock() = files;
+                ReturnDelegationRequest {
+                    number,
+                    unsent,
+                    ..Default::default()
+                }
             };
             this.answer(&session, request).await;
+            // The OM recalls these by itself now, so the return of their directories need not wait for their data.
+            for file in named.into_inner() {
+                file.data().delegation.lock().confirm(asked.generation);
+            }
             drop(record);
         });
     }
 
-    fn unsent_files(&self) -> UnsentFiles {
+    fn unsent_files(&self) -> Vec<Arc<Inode>> {
         self.dirty.drain_admitted();
         // First, because the last part of an append moves its file from this list to the other.
         let mut files = self.inodes.open();
         files.retain(|file| file.keep_or_expire_append(self.clock.monotonic()));
         self.dirty.drain_admitted();
         files.extend(self.dirty.files());
-        let name = |file: Arc<Inode>| UnsentFile {
-            bucket_id: file.parent().bucket_id,
-            object_id: file.id,
-        };
-        UnsentFiles {
-            files: files.into_iter().map(name).collect(),
-        }
+        files
     }
 
     /// Sends the changes that rely on the delegation of a file, which is revoked.

@@ -103,7 +103,7 @@ impl Mount {
     }
 
     /// Handles the notices in that reply. `in_use` means that a system call holds the directory lock.
-    pub(crate) fn invalidate(&mut self, invalidations: u8, in_use: bool, rules: Rules) {
+    pub(crate) fn invalidate(&mut self, invalidations: u8, in_use: bool) {
         self.ack_due |= invalidations != 0;
         let names = if invalidations & INVALIDATE_ALL != 0 {
             3

@@ -68,8 +68,8 @@ fn a_commit_keeps_the_map_unless_another_mount_has_written_before_it() {
     );
     update(&open(&other), 300, &mut pages);
     update(&file, 301, &mut pages);
-    for number in 299..303 {
-        assert!(page_of(&file, number) == pages[number], "page {number}");
+    for (number, page) in pages.iter().enumerate().take(303).skip(299) {
+        assert!(page_of(&file, number) == *page, "page {number}");
     }
 }
 

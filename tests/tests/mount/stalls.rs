@@ -1,13 +1,13 @@
 //! A file whose data cannot reach the datanodes holds up only its own bytes.
 
-use std::fs;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::fs::{self, File};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::PathBuf;
 
 use ozone_tests::cluster::{EVICTION_KEY, EVICTION_TIMEOUT, Paused, SecondMount};
 use ozone_tests::network::{HUB, Network, Subnet};
 use ozone_tests::wait::outlast;
-use ozone_tests::{Daemon, DaemonOptions, Daemons};
+use ozone_tests::{Daemon, DaemonOptions, Daemons, metrics};
 
 use crate::locks::program::Program;
 
@@ -98,13 +98,16 @@ fn a_mount_that_reaches_no_datanode_loses_only_the_writes_that_a_reader_waits_fo
     ];
     let writers = paths.map(|path| site.open(path));
     writers[0].run("lock('flock', 'write')");
+    let removed = File::open(site.here("fso/removed")).unwrap();
     site.network.set_linked(WRITER, DATANODE, false);
     for (writer, path) in writers.iter().zip(paths) {
         site.assert_shows_unsent(writer, path);
     }
     let keys = site.cluster.succeed(&["sh", "key", "list", "vol/fso"]);
     assert_eq!(keys.matches(&SIZE.to_string()).count(), 3, "{keys}");
+    chown(site.here("fso/kept"), Some(0), Some(0)).unwrap();
     fs::remove_file(site.here("fso/removed")).unwrap();
+    assert_eq!(removed.metadata().unwrap().len(), SIZE);
 
     let readers = ["fso/read", "obs/read"].map(|path| Program::at(&site.here(path)));
     for reader in &readers {
@@ -122,8 +125,25 @@ fn a_mount_that_reaches_no_datanode_loses_only_the_writes_that_a_reader_waits_fo
         assert_eq!(fs::read(site.here(path)).unwrap().len() as u64, SIZE);
     }
     writers[4].run("os.fsync(fd)");
-    drop((readers, writers));
+    drop((readers, writers, removed));
     site.cluster.assert_fsck_passes("/vol");
+}
+
+#[test]
+fn after_a_restart_of_the_om_a_stalled_file_delays_no_return_of_its_directory() {
+    let mut site = Site::start();
+    let writer = site.open("fso/file");
+    site.network.set_linked(WRITER, DATANODE, false);
+    site.assert_shows_unsent(&writer, "fso/file");
+    site.cluster.kill9(Daemon::Om);
+    site.cluster.start_one(Daemon::Om);
+    let dir = site.second.path().join("vol/fso");
+    metrics::await_delegation(site.cluster.http_port(Daemon::Om), &dir);
+    File::create(dir.join("other")).unwrap();
+    assert!(site.here("fso/other").exists());
+    assert_eq!(fs::metadata(site.here("fso/file")).unwrap().len(), SIZE);
+    site.network.set_linked(WRITER, DATANODE, true);
+    writer.run("os.fsync(fd)");
 }
 
 #[test]

@@ -89,6 +89,11 @@ impl Delegation {
         self.bytes.insert(bytes);
     }
 
+    /// Records that a new leader has taken over the buffered writes, under the leases of `generation`.
+    pub(crate) fn confirm(&mut self, generation: u64) {
+        self.granted = self.granted.max(generation);
+    }
+
     /// Ends the delegation. A split append may still finish.
     pub(crate) fn revoke(&mut self, epoch: u64, now: Duration) {
         (self.generation, self.revoked, self.bytes) = (0, epoch, RangeSet::default());

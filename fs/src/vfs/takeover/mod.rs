@@ -193,7 +193,7 @@ impl Vfs {
         let path = Vec::from_iter(path.filter(|it| inherited.contains(&it.id)));
         for inode in path.iter().rev() {
             // The request meets a refusal by itself, if that concerns it.
-            if let Err(error) = self.takeover.requests.revalidate(inode).await
+            if let Err(error) = self.takeover.requests.revalidate_metadata(inode).await
                 && error.is_transient()
             {
                 return Err(error);

@@ -10,14 +10,19 @@ use crate::cache::inode::Inode;
 use crate::errno::Result;
 use crate::wire::{DelegateDirectoryRequest, ReadDirRequest};
 
-/// Pacing: the pause after a refusal. It holds for all files, because another client that caches one probably caches many.
+/// Pacing: the pause after a refusal, which doubles while no request succeeds. It holds for all files, because another
+/// client that caches one probably caches many.
 const PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_millis(3200);
+/// A request claims at most so many changes. With more, the OM would reset the caches of other mounts for a large directory.
+const MAX_CHANGES: u32 = 31;
 /// Number of directories whose last request is remembered.
 const MAX_RECENT: usize = 16;
 
 #[derive(Default)]
 pub(super) struct LinkRequests {
     paused_until: Duration,
+    pause: Duration,
     recent: VecDeque<u64>,
     /// The directory of the last change that lacked its delegation, and the number of such changes in a row.
     waiting: (u64, u32),
@@ -33,7 +38,7 @@ impl LinkRequests {
             1
         };
         self.waiting = (dir, changes);
-        (now >= self.paused_until).then_some(changes)
+        (now >= self.paused_until).then_some(changes.min(MAX_CHANGES))
     }
 
     /// Records a request in `dir`. Returns whether it has had one lately.
@@ -65,9 +70,12 @@ impl DirectoryDelegations {
             },
             () = self.clock.sleep(TIMEOUT) => {}
         }
-        match self.queue.covers_links(file) {
-            true => self.links.lock().waiting = (0, 0),
-            false => self.links.lock().paused_until = self.clock.monotonic() + PAUSE,
+        let (is_granted, mut links) = (self.queue.covers_links(file), self.links.lock());
+        if is_granted {
+            (links.waiting, links.pause) = ((0, 0), Duration::ZERO);
+        } else {
+            links.pause = (2 * links.pause).clamp(PAUSE, MAX_PAUSE);
+            links.paused_until = self.clock.monotonic() + links.pause;
         }
     }
 

@@ -238,6 +238,16 @@ impl MetadataWriteBack {
         if let Some(replaced) = part.replaced.as_ref().filter(|it| queue.holds_links(it)) {
             self.replies.add_attributes(replaced.id, None);
         }
+        let unlinked = match part.change.change {
+            Some(Change::Unlink(_)) => Some(&part.inode),
+            _ => part.replaced.as_ref(),
+        };
+        // The directory of its last name covers the file from now on, and an offer of that would not find this mount.
+        if let Some(file) =
+            unlinked.filter(|it| queue.holds_links(it) && it.with_row(|row| row.nlink == 1))
+        {
+            file.invalidate();
+        }
         queue.push(part);
     }
 

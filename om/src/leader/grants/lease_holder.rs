@@ -288,6 +288,11 @@ impl LeaseHolder {
         state.declined = state.declined.max(last);
     }
 
+    /// Whether the session has carried out the revocation with this number.
+    pub(super) fn has_revoked(&self, number: u64) -> bool {
+        (*self.revoked.borrow()).max(*self.seen.borrow()) >= number
+    }
+
     /// Whether the session has declined the offer with this number.
     pub(super) fn has_declined(&self, number: u64) -> bool {
         self.state.lock().declined >= number

@@ -12,7 +12,7 @@ use crate::error::{OmError, Result};
 use crate::leader::grants::{AccessGuard, Scope};
 use crate::leader::waits::Wait;
 use crate::ops;
-use crate::ops::operation::Operation;
+use crate::ops::operation::{ContentAccess, Operation};
 use crate::request::runner::{Runner, client_body};
 use crate::state::message::is_from_hadoop_client;
 use crate::state::principal::Principal;
@@ -65,7 +65,11 @@ impl Runner {
                     return Err(OmError::refused(Status::Timeout, message));
                 }
                 let evicts = holders.keys().any(|it| leader.is_overdue(*it));
-                let cut_off = leader.grants.cut_off_among(&delegations);
+                let cut_off = match body.content_access() {
+                    // It waits only for the next report.
+                    Some(ContentAccess::Sizes) => Vec::new(),
+                    _ => leader.grants.cut_off_among(&delegations),
+                };
                 if evicts || !cut_off.is_empty() {
                     self.check_rival(request, body).await?;
                 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use ozone_kv::{Row, RowSource, TableSpec};
 use ozone_proto::namespace::{InodeKind, InodeRow};
-use ozone_tables::InodeId;
 use prost::Message;
 
 use crate::error::{OmError, Result};
@@ -40,29 +39,41 @@ impl<'a> WithUnsent<'a> {
     }
 
     fn patch(&self, table: TableSpec, value: &mut Vec<u8>) -> Result<()> {
-        let has_files = || {
-            [
-                tables::FILE.spec(),
-                tables::INODE.spec(),
-                tables::KEY.spec(),
-            ]
-        };
-        if self.unsent.is_empty() || !has_files().contains(&table) {
+        if self.unsent.is_empty() {
             return Ok(());
         }
-        let InodeId { id } = tables::FILE.decode_value_as(value)?;
-        for (index, writes) in self.unsent.iter().enumerate() {
-            if writes.file.object_id != id {
-                continue;
+        if table == tables::ORPHAN.spec() {
+            let mut orphan = tables::ORPHAN.decode_value(value)?;
+            if orphan.inode.as_mut().is_some_and(|row| self.apply(row)) {
+                *value = orphan.encode_to_vec();
             }
+        } else if [
+            tables::FILE.spec(),
+            tables::INODE.spec(),
+            tables::KEY.spec(),
+        ]
+        .contains(&table)
+        {
             let mut row = tables::FILE.decode_value(value)?;
-            if row.kind() == InodeKind::File && row.update_id == writes.file.update_id {
-                add(&mut row, writes);
+            if self.apply(&mut row) {
                 *value = row.encode_to_vec();
-                self.applied.borrow_mut().insert(index);
             }
         }
         Ok(())
+    }
+
+    /// Returns whether some writes belong to the row.
+    fn apply(&self, row: &mut InodeRow) -> bool {
+        let mut is_changed = false;
+        for (index, writes) in self.unsent.iter().enumerate() {
+            let known = (writes.file.object_id, writes.file.update_id);
+            if row.kind() == InodeKind::File && (row.object_id, row.update_id) == known {
+                add(row, writes);
+                self.applied.borrow_mut().insert(index);
+                is_changed = true;
+            }
+        }
+        is_changed
     }
 
     fn patch_all(&self, table: TableSpec, mut found: Vec<Row>) -> Result<Vec<Row>> {

@@ -130,7 +130,7 @@ impl World {
         if !is_busy && invalidations != 0 {
             self.mark_replies_stale(mount, config);
             let in_use = self.directory_in_use(mount, config);
-            self.mounts[mount].invalidate(invalidations, in_use, config.rules);
+            self.mounts[mount].invalidate(invalidations, in_use);
         }
         true
     }

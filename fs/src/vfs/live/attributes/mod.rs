@@ -96,9 +96,11 @@ impl Attributes {
         let empty = changes == Changes::default();
         let kills = changes.kill_privileges
             || (empty && (caller.uid == 0 || inode.with_row(|row| row.uid == caller.uid)));
-        if kills || changes.size.is_some() {
-            // The new mode is computed from the cached row, which must be current.
+        // The new mode is computed from the cached row, which must be current.
+        if changes.size.is_some() {
             self.requests.revalidate(&inode).await?;
+        } else if kills {
+            self.requests.revalidate_metadata(&inode).await?;
         }
         let mut request = request(&changes)?;
         let capabilities = needed_capabilities(&request);

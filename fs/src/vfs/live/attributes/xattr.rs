@@ -68,7 +68,7 @@ impl Attributes {
                 .await;
         }
         if flags != 0 {
-            self.requests.revalidate(&inode).await?;
+            self.requests.revalidate_metadata(&inode).await?;
             match (value(&inode, &xattr.name), flags) {
                 (Some(_), libc::XATTR_CREATE) => return Err(Errno::EEXIST.into()),
                 (None, libc::XATTR_REPLACE) => return Err(Errno::ENODATA.into()),
@@ -110,7 +110,7 @@ impl Attributes {
         expected_uid: Option<u32>,
     ) -> Result<()> {
         let parsed = Acl::parse(&xattr.value).ok_or(Errno::EINVAL)?;
-        self.requests.revalidate(inode).await?;
+        self.requests.revalidate_metadata(inode).await?;
         let mut special = inode.with_row(|row| row.mode & !0o777);
         // A process that the mount cannot see may have more groups than its user. Only a program loses the bit in doubt.
         let is_program = !inode.is_directory() && parsed.mode() & libc::S_IXGRP != 0;

@@ -146,11 +146,11 @@ impl Creator {
             issued,
         )?;
         if directory && !attrs.valid.is_zero() {
-            self.inodes
-                .get(attrs.attr.ino)?
-                .names()
-                .lock()
-                .init_empty(issued);
+            let created = self.inodes.get(attrs.attr.ino)?;
+            // With `ttl`, attributes are valid without a lease too.
+            if created.is_leased() {
+                created.names().lock().init_empty(issued);
+            }
         }
         Ok(attrs)
     }

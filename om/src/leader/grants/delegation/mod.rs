@@ -38,6 +38,17 @@ pub(crate) struct Offer<'a> {
     rivals: Vec<u64>,
 }
 
+/// How a session has answered the offer of a directory that it may cache.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Answer {
+    /// It has dropped its leases, and has reported the files that it has opened under them.
+    Accepted,
+    /// Its kernel still has valid names of the directory.
+    Declined,
+    /// Its lease has expired. It keeps its grants, because it may have files open of which the OM does not know.
+    None,
+}
+
 impl Offer<'_> {
     /// Whether the grant takes leases from other sessions.
     pub(crate) fn has_rivals(&self) -> bool {
@@ -57,12 +68,12 @@ impl Offer<'_> {
                 .iter()
                 .map(|rival| self.invalidate(*rival, files)),
         );
-        let is_accepted = tokio::select! {
+        let answers = tokio::select! {
             biased;
-            verdicts = dropped => !verdicts.contains(&false),
-            () = grants.clock.sleep(OFFER_TIMEOUT) => false,
+            answers = dropped => answers,
+            () = grants.clock.sleep(OFFER_TIMEOUT) => return false,
         };
-        if !is_accepted {
+        if answers.contains(&Answer::Declined) {
             return false;
         }
         // The lock keeps the rivals from getting new leases before they are unregistered.
@@ -70,7 +81,8 @@ impl Offer<'_> {
         if !table.confirm(self.dir, self.session, self.number) {
             return false;
         }
-        for rival in &self.rivals {
+        let rivals = self.rivals.iter().zip(answers);
+        for (rival, _) in rivals.filter(|(_, answer)| *answer == Answer::Accepted) {
             let files = files.unwrap_or_default().iter().copied();
             for object in files
                 .filter(|file| !is_open(*rival, *file))
@@ -82,16 +94,20 @@ impl Offer<'_> {
         true
     }
 
-    /// Returns false if the session declines: its kernel still has valid names of the directory.
-    async fn invalidate(&self, session: u64, files: Option<&[u64]>) -> bool {
+    async fn invalidate(&self, session: u64, files: Option<&[u64]>) -> Answer {
         let grants = self.grants;
         let Some(holder) = grants.holder(session) else {
-            return true;
+            return Answer::None;
+        };
+        let answer = |number| match holder.has_revoked(number) {
+            _ if holder.has_declined(number) => Answer::Declined,
+            true => Answer::Accepted,
+            false => Answer::None,
         };
         let Some(files) = files else {
             let reset = holder.invalidate_all();
             holder.wait_acked(reset, &*grants.clock).await;
-            return true;
+            return answer(reset);
         };
         let is_cached = |file: &u64| grants.holders(*file).any(|id| id == session);
         let revocation = |object_id| Change {
@@ -108,7 +124,7 @@ impl Offer<'_> {
             .chain([self.dir.object]);
         let number = holder.push(objects.map(revocation).collect());
         holder.wait_revoked(number, &*grants.clock).await;
-        !holder.has_declined(number)
+        answer(number)
     }
 }
 

@@ -320,6 +320,20 @@ async fn a_declined_offer_grants_nothing_and_does_not_affect_the_next() {
 }
 
 #[tokio::test]
+async fn a_late_session_keeps_the_grants_of_a_directory_that_another_gets() {
+    let (clock, grants) = grants();
+    attach(&grants, &clock, 8).await;
+    assert!(grants.lease(8, grants.read_stamp(), &[FILE]));
+    access(&grants, DIR, 8).await.register_directories();
+    clock.advance(2 * LEASE_DURATION);
+    attach(&grants, &clock, HOLDER).await;
+    record(&grants, HOLDER).await;
+    let offer = grants.try_offer(DIR, HOLDER).unwrap().unwrap();
+    assert!(offer.has_rivals() && offer.confirm(Some(&[FILE]), |_, _| false).await);
+    assert_eq!(Vec::from_iter(grants.listeners(FILE)), [8]);
+}
+
+#[tokio::test]
 async fn idle_surplus_and_forbidden_delegations_are_recalled() {
     for (more, may_keep, after) in [
         (0, true, IDLE_TIME),
