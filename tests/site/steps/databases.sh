@@ -1,8 +1,7 @@
 # shellcheck shell=bash
 # Databases and mail.
 
-# With an absolute path, SQLite needs no `getcwd`: see `neighbour` in expected-failures.txt.
-lite() { sqlite3 -bail -cmd '.timeout 300000' "$PWD/$1" "${@:2}"; }
+lite() { sqlite3 -bail -cmd '.timeout 300000' "$@"; }
 
 # Both clients increment a counter in one database. Each also fills one in WAL mode, which the other opens afterwards.
 step_sqlite() {
