@@ -17,6 +17,8 @@ UNRELATED = (
     *("job multipart-uploads", "job defragment-snapshots", "job write-leases", "job retained-sessions"),
     # They act only after a restore of the OM, or the loss of a datanode.
     *("job follow-moves", "job missing-copies"),
+    # It acts only on a mount that reaches no datanode: see tests/tests/mount/stalls.rs.
+    "job stall-watch",
     # They run beside all cases.
     *("job session-watch", "job reclaim", "job drafts", "job draft-expiry", "job prefix-index", "job empty-trash"),
 )
