@@ -85,7 +85,7 @@ pub(crate) enum Part {
     Erasure,
     /// A mirror, a restore and a clone beside rsync and cp, with three copies. Runs only if it is named.
     Protection,
-    /// A light user beside the floods of another, and 1,000 idle sessions. Runs only if it is named.
+    /// A light user beside the floods of another, and up to 10,000 simulated mounts. Runs only if it is named.
     Floods,
     /// Apache Ozone's Hadoop client, with three copies. Runs only if it is named.
     Hadoop,

@@ -1,10 +1,11 @@
-//! A light user beside the floods of another, the rate of a sole user, and the cost of idle sessions.
+//! A light user beside the floods of another, the rate of a sole user, and the cost of many sessions.
 //!
 //! This build and the older one take turns in each row, so background load affects both.
 
 mod heavy;
 mod light;
 mod sessions;
+mod simulated_mount;
 mod site;
 
 use std::collections::BTreeMap;
@@ -77,30 +78,39 @@ const FLOODS: [(usize, &str, Flood, Probe); 13] = [
     (47, "snapshots", Flood::Snapshots, Probe::Fsync),
 ];
 
-/// Prints three tables, with all data in `dir`.
+/// Prints its tables, with all data in `dir`.
 pub(crate) fn run(dir: &Path, args: &RunArgs) -> Result<()> {
     descriptors::raise_limit().map_err(system_error("raise the limit of open files"))?;
     let scale = Scale { quick: args.quick };
     let mut binaries = vec![None];
     binaries.extend(args.older.clone().map(Some));
+    let words = &args.floods;
+    let is_chosen = |name: &str| words.is_empty() || words.iter().any(|it| name.contains(it));
+    let needs_sites = is_chosen("a sole user") || FLOODS.iter().any(|it| is_chosen(it.1));
     let mut sites = Vec::new();
-    for (n, binary) in binaries.iter().enumerate() {
+    for (n, binary) in binaries.iter().enumerate().filter(|_| needs_sites) {
         sites.push(Site::start(
             &dir.join(format!("site-{n}")),
             binary.clone(),
             scale,
         )?);
     }
-    let words = &args.floods;
-    let is_chosen = |name: &str| words.is_empty() || words.iter().any(|it| name.contains(it));
     if is_chosen("a sole user") {
         sole_user(&sites, args.sizes().rounds)?;
     }
-    let floods = light_user(&sites, scale, is_chosen);
+    let floods = match needs_sites {
+        true => light_user(&sites, scale, is_chosen),
+        false => Ok(()),
+    };
     drop(sites);
     if is_chosen("idle sessions") {
-        let row = sessions::measure(&dir.join("sessions"), scale)?;
-        println!("{}", align(sessions::HEADER, vec![row]));
+        sessions::idle(&dir.join("idle"), &binaries, scale)?;
+    }
+    if is_chosen("former readers") {
+        sessions::former_readers(&dir.join("readers"), &binaries, scale)?;
+    }
+    if is_chosen("a failover") {
+        sessions::failover(scale)?;
     }
     floods
 }

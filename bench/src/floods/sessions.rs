@@ -1,68 +1,308 @@
-//! The cost of idle sessions at the OM. Like a mount, each has its own connection and polls for invalidations.
+//! The cost of many mounts at the OM. Each table has new clusters, because an OM keeps memory after a flood.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
+use std::time::{Duration, Instant};
 
-use ozone_client::{Client, ClientConfig, Session};
-use ozone_tests::{Daemon, memory};
+use ozone_client::namespace::{ROOT, dir_of};
+use ozone_client::proto::{CreateRequest, DirRef, InodeKind};
+use ozone_client::{Client, ClientConfig};
+use ozone_tests::{Daemon, DaemonOptions, Daemons, memory, metrics};
 use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
 
-use super::site::{Scale, cores, start_servers};
-use crate::error::{Result, system_error};
+use super::BUILDS;
+use super::simulated_mount::{SimulatedMount, new_file};
+use super::site::{Scale, cores, cpu_seconds, start_servers};
+use crate::error::{BenchError, Result, system_error};
+use crate::table::align;
 
-pub(super) const HEADER: [&str; 6] = [
-    "idle sessions",
-    "lost",
-    "OM MiB before",
-    "OM MiB",
-    "% of a core before",
-    "% of a core",
-];
+/// The files in the directory that all mounts list.
+const FILES: usize = 100;
+const CREATES: usize = 100;
+/// Mounts that start at once.
+const STARTING: usize = 32;
+/// The pause of a busy mount between two files.
+const THINK_TIME: Duration = Duration::from_millis(500);
+const RECOVERY_DEADLINE: Duration = Duration::from_secs(300);
 
-/// Returns a row of the table. The cluster is new, because an OM keeps memory after a flood.
-/// Only this build is measured: its client takes no leases from an OM of release 0.4.0.
-pub(super) fn measure(dir: &Path, scale: Scale) -> Result<Vec<String>> {
-    let mut cluster = start_servers(dir, None);
-    let om = cluster.pid(Daemon::Om);
-    let usage = |millis: usize| -> Result<[String; 2]> {
-        thread::sleep(scale.millis(2000));
-        let percent = 100.0 * cores(&[om], scale.millis(millis))?;
-        Ok([
-            (memory::resident_kib(om) >> 10).to_string(),
-            format!("{percent:.1}"),
-        ])
+/// A cluster with simulated mounts, and a client without one.
+struct Fleet {
+    /// First, so that the mounts end before the servers.
+    runtime: Runtime,
+    mounts: Vec<Arc<SimulatedMount>>,
+    oms: Vec<String>,
+    client: Client,
+    bucket: DirRef,
+    /// A directory with [`FILES`] files.
+    data: DirRef,
+    cluster: Daemons,
+}
+
+impl Fleet {
+    fn new(cluster: Daemons, oms: Vec<String>) -> Result<Self> {
+        cluster.succeed(&["sh", "volume", "create", "vol"]);
+        cluster.succeed(&["sh", "bucket", "create", "vol/bucket"]);
+        let runtime = Runtime::new().map_err(system_error("start threads"))?;
+        let client = runtime.block_on(Client::connect(ClientConfig::new(oms.clone())))?;
+        let (bucket, data) = runtime.block_on(async {
+            let namespace = client.namespace();
+            let volume = dir_of(&namespace.lookup(ROOT, b"vol").await?)?;
+            let bucket = dir_of(&namespace.lookup(volume, b"bucket").await?)?;
+            let data = new_directory(&client, bucket, "data").await?;
+            for n in 0..FILES {
+                namespace.create(new_file(data, &n.to_string())).await?;
+            }
+            Ok::<_, BenchError>((bucket, data))
+        })?;
+        Ok(Self {
+            runtime,
+            mounts: Vec::new(),
+            oms,
+            client,
+            bucket,
+            data,
+            cluster,
+        })
+    }
+
+    fn with_one_om(dir: &Path, build: usize, binary: Option<&PathBuf>) -> Result<Self> {
+        let cluster = start_servers(&dir.join(build.to_string()), binary.cloned());
+        let om = cluster.property("ozone.om.address").to_owned();
+        Self::new(cluster, vec![om])
+    }
+
+    /// Starts mounts, each of which lists the data once.
+    fn add_mounts(&mut self, count: usize, rest: bool) -> Result<()> {
+        let (mut starting, total) = (JoinSet::new(), self.mounts.len() + count);
+        while self.mounts.len() < total {
+            while starting.len() < STARTING.min(total - self.mounts.len()) {
+                let (oms, data) = (self.oms.clone(), self.data);
+                let start = async move {
+                    let mount = SimulatedMount::start(oms).await?;
+                    mount.list(data).await?;
+                    if rest {
+                        mount.rest();
+                    }
+                    Ok::<_, BenchError>(mount)
+                };
+                starting.spawn_on(start, self.runtime.handle());
+            }
+            let started = self.runtime.block_on(starting.join_next());
+            let started = started.and_then(std::result::Result::ok);
+            self.mounts.push(started.ok_or(BenchError::OmSilent)??);
+            if self.mounts.len().is_multiple_of(1000) {
+                eprintln!("{} simulated mounts", self.mounts.len());
+            }
+        }
+        Ok(())
+    }
+
+    fn lost(&self) -> usize {
+        self.mounts.iter().filter(|it| it.is_lost()).count()
+    }
+
+    fn requests(&self, om: Daemon) -> u64 {
+        metrics::sum(self.cluster.http_port(om), "om_requests_total", &[])
+    }
+
+    /// Returns the share of a core and the requests a second of an OM, during the next `time`.
+    fn load(&self, om: Daemon, time: Duration) -> Result<(f64, f64)> {
+        let before = self.requests(om);
+        let used = cores(&[self.cluster.pid(om)], time)?;
+        let requests = self.requests(om) - before;
+        Ok((used, requests as f64 / time.as_secs_f64()))
+    }
+
+    /// Returns the grants of all mounts.
+    fn grants(&self) -> u64 {
+        let frame = (self.cluster).succeed(&["top", "-n", "1", "-d", "1s", "--json"]);
+        let number = |rest: &str| {
+            let mut digits = rest.trim_start().split(|it: char| !it.is_ascii_digit());
+            digits.next()?.parse::<u64>().ok()
+        };
+        frame.split("\"leases\":").skip(1).filter_map(number).sum()
+    }
+}
+
+impl Drop for Fleet {
+    fn drop(&mut self) {
+        // Without SCM, the harness skips its final fsck.
+        self.cluster.kill9(Daemon::Scm);
+    }
+}
+
+async fn new_directory(client: &Client, parent: DirRef, name: &str) -> Result<DirRef> {
+    let request = CreateRequest {
+        kind: InodeKind::Directory.into(),
+        mode: 0o755,
+        ..new_file(parent, name)
     };
-    let [mib_before, cpu_before] = usage(3000)?;
-    let runtime = Runtime::new().map_err(system_error("start threads"))?;
-    let mut polls = Vec::new();
-    for _ in 0..scale.count(1000) {
-        let session = runtime.block_on(open(cluster.property("ozone.om.address")))?;
-        polls.push(runtime.spawn(poll(session)));
-    }
-    let [mib, cpu] = usage(20_000)?;
-    let lost = polls.iter().filter(|it| it.is_finished()).count();
-    // Without SCM, the harness skips its final fsck.
-    cluster.kill9(Daemon::Scm);
-    Ok(vec![
-        format!("{} of this build", polls.len()),
-        lost.to_string(),
-        mib_before,
-        mib,
-        cpu_before,
-        cpu,
-    ])
+    let created = client.namespace().create(request).await?.inode;
+    Ok(dir_of(&created.unwrap_or_default())?)
 }
 
-async fn open(om: &str) -> Result<Arc<Session>> {
-    let client = Client::connect(ClientConfig::new(vec![om.to_owned()])).await?;
-    Ok(Session::open(&client, "benchmark").await?)
+/// Prints a table whose `rows` have one build each. The last column compares their `costs`.
+fn print(header: [&str; 6], mut rows: Vec<Vec<String>>, costs: &[f64]) {
+    if let [own, older] = costs {
+        rows[0].push(format!("{:.3}", own / older));
+    }
+    println!("{}\n", align(header, rows));
 }
 
-/// Ends at the first failure.
-async fn poll(session: Arc<Session>) {
-    let mut seen = 0;
-    while let Ok(renewal) = session.renew_leases(seen).await {
-        seen = renewal.seq;
+/// Measures the OM of each of the `binaries` beside mounts that have no calls.
+pub(super) fn idle(dir: &Path, binaries: &[Option<PathBuf>], scale: Scale) -> Result<()> {
+    let (count, mut rows, mut costs) = (scale.count(1000), Vec::new(), Vec::new());
+    for (build, binary) in binaries.iter().enumerate() {
+        let mut fleet = Fleet::with_one_om(dir, build, binary.as_ref())?;
+        fleet.add_mounts(count, true)?;
+        thread::sleep(scale.millis(3000));
+        let (used, requests) = fleet.load(Daemon::Om, scale.millis(24_000))?;
+        let mib = memory::resident_kib(fleet.cluster.pid(Daemon::Om)) >> 10;
+        rows.push(vec![
+            BUILDS[build].to_owned(),
+            fleet.lost().to_string(),
+            mib.to_string(),
+            format!("{requests:.0}"),
+            format!("{:.1}", 100.0 * used),
+        ]);
+        costs.push(used);
     }
+    let title = format!("{count} idle sessions");
+    let header = [
+        &title,
+        "lost",
+        "OM MiB",
+        "requests/s",
+        "% of a core",
+        "of older (goal 0.1)",
+    ];
+    print(header, rows, &costs);
+    Ok(())
+}
+
+/// Measures creates in a directory that many mounts have listed. They do not rest yet, and their polls count too.
+pub(super) fn former_readers(dir: &Path, binaries: &[Option<PathBuf>], scale: Scale) -> Result<()> {
+    let (count, mut rows, mut costs) = (scale.count(400), Vec::new(), Vec::new());
+    for (build, binary) in binaries.iter().enumerate() {
+        let mut fleet = Fleet::with_one_om(dir, build, binary.as_ref())?;
+        fleet.add_mounts(count, false)?;
+        let om = [fleet.cluster.pid(Daemon::Om)];
+        let (requests, seconds) = (fleet.requests(Daemon::Om), cpu_seconds(&om)?);
+        let began = Instant::now();
+        for n in 0..CREATES {
+            let request = new_file(fleet.data, &format!("new-{n}"));
+            (fleet.runtime).block_on(fleet.client.namespace().create(request))?;
+        }
+        let (elapsed, seconds) = (began.elapsed().as_secs_f64(), cpu_seconds(&om)? - seconds);
+        let requests = (fleet.requests(Daemon::Om) - requests) as f64;
+        let mut row = vec![BUILDS[build].to_owned(), fleet.lost().to_string()];
+        let each = |total: f64| format!("{:.1}", total / CREATES as f64);
+        row.extend([1000.0 * elapsed, requests, 1000.0 * seconds].map(each));
+        rows.push(row);
+        costs.push(seconds);
+    }
+    let title = format!("a create beside {count} former readers");
+    let header = [
+        &title,
+        "lost",
+        "ms",
+        "requests",
+        "ms of OM CPU",
+        "of older (goal 0.05)",
+    ];
+    print(header, rows, &costs);
+    Ok(())
+}
+
+/// The outcome of the work of one mount.
+#[derive(Default)]
+struct Work {
+    files: u64,
+    failures: u64,
+    slowest: Duration,
+}
+
+/// Works in `dir`, and lists `data` again now and then, until `stop`.
+async fn keep_busy(
+    mount: Arc<SimulatedMount>,
+    [dir, data]: [DirRef; 2],
+    stop: Arc<AtomicBool>,
+) -> Work {
+    let mut work = Work::default();
+    while !stop.load(Relaxed) {
+        let began = Instant::now();
+        let mut outcome = mount.work(dir).await;
+        if work.files.is_multiple_of(10) {
+            outcome = outcome.and(mount.list(data).await);
+        }
+        if let Err(error) = outcome {
+            eprintln!("a busy mount: {error}");
+            work.failures += 1;
+        }
+        (work.files, work.slowest) = (work.files + 1, work.slowest.max(began.elapsed()));
+        tokio::time::sleep(THINK_TIME).await;
+    }
+    work
+}
+
+/// Kills the leader of three OMs beside 10,000 mounts, of which a hundred are busy.
+pub(super) fn failover(scale: Scale) -> Result<()> {
+    let cluster = Daemons::with_oms(DaemonOptions::single_replica(), 3);
+    let address = |n| cluster.om_property("ozone.om.address", n).to_owned();
+    let oms = Vec::from_iter((1..=3).map(address));
+    let mut fleet = Fleet::new(cluster, oms)?;
+    let (all, busy) = (scale.count(10_000), scale.count(100));
+    fleet.add_mounts(all - busy, true)?;
+    fleet.add_mounts(busy, false)?;
+    let (stop, mut workers) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
+    for (n, mount) in fleet.mounts[all - busy..].iter().enumerate() {
+        let name = format!("home-{n}");
+        let home = (fleet.runtime).block_on(new_directory(&fleet.client, fleet.bucket, &name))?;
+        let work = keep_busy(mount.clone(), [home, fleet.data], stop.clone());
+        workers.spawn_on(work, fleet.runtime.handle());
+    }
+    let mut rows = Vec::new();
+    let mut observe = |fleet: &Fleet, phase: &str| -> Result<Daemon> {
+        let om = Daemon::OmNode(fleet.cluster.om_leader());
+        let (used, requests) = fleet.load(om, scale.millis(24_000))?;
+        rows.push(vec![
+            phase.to_owned(),
+            (memory::peak_kib(fleet.cluster.pid(om)) >> 10).to_string(),
+            format!("{:.0}", 100.0 * used),
+            format!("{requests:.0}"),
+            fleet.grants().to_string(),
+        ]);
+        Ok(om)
+    };
+    let leader = observe(&fleet, "first leader")?;
+    let killed = Instant::now();
+    fleet.cluster.kill9(leader);
+    let serves = |it: &Arc<SimulatedMount>| it.recovered() > Some(killed) || it.is_lost();
+    while !fleet.mounts.iter().all(serves) {
+        if killed.elapsed() > RECOVERY_DEADLINE {
+            return Err(BenchError::OmSilent);
+        }
+        thread::sleep(Duration::from_millis(100));
+    }
+    let recovery = killed.elapsed().as_secs_f64();
+    observe(&fleet, "next leader")?;
+    stop.store(true, Relaxed);
+    let work = fleet.runtime.block_on(workers.join_all());
+    let title = format!("{all} sessions, {busy} busy");
+    let header = [&title, "peak MiB", "% of a core", "requests/s", "grants"];
+    println!("{}", align(header, rows));
+    let total = |count: fn(&Work) -> u64| work.iter().map(count).sum::<u64>();
+    let slowest = work.iter().map(|it| it.slowest).max().unwrap_or_default();
+    println!(
+        "{recovery:.1} s until all serve again; {} sessions lost; {} of {} files failed, and the slowest took {:.1} s",
+        fleet.lost(),
+        total(|it| it.failures),
+        total(|it| it.files),
+        slowest.as_secs_f64()
+    );
+    Ok(())
 }

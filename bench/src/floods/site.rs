@@ -56,16 +56,20 @@ pub(super) fn start_servers(dir: &Path, older: Option<PathBuf>) -> Daemons {
     cluster
 }
 
-/// Returns the cores that the processes use during the next `time`.
-pub(super) fn cores(pids: &[u32], time: Duration) -> Result<f64> {
+/// Returns the CPU seconds that the processes have used.
+pub(super) fn cpu_seconds(pids: &[u32]) -> Result<f64> {
     let ticks = |pid: &u32| -> Result<u64> {
         let stat = Process::new(pid.cast_signed())?.stat()?;
         Ok(stat.utime + stat.stime)
     };
-    let before = pids.iter().map(ticks).sum::<Result<u64>>()?;
+    Ok(pids.iter().map(ticks).sum::<Result<u64>>()? as f64 / procfs::ticks_per_second() as f64)
+}
+
+/// Returns the cores that the processes use during the next `time`.
+pub(super) fn cores(pids: &[u32], time: Duration) -> Result<f64> {
+    let before = cpu_seconds(pids)?;
     thread::sleep(time);
-    let used = pids.iter().map(ticks).sum::<Result<u64>>()? - before;
-    Ok(used as f64 / procfs::ticks_per_second() as f64 / time.as_secs_f64())
+    Ok((cpu_seconds(pids)? - before) / time.as_secs_f64())
 }
 
 /// Sends a request on a new connection, and returns the body of a successful response.

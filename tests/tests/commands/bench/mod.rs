@@ -162,7 +162,9 @@ fn a_light_user_is_measured_beside_floods() {
         "PUT of 4 KiB",
         "paused uploads: PUT",
         "paused freon: GET",
-        "40 of this build",
+        "40 idle sessions",
+        "16 former readers",
+        "until all serve again",
     ] {
         assert!(text.contains(row), "no row {row:?} in\n{text}");
     }
