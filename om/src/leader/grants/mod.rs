@@ -465,7 +465,7 @@ impl Grants {
                 true => table.add_cache(session, *object, next),
                 false => table.add_lease(session, *object, next),
             };
-            let foreign = table.foreign(*object, session, &Intent::OpenLocally);
+            let foreign = table.foreign(*object, session);
             // Checked after registering: a change that missed the new holder is still in flight, or already counted.
             let is_known =
                 !permits_lease(foreign) || self.is_unchanged(*object, session, read_stamp);

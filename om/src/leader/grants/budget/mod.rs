@@ -134,6 +134,9 @@ impl Grants {
     }
 
     /// Resets the caches of the sessions that have not returned enough. Called periodically.
+    ///
+    /// Their grants stay until they acknowledge that, or have been silent for the eviction timeout: a paused mount may have
+    /// opened files without telling the OM, and only its grants keep them through an unlink.
     pub(crate) fn enforce_budget(&self) {
         if self.table.lock().size().0 <= self.budget.0 {
             return;
@@ -143,11 +146,7 @@ impl Grants {
             let has_too_many = table.objects_of(session).len() > self.budget.limit(&table);
             drop(table);
             if let Some(holder) = self.holder(session).filter(|_| has_too_many) {
-                let reset = holder.invalidate_all();
-                // A session with a lease may use its cache until it acknowledges the reset.
-                if holder.is_lost(self.clock.monotonic()) {
-                    self.forget_all(session, reset);
-                }
+                holder.invalidate_all();
             }
         }
     }

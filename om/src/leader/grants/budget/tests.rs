@@ -85,7 +85,10 @@ async fn beyond_the_budget_only_the_sessions_above_their_share_are_reset() {
     lease(&grants, 8, 10..20);
     clock.advance(LEASE_DURATION);
     grants.enforce_budget();
+    assert!(grants.holders(100).eq([7]), "it may have the file open");
+    let reset = renew(&grants, &clock, 7, large).await;
+    assert!(reset.invalidate_all);
+    renew(&grants, &clock, 7, reset.seq).await;
     assert_eq!(grants.table.lock().size(), (10, 2));
-    assert!(renew(&grants, &clock, 7, large).await.invalidate_all);
     assert!(!renew(&grants, &clock, 8, small).await.invalidate_all);
 }

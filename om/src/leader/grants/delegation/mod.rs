@@ -109,7 +109,7 @@ impl Offer<'_> {
             holder.wait_acked(reset, &*grants.clock).await;
             return answer(reset);
         };
-        let is_cached = |file: &u64| grants.holders(*file).any(|id| id == session);
+        let is_cached = |file: &u64| grants.table.lock().has_grant(session, *file);
         let revocation = |object_id| Change {
             object_id,
             revoke: true,
@@ -122,9 +122,8 @@ impl Offer<'_> {
             .copied()
             .filter(is_cached)
             .chain([self.dir.object]);
-        let number = holder.push(objects.map(revocation).collect());
-        holder.wait_revoked(number, &*grants.clock).await;
-        answer(number)
+        let revoked = grants.revoke_from(session, objects.map(revocation).collect());
+        revoked.await.map_or(Answer::None, answer)
     }
 }
 

@@ -180,11 +180,12 @@ impl Grants {
         revocation
     }
 
-    async fn revoke_from(&self, session: u64, changes: Vec<Change>) {
-        if let Some(holder) = self.holder(session) {
-            let number = holder.push(changes);
-            holder.wait_revoked(number, &*self.clock).await;
-        }
+    /// Sends revocations to one session, and waits like [`Self::revoke`]. Returns the number of the last one.
+    pub(super) async fn revoke_from(&self, session: u64, changes: Vec<Change>) -> Option<u64> {
+        let holder = self.holder(session)?;
+        let number = holder.push(changes);
+        holder.wait_revoked(number, &*self.clock).await;
+        Some(number)
     }
 
     /// Serializes a bucket's commands whose prediction was wrong, so that they do not defeat one another again.

@@ -8,7 +8,7 @@ use ozone_model::RangeSet;
 use ozone_model::grants::{ALL_BYTES, Caps, Intent};
 use ozone_model::prefixes::is_directory_id;
 
-use super::{Delegation, Phase, SendRecall, Table};
+use super::{Delegation, Grant, Phase, SendRecall, Table};
 use crate::leader::grants::footprint::{Footprint, Scope};
 use crate::leader::grants::users::{Benefit, READ_QUIET, Requester};
 use crate::leader::grants::{LEASE_DURATION, POLL_TIMEOUT};
@@ -56,7 +56,10 @@ impl Table {
             self.note_use(session, dir.object, now);
             return Ok(None);
         }
-        if self.of(dir.object).any(|grant| grant.delegation.is_some()) {
+        if self
+            .writers_of(dir.object)
+            .any(|it| it.delegation.is_some())
+        {
             return Err(READ_QUIET);
         }
         let busy = self.busy_for(dir, session, now);
@@ -153,9 +156,7 @@ impl Table {
     /// The session counts as a writer again with its next delegation.
     pub(crate) fn forget_writer(&mut self, session: u64) {
         for object in Vec::from_iter(self.objects_of(session)) {
-            if let Some(grant) = self.grant(session, object) {
-                grant.caps -= Caps::WRITER;
-            }
+            self.remove(session, object, Caps::WRITER);
         }
     }
 
@@ -209,8 +210,10 @@ impl Table {
 
     fn is_unshared(&mut self, claim: Claim) -> bool {
         let (object, session) = (claim.file.object, claim.session);
-        let foreign = self.foreign(object, session, &Intent::Change(ALL_BYTES));
-        foreign.is_empty()
+        let wanted = Intent::Change(ALL_BYTES);
+        let is_harmless = |it: &Grant| it.session == session || it.conflicts(&wanted).is_empty();
+        let is_alone = self.of(object).all(is_harmless);
+        is_alone
             && !self.has_other_writer(object, session)
             && self.check_range(claim, &ALL_BYTES).is_ok()
     }
@@ -257,8 +260,7 @@ impl Table {
     }
 
     pub(crate) fn has_other_writer(&self, object: u64, session: u64) -> bool {
-        self.foreign(object, session, &Intent::OpenLocally)
-            .contains(Caps::WRITER)
+        self.foreign(object, session).contains(Caps::WRITER)
     }
 
     /// Recalls the session's delegations that are idle or have too many ranges, and its oldest directories beyond the
@@ -281,7 +283,7 @@ impl Table {
         let is_in_the_way = std::mem::take(&mut holdings.is_in_the_way);
         let (mut due, mut directories) = (Vec::new(), Vec::new());
         for scope in self.delegated_to(session) {
-            let grant = self.of(scope.object).find(|it| it.session == session);
+            let grant = self.grants.get(&(scope.object, session));
             let Some(held) = grant
                 .and_then(|it| it.delegation.as_ref())
                 .filter(|it| it.phase == Phase::Held)

@@ -7,6 +7,7 @@ mod delegations;
 mod returns;
 mod stalls;
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -84,10 +85,10 @@ struct Holdings {
 
 #[derive(Default)]
 pub(super) struct Table {
-    /// By object id.
-    grants: HashMap<u64, Vec<Grant>>,
-    /// The number of all grants.
-    count: usize,
+    /// By object id and session.
+    grants: BTreeMap<(u64, u64), Grant>,
+    /// The keys of the grants with more than [`Caps::CACHE`]. A lease looks only at these, however many sessions read.
+    writers: BTreeSet<(u64, u64)>,
     sessions: HashMap<u64, Holdings>,
     /// Index of the delegations: bucket, session and object.
     by_bucket: BTreeSet<(u64, u64, u64)>,
@@ -105,6 +106,10 @@ pub(super) struct Table {
 }
 
 impl Grant {
+    fn writes(&self) -> bool {
+        !(self.caps - Caps::CACHE).is_empty()
+    }
+
     fn conflicts(&self, wanted: &Intent) -> Caps {
         match &self.delegation {
             Some(delegation) => conflicts(self.caps, &delegation.bytes, wanted),
@@ -130,6 +135,10 @@ impl Table {
         holdings.objects.into_iter().collect()
     }
 
+    pub(super) fn has_grant(&self, session: u64, object: u64) -> bool {
+        self.grants.contains_key(&(object, session))
+    }
+
     /// Returns the sessions that have a grant.
     pub(super) fn holders(&self, object: u64) -> impl Iterator<Item = u64> {
         self.of(object).map(|grant| grant.session)
@@ -149,10 +158,12 @@ impl Table {
             .map(|grant| grant.session)
     }
 
-    /// Returns the capabilities of other sessions that conflict with `wanted`.
-    pub(super) fn foreign(&self, object: u64, session: u64, wanted: &Intent) -> Caps {
-        let others = self.of(object).filter(|grant| grant.session != session);
-        others.fold(Caps::empty(), |all, grant| all | grant.conflicts(wanted))
+    /// Returns the capabilities of other sessions that exclude local opens.
+    pub(super) fn foreign(&self, object: u64, session: u64) -> Caps {
+        let others = self.writers_of(object).filter(|it| it.session != session);
+        others.fold(Caps::empty(), |all, it| {
+            all | it.conflicts(&Intent::OpenLocally)
+        })
     }
 
     pub(super) fn objects_of(&self, session: u64) -> impl ExactSizeIterator<Item = u64> {
@@ -179,24 +190,17 @@ impl Table {
 
     /// Removes a grant that is not newer than the notice `number`, unless an open session still writes under it.
     pub(super) fn forget(&mut self, session: u64, object: u64, number: u64) {
-        let Some(grants) = self.grants.get_mut(&object) else {
+        let Entry::Occupied(grant) = self.grants.entry((object, session)) else {
             return;
         };
-        let holdings = self.sessions.get_mut(&session);
-        let is_kept = |grant: &Grant| {
-            holdings.is_some()
-                && (grant.sequence > number || !(grant.caps - Caps::CACHE).is_empty())
-        };
-        let at = grants.iter().position(|it| it.session == session);
-        if let Some(at) = at.filter(|at| !is_kept(&grants[*at])) {
-            grants.remove(at);
-            self.count -= 1;
-            if let Some(holdings) = holdings {
-                holdings.objects.remove(&object);
+        if let Some(holdings) = self.sessions.get_mut(&session) {
+            if grant.get().sequence > number || grant.get().writes() {
+                return;
             }
+            holdings.objects.remove(&object);
         }
-        if grants.is_empty() {
-            self.grants.remove(&object);
+        if grant.remove().writes() {
+            self.writers.remove(&(object, session));
         }
     }
 
@@ -266,11 +270,11 @@ impl Table {
                 && !grant.conflicts(&wanted).is_empty()
         };
         if !scope.is_all() {
-            let found = self.of(scope.object).filter(conflicts);
+            let found = self.writers_of(scope.object).filter(conflicts);
             return found.map(|grant| (grant.session, scope)).collect();
         }
         let is_conflict = |(holder, found): &(u64, Scope)| {
-            let mut grants = self.of(found.object).filter(conflicts);
+            let mut grants = self.writers_of(found.object).filter(conflicts);
             grants.any(|grant| grant.session == *holder)
         };
         self.foreign_in(bucket, session)
@@ -329,18 +333,23 @@ impl Table {
     }
 
     pub(super) fn end_delegation(&mut self, object: u64) {
-        for session in Vec::from_iter(self.of(object).map(|grant| grant.session)) {
+        for session in Vec::from_iter(self.writers_of(object).map(|grant| grant.session)) {
             self.end(session, object);
         }
     }
 
     fn of(&self, object: u64) -> impl Iterator<Item = &Grant> {
-        self.grants.get(&object).into_iter().flatten()
+        let all = self.grants.range((object, 0)..=(object, u64::MAX));
+        all.map(|(_, grant)| grant)
+    }
+
+    fn writers_of(&self, object: u64) -> impl Iterator<Item = &Grant> {
+        let keys = self.writers.range((object, 0)..=(object, u64::MAX));
+        keys.filter_map(|key| self.grants.get(key))
     }
 
     fn grant(&mut self, session: u64, object: u64) -> Option<&mut Grant> {
-        let grants = self.grants.get_mut(&object)?;
-        grants.iter_mut().find(|grant| grant.session == session)
+        self.grants.get_mut(&(object, session))
     }
 
     fn delegation(&mut self, session: u64, object: u64) -> Option<&mut Delegation> {
@@ -349,8 +358,9 @@ impl Table {
 
     /// Returns the phase of the session's delegation of a directory.
     fn phase_of(&self, dir: Scope, session: u64) -> Option<Phase> {
-        let is_own = |it: &&Grant| it.session == session && it.caps.contains(Caps::BUFFER_NAMES);
-        let delegation = self.of(dir.object).find(is_own)?.delegation.as_ref()?;
+        let grant = self.grants.get(&(dir.object, session));
+        let grant = grant.filter(|it| it.caps.contains(Caps::BUFFER_NAMES))?;
+        let delegation = grant.delegation.as_ref()?;
         (delegation.bucket == dir.bucket).then_some(delegation.phase)
     }
 
@@ -363,24 +373,30 @@ impl Table {
 
     /// Adds capabilities. Returns `None` if the session has ended.
     fn add(&mut self, session: u64, object: u64, caps: Caps) -> Option<&mut Grant> {
-        if self.sessions.get_mut(&session)?.objects.insert(object) {
-            let grants = self
-                .grants
-                .entry(object)
-                .or_insert_with(|| Vec::with_capacity(1));
-            grants.push(Grant {
-                session,
-                caps,
-                sequence: 0,
-                leased: 0,
-                is_trace: false,
-                delegation: None,
-            });
-            self.count += 1;
-        }
-        let grant = self.grant(session, object)?;
+        self.sessions.get_mut(&session)?.objects.insert(object);
+        let grant = self.grants.entry((object, session)).or_insert(Grant {
+            session,
+            caps,
+            sequence: 0,
+            leased: 0,
+            is_trace: false,
+            delegation: None,
+        });
         grant.caps |= caps;
         grant.is_trace = false;
+        if grant.writes() {
+            self.writers.insert((object, session));
+        }
+        Some(grant)
+    }
+
+    /// Removes capabilities from a grant, and returns it.
+    fn remove(&mut self, session: u64, object: u64, caps: Caps) -> Option<&mut Grant> {
+        let grant = self.grants.get_mut(&(object, session))?;
+        grant.caps -= caps;
+        if !grant.writes() {
+            self.writers.remove(&(object, session));
+        }
         Some(grant)
     }
 
@@ -390,8 +406,8 @@ impl Table {
             return;
         };
         let is_directory = grant.caps.contains(Caps::BUFFER_NAMES);
-        grant.caps -= Caps::BUFFER;
-        let Some(ended) = grant.delegation.take() else {
+        let grant = self.remove(session, object, Caps::BUFFER);
+        let Some(ended) = grant.and_then(|it| it.delegation.take()) else {
             return;
         };
         let (scope, event) = (Scope::new(ended.bucket, object), self.tick());

@@ -40,7 +40,7 @@ impl Table {
         match kind {
             Returned::ClosedFile => self.forget(session, object, number),
             Returned::OpenFile => grant.leased = 0,
-            Returned::Directory if (grant.caps - Caps::CACHE).is_empty() => {
+            Returned::Directory if !grant.writes() => {
                 (grant.caps, grant.is_trace) = (Caps::empty(), true);
             }
             Returned::Directory => {}
@@ -57,7 +57,7 @@ impl Table {
 
     /// Returns the number of all grants, and that of the sessions.
     pub(crate) fn size(&self) -> (usize, usize) {
-        (self.count, self.sessions.len())
+        (self.grants.len(), self.sessions.len())
     }
 
     /// Returns whether the session may be asked for leases now. If so, the next time is after `pause`.
