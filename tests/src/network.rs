@@ -11,6 +11,8 @@ use std::thread;
 
 use nix::sched::{CloneFlags, setns, unshare};
 
+use crate::{Daemon, Daemons};
+
 /// The host of the test, its clients and the bridge.
 pub const HUB: usize = 254;
 /// No interface has this hardware address, so packets for it vanish without an error.
@@ -89,6 +91,29 @@ pub struct Network {
 }
 
 impl Network {
+    /// Starts a new cluster: SCM and the OM on the hub, and each datanode on the host of its number. SCM takes no datanode
+    /// for stale during a test.
+    pub fn start_servers(&self, cluster: &mut Daemons) {
+        cluster.set("ozone.scm.stale.node.interval", "5m");
+        cluster.set("ozone.scm.dead.node.interval", "10m");
+        let hub = self.subnet.address(HUB).to_string();
+        for (key, value) in cluster.properties().clone() {
+            if key.ends_with(".address") {
+                cluster.set(&key, &value.replace("127.0.0.1", &hub));
+            }
+        }
+        cluster.succeed(&["scm", "--init"]);
+        cluster.start_one(Daemon::Scm);
+        for n in cluster.datanode_numbers() {
+            for key in ["hdds.datanode.client.address", "hdds.datanode.hostname"] {
+                cluster.set_datanode_property(n, key, &self.subnet.address(n).to_string());
+            }
+            self.on(n, || cluster.start_one(Daemon::Datanode(n)));
+        }
+        cluster.succeed(&["om", "--init"]);
+        cluster.start_one(Daemon::Om);
+    }
+
     /// Creates the bridge and `hosts` hosts.
     pub fn new(subnet: Subnet, hosts: usize) -> Self {
         let outside = Return(current_namespace());

@@ -135,11 +135,21 @@ impl Upload {
 impl Objects {
     /// Returns a key's metadata without block locations.
     pub async fn head_object(&self, name: KeyName<'_>) -> Result<KeyInfo> {
+        self.describe(name, None).await
+    }
+
+    /// Like [`Self::head_object`], but waits for no data that a mount has yet to send. The ETag may then be provisional.
+    pub async fn stat_object(&self, name: KeyName<'_>) -> Result<KeyInfo> {
+        self.describe(name, Some(true)).await
+    }
+
+    async fn describe(&self, name: KeyName<'_>, for_stat: Option<bool>) -> Result<KeyInfo> {
         let request = GetKeyInfoRequest {
             key_args: KeyArgs {
                 head_op: Some(true),
                 ..name.args()
             },
+            for_stat,
             ..Default::default()
         };
         let response = call!(self, GetKeyInfoRequest, GetKeyInfoResponse, request)?;

@@ -294,12 +294,12 @@ impl Ofs {
         }
     }
 
-    /// Resolves a regular file.
+    /// Resolves a regular file, after the mounts have sent their writes to it.
     async fn file(&self, path: &OfsPath) -> Result<Inode> {
         if path.level() == Level::Root {
             return Err(OfsError::IsADirectory);
         }
-        let inode = self.inode(path).await?;
+        let inode = self.resolve(path, false).await?;
         match inode.row.as_ref().map(InodeRow::kind) {
             Some(InodeKind::File) => Ok(inode),
             Some(InodeKind::Directory) => Err(OfsError::IsADirectory),
@@ -323,8 +323,12 @@ impl Ofs {
         }
     }
 
-    /// Resolves any path except the root.
+    /// Resolves any path except the root. The row may show writes that a mount has not sent yet.
     async fn inode(&self, path: &OfsPath) -> Result<Inode> {
+        self.resolve(path, true).await
+    }
+
+    async fn resolve(&self, path: &OfsPath, for_stat: bool) -> Result<Inode> {
         let namespace = self.client.namespace();
         if path.level() != Level::Volume {
             self.check_layout(&path.bucket_path()).await?;
@@ -332,7 +336,10 @@ impl Ofs {
         if path.level() == Level::Key && !path.is_snapshot_dir() {
             let key = path.key();
             let objects = self.client.objects();
-            let found = objects.key_info(key_name(path, &key)).await?.inode;
+            let found = match for_stat {
+                true => objects.stat_object(key_name(path, &key)).await?.inode,
+                false => objects.key_info(key_name(path, &key)).await?.inode,
+            };
             let missing = || ClientError::protocol("OM", "key info has no inode");
             return Ok(found.ok_or_else(missing)?);
         }

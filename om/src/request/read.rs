@@ -66,8 +66,8 @@ pub(crate) async fn read_recorded(
             Err(refusal) => (Err(refusal), &NO_BYTES),
             reply => (reply, &bytes),
         };
-        if let Ok(Reply::GetAttr(reply)) = &mut outcome {
-            reply.shows_unsent = !unsent.is_empty();
+        if let Some(reply) = outcome.as_mut().ok().filter(|_| !unsent.is_empty()) {
+            prepared.mark_unsent(reply);
         }
         Ok(Recorded {
             outcome,

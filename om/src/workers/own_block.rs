@@ -3,10 +3,13 @@
 //! Until files refer to such a block, it belongs to a dedicated session. A failed or interrupted attempt therefore leaks
 //! nothing: the block is freed when the session is closed, or when the next leader expires it.
 
-use ozone_blockio::Datanodes;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ozone_blockio::{Datanodes, write_block};
 use ozone_model::Redundancy;
 use ozone_proto::namespace::{
-    AllocateBlocksRequest, BlockLocation, CloseSessionRequest, OpenSessionRequest,
+    AllocateBlocksRequest, BlockLocation, BlockSource, CloseSessionRequest, OpenSessionRequest,
 };
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -37,6 +40,18 @@ pub(super) async fn close_session(runner: &Runner, session: u64) -> Result<()> {
         .propose_checked(Body::CloseSession(request))
         .await
         .map(drop)
+}
+
+/// Writes `data` to a new block of the session.
+pub(super) async fn write(
+    runner: &Runner,
+    datanodes: &Arc<Datanodes>,
+    session: u64,
+    redundancy: Redundancy,
+    data: Bytes,
+) -> Result<BlockSource> {
+    let location = allocate(runner, datanodes, session, redundancy, data.len() as u64).await?;
+    Ok(write_block(datanodes, &location, data).await?)
 }
 
 /// Allocates a block of `size` bytes, away from the datanodes that have failed. With erasure coding, it is staged.

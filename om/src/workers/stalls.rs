@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ozone_blockio::{BlockConfig, Datanodes, write_block};
+use ozone_blockio::{BlockConfig, Datanodes};
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_macros::boxed_async;
 use ozone_model::Redundancy;
@@ -45,7 +45,9 @@ impl Worker for StallWatch {
     async fn work(&mut self, _gate: &CancellationToken) -> Result<Next, WorkError> {
         let leader = self.runner.leader.clone();
         let blockages = leader.grants.blockages();
-        let needed = BTreeSet::from_iter(blockages.iter().map(|it| it.redundancy));
+        // A slow flush has short silences too.
+        let silent = blockages.iter().filter(|it| it.silence >= INTERVAL);
+        let needed = BTreeSet::from_iter(silent.map(|it| it.redundancy));
         let earlier = std::mem::take(&mut self.served);
         for redundancy in needed {
             if let Err(error) = self.test_write(redundancy).await {
@@ -89,14 +91,9 @@ impl StallWatch {
     async fn test_write(&self, redundancy: Redundancy) -> Result<()> {
         let (runner, datanodes) = (&*self.runner, &self.datanodes);
         let session = own_block::open_session(runner, "test write").await?;
-        let written: Result<()> = async {
-            let size = TEST_DATA.len() as u64;
-            let block = own_block::allocate(runner, datanodes, session, redundancy, size).await?;
-            write_block(datanodes, &block, Bytes::from_static(TEST_DATA)).await?;
-            Ok(())
-        }
-        .await;
+        let data = Bytes::from_static(TEST_DATA);
+        let written = own_block::write(runner, datanodes, session, redundancy, data).await;
         own_block::close_session(runner, session).await?;
-        written
+        written.map(drop)
     }
 }

@@ -5,13 +5,12 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::PathBuf;
 
 use ozone_tests::cluster::{EVICTION_KEY, EVICTION_TIMEOUT, Paused, SecondMount};
-use ozone_tests::network::{HUB, Network, Subnet};
+use ozone_tests::network::{Network, Subnet};
 use ozone_tests::wait::outlast;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, metrics};
 
 use crate::locks::program::Program;
 
-const SUBNET: Subnet = Subnet::Loopback;
 const DATANODE: usize = 1;
 const WRITER: usize = 2;
 const SIZE: u64 = 3 << 20;
@@ -25,29 +24,10 @@ struct Site {
 
 impl Site {
     fn start() -> Self {
-        let network = Network::new(SUBNET, WRITER);
-        let mut cluster = Daemons::new(DaemonOptions {
-            properties: vec![
-                ("ozone.scm.stale.node.interval", "5m"),
-                ("ozone.scm.dead.node.interval", "10m"),
-            ],
-            ..DaemonOptions::single_replica()
-        });
+        let network = Network::new(Subnet::Loopback, WRITER);
+        let mut cluster = Daemons::new(DaemonOptions::single_replica());
         cluster.set(EVICTION_KEY, &format!("{}s", EVICTION_TIMEOUT.as_secs()));
-        let hub = SUBNET.address(HUB).to_string();
-        for (key, value) in cluster.properties().clone() {
-            if key.ends_with(".address") {
-                cluster.set(&key, &value.replace("127.0.0.1", &hub));
-            }
-        }
-        cluster.succeed(&["scm", "--init"]);
-        cluster.start_one(Daemon::Scm);
-        for key in ["hdds.datanode.client.address", "hdds.datanode.hostname"] {
-            cluster.set_datanode_property(1, key, &SUBNET.address(DATANODE).to_string());
-        }
-        network.on(DATANODE, || cluster.start_one(Daemon::Datanode(1)));
-        cluster.succeed(&["om", "--init"]);
-        cluster.start_one(Daemon::Om);
+        network.start_servers(&mut cluster);
         cluster.start_one(Daemon::Mount);
         cluster.bucket("vol", "fso");
         cluster.succeed(&["sh", "bucket", "create", "vol/obs", "--layout", "obs"]);
@@ -105,6 +85,10 @@ fn a_mount_that_reaches_no_datanode_loses_only_the_writes_that_a_reader_waits_fo
     }
     let keys = site.cluster.succeed(&["sh", "key", "list", "vol/fso"]);
     assert_eq!(keys.matches(&SIZE.to_string()).count(), 3, "{keys}");
+    for path in ["/vol/fso", "/vol/fso/kept"] {
+        let listed = site.cluster.succeed(&["fs", "-ls", path]);
+        assert!(listed.contains(&SIZE.to_string()), "{listed}");
+    }
     chown(site.here("fso/kept"), Some(0), Some(0)).unwrap();
     fs::remove_file(site.here("fso/removed")).unwrap();
     assert_eq!(removed.metadata().unwrap().len(), SIZE);

@@ -6,11 +6,10 @@ use std::thread;
 use std::time::Duration;
 
 use ozone_tests::content::{bytes, write_durably};
-use ozone_tests::network::{HUB, Network, Subnet};
+use ozone_tests::network::{Network, Subnet};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
-const SUBNET: Subnet = Subnet::Loopback;
 /// The host of all clients. Each datanode has the host of its number.
 const CLIENT: usize = 4;
 const MIB: usize = 1 << 20;
@@ -22,32 +21,9 @@ struct Site {
 
 impl Site {
     fn start() -> Self {
-        let network = Network::new(SUBNET, CLIENT);
-        let mut cluster = Daemons::new(DaemonOptions {
-            properties: vec![
-                ("ozone.scm.stale.node.interval", "5m"),
-                ("ozone.scm.dead.node.interval", "10m"),
-            ],
-            ..DaemonOptions::default()
-        });
-        for (key, value) in cluster.properties().clone() {
-            if key.ends_with(".address") {
-                cluster.set(
-                    &key,
-                    &value.replace("127.0.0.1", &SUBNET.address(HUB).to_string()),
-                );
-            }
-        }
-        cluster.succeed(&["scm", "--init"]);
-        cluster.start_one(Daemon::Scm);
-        for n in 1..=3 {
-            for key in ["hdds.datanode.client.address", "hdds.datanode.hostname"] {
-                cluster.set_datanode_property(n, key, &SUBNET.address(n).to_string());
-            }
-            network.on(n, || cluster.start_one(Daemon::Datanode(n)));
-        }
-        cluster.succeed(&["om", "--init"]);
-        cluster.start_one(Daemon::Om);
+        let network = Network::new(Subnet::Loopback, CLIENT);
+        let mut cluster = Daemons::new(DaemonOptions::default());
+        network.start_servers(&mut cluster);
         network.on(CLIENT, || cluster.start_one(Daemon::Mount));
         write_durably(
             &cluster.bucket("vol", "bucket").join("first"),

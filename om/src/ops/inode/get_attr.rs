@@ -40,6 +40,10 @@ impl Operation for GetAttrRequest {
         Some(Leasable::inodes(&mut reply.inode))
     }
 
+    fn mark_unsent(&self, reply: &mut Self::Reply) {
+        reply.shows_unsent = true;
+    }
+
     fn content_access(&self) -> Option<ContentAccess> {
         Some(match self.for_stat {
             true => ContentAccess::Sizes,

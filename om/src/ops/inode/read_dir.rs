@@ -31,7 +31,7 @@ impl Operation for ReadDirRequest {
     }
 
     fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::Listed)
+        Some(ContentAccess::Listing)
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {

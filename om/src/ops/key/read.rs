@@ -53,7 +53,11 @@ impl Operation for GetKeyInfoRequest {
     }
 
     fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
+        let has_no_blocks = self.status_only() || (self.for_stat() && self.key_args.head_op());
+        Some(match has_no_blocks {
+            true => ContentAccess::Sizes,
+            false => ContentAccess::All,
+        })
     }
 }
 

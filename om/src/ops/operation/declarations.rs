@@ -69,15 +69,22 @@ pub(crate) enum ContentAccess {
     Claim(Range<u64>),
     /// The reply shows sizes. A mount gets them without a lease if they may lag, and asks again before it uses one.
     Listed,
+    /// Like `Listed`, and like `Sizes` for a caller without a session.
+    Listing,
 }
 
 impl ContentAccess {
+    /// Whether the report of a stalled file serves a request of `session`, which is 0 for none.
+    pub(crate) fn accepts_unsent(&self, session: u64) -> bool {
+        matches!((self, session), (Self::Sizes, _) | (Self::Listing, 0))
+    }
+
     /// Returns the bytes for a caller that `is_mount` or not.
     pub(crate) fn bytes(access: Option<Self>, is_mount: bool) -> Range<u64> {
         match access {
             Some(Self::Bytes(bytes) | Self::Claim(bytes)) => bytes,
-            Some(Self::Listed) if is_mount => NO_BYTES,
-            Some(Self::All | Self::Sizes | Self::Listed) => ALL_BYTES,
+            Some(Self::Listed | Self::Listing) if is_mount => NO_BYTES,
+            Some(Self::All | Self::Sizes | Self::Listed | Self::Listing) => ALL_BYTES,
             None => NO_BYTES,
         }
     }

@@ -179,6 +179,13 @@ macro_rules! registry {
                 }
             }
 
+            fn mark_unsent(&self, reply: &mut Reply) {
+                match (self, reply) {
+                    $((Body::$verb(op), Reply::$reply(reply)) => op.mark_unsent(reply),)*
+                    _ => {}
+                }
+            }
+
             fn grant_delegations(&self, reply: &mut Reply, grantor: &Grantor<'_>) {
                 match (self, reply) {
                     $((Body::$verb(op), Reply::$reply(reply)) => op.grant_delegations(reply, grantor),)*

@@ -134,6 +134,9 @@ pub(crate) trait Operation {
         None
     }
 
+    /// Marks a reply whose rows may show the unsent writes of a stalled file.
+    fn mark_unsent(&self, _reply: &mut Self::Reply) {}
+
     /// Grants delegations of files, and marks them in the reply. Not called for a retry. May be repeated.
     fn grant_delegations(&self, _reply: &mut Self::Reply, _grantor: &Grantor<'_>) {}
 }

@@ -31,7 +31,7 @@ use crate::leader::grants::{AccessGuard, Grantor, ReadStamp, Scope};
 use crate::ops;
 use crate::ops::inode::incremental_truncate;
 use crate::ops::operation::{
-    ContentAccess, Kind, LeaderOperation, Operation, Prepare, ReadOperation, Serve, WriteOperation,
+    Kind, LeaderOperation, Operation, Prepare, ReadOperation, Serve, WriteOperation,
 };
 use crate::ops::session::delegations;
 use crate::ops::session::orphans::Orphans;
@@ -154,7 +154,7 @@ impl Runner {
             .enter(body, targets, session_of(request), principal.is_some())
             .await?;
         // Not in `enter`, which also admits the reads of followers: they lack the reports.
-        if matches!(body.content_access(), Some(ContentAccess::Sizes)) {
+        if (body.content_access()).is_some_and(|it| it.accepts_unsent(guard.session())) {
             guard.accept_unsent();
         }
         let opens = body.opens();

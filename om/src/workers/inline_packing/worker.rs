@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ozone_blockio::{BlockConfig, Datanodes, write_block};
+use ozone_blockio::{BlockConfig, Datanodes};
 use ozone_common::backoff::Backoff;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
@@ -190,15 +190,8 @@ impl InlinePacker {
         group.encrypt(&keys, &*self.runner.leader.rng);
         let data: Bytes = group.data.into();
         let (bytes, files) = (data.len(), group.files.len());
-        let location = own_block::allocate(
-            &self.runner,
-            &self.datanodes,
-            session,
-            replication,
-            bytes as u64,
-        )
-        .await?;
-        let mut block = write_block(&self.datanodes, &location, data).await?;
+        let (runner, datanodes) = (&self.runner, &self.datanodes);
+        let mut block = own_block::write(runner, datanodes, session, replication, data).await?;
         block.offset = bytes as u64;
         let extents = self
             .send(PackInlineRequest {
