@@ -14,8 +14,6 @@ use crate::wire::{DelegateDirectoryRequest, ReadDirRequest};
 /// client that caches one probably caches many.
 const PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_millis(3200);
-/// A request claims at most so many changes. With more, the OM would reset the caches of other mounts for a large directory.
-const MAX_CHANGES: u32 = 31;
 /// Number of directories whose last request is remembered.
 const MAX_RECENT: usize = 16;
 
@@ -24,23 +22,9 @@ pub(super) struct LinkRequests {
     paused_until: Duration,
     pause: Duration,
     recent: VecDeque<u64>,
-    /// The directory of the last change that lacked its delegation, and the number of such changes in a row.
-    waiting: (u64, u32),
 }
 
 impl LinkRequests {
-    /// Returns the number of changes that have wanted a delegation in `dir`, or `None` if it is too early to ask again.
-    fn count_change(&mut self, dir: u64, now: Duration) -> Option<u32> {
-        let (last, earlier) = self.waiting;
-        let changes = if last == dir {
-            earlier.saturating_add(1)
-        } else {
-            1
-        };
-        self.waiting = (dir, changes);
-        (now >= self.paused_until).then_some(changes.min(MAX_CHANGES))
-    }
-
     /// Records a request in `dir`. Returns whether it has had one lately.
     fn repeats(&mut self, dir: u64) -> bool {
         let repeats = self.recent.contains(&dir);
@@ -58,11 +42,10 @@ impl DirectoryDelegations {
         if !self.leases.alive() || self.queue.covers_links(file) {
             return;
         }
-        let now = self.clock.monotonic();
-        let Some(changes) = self.links.lock().count_change(dir.id, now) else {
+        if self.clock.monotonic() < self.links.lock().paused_until {
             return;
-        };
-        let request = Box::pin(self.request_link((dir, name), file, changes));
+        }
+        let request = Box::pin(self.request_link(dir, name, file));
         tokio::select! {
             biased;
             outcome = request => if let Err(error) = outcome {
@@ -72,19 +55,14 @@ impl DirectoryDelegations {
         }
         let (is_granted, mut links) = (self.queue.covers_links(file), self.links.lock());
         if is_granted {
-            (links.waiting, links.pause) = ((0, 0), Duration::ZERO);
+            links.pause = Duration::ZERO;
         } else {
             links.pause = (2 * links.pause).clamp(PAUSE, MAX_PAUSE);
             links.paused_until = self.clock.monotonic() + links.pause;
         }
     }
 
-    async fn request_link(
-        &self,
-        (dir, name): (&Inode, &[u8]),
-        file: &Inode,
-        changes: u32,
-    ) -> Result<()> {
+    async fn request_link(&self, dir: &Inode, name: &[u8], file: &Inode) -> Result<()> {
         // A package manager picks single files from a large store. Other programs take all of a directory, in any order.
         let takes_all = self.links.lock().repeats(dir.id) || self.queue.is_delegated(dir.id);
         let (mut after, limit) = match takes_all {
@@ -104,7 +82,8 @@ impl DirectoryDelegations {
                     limit,
                     ..Default::default()
                 }),
-                changes,
+                // An OM of release 0.5.0 takes it for a prefetch, which disturbs no other mount much.
+                changes: 0,
                 wants_links: true,
             };
             let reply = self.sessions.namespace().delegate_page(request).await?;

@@ -19,8 +19,8 @@ use crate::write_back::quotas::NAME;
 use crate::write_back_queue::QueueGuard;
 use crate::write_back_queue::part::{EntryName, Part};
 
-/// The OM decides about links beyond this count.
-const MAX_LINKS: u32 = 1000;
+/// The OM decides about links beyond this count, which is near its limit.
+const MAX_LINKS: u32 = 64_000;
 
 #[boxed_async]
 impl MetadataWriteBack {

@@ -1,6 +1,6 @@
 //! DelegateDirectory: grants a directory delegation, and returns the first entries so that the mount can use it at once.
 //!
-//! A request with no `changes` is a prefetch, and recalls no holder.
+//! A request with no `changes` is a prefetch, and recalls no holder. One that `wants_links` gets only the rows of such files.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -40,7 +40,8 @@ impl Operation for DelegateDirectoryRequest {
     type Reply = DelegateDirectoryResponse;
 
     fn wanted_delegation(&self) -> Option<(Scope, u32)> {
-        Some((Scope::of(&listed_by(self.page.as_ref()?)?), self.changes))
+        let page = self.page.as_ref().filter(|_| !self.wants_links)?;
+        Some((Scope::of(&listed_by(page)?), self.changes))
     }
 
     fn access(&self) -> Access<'_> {
@@ -90,7 +91,11 @@ impl LeaderOperation for DelegateDirectoryRequest {
                 "only live directories of buckets can be delegated",
             ));
         }
-        if let Some(delay) = delegate(&request, self.changes, ctx).await? {
+        let refusal = match self.wants_links {
+            true => admit_links(&request, ctx).await?,
+            false => delegate(&request, self.changes, ctx).await?,
+        };
+        if let Some(delay) = refusal {
             return Ok(DelegateDirectoryResponse {
                 retry_ms: u32::try_from(delay.as_millis()).unwrap_or(u32::MAX),
                 ..Default::default()
@@ -114,6 +119,17 @@ impl LeaderOperation for DelegateDirectoryRequest {
         reply.owns_master_keys = reply.encrypts && ctx.leader.owns_master_keys().await?;
         Ok(reply)
     }
+}
+
+/// Prepares the delegation of rows in the directory, or returns the time after which the mount may ask again.
+async fn admit_links(page: &ReadDirRequest, ctx: &Serve<'_>) -> Result<Option<Duration>> {
+    if ctx.leader.group.is_out_of_space() || !may_buffer(page, ctx).await? {
+        return Ok(Some(LEASE_DURATION));
+    }
+    let bucket = listed_by(page).unwrap_or_default().bucket_id;
+    delegations::record(ctx.leader, ctx.proposer, ctx.session, bucket).await?;
+    // Again, because the record may have taken long.
+    Ok((!may_buffer(page, ctx).await?).then_some(LEASE_DURATION))
 }
 
 /// Delegates the directory, or returns the time after which the mount may ask again.
