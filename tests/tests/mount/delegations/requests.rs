@@ -32,16 +32,23 @@ fn unpack(top: &Path, prefix: &str, directories: u64, disturb: &dyn Fn()) {
 }
 
 /// Counts the requests of all clients, except heartbeats, whose number depends on the time.
+fn count_requests(team: &Team, work: impl FnOnce()) -> u64 {
+    let requests = || team.requests(|op| !["RenewLeases", "KeepAlive"].contains(&op));
+    let before = requests();
+    work();
+    requests() - before
+}
+
 fn needs_few_requests(
     team: &Team,
     what: &str,
     directories: u64,
     work: impl FnOnce(),
 ) -> Result<(), String> {
-    let requests = || team.requests(|op| !["RenewLeases", "KeepAlive"].contains(&op));
-    let before = requests();
-    work();
-    let (sent, files) = (requests() - before, directories * FILES_PER_DIRECTORY);
+    let (sent, files) = (
+        count_requests(team, work),
+        directories * FILES_PER_DIRECTORY,
+    );
     println!("{what}: {sent} requests for {files} files");
     assert!(sent > 0, "requests are not counted");
     ensure(sent * 10 < files, &format!("{what}: {sent} requests"))
@@ -72,8 +79,14 @@ fn a_mount_keeps_buffering_beside_other_clients() {
     };
     beside("a mount that saves", &save);
     beside("an S3 client", &put_and_list);
-    beside("a mount that watches", &|name| {
-        drop(fs::metadata(team.neighbour.join(name).join("0/absent")))
+    team.retry(|name| {
+        let watch = || drop(fs::metadata(team.neighbour.join(name).join("0/absent")));
+        // The watcher declines the directory while its kernel has that name, so the rest of it may go by single requests.
+        let single = FILES_PER_DIRECTORY / 2;
+        let work = || unpack(&team.holder.join(name), name, DIRECTORIES, &watch);
+        let sent = count_requests(&team, work);
+        let is_few = sent.saturating_sub(single) * 10 < DIRECTORIES * FILES_PER_DIRECTORY;
+        ensure(is_few, &format!("a mount that watches: {sent} requests"))
     });
     team.retry(|name| {
         // The neighbour caches the directories, and no delegation of an earlier attempt is left.
@@ -112,6 +125,8 @@ fn a_series_of_existing_directories_is_prefetched_and_stays_coherent() {
         (0..FILES).for_each(|n| fs::write(there.join(format!("f{n}")), [0; 500]).unwrap());
         (0..=SIBLINGS).for_each(|dir| fs::create_dir(there.join(dir.to_string())).unwrap());
         assert_eq!(names(&here).len() as u64, FILES + SIBLINGS + 1);
+        // The neighbour declines the directory while its kernel has valid names of it.
+        team.hold(&here);
         let before = team.requests(|op| op == "Lookup");
         (0..SIBLINGS).for_each(|dir| fs::write(here.join(format!("{dir}/file")), name).unwrap());
         let lookups = team.requests(|op| op == "Lookup") - before;
