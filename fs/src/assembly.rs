@@ -517,6 +517,7 @@ pub(crate) fn spawn_tasks(
         &base.quotas,
         &metadata.invalidator,
         &metadata.entries,
+        &metadata.fences,
         &revoker,
         &recalls,
         orphans,

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
+use crate::cache::leases::RequestEpoch;
 use crate::cache::write_buffer::Commit;
 use crate::coherence::stalls::{StallReporter, Unflushed};
 use crate::data::background::with_permit;
@@ -296,12 +297,21 @@ impl Recalls {
                 }
             };
             this.answer(&session, request).await;
-            // The OM recalls these by itself now, so the return of their directories need not wait for their data.
-            for file in named.into_inner() {
-                file.data().delegation.lock().confirm(asked.generation);
-            }
+            this.confirm(named.into_inner(), asked);
             drop(record);
         });
+    }
+
+    /// Returns the files with buffered writes of which the OM knows.
+    pub(super) fn known_files(&self) -> impl Iterator<Item = Arc<Inode>> {
+        (self.dirty.files()).filter(|file| self.delegations.is_known_to_om(file))
+    }
+
+    /// Records that the OM recalls the `files` by itself, so the return of their directories need not wait for their data.
+    pub(super) fn confirm(&self, files: Vec<Arc<Inode>>, since: RequestEpoch) {
+        for file in files {
+            file.data().delegation.lock().confirm(since.generation);
+        }
     }
 
     fn unsent_files(&self) -> Vec<Arc<Inode>> {

@@ -2,23 +2,27 @@
 //!
 //! A return names a reply of the OM, and ends only the leases from before it. The mount first stops using those in memory,
 //! also in replies that are still on their way, and then waits until the kernel's names and attributes have expired. So a
-//! return invalidates nothing in the kernel, where that would unhash names.
+//! return unhashes no name. A small directory that changes goes back at once, behind a [fence](crate::kernel::fences).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
+use ozone_macros::boxed_async;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::{InodeTable, Uncached};
 use crate::cache::leases::Leases;
+use crate::coherence::revoke::Revoker;
+use crate::kernel::SLACK;
+use crate::kernel::fences::Fences;
 use crate::wire::{RenewLeasesResponse, ReturnedLeases};
 
 /// A directory is returned after so many rounds of notices during which no program has used it.
 const UNUSED_NOTICES: u8 = 3;
-/// The kernel counts a validity from when the calling thread runs again, which is assumed to be within this time.
-const SLACK: Duration = Duration::from_millis(250);
+/// Most entries of a directory that is returned while the kernel has valid names of it.
+const MAX_FENCED: usize = 250;
 /// Pacing of the return of uncached inodes. It voids the leases of some other replies of this age, which are rare.
 const UNCACHED_DELAY: Duration = Duration::from_secs(1);
 /// A renewal takes no further list once it has this many leases.
@@ -51,6 +55,8 @@ fn count(returned: &ReturnedLeases) -> usize {
 pub(crate) struct Returns {
     leases: Arc<Leases>,
     inodes: Arc<InodeTable>,
+    revoker: Arc<Revoker>,
+    fences: Arc<Fences>,
     /// The clock of the validity of names.
     clock: Arc<dyn Clock>,
     /// The longest lease that the OM has given, and so the longest validity in the kernel.
@@ -60,15 +66,20 @@ pub(crate) struct Returns {
     waiting: Vec<Waiting>,
 }
 
+#[boxed_async]
 impl Returns {
     pub(crate) fn new(
         leases: &Arc<Leases>,
         inodes: &Arc<InodeTable>,
+        revoker: &Arc<Revoker>,
+        fences: &Arc<Fences>,
         clock: &Arc<dyn Clock>,
     ) -> Self {
         Self {
             leases: leases.clone(),
             inodes: inodes.clone(),
+            revoker: revoker.clone(),
+            fences: fences.clone(),
             clock: clock.clone(),
             lease: Duration::ZERO,
             uncached: Vec::new(),
@@ -86,17 +97,28 @@ impl Returns {
     }
 
     /// Gives up leases after the notices in a reply have been handled.
-    pub(crate) fn collect(&mut self, renewal: &RenewLeasesResponse) {
+    pub(crate) async fn collect(&mut self, renewal: &RenewLeasesResponse) {
         self.lease = self.lease.max(Duration::from_millis(renewal.lease_ms));
         let number = renewal.seq;
         let changed = renewal.invalidations.iter();
         let changed = changed.filter(|it| !it.own && !it.name.is_empty());
         let changed = BTreeSet::from_iter(changed.map(|it| it.object_id));
-        let unused = changed.into_iter().flat_map(|dir| self.unused_in(dir));
-        self.give_up(number, Vec::from_iter(unused), Vec::new());
+        let unused = Vec::from_iter(changed.into_iter().flat_map(|dir| self.unused_in(dir)));
+        if let Some(returned) = self.give_up(number, unused.clone(), Vec::new()) {
+            // Only now, when the kernel can get no further validity.
+            let in_kernel = unused.iter().filter(|it| !self.validity(it).is_zero());
+            let ids = Vec::from_iter(in_kernel.map(|it| it.id));
+            self.revoker.drop_attributes(&ids).await;
+            let due = Duration::ZERO;
+            self.waiting.push(Waiting { due, ..returned });
+        }
 
         let (mut cached, mut uncached) = (Vec::new(), std::mem::take(&mut self.uncached));
-        for id in renewal.wanted_back.iter().copied() {
+        let has_room = self.waiting.iter().map(Waiting::len).sum::<usize>() < MAX_WAITING;
+        let room = MAX_RETURNED * usize::from(has_room);
+        let kept = self.inodes.take_kept(room).into_iter();
+        let kept = kept.filter(|id| self.inodes.peek(*id).is_some());
+        for id in renewal.wanted_back.iter().copied().chain(kept) {
             match self.inodes.peek(id) {
                 // The OM will ask again.
                 Some(inode) if inode.has_queued_changes() => {}
@@ -104,10 +126,9 @@ impl Returns {
                 None => uncached.push(Uncached { id, is_file: false }),
             }
         }
-        self.give_up(number, cached, uncached);
-        if self.waiting.iter().map(Waiting::len).sum::<usize>() < MAX_WAITING {
-            self.uncached = self.inodes.take_uncached(MAX_RETURNED);
-        }
+        let returned = self.give_up(number, cached, uncached);
+        self.waiting.extend(returned);
+        self.uncached = self.inodes.take_uncached(room);
     }
 
     /// Returns the leases for the next renewal.
@@ -137,21 +158,40 @@ impl Returns {
             return Vec::new();
         };
         let is_unused = |inode: &Inode| !inode.is_open() && !inode.has_queued_changes();
+        // Each notice ends the directory's attributes in the kernel, so each path through it makes a call.
         let notices = dir.names().lock().count_notice();
-        // Programs use the kernel's entries without a call.
-        if notices < UNUSED_NOTICES || !is_unused(&dir) || !self.validity(&dir).is_zero() {
+        if notices < UNUSED_NOTICES || !is_unused(&dir) {
             return Vec::new();
         }
-        let entries = dir.names().lock().inodes();
+        let (mut names, now) = (dir.names().lock(), self.clock.monotonic());
+        let (entries, expiry) = (names.inodes(), names.valid_until);
+        let mut valid = None;
+        if now < expiry {
+            valid = names.kernel_entries(now, MAX_FENCED);
+            if valid.is_none() || !self.fences.stops_all_paths() {
+                return Vec::new();
+            }
+        }
+        // Under the same lock, so that the kernel gets no further name from this cache.
+        names.invalidate_all(self.leases.next_epoch());
+        drop(names);
+        if let Some(valid) = valid {
+            self.fences.fence_returned(id, valid, expiry);
+        }
         let files = entries.into_iter().filter_map(|id| self.inodes.peek(id));
         let files = files.filter(|it| !it.is_directory() && is_unused(it));
         files.chain([dir]).collect()
     }
 
-    /// Stops using the leases from before the reply `number`, and queues their return.
-    fn give_up(&mut self, number: u64, cached: Vec<Arc<Inode>>, uncached: Vec<Uncached>) {
+    /// Stops using the leases from before the reply `number`. Their return is due when they have expired in the kernel.
+    fn give_up(
+        &self,
+        number: u64,
+        cached: Vec<Arc<Inode>>,
+        uncached: Vec<Uncached>,
+    ) -> Option<Waiting> {
         if cached.is_empty() && uncached.is_empty() {
-            return;
+            return None;
         }
         let mut wait = UNCACHED_DELAY * u32::from(!uncached.is_empty());
         let mut returned = ReturnedLeases {
@@ -179,12 +219,12 @@ impl Returns {
             }
             wait = wait.max(self.validity(&inode));
         }
-        self.waiting.push(Waiting {
+        Some(Waiting {
             due: self.leases.now() + wait,
             epoch: self.leases.next_epoch(),
             uncached,
             returned,
-        });
+        })
     }
 
     /// Returns for how long the kernel may still use the inode's attributes, or names in it.

@@ -117,7 +117,7 @@ impl Revoker {
         }
         self.invalidate_attributes(plan.attributes).await;
         self.fences.invalidate(plan.names).await;
-        self.fences.invalidate_all_names(&plan.all_names).await;
+        self.fences.fence_until_expiry(&plan.all_names).await;
         for inode in &plan.pages {
             self.invalidator.before_invalidation(inode).await;
         }
@@ -136,6 +136,18 @@ impl Revoker {
             tracing::warn!(%error, "read delegations ended, but open files could not be reported");
         }
         plan.verdict
+    }
+
+    /// Ends the attributes of the inodes, in memory and in the kernel. Their pages and names stay.
+    pub(super) async fn drop_attributes(&self, ids: &[u64]) {
+        let revocation = |id: &u64| Change {
+            object_id: *id,
+            revoke: true,
+            ..Default::default()
+        };
+        let _ = self
+            .invalidate(&Vec::from_iter(ids.iter().map(revocation)))
+            .await;
     }
 
     /// Ends all leases in memory, and with them the read delegations.
@@ -195,7 +207,10 @@ impl Revoker {
                 .contend(dir.children().bucket_id, now + CONTENTION_PERIOD);
         }
         let mut names = dir.names().lock();
-        names.invalidate(&change.name, self.leases.next_epoch());
+        match change.own {
+            true => names.invalidate(&change.name, self.leases.next_epoch()),
+            false => names.revoke(&change.name, self.leases.next_epoch()),
+        }
         let was_quiet =
             std::mem::replace(&mut names.contended_until, now + CONTENTION_PERIOD) <= now;
         let expiry = self.entries.expiry(&names);

@@ -17,15 +17,13 @@ use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::{Leases, RequestEpoch};
 use crate::cache::names::{CachedName, NameCache};
 use crate::errno::Result;
+use crate::kernel::SLACK;
 use crate::kernel::fences::Fences;
 use crate::kernel::invalidator::Invalidator;
 use crate::kernel::moves::Moves;
 use crate::kernel::overlay::Overlays;
 use crate::settings::Settings;
 use crate::wire;
-
-/// The kernel counts a validity from when the calling thread runs again, which is assumed to be within this time.
-const SLACK: Duration = Duration::from_millis(250);
 
 /// The result of a lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -248,7 +246,11 @@ impl Entries {
             .kernel()
             .is_some_and(|k| k.invalidates_negative_entries())
         {
-            true => self.entry_validity(dir, names),
+            true => {
+                let validity = self.entry_validity(dir, names);
+                names.lose_track();
+                validity
+            }
             false => self.ttl,
         }
     }

@@ -5,18 +5,22 @@
 //! directory's attributes, which needs no lock, and acknowledges. Each path through the directory needs its mode, so
 //! the kernel asks for the attributes. A holds that request until the lock is free and the name is gone, or until the
 //! name has expired. The other names stay in the kernel.
+//!
+//! A fence also lets a mount return a directory whose names are still valid in the kernel. No notice reports their changes
+//! then, so each path through the directory compares them with a listing (docs/adr/0101).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dashmap::DashMap;
+use futures::FutureExt;
 use ozone_common::clock::Clock;
 use ozone_common::metric;
 use ozone_macros::boxed_async;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::cache::inode::Inode;
@@ -25,6 +29,7 @@ use crate::kernel::overlay::Overlays;
 use crate::kernel::{KERNEL_LOCK_TIMEOUT, Stale};
 use crate::ledger::{Kind, Ledger};
 use crate::session::tasks::Tasks;
+use crate::wire::ReadDirResponse;
 
 /// Pacing: how often a fence checks whether the change that locks its directory has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -61,12 +66,17 @@ impl StaleDirectories {
     }
 }
 
+/// Names with their inode numbers.
+type KernelEntries = Vec<(Bytes, u64)>;
+
 #[derive(Clone)]
 struct Fence {
     lifted: CancellationToken,
     /// The stale names; `None` if any may be.
     names: Option<Vec<Bytes>>,
     expiry: Duration,
+    /// In a returned directory: the entries that the kernel may still have.
+    returned: Option<Arc<Mutex<KernelEntries>>>,
 }
 
 /// Keeps paths out of the directories in which the kernel has stale names.
@@ -110,7 +120,7 @@ impl Fences {
     /// Returns when no new system call can use one of the names. Waits for no lock without a deadline.
     pub(crate) async fn invalidate(self: &Arc<Self>, stale: StaleDirectories) {
         let (mut locked, free): (Vec<_>, Vec<_>) =
-            stale.0.into_values().partition(|it| is_changing(&it.dir));
+            stale.0.into_values().partition(|it| it.dir.is_changing());
         if !free.is_empty() {
             let names = vec![free.iter().flat_map(StaleNames::for_kernel).collect()];
             let dirs = Vec::from_iter(free.iter().map(|it| it.dir.clone()));
@@ -128,7 +138,7 @@ impl Fences {
         self.fence_names(stale.0.into_values().collect()).await;
     }
 
-    /// Precedes the reply to a rename, with which the kernel moves its entry and that entry's validity.
+    /// Precedes the reply to a rename of the inode `moved`, with which the kernel moves its entry and that entry's validity.
     ///
     /// Suppose that mount A has looked up `x` for a rename to `y`, and mount B replaces `x` first. A's kernel then has
     /// the replaced file as `y`, where the fence would not find it.
@@ -136,17 +146,21 @@ impl Fences {
         self: &Arc<Self>,
         (source, from): (u64, &[u8]),
         (destination, to): (&Arc<Inode>, &[u8]),
+        moved: u64,
     ) {
-        let covers = |fence: &&Fence| {
-            let names = fence.names.as_ref();
-            names.is_none_or(|names| names.iter().any(|name| name == from))
+        let is_stale = |(name, id): &(Bytes, u64)| name == from && *id != moved;
+        let covers = |fence: &&Fence| match (&fence.returned, &fence.names) {
+            (Some(entries), _) => entries.lock().iter().any(is_stale),
+            (None, names) => names
+                .as_ref()
+                .is_none_or(|all| all.iter().any(|it| it == from)),
         };
         let expiry = (self.raised.get(&source))
             .and_then(|fences| fences.iter().filter(covers).map(|it| it.expiry).max());
         if expiry.is_some() {
-            let mut moved = StaleDirectories::default();
-            moved.add(destination, Bytes::copy_from_slice(to), expiry);
-            self.invalidate_locked(moved).await;
+            let (dir, names) = (destination.clone(), vec![Bytes::copy_from_slice(to)]);
+            let stale = StaleNames { dir, names, expiry };
+            self.fence_names(vec![stale]).await;
         }
     }
 
@@ -157,7 +171,7 @@ impl Fences {
             Some(
                 self.raise(dir, Some(stale.names.clone()), expiry, async move {
                     // An invalidation would block a thread for as long as the OM delays the change.
-                    while is_changing(&stale.dir) {
+                    while stale.dir.is_changing() {
                         clock.sleep(POLL_INTERVAL).await;
                     }
                     let names = vec![stale.for_kernel().collect()];
@@ -170,7 +184,7 @@ impl Fences {
     }
 
     /// Returns when no new system call can use any name of the directories, each given with the expiry of its names.
-    pub(crate) async fn invalidate_all_names(self: &Arc<Self>, dirs: &[(u64, Duration)]) {
+    pub(crate) async fn fence_until_expiry(self: &Arc<Self>, dirs: &[(u64, Duration)]) {
         let fence = |&(dir, expiry): &(u64, Duration)| self.raise(dir, None, expiry, pending());
         self.await_under_overlay(dirs.iter().map(fence).collect())
             .await;
@@ -193,21 +207,57 @@ impl Fences {
         expiry: Duration,
         invalidation: impl Future<Output = bool> + Send + 'static,
     ) -> CancellationToken {
-        let token = CancellationToken::new();
+        let fence = Fence {
+            lifted: CancellationToken::new(),
+            names,
+            expiry,
+            returned: None,
+        };
+        self.add(dir, fence, invalidation)
+    }
+
+    /// Whether [`Self::fence_returned`] would keep all paths from stale names.
+    pub(crate) fn stops_all_paths(&self) -> bool {
+        !self.overlays.is_overlaid()
+    }
+
+    /// Precedes the return of `dir`, whose `entries` the kernel may use until `expiry`.
+    pub(crate) fn fence_returned(
+        self: &Arc<Self>,
+        dir: u64,
+        entries: KernelEntries,
+        expiry: Duration,
+    ) {
+        let lifted = CancellationToken::new();
+        let leased_again = lifted.clone().cancelled_owned().map(|()| true);
+        let fence = Fence {
+            lifted,
+            names: None,
+            expiry,
+            returned: Some(Arc::new(Mutex::new(entries))),
+        };
+        self.add(dir, fence, leased_again);
+    }
+
+    fn add(
+        self: &Arc<Self>,
+        dir: u64,
+        fence: Fence,
+        invalidation: impl Future<Output = bool> + Send + 'static,
+    ) -> CancellationToken {
+        let (token, expiry) = (fence.lifted.clone(), fence.expiry);
+        // The fence of a returned directory makes no path wait.
+        let waits = u64::from(fence.returned.is_none());
         {
             let mut fences = self.raised.entry(dir).or_default();
             self.ledger.put(Kind::Fence, dir, || true);
-            fences.push(Fence {
-                lifted: token.clone(),
-                names,
-                expiry,
-            });
+            fences.push(fence);
         }
         // After the entry: the kernel discards the attributes of all earlier requests, and later ones see the fence.
         if let Some(kernel) = self.invalidator.kernel() {
             kernel.invalidate_attributes(dir);
         }
-        metrics::counter!(metric::FS_DIRECTORY_FENCES).increment(1);
+        metrics::counter!(metric::FS_DIRECTORY_FENCES).increment(waits);
         let (this, fence) = (self.clone(), token.clone());
         self.tasks.spawn("fence", async move {
             // A failed mount drops this task, and must still answer the requests that wait.
@@ -216,7 +266,7 @@ impl Fences {
                 biased;
                 _ = invalidation => {}
                 () = this.clock.sleep(expiry.saturating_sub(this.clock.monotonic())) => {
-                    metrics::counter!(metric::FS_DENTRY_EXPIRY_WAITS).increment(1);
+                    metrics::counter!(metric::FS_DENTRY_EXPIRY_WAITS).increment(waits);
                 }
             }
             drop(lifted);
@@ -242,14 +292,54 @@ impl Fences {
     }
 
     /// Waits for the present fences of `dir`. A later one belongs to a change that overlaps the caller's system call.
-    pub(crate) async fn pass(&self, dir: u64) {
-        let fences = self.raised.get(&dir).map(|fences| fences.clone());
-        for fence in fences.into_iter().flatten() {
+    ///
+    /// Awaits the `listing` of the directory only if that was returned.
+    pub(crate) async fn pass(
+        self: &Arc<Self>,
+        dir: &Arc<Inode>,
+        listing: impl Future<Output = Option<ReadDirResponse>> + Send,
+    ) {
+        let present = || self.raised.get(&dir.id).map(|fences| fences.clone());
+        let Some(mut fences) = present() else { return };
+        if fences.iter().any(|it| it.returned.is_some()) {
+            let is_due = |it: &&Fence| it.returned.is_some() && !it.lifted.is_cancelled();
+            if let Some(fence) = fences.iter().find(is_due) {
+                let listed = fence.lifted.run_until_cancelled(listing).await.flatten();
+                match listed.filter(|page| !page.more) {
+                    Some(page) => self.remove_changed(dir, fence, &page).await,
+                    None => fence.lifted.cancelled().await,
+                }
+            }
+            // The removal of a changed name may have raised one, also for another path.
+            fences = present().unwrap_or_default();
+        }
+        for fence in fences.iter().filter(|it| it.returned.is_none()) {
             fence.lifted.cancelled().await;
         }
     }
-}
 
-fn is_changing(dir: &Inode) -> bool {
-    dir.changing.load(Ordering::Acquire) > 0
+    /// Invalidates those entries of a returned directory that are not in its whole listing.
+    async fn remove_changed(
+        self: &Arc<Self>,
+        dir: &Arc<Inode>,
+        fence: &Fence,
+        listing: &ReadDirResponse,
+    ) {
+        let Some(entries) = &fence.returned else {
+            return;
+        };
+        let listed = listing.entries.iter().filter_map(|it| it.r#ref.as_ref());
+        let listed = HashMap::<_, _>::from_iter(listed.map(|it| (&it.name, it.object_id)));
+        let is_current = |(name, id): &(Bytes, u64)| listed.get(name) == Some(id);
+        let mut stale = StaleDirectories::default();
+        for (name, _) in entries.lock().iter().filter(|it| !is_current(it)) {
+            stale.add(dir, name.clone(), Some(fence.expiry));
+        }
+        self.invalidate(stale).await;
+        // Only now, because another path may pass meanwhile. A second invalidation would unhash the name's new entry.
+        entries.lock().retain(is_current);
+        if listing.leased {
+            fence.lifted.cancel();
+        }
+    }
 }

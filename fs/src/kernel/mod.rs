@@ -18,6 +18,8 @@ use crate::cache::inode::ROOT;
 
 /// Deadline for a kernel lock that no change by this mount holds. Its directory is fenced afterwards.
 pub(crate) const KERNEL_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
+/// The kernel counts a validity from when the calling thread runs again, which is assumed to be within this time.
+pub(crate) const SLACK: Duration = Duration::from_millis(250);
 /// Invalidating any name waits for the directory's lock, and so for the end of a change in progress.
 pub(crate) const BARRIER: &[u8] = b".ozone-barrier";
 

@@ -92,12 +92,12 @@ impl Moves {
 
     /// Records that the kernel receives an entry. Returns the place from which a directory has moved.
     pub(crate) fn record(&self, inode: &Inode, parent: u64, name: &[u8]) -> Option<Place> {
-        let is_directory = inode.is_directory();
-        let mut places = self.places.lock();
-        if !is_directory {
-            places.occupants.remove(&location_hash(parent, name));
+        if !inode.is_directory() {
+            let taken = location_hash(parent, name);
+            self.places.lock().occupants.remove(&taken);
             return None;
         }
+        let mut places = self.places.lock();
         places.trim(|ino| self.inodes.peek(ino).is_some());
         places.put(inode.id, parent, name)
     }

@@ -1,6 +1,7 @@
 //! Cached names and attributes, and their revocation.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -30,8 +31,12 @@ async fn revoke(it: &Fixture, object_id: u64, name: &'static str) {
 }
 
 async fn handle(it: &Fixture, change: Change) -> Verdict {
+    revoker(it).invalidate(&[change]).await
+}
+
+pub(super) fn revoker(it: &Fixture) -> Arc<Revoker> {
     let Fixture { base, metadata, .. } = it;
-    let revoker = Revoker::new(
+    Revoker::new(
         &base.settings,
         &base.leases,
         &base.inodes,
@@ -41,8 +46,7 @@ async fn handle(it: &Fixture, change: Change) -> Verdict {
         &metadata.own_changes,
         &metadata.local_opens,
         &base.clock,
-    );
-    revoker.invalidate(&[change]).await
+    )
 }
 
 fn name_in(dir: &Inode, name: &'static [u8]) -> Stale {
@@ -51,9 +55,9 @@ fn name_in(dir: &Inode, name: &'static [u8]) -> Stale {
 }
 
 /// Whether a path through the directory has to wait.
-fn is_fenced(it: &Fixture) -> bool {
-    let passed = it.metadata.fences.pass(it.dir.id).now_or_never();
-    passed.is_none()
+pub(super) fn is_fenced(it: &Fixture) -> bool {
+    let path = it.metadata.fences.pass(&it.dir, std::future::pending());
+    path.now_or_never().is_none()
 }
 
 /// Lets the time pass that the fences need to notice a free lock.
@@ -154,7 +158,9 @@ async fn a_stale_entry_is_also_invalidated_where_a_rename_takes_it() {
     revoke(&it, it.dir.id, "file").await;
     for (from, to) in [(&b"file"[..], &b"moved"[..]), (b"unchanged", b"kept")] {
         let fences = &it.metadata.fences;
-        fences.follow_rename((it.dir.id, from), (&it.dir, to)).await;
+        fences
+            .follow_rename((it.dir.id, from), (&it.dir, to), FILE_ID)
+            .await;
     }
     drop(locked);
     until_lifted(&it).await;

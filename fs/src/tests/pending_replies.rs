@@ -69,8 +69,7 @@ async fn a_directory_that_stays_locked_is_fenced_and_loses_its_attributes() {
     assert!(poll!(&mut settled).is_pending());
     it.clock.advance(2 * KERNEL_LOCK_TIMEOUT);
     settled.await;
-    let path = it.metadata.fences.pass(it.dir.id);
-    assert!(path.now_or_never().is_none());
+    assert!(super::caches::is_fenced(&it));
     assert_eq!(
         *it.kernel.attributes.lock(),
         [it.dir.id, FILE_ID, it.dir.id]

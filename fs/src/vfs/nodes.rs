@@ -65,7 +65,7 @@ impl Vfs {
                 // After a failed creation or rename, the kernel keeps the negative entry of the new name.
                 let expiry = self.entries.expiry(&inode.names().lock());
                 let dir = expiry.map(|expiry| (ino, expiry));
-                self.fences.invalidate_all_names(dir.as_slice()).await;
+                self.fences.fence_until_expiry(dir.as_slice()).await;
             }
             Some(inode) => self.invalidator.invalidate_file(inode).await,
             None => drop(

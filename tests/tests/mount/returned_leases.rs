@@ -70,6 +70,32 @@ fn a_former_reader_returns_a_changing_directory_and_still_sees_its_changes() {
 }
 
 #[test]
+fn a_directory_that_is_returned_right_after_a_listing_shows_each_later_change() {
+    let daemons = Daemons::start(DaemonOptions::single_replica());
+    let om = daemons.property("ozone.om.address");
+    let writer = SecondMount::start(om, cluster_dir("writer"), "");
+    for volume in ["vol", "s3v"] {
+        let here = daemons.bucket(volume, "bucket").join("dir");
+        let there = writer.path().join(volume).join("bucket/dir");
+        fs::create_dir(&there).unwrap();
+        let names = ["grown", "kept", "removed", "replaced"];
+        for name in names {
+            fs::write(there.join(name), "old").unwrap();
+        }
+        assert_eq!(fs::read_dir(&here).unwrap().count(), names.len());
+        let size = |name| fs::metadata(here.join(name)).ok().map(|it| it.len());
+        assert_eq!(names.map(size), [Some(3); 4]);
+
+        (0..8).for_each(|n| fs::create_dir(there.join(n.to_string())).unwrap());
+        fs::write(there.join("grown"), "longer").unwrap();
+        fs::remove_file(there.join("removed")).unwrap();
+        fs::write(there.join("new"), "fresh").unwrap();
+        fs::rename(there.join("new"), there.join("replaced")).unwrap();
+        assert_eq!(names.map(size), [Some(6), Some(3), None, Some(5)]);
+    }
+}
+
+#[test]
 fn a_new_leader_costs_only_the_pages_of_the_open_files_that_have_changed() {
     let mut daemons = Daemons::start(DaemonOptions::single_replica());
     let bucket = daemons.bucket("vol", "bucket");

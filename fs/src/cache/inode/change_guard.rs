@@ -16,6 +16,13 @@ impl ChangeGuard {
     }
 }
 
+impl Inode {
+    /// Whether the inode has a [`ChangeGuard`].
+    pub(crate) fn is_changing(&self) -> bool {
+        self.changing.load(Ordering::Acquire) > 0
+    }
+}
+
 impl Drop for ChangeGuard {
     fn drop(&mut self) {
         self.0.changing.fetch_sub(1, Ordering::AcqRel);

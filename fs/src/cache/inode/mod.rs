@@ -101,7 +101,7 @@ pub(crate) struct Inode {
     evictions: AtomicU32,
     context: Arc<Context>,
     /// Number of changes in progress during which the kernel locks this directory, or a page of this file.
-    pub(crate) changing: AtomicU32,
+    changing: AtomicU32,
     /// Held while an open or a release is sent to the OM.
     pub(crate) opening: std::sync::LazyLock<Box<tokio::sync::Mutex<()>>>,
 }

@@ -64,7 +64,9 @@ pub(crate) struct NameCache {
     misses: u32,
     /// When the entries that the kernel has received expire, in monotonic time.
     pub(crate) valid_until: Duration,
-    /// Number of rounds of notices since the last lookup or listing.
+    /// Until this time, the kernel may have valid entries that are not among the `entries`.
+    untracked_until: Duration,
+    /// Number of rounds of notices since the last use.
     unused_notices: Cell<u8>,
     /// Until this time the kernel may not cache the directory's names.
     pub(crate) contended_until: Duration,
@@ -72,7 +74,7 @@ pub(crate) struct NameCache {
 
 impl NameCache {
     pub(crate) fn find(&self, name: &[u8], leases: &Leases) -> CachedName {
-        self.unused_notices.set(0);
+        self.note_use();
         if !leases.is_valid(self.generation) {
             return CachedName::Unknown;
         }
@@ -92,7 +94,7 @@ impl NameCache {
         limit: usize,
         leases: &Leases,
     ) -> Option<(Vec<(Bytes, u64)>, bool)> {
-        self.unused_notices.set(0);
+        self.note_use();
         if self.coverage != Coverage::All || !leases.is_valid(self.generation) {
             return None;
         }
@@ -137,7 +139,25 @@ impl NameCache {
         (self.entries.len() < MAX_NAMES).then_some((self.misses, after))
     }
 
-    /// Counts a round of notices of other clients' changes. Returns their number since the last lookup or listing.
+    /// Records that a program uses the directory.
+    pub(crate) fn note_use(&self) {
+        self.unused_notices.set(0);
+    }
+
+    /// Records that the kernel's present entries may differ from those in this cache.
+    pub(crate) fn lose_track(&mut self) {
+        self.untracked_until = self.valid_until;
+    }
+
+    /// Returns the names and inode numbers of a listed directory of at most `limit` entries, if they include all that are
+    /// valid in the kernel at `now`.
+    pub(crate) fn kernel_entries(&self, now: Duration, limit: usize) -> Option<Vec<(Bytes, u64)>> {
+        let is_known = self.untracked_until <= now && self.pages > 0 && self.len() <= limit;
+        let present = self.entries.iter().filter(|(_, id)| **id != 0);
+        is_known.then(|| present.map(|(name, id)| (name.clone(), *id)).collect())
+    }
+
+    /// Counts a round of notices of other clients' changes. Returns their number since the last use.
     pub(crate) fn count_notice(&mut self) -> u8 {
         let count = self.unused_notices.get_mut();
         *count = count.saturating_add(1);
@@ -182,7 +202,7 @@ impl NameCache {
             return false;
         }
         self.pages += 1;
-        self.unused_notices.set(0);
+        self.note_use();
         let mut last = Bytes::new();
         for (name, id) in page {
             last = Bytes::copy_from_slice(name);
@@ -201,6 +221,7 @@ impl NameCache {
     /// Applies a change that this mount queued in `epoch`: `name` refers to `id`, or for 0 is absent.
     pub(crate) fn set_queued(&mut self, name: &Bytes, id: u64, epoch: u64) {
         self.mark_queued(name);
+        self.lose_track();
         self.invalidated_at = epoch;
         if self.entries.len() >= MAX_NAMES && !self.entries.contains_key(name) {
             self.reset(self.generation);
@@ -254,7 +275,9 @@ impl NameCache {
 
     /// Evicts `name` after a reply that cannot be cached: the cached entry is even older.
     pub(crate) fn evict(&mut self, name: &[u8]) {
-        self.entries.remove(name);
+        if self.entries.remove(name).is_some() {
+            self.lose_track();
+        }
         self.coverage = Coverage::None;
     }
 
@@ -276,6 +299,7 @@ impl NameCache {
 
     fn reset(&mut self, generation: u64) {
         self.entries.clear();
+        self.lose_track();
         self.coverage = Coverage::None;
         self.generation = generation;
     }
@@ -291,13 +315,20 @@ impl NameCache {
             self.coverage = Coverage::None;
         }
         self.entries.remove(name);
+        self.lose_track();
         self.invalidated_at = epoch;
     }
 
     /// Invalidates `name` as of `epoch`.
     pub(crate) fn invalidate(&mut self, name: &[u8], epoch: u64) {
-        self.evict(name);
-        self.invalidated_at = epoch;
+        self.lose_track();
+        self.revoke(name, epoch);
+    }
+
+    /// Like [`Self::invalidate`], for a caller that removes the name from the kernel too.
+    pub(crate) fn revoke(&mut self, name: &[u8], epoch: u64) {
+        self.entries.remove(name);
+        (self.coverage, self.invalidated_at) = (Coverage::None, epoch);
     }
 }
 

@@ -21,6 +21,7 @@ use crate::coherence::recalls::Recalls;
 use crate::coherence::returns::Returns;
 use crate::coherence::revoke::{Revoker, Verdict};
 use crate::kernel::entries::Entries;
+use crate::kernel::fences::Fences;
 use crate::kernel::invalidator::Invalidator;
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
@@ -43,6 +44,7 @@ pub(crate) struct LeaseRenewer {
     quotas: Arc<Quotas>,
     invalidator: Arc<Invalidator>,
     entries: Arc<Entries>,
+    fences: Arc<Fences>,
     revoker: Arc<Revoker>,
     recalls: Arc<Recalls>,
     orphans: OrphanQueue,
@@ -60,6 +62,7 @@ impl LeaseRenewer {
         quotas: &Arc<Quotas>,
         invalidator: &Arc<Invalidator>,
         entries: &Arc<Entries>,
+        fences: &Arc<Fences>,
         revoker: &Arc<Revoker>,
         recalls: &Arc<Recalls>,
         orphans: OrphanQueue,
@@ -73,6 +76,7 @@ impl LeaseRenewer {
             quotas: quotas.clone(),
             invalidator: invalidator.clone(),
             entries: entries.clone(),
+            fences: fences.clone(),
             revoker: revoker.clone(),
             recalls: recalls.clone(),
             orphans,
@@ -87,7 +91,13 @@ impl LeaseRenewer {
         // Whether the last reply demanded a cache reset. Pages read during the reset are checked again: they may come
         // from a cached row, or exceed the number of reads that the OM tracks.
         let mut was_reset = false;
-        let mut returns = Returns::new(&self.leases, &self.inodes, &self.clock);
+        let mut returns = Returns::new(
+            &self.leases,
+            &self.inodes,
+            &self.revoker,
+            &self.fences,
+            &self.clock,
+        );
         let (mut returned, mut used) = (Vec::new(), self.clock.monotonic());
         loop {
             let session = self.sessions.current();
@@ -138,7 +148,7 @@ impl LeaseRenewer {
                     if was_reset && !renewal.invalidate_all {
                         with_renewals(&*self.clock, self.revalidate_open_files(), renew).await;
                     }
-                    returns.collect(&renewal);
+                    with_renewals(&*self.clock, returns.collect(&renewal), renew).await;
                     was_reset = renewal.invalidate_all;
                     seen = renewal.seq;
                 }
@@ -188,7 +198,12 @@ impl LeaseRenewer {
         with_renewals(&*self.clock, quota_notices, renew).await;
         if renewal.invalidate_all {
             self.quotas.forget(None);
+            // The same leader keeps the delegations of files through a reset.
+            let is_same_leader = seen != 0 && renewal.recalls.iter().all(|it| !it.is_inherited);
+            let known = self.recalls.known_files().filter(|_| is_same_leader);
+            let known = Vec::from_iter(known);
             with_renewals(&*self.clock, self.revoker.invalidate_all(), renew).await;
+            self.recalls.confirm(known, self.leases.request_epoch());
             for recall in renewal.recalls.iter().filter(|it| it.is_inherited) {
                 self.recalls.reclaim(recall.number, session);
             }

@@ -6,7 +6,6 @@ pub(crate) mod locked_pages;
 mod pages;
 mod resize;
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -206,11 +205,7 @@ impl Invalidator {
         if stale.is_empty() {
             return Invalidation::Done;
         }
-        let locked = || {
-            inodes
-                .iter()
-                .any(|inode| inode.changing.load(Ordering::Acquire) > 0)
-        };
+        let locked = || inodes.iter().any(|inode| inode.is_changing());
         let mut invalidation = Box::pin(self.spawn_invalidation(stale));
         let until = self.clock.monotonic() + limit;
         loop {

@@ -48,6 +48,8 @@ pub(crate) struct InodeTable {
     inserts: AtomicU64,
     /// Locked last.
     uncached: Mutex<Vec<Uncached>>,
+    /// The leased files that the last eviction has left, because the kernel refers to them.
+    kept: Mutex<Vec<u64>>,
 }
 
 impl InodeTable {
@@ -73,6 +75,7 @@ impl InodeTable {
             invalidations: Invalidations::default(),
             inserts: AtomicU64::new(0),
             uncached: Mutex::default(),
+            kept: Mutex::default(),
         }
     }
 
@@ -173,11 +176,13 @@ impl InodeTable {
 
     /// Removes up to `limit` of the inodes that were evicted or [noted](Self::note_uncached). Some may be cached again.
     pub(crate) fn take_uncached(&self, limit: usize) -> Vec<Uncached> {
-        let mut uncached = self.uncached.lock();
-        let left = uncached.len().saturating_sub(limit);
-        let taken = uncached.split_off(left);
-        uncached.shrink_to(2 * left);
-        taken
+        take_last(&mut self.uncached.lock(), limit)
+    }
+
+    /// Removes up to `limit` of the files that are beyond the size of the cache, but still in it. Before Linux 6.18, the
+    /// kernel forgets an inode only when it needs the memory.
+    pub(crate) fn take_kept(&self, limit: usize) -> Vec<u64> {
+        take_last(&mut self.kept.lock(), limit)
     }
 
     /// Keeps the requests from before `epoch` from caching the inode under a lease. Returns false if it is cached already.
@@ -357,7 +362,13 @@ impl InodeTable {
             self.drop_unused(*ino);
             self.inodes.contains_key(ino)
         };
-        oldest.filter(remains).collect()
+        let referenced = Vec::from_iter(oldest.filter(remains));
+        let has_unused_lease =
+            |it: Arc<Inode>| !it.is_directory() && !it.is_open() && it.is_leased();
+        let kept = referenced.iter().copied();
+        *self.kept.lock() =
+            Vec::from_iter(kept.filter(|id| self.peek(*id).is_some_and(has_unused_lease)));
+        referenced
     }
 
     /// Updates the location after a rename by this mount.
@@ -445,6 +456,13 @@ impl InodeTable {
             .filter(|inode| inode.is_open_at_om() || inode.is_open())
             .collect()
     }
+}
+
+fn take_last<T>(list: &mut Vec<T>, limit: usize) -> Vec<T> {
+    let left = list.len().saturating_sub(limit);
+    let taken = list.split_off(left);
+    list.shrink_to(2 * left);
+    taken
 }
 
 #[cfg(test)]

@@ -23,8 +23,11 @@ use crate::session::callers::Callers;
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
 use crate::settings::Settings;
-use crate::wire::InodeKind;
+use crate::wire::{InodeKind, ReadDirResponse};
 use crate::write_back_queue::WriteBackQueue;
+
+/// The names of a returned directory are compared with so many entries. In a larger one, paths wait for their expiry.
+const LISTED: u32 = 1000;
 
 /// Resolves names and inode numbers.
 pub(crate) struct Lookups {
@@ -118,7 +121,8 @@ impl Lookups {
     pub(super) async fn get_attr(&self, ino: u64, for_stat: bool) -> Result<AttrReply> {
         let inode = self.inodes.get(ino)?;
         if inode.is_directory() {
-            self.fences.pass(ino).await;
+            inode.names().lock().note_use();
+            self.fences.pass(&inode, self.list(&inode)).await;
         }
         self.invalidator.await_resize(&inode).await;
         let unsent = match for_stat {
@@ -134,6 +138,14 @@ impl Lookups {
             .before_reporting_size(&inode, attrs.attr.size)
             .await;
         Ok(attrs)
+    }
+
+    /// Returns the first entries of a directory at the OM.
+    async fn list(&self, dir: &Inode) -> Option<ReadDirResponse> {
+        let namespace = self.sessions.namespace();
+        let page = namespace.read_page(dir.children(), b"", LISTED).await;
+        page.ok()
+            .inspect(|it| self.inodes.note_uncached(&it.entries))
     }
 
     pub(super) async fn read_link(&self, ino: u64) -> Result<Bytes> {

@@ -108,11 +108,19 @@ impl Remover {
         change.record_files(&[reply.object_id, reply.replaced_id]);
         let fences = &self.fences;
         fences
-            .follow_rename((source.id, from.name), (destination, to.name))
+            .follow_rename(
+                (source.id, from.name),
+                (destination, to.name),
+                reply.object_id,
+            )
             .await;
         if request.exchange {
             fences
-                .follow_rename((destination.id, to.name), (source, from.name))
+                .follow_rename(
+                    (destination.id, to.name),
+                    (source, from.name),
+                    reply.replaced_id,
+                )
                 .await;
         }
         match request.exchange {
@@ -191,5 +199,6 @@ fn share_validity(one: &Inode, other: &Inode) {
         let until = from.names().lock().valid_until;
         let mut names = to.names().lock();
         names.valid_until = names.valid_until.max(until);
+        names.lose_track();
     }
 }
