@@ -23,6 +23,8 @@ use crate::namespace::Namespace;
 use crate::om::OmClient;
 use crate::{Client, ClientError, Result};
 
+const KEEPALIVES_PER_LEASE: u32 = 3;
+
 /// A session with the OM, renewed in the background until it is closed or dropped.
 #[derive(Debug)]
 pub struct Session {
@@ -137,7 +139,10 @@ impl Session {
         });
         let keepalive_task = supervisor::spawn(
             "keepalive",
-            keepalive_loop(Arc::downgrade(&session), session.lease / 3),
+            keepalive_loop(
+                Arc::downgrade(&session),
+                session.lease / KEEPALIVES_PER_LEASE,
+            ),
         );
         *session.keepalive_task.lock() = Some(keepalive_task.abort_handle());
         session
@@ -353,17 +358,27 @@ impl Session {
     async fn send_renewal(&self, mut request: RenewLeasesRequest) -> Result<RenewLeasesResponse> {
         request.session = self.id;
         request.declined_seq = self.declined.load(Ordering::Acquire);
-        match self
-            .om
-            .call_within(Request::RenewLeases(request), self.lease)
-            .await?
-        {
+        let (is_resting, request) = (request.is_resting, Request::RenewLeases(request));
+        let reply = match is_resting {
+            true => self.poll_at_rest(request).await,
+            false => self.om.call_within(request, self.lease).await,
+        };
+        match reply? {
             Some(Response::RenewLeases(response)) => Ok(response),
             _ => Err(ClientError::protocol(
                 "OM",
                 "missing response body for RenewLeases",
             )),
         }
+    }
+
+    /// Leaves the search for a new leader to the next keepalive, so that thousands of idle sessions do not come at once.
+    async fn poll_at_rest(&self, request: Request) -> Result<Option<Response>> {
+        if let Some(reply) = self.om.poll(request, self.lease).await {
+            return reply;
+        }
+        tokio::time::sleep(self.lease / KEEPALIVES_PER_LEASE).await;
+        Err(ClientError::protocol("OM", "no reply to a poll"))
     }
 
     async fn keep_alive(&self, announcing: bool) -> Result<KeepAliveResponse> {

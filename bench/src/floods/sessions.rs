@@ -7,10 +7,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use futures::{StreamExt, TryStreamExt, stream};
 use ozone_client::namespace::{ROOT, dir_of};
 use ozone_client::proto::{CreateRequest, DirRef, InodeKind};
 use ozone_client::{Client, ClientConfig};
 use ozone_tests::{Daemon, DaemonOptions, Daemons, memory, metrics};
+use procfs::process::{LimitValue, Process};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
@@ -75,29 +77,29 @@ impl Fleet {
         Self::new(cluster, vec![om])
     }
 
-    /// Starts mounts, each of which lists the data once.
-    fn add_mounts(&mut self, count: usize, rest: bool) -> Result<()> {
-        let (mut starting, total) = (JoinSet::new(), self.mounts.len() + count);
-        while self.mounts.len() < total {
-            while starting.len() < STARTING.min(total - self.mounts.len()) {
-                let (oms, data) = (self.oms.clone(), self.data);
-                let start = async move {
-                    let mount = SimulatedMount::start(oms).await?;
-                    mount.list(data).await?;
-                    if rest {
-                        mount.rest();
-                    }
-                    Ok::<_, BenchError>(mount)
-                };
-                starting.spawn_on(start, self.runtime.handle());
+    /// Starts mounts, each of which lists the data once. So many as `sharing` use one client and its connections.
+    fn add_mounts(&mut self, count: usize, sharing: usize, rest: bool) -> Result<()> {
+        let (oms, data) = (&self.oms, self.data);
+        let start = async |first: usize| {
+            let client = Client::connect(ClientConfig::new(oms.clone())).await?;
+            let mut mounts = Vec::new();
+            for n in first..count.min(first + sharing) {
+                let mount = SimulatedMount::start(&client).await?;
+                mount.list(data).await?;
+                if rest {
+                    mount.rest();
+                }
+                if (n + 1).is_multiple_of(1000) {
+                    eprintln!("{} simulated mounts", n + 1);
+                }
+                mounts.push(mount);
             }
-            let started = self.runtime.block_on(starting.join_next());
-            let started = started.and_then(std::result::Result::ok);
-            self.mounts.push(started.ok_or(BenchError::OmSilent)??);
-            if self.mounts.len().is_multiple_of(1000) {
-                eprintln!("{} simulated mounts", self.mounts.len());
-            }
-        }
+            Ok::<_, BenchError>(mounts)
+        };
+        let starts = stream::iter((0..count).step_by(sharing)).map(start);
+        let started = starts.buffer_unordered(STARTING).try_concat();
+        let mounts = self.runtime.block_on(started)?;
+        self.mounts.extend(mounts);
         Ok(())
     }
 
@@ -158,7 +160,7 @@ pub(super) fn idle(dir: &Path, binaries: &[Option<PathBuf>], scale: Scale) -> Re
     let (count, mut rows, mut costs) = (scale.count(1000), Vec::new(), Vec::new());
     for (build, binary) in binaries.iter().enumerate() {
         let mut fleet = Fleet::with_one_om(dir, build, binary.as_ref())?;
-        fleet.add_mounts(count, true)?;
+        fleet.add_mounts(count, 1, true)?;
         thread::sleep(scale.millis(3000));
         let (used, requests) = fleet.load(Daemon::Om, scale.millis(24_000))?;
         let mib = memory::resident_kib(fleet.cluster.pid(Daemon::Om)) >> 10;
@@ -189,7 +191,7 @@ pub(super) fn former_readers(dir: &Path, binaries: &[Option<PathBuf>], scale: Sc
     let (count, mut rows, mut costs) = (scale.count(400), Vec::new(), Vec::new());
     for (build, binary) in binaries.iter().enumerate() {
         let mut fleet = Fleet::with_one_om(dir, build, binary.as_ref())?;
-        fleet.add_mounts(count, false)?;
+        fleet.add_mounts(count, 1, false)?;
         let om = [fleet.cluster.pid(Daemon::Om)];
         let (requests, seconds) = (fleet.requests(Daemon::Om), cpu_seconds(&om)?);
         let began = Instant::now();
@@ -256,8 +258,13 @@ pub(super) fn failover(scale: Scale) -> Result<()> {
     let oms = Vec::from_iter((1..=3).map(address));
     let mut fleet = Fleet::new(cluster, oms)?;
     let (all, busy) = (scale.count(10_000), scale.count(100));
-    fleet.add_mounts(all - busy, true)?;
-    fleet.add_mounts(busy, false)?;
+    // Each client connects to all three OMs.
+    let sharing = match Process::myself()?.limits()?.max_open_files.soft_limit {
+        LimitValue::Value(limit) => (4 * all).div_ceil(limit as usize),
+        LimitValue::Unlimited => 1,
+    };
+    fleet.add_mounts(all - busy, sharing, true)?;
+    fleet.add_mounts(busy, 1, false)?;
     let (stop, mut workers) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
     for (n, mount) in fleet.mounts[all - busy..].iter().enumerate() {
         let name = format!("home-{n}");
@@ -292,7 +299,7 @@ pub(super) fn failover(scale: Scale) -> Result<()> {
     observe(&fleet, "next leader")?;
     stop.store(true, Relaxed);
     let work = fleet.runtime.block_on(workers.join_all());
-    let title = format!("{all} sessions, {busy} busy");
+    let title = format!("{all} sessions, {sharing} to a connection, {busy} busy");
     let header = [&title, "peak MiB", "% of a core", "requests/s", "grants"];
     println!("{}", align(header, rows));
     let total = |count: fn(&Work) -> u64| work.iter().map(count).sum::<u64>();

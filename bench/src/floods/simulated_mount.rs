@@ -1,4 +1,4 @@
-//! A session that renews, acknowledges, rests and returns leases as a mount does. It has its own connection, and no cache.
+//! A session that renews, acknowledges, rests and returns leases as a mount does. It has no cache.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,7 +9,7 @@ use ozone_client::proto::{
     CreateRequest, DirRef, InodeKind, RenewLeasesResponse, ReturnDelegationRequest, ReturnedLeases,
     UnlinkRequest, UnsentFiles,
 };
-use ozone_client::{Client, ClientConfig, ClientError, Namespace, Session};
+use ozone_client::{Client, ClientError, Namespace, Session};
 use parking_lot::Mutex;
 
 use crate::error::Result;
@@ -33,9 +33,8 @@ pub(super) struct SimulatedMount {
 
 impl SimulatedMount {
     /// Returns when the session has its first lease. Its renewals end with the runtime.
-    pub(super) async fn start(oms: Vec<String>) -> Result<Arc<Self>> {
-        let client = Client::connect(ClientConfig::new(oms)).await?;
-        let session = Session::open(&client, "simulated mount").await?;
+    pub(super) async fn start(client: &Client) -> Result<Arc<Self>> {
+        let session = Session::open(client, "simulated mount").await?;
         let id = Arc::new(AtomicU64::new(session.id()));
         let mount = Arc::new(Self {
             namespace: client.namespace().for_session(id),

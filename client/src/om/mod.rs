@@ -386,6 +386,26 @@ impl OmClient {
         }
     }
 
+    /// Sends a long poll once, to the last known leader. Returns `None` without its reply within `timeout`.
+    ///
+    /// Any other call that waits probes the leader twice a second, and also goes to the other OMs while a probe is late.
+    pub(crate) async fn poll(
+        &self,
+        body: Request,
+        timeout: Duration,
+    ) -> Option<Result<Option<Response>>> {
+        let call = self.begin(&body);
+        let mut request = self.request(&call, body);
+        if let Some(context) = &mut request.context {
+            context.lowest_pending_call = Some(call.lowest_pending().get());
+        }
+        let attempt = self
+            .shared
+            .attempt(self.shared.failover.leader(), request, self.pin);
+        let response = tokio::time::timeout(timeout, Box::pin(attempt)).await;
+        response.ok()?.ok().map(outcome)
+    }
+
     fn request(&self, call: &Call, body: Request) -> OmRequest {
         let caller = &self.caller;
         let client = call.client().uuid();
