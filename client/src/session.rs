@@ -44,6 +44,8 @@ pub struct Session {
     counts: OnceLock<fn() -> MountCounts>,
     /// The `declined_seq` of each renewal.
     declined: AtomicU64,
+    /// Locked during the poll of a resting session, which replaces its keepalives.
+    resting: tokio::sync::Mutex<()>,
 }
 
 impl Session {
@@ -135,6 +137,7 @@ impl Session {
             keepalive_task: Mutex::default(),
             pools: Mutex::default(),
             declined: AtomicU64::new(0),
+            resting: tokio::sync::Mutex::default(),
             counts: expired.map(|old| old.counts.clone()).unwrap_or_default(),
         });
         let keepalive_task = supervisor::spawn(
@@ -374,9 +377,11 @@ impl Session {
 
     /// Leaves the search for a new leader to the next keepalive, so that thousands of idle sessions do not come at once.
     async fn poll_at_rest(&self, request: Request) -> Result<Option<Response>> {
+        let polling = self.resting.lock().await;
         if let Some(reply) = self.om.poll(request, self.lease).await {
             return reply;
         }
+        drop(polling);
         tokio::time::sleep(self.lease / KEEPALIVES_PER_LEASE).await;
         Err(ClientError::protocol("OM", "no reply to a poll"))
     }
@@ -445,6 +450,9 @@ async fn keepalive_loop(session: Weak<Session>, interval: Duration) {
                 pool.release().await;
             }
         });
+        if session.resting.try_lock().is_err() {
+            continue;
+        }
         match session.renew().await {
             Ok(()) => {}
             Err(ClientError::SessionExpired) => {

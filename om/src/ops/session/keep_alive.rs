@@ -144,6 +144,10 @@ impl LeaderOperation for RenewLeasesRequest {
         let is_open = |file| leader.open_files.may_have_open(self.session, file);
         leader.grants.take_back(self, is_open);
         let mut response = leader.grants.renew(self, may_delegate).await;
+        if self.is_resting {
+            // It has sent no keepalives during the poll.
+            leader.open_files.keep_alive(self.session, leader.now());
+        }
         if let Some(caller) = ctx.principal.clone().filter(|it| it.is_confined) {
             let named = notices::directories(&response.invalidations);
             let listable = leader.read_cached(move |rows| notices::listable(&caller, &named, rows));

@@ -31,6 +31,9 @@ impl Runner {
             leader.now(),
             lease.min(retention).min(leader.eviction_timeout),
         ) {
+            if leader.grants.is_resting(session) {
+                continue;
+            }
             if !open_files.has_leases(session) || open_files.is_stale(session) {
                 if silence > lease {
                     self.expire(session).await?;
