@@ -25,6 +25,8 @@ use crate::table::align;
 /// The files in the directory that all mounts list.
 const FILES: usize = 100;
 const CREATES: usize = 100;
+/// An OM accepts 4,096 connections from one address.
+const MAX_CLIENTS: usize = 3900;
 /// Mounts that start at once.
 const STARTING: usize = 32;
 /// The pause of a busy mount between two files.
@@ -259,10 +261,11 @@ pub(super) fn failover(scale: Scale) -> Result<()> {
     let mut fleet = Fleet::new(cluster, oms)?;
     let (all, busy) = (scale.count(10_000), scale.count(100));
     // Each client connects to all three OMs.
-    let sharing = match Process::myself()?.limits()?.max_open_files.soft_limit {
-        LimitValue::Value(limit) => (4 * all).div_ceil(limit as usize),
-        LimitValue::Unlimited => 1,
+    let clients = match Process::myself()?.limits()?.max_open_files.soft_limit {
+        LimitValue::Value(limit) => MAX_CLIENTS.min(limit as usize / 4),
+        LimitValue::Unlimited => MAX_CLIENTS,
     };
+    let sharing = all.div_ceil(clients);
     fleet.add_mounts(all - busy, sharing, true)?;
     fleet.add_mounts(busy, 1, false)?;
     let (stop, mut workers) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
