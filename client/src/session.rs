@@ -46,6 +46,8 @@ pub struct Session {
     declined: AtomicU64,
     /// Locked during the poll of a resting session, which replaces its keepalives.
     resting: tokio::sync::Mutex<()>,
+    /// The `rest_ms` of the last renewal.
+    rest_ms: AtomicU64,
 }
 
 impl Session {
@@ -138,6 +140,7 @@ impl Session {
             pools: Mutex::default(),
             declined: AtomicU64::new(0),
             resting: tokio::sync::Mutex::default(),
+            rest_ms: AtomicU64::new(0),
             counts: expired.map(|old| old.counts.clone()).unwrap_or_default(),
         });
         let keepalive_task = supervisor::spawn(
@@ -298,7 +301,7 @@ impl Session {
     }
 
     /// Like [`Self::renew_leases`], and gives up the `returned` leases. A session that `is_resting` gets no lease, and
-    /// the OM may hold its poll for several seconds.
+    /// the OM may hold its poll for many seconds.
     pub async fn return_and_renew(
         &self,
         seen: u64,
@@ -367,7 +370,10 @@ impl Session {
             false => self.om.call_within(request, self.lease).await,
         };
         match reply? {
-            Some(Response::RenewLeases(response)) => Ok(response),
+            Some(Response::RenewLeases(response)) => {
+                self.rest_ms.store(response.rest_ms, Ordering::Relaxed);
+                Ok(response)
+            }
             _ => Err(ClientError::protocol(
                 "OM",
                 "missing response body for RenewLeases",
@@ -375,14 +381,17 @@ impl Session {
         }
     }
 
-    /// Leaves the search for a new leader to the next keepalive, so that thousands of idle sessions do not come at once.
+    /// Looks for a new leader only after a random time, so that thousands of idle sessions do not come at once.
     async fn poll_at_rest(&self, request: Request) -> Result<Option<Response>> {
-        let polling = self.resting.lock().await;
-        if let Some(reply) = self.om.poll(request, self.lease).await {
+        let _polling = self.resting.lock().await;
+        let rest_ms = self.rest_ms.load(Ordering::Relaxed);
+        let deadline = self.lease + Duration::from_millis(rest_ms);
+        if let Some(reply) = self.om.poll(request, deadline).await {
             return reply;
         }
-        drop(polling);
-        tokio::time::sleep(self.lease / KEEPALIVES_PER_LEASE).await;
+        let pause = Duration::from_millis(self.om.rng().below(rest_ms + 1));
+        tokio::time::sleep(pause).await;
+        self.renew().await?;
         Err(ClientError::protocol("OM", "no reply to a poll"))
     }
 

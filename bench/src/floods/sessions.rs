@@ -28,7 +28,7 @@ const CREATES: usize = 100;
 /// An OM accepts 4,096 connections from one address.
 const MAX_CLIENTS: usize = 3900;
 /// Mounts that start at once.
-const STARTING: usize = 32;
+const STARTING: usize = 64;
 /// The pause of a busy mount between two files.
 const THINK_TIME: Duration = Duration::from_millis(500);
 const RECOVERY_DEADLINE: Duration = Duration::from_secs(300);
@@ -149,33 +149,31 @@ async fn new_directory(client: &Client, parent: DirRef, name: &str) -> Result<Di
     Ok(dir_of(&created.unwrap_or_default())?)
 }
 
-/// Prints a table whose `rows` have one build each. The last column compares their `costs`.
-fn print(header: [&str; 6], mut rows: Vec<Vec<String>>, costs: &[f64]) {
-    if let [own, older] = costs {
+/// Prints a row for each of the `binaries`, whose cells and cost come from `measure`. The last column compares the costs.
+fn compare(
+    header: [&str; 6],
+    dir: &Path,
+    binaries: &[Option<PathBuf>],
+    measure: impl Fn(&mut Fleet) -> Result<([String; 3], f64)>,
+) -> Result<()> {
+    let (mut rows, mut costs) = (Vec::new(), Vec::new());
+    for (build, binary) in binaries.iter().enumerate() {
+        let mut fleet = Fleet::with_one_om(dir, build, binary.as_ref())?;
+        let (cells, cost) = measure(&mut fleet)?;
+        let start = [BUILDS[build].to_owned(), fleet.lost().to_string()];
+        rows.push(Vec::from_iter(start.into_iter().chain(cells)));
+        costs.push(cost);
+    }
+    if let [own, older] = costs[..] {
         rows[0].push(format!("{:.3}", own / older));
     }
     println!("{}\n", align(header, rows));
+    Ok(())
 }
 
 /// Measures the OM of each of the `binaries` beside mounts that have no calls.
 pub(super) fn idle(dir: &Path, binaries: &[Option<PathBuf>], scale: Scale) -> Result<()> {
-    let (count, mut rows, mut costs) = (scale.count(1000), Vec::new(), Vec::new());
-    for (build, binary) in binaries.iter().enumerate() {
-        let mut fleet = Fleet::with_one_om(dir, build, binary.as_ref())?;
-        fleet.add_mounts(count, 1, true)?;
-        thread::sleep(scale.millis(3000));
-        let (used, requests) = fleet.load(Daemon::Om, scale.millis(24_000))?;
-        let mib = memory::resident_kib(fleet.cluster.pid(Daemon::Om)) >> 10;
-        rows.push(vec![
-            BUILDS[build].to_owned(),
-            fleet.lost().to_string(),
-            mib.to_string(),
-            format!("{requests:.0}"),
-            format!("{:.1}", 100.0 * used),
-        ]);
-        costs.push(used);
-    }
-    let title = format!("{count} idle sessions");
+    let title = format!("{} idle sessions", scale.count(1000));
     let header = [
         &title,
         "lost",
@@ -184,42 +182,58 @@ pub(super) fn idle(dir: &Path, binaries: &[Option<PathBuf>], scale: Scale) -> Re
         "% of a core",
         "of older (goal 0.1)",
     ];
-    print(header, rows, &costs);
+    compare(header, dir, binaries, |fleet| {
+        fleet.add_mounts(scale.count(1000), 1, true)?;
+        // Until all have their second rest, whose length depends on the number of mounts.
+        thread::sleep(scale.millis(16_000));
+        let (used, requests) = fleet.load(Daemon::Om, scale.millis(32_000))?;
+        let mib = memory::resident_kib(fleet.cluster.pid(Daemon::Om)) >> 10;
+        let cells = [
+            mib.to_string(),
+            format!("{requests:.0}"),
+            format!("{:.1}", 100.0 * used),
+        ];
+        Ok((cells, used))
+    })
+}
+
+/// Measures creates in a directory that many mounts have listed: a moment ago, and so long ago that they rest. Their polls
+/// count too.
+pub(super) fn former_readers(dir: &Path, binaries: &[Option<PathBuf>], scale: Scale) -> Result<()> {
+    for (kind, rest) in [("recent", false), ("resting", true)] {
+        let title = format!("a create beside {} {kind} readers", scale.count(400));
+        let header = [
+            &title,
+            "lost",
+            "ms",
+            "requests",
+            "ms of OM CPU",
+            "of older (goal 0.05)",
+        ];
+        compare(header, &dir.join(kind), binaries, |fleet| {
+            fleet.add_mounts(scale.count(400), 1, rest)?;
+            thread::sleep(scale.millis(2000));
+            measure_creates(fleet)
+        })?;
+    }
     Ok(())
 }
 
-/// Measures creates in a directory that many mounts have listed. They do not rest yet, and their polls count too.
-pub(super) fn former_readers(dir: &Path, binaries: &[Option<PathBuf>], scale: Scale) -> Result<()> {
-    let (count, mut rows, mut costs) = (scale.count(400), Vec::new(), Vec::new());
-    for (build, binary) in binaries.iter().enumerate() {
-        let mut fleet = Fleet::with_one_om(dir, build, binary.as_ref())?;
-        fleet.add_mounts(count, 1, false)?;
-        let om = [fleet.cluster.pid(Daemon::Om)];
-        let (requests, seconds) = (fleet.requests(Daemon::Om), cpu_seconds(&om)?);
-        let began = Instant::now();
-        for n in 0..CREATES {
-            let request = new_file(fleet.data, &format!("new-{n}"));
-            (fleet.runtime).block_on(fleet.client.namespace().create(request))?;
-        }
-        let (elapsed, seconds) = (began.elapsed().as_secs_f64(), cpu_seconds(&om)? - seconds);
-        let requests = (fleet.requests(Daemon::Om) - requests) as f64;
-        let mut row = vec![BUILDS[build].to_owned(), fleet.lost().to_string()];
-        let each = |total: f64| format!("{:.1}", total / CREATES as f64);
-        row.extend([1000.0 * elapsed, requests, 1000.0 * seconds].map(each));
-        rows.push(row);
-        costs.push(seconds);
+fn measure_creates(fleet: &Fleet) -> Result<([String; 3], f64)> {
+    let om = [fleet.cluster.pid(Daemon::Om)];
+    let (requests, seconds) = (fleet.requests(Daemon::Om), cpu_seconds(&om)?);
+    let began = Instant::now();
+    for n in 0..CREATES {
+        let request = new_file(fleet.data, &format!("new-{n}"));
+        (fleet.runtime).block_on(fleet.client.namespace().create(request))?;
     }
-    let title = format!("a create beside {count} former readers");
-    let header = [
-        &title,
-        "lost",
-        "ms",
-        "requests",
-        "ms of OM CPU",
-        "of older (goal 0.05)",
-    ];
-    print(header, rows, &costs);
-    Ok(())
+    let (elapsed, seconds) = (began.elapsed().as_secs_f64(), cpu_seconds(&om)? - seconds);
+    let requests = (fleet.requests(Daemon::Om) - requests) as f64;
+    let each = |total: f64| format!("{:.1}", total / CREATES as f64);
+    Ok((
+        [1000.0 * elapsed, requests, 1000.0 * seconds].map(each),
+        seconds,
+    ))
 }
 
 /// The outcome of the work of one mount.
@@ -292,13 +306,19 @@ pub(super) fn failover(scale: Scale) -> Result<()> {
     let killed = Instant::now();
     fleet.cluster.kill9(leader);
     let serves = |it: &Arc<SimulatedMount>| it.recovered() > Some(killed) || it.is_lost();
-    while !fleet.mounts.iter().all(serves) {
-        if killed.elapsed() > RECOVERY_DEADLINE {
-            return Err(BenchError::OmSilent);
+    let recovery = |mounts: &[Arc<SimulatedMount>]| {
+        while !mounts.iter().all(serves) {
+            if killed.elapsed() > RECOVERY_DEADLINE {
+                return Err(BenchError::OmSilent);
+            }
+            thread::sleep(Duration::from_millis(100));
         }
-        thread::sleep(Duration::from_millis(100));
-    }
-    let recovery = killed.elapsed().as_secs_f64();
+        Ok(killed.elapsed().as_secs_f64())
+    };
+    let (of_busy, of_all) = (
+        recovery(&fleet.mounts[all - busy..])?,
+        recovery(&fleet.mounts)?,
+    );
     observe(&fleet, "next leader")?;
     stop.store(true, Relaxed);
     let work = fleet.runtime.block_on(workers.join_all());
@@ -308,7 +328,7 @@ pub(super) fn failover(scale: Scale) -> Result<()> {
     let total = |count: fn(&Work) -> u64| work.iter().map(count).sum::<u64>();
     let slowest = work.iter().map(|it| it.slowest).max().unwrap_or_default();
     println!(
-        "{recovery:.1} s until all serve again; {} sessions lost; {} of {} files failed, and the slowest took {:.1} s",
+        "{of_busy:.1} s until the busy ones serve again, and {of_all:.1} s until all have found the leader; {} sessions lost; {} of {} files failed, and the slowest took {:.1} s",
         fleet.lost(),
         total(|it| it.failures),
         total(|it| it.files),

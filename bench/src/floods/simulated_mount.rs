@@ -27,7 +27,7 @@ pub(super) struct SimulatedMount {
     unused_notices: AtomicU64,
     /// The directory of that listing, and its files.
     listed: Mutex<ReturnedLeases>,
-    /// When it has last got a lease after a cache reset.
+    /// When it has last got a lease after a cache reset, or has found a leader while it rests.
     recovered: Mutex<Option<Instant>>,
 }
 
@@ -106,7 +106,13 @@ impl SimulatedMount {
                     (seen, was_reset) = (renewal.seq, renewal.invalidate_all);
                 }
                 Err(ClientError::SessionExpired) => return self.session.probe().await,
-                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+                Err(_) => {
+                    // A failed poll ends with a keepalive.
+                    if rests && !self.session.lost() {
+                        *self.recovered.lock() = Some(Instant::now());
+                    }
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
             }
         }
     }

@@ -16,6 +16,7 @@ use futures::future::BoxFuture;
 use ozone_common::caller::Caller;
 use ozone_common::clock::Clock;
 use ozone_common::request::{current_context, current_service};
+use ozone_common::rng::Rng;
 use ozone_common::waiting::Wait;
 use ozone_proto::encryption::CallerKeys;
 use ozone_proto::om::om_request::Body as Request;
@@ -103,6 +104,7 @@ struct Shared {
     deadline: Duration,
     first_deadline: Duration,
     clock: Arc<dyn Clock>,
+    rng: Arc<dyn Rng>,
     /// Whether any OM has ever replied.
     reached: AtomicBool,
     /// The cluster of the first OM that replied. OMs of other clusters refuse this client.
@@ -137,11 +139,12 @@ impl OmClient {
             followers: config.follower_reads.then(|| Followers::new(&*config.rng)),
             members: Mutex::default(),
             local: config.local_om.clone(),
-            failover: Failover::new(config.om.clone(), clock.clone(), rng, policy)
+            failover: Failover::new(config.om.clone(), clock.clone(), rng.clone(), policy)
                 .with_liveness(channels),
             deadline: config.om_deadline,
             first_deadline: config.first_deadline,
             clock,
+            rng,
             reached: AtomicBool::new(false),
             cluster_id: OnceLock::new(),
             history: History::default(),
@@ -161,6 +164,10 @@ impl OmClient {
 
     pub(crate) fn client_id(&self) -> [u8; 16] {
         self.shared.calls.client().uuid().into_bytes()
+    }
+
+    pub(crate) fn rng(&self) -> &dyn Rng {
+        &*self.shared.rng
     }
 
     pub(crate) fn cluster_id(&self) -> Option<&str> {
@@ -331,10 +338,7 @@ impl OmClient {
         let (was_busy, is_overdue) = (&AtomicBool::new(false), &AtomicBool::new(false));
         let try_server = |server: String| {
             let reports_busy = attempt::reports_busy(request, is_overdue.load(Ordering::Relaxed));
-            let mut request = request.clone();
-            if let Some(context) = &mut request.context {
-                context.lowest_pending_call = Some(call.lowest_pending().get());
-            }
+            let request = for_attempt(request.clone(), call);
             async move {
                 // Count it first, because an attempt that times out is cancelled.
                 received.fetch_add(1, Ordering::Relaxed);
@@ -395,10 +399,7 @@ impl OmClient {
         timeout: Duration,
     ) -> Option<Result<Option<Response>>> {
         let call = self.begin(&body);
-        let mut request = self.request(&call, body);
-        if let Some(context) = &mut request.context {
-            context.lowest_pending_call = Some(call.lowest_pending().get());
-        }
+        let request = for_attempt(self.request(&call, body), &call);
         let attempt = self
             .shared
             .attempt(self.shared.failover.leader(), request, self.pin);
@@ -595,6 +596,14 @@ impl Shared {
             FailoverError::DeadlineExceeded { .. } => timeout_error(self.deadline, reason),
         }
     }
+}
+
+/// Tells the OM's retry cache which replies the client no longer needs.
+fn for_attempt(mut request: OmRequest, call: &Call) -> OmRequest {
+    if let Some(context) = &mut request.context {
+        context.lowest_pending_call = Some(call.lowest_pending().get());
+    }
+    request
 }
 
 /// Returns the reply in a final response, or its refusal.

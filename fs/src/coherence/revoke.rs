@@ -182,7 +182,7 @@ impl Revoker {
         if let Some(dir) = self
             .inodes
             .peek(change.object_id)
-            .filter(|_| change.all_names)
+            .filter(|it| change.all_names && it.is_directory())
         {
             let mut names = dir.names().lock();
             names.invalidate_all(self.leases.next_epoch());

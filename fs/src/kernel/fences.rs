@@ -69,14 +69,27 @@ impl StaleDirectories {
 /// Names with their inode numbers.
 type KernelEntries = Vec<(Bytes, u64)>;
 
+/// The names of a fenced directory that may be stale.
+#[derive(Clone)]
+enum Suspects {
+    Names(Vec<Bytes>),
+    All,
+    /// The entries of a returned directory that the kernel may still have.
+    Returned(Arc<Mutex<KernelEntries>>),
+}
+
 #[derive(Clone)]
 struct Fence {
     lifted: CancellationToken,
-    /// The stale names; `None` if any may be.
-    names: Option<Vec<Bytes>>,
+    suspects: Suspects,
     expiry: Duration,
-    /// In a returned directory: the entries that the kernel may still have.
-    returned: Option<Arc<Mutex<KernelEntries>>>,
+}
+
+impl Fence {
+    /// Such a fence makes no path wait.
+    fn is_of_returned(&self) -> bool {
+        matches!(self.suspects, Suspects::Returned(_))
+    }
 }
 
 /// Keeps paths out of the directories in which the kernel has stale names.
@@ -149,11 +162,10 @@ impl Fences {
         moved: u64,
     ) {
         let is_stale = |(name, id): &(Bytes, u64)| name == from && *id != moved;
-        let covers = |fence: &&Fence| match (&fence.returned, &fence.names) {
-            (Some(entries), _) => entries.lock().iter().any(is_stale),
-            (None, names) => names
-                .as_ref()
-                .is_none_or(|all| all.iter().any(|it| it == from)),
+        let covers = |fence: &&Fence| match &fence.suspects {
+            Suspects::Names(names) => names.iter().any(|it| it == from),
+            Suspects::All => true,
+            Suspects::Returned(entries) => entries.lock().iter().any(is_stale),
         };
         let expiry = (self.raised.get(&source))
             .and_then(|fences| fences.iter().filter(covers).map(|it| it.expiry).max());
@@ -161,6 +173,17 @@ impl Fences {
             let (dir, names) = (destination.clone(), vec![Bytes::copy_from_slice(to)]);
             let stale = StaleNames { dir, names, expiry };
             self.fence_names(vec![stale]).await;
+        }
+    }
+
+    /// Records that the mount's own rename has put the inode `moved` under `name`, so that no listing finds that entry stale.
+    pub(crate) fn note_moved(&self, dir: u64, name: &[u8], moved: u64) {
+        for fence in self.raised.get(&dir).iter().flat_map(|it| it.iter()) {
+            if let Suspects::Returned(entries) = &fence.suspects {
+                let mut entries = entries.lock();
+                entries.retain(|(known, _)| known != name);
+                entries.push((Bytes::copy_from_slice(name), moved));
+            }
         }
     }
 
@@ -209,9 +232,8 @@ impl Fences {
     ) -> CancellationToken {
         let fence = Fence {
             lifted: CancellationToken::new(),
-            names,
+            suspects: names.map_or(Suspects::All, Suspects::Names),
             expiry,
-            returned: None,
         };
         self.add(dir, fence, invalidation)
     }
@@ -232,9 +254,8 @@ impl Fences {
         let leased_again = lifted.clone().cancelled_owned().map(|()| true);
         let fence = Fence {
             lifted,
-            names: None,
+            suspects: Suspects::Returned(Arc::new(Mutex::new(entries))),
             expiry,
-            returned: Some(Arc::new(Mutex::new(entries))),
         };
         self.add(dir, fence, leased_again);
     }
@@ -246,8 +267,7 @@ impl Fences {
         invalidation: impl Future<Output = bool> + Send + 'static,
     ) -> CancellationToken {
         let (token, expiry) = (fence.lifted.clone(), fence.expiry);
-        // The fence of a returned directory makes no path wait.
-        let waits = u64::from(fence.returned.is_none());
+        let waits = u64::from(!fence.is_of_returned());
         {
             let mut fences = self.raised.entry(dir).or_default();
             self.ledger.put(Kind::Fence, dir, || true);
@@ -286,7 +306,7 @@ impl Fences {
     }
 
     /// Whether the kernel must get no valid attributes of `dir`.
-    pub(super) fn is_raised(&self, dir: u64) -> bool {
+    pub(crate) fn is_raised(&self, dir: u64) -> bool {
         let fences = self.raised.get(&dir);
         fences.is_some_and(|all| all.iter().any(|fence| !fence.lifted.is_cancelled()))
     }
@@ -301,8 +321,8 @@ impl Fences {
     ) {
         let present = || self.raised.get(&dir.id).map(|fences| fences.clone());
         let Some(mut fences) = present() else { return };
-        if fences.iter().any(|it| it.returned.is_some()) {
-            let is_due = |it: &&Fence| it.returned.is_some() && !it.lifted.is_cancelled();
+        if fences.iter().any(Fence::is_of_returned) {
+            let is_due = |it: &&Fence| it.is_of_returned() && !it.lifted.is_cancelled();
             if let Some(fence) = fences.iter().find(is_due) {
                 let listed = fence.lifted.run_until_cancelled(listing).await.flatten();
                 match listed.filter(|page| !page.more) {
@@ -313,7 +333,7 @@ impl Fences {
             // The removal of a changed name may have raised one, also for another path.
             fences = present().unwrap_or_default();
         }
-        for fence in fences.iter().filter(|it| it.returned.is_none()) {
+        for fence in fences.iter().filter(|it| !it.is_of_returned()) {
             fence.lifted.cancelled().await;
         }
     }
@@ -325,7 +345,7 @@ impl Fences {
         fence: &Fence,
         listing: &ReadDirResponse,
     ) {
-        let Some(entries) = &fence.returned else {
+        let Suspects::Returned(entries) = &fence.suspects else {
             return;
         };
         let listed = listing.entries.iter().filter_map(|it| it.r#ref.as_ref());

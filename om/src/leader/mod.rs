@@ -47,6 +47,7 @@ use crate::leader::write_lease_buckets::WriteLeaseBuckets;
 use crate::replica::Replica;
 use crate::state::clock;
 use crate::state::namespace::{self, key_path};
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// The OM during one tenure as the leader. All fields are soft state, which ends with the tenure.
@@ -273,7 +274,8 @@ impl Leader {
     /// Returns the sessions that have the inode open, plus the leaseholders other than `by`, which may still open it by
     /// a cached name.
     fn holders(&self, object: u64, by: u64) -> Vec<u64> {
-        let mut held = self.open_files.holders(object);
+        let may_summarize = self.common_layout().has(Feature::UnknownHolders);
+        let mut held = self.open_files.holders(object, may_summarize);
         held.extend(
             self.grants
                 .listeners(object)

@@ -7,7 +7,6 @@ use ozone_common::ids::SessionId;
 use ozone_model::grants::SESSION_STEP;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::SessionRow;
-use ozone_tables::SessionOrphanKey;
 
 use crate::error::Result;
 use crate::state::apply::Apply;
@@ -53,19 +52,9 @@ pub(crate) fn retain(apply: &mut Apply<'_>, session: u64, orphans: &[u64]) -> Re
         ..row
     };
     apply.put(tables::RETAINED_SESSION, &SessionId(id), &row);
-    let mut files = Vec::new();
     for object in orphans {
-        files.extend(unlink::session_orphans(apply, session, ObjectId(*object))?);
-    }
-    for file in files {
-        let held = SessionOrphanKey::of(SessionId(session), file);
-        if let Some(key) = tables::SESSION_ORPHAN.get(apply, &held)?
-            && let Some(mut orphan) = tables::ORPHAN.get(apply, &key)?
-        {
-            orphan.sessions.push(id);
-            apply.put(tables::ORPHAN, &key, &orphan);
-            let held = SessionOrphanKey::of(SessionId(id), file);
-            apply.put(tables::SESSION_ORPHAN, &held, &key);
+        for holder in [session, unlink::UNKNOWN_HOLDERS] {
+            unlink::share_orphans(apply, holder, ObjectId(*object), &[id])?;
         }
     }
     Ok(())

@@ -69,6 +69,8 @@ pub enum Feature {
     RefusalsWithoutPaths,
     /// SetUser records the uids that have an account.
     RecordedAccounts,
+    /// An orphan has one holder in the place of many sessions that may have it open.
+    UnknownHolders,
 }
 
 impl Feature {
@@ -91,6 +93,7 @@ impl Feature {
             | Self::UploadedTimes
             | Self::RefusalsWithoutPaths
             | Self::RecordedAccounts
+            | Self::UnknownHolders
             | Self::ProvisionalMarkers => 18,
         })
     }

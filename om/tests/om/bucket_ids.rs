@@ -141,6 +141,7 @@ fn a_session_holds_and_releases_orphans_with_the_same_object_id() {
     };
     assert_eq!(counts(&om), [2, 2, 0]);
     om.call(Body::DropOrphans(DropOrphansRequest {
+        heirs: Vec::new(),
         session,
         object_ids: vec![OBJECT],
     }));

@@ -82,6 +82,7 @@ impl Rig {
     fn close(&mut self, file: &Inode) {
         let (session, object_ids) = (self.session, vec![id(file)]);
         self.om.call(Body::DropOrphans(DropOrphansRequest {
+            heirs: Vec::new(),
             session,
             object_ids,
         }));

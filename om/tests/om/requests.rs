@@ -283,6 +283,7 @@ impl Fixture {
                 ..Default::default()
             }),
             Body::DropOrphans(DropOrphansRequest {
+                heirs: Vec::new(),
                 session: self.session,
                 object_ids: vec![1],
             }),

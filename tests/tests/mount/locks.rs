@@ -264,8 +264,9 @@ fn the_next_holder_of_a_lock_sees_the_stores_of_a_mapping() {
 #[test]
 fn an_unlock_keeps_the_pages_of_a_mapping_without_unwritten_stores() {
     let two = TwoMounts::start();
-    let ([database], [neighbour]) = (two.open("file", [0]), two.open("other", [1]));
-    neighbour.run("lock('fcntl', 'write')");
+    let [database, neighbour] = two.open("file", [0, 1]);
+    // A lock of another kind, which keeps the file's locks at the OM.
+    neighbour.run("lock('flock', 'read')");
     database.run("write('-') or os.fsync(fd) or map_file() or lock('fcntl', 'write')");
     database.run("store(0, 'x') or mapped.flush() or lock('fcntl', 'none')");
     let resident = "open('/proc/self/smaps').read().split(path)[1].split('Rss:')[1].split()[0]";

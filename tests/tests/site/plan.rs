@@ -6,6 +6,9 @@ use std::fs;
 use crate::cost::Work;
 use crate::site::REPOSITORY;
 
+/// The steps that stop servers.
+const FAULTS: [&str; 1] = ["rack_loss"];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Passed,
@@ -31,7 +34,7 @@ pub(crate) struct Plan {
     symptoms: HashMap<String, String>,
 }
 
-/// The most OM requests and KiB of each step that runs programs without a fault.
+/// The most OM requests and KiB of each step that runs programs without a fault. The default checks nothing.
 #[derive(Default)]
 pub(crate) struct Budgets(HashMap<String, [u64; 2]>);
 
@@ -63,16 +66,15 @@ impl Budgets {
         Self(text.lines().filter(is_entry).map(budget).collect())
     }
 
-    /// A step with a budget may also reset no cache.
+    /// Only a step with a fault may reset a cache.
     pub(crate) fn check(&self, step: &str, work: &Work) -> Result<(), String> {
         match self.0.get(step) {
-            Some([requests, kib])
-                if work.requests > *requests || work.kib > *kib || work.resets > 0 =>
-            {
-                Err(format!(
-                    "tests/site/budgets.txt allows {requests} requests, {kib} KiB and no cache reset"
-                ))
+            _ if work.resets > 0 && !FAULTS.contains(&step) && !self.0.is_empty() => {
+                Err("a mount had to reset its cache".to_owned())
             }
+            Some([requests, kib]) if work.requests > *requests || work.kib > *kib => Err(format!(
+                "tests/site/budgets.txt allows {requests} requests and {kib} KiB"
+            )),
             _ => Ok(()),
         }
     }
@@ -131,7 +133,7 @@ fn a_listed_step_must_fail_with_its_symptom() {
 }
 
 #[test]
-fn a_step_with_a_budget_must_keep_it_and_reset_no_cache() {
+fn a_step_must_keep_its_budget_and_only_a_fault_may_reset_a_cache() {
     let budgets = Budgets::parse("git:fso 10 20");
     let fits = |step, (requests, kib, resets)| {
         let mut work = Work::default();
@@ -142,6 +144,7 @@ fn a_step_with_a_budget_must_keep_it_and_reset_no_cache() {
     for work in [(11, 0, 0), (0, 21, 0), (0, 0, 1)] {
         assert!(!fits("git:fso", work));
     }
+    assert!(!fits("doctor", (0, 0, 1)));
     assert!(!Budgets::read().0.is_empty());
 }
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Failover;
+use super::{BACKOFF_DIVISOR, Failover};
 use crate::liveness::Liveness;
 
-/// The pause between two hedged attempts of one call.
+/// The pause between the first hedged attempts of one call. It grows, because all clients of an overloaded server hedge.
 const HEDGE_INTERVAL: Duration = Duration::from_millis(40);
 
 impl Failover {
@@ -71,7 +71,8 @@ impl Failover {
                     }
                 }
             }
-            self.clock.sleep(HEDGE_INTERVAL).await;
+            let pause = HEDGE_INTERVAL.max(sent_at.elapsed() / BACKOFF_DIVISOR);
+            self.clock.sleep(pause).await;
         }
     }
 }

@@ -75,10 +75,15 @@ impl BucketUsers {
     /// Removes an ended session.
     pub(super) fn session_closed(&self, session: u64, now: Duration) {
         let mut state = self.0.lock();
-        state.sweep(|id, user| match id {
+        state.buckets.retain(|_, users| {
+            if users.get(&session).is_some_and(|it| it.active == 0) {
+                users.remove(&session);
+            }
             // Clients without a session matter only for one lease period.
-            0 => !user.is_idle(now),
-            id => id != session || user.active > 0,
+            if users.get(&0).is_some_and(|it| it.is_idle(now)) {
+                users.remove(&0);
+            }
+            !users.is_empty()
         });
     }
 

@@ -13,10 +13,12 @@ use ozone_proto::namespace::{Change, Recall};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
-use super::{LEASE_DURATION, REST_TIMEOUT};
+use super::LEASE_DURATION;
 
 /// Maximum number of pending invalidations. An overflow becomes a cache reset.
 const MAX_PENDING: usize = 10_000;
+/// The room for invalidations that a session keeps after a burst.
+const KEPT_CAPACITY: usize = 16;
 /// Deadline: how long a session that keeps renewing may leave a notice unacknowledged. Then its lease is no longer extended.
 pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -51,6 +53,8 @@ struct State {
     until: Duration,
     /// When the next renewal of a resting session is due.
     rests_until: Duration,
+    /// The length of a rest that the session was last told.
+    rest: Duration,
     /// The lease was found expired, so changes may have proceeded without this session.
     expired: bool,
     /// The session was lost, and has got no lease since.
@@ -90,6 +94,7 @@ impl LeaseHolder {
             state: Mutex::new(State {
                 until: Duration::ZERO,
                 rests_until: Duration::ZERO,
+                rest: Duration::ZERO,
                 expired: true,
                 void: true,
                 missed: None,
@@ -122,8 +127,24 @@ impl LeaseHolder {
         self.state.lock().reset_seq.filter(|number| *number <= seen)
     }
 
-    /// Records a renewal at `now` that acknowledges the notices up to `seen`.
-    pub(super) fn renew(&self, now: Duration, seen: u64, wants_rest: bool) -> Poll {
+    /// Stores the length of a rest for the next reply, and returns that of the last one, by which the session waits.
+    pub(super) fn swap_rest(&self, rest: Duration) -> Duration {
+        std::mem::replace(&mut self.state.lock().rest, rest)
+    }
+
+    /// Lets a session that is new to this leader rest until `end`, unless something is urgent. It uses no cache meanwhile,
+    /// so its reset can wait for its next call.
+    pub(super) fn rest_before_reset(&self, end: Duration) -> bool {
+        let mut state = self.state.lock();
+        let may_rest = state.void && !state.has_urgent();
+        if may_rest {
+            state.rests_until = end;
+        }
+        may_rest
+    }
+
+    /// Records a renewal at `now` that acknowledges the notices up to `seen`, and may ask for a rest until `rest_end`.
+    pub(super) fn renew(&self, now: Duration, seen: u64, rest_end: Option<Duration>) -> Poll {
         let mut state = self.state.lock();
         let had_expired = state.is_expired(now);
         // A server that has taken the mount over knows nothing of the notices that the last one has acknowledged.
@@ -132,8 +153,9 @@ impl LeaseHolder {
             state.queue_reset();
         }
         // A reset needs a lease, or it would be repeated for ever.
-        let is_resting = wants_rest && state.reset_seq.is_none();
-        state.rests_until = (now + REST_TIMEOUT) * u32::from(is_resting);
+        let rest_end = rest_end.filter(|_| state.reset_seq.is_none());
+        let is_resting = rest_end.is_some();
+        state.rests_until = rest_end.unwrap_or_default();
         state.overdue.take_if(|number| *number <= seen);
         let was_late = state.missed.take_if(|number| *number <= seen).is_some();
         let is_extended = state.overdue.is_none() && !is_resting;
@@ -145,6 +167,7 @@ impl LeaseHolder {
             state.until = now + LEASE_DURATION;
         }
         state.queue.retain(|(number, _)| *number > seen);
+        state.queue.shrink_to(KEPT_CAPACITY);
         state.recalls.retain(|recall| recall.number > seen);
         state.reset_seq = state.reset_seq.filter(|number| *number > seen);
         state.void = (state.void || is_lost) && state.reset_seq.is_some();
@@ -400,7 +423,7 @@ impl State {
         if !self.void && self.reset_seq.is_none() {
             metrics::counter!(metric::OM_CACHE_RESETS).increment(1);
         }
-        self.queue.clear();
+        self.queue = Vec::new();
         let number = self.number();
         *self.reset_seq.insert(number)
     }

@@ -61,8 +61,11 @@ pub(crate) use crate::leader::grants::table::{Blockage, UnsentWrites};
 pub const LEASE_DURATION: Duration = Duration::from_secs(1);
 /// Longest time that a renewal waits for invalidations.
 const POLL_TIMEOUT: Duration = Duration::from_millis(250);
-/// The same for a resting session. Shorter than the deadline of its call, which is the lease of the session.
+/// The same for a resting session among few mounts. Shorter than the lease of the session, which its deadline exceeds.
 const REST_TIMEOUT: Duration = Duration::from_secs(8);
+/// Pacing: each mount adds this to the rests of all, up to [`MAX_REST`].
+const REST_PER_MOUNT: Duration = Duration::from_millis(16);
+const MAX_REST: Duration = Duration::from_secs(40);
 /// Gap in sequence numbers between leaders. Far exceeds the invalidations that one reply can carry.
 const SEQUENCE_GAP: u64 = 1 << 20;
 /// Highest valid sequence number: numbering starts at the leader's clock in ns. Higher values from a session are
@@ -193,6 +196,12 @@ impl Grants {
         holder.is_some_and(|it| it.acked_reset(it.own_number(request.acked_seq)).is_some())
     }
 
+    /// Makes the reply to this renewal demand a cache reset. Must be called before [`renew`](Self::renew).
+    pub(crate) fn demand_reset(&self, request: &RenewLeasesRequest) {
+        self.holder_or_new(request.session, request.acked_seq)
+            .invalidate_all();
+    }
+
     /// Extends the session's leases. Replies once there are notices, or after
     /// [`POLL_TIMEOUT`]. If `may_delegate` is false, recalls its directory delegations.
     pub async fn renew(
@@ -205,7 +214,22 @@ impl Grants {
         if let Some(holder) = self.holder(session) {
             holder.decline_offers(holder.own_number(request.declined_seq));
         }
-        let (holder, poll) = self.record_renewal(request, now);
+        let mounts = u32::try_from(self.table.lock().size().1).unwrap_or(u32::MAX);
+        let rest = REST_PER_MOUNT.saturating_mul(mounts).min(MAX_REST);
+        let empty = RenewLeasesResponse {
+            seq: request.acked_seq,
+            protocol: ozone_proto::CLIENT_VERSION,
+            rest_ms: rest.as_millis() as u64,
+            ..Default::default()
+        };
+        let holder = self.holder_or_new(session, request.acked_seq);
+        let timeout = holder.swap_rest(rest).max(REST_TIMEOUT);
+        let rest_end = request.is_resting.then_some(now + timeout);
+        if rest_end.is_some_and(|end| holder.rest_before_reset(end)) {
+            self.wait_at_rest(&holder, timeout).await;
+            return empty;
+        }
+        let poll = self.record_renewal(request, &holder, (now, rest_end));
         let acked =
             [request.revoked_seq, request.acked_seq].map(|number| holder.own_number(number));
         holder.acknowledge_revocations(acked[0].max(acked[1]));
@@ -219,10 +243,9 @@ impl Grants {
             Poll::None => {}
             _ if !wanted_back.is_empty() => {}
             // The next leader would wait for a session whose row lists a bucket.
-            Poll::Long if !self.table.lock().lists_buckets(session) => tokio::select! {
-                () = holder.wait_urgent() => {}
-                () = self.clock.sleep(REST_TIMEOUT) => {}
-            },
+            Poll::Long if !self.table.lock().lists_buckets(session) => {
+                self.wait_at_rest(&holder, timeout).await;
+            }
             Poll::Long | Poll::Short | Poll::Unleased => tokio::select! {
                 () = holder.wait_pending() => {}
                 () = self.clock.sleep(POLL_TIMEOUT) => {}
@@ -234,21 +257,27 @@ impl Grants {
             invalidations: pending.changes,
             recalls: pending.recalls,
             invalidate_all: pending.reset_seq.is_some(),
-            protocol: ozone_proto::CLIENT_VERSION,
             wanted_back,
             lease_ms: u64::try_from(pending.lease.as_millis()).unwrap_or(u64::MAX),
+            ..empty
         }
     }
 
-    /// Records a renewal that has arrived at `now`.
+    async fn wait_at_rest(&self, holder: &LeaseHolder, timeout: Duration) {
+        tokio::select! {
+            () = holder.wait_urgent() => {}
+            () = self.clock.sleep(timeout) => {}
+        }
+    }
+
+    /// Records a renewal that has arrived at `now`. That of a resting session gets its reply by `rest_end`.
     fn record_renewal(
         &self,
         request: &RenewLeasesRequest,
-        now: Duration,
-    ) -> (Arc<LeaseHolder>, Poll) {
-        let (session, seen) = (request.session, request.acked_seq);
-        let holder = self.holder_or_new(session, seen);
-        let seen = holder.own_number(seen);
+        holder: &LeaseHolder,
+        (now, rest_end): (Duration, Option<Duration>),
+    ) -> Poll {
+        let (session, seen) = (request.session, holder.own_number(request.acked_seq));
         match seen >= holder.first {
             true => self.grace.end_for(session),
             false => self.grace.extend_for(session, now),
@@ -257,8 +286,7 @@ impl Grants {
             // The kernel caches pages without a lease, so the grants from during the reset stay.
             self.forget_all(session, reset);
         }
-        let poll = holder.renew(now, seen, request.is_resting);
-        (holder, poll)
+        holder.renew(now, seen, rest_end)
     }
 
     /// `seen` is the last sequence number that the session has acknowledged to any leader.
@@ -452,7 +480,7 @@ impl Grants {
     ) -> Vec<Option<Caps>> {
         let mut table = self.table.lock();
         let count = table.objects_of(session).len();
-        let (holder, limit) = (self.holder(session), self.budget.limit(&table));
+        let (holder, limit) = (self.holder(session), self.budget.limit());
         if let Some(holder) = holder.as_ref().filter(|_| count + objects.len() > limit) {
             holder.invalidate_all();
         }

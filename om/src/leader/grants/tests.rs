@@ -6,6 +6,8 @@ use futures::poll;
 use ozone_common::clock::ManualClock;
 use ozone_proto::namespace::BucketIds;
 
+use ozone_model::prefixes::NEW_RIGHTS;
+
 use super::*;
 
 const FILE: u64 = 42;
@@ -178,6 +180,62 @@ async fn a_resting_session_delays_no_change_and_is_woken_only_by_urgent_notices(
         ),
         (0, 1, 1)
     );
+}
+
+#[tokio::test]
+async fn a_resting_session_gets_one_notice_for_all_changes_of_a_directory_before_its_next_lease() {
+    let (clock, grants) = grants();
+    let seen = attach(&grants, &clock, 7).await;
+    assert!(grants.lease(7, grants.read_stamp(), &[FILE]));
+    clock.advance(LEASE_DURATION);
+    let request = RenewLeasesRequest {
+        session: 7,
+        acked_seq: seen,
+        is_resting: true,
+        ..Default::default()
+    };
+    assert!(poll!(Box::pin(grants.renew(&request, true))).is_pending());
+    let author = Author {
+        session: 0,
+        caches_old_state: false,
+    };
+    assert!(!grants.lease(7, grants.read_stamp(), &[FILE + 1]));
+    for (object_id, name) in [(FILE, &b"one"[..]), (FILE, b"two"), (FILE + 1, NEW_RIGHTS)] {
+        let created = Change {
+            object_id,
+            name: name.into(),
+            ..Default::default()
+        };
+        drop(grants.revoke(&[created], author).await);
+    }
+    assert!(grants.listeners(FILE).next().is_none() && grants.holders(FILE).eq([7]));
+    let woken = renew(&grants, &clock, 7, seen).await;
+    assert_eq!((woken.lease_ms, woken.invalidations.len()), (0, 2));
+    assert!(woken.invalidations[0].all_names && woken.invalidations[1].name == NEW_RIGHTS);
+}
+
+#[tokio::test]
+async fn a_new_leader_resets_a_resting_session_at_its_next_call_and_rests_grow_with_the_mounts() {
+    let (clock, grants) = grants();
+    (1..=1000).for_each(|session| grants.session_opened(session));
+    let request = RenewLeasesRequest {
+        session: 7,
+        acked_seq: 3,
+        is_resting: true,
+        ..Default::default()
+    };
+    // The session waits for as long as it was last told.
+    for held in [REST_TIMEOUT, REST_PER_MOUNT * 1000] {
+        let mut resting = Box::pin(grants.renew(&request, true));
+        assert!(poll!(&mut resting).is_pending());
+        clock.advance(held - POLL_TIMEOUT);
+        assert!(poll!(&mut resting).is_pending() && grants.is_resting(7));
+        clock.advance(POLL_TIMEOUT);
+        let reply = resting.await;
+        assert!(!reply.invalidate_all);
+        assert_eq!((reply.seq, reply.lease_ms, reply.rest_ms), (3, 0, 16_000));
+    }
+    assert!(renew(&grants, &clock, 7, 3).await.invalidate_all);
 }
 
 #[tokio::test]

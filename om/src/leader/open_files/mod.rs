@@ -3,15 +3,16 @@
 //! Until its announcement arrives, a session is assumed to have every file open. An inode that is unlinked in that time
 //! is kept for the session, and released if the announcement does not list it.
 
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dashmap::{DashMap, DashSet};
+use dashmap::DashMap;
 use ozone_common::metric::{LATENCY_BOUNDS, MOUNT_CALLS};
 use ozone_proto::namespace::{DirRef, InodeRef, MountCounts};
 use parking_lot::Mutex;
 
+use crate::state::namespace::unlink::{MAX_GUESSED_HOLDERS, UNKNOWN_HOLDERS};
 use crate::state::principal::Principal;
 
 #[derive(Default)]
@@ -39,6 +40,13 @@ impl SessionState {
     fn may_have_all_open(&self) -> bool {
         !self.announced && !self.is_dormant
     }
+}
+
+/// The sessions that [may have all files open](SessionState::may_have_all_open).
+#[derive(Default)]
+struct Unannounced {
+    mounts: BTreeSet<u64>,
+    downloaders: BTreeSet<u64>,
 }
 
 /// The Open requests of one session for one inode that have no reply yet.
@@ -87,36 +95,43 @@ impl Drop for OpenAttempt<'_> {
 #[derive(Default)]
 pub struct OpenFiles {
     holders: DashMap<u64, BTreeSet<u64>>,
-    /// The sessions and inodes of the holds that may be for writing. An announcement does not tell, so all of its files are.
-    writers: DashSet<(u64, u64)>,
+    /// The same by session, and whether each hold may be for writing. An announcement does not tell, so all of its files
+    /// are. Changed under the lock in `holders`.
+    held: DashMap<u64, BTreeMap<u64, bool>>,
     /// By session and inode. Locked before the other maps.
     attempts: DashMap<(u64, u64), Attempts>,
     sessions: DashMap<u64, SessionState>,
-    /// Index of the sessions that have not announced their open files. Changed under the lock of the session.
-    unannounced: Mutex<BTreeSet<u64>>,
+    /// Changed under the lock of the session.
+    unannounced: Mutex<Unannounced>,
     /// The current locations of open inodes that were renamed.
     locations: DashMap<u64, (DirRef, Vec<u8>)>,
 }
 
 impl OpenFiles {
-    /// Starts a leader's term: clears all state, and awaits an announcement from each of `sessions`.
+    /// Starts a leader's term: awaits an announcement from each of `sessions`.
     pub fn reset(&self, sessions: impl IntoIterator<Item = (u64, Bytes)>, now: Duration) {
-        self.holders.clear();
-        self.writers.clear();
-        self.locations.clear();
-        self.sessions.clear();
-        self.unannounced.lock().clear();
         for (id, client) in sessions {
-            self.unannounced.lock().insert(id);
-            self.sessions.insert(
-                id,
-                SessionState {
-                    client,
-                    last_seen: now,
-                    ..Default::default()
-                },
-            );
+            self.session_opened(id, client, now);
+            self.update(id, |state| state.announced = false);
         }
+    }
+
+    /// Changes the state of a session, and its place among the unannounced ones.
+    fn update<T>(&self, session: u64, change: impl FnOnce(&mut SessionState) -> T) -> Option<T> {
+        let mut state = self.sessions.get_mut(&session)?;
+        let place = |it: &SessionState| it.may_have_all_open().then_some(it.only_downloads);
+        let (before, outcome) = (place(&state), change(&mut state));
+        if before != place(&state) {
+            let mut index = self.unannounced.lock();
+            index.mounts.remove(&session);
+            index.downloaders.remove(&session);
+            match place(&state) {
+                Some(true) => index.downloaders.insert(session),
+                Some(false) => index.mounts.insert(session),
+                None => false,
+            };
+        }
+        Some(outcome)
     }
 
     /// Registers a new session of `client`.
@@ -134,18 +149,13 @@ impl OpenFiles {
 
     /// The session is the successor of an expired one, and has to announce its open files.
     pub fn session_resumed(&self, session: u64) {
-        if let Some(mut state) = self.sessions.get_mut(&session) {
-            self.unannounced.lock().insert(session);
-            state.announced = false;
-        }
+        self.update(session, |state| state.announced = false);
         self.release_all(session);
     }
 
     /// Records that the session holds no leases, and thus belongs to a gateway or a command.
     pub(crate) fn set_only_downloads(&self, session: u64) {
-        if let Some(mut state) = self.sessions.get_mut(&session) {
-            state.only_downloads = true;
-        }
+        self.update(session, |state| state.only_downloads = true);
     }
 
     /// Whether the session exists, and belongs to a mount.
@@ -174,8 +184,7 @@ impl OpenFiles {
 
     /// Until its next keepalive, the session keeps no further files that it has not announced. Returns whether that is new.
     pub(crate) fn set_dormant(&self, session: u64) -> bool {
-        let state = self.sessions.get_mut(&session);
-        state.is_some_and(|mut state| !std::mem::replace(&mut state.is_dormant, true))
+        self.update(session, |it| std::mem::replace(&mut it.is_dormant, true)) == Some(false)
     }
 
     /// Continues the count of earlier leaders.
@@ -209,10 +218,8 @@ impl OpenFiles {
 
     /// Copies the open files of an expiring session to its successor.
     pub fn copy_to_successor(&self, session: u64, successor: u64) {
-        for mut held in self.holders.iter_mut() {
-            if held.contains(&session) {
-                held.insert(successor);
-            }
+        for object in self.of_session(session, usize::MAX) {
+            self.hold(successor, object, false);
         }
     }
 
@@ -223,10 +230,10 @@ impl OpenFiles {
             .is_some_and(|held| held.contains(&session))
     }
 
-    /// Returns up to `limit` inodes that the session has open. Scans the whole table.
+    /// Returns up to `limit` inodes that the session has open.
     pub(crate) fn of_session(&self, session: u64, limit: usize) -> Vec<u64> {
-        let held = self.holders.iter().filter(|it| it.contains(&session));
-        held.map(|it| *it.key()).take(limit).collect()
+        let held = self.held.get(&session);
+        held.map_or_else(Vec::new, |it| it.keys().copied().take(limit).collect())
     }
 
     /// Returns the time since the session's last keepalive, or `None` if it is not active.
@@ -278,25 +285,27 @@ impl OpenFiles {
 
     /// Returns whether the session belongs to another client. False for an unknown or expired session.
     pub fn is_foreign(&self, session: u64, client: &[u8]) -> bool {
-        self.sessions
-            .get(&session)
-            .is_some_and(|state| state.client != client)
+        let state = self.sessions.get(&session);
+        session == UNKNOWN_HOLDERS || state.is_some_and(|state| state.client != client)
     }
 
     /// Removes a session and its open files.
     pub fn session_closed(&self, session: u64) {
+        self.mark_announced(session);
         self.sessions.remove(&session);
-        self.unannounced.lock().remove(&session);
         self.release_all(session);
     }
 
     fn release_all(&self, session: u64) {
-        self.writers.retain(|(writer, _)| *writer != session);
-        self.holders.retain(|_, held| {
-            held.remove(&session);
-            !held.is_empty()
-        });
-        self.prune_locations();
+        for object in self.of_session(session, usize::MAX) {
+            self.released(session, object);
+        }
+    }
+
+    fn mark_announced(&self, session: u64) {
+        if self.update(session, |it| std::mem::replace(&mut it.announced, true)) == Some(false) {
+            self.prune_locations();
+        }
     }
 
     /// Drops the locations of inodes that are no longer open, unless announcements are outstanding.
@@ -315,29 +324,28 @@ impl OpenFiles {
 
     /// Returns whether any session has or may have the inode open.
     fn may_be_open(&self, object: u64) -> bool {
-        self.holders.contains_key(&object) || self.waits_for_announcements()
+        self.waits_for_announcements() || self.holders.contains_key(&object)
     }
 
     fn waits_for_announcements(&self) -> bool {
-        self.with_all_open().next().is_some()
+        let index = self.unannounced.lock();
+        !index.mounts.is_empty() || !index.downloaders.is_empty()
     }
 
-    /// Returns the sessions that may have any file open.
-    fn with_all_open(&self) -> impl Iterator<Item = u64> {
-        let unannounced = Vec::from_iter(self.unannounced.lock().iter().copied());
-        let is_unknown = |id: &u64| {
-            self.sessions
-                .get(id)
-                .is_some_and(|it| it.may_have_all_open())
-        };
-        unannounced.into_iter().filter(is_unknown)
+    /// Returns the sessions that have not announced their open files, also dormant ones, unless many of them are mounts.
+    pub(crate) fn few_unannounced(&self) -> Option<Vec<u64>> {
+        let unannounced = self.sessions.iter().filter(|it| !it.announced);
+        let all = Vec::from_iter(unannounced.map(|it| (*it.key(), it.only_downloads)));
+        let mounts = all.iter().filter(|(_, only_downloads)| !only_downloads);
+        (mounts.count() <= MAX_GUESSED_HOLDERS).then(|| all.into_iter().map(|it| it.0).collect())
     }
 
     /// Records a keepalive. Returns whether the session must announce its open files, or `None` if it is unknown.
     pub fn keep_alive(&self, session: u64, now: Duration) -> Option<bool> {
-        let mut state = self.sessions.get_mut(&session)?;
-        (state.last_seen, state.is_dormant, state.dormancy) = (now, false, Duration::ZERO);
-        Some(!state.announced)
+        self.update(session, |state| {
+            (state.last_seen, state.is_dormant, state.dormancy) = (now, false, Duration::ZERO);
+            !state.announced
+        })
     }
 
     /// Restarts the timeout of every session.
@@ -351,11 +359,7 @@ impl OpenFiles {
         for object in opens {
             self.opened(session, *object);
         }
-        if let Some(mut state) = self.sessions.get_mut(&session) {
-            state.announced = true;
-            self.unannounced.lock().remove(&session);
-        }
-        self.prune_locations();
+        self.mark_announced(session);
     }
 
     /// Returns the sessions that have been silent for longer than `limit`, each with that time.
@@ -385,25 +389,22 @@ impl OpenFiles {
 
     /// Records an open by `session`, which may be for writing.
     pub fn opened(&self, session: u64, object: u64) {
-        self.add_writer(session, object);
+        self.hold(session, object, true);
         self.opened_for_reading(session, object);
-    }
-
-    /// Marks the session's hold as one for writing, until its last close.
-    pub(crate) fn add_writer(&self, session: u64, object: u64) {
-        if session != 0 {
-            self.writers.insert((session, object));
-        }
     }
 
     /// Whether a mount among `holders` has or may have the inode open for writing.
     pub(crate) fn may_have_writer(&self, object: u64, holders: &[u64]) -> bool {
         holders.iter().any(|session| {
-            let writes = self.writers.contains(&(*session, object));
             let state = self.sessions.get(session);
-            state.is_some_and(|it| {
-                !it.only_downloads && !it.is_stale && (writes || it.may_have_all_open())
-            })
+            let is_unknown = state.and_then(|it| {
+                (!it.only_downloads && !it.is_stale).then(|| it.may_have_all_open())
+            });
+            let writes = || {
+                let held = self.held.get(session);
+                held.is_some_and(|it| it.get(&object) == Some(&true))
+            };
+            *session == UNKNOWN_HOLDERS || is_unknown.is_some_and(|it| it || writes())
         })
     }
 
@@ -412,25 +413,30 @@ impl OpenFiles {
             .attempts
             .entry((session, object))
             .and_modify(|it| it.is_open = true);
-        self.hold(session, object);
+        self.hold(session, object, false);
     }
 
-    /// Counts the inode as open during an [`OpenAttempt`].
-    pub(crate) fn hold(&self, session: u64, object: u64) {
+    /// Counts the inode as open during an [`OpenAttempt`]. A hold that `writes` does so until the session's last close.
+    pub(crate) fn hold(&self, session: u64, object: u64, writes: bool) {
         if session != 0 {
-            self.holders.entry(object).or_default().insert(session);
+            let mut holders = self.holders.entry(object).or_default();
+            holders.insert(session);
+            let mut held = self.held.entry(session).or_default();
+            *held.entry(object).or_default() |= writes;
         }
     }
 
     /// Records the session's last close of the inode.
     pub fn released(&self, session: u64, object: u64) {
-        self.writers.remove(&(session, object));
-        let last = self.holders.get_mut(&object).is_some_and(|mut held| {
-            held.remove(&session);
-            held.is_empty()
+        let was_last = self.holders.remove_if_mut(&object, |_, holders| {
+            holders.remove(&session);
+            self.held.remove_if_mut(&session, |_, held| {
+                held.remove(&object);
+                held.is_empty()
+            });
+            holders.is_empty()
         });
-        if last {
-            self.holders.remove_if(&object, |_, held| held.is_empty());
+        if was_last.is_some() {
             self.prune_location(object);
         }
     }
@@ -451,15 +457,27 @@ impl OpenFiles {
         (total, page.into_sorted_vec())
     }
 
-    /// The sessions for which the inode must outlive its last name.
-    pub fn holders(&self, object: u64) -> Vec<u64> {
-        let mut held: BTreeSet<u64> = self
-            .holders
-            .get(&object)
-            .map(|h| h.clone())
-            .unwrap_or_default();
-        held.extend(self.with_all_open());
+    /// The sessions for which the inode must outlive its last name. With `may_summarize`, [`UNKNOWN_HOLDERS`] stands for
+    /// many unannounced mounts.
+    pub fn holders(&self, object: u64, may_summarize: bool) -> Vec<u64> {
+        // Locked throughout, because an announcement and a resumption move a session between the index and the holders.
+        let index = self.unannounced.lock();
+        let mut held = index.downloaders.clone();
+        match may_summarize && index.mounts.len() > MAX_GUESSED_HOLDERS {
+            true => held.extend([UNKNOWN_HOLDERS]),
+            false => held.extend(&index.mounts),
+        }
+        if let Some(known) = self.holders.get(&object) {
+            held.extend(&*known);
+        }
         held.into_iter().collect()
+    }
+
+    /// Those of the [`holders`](Self::holders) that are no mounts.
+    pub(crate) fn downloaders(&self, object: u64) -> Vec<u64> {
+        let mut held = self.holders(object, true);
+        held.retain(|it| *it != UNKNOWN_HOLDERS && !self.has_leases(*it));
+        held
     }
 
     /// Returns whether the session has the inode open or has not announced its open files yet.
@@ -468,16 +486,7 @@ impl OpenFiles {
             .sessions
             .get(&session)
             .is_some_and(|s| s.may_have_all_open());
-        is_unknown || self.has_open(session, object)
-    }
-
-    /// The sessions that certainly do not have the inode open.
-    pub fn sessions_without(&self, object: u64) -> Vec<u64> {
-        let ids: Vec<u64> = self.sessions.iter().map(|s| *s.key()).collect();
-        let sessions_without = ids
-            .into_iter()
-            .filter(|id| !self.may_have_open(*id, object));
-        sessions_without.collect()
+        is_unknown || session == UNKNOWN_HOLDERS || self.has_open(session, object)
     }
 
     /// Records the new location of an inode for as long as it may be open.

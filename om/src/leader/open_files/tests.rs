@@ -16,12 +16,12 @@ fn a_session_belongs_to_the_client_that_opened_it() {
 fn a_session_that_has_not_announced_itself_holds_everything() {
     let opens = OpenFiles::default();
     opens.reset([(7, Bytes::from_static(CLIENT))], NOW);
-    assert_eq!(opens.holders(42), vec![7]);
+    assert_eq!(opens.holders(42, true), vec![7]);
     assert_eq!(opens.keep_alive(7, NOW), Some(true));
     opens.announced(7, &[42]);
     assert_eq!(opens.keep_alive(7, NOW), Some(false));
-    assert_eq!(opens.holders(42), vec![7]);
-    assert!(opens.holders(43).is_empty());
+    assert_eq!(opens.holders(42, true), vec![7]);
+    assert!(opens.holders(43, true).is_empty());
 }
 
 #[test]
@@ -52,19 +52,21 @@ fn renames_are_tracked_while_announcements_are_outstanding() {
 }
 
 #[test]
-fn only_announced_sessions_are_known_not_to_have_a_file_open() {
-    let opens = OpenFiles::default();
-    opens.reset([(7, Bytes::from_static(CLIENT))], NOW);
-    opens.session_opened(8, Bytes::from_static(CLIENT), NOW);
-    opens.session_opened(9, Bytes::from_static(CLIENT), NOW);
-    opens.opened(8, 42);
-    assert_eq!(opens.sessions_without(42), [9]);
-    opens.announced(7, &[43]);
-    assert!(opens.may_have_open(7, 43) && !opens.may_have_open(7, 42));
-    opens.released(8, 42);
-    let mut sessions_without = opens.sessions_without(42);
-    sessions_without.sort_unstable();
-    assert_eq!(sessions_without, [7, 8, 9]);
+fn one_holder_stands_for_many_unannounced_mounts() {
+    let (opens, last) = (OpenFiles::default(), MAX_GUESSED_HOLDERS as u64 + 3);
+    opens.reset((1..=last).map(|id| (id, Bytes::from_static(CLIENT))), NOW);
+    opens.set_only_downloads(1);
+    opens.announced(2, &[42]);
+    assert_eq!(opens.holders(42, true), [1, 2, UNKNOWN_HOLDERS]);
+    assert_eq!(opens.holders(42, false), Vec::from_iter(1..=last));
+    assert_eq!(opens.downloaders(42), [1]);
+    assert!(opens.may_have_writer(43, &[UNKNOWN_HOLDERS]));
+    assert!(opens.is_foreign(UNKNOWN_HOLDERS, CLIENT));
+    opens.set_dormant(3);
+    assert!(opens.holders(43, true)[1..].iter().copied().eq(4..=last));
+    assert_eq!(opens.few_unannounced(), None, "it keeps the earlier files");
+    opens.session_closed(4);
+    assert!(opens.few_unannounced().unwrap().contains(&3));
 }
 
 #[test]
@@ -73,7 +75,7 @@ fn a_closed_session_holds_nothing() {
     opens.session_opened(7, Bytes::from_static(CLIENT), NOW);
     opens.opened(7, 42);
     opens.session_closed(7);
-    assert!(opens.holders(42).is_empty());
+    assert!(opens.holders(42, true).is_empty());
     assert_eq!(opens.keep_alive(7, NOW), None);
 }
 
@@ -160,7 +162,7 @@ fn a_refused_open_undoes_only_its_own_hold() {
     let opens = OpenFiles::default();
     let begin = || {
         let attempt = opens.begin_open(7, 42);
-        opens.hold(7, 42);
+        opens.hold(7, 42, false);
         attempt
     };
     let (first, second) = (begin(), begin());

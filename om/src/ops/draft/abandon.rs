@@ -21,6 +21,7 @@ use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, Proposer, RowBound, Space, Visitor, WriteOperation,
 };
 use crate::state::apply::Apply;
+use crate::state::namespace::unlink::UNKNOWN_HOLDERS;
 use crate::state::namespace::{self, drafts, kept_drafts};
 use crate::state::target::Target;
 use crate::store::layout_version::{Feature, LayoutVersion};
@@ -36,7 +37,8 @@ pub(crate) fn is_open(leader: &Leader, file: u64, except: u64) -> bool {
             && leader.open_files.has_leases(session)
             && leader.open_files.silence(session, leader.now()).is_some()
     };
-    leader.open_files.holders(file).into_iter().any(is_alive)
+    let mut holders = leader.open_files.holders(file, true).into_iter();
+    holders.any(|it| it == UNKNOWN_HOLDERS || is_alive(it))
 }
 
 /// Whether the last writer of a draft lives, and has not told this leader which files it has open.

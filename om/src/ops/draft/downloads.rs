@@ -24,16 +24,9 @@ use crate::tables;
 /// Precedes each change of the content of `file`, in any layout.
 pub(crate) async fn keep(ctx: &Prepare<'_>, file: Option<&InodeRef>) -> Result<()> {
     let opens = &ctx.leader.open_files;
-    let downloaders = |id| {
-        Vec::from_iter(
-            opens
-                .holders(id)
-                .into_iter()
-                .filter(|it| !opens.has_leases(*it)),
-        )
-    };
     let is_downloaded = |it: &&InodeRef| {
-        it.dir.is_some_and(|dir| dir.is_object_store()) && !downloaders(it.object_id).is_empty()
+        it.dir.is_some_and(|dir| dir.is_object_store())
+            && !opens.downloaders(it.object_id).is_empty()
     };
     let Some(file) = file.filter(is_downloaded) else {
         return Ok(());
@@ -52,7 +45,7 @@ pub(crate) async fn keep(ctx: &Prepare<'_>, file: Option<&InodeRef>) -> Result<(
     };
     let holders = OpenHolders {
         object_id,
-        sessions: downloaders(object_id),
+        sessions: opens.downloaders(object_id),
     };
     if !holders.sessions.is_empty() {
         let request = KeepForDownloadsRequest {

@@ -31,8 +31,10 @@ use crate::tables;
 
 /// For each change that the mount has wanted to buffer, other sessions may lose their leases on this many files.
 const FILES_PER_CHANGE: usize = 128;
-/// From this many changes on, other sessions reset their caches if the directory has still more files.
-const RESET_CHANGES: u32 = 32;
+/// A directory with more files goes without a delegation for as long as other sessions may cache any.
+const MAX_FILES: usize = 65_536;
+/// Pacing of the attempts in a directory with too many files, for each file that the last one has read.
+const DELAY_PER_FILE: Duration = Duration::from_micros(50);
 /// Entries read at a time.
 const SCAN: usize = 256;
 
@@ -158,20 +160,20 @@ async fn delegate(
     if !may_buffer(page, ctx).await? {
         return Ok(Some(LEASE_DURATION));
     }
+    let limit = MAX_FILES.min(FILES_PER_CHANGE * changes.max(1) as usize);
     let files = if !offer.has_rivals() {
         Some(Vec::new())
     } else {
-        let limit = FILES_PER_CHANGE * changes.clamp(1, RESET_CHANGES) as usize;
         let page = page.clone();
         leader
             .read(move |store| covered_files(&store.view(), &page, limit))
             .await?
     };
-    if files.is_none() && changes < RESET_CHANGES {
-        return Ok(Some(RETRY_DELAY));
-    }
+    let Some(files) = files else {
+        return Ok(Some(RETRY_DELAY.max(DELAY_PER_FILE * limit as u32)));
+    };
     let is_open = |session: u64, file: u64| leader.open_files.may_have_open(session, file);
-    let is_delegated = offer.confirm(files.as_deref(), is_open).await;
+    let is_delegated = offer.confirm(&files, is_open).await;
     Ok((!is_delegated).then_some(RETRY_DELAY))
 }
 

@@ -63,8 +63,7 @@ pub(crate) async fn evict(
     let may_resume = has_leases && cause != Cause::Retention;
     let mut resumable = None;
     if may_resume {
-        let mut orphans = Orphans::new(leader, proposer).of_session(session).await?;
-        orphans.retain(|object| leader.open_files.has_open(session, *object));
+        let mut orphans = Orphans::new(leader, proposer).open_in(session).await?;
         orphans.truncate(retained_sessions::MAX_ORPHANS);
         resumable = Some(ResumableState { orphans });
     }

@@ -1,6 +1,7 @@
 //! KeepAlive and RenewLeases: the periodic requests of a session.
 //!
-//! Both skip the read barrier unless they read rows, so that a slow apply cannot expire a session.
+//! Both skip the read barrier unless they read rows, so that a slow apply cannot expire a session. The runner confirms the
+//! leadership on their arrival. That suffices for a lease, which the mount counts from the sending of its renewal.
 
 use ozone_common::ids::SessionId;
 use ozone_kv::Keys;
@@ -126,12 +127,12 @@ impl LeaderOperation for RenewLeasesRequest {
 
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
         let leader = ctx.leader;
-        if leader
-            .open_files
-            .keep_alive(self.session, leader.now())
-            .is_none()
-        {
+        let Some(must_announce) = leader.open_files.keep_alive(self.session, leader.now()) else {
             return Err(refuse::session(self.session));
+        };
+        if must_announce && self.is_resting {
+            // It sends no keepalives, except after a reset.
+            leader.grants.demand_reset(self);
         }
         // No directory delegations on a nearly full disk: the buffered changes might not fit.
         let may_delegate = !leader.group.is_out_of_space();
@@ -156,8 +157,6 @@ impl LeaderOperation for RenewLeasesRequest {
             notices::hide_names(&mut response.invalidations, &listable);
         }
         orphans.drop_unopened(self.session, kept).await?;
-        // A deposed leader must not extend leases.
-        leader.tenure.read_index().await?;
         Ok(response)
     }
 }

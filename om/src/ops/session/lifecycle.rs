@@ -359,7 +359,7 @@ fn ended_holder<K: SessionScoped, V: ValueCodec>(
     let mut session = SessionId(0);
     while let Some(key) = table.scan_keys(rows, &K::after_session(session), 1)?.pop() {
         session = key.session();
-        if !retained_sessions::exists(rows, session.0)? {
+        if !unlink::may_hold(rows, session.0)? {
             return Ok(Some(session.0));
         }
     }
@@ -371,6 +371,10 @@ pub fn drop_orphans(
     request: &DropOrphansRequest,
     apply: &mut Apply<'_>,
 ) -> Result<CloseSessionResponse> {
+    for heirs in &request.heirs {
+        let object = ObjectId(heirs.object_id);
+        unlink::share_orphans(apply, request.session, object, &heirs.sessions)?;
+    }
     for object in &request.object_ids {
         for file in unlink::session_orphans(apply, request.session, ObjectId(*object))? {
             unlink::release_orphan(apply, request.session, file)?;

@@ -79,11 +79,10 @@ impl ReadOperation for OpenRequest {
         {
             return Err(refuse::session(self.session));
         }
-        if self.write {
-            leader.open_files.add_writer(self.session, inode.object_id);
-        }
         // Before the read, so that a concurrent unlink keeps the inode for this session.
-        leader.open_files.hold(self.session, inode.object_id);
+        leader
+            .open_files
+            .hold(self.session, inode.object_id, self.write);
         leader.pending_unlinks.wait_applied(&inode.object_id).await;
         Ok(())
     }

@@ -5,19 +5,25 @@
 //!
 //! Two kinds of sessions never release an orphan themselves: those whose cache was reset before the invalidation
 //! arrived, and those recorded only as a precaution. The leader releases it for them.
+//!
+//! Suppose that a new leader has heard from none of 10,000 mounts, and A removes a file. Any of them may have it open, but
+//! a row for each would stop the OM. So the file gets the one holder [`UNKNOWN_HOLDERS`]. Mount B then announces that it
+//! has the file open. When all but a few have announced theirs, the leader hands the file over to B and those few.
 
 use std::collections::BTreeSet;
 
 use ozone_common::ids::SessionId;
 use ozone_proto::ids::{BucketId, ObjectId};
-use ozone_proto::namespace::DropOrphansRequest;
+use ozone_proto::namespace::{Change, DropOrphansRequest};
 use ozone_proto::om::om_request::Body;
 use ozone_tables::{InodeKey, SessionOrphanKey, SessionScoped};
 
 use crate::error::{Result, unless_refused};
 use crate::leader::Leader;
+use crate::leader::grants::Notice;
 use crate::ops::operation::Proposer;
 use crate::state::message::internal_request;
+use crate::state::namespace::unlink::UNKNOWN_HOLDERS;
 use crate::state::namespace::{locations, unlink};
 use crate::store::Store;
 use crate::store::rows::Rows;
@@ -25,6 +31,8 @@ use crate::tables;
 
 /// Maximum number of files that one command releases.
 const PAGE: usize = 1000;
+/// A command that hands files over takes no further one when it names so many holders.
+const MAX_HEIRS: usize = 10_000;
 
 /// Finds and releases the orphans of sessions.
 pub(crate) struct Orphans<'a> {
@@ -48,6 +56,62 @@ impl<'a> Orphans<'a> {
                 Ok(objects)
             })
             .await
+    }
+
+    /// Returns the orphans that the session is known to have open.
+    pub(crate) async fn open_in(&self, session: u64) -> Result<Vec<u64>> {
+        let open = self.leader.open_files.of_session(session, usize::MAX);
+        let pairs = open.into_iter();
+        let pairs = Vec::from_iter(pairs.flat_map(|id| [(session, id), (UNKNOWN_HOLDERS, id)]));
+        let orphaned = self.leader.read(move |rows| orphaned(rows, pairs)).await?;
+        Ok(orphaned.into_iter().map(|(_, id)| id).collect())
+    }
+
+    /// Replaces [`UNKNOWN_HOLDERS`] in one page of orphans, unless too many mounts have not announced their open files.
+    pub(crate) async fn hand_over(&self) -> Result<()> {
+        let leader = self.leader;
+        let held = leader.read_cached(|rows| {
+            let held = SessionOrphanKey::of_session(SessionId(UNKNOWN_HOLDERS));
+            tables::SESSION_ORPHAN.scan_keys(rows, &held, PAGE)
+        });
+        let held = held.await?;
+        // With the dormant ones, which may have been awake at the unlink.
+        let unannounced = (!held.is_empty()).then(|| leader.open_files.few_unannounced());
+        let Some(unannounced) = unannounced.flatten() else {
+            return Ok(());
+        };
+        let (mut pending, mut heirs, mut pairs) = (Vec::new(), Vec::new(), Vec::new());
+        let unlinks = held.iter().map(|key| Some(key.object.0));
+        for (unlink, mut holders) in unlinks.filter_map(|id| leader.begin_unlink(id, 0)) {
+            if pairs.len() >= MAX_HEIRS || holders.sessions.contains(&UNKNOWN_HOLDERS) {
+                break;
+            }
+            holders.sessions.extend(&unannounced);
+            pairs.extend(holders.sessions.iter().map(|it| (*it, holders.object_id)));
+            pending.push(unlink);
+            heirs.push(holders);
+        }
+        let object_ids = Vec::from_iter(heirs.iter().map(|it| it.object_id));
+        let gone = |id: &u64| Change {
+            object_id: *id,
+            unlinked: true,
+            ..Default::default()
+        };
+        let notices = Vec::from_iter(object_ids.iter().map(gone));
+        self.propose(DropOrphansRequest {
+            session: UNKNOWN_HOLDERS,
+            object_ids,
+            heirs,
+        })
+        .await?;
+        drop(pending);
+        // Again, because an heir may have released the file before it held it.
+        let notified = leader
+            .grants
+            .announce(notices, 0, |_, _| Some(Notice::Sent));
+        let notified = notified.await;
+        pairs.retain(|pair| !notified.contains(pair) && leader.open_files.has_announced(pair.0));
+        self.release_unopened(pairs).await
     }
 
     /// Releases those of the files that are orphans of the session.
@@ -86,15 +150,14 @@ impl<'a> Orphans<'a> {
         let kept = self
             .leader
             .read_cached(move |rows| kept_in(rows, &buckets, &files));
-        let mut pairs = kept.await?.unwrap_or_else(|| {
-            let of_file = |id: u64| {
-                opens
-                    .sessions_without(id)
-                    .into_iter()
-                    .map(move |it| (it, id))
-            };
-            gone.iter().copied().flat_map(of_file).collect()
-        });
+        let mut pairs = match kept.await? {
+            Some(pairs) => pairs,
+            None => {
+                let files = gone.to_vec();
+                let kept = move |rows: &Store| kept_anywhere(rows, &files);
+                self.leader.read(kept).await?
+            }
+        };
         pairs.retain(|pair| !notified.contains(pair) && !opens.may_have_open(pair.0, pair.1));
         self.release_unopened(pairs).await
     }
@@ -110,19 +173,35 @@ impl<'a> Orphans<'a> {
         Ok(())
     }
 
-    /// Bypasses lease revocation, because releasing an orphan invalidates no cached state.
     async fn drop_orphans(&self, session: u64, object_ids: Vec<u64>) -> Result<()> {
         for page in object_ids.chunks(PAGE) {
-            let body = Body::DropOrphans(DropOrphansRequest {
+            self.propose(DropOrphansRequest {
                 session,
                 object_ids: page.to_vec(),
-            });
-            self.proposer
-                .propose_without_revocation(internal_request(body))
-                .await?;
+                heirs: Vec::new(),
+            })
+            .await?;
         }
         Ok(())
     }
+
+    /// Bypasses lease revocation, because releasing an orphan invalidates no cached state.
+    async fn propose(&self, command: DropOrphansRequest) -> Result<()> {
+        let request = internal_request(Body::DropOrphans(command));
+        self.proposer.propose_without_revocation(request).await
+    }
+}
+
+/// Like [`kept_in`], for files in any bucket. Visits only the sessions that have orphans.
+fn kept_anywhere(rows: &Store, files: &[u64]) -> Result<Vec<(u64, u64)>> {
+    let (mut pairs, mut session) = (Vec::new(), SessionId(0));
+    let next = |it| tables::SESSION_ORPHAN.scan_keys(rows, &SessionOrphanKey::after_session(it), 1);
+    while let Some(key) = next(session)?.pop() {
+        session = key.session();
+        let candidates = files.iter().map(|id| (session.0, *id)).collect();
+        pairs.extend(orphaned(rows, candidates)?);
+    }
+    Ok(pairs)
 }
 
 /// Returns the (session, object id) pairs in the rows of the orphans `files`, or `None` if their buckets are unknown.

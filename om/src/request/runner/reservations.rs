@@ -29,13 +29,6 @@ impl Runner {
     /// as used, and would otherwise outlast a dead mount by the retention time.
     pub(super) async fn note_quota_rivals(&self, buckets: &[u64]) -> Result<()> {
         let (leader, buckets) = (&self.leader, buckets.to_vec());
-        if leader
-            .open_files
-            .silent(leader.now(), leader.eviction_timeout)
-            .is_empty()
-        {
-            return Ok(());
-        }
         for bucket in leader.read(|rows| buckets_by_id(rows, buckets)).await? {
             for upload in bucket.uploads() {
                 leader.note_rival(upload.session);

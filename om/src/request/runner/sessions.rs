@@ -60,6 +60,7 @@ impl Runner {
             delegations::propose(self, command).await?;
         }
         leader.grants.enforce_budget();
+        Orphans::new(leader, self).hand_over().await?;
         delegations::clear_records(leader, self).await
     }
 

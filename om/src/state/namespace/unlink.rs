@@ -16,9 +16,16 @@ use crate::state::namespace::{
 };
 use crate::state::snapshots::change_log::Changed;
 use crate::state::{retained_sessions, usage};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::store::secrets;
 use crate::tables;
+
+/// Holds an orphan in the place of sessions that may have it open, if they are more than [`MAX_GUESSED_HOLDERS`]. No session
+/// has this id. The leader [hands the orphan over](crate::ops::session::orphans::Orphans::hand_over) when it knows them.
+pub const UNKNOWN_HOLDERS: u64 = u64::MAX - 1;
+/// Most mounts for which an orphan is kept by name although they are not known to use it.
+pub const MAX_GUESSED_HOLDERS: usize = 16;
 
 /// Deletes the entry `name` of `dir`, whose inode `found` is not a directory. Returns the updated row. A bucket with
 /// versioning gets a delete marker.
@@ -166,16 +173,52 @@ pub(super) fn dispose_or_keep(
 fn existing_sessions(apply: &Apply<'_>, sessions: &[u64]) -> Result<Vec<u64>> {
     let mut left = Vec::with_capacity(sessions.len());
     for session in sessions {
-        if retained_sessions::exists(apply, *session)? {
+        if may_hold(apply, *session)? {
             left.push(*session);
         }
     }
     Ok(left)
 }
 
+/// Whether somebody will release the orphans of `session`.
+pub(crate) fn may_hold(rows: &impl Rows, session: u64) -> Result<bool> {
+    Ok(session == UNKNOWN_HOLDERS || retained_sessions::exists(rows, session)?)
+}
+
 fn all_sessions(apply: &Apply<'_>) -> Result<Vec<u64>> {
-    let ids = tables::SESSION.scan_keys(apply, &Keys::all(), usize::MAX)?;
-    Ok(ids.into_iter().map(SessionId::get).collect())
+    let limit = match apply.command.layout.has(Feature::UnknownHolders) {
+        true => MAX_GUESSED_HOLDERS + 1,
+        false => usize::MAX,
+    };
+    let ids = tables::SESSION.scan_keys(apply, &Keys::all(), limit)?;
+    Ok(match ids.len() == limit {
+        true => vec![UNKNOWN_HOLDERS],
+        false => ids.into_iter().map(SessionId::get).collect(),
+    })
+}
+
+/// Makes the `heirs` hold the orphans of `session` with this object id too.
+pub(crate) fn share_orphans(
+    apply: &mut Apply<'_>,
+    session: u64,
+    object: ObjectId,
+    heirs: &[u64],
+) -> Result<()> {
+    let held = SessionOrphanKey::of_object(SessionId(session), object);
+    for (held, key) in tables::SESSION_ORPHAN.scan(apply, &held, usize::MAX)? {
+        let Some(mut orphan) = tables::ORPHAN.get(apply, &key)? else {
+            continue;
+        };
+        for heir in existing_sessions(apply, heirs)? {
+            let shared = SessionOrphanKey::of(SessionId(heir), held.file());
+            if !tables::SESSION_ORPHAN.contains(apply, &shared)? {
+                orphan.sessions.push(heir);
+                apply.put(tables::SESSION_ORPHAN, &shared, &key);
+            }
+        }
+        apply.put(tables::ORPHAN, &key, &orphan);
+    }
+    Ok(())
 }
 
 /// Returns the session's orphans with this object id, at most one for each bucket.

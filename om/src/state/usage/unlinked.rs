@@ -19,6 +19,7 @@ use super::scopes::QuotaPath;
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::namespace;
+use crate::state::namespace::unlink::UNKNOWN_HOLDERS;
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -145,7 +146,7 @@ fn due(rows: &impl Rows, orphan: &OrphanRow) -> Result<Amount> {
     }
     for session in orphan.sessions.iter().filter(|_| orphan.copy_of.is_none()) {
         let row = tables::SESSION.get(rows, &SessionId(*session))?;
-        if row.is_some_and(|it| !it.without_leases) {
+        if *session == UNKNOWN_HOLDERS || row.is_some_and(|it| !it.without_leases) {
             return Ok(amount);
         }
     }

@@ -390,6 +390,7 @@ impl Vault {
                 }],
             }),
             Body::DropOrphans(DropOrphansRequest {
+                heirs: Vec::new(),
                 session,
                 object_ids: vec![object_id],
             }),

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use ozone_om::state::namespace::unlink::UNKNOWN_HOLDERS;
 use ozone_proto::namespace::{
-    ByteRange, CloseSessionRequest, DelegateRangeRequest, Inode, InodeKind, KeepAliveRequest,
-    Recall, RenewLeasesRequest, ReturnDelegationRequest, UnsentFile, UnsentFiles,
+    ByteRange, CloseSessionRequest, DelegateRangeRequest, GetAttrRequest, Inode, InodeKind,
+    KeepAliveRequest, Recall, ReleaseRequest, RenewLeasesRequest, ReturnDelegationRequest,
+    UnsentFile, UnsentFiles,
 };
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -160,6 +162,89 @@ async fn only_a_caller_that_may_write_gets_a_range_or_recalls_one() {
     };
     let ((), returned) = tokio::join!(rival.acquire(&file), give_way);
     assert_eq!(returned, Status::Ok);
+}
+
+async fn is_kept(user: &User, file: &Inode) -> bool {
+    let request = GetAttrRequest {
+        r#ref: file.r#ref.clone(),
+        ..Default::default()
+    };
+    match user.call(Body::GetAttr(request)).await.status() {
+        Status::Ok => true,
+        Status::Stale => false,
+        other => panic!("{other:?}"),
+    }
+}
+
+async fn until_gone(user: &User, file: &Inode) {
+    let asking = async { while is_kept(user, file).await {} };
+    let gone = tokio::time::timeout(TIMEOUT, asking).await;
+    gone.expect("the end of the orphan");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_unlink_before_many_announcements_costs_few_commands_and_keeps_the_open_files() {
+    const MOUNTS: u64 = 60;
+    let mut cluster = secure::start(0);
+    let user = User::new(&cluster, "root");
+    let (tree, mut sessions) = (user.bucket("tree").await, Vec::new());
+    for _ in 0..MOUNTS {
+        sessions.push(user.open_session().await);
+    }
+    let early = user.create(tree, "early", 0o644).await;
+    let late = user.create(tree, "late", 0o644).await;
+    let closed = user.create(tree, "closed", 0o644).await;
+    restart_om(&mut cluster);
+    for name in ["early", "late", "closed"] {
+        cluster.succeed(&["sh", "key", "delete", &format!("vol/tree/{name}")]);
+    }
+    let close = CloseSessionRequest {
+        session: UNKNOWN_HOLDERS,
+        ..Default::default()
+    };
+    let forged = user.call(Body::CloseSession(close)).await;
+    assert_eq!(forged.status(), Status::PermissionDenied);
+    restart_om(&mut cluster);
+    assert!(is_kept(&user, &closed).await);
+
+    let health = || cluster.health(Daemon::Om).unwrap().1;
+    let commands = || health()["applied"].as_u64().unwrap();
+    let announce = async |session: u64, files: &[&Inode]| {
+        let request = KeepAliveRequest {
+            session,
+            announcing: true,
+            open_files: files.iter().map(|it| id(it)).collect(),
+            ..Default::default()
+        };
+        user.succeed(Body::KeepAlive(request)).await
+    };
+    let (before, first, last) = (commands(), sessions[0], sessions.pop().unwrap());
+    let rest = RenewLeasesRequest {
+        session: last,
+        is_resting: true,
+        ..Default::default()
+    };
+    let reply = user.succeed(Body::RenewLeases(rest)).await;
+    let wakes = matches!(reply, Reply::RenewLeases(it) if it.invalidate_all);
+    assert!(wakes, "a resting mount would never announce its files");
+    announce(first, &[&early]).await;
+    for session in &sessions[1..] {
+        announce(*session, &[]).await;
+    }
+    assert!(is_kept(&user, &closed).await, "the last may have it open");
+    announce(last, &[&late]).await;
+    until_gone(&user, &closed).await;
+    assert!(commands() - before < MOUNTS / 2);
+    for (session, file) in [(first, &early), (last, &late)] {
+        assert!(is_kept(&user, file).await);
+        let request = ReleaseRequest {
+            session,
+            object_ids: vec![id(file)],
+            ..Default::default()
+        };
+        user.succeed(Body::Release(request)).await;
+        until_gone(&user, file).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -122,7 +122,9 @@ impl Lookups {
         let inode = self.inodes.get(ino)?;
         if inode.is_directory() {
             inode.names().lock().note_use();
-            self.fences.pass(&inode, self.list(&inode)).await;
+            if self.fences.is_raised(inode.id) {
+                self.fences.pass(&inode, self.list(&inode)).await;
+            }
         }
         self.invalidator.await_resize(&inode).await;
         let unsent = match for_stat {

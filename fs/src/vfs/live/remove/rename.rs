@@ -122,7 +122,9 @@ impl Remover {
                     reply.replaced_id,
                 )
                 .await;
+            fences.note_moved(source.id, from.name, reply.replaced_id);
         }
+        fences.note_moved(destination.id, to.name, reply.object_id);
         match request.exchange {
             true => {
                 self.inodes

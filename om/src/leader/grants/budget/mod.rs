@@ -1,18 +1,22 @@
 //! The return of leases, and the one budget for the grants of all sessions (docs/adr/0101).
 //!
-//! While the table has room, a session may hold any part of it. Beyond three quarters of the budget, the sessions that
-//! have more than an equal share of that are asked for their oldest leases. Beyond the budget, those must reset their caches.
+//! While the table has room, a session may hold any part of it. Beyond three quarters of the budget, the largest holders are
+//! asked for their oldest leases. Beyond the budget, they must reset their caches.
+//!
+//! The shares are max-min fair. With room for 100, sessions with 10, 30 and 90 grants get a share of 60: only the last is affected.
 
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ozone_proto::namespace::RenewLeasesRequest;
 
-use super::table::{Age, Returned, Table};
+use super::table::{Age, Returned};
 use super::{Grants, PAGE};
 
 /// The part of the OM's memory for grants, and the bytes of one grant with its index.
 const MEMORY_SHARE: u64 = 16;
-const GRANT_BYTES: u64 = 128;
+const GRANT_BYTES: u64 = 160;
 /// Maximum number of grants of one session. It bounds the time for which a reset holds the table.
 const MAX_GRANTS: usize = 500_000;
 /// Most leases that one reply asks for.
@@ -21,41 +25,63 @@ const MAX_WANTED: usize = 50_000;
 const ASK_PAUSE: Duration = Duration::from_secs(2);
 
 /// The number of grants for which the leader has room.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Budget(usize);
+#[derive(Debug)]
+pub(super) struct Budget {
+    room: usize,
+    /// The number of grants beyond which a session is asked to return some.
+    target: AtomicUsize,
+    /// The number of grants beyond which a session must reset its cache.
+    limit: AtomicUsize,
+}
 
 impl Default for Budget {
     fn default() -> Self {
-        Self(MAX_GRANTS)
+        Self::new(MAX_GRANTS)
     }
 }
 
 impl Budget {
-    /// Returns the number of grants beyond which a session must reset its cache.
-    pub(super) fn limit(self, table: &Table) -> usize {
-        self.share(table, 4)
+    fn new(room: usize) -> Self {
+        let budget = Self {
+            room,
+            target: AtomicUsize::default(),
+            limit: AtomicUsize::default(),
+        };
+        budget.divide(Vec::new());
+        budget
     }
 
-    /// Returns the number of grants beyond which a session is asked to return some.
-    fn target(self, table: &Table) -> usize {
-        self.share(table, 3)
+    pub(super) fn limit(&self) -> usize {
+        self.limit.load(Relaxed)
     }
 
-    fn share(self, table: &Table, quarters: usize) -> usize {
-        let (grants, sessions) = table.size();
-        let [all, one] = [self.0, MAX_GRANTS].map(|it| it / 4 * quarters);
-        match grants > all {
-            true => one.min(all / sessions.max(1)),
-            false => one,
+    /// Computes the shares of sessions with these numbers of grants.
+    fn divide(&self, mut counts: Vec<usize>) {
+        counts.sort_unstable();
+        for (share, quarters) in [(&self.target, 3), (&self.limit, 4)] {
+            let [all, one] = [self.room, MAX_GRANTS].map(|it| it / 4 * quarters);
+            share.store(fair_share(&counts, all).min(one), Relaxed);
         }
     }
+}
+
+/// Returns the highest limit under which the ascending `counts` add up to at most `room`.
+fn fair_share(counts: &[usize], mut room: usize) -> usize {
+    for (done, count) in counts.iter().enumerate() {
+        let share = room / (counts.len() - done);
+        if *count > share {
+            return share;
+        }
+        room -= count;
+    }
+    usize::MAX
 }
 
 impl Grants {
     /// Sets the budget for an OM with `memory` bytes.
     pub(crate) fn sized_for(mut self, memory: u64) -> Self {
         let room = usize::try_from(memory / MEMORY_SHARE / GRANT_BYTES).unwrap_or(usize::MAX);
-        self.budget = Budget(room.max(MAX_GRANTS));
+        self.budget = Budget::new(room.max(MAX_GRANTS));
         self
     }
 
@@ -100,7 +126,7 @@ impl Grants {
     pub(super) fn wanted_back(&self, session: u64, next: u64, now: Duration) -> Vec<u64> {
         let (objects, target) = {
             let mut table = self.table.lock();
-            let target = self.budget.target(&table);
+            let target = self.budget.target.load(Relaxed);
             if table.objects_of(session).len() <= target
                 || !table.begin_ask(session, now, ASK_PAUSE)
             {
@@ -110,7 +136,7 @@ impl Grants {
         };
         let (mut leases, mut traces) = (Vec::new(), Vec::new());
         for page in objects.chunks(PAGE) {
-            let mut table = self.table.lock();
+            let table = self.table.lock();
             for object in page {
                 match table.age(session, *object) {
                     Some(Age::Lease(number)) => leases.push((number, *object)),
@@ -133,19 +159,19 @@ impl Grants {
         leases.into_iter().map(|(_, object)| object).collect()
     }
 
-    /// Resets the caches of the sessions that have not returned enough. Called periodically.
+    /// Divides the budget again, and resets the caches of the sessions that have not returned enough. Called periodically.
     ///
     /// Their grants stay until they acknowledge that, or have been silent for the eviction timeout: a paused mount may have
     /// opened files without telling the OM, and only its grants keep them through an unlink.
     pub(crate) fn enforce_budget(&self) {
-        if self.table.lock().size().0 <= self.budget.0 {
-            return;
-        }
-        for session in Vec::from_iter(self.sessions.iter().map(|it| *it.key())) {
+        let counts = {
             let table = self.table.lock();
-            let has_too_many = table.objects_of(session).len() > self.budget.limit(&table);
-            drop(table);
-            if let Some(holder) = self.holder(session).filter(|_| has_too_many) {
+            let is_short = table.size().0 > self.budget.room / 4 * 3;
+            if is_short { table.counts() } else { Vec::new() }
+        };
+        self.budget.divide(counts.iter().map(|it| it.1).collect());
+        for (session, count) in counts {
+            if let Some(holder) = self.holder(session).filter(|_| count > self.budget.limit()) {
                 holder.invalidate_all();
             }
         }

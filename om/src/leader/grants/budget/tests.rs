@@ -52,7 +52,7 @@ async fn a_return_ends_only_earlier_leases_and_keeps_the_notices_of_open_files()
 #[tokio::test]
 async fn the_largest_holder_is_asked_for_its_oldest_leases_and_then_loses_their_trace() {
     let (clock, mut grants) = grants();
-    grants.budget = Budget(40);
+    grants.budget = Budget::new(40);
     let small = attach(&grants, &clock, 8).await;
     lease(&grants, 8, 100..110);
     let seen = attach(&grants, &clock, 7).await;
@@ -60,6 +60,7 @@ async fn the_largest_holder_is_asked_for_its_oldest_leases_and_then_loses_their_
     let seen = renew(&grants, &clock, 7, seen).await.seq;
     give_back(&grants, seen, [&[], &[DIR], &[]]);
     lease(&grants, 7, 10..35);
+    grants.enforce_budget();
     assert!(
         renew(&grants, &clock, 8, small)
             .await
@@ -76,19 +77,21 @@ async fn the_largest_holder_is_asked_for_its_oldest_leases_and_then_loses_their_
 }
 
 #[tokio::test]
-async fn beyond_the_budget_only_the_sessions_above_their_share_are_reset() {
+async fn beyond_the_budget_only_the_largest_holder_is_reset() {
     let (clock, mut grants) = grants();
-    grants.budget = Budget(40);
+    grants.budget = Budget::new(40);
     let large = attach(&grants, &clock, 7).await;
     lease(&grants, 7, 100..135);
     let small = attach(&grants, &clock, 8).await;
     lease(&grants, 8, 10..20);
+    // Idle sessions leave their shares to the others.
+    (20..30).for_each(|idle| grants.session_opened(idle));
     clock.advance(LEASE_DURATION);
     grants.enforce_budget();
     assert!(grants.holders(100).eq([7]), "it may have the file open");
     let reset = renew(&grants, &clock, 7, large).await;
     assert!(reset.invalidate_all);
     renew(&grants, &clock, 7, reset.seq).await;
-    assert_eq!(grants.table.lock().size(), (10, 2));
+    assert_eq!(grants.table.lock().size(), (10, 12));
     assert!(!renew(&grants, &clock, 8, small).await.invalidate_all);
 }

@@ -24,6 +24,8 @@ const READER_WAIT: Duration = Duration::from_millis(30);
 const READER_POLL: Duration = Duration::from_millis(3);
 /// How long an offer waits for other sessions to drop their caches.
 const OFFER_TIMEOUT: Duration = Duration::from_millis(500);
+/// Most leases that an offer takes from one session. Its queue of notices must not overflow, which would reset its cache.
+const MAX_REVOKED: usize = 4097;
 /// The pause after a refusal whose cause has no known end.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -43,7 +45,7 @@ pub(crate) struct Offer<'a> {
 enum Answer {
     /// It has dropped its leases, and has reported the files that it has opened under them.
     Accepted,
-    /// Its kernel still has valid names of the directory.
+    /// Its kernel still has valid names of the directory, or it caches too many of the files.
     Declined,
     /// Its lease has expired. It keeps its grants, because it may have files open of which the OM does not know.
     None,
@@ -55,13 +57,9 @@ impl Offer<'_> {
         !self.rivals.is_empty()
     }
 
-    /// Takes the other sessions' leases on the directory and its `files`, or without that list all their leases. Returns
-    /// whether the directory is delegated now. A session stays a holder of the files for which `is_open` is true.
-    pub(crate) async fn confirm(
-        self,
-        files: Option<&[u64]>,
-        is_open: impl Fn(u64, u64) -> bool,
-    ) -> bool {
+    /// Takes the other sessions' leases on the directory and its `files`. Returns whether the directory is
+    /// delegated now. A session stays a holder of the files for which `is_open` is true.
+    pub(crate) async fn confirm(self, files: &[u64], is_open: impl Fn(u64, u64) -> bool) -> bool {
         let grants = self.grants;
         let dropped = join_all(
             self.rivals
@@ -83,7 +81,7 @@ impl Offer<'_> {
         }
         let rivals = self.rivals.iter().zip(answers);
         for (rival, _) in rivals.filter(|(_, answer)| *answer == Answer::Accepted) {
-            let files = files.unwrap_or_default().iter().copied();
+            let files = files.iter().copied();
             for object in files
                 .filter(|file| !is_open(*rival, *file))
                 .chain([self.dir.object])
@@ -94,7 +92,7 @@ impl Offer<'_> {
         true
     }
 
-    async fn invalidate(&self, session: u64, files: Option<&[u64]>) -> Answer {
+    async fn invalidate(&self, session: u64, files: &[u64]) -> Answer {
         let grants = self.grants;
         let Some(holder) = grants.holder(session) else {
             return Answer::None;
@@ -103,11 +101,6 @@ impl Offer<'_> {
             _ if holder.has_declined(number) => Answer::Declined,
             true => Answer::Accepted,
             false => Answer::None,
-        };
-        let Some(files) = files else {
-            let reset = holder.invalidate_all();
-            holder.wait_acked(reset, &*grants.clock).await;
-            return answer(reset);
         };
         let is_cached = |file: &u64| grants.table.lock().has_grant(session, *file);
         let revocation = |object_id| Change {
@@ -122,7 +115,11 @@ impl Offer<'_> {
             .copied()
             .filter(is_cached)
             .chain([self.dir.object]);
-        let revoked = grants.revoke_from(session, objects.map(revocation).collect());
+        let revocations = Vec::from_iter(objects.map(revocation));
+        if revocations.len() > MAX_REVOKED {
+            return Answer::Declined;
+        }
+        let revoked = grants.revoke_from(session, revocations);
         revoked.await.map_or(Answer::None, answer)
     }
 }

@@ -116,7 +116,7 @@ fn give_back(grants: &Grants, session: u64, recalls: &[Recall]) -> Vec<u64> {
 async fn delegate(grants: &Grants, session: u64) -> bool {
     record(grants, session).await;
     match grants.try_offer(DIR, session) {
-        Ok(Some(offer)) => offer.confirm(Some(&[]), |_, _| false).await,
+        Ok(Some(offer)) => offer.confirm(&[], |_, _| false).await,
         outcome => outcome.is_ok(),
     }
 }
@@ -262,11 +262,7 @@ async fn a_recall_of_the_bucket_includes_the_directories_that_the_flush_creates(
 
 #[tokio::test]
 async fn a_grant_takes_the_leases_of_others_unless_they_come_back() {
-    for (files, comes_back) in [
-        (Some(&[FILE][..]), false),
-        (Some(&[FILE][..]), true),
-        (None, false),
-    ] {
+    for comes_back in [false, true] {
         let (clock, grants) = grants();
         let seen = attach(&grants, &clock, 8).await;
         assert!(grants.lease(8, grants.read_stamp(), &[FILE]));
@@ -274,19 +270,32 @@ async fn a_grant_takes_the_leases_of_others_unless_they_come_back() {
         attach(&grants, &clock, HOLDER).await;
         record(&grants, HOLDER).await;
         let offer = grants.try_offer(DIR, HOLDER).unwrap().unwrap();
-        let mut confirmed = Box::pin(offer.confirm(files, |_, _| false));
+        let mut confirmed = Box::pin(offer.confirm(&[FILE], |_, _| false));
         assert!(poll!(&mut confirmed).is_pending());
         let renewal = renew(&grants, &clock, 8, seen).await;
-        assert_eq!(renewal.invalidate_all, files.is_none());
-        assert_eq!(
-            renewal.invalidations.iter().any(|it| it.object_id == FILE),
-            files.is_some()
-        );
+        assert!(!renewal.invalidate_all);
+        assert!(renewal.invalidations.iter().any(|it| it.object_id == FILE));
         assert!(!comes_back || is_free(&grants, DIR, 8));
         renew(&grants, &clock, 8, renewal.seq).await;
         assert_eq!(confirmed.await, !comes_back);
         assert_eq!(grants.holders(FILE).count(), usize::from(comes_back));
     }
+}
+
+#[tokio::test]
+async fn an_offer_that_would_overflow_the_notices_of_a_rival_is_not_made() {
+    let (clock, grants) = grants();
+    let seen = attach(&grants, &clock, 8).await;
+    let files = Vec::from_iter(1000..12_000);
+    assert!(grants.lease(8, grants.read_stamp(), &files));
+    access(&grants, DIR, 8).await.register_directories();
+    attach(&grants, &clock, HOLDER).await;
+    record(&grants, HOLDER).await;
+    let offer = grants.try_offer(DIR, HOLDER).unwrap().unwrap();
+    let confirmed = Box::pin(offer.confirm(&files, |_, _| false));
+    assert_eq!(poll!(confirmed), std::task::Poll::Ready(false));
+    let renewal = renew(&grants, &clock, 8, seen).await;
+    assert!(!renewal.invalidate_all && renewal.invalidations.is_empty());
 }
 
 #[tokio::test]
@@ -299,7 +308,7 @@ async fn a_declined_offer_grants_nothing_and_does_not_affect_the_next() {
     let mut declined_seq = 0;
     for declines in [true, false] {
         let offer = grants.try_offer(DIR, HOLDER).unwrap().unwrap();
-        let mut confirmed = Box::pin(offer.confirm(Some(&[]), |_, _| false));
+        let mut confirmed = Box::pin(offer.confirm(&[], |_, _| false));
         assert!(poll!(&mut confirmed).is_pending());
         let renewal = renew(&grants, &clock, 8, seen).await;
         assert!(renewal.invalidations.iter().all(|it| it.offered));
@@ -329,7 +338,7 @@ async fn a_late_session_keeps_the_grants_of_a_directory_that_another_gets() {
     attach(&grants, &clock, HOLDER).await;
     record(&grants, HOLDER).await;
     let offer = grants.try_offer(DIR, HOLDER).unwrap().unwrap();
-    assert!(offer.has_rivals() && offer.confirm(Some(&[FILE]), |_, _| false).await);
+    assert!(offer.has_rivals() && offer.confirm(&[FILE], |_, _| false).await);
     assert_eq!(Vec::from_iter(grants.listeners(FILE)), [8]);
 }
 

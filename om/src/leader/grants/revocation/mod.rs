@@ -8,11 +8,13 @@ use std::collections::{BTreeMap, HashMap};
 
 use dashmap::DashMap;
 use futures::future::join_all;
+use ozone_model::prefixes::NEW_RIGHTS;
 use ozone_proto::namespace::Change;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Grants;
+use super::table::Returned;
 
 /// The client that requests a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -176,8 +178,42 @@ impl Grants {
             }
         }
         let notices = notices.into_iter();
-        join_all(notices.map(|(session, changes)| self.revoke_from(session, changes))).await;
+        let revoke = async |(session, changes)| match session != author.session
+            && self.is_resting(session)
+        {
+            true => self.take_from_resting(session, changes).await,
+            false => drop(self.revoke_from(session, changes).await),
+        };
+        join_all(notices.map(revoke)).await;
         revocation
+    }
+
+    /// Ends a resting session's leases on the changed objects, which it would return too late.
+    ///
+    /// Suppose that 10,000 mounts have once listed a directory, in which a job now creates files. Each gets one notice for
+    /// all names, and no further ones. It applies that notice before it trusts its cache again.
+    async fn take_from_resting(&self, session: u64, changes: Vec<Change>) {
+        let mut objects = BTreeMap::<u64, (Change, bool)>::new();
+        // That notice concerns all directories of an object store, and a mount knows it by its name.
+        let (mut notices, changes): (Vec<_>, Vec<_>) =
+            changes.into_iter().partition(|it| it.name == NEW_RIGHTS);
+        for change in changes {
+            let (whole, has_names) = objects.entry(change.object_id).or_default();
+            *has_names |= !change.name.is_empty();
+            whole.content |= change.content;
+            (whole.object_id, whole.revoke, whole.all_names) = (change.object_id, true, true);
+        }
+        notices.extend(objects.values().map(|(whole, _)| whole.clone()));
+        let Some(number) = self.revoke_from(session, notices).await else {
+            return;
+        };
+        let mut table = self.table.lock();
+        for (object, (_, has_names)) in objects {
+            match has_names {
+                true => table.take_back(session, object, number, Returned::Directory),
+                false => table.cache_dropped(session, object, number),
+            }
+        }
     }
 
     /// Sends revocations to one session, and waits like [`Self::revoke`]. Returns the number of the last one.

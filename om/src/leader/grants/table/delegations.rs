@@ -171,7 +171,7 @@ impl Table {
         };
         let is_newer = grant.delegation.as_ref().is_some_and(|it| it.call > call);
         if !is_newer && !grant.caps.contains(Caps::BUFFER_NAMES) {
-            grant.caps -= Caps::WRITER;
+            self.remove(session, object, Caps::WRITER);
             self.end(session, object);
         }
     }

@@ -7,7 +7,6 @@ mod delegations;
 mod returns;
 mod stalls;
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -39,8 +38,6 @@ struct Grant {
     sequence: u64,
     /// The same number when it last got a lease that it can return, or 0 if it has none.
     leased: u64,
-    /// Whether only an offer of this directory concerns the session: it has returned the lease, but may cache files in it.
-    is_trace: bool,
     delegation: Option<Box<Delegation>>,
 }
 
@@ -87,6 +84,9 @@ struct Holdings {
 pub(super) struct Table {
     /// By object id and session.
     grants: BTreeMap<(u64, u64), Grant>,
+    /// In the place of grants of returned directories, with their last `sequence`. The session may still cache files there,
+    /// which concerns only an offer.
+    traces: BTreeMap<(u64, u64), u64>,
     /// The keys of the grants with more than [`Caps::CACHE`]. A lease looks only at these, however many sessions read.
     writers: BTreeSet<(u64, u64)>,
     sessions: HashMap<u64, Holdings>,
@@ -139,15 +139,15 @@ impl Table {
         self.grants.contains_key(&(object, session))
     }
 
-    /// Returns the sessions that have a grant.
+    /// Returns the sessions that have a grant or a trace.
     pub(super) fn holders(&self, object: u64) -> impl Iterator<Item = u64> {
-        self.of(object).map(|grant| grant.session)
+        let traces = self.traces.range((object, 0)..=(object, u64::MAX));
+        self.listeners(object).chain(traces.map(|(key, _)| key.1))
     }
 
     /// Returns the sessions that get notices of the object's changes.
     pub(super) fn listeners(&self, object: u64) -> impl Iterator<Item = u64> {
-        let listening = self.of(object).filter(|grant| !grant.is_trace);
-        listening.map(|grant| grant.session)
+        self.of(object).map(|grant| grant.session)
     }
 
     /// Returns the sessions that must drop their caches before the object changes.
@@ -188,19 +188,24 @@ impl Table {
         }
     }
 
-    /// Removes a grant that is not newer than the notice `number`, unless an open session still writes under it.
+    /// Removes a grant or a trace that is not newer than the notice `number`, unless an open session still writes under it.
     pub(super) fn forget(&mut self, session: u64, object: u64, number: u64) {
-        let Entry::Occupied(grant) = self.grants.entry((object, session)) else {
-            return;
+        let key = (object, session);
+        let (sequence, writes) = match (self.grants.get(&key), self.traces.get(&key)) {
+            (Some(grant), _) => (grant.sequence, grant.writes()),
+            (None, Some(sequence)) => (*sequence, false),
+            (None, None) => return,
         };
         if let Some(holdings) = self.sessions.get_mut(&session) {
-            if grant.get().sequence > number || grant.get().writes() {
+            if sequence > number || writes {
                 return;
             }
             holdings.objects.remove(&object);
         }
-        if grant.remove().writes() {
-            self.writers.remove(&(object, session));
+        if self.grants.remove(&key).is_none() {
+            self.traces.remove(&key);
+        } else if writes {
+            self.writers.remove(&key);
         }
     }
 
@@ -373,17 +378,17 @@ impl Table {
 
     /// Adds capabilities. Returns `None` if the session has ended.
     fn add(&mut self, session: u64, object: u64, caps: Caps) -> Option<&mut Grant> {
-        self.sessions.get_mut(&session)?.objects.insert(object);
+        if !self.sessions.get_mut(&session)?.objects.insert(object) {
+            self.traces.remove(&(object, session));
+        }
         let grant = self.grants.entry((object, session)).or_insert(Grant {
             session,
             caps,
             sequence: 0,
             leased: 0,
-            is_trace: false,
             delegation: None,
         });
         grant.caps |= caps;
-        grant.is_trace = false;
         if grant.writes() {
             self.writers.insert((object, session));
         }

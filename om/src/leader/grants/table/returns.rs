@@ -12,7 +12,7 @@ pub(crate) enum Returned {
     ClosedFile,
     /// The kernel caches its pages without a lease, so the grant stays.
     OpenFile,
-    /// The grant stays as a trace, because an offer finds the sessions that cache its files only through it.
+    /// It leaves a trace, because an offer finds the sessions that cache its files only through it.
     Directory,
 }
 
@@ -41,23 +41,30 @@ impl Table {
             Returned::ClosedFile => self.forget(session, object, number),
             Returned::OpenFile => grant.leased = 0,
             Returned::Directory if !grant.writes() => {
-                (grant.caps, grant.is_trace) = (Caps::empty(), true);
+                let sequence = grant.sequence;
+                self.grants.remove(&(object, session));
+                self.traces.insert((object, session), sequence);
             }
             Returned::Directory => {}
         }
     }
 
-    pub(crate) fn age(&mut self, session: u64, object: u64) -> Option<Age> {
-        let grant = self.grant(session, object)?;
-        match grant.is_trace {
-            true => Some(Age::Trace(grant.sequence)),
-            false => (grant.leased > 0).then_some(Age::Lease(grant.leased)),
+    pub(crate) fn age(&self, session: u64, object: u64) -> Option<Age> {
+        match self.grants.get(&(object, session)) {
+            Some(grant) => (grant.leased > 0).then_some(Age::Lease(grant.leased)),
+            None => self.traces.get(&(object, session)).copied().map(Age::Trace),
         }
     }
 
-    /// Returns the number of all grants, and that of the sessions.
+    /// Returns the number of all grants and traces, and that of the sessions.
     pub(crate) fn size(&self) -> (usize, usize) {
-        (self.grants.len(), self.sessions.len())
+        (self.grants.len() + self.traces.len(), self.sessions.len())
+    }
+
+    /// Returns each session with the number of its grants and traces.
+    pub(crate) fn counts(&self) -> Vec<(u64, usize)> {
+        let all = self.sessions.iter();
+        all.map(|(id, it)| (*id, it.objects.len())).collect()
     }
 
     /// Returns whether the session may be asked for leases now. If so, the next time is after `pause`.

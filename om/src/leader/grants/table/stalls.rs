@@ -89,7 +89,7 @@ impl Table {
             }
             // The holder has sent all changes but the data.
             if grant.caps.contains(Caps::BUFFER_ATTRS) {
-                grant.caps -= Caps::BUFFER_ATTRS;
+                self.remove(holder, file.object_id, Caps::BUFFER_ATTRS);
                 let event = self.tick();
                 self.users_of(scope).ended = event;
             }
