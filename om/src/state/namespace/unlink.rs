@@ -180,7 +180,7 @@ fn existing_sessions(apply: &Apply<'_>, sessions: &[u64]) -> Result<Vec<u64>> {
     Ok(left)
 }
 
-/// Whether somebody will release the orphans of `session`.
+/// Whether a client or the leader will release the orphans of `session`.
 pub(crate) fn may_hold(rows: &impl Rows, session: u64) -> Result<bool> {
     Ok(session == UNKNOWN_HOLDERS || retained_sessions::exists(rows, session)?)
 }

@@ -207,8 +207,7 @@ async fn an_unlink_before_many_announcements_costs_few_commands_and_keeps_the_op
     restart_om(&mut cluster);
     assert!(is_kept(&user, &closed).await);
 
-    let health = || cluster.health(Daemon::Om).unwrap().1;
-    let commands = || health()["applied"].as_u64().unwrap();
+    let log_index = async |name| user.create(tree, name, 0o644).await.row.unwrap().update_id;
     let announce = async |session: u64, files: &[&Inode]| {
         let request = KeepAliveRequest {
             session,
@@ -218,7 +217,11 @@ async fn an_unlink_before_many_announcements_costs_few_commands_and_keeps_the_op
         };
         user.succeed(Body::KeepAlive(request)).await
     };
-    let (before, first, last) = (commands(), sessions[0], sessions.pop().unwrap());
+    let (before, first, last) = (
+        log_index("before").await,
+        sessions[0],
+        sessions.pop().unwrap(),
+    );
     let rest = RenewLeasesRequest {
         session: last,
         is_resting: true,
@@ -234,7 +237,7 @@ async fn an_unlink_before_many_announcements_costs_few_commands_and_keeps_the_op
     assert!(is_kept(&user, &closed).await, "the last may have it open");
     announce(last, &[&late]).await;
     until_gone(&user, &closed).await;
-    assert!(commands() - before < MOUNTS / 2);
+    assert!(log_index("after").await - before < MOUNTS / 2);
     for (session, file) in [(first, &early), (last, &late)] {
         assert!(is_kept(&user, file).await);
         let request = ReleaseRequest {
