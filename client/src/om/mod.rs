@@ -398,13 +398,24 @@ impl OmClient {
         body: Request,
         timeout: Duration,
     ) -> Option<Result<Option<Response>>> {
-        let call = self.begin(&body);
-        let request = for_attempt(self.request(&call, body), &call);
-        let attempt = self
-            .shared
-            .attempt(self.shared.failover.leader(), request, self.pin);
-        let response = tokio::time::timeout(timeout, Box::pin(attempt)).await;
-        response.ok()?.ok().map(outcome)
+        let reply = self.translated(body, Self::attempt_once);
+        let reply = tokio::time::timeout(timeout, reply).await.ok()?;
+        Some(reply).filter(|it| !matches!(it, Err(ClientError::NoOm { .. })))
+    }
+
+    /// Fails with [`ClientError::NoOm`] if the call would need another attempt.
+    fn attempt_once(&self, body: Request) -> BoxFuture<'_, Result<Option<Response>>> {
+        Box::pin(async move {
+            let (call, leader) = (self.begin(&body), self.shared.failover.leader());
+            let request = for_attempt(self.request(&call, body), &call);
+            match self.shared.attempt(leader.clone(), request, self.pin).await {
+                Ok(response) => outcome(response),
+                Err(error) => Err(ClientError::NoOm {
+                    servers: vec![leader],
+                    reason: error.to_string(),
+                }),
+            }
+        })
     }
 
     fn request(&self, call: &Call, body: Request) -> OmRequest {

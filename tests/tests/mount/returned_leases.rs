@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use ozone_tests::cluster::{SecondMount, cluster_dir};
@@ -13,6 +13,8 @@ use crate::locks::program::Program;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const FILES: usize = 60;
+/// Far longer than the poll of a mount that is awake, and shorter than that of a resting one.
+const HELD_POLL: Duration = Duration::from_secs(5);
 
 /// Returns the number of the mount's grants.
 fn leases(daemons: &Daemons) -> usize {
@@ -93,6 +95,67 @@ fn a_directory_that_is_returned_right_after_a_listing_shows_each_later_change() 
         fs::rename(there.join("new"), there.join("replaced")).unwrap();
         assert_eq!(names.map(size), [Some(6), Some(3), None, Some(5)]);
     }
+}
+
+/// Returns when the OM has answered the poll of a resting mount. Any other mount renews four times a second.
+fn await_resting_poll(daemons: &Daemons) {
+    let (port, op) = (
+        daemons.http_port(Daemon::Om),
+        ["op=\"RenewLeases\"".to_owned()],
+    );
+    let renewals = || metrics::sum(port, "om_requests_total", &op);
+    let mut last = (renewals(), Instant::now());
+    wait_for(TIMEOUT, || {
+        let count = renewals();
+        let was_held = count != last.0
+            && std::mem::replace(&mut last, (count, Instant::now()))
+                .1
+                .elapsed()
+                > HELD_POLL;
+        was_held
+            .then_some(())
+            .ok_or("the mount is awake".to_owned())
+    });
+}
+
+#[test]
+fn a_mount_shows_the_changes_that_it_has_heard_of_during_its_rest() {
+    let daemons = Daemons::start(DaemonOptions::single_replica());
+    let volumes = ["vol", "s3v"];
+    let dirs = volumes.map(|volume| daemons.bucket(volume, "bucket").join("dir"));
+    let shown = |dir| {
+        let files = fs::read_dir(dir).unwrap().map(|it| it.unwrap().path());
+        let mut contents = Vec::from_iter(files.map(|it| fs::read_to_string(it).unwrap()));
+        contents.sort();
+        contents
+    };
+    let put_in_both = |name: &str, text: &str| {
+        for volume in volumes {
+            put(
+                &daemons,
+                &format!("{volume}/bucket/dir/{name}"),
+                text.as_bytes(),
+            );
+        }
+    };
+    put_in_both("removed", "gone");
+    put_in_both("replaced", "old");
+    for dir in dirs.iter().chain(&dirs) {
+        assert_eq!(shown(dir), ["gone", "old"]);
+    }
+    await_resting_poll(&daemons);
+    put_in_both("added", "added");
+    put_in_both("replaced", "new");
+    for volume in volumes {
+        let key = format!("{volume}/bucket/dir/removed");
+        daemons.succeed(&["sh", "key", "delete", &key]);
+    }
+    await_resting_poll(&daemons);
+    for dir in &dirs {
+        assert_eq!(shown(dir), ["added", "new"], "{dir:?}");
+    }
+    let port = daemons.http_port(Daemon::Om);
+    assert_eq!(metrics::sum(port, "om_cache_resets_total", &[]), 0);
 }
 
 #[test]
