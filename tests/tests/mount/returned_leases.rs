@@ -2,17 +2,20 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use ozone_tests::cluster::{SecondMount, cluster_dir};
-use ozone_tests::wait::wait_for;
+use ozone_tests::wait::{outlast, wait_for};
 use ozone_tests::{Daemon, DaemonOptions, Daemons, content, metrics};
 
 use crate::locks::program::Program;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const FILES: usize = 60;
+/// Also the names of their volumes.
+const LAYOUTS: [&str; 2] = ["fso", "obs"];
 /// Far longer than the poll of a mount that is awake, and shorter than that of a resting one.
 const HELD_POLL: Duration = Duration::from_secs(5);
 
@@ -24,6 +27,14 @@ fn leases(daemons: &Daemons) -> usize {
     numbers.next().unwrap().parse().unwrap()
 }
 
+/// Creates `layout/bucket` with that layout, and returns its path in the mount.
+fn bucket(daemons: &Daemons, layout: &str) -> PathBuf {
+    let name = format!("{layout}/bucket");
+    daemons.succeed(&["sh", "volume", "create", layout]);
+    daemons.succeed(&["sh", "bucket", "create", "--layout", layout, &name]);
+    daemons.mountpoint().join(name)
+}
+
 fn put(daemons: &Daemons, key: &str, bytes: &[u8]) {
     let source = daemons.dir().join("source");
     fs::write(&source, bytes).unwrap();
@@ -33,8 +44,8 @@ fn put(daemons: &Daemons, key: &str, bytes: &[u8]) {
 #[test]
 fn a_former_reader_returns_a_changing_directory_and_still_sees_its_changes() {
     let daemons = Daemons::start(DaemonOptions::single_replica());
-    for volume in ["vol", "s3v"] {
-        let dir = daemons.bucket(volume, "bucket").join("dir");
+    for volume in LAYOUTS {
+        let dir = bucket(&daemons, volume).join("dir");
         fs::create_dir(&dir).unwrap();
         (0..FILES).for_each(|n| fs::write(dir.join(n.to_string()), "old").unwrap());
         let mut added = 0;
@@ -76,8 +87,8 @@ fn a_directory_that_is_returned_right_after_a_listing_shows_each_later_change() 
     let daemons = Daemons::start(DaemonOptions::single_replica());
     let om = daemons.property("ozone.om.address");
     let writer = SecondMount::start(om, cluster_dir("writer"), "");
-    for volume in ["vol", "s3v"] {
-        let here = daemons.bucket(volume, "bucket").join("dir");
+    for volume in LAYOUTS {
+        let here = bucket(&daemons, volume).join("dir");
         let there = writer.path().join(volume).join("bucket/dir");
         fs::create_dir(&there).unwrap();
         let names = ["grown", "kept", "removed", "replaced"];
@@ -121,39 +132,40 @@ fn await_resting_poll(daemons: &Daemons) {
 #[test]
 fn a_mount_shows_the_changes_that_it_has_heard_of_during_its_rest() {
     let daemons = Daemons::start(DaemonOptions::single_replica());
-    let volumes = ["vol", "s3v"];
-    let dirs = volumes.map(|volume| daemons.bucket(volume, "bucket").join("dir"));
-    let shown = |dir| {
-        let files = fs::read_dir(dir).unwrap().map(|it| it.unwrap().path());
-        let mut contents = Vec::from_iter(files.map(|it| fs::read_to_string(it).unwrap()));
-        contents.sort();
-        contents
-    };
-    let put_in_both = |name: &str, text: &str| {
-        for volume in volumes {
-            put(
-                &daemons,
-                &format!("{volume}/bucket/dir/{name}"),
-                text.as_bytes(),
-            );
+    let buckets = LAYOUTS.map(|volume| bucket(&daemons, volume));
+    let assert_shows = |name: &str, expected: &[&str]| {
+        for dir in buckets.iter().map(|it| it.join(name)) {
+            let files = fs::read_dir(&dir).unwrap().map(|it| it.unwrap().path());
+            let mut contents = Vec::from_iter(files.map(|it| fs::read_to_string(it).unwrap()));
+            contents.sort();
+            assert_eq!(contents, expected, "{dir:?}");
         }
     };
-    put_in_both("removed", "gone");
-    put_in_both("replaced", "old");
-    for dir in dirs.iter().chain(&dirs) {
-        assert_eq!(shown(dir), ["gone", "old"]);
+    let put_in_both = |key: &str, text: &str| {
+        for volume in LAYOUTS {
+            put(&daemons, &format!("{volume}/bucket/{key}"), text.as_bytes());
+        }
+    };
+    for key in ["grown/kept", "changed/removed", "changed/replaced"] {
+        put_in_both(key, "old");
+    }
+    for _ in 0..2 {
+        assert_shows("changed", &["old", "old"]);
+        assert_shows("grown", &["old"]);
     }
     await_resting_poll(&daemons);
-    put_in_both("added", "added");
-    put_in_both("replaced", "new");
-    for volume in volumes {
-        let key = format!("{volume}/bucket/dir/removed");
+    put_in_both("grown/added", "new");
+    put_in_both("changed/replaced", "new");
+    for volume in LAYOUTS {
+        let key = format!("{volume}/bucket/changed/removed");
         daemons.succeed(&["sh", "key", "delete", &key]);
     }
     await_resting_poll(&daemons);
-    for dir in &dirs {
-        assert_eq!(shown(dir), ["added", "new"], "{dir:?}");
-    }
+    // Also after the mount has got its lease back.
+    outlast(HELD_POLL / 2, || {
+        assert_shows("changed", &["new"]);
+        assert_shows("grown", &["new", "old"]);
+    });
     let port = daemons.http_port(Daemon::Om);
     assert_eq!(metrics::sum(port, "om_cache_resets_total", &[]), 0);
 }
