@@ -163,8 +163,9 @@ fn a_light_user_is_measured_beside_floods() {
         "paused uploads: PUT",
         "paused freon: GET",
         "40 idle sessions",
-        "16 former readers",
-        "until all serve again",
+        "16 recent readers",
+        "16 resting readers",
+        "until all have found the leader",
     ] {
         assert!(text.contains(row), "no row {row:?} in\n{text}");
     }
