@@ -112,6 +112,16 @@ extern "C" fn sched_yield() -> c_int {
     0
 }
 
+/// Reports one CPU. Concurrent maps choose their number of shards by the CPUs, and thereby the order of their entries.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn sched_getaffinity(_thread: libc::pid_t, size: usize, set: *mut u8) -> c_int {
+    // SAFETY: the caller passes a set of `size` bytes.
+    let set = unsafe { std::slice::from_raw_parts_mut(set, size) };
+    set.fill(0);
+    set[0] = 1;
+    0
+}
+
 /// There are no real sockets, so clients do without the short circuit to the datanode.
 #[unsafe(no_mangle)]
 extern "C" fn socket(_domain: c_int, _kind: c_int, _protocol: c_int) -> c_int {
