@@ -110,6 +110,7 @@ impl Objects {
         session: Option<&Session>,
     ) -> Result<CopyKeyResponse> {
         loop {
+            let _staging = session.map(Session::begin_create);
             let page = call_until_resolved!(self, CopyKeyPage, CopyKeyPage, request.clone())?;
             if let Some(done) = page.done {
                 return Ok(done);

@@ -38,6 +38,23 @@ async fn open_files_are_announced_on_request() {
 }
 
 #[tokio::test]
+async fn an_announcement_waits_for_a_create_whose_reply_may_be_lost_but_keepalives_do_not() {
+    let cluster = Cluster::start(&[]).await;
+    cluster.om.lease_ms.store(3_600_000, SeqCst);
+    let session = cluster.session().await;
+    session.track_open(5);
+    let create = session.begin_create();
+    *cluster.om.reannounce.lock() = true;
+    session.probe().await;
+    session.probe().await;
+    assert!(*cluster.om.reannounce.lock(), "an announcement has come");
+    let _later = session.begin_create();
+    session.track_open(6);
+    drop(create);
+    until(&cluster.om.announced, |opens| opens.len() == 2).await;
+}
+
+#[tokio::test]
 async fn an_expired_session_is_lost_and_its_writers_fail() {
     let cluster = Cluster::start(&[1]).await;
     cluster.om.lease_ms.store(300, SeqCst);

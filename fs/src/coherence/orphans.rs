@@ -77,14 +77,14 @@ impl OrphanReleaser {
         let releasing = async {
             let mut batch = Vec::new();
             while orphans.ids.recv_many(&mut batch, BATCH).await > 0 {
-                self.releases.wait_earlier_creates().await;
+                // A direct release could undo their opens.
+                self.sessions.current().wait_earlier_creates().await;
                 self.release(std::mem::take(&mut batch)).await;
             }
         };
         let announcing = async {
             loop {
                 orphans.overflow.notified().await;
-                self.releases.wait_earlier_creates().await;
                 if let Err(error) = self.sessions.current().announce_open_files().await {
                     tracing::warn!(%error, "removed files are held until the session ends or the leader changes");
                 }

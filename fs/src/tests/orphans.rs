@@ -9,7 +9,7 @@ use crate::coherence::orphans::{CAPACITY, OrphanQueue, OrphanReleaser};
 async fn orphans_that_overflow_during_a_create_are_released_by_an_announcement() {
     let Fixture { om, base, .. } = Fixture::new().await;
     let (queue, due) = OrphanQueue::new();
-    let create = base.releases.begin_create();
+    let create = base.sessions.current().begin_create();
     (1000..).take(2 * CAPACITY).for_each(|id| queue.push(id));
     let releaser = OrphanReleaser::new(&base.inodes, &base.sessions, &base.releases);
     let mut running = Box::pin(releaser.run(due, base.stop.subscribe()));

@@ -83,7 +83,6 @@ pub(crate) fn live_tree(
         &base.queue,
         &base.sessions,
         &base.callers,
-        &base.releases,
         &metadata.entries,
         &metadata.requests,
         &metadata.own_changes,

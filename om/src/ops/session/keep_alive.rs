@@ -61,7 +61,8 @@ impl LeaderOperation for KeepAliveRequest {
         if let Some(counts) = &self.counts {
             leader.open_files.set_counts(session, counts);
         }
-        if self.announcing {
+        let announces = self.announcing && [0, leader.tenure_id].contains(&self.tenure);
+        if announces {
             leader.open_files.announced(session, &self.open_files);
             let orphans = Orphans::new(leader, ctx.proposer);
             let kept = orphans.of_session(session).await?;
@@ -69,7 +70,8 @@ impl LeaderOperation for KeepAliveRequest {
             orphans.drop_unopened(session, kept).await?;
         }
         let mut response = KeepAliveResponse {
-            reannounce: must_announce && !self.announcing,
+            reannounce: must_announce && !announces,
+            tenure: leader.tenure_id,
             authenticates: true,
             ..Default::default()
         };

@@ -183,6 +183,34 @@ async fn until_gone(user: &User, file: &Inode) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_leader_ignores_an_announcement_that_was_meant_for_its_predecessor() {
+    let mut cluster = secure::start(0);
+    let user = User::new(&cluster, "root");
+    let (tree, session) = (user.bucket("tree").await, user.open_session().await);
+    let send = async |announcing, tenure| {
+        let request = KeepAliveRequest {
+            session,
+            announcing,
+            tenure,
+            ..Default::default()
+        };
+        match user.succeed(Body::KeepAlive(request)).await {
+            Reply::KeepAlive(reply) => reply,
+            other => panic!("{other:?}"),
+        }
+    };
+    let former = send(false, 0).await.tenure;
+    let file = user.create(tree, "file", 0o644).await;
+    restart_om(&mut cluster);
+    let reply = send(true, former).await;
+    assert!(reply.reannounce);
+    cluster.succeed(&["sh", "key", "delete", "vol/tree/file"]);
+    assert!(is_kept(&user, &file).await);
+    assert!(!send(true, reply.tenure).await.reannounce);
+    until_gone(&user, &file).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_unlink_before_many_announcements_costs_few_commands_and_keeps_the_open_files() {
     const MOUNTS: u64 = 60;
     let mut cluster = secure::start(0);

@@ -11,6 +11,7 @@ use nix::libc;
 use ozone_client::Namespace;
 use ozone_client::acl;
 use ozone_client::model::PosixAcl;
+use ozone_client::session::CreateGuard;
 use ozone_macros::boxed_async;
 
 use crate::cache::attr::AttrReply;
@@ -26,7 +27,6 @@ use crate::host::caller::Caller;
 use crate::kernel::entries::Entries;
 use crate::kernel::own_changes::{OwnChange, OwnChanges};
 use crate::session::callers::Callers;
-use crate::session::release_queue::{CreateGuard, ReleaseQueue};
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
 use crate::settings::Settings;
@@ -53,7 +53,6 @@ pub(crate) struct Creator {
     queue: Arc<WriteBackQueue>,
     sessions: Arc<Sessions>,
     callers: Arc<Callers>,
-    releases: Arc<ReleaseQueue>,
     entries: Arc<Entries>,
     requests: Arc<Requests>,
     own_changes: Arc<OwnChanges>,
@@ -75,7 +74,6 @@ impl Creator {
         queue: &Arc<WriteBackQueue>,
         sessions: &Arc<Sessions>,
         callers: &Arc<Callers>,
-        releases: &Arc<ReleaseQueue>,
         entries: &Arc<Entries>,
         requests: &Arc<Requests>,
         own_changes: &Arc<OwnChanges>,
@@ -94,7 +92,6 @@ impl Creator {
             queue: queue.clone(),
             sessions: sessions.clone(),
             callers: callers.clone(),
-            releases: releases.clone(),
             entries: entries.clone(),
             requests: requests.clone(),
             own_changes: own_changes.clone(),
@@ -188,7 +185,7 @@ impl Creator {
         }
         let change = self.own_changes.changing_name(&parent, name);
         let issued = parent.request_epoch();
-        let creating = self.releases.begin_create();
+        let creating = session.begin_create();
         let created =
             Box::pin(self.send_create(caller, &parent, &request, (&change, issued))).await?;
         let delegated = created.inode.as_ref().is_some_and(|found| found.delegated);
@@ -267,7 +264,7 @@ impl Creator {
         caller: &Caller,
         inode: &Arc<Inode>,
         flags: i32,
-        creating: CreateGuard<'_>,
+        creating: CreateGuard,
     ) -> Result<Opened> {
         let (wanted, row) = (wanted_access(flags), inode.with_row(Clone::clone));
         if self.asks_om {

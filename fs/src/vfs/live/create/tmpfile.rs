@@ -37,6 +37,7 @@ impl Creator {
             ..request(caller, &parent, b"", node)?
         };
         let issued = parent.request_epoch();
+        let _creating = session.begin_create();
         let created = self
             .requests
             .drain_and_call(caller, |ns| {

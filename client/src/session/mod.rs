@@ -1,6 +1,8 @@
 //! Sessions and their keepalives. The OM keeps the open files and unfinished blocks of a mount or another long-lived
 //! client for as long as its session lives.
 
+mod creates;
+
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -18,6 +20,8 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+pub use self::creates::CreateGuard;
+use self::creates::Creates;
 use crate::data::{BlockPool, DataEnv, PoolKey};
 use crate::namespace::Namespace;
 use crate::om::OmClient;
@@ -28,6 +32,7 @@ const KEEPALIVES_PER_LEASE: u32 = 3;
 /// A session with the OM, renewed in the background until it is closed or dropped.
 #[derive(Debug)]
 pub struct Session {
+    this: Weak<Self>,
     om: OmClient,
     id: u64,
     lease: Duration,
@@ -37,6 +42,10 @@ pub struct Session {
     /// Object ids of open files. Shared with the session that resumes this one.
     /// The value tells whether an announcement has listed the file.
     opens: Arc<Mutex<HashMap<u64, bool>>>,
+    /// Shared likewise.
+    creates: Creates,
+    /// The tenure for which an announcement waits, and its task.
+    delayed: Mutex<Option<(u64, AbortHandle)>>,
     /// The number of downloads of each open key. Locked during a release, which must not overtake the next open.
     readers: tokio::sync::Mutex<HashMap<u64, usize>>,
     keepalive_task: Mutex<Option<AbortHandle>>,
@@ -128,7 +137,10 @@ impl Session {
         sent: Instant,
         expired: Option<&Self>,
     ) -> Arc<Self> {
-        let session = Arc::new(Self {
+        let session = Arc::new_cyclic(|this| Self {
+            this: this.clone(),
+            creates: expired.map(|old| old.creates.clone()).unwrap_or_default(),
+            delayed: Mutex::default(),
             om: om.pinned(),
             id: response.session,
             lease: Duration::from_millis(response.lease_ms.max(1)),
@@ -172,6 +184,16 @@ impl Session {
     /// Records an open file, to be announced to a new OM leader.
     pub fn track_open(&self, object_id: u64) {
         self.opens.lock().entry(object_id).or_default();
+    }
+
+    /// Begins a request that opens a new file. The caller keeps the guard until it has [tracked](Self::track_open) the file.
+    pub fn begin_create(&self) -> CreateGuard {
+        self.creates.begin()
+    }
+
+    /// Waits for the [creates](Self::begin_create) that are in flight now.
+    pub async fn wait_earlier_creates(&self) {
+        self.creates.earlier().await;
     }
 
     /// Removes the record of an open file. Returns whether it was announced to the OM.
@@ -270,16 +292,42 @@ impl Session {
     async fn renew(&self) -> Result<()> {
         // The client has abandoned an expired session, so no OM may see it alive.
         self.check()?;
-        if self.keep_alive(false).await?.reannounce {
-            self.keep_alive(true).await?;
+        let reply = self.keep_alive(None).await?;
+        if !reply.reannounce {
+            return Ok(());
         }
-        Ok(())
+        if !self.creates.is_empty() {
+            self.announce_later(reply.tenure);
+            return Ok(());
+        }
+        self.keep_alive(Some(reply.tenure)).await.map(drop)
     }
 
-    /// Lists the open files to the OM, which then releases the session's orphans that are not open.
+    /// Announces after the creates in flight, which may themselves wait for the caller.
+    fn announce_later(&self, tenure: u64) {
+        let mut delayed = self.delayed.lock();
+        match &*delayed {
+            Some((asking, task)) if *asking == tenure && !task.is_finished() => return,
+            Some((_, task)) => task.abort(),
+            None => {}
+        }
+        let (earlier, this) = (self.creates.earlier(), self.this.clone());
+        let task = tokio::spawn(async move {
+            earlier.await;
+            if let Some(session) = this.upgrade().filter(|it| it.check().is_ok()) {
+                // After a failure, the next keepalive is asked again.
+                let _ = session.keep_alive(Some(tenure)).await;
+            }
+        });
+        *delayed = Some((tenure, task.abort_handle()));
+    }
+
+    /// Lists the open files to the OM, which then releases the session's orphans that are not open. Waits for creates.
     pub async fn announce_open_files(&self) -> Result<()> {
         self.check()?;
-        self.keep_alive(true).await.map(drop)
+        let tenure = self.keep_alive(None).await?.tenure;
+        self.wait_earlier_creates().await;
+        self.keep_alive(Some(tenure)).await.map(drop)
     }
 
     /// Returns the first files that the OM counts as open in this session, and its first unreleased blocks.
@@ -395,8 +443,9 @@ impl Session {
         Err(ClientError::protocol("OM", "no reply to a poll"))
     }
 
-    async fn keep_alive(&self, announcing: bool) -> Result<KeepAliveResponse> {
-        let mut opens = Vec::new();
+    /// With a `tenure`, announces the open files to that leader.
+    async fn keep_alive(&self, tenure: Option<u64>) -> Result<KeepAliveResponse> {
+        let (mut opens, announcing) = (Vec::new(), tenure.is_some());
         if announcing {
             for (id, is_announced) in &mut *self.opens.lock() {
                 *is_announced = true;
@@ -406,6 +455,7 @@ impl Session {
         let request = KeepAliveRequest {
             session: self.id,
             announcing,
+            tenure: tenure.unwrap_or(0),
             open_files: opens,
             lists_holdings: false,
             counts: self.counts.get().map(|counts| counts()),
