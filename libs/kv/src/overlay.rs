@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use crate::batch::{Batch, Op, WriteTarget};
+use crate::derived::Derived;
 use crate::error::KvError;
 use crate::range::{KeyRange, key_after};
 use crate::view::{ReadView, Row};
@@ -16,7 +17,9 @@ use crate::view::{ReadView, Row};
 #[derive(Debug)]
 pub struct Overlay<V> {
     base: V,
-    tables: BTreeMap<&'static str, TableChanges>,
+    /// A list, because few tables change, and most names differ in length.
+    tables: Vec<(&'static str, TableChanges)>,
+    derived: Derived,
 }
 
 /// Changes of one table.
@@ -32,12 +35,17 @@ impl<V: ReadView> Overlay<V> {
     pub fn new(base: V) -> Self {
         Self {
             base,
-            tables: BTreeMap::new(),
+            tables: Vec::new(),
+            derived: Derived::default(),
         }
     }
 
     pub fn base(&self) -> &V {
         &self.base
+    }
+
+    pub fn derived(&self) -> &Derived {
+        &self.derived
     }
 
     pub fn is_empty(&self) -> bool {
@@ -46,7 +54,7 @@ impl<V: ReadView> Overlay<V> {
 
     /// Returns the keys that were put or deleted one by one, in order, with their new values.
     pub fn changed_rows(&self, table: &str) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        let rows = self.tables.get(table).into_iter().flat_map(|it| &it.rows);
+        let rows = self.table(table).into_iter().flat_map(|it| &it.rows);
         rows.map(|(key, value)| (key.as_slice(), value.as_deref()))
     }
 
@@ -56,14 +64,23 @@ impl<V: ReadView> Overlay<V> {
     }
 
     /// Converts the changes to a batch. For each table, range deletions come first, then each changed row once.
-    pub fn into_batch(self) -> Batch {
-        self.into_parts().1
+    pub fn into_batch(mut self) -> Batch {
+        self.take_batch()
     }
 
-    /// Returns the base, and the [batch](Self::into_batch).
-    pub fn into_parts(self) -> (V, Batch) {
+    /// Has `write` store the [batch](Self::into_batch) in the base. The rest shows the same rows, and keeps its derived values.
+    pub fn write_down<E>(
+        mut self,
+        write: impl FnOnce(&mut V, Batch) -> Result<(), E>,
+    ) -> Result<Self, E> {
+        let batch = self.take_batch();
+        write(&mut self.base, batch).map(|()| self)
+    }
+
+    fn take_batch(&mut self) -> Batch {
         let mut batch = Batch::new();
-        for (table, pending) in self.tables {
+        self.tables.sort_unstable_by_key(|(name, _)| *name);
+        for (table, pending) in self.tables.drain(..) {
             debug_assert!(
                 pending.deleted.iter().is_sorted_by(|a, b| a.1 < b.0),
                 "deleted ranges must not overlap or touch"
@@ -78,33 +95,42 @@ impl<V: ReadView> Overlay<V> {
                 }
             }
         }
-        (self.base, batch)
+        batch
+    }
+
+    fn table(&self, table: &str) -> Option<&TableChanges> {
+        let found = self.tables.iter().find(|(name, _)| *name == table);
+        found.map(|(_, changes)| changes)
+    }
+
+    fn table_mut(&mut self, table: &'static str) -> &mut TableChanges {
+        let at = self.tables.iter().position(|(name, _)| *name == table);
+        let at = at.unwrap_or_else(|| {
+            self.tables.push((table, TableChanges::default()));
+            self.tables.len() - 1
+        });
+        &mut self.tables[at].1
     }
 }
 
 impl<V: ReadView> WriteTarget for Overlay<V> {
     fn change(&mut self, op: Op) {
+        self.derived.follow(&op);
         match op {
             Op::Put { table, key, value } => {
-                self.tables
-                    .entry(table)
-                    .or_default()
-                    .rows
-                    .insert(key, Some(value));
+                self.table_mut(table).rows.insert(key, Some(value));
             }
             Op::Delete { table, key } => {
-                self.tables.entry(table).or_default().rows.insert(key, None);
+                self.table_mut(table).rows.insert(key, None);
             }
-            Op::DeleteRange { table, low, high } => {
-                self.tables.entry(table).or_default().remove(low, high);
-            }
+            Op::DeleteRange { table, low, high } => self.table_mut(table).remove(low, high),
         }
     }
 }
 
 impl<V: ReadView> ReadView for Overlay<V> {
     fn get(&self, table: &'static str, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        let Some(pending) = self.tables.get(table) else {
+        let Some(pending) = self.table(table) else {
             return self.base.get(table, key);
         };
         match pending.rows.get(key) {
@@ -121,7 +147,7 @@ impl<V: ReadView> ReadView for Overlay<V> {
         reverse: bool,
         limit: usize,
     ) -> Result<Vec<Row>, KvError> {
-        let Some(pending) = self.tables.get(table) else {
+        let Some(pending) = self.table(table) else {
             return self.base.scan_range(table, range, reverse, limit);
         };
         let mut rows = Vec::new();
@@ -253,6 +279,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::{RowSource, TableSpec};
 
     const T: &str = "t";
 
@@ -368,6 +395,51 @@ mod tests {
                 .into_iter()
                 .for_each(|op| written.change(op));
             assert_eq!(written.0, model.0);
+        }
+    }
+
+    /// Returns the rows of `keys` as a derived value, and counts its computations.
+    fn derived(
+        overlay: &Overlay<Model>,
+        keys: &[Vec<u8>; 2],
+        computed: &mut usize,
+    ) -> Vec<Option<Vec<u8>>> {
+        let value = overlay
+            .derived()
+            .get(overlay, &format!("{keys:?}"), |rows| {
+                *computed += 1;
+                let read = |key: &Vec<u8>| rows.get_raw(TableSpec::lookup(T), key);
+                keys.iter().map(read).collect::<Result<Vec<_>, _>>()
+            });
+        value.unwrap().to_vec()
+    }
+
+    proptest! {
+        #[test]
+        fn a_derived_value_follows_its_rows_and_is_computed_only_after_a_change(
+            steps in vec((op(), any::<bool>()), 0..50),
+            watched in vec([key(), key()], 1..8),
+        ) {
+            let mut overlay = Overlay::new(Model::default());
+            for (op, writes_down) in steps {
+                overlay.change(op);
+                for keys in &watched {
+                    let rows = Vec::from_iter(keys.iter().map(|key| overlay.get(T, key).unwrap()));
+                    assert_eq!(derived(&overlay, keys, &mut 0), rows);
+                }
+                overlay.put("other", watched[0][0].clone(), Vec::new());
+                overlay.tables.retain(|(name, _)| *name == T);
+                if writes_down {
+                    let write = |base: &mut Model, batch: Batch| {
+                        batch.into_iter().for_each(|op| base.change(op));
+                        Ok::<(), ()>(())
+                    };
+                    overlay = overlay.write_down(write).unwrap();
+                }
+                let mut computed = 0;
+                derived(&overlay, &watched[0], &mut computed);
+                assert_eq!(computed, 0);
+            }
         }
     }
 

@@ -98,6 +98,22 @@ impl CommandContext {
         self.items_read.update(|read| read + items);
     }
 
+    /// Returns the work that counts towards the limits of the command.
+    pub fn work(&self) -> [usize; 3] {
+        self.counters().map(Cell::get)
+    }
+
+    /// Returns to an earlier [`work`](Self::work), for an attempt that is repeated in another way.
+    pub fn take_back(&self, work: [usize; 3]) {
+        for (counter, value) in self.counters().into_iter().zip(work) {
+            counter.set(value);
+        }
+    }
+
+    fn counters(&self) -> [&Cell<usize>; 3] {
+        [&self.scanned_rows, &self.items_read, &self.copied_bytes]
+    }
+
     /// Applies one operation atomically: `rows` is unchanged if it fails. Returns the reply and the cache
     /// invalidations.
     pub fn apply<T>(
@@ -212,7 +228,11 @@ impl RowSource for Apply<'_> {
     }
 }
 
-impl Rows for Apply<'_> {}
+impl Rows for Apply<'_> {
+    fn derived(&self) -> Option<&ozone_kv::Derived> {
+        self.rows.is_empty().then(|| self.rows.base().derived())
+    }
+}
 
 impl Apply<'_> {
     /// Returns the log time in ms since the epoch. The OM's own deadlines count from it.
@@ -312,11 +332,7 @@ impl Apply<'_> {
 
     /// Records that an inode has lost its last name and become an orphan.
     pub fn inode_gone(&mut self, object_id: u64) {
-        self.changes.push(Change {
-            object_id,
-            unlinked: true,
-            ..Default::default()
-        });
+        self.changes.push(namespace::unlink::notice(object_id));
     }
 
     /// Records that an entry of `dir` was added, replaced or removed.

@@ -71,6 +71,8 @@ pub enum Feature {
     RecordedAccounts,
     /// An orphan has one holder in the place of many sessions that may have it open.
     UnknownHolders,
+    /// Similar parts of a batch are one operation, so that the batch reaches its limit of work later.
+    Runs,
 }
 
 impl Feature {
@@ -94,6 +96,7 @@ impl Feature {
             | Self::RefusalsWithoutPaths
             | Self::RecordedAccounts
             | Self::UnknownHolders
+            | Self::Runs
             | Self::ProvisionalMarkers => 18,
         })
     }

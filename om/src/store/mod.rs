@@ -50,8 +50,8 @@ pub struct Store {
     /// Only [`Store::write`] may change it.
     pub db: Arc<Db>,
     cache: RowCache,
-    /// The rows that the last batches of commands have read. Empty while a batch is applied, and after another write.
-    recent: Mutex<Option<ReadCache<Arc<Db>>>>,
+    /// What the last batches of commands have read and derived. Empty while a batch is applied, and after another write.
+    recent: Mutex<Option<BatchOverlay>>,
     pub(crate) feed: Feed,
 }
 
@@ -96,7 +96,7 @@ impl Store {
     /// Returns an overlay for [`write_commands`](Self::write_commands), with the reads of earlier batches in its cache.
     pub(crate) fn overlay_for_commands(&self) -> BatchOverlay {
         let recent = self.recent.lock().take();
-        recent.map_or_else(|| self.overlay(), Overlay::new)
+        recent.unwrap_or_else(|| self.overlay())
     }
 
     /// Writes the changes atomically. They are durable only after a flush.
@@ -107,13 +107,15 @@ impl Store {
 
     /// Like [`write`](Self::write), for the changes of the commands up to the log index `last`.
     pub(crate) fn write_commands(&self, changes: BatchOverlay, last: Option<u64>) -> Result<()> {
-        let (mut recent, batch) = changes.into_parts();
-        self.write_batch(&batch)?;
-        recent.written(&batch);
+        let recent = changes.write_down(|cache, batch| {
+            self.write_batch(&batch)?;
+            cache.written(&batch);
+            if let Some(index) = last {
+                self.feed.publish(index, batch);
+            }
+            Ok::<(), OmError>(())
+        })?;
         *self.recent.lock() = Some(recent);
-        if let Some(index) = last {
-            self.feed.publish(index, batch);
-        }
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! One read interface for the live database, a batch that is being applied, and a checkpoint. All read-only code uses
 //! [`Rows`].
 
-use ozone_kv::RowSource;
+use ozone_kv::{Derived, Recording, RowSource};
 
 use crate::error::OmError;
 
@@ -17,7 +17,14 @@ pub trait Rows: RowSource<Error = OmError> {
     fn check_may_block(&self) -> Result<(), OmError> {
         Ok(())
     }
+
+    /// Returns the values that are kept for exactly these rows, if there are any.
+    fn derived(&self) -> Option<&Derived> {
+        None
+    }
 }
+
+impl<R: Rows + ?Sized> Rows for Recording<'_, R> {}
 
 impl<R: Rows + ?Sized> Rows for &R {
     fn snapshot(&self) -> u64 {
@@ -26,5 +33,9 @@ impl<R: Rows + ?Sized> Rows for &R {
 
     fn check_may_block(&self) -> Result<(), OmError> {
         (**self).check_may_block()
+    }
+
+    fn derived(&self) -> Option<&Derived> {
+        (**self).derived()
     }
 }

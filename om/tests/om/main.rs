@@ -36,6 +36,7 @@ mod quotas;
 mod request_checks;
 mod requests;
 mod restored_drafts;
+mod runs;
 mod snapshots;
 mod state;
 mod support;

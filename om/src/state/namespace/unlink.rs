@@ -4,7 +4,9 @@ use ozone_common::ids::SessionId;
 use ozone_kv::Keys;
 use ozone_model::ContentUsage;
 use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
-use ozone_proto::namespace::{DeletedRow, DirRef, InodeKind, InodeRow, OpenHolders, OrphanRow};
+use ozone_proto::namespace::{
+    Change, DeletedRow, DirRef, InodeKind, InodeRow, OpenHolders, OrphanRow,
+};
 use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 
 use crate::error::Result;
@@ -167,6 +169,15 @@ pub(super) fn dispose_or_keep(
         );
     }
     Ok(row)
+}
+
+/// Returns the notice that an inode has become an orphan.
+pub fn notice(object_id: u64) -> Change {
+    Change {
+        object_id,
+        unlinked: true,
+        ..Default::default()
+    }
 }
 
 /// Filters out the sessions that ended after the command was prepared: they would never release the orphan.

@@ -1,5 +1,7 @@
 //! Enforces the quotas of users, volumes, buckets and directories. The messages begin as Apache Ozone's do.
 
+use std::borrow::Cow;
+
 use ozone_common::ids::SessionId;
 use ozone_model::BucketQuota;
 use ozone_proto::ids::ObjectId;
@@ -80,6 +82,19 @@ pub(crate) struct Limit {
 }
 
 impl Limit {
+    fn add_elsewhere(&mut self, rows: &impl Rows, other: &users::Share) -> Result<()> {
+        let mut bucket = Cow::Borrowed(&other.bucket);
+        if bucket.reservations().next().is_some() {
+            drop_ended_reservations(rows, bucket.to_mut())?;
+        }
+        let used = bucket.usage_with_uploads().amount();
+        self.elsewhere = self.elsewhere + used + other.held + other.unlinked;
+        self.unlinked_elsewhere = self.unlinked_elsewhere + other.unlinked;
+        let buffered = bucket.reservations().filter(|it| it.upload == 0);
+        self.reservations.extend(buffered.cloned());
+        Ok(())
+    }
+
     /// Returns the usage beside that of the bucket's files.
     pub(crate) fn beside(&self) -> Amount {
         self.held + self.unlinked + self.elsewhere
@@ -136,24 +151,21 @@ pub(crate) fn of_bucket(rows: &impl Rows, bucket: &BucketRow) -> Result<Vec<Limi
     if bucket.charges_owner()
         && let Some(user) = users::limited(rows, &bucket.owner)?
     {
-        let mut others = users::charged(rows, &user)?;
-        others.retain(|it| it.id() != bucket.id());
-        let mut unlinked_elsewhere = Amount::default();
-        for other in &mut others {
-            unlinked_elsewhere = unlinked_elsewhere + unlinked::of_bucket(rows, other)?;
-            drop_ended_reservations(rows, other)?;
-        }
-        let reservations = others.iter().flat_map(BucketRow::reservations);
-        found.push(Limit {
+        let mut limit = Limit {
             kind: "user",
             name: bucket.owner.clone(),
             quota: user.quota.unwrap_or_default(),
-            held,
-            elsewhere: users::used(rows, &others)?,
-            unlinked,
-            unlinked_elsewhere,
-            reservations: reservations.filter(|it| it.upload == 0).cloned().collect(),
-        });
+            reservations: Vec::new(),
+            ..found[0]
+        };
+        for path in &user.charged_buckets {
+            if let Some(other) = &*users::Share::of(rows, path)?
+                && other.bucket.id() != bucket.id()
+            {
+                limit.add_elsewhere(rows, other)?;
+            }
+        }
+        found.push(limit);
     }
     Ok(found)
 }

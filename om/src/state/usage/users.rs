@@ -3,6 +3,8 @@
 //! Invariant: the row of a user with a quota lists exactly these buckets, and each has `charges_owner`. The user has no
 //! counters that could differ from theirs.
 
+use std::sync::Arc;
+
 use ozone_kv::Keys;
 use ozone_model::BucketQuota;
 use ozone_proto::namespace::{Amount, BucketRow, QuotaMode, UserRow};
@@ -26,12 +28,43 @@ pub(crate) fn limited(rows: &impl Rows, name: &str) -> Result<Option<UserRow>> {
 
 /// Returns the buckets that count against the user's quota.
 pub(crate) fn charged(rows: &impl Rows, user: &UserRow) -> Result<Vec<BucketRow>> {
-    let mut found = Vec::new();
-    for path in &user.charged_buckets {
-        let (volume, name) = path.split_once('/').unwrap_or_default();
-        found.extend(tables::BUCKET.get(rows, &BucketKey::new(volume, name))?);
+    let paths = user.charged_buckets.iter();
+    paths.filter_map(|it| at(rows, it).transpose()).collect()
+}
+
+fn at(rows: &impl Rows, path: &str) -> Result<Option<BucketRow>> {
+    let (volume, name) = path.split_once('/').unwrap_or_default();
+    tables::BUCKET.get(rows, &BucketKey::new(volume, name))
+}
+
+/// What a bucket takes of its owner's quota.
+pub(super) struct Share {
+    pub(super) bucket: BucketRow,
+    /// The space of its held snapshots.
+    pub(super) held: Amount,
+    /// The charges of its orphans.
+    pub(super) unlinked: Amount,
+}
+
+impl Share {
+    /// Returns the share of a charged bucket. Apply keeps it until it changes, because each write needs all of them.
+    pub(super) fn of(rows: &impl Rows, path: &str) -> Result<Arc<Option<Self>>> {
+        match rows.derived() {
+            Some(kept) => kept.get(rows, path, |rows| Self::read(rows, path)),
+            None => Self::read(rows, path).map(Arc::new),
+        }
     }
-    Ok(found)
+
+    fn read(rows: &impl Rows, path: &str) -> Result<Option<Self>> {
+        let Some(bucket) = at(rows, path)? else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            held: held::beyond_usage(rows, &bucket)?,
+            unlinked: unlinked::of_bucket(rows, &bucket)?,
+            bucket,
+        }))
+    }
 }
 
 /// Returns the buckets of a user, without links. It reads all buckets if the user has no quota yet.

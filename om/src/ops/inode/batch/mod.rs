@@ -4,6 +4,7 @@
 //! lose the other files. After a refusal, the batch ends before the next part with a precondition, so that the mount can
 //! cancel it. Outcomes omit the parent directory, which saves a lookup for each part.
 
+mod parts;
 mod precondition;
 mod trailing_create;
 
@@ -12,34 +13,25 @@ use std::collections::{HashMap, HashSet};
 use ozone_model::prefixes::{directory_id, is_directory_id};
 use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::{
-    BatchOutcome, BatchPart, BatchRequest, BatchResponse, Change, CreateRequest, Inode, InodeKind,
+    BatchOutcome, BatchPart, BatchRequest, BatchResponse, Change, CreateRequest, InodeKind,
 };
 use ozone_proto::om::Status;
-use prost::Message;
 
-use super::{commit, create, link, rename, set_attr, unlink};
+pub use self::parts::{apply, apply_in_runs};
+use super::{commit, create, set_attr, unlink};
 use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
-use crate::error::{OmError, Result, refuse};
+use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::leader::grants::Grantor;
 use crate::leader::grants::{Footprint, Leasable, Scope};
 use crate::ops::inode::incremental_truncate::Steps;
 use crate::ops::operation::{
     Content, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
-    check_rights,
 };
 use crate::state::apply::{Apply, CommandContext};
-use crate::state::limits::MAX_ITEMS_READ;
-use crate::state::namespace;
-use crate::state::reads::inode::without_map;
 use crate::store::BatchOverlay;
-use crate::store::layout_version::Feature;
 
-/// Bytes of outcomes after which a batch ends. Each outcome has a whole inode, however small its part is.
-const MAX_REPLY: usize = 1 << 20;
-/// The weight of a part's check of rights towards [`MAX_ITEMS_READ`].
-const CHECK_COST: usize = 500;
 /// Maximum number of parts. Each reads, writes and returns a whole inode, however small the part is.
 const MAX_PARTS: usize = 1000;
 /// A file of up to this size may only claim its name for a host and a process.
@@ -326,157 +318,8 @@ fn validate_part(part: &BatchPart) -> Result<()> {
     }
 }
 
-/// Applies the parts in order. Stops when the reply is full or the work is too much: parts without an outcome have had
-/// no effect, and the client sends them again.
-pub fn apply(
-    request: &BatchRequest,
-    command: &CommandContext,
-    rows: &mut BatchOverlay,
-) -> Result<(BatchResponse, Vec<Change>)> {
-    // An evicted mount loses its unsent changes as a whole.
-    command.apply(rows, |apply| commit::check_session(apply, command.session))?;
-    let mut outcomes = Vec::with_capacity(request.parts.len());
-    let mut changes = Vec::new();
-    // Parts share the command's index, under which inline values are numbered.
-    let mut inline_values = 0;
-    // Parts remove only empty directories, so all others stay reachable.
-    let mut reachable_dirs = HashSet::new();
-    let (mut reply_bytes, mut any_refused) = (0, false);
-    // A second edit of these versions would get the same data version, and so the same ETag.
-    let mut new_versions = HashSet::new();
-    for part in &request.parts {
-        if (any_refused && part.precondition.is_some())
-            || edited_file(part).is_some_and(|id| new_versions.contains(&id))
-        {
-            break;
-        }
-        let applied = command.apply(rows, |apply| {
-            apply.inline_values = inline_values;
-            apply.reachable_dirs = std::mem::take(&mut reachable_dirs);
-            let inode = apply_part(part, apply);
-            apply.usage.is_buffered = true;
-            reachable_dirs = std::mem::take(&mut apply.reachable_dirs);
-            Ok((inode?, apply.inline_values))
-        });
-        let outcome = match applied {
-            Ok(((inode, values), new)) => {
-                inline_values = values;
-                changes.extend(new);
-                done(inode)
-            }
-            Err(refusal) if refusal.is_refusal() => refused(&refusal),
-            Err(fault) => return Err(fault),
-        };
-        if let Some(row) = outcome.inode.as_ref().and_then(|it| it.row.as_ref())
-            && row.object_version.is_some()
-            && row.nlink > 0
-            && row.data_version == command.index
-            && command.layout.has(Feature::TemporaryVersions)
-        {
-            new_versions.insert(row.object_id);
-        }
-        any_refused |= !is_accepted(&outcome);
-        reply_bytes += outcome.encoded_len();
-        outcomes.push(outcome);
-        if reply_bytes >= MAX_REPLY || command.items_read.get() >= MAX_ITEMS_READ {
-            break;
-        }
-    }
-    let created = match request.trailing_create() {
-        Some(create) if !any_refused && outcomes.len() == request.parts.len() => {
-            trailing_create::apply(create, command, rows, &mut changes)?
-        }
-        _ => None,
-    };
-    Ok((BatchResponse { outcomes, created }, deduplicate(changes)))
-}
-
-/// Returns the id of the file whose content the part changes.
-fn edited_file(part: &BatchPart) -> Option<u64> {
-    let file = match part.change.as_ref()? {
-        Part::Commit(r) => &r.r#ref,
-        Part::SetAttr(r) if r.size.is_some() => &r.r#ref,
-        _ => return None,
-    };
-    Some(file.as_ref()?.object_id)
-}
-
-/// Applies one part, and returns the resulting inode.
-fn apply_part(part: &BatchPart, apply: &mut Apply<'_>) -> Result<Option<Inode>> {
-    if part.time_ns != 0 {
-        apply.time_ns = part.time_ns;
-    }
-    let Some(change) = &part.change else {
-        return Err(refuse::invalid("a batch part must have a change"));
-    };
-    if let Some(principal) = &apply.command.principal {
-        match change {
-            Part::Create(r) => check_rights(principal, r, apply),
-            Part::SetAttr(r) => check_rights(principal, r, apply),
-            Part::Commit(r) => check_rights(principal, r, apply),
-            Part::Link(r) => check_rights(principal, r, apply),
-            Part::Publish(r) => check_rights(principal, r, apply),
-            Part::Unlink(r) => check_rights(principal, r, apply),
-            Part::Rename(r) => check_rights(principal, r, apply),
-        }?;
-        // Each check walks up to the bucket's root.
-        apply.command.count_items_read(CHECK_COST);
-    }
-    match (&part.precondition, change) {
-        (Some(expected), _) => precondition::check(change, expected, apply)?,
-        (None, Part::Unlink(_) | Part::Rename(_)) => {
-            let message = "an Unlink or Rename in a batch must have a precondition";
-            return Err(refuse::invalid(message));
-        }
-        (None, _) => {}
-    }
-    match change {
-        Part::Create(r) => create::apply(r, apply).map(|created| created.inode),
-        Part::SetAttr(r) => set_attr::apply(r, apply).map(|set| set.inode),
-        Part::Commit(r) => commit::apply(r, apply).map(|committed| committed.inode),
-        Part::Link(r) => link::apply(r, apply).map(|linked| linked.inode),
-        Part::Publish(r) => r.apply(apply).map(|published| published.inode),
-        Part::Unlink(r) if r.dir.is_some_and(|dir| dir.bucket_id == 0) => Err(refuse::invalid(
-            "a batch cannot remove a volume or a bucket",
-        )),
-        Part::Unlink(r) => unlink::apply(r, apply).map(|_| None),
-        Part::Rename(r) => {
-            rename::apply(r, apply)?;
-            let dir = namespace::dir_of(r.to_dir.as_ref())?;
-            let moved = namespace::entry(apply, dir, &r.to_name)?;
-            Ok(moved.map(|found| namespace::inode(dir, &r.to_name, without_map(found.row))))
-        }
-    }
-}
-
 fn is_accepted(outcome: &BatchOutcome) -> bool {
     outcome.status == Status::Ok as u32
-}
-
-fn done(inode: Option<Inode>) -> BatchOutcome {
-    BatchOutcome {
-        status: Status::Ok as u32,
-        message: String::new(),
-        inode,
-    }
-}
-
-fn refused(refusal: &OmError) -> BatchOutcome {
-    BatchOutcome {
-        status: match refusal.status() {
-            Status::QuotaReserved => Status::QuotaExceeded,
-            other => other,
-        } as u32,
-        message: refusal.message(),
-        inode: None,
-    }
-}
-
-/// Removes duplicate invalidations, such as those of a directory in which many files were created.
-fn deduplicate(mut changes: Vec<Change>) -> Vec<Change> {
-    let mut known = HashSet::new();
-    changes.retain(|change| known.insert(change.clone()));
-    changes
 }
 
 #[cfg(test)]
