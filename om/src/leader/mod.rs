@@ -121,6 +121,8 @@ impl Leader {
         let last_snapshot = replica.read(|rows| tables::LAST_SNAPSHOT.get(rows, &LastSnapshotKey));
         let inherited_snapshot = last_snapshot.await?.map_or(0, |row| row.index);
         let lease_clock = Arc::new(lease_clock::LeaseClock::new(replica.clock.clone()));
+        let clients = sessions.iter().map(|row| (row.id, row.client_id.clone()));
+        let open_files = OpenFiles::awaiting(clients, replica.now());
         let leader = Self {
             tenure,
             tenure_id: replica.clock.wall_ns(),
@@ -128,7 +130,7 @@ impl Leader {
             purge_due: AtomicBool::new(false),
             expiry: Arc::new(ExpiryClock::new(replica.clock.clone(), last_tick)),
             witnessed: tokio::sync::Mutex::default(),
-            open_files: OpenFiles::default(),
+            open_files,
             pending_unlinks: Pending::default(),
             pending_creates: Pending::default(),
             grants: Grants::new(lease_clock.clone()).sized_for(Machine::of_process().memory),
@@ -150,8 +152,6 @@ impl Leader {
         };
         let caching = sessions.iter().filter(|session| !session.without_leases);
         leader.grants.take_over(&Vec::from_iter(caching), since);
-        let clients = sessions.iter().map(|row| (row.id, row.client_id.clone()));
-        leader.open_files.reset(clients, leader.now());
         for session in &sessions {
             let dormancy = Duration::from_millis(session.dormant_ms);
             leader.open_files.inherit_dormancy(session.id, dormancy);

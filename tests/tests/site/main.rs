@@ -28,7 +28,7 @@ fn a_go_client_and_two_mounts_work_after_the_installation() {
     let mut site = Site::install(&binary(), None);
     let steps = format!("old_kernel go_client sqlite:fso {CHECKS}");
     // Beside other tests, late replies cause further requests.
-    let failed = run(&mut site, &steps, &Budgets::default());
+    let failed = run(&mut site, &steps, None);
     assert_eq!(failed, [""; 0], "these steps have failed");
 }
 
@@ -44,7 +44,7 @@ fn real_programs_work_on_an_installed_site() {
     let program = setting("BINARY").map_or_else(binary, PathBuf::from);
 
     let mut site = Site::install(&program, Some(cache.join("ozone-tools")));
-    let mut failed = run(&mut site, &steps, &Budgets::read());
+    let mut failed = run(&mut site, &steps, Some(&Budgets::read()));
     let (took, budget) = (began.elapsed().as_secs(), BUDGET.as_secs());
     println!("site-test: {took} s, of a budget of {budget} s on two cores");
     if setting("KEEP_SITE").is_some() {
@@ -53,7 +53,7 @@ fn real_programs_work_on_an_installed_site() {
         for line in io::stdin().lines().map(Result::unwrap) {
             match Plan::read().select(&line) {
                 Ok(_) if line.trim().is_empty() => {}
-                Ok(_) => failed.extend(run(&mut site, &line, &Budgets::read())),
+                Ok(_) => failed.extend(run(&mut site, &line, Some(&Budgets::read()))),
                 Err(error) => println!("{error}"),
             }
         }
@@ -62,7 +62,7 @@ fn real_programs_work_on_an_installed_site() {
 }
 
 /// Runs the named steps, prints their costs, and returns those with a wrong result or beyond their budget.
-fn run(site: &mut Site, names: &str, budgets: &Budgets) -> Vec<String> {
+fn run(site: &mut Site, names: &str, budgets: Option<&Budgets>) -> Vec<String> {
     let plan = Plan::read();
     let mut table = format!("{:24}{:20}{}", "step", "result", Cost::HEADER);
     let mut failed = Vec::new();
@@ -70,7 +70,7 @@ fn run(site: &mut Site, names: &str, budgets: &Budgets) -> Vec<String> {
         let before = Cost::read(site);
         let outcome = site.run(step);
         let cost = Cost::read(site).since(&before);
-        let outcome = outcome.and_then(|()| budgets.check(step, &cost));
+        let outcome = outcome.and_then(|()| budgets.map_or(Ok(()), |it| it.check(step, &cost)));
         let verdict = plan.judge(step, &outcome);
         let row = format!("{step:24}{:20}{cost}", verdict.label());
         println!("{row}");

@@ -34,8 +34,7 @@ pub(crate) struct Plan {
     symptoms: HashMap<String, String>,
 }
 
-/// The most OM requests and KiB of each step that runs programs without a fault. The default checks nothing.
-#[derive(Default)]
+/// The most OM requests and KiB of each step that runs programs without a fault.
 pub(crate) struct Budgets(HashMap<String, [u64; 2]>);
 
 fn read(name: &str) -> String {
@@ -69,7 +68,7 @@ impl Budgets {
     /// Only a step with a fault may reset a cache.
     pub(crate) fn check(&self, step: &str, work: &Work) -> Result<(), String> {
         match self.0.get(step) {
-            _ if work.resets > 0 && !FAULTS.contains(&step) && !self.0.is_empty() => {
+            _ if work.resets > 0 && !FAULTS.contains(&step) => {
                 Err("a mount had to reset its cache".to_owned())
             }
             Some([requests, kib]) if work.requests > *requests || work.kib > *kib => Err(format!(

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, watch};
 use super::LEASE_DURATION;
 
 /// Maximum number of pending invalidations. An overflow becomes a cache reset.
-const MAX_PENDING: usize = 10_000;
+pub(super) const MAX_PENDING: usize = 10_000;
 /// The room for invalidations that a session keeps after a burst.
 const KEPT_CAPACITY: usize = 16;
 /// Deadline: how long a session that keeps renewing may leave a notice unacknowledged. Then its lease is no longer extended.

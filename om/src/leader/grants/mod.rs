@@ -1,5 +1,9 @@
 //! Grants: the leader's soft state about the caches and buffers of sessions (docs/internals/leases.md, docs/adr/0068).
 //!
+//! Example: mount A has looked up `report`, and caches it under a lease. Bob replaces `report` through S3. The leader
+//! sends A an invalidation, waits for its acknowledgement, and only then proposes Bob's command. If A is silent, the
+//! leader waits until the lease has ended.
+//!
 //! A read that carries a session id also grants that session a *lease* on the result. Before the leader proposes a
 //! change, it revokes the conflicting leases ([`crate::request::runner::revoke`]): it sends invalidations to the
 //! holders, and waits until they acknowledge or have been silent for [`LEASE_DURATION`]. No client therefore sees a
@@ -211,9 +215,8 @@ impl Grants {
     ) -> RenewLeasesResponse {
         let session = request.session;
         let now = self.clock.monotonic();
-        if let Some(holder) = self.holder(session) {
-            holder.decline_offers(holder.own_number(request.declined_seq));
-        }
+        let holder = self.holder_or_new(session, request.acked_seq);
+        holder.decline_offers(holder.own_number(request.declined_seq));
         let mounts = u32::try_from(self.table.lock().size().1).unwrap_or(u32::MAX);
         let rest = REST_PER_MOUNT.saturating_mul(mounts).min(MAX_REST);
         let empty = RenewLeasesResponse {
@@ -222,7 +225,6 @@ impl Grants {
             rest_ms: rest.as_millis() as u64,
             ..Default::default()
         };
-        let holder = self.holder_or_new(session, request.acked_seq);
         let timeout = holder.swap_rest(rest).max(REST_TIMEOUT);
         let rest_end = request.is_resting.then_some(now + timeout);
         if rest_end.is_some_and(|end| holder.rest_before_reset(end)) {

@@ -109,11 +109,13 @@ pub struct OpenFiles {
 
 impl OpenFiles {
     /// Starts a leader's term: awaits an announcement from each of `sessions`.
-    pub fn reset(&self, sessions: impl IntoIterator<Item = (u64, Bytes)>, now: Duration) {
+    pub fn awaiting(sessions: impl IntoIterator<Item = (u64, Bytes)>, now: Duration) -> Self {
+        let files = Self::default();
         for (id, client) in sessions {
-            self.session_opened(id, client, now);
-            self.update(id, |state| state.announced = false);
+            files.session_opened(id, client, now);
+            files.update(id, |state| state.announced = false);
         }
+        files
     }
 
     /// Changes the state of a session, and its place among the unannounced ones.
@@ -389,31 +391,33 @@ impl OpenFiles {
 
     /// Records an open by `session`, which may be for writing.
     pub fn opened(&self, session: u64, object: u64) {
-        self.hold(session, object, true);
-        self.opened_for_reading(session, object);
+        self.confirm(session, object, true);
+    }
+
+    pub(crate) fn opened_for_reading(&self, session: u64, object: u64) {
+        self.confirm(session, object, false);
+    }
+
+    /// Like [`Self::hold`], but outlasts the failure of an [`OpenAttempt`].
+    fn confirm(&self, session: u64, object: u64, writes: bool) {
+        let _locked = self
+            .attempts
+            .entry((session, object))
+            .and_modify(|it| it.is_open = true);
+        self.hold(session, object, writes);
     }
 
     /// Whether a mount among `holders` has or may have the inode open for writing.
     pub(crate) fn may_have_writer(&self, object: u64, holders: &[u64]) -> bool {
         holders.iter().any(|session| {
-            let state = self.sessions.get(session);
-            let is_unknown = state.and_then(|it| {
-                (!it.only_downloads && !it.is_stale).then(|| it.may_have_all_open())
-            });
-            let writes = || {
-                let held = self.held.get(session);
-                held.is_some_and(|it| it.get(&object) == Some(&true))
+            let is_mount = |it: &SessionState| !it.only_downloads && !it.is_stale;
+            let state = self.sessions.get(session).filter(|it| is_mount(it));
+            let Some(is_unknown) = state.map(|it| it.may_have_all_open()) else {
+                return *session == UNKNOWN_HOLDERS;
             };
-            *session == UNKNOWN_HOLDERS || is_unknown.is_some_and(|it| it || writes())
+            let writes = |held: &BTreeMap<u64, bool>| held.get(&object) == Some(&true);
+            is_unknown || self.held.get(session).is_some_and(|it| writes(&it))
         })
-    }
-
-    pub(crate) fn opened_for_reading(&self, session: u64, object: u64) {
-        let _locked = self
-            .attempts
-            .entry((session, object))
-            .and_modify(|it| it.is_open = true);
-        self.hold(session, object, false);
     }
 
     /// Counts the inode as open during an [`OpenAttempt`]. A hold that `writes` does so until the session's last close.

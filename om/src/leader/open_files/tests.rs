@@ -5,8 +5,7 @@ const CLIENT: &[u8] = b"client";
 
 #[test]
 fn a_session_belongs_to_the_client_that_opened_it() {
-    let opens = OpenFiles::default();
-    opens.reset([(7, Bytes::from_static(CLIENT))], NOW);
+    let opens = OpenFiles::awaiting([(7, Bytes::from_static(CLIENT))], NOW);
     opens.session_opened(8, Bytes::from_static(b"other"), NOW);
     assert!(!opens.is_foreign(7, CLIENT) && opens.is_foreign(8, CLIENT));
     assert!(!opens.is_foreign(9, CLIENT), "an unknown session");
@@ -14,8 +13,7 @@ fn a_session_belongs_to_the_client_that_opened_it() {
 
 #[test]
 fn a_session_that_has_not_announced_itself_holds_everything() {
-    let opens = OpenFiles::default();
-    opens.reset([(7, Bytes::from_static(CLIENT))], NOW);
+    let opens = OpenFiles::awaiting([(7, Bytes::from_static(CLIENT))], NOW);
     assert_eq!(opens.holders(42, true), vec![7]);
     assert_eq!(opens.keep_alive(7, NOW), Some(true));
     opens.announced(7, &[42]);
@@ -26,8 +24,7 @@ fn a_session_that_has_not_announced_itself_holds_everything() {
 
 #[test]
 fn renames_are_tracked_while_announcements_are_outstanding() {
-    let opens = OpenFiles::default();
-    opens.reset([7, 8, 9].map(|id| (id, Bytes::from_static(CLIENT))), NOW);
+    let opens = OpenFiles::awaiting([7, 8, 9].map(|id| (id, Bytes::from_static(CLIENT))), NOW);
     let location = || {
         let mut inode = InodeRef {
             object_id: 42,
@@ -53,8 +50,8 @@ fn renames_are_tracked_while_announcements_are_outstanding() {
 
 #[test]
 fn one_holder_stands_for_many_unannounced_mounts() {
-    let (opens, last) = (OpenFiles::default(), MAX_GUESSED_HOLDERS as u64 + 3);
-    opens.reset((1..=last).map(|id| (id, Bytes::from_static(CLIENT))), NOW);
+    let last = MAX_GUESSED_HOLDERS as u64 + 3;
+    let opens = OpenFiles::awaiting((1..=last).map(|id| (id, Bytes::from_static(CLIENT))), NOW);
     opens.set_only_downloads(1);
     opens.announced(2, &[42]);
     assert_eq!(opens.holders(42, true), [1, 2, UNKNOWN_HOLDERS]);
@@ -180,8 +177,8 @@ fn a_refused_open_undoes_only_its_own_hold() {
 
 #[test]
 fn dormancy_continues_under_a_new_leader_and_ends_with_a_keepalive() {
-    let (opens, hour) = (OpenFiles::default(), Duration::from_secs(3600));
-    opens.reset([(7, Bytes::from_static(CLIENT))], NOW);
+    let hour = Duration::from_secs(3600);
+    let opens = OpenFiles::awaiting([(7, Bytes::from_static(CLIENT))], NOW);
     opens.inherit_dormancy(7, hour * 5);
     let early = opens.add_dormancy(7, hour);
     assert!(early.is_zero(), "it has had no time to find this leader");

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use ozone_common::ids::SessionId;
 use ozone_proto::ids::{BucketId, ObjectId};
-use ozone_proto::namespace::{Change, DropOrphansRequest};
+use ozone_proto::namespace::DropOrphansRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_tables::{InodeKey, SessionOrphanKey, SessionScoped};
 
@@ -91,13 +91,11 @@ impl<'a> Orphans<'a> {
             pending.push(unlink);
             heirs.push(holders);
         }
+        if heirs.is_empty() {
+            return Ok(());
+        }
         let object_ids = Vec::from_iter(heirs.iter().map(|it| it.object_id));
-        let gone = |id: &u64| Change {
-            object_id: *id,
-            unlinked: true,
-            ..Default::default()
-        };
-        let notices = Vec::from_iter(object_ids.iter().map(gone));
+        let notices = Vec::from_iter(object_ids.iter().copied().map(unlink::notice));
         self.propose(DropOrphansRequest {
             session: UNKNOWN_HOLDERS,
             object_ids,

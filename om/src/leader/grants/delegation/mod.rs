@@ -1,5 +1,9 @@
 //! Grants delegations. This module has those of directories (docs/adr/0028).
 //!
+//! Example: mount A asks for the directory `out` before its first create there. The leader offers it, and mount B drops
+//! its lease on `out`. A then creates 100 files in memory. When B lists `out`, the leader holds that request until A
+//! has sent the 100 creates and returned the delegation.
+//!
 //! Such a delegation covers the directory's entries, its own row, and the rows of the files on which its holder has a
 //! lease. No other session has a lease on any of them.
 
@@ -25,7 +29,7 @@ const READER_POLL: Duration = Duration::from_millis(3);
 /// How long an offer waits for other sessions to drop their caches.
 const OFFER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Most leases that an offer takes from one session. Its queue of notices must not overflow, which would reset its cache.
-const MAX_REVOKED: usize = 4097;
+const MAX_REVOKED: usize = super::lease_holder::MAX_PENDING / 2;
 /// The pause after a refusal whose cause has no known end.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
