@@ -1,5 +1,9 @@
 //! The commit protocol: the leader confirms that a quorum stores the data, then proposes the log entry that makes it
 //! visible. Staged data must survive the loss of two members, so it needs all three for both steps.
+//!
+//! Example: a client has sent two chunks of a block to A, B and C, and sends `PutBlock` to the leader A. A and B
+//! confirm their fsyncs, and C is slow. A proposes the length and the checksums, and responds after it has applied that
+//! entry. If C lacks a chunk when it applies the entry, it fetches the chunk from A or B.
 
 use std::pin::pin;
 use std::sync::Arc;

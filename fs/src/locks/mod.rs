@@ -1,5 +1,5 @@
 //! `flock`, `fcntl` and OFD locks. The mount decides conflicts among its own processes, the OM those between mounts.
-//! A lock lasts as long as the mount's session. See "File locks" in docs/internals/architecture.md.
+//! A lock lasts as long as the mount's session. See "File locks" in docs/internals/leases.md.
 
 mod lock_delegation;
 mod release;

@@ -1,5 +1,9 @@
 //! The write-back queue: changes that the mount has applied in memory and not yet sent to the OM, in order.
 //!
+//! Example: a program writes `tmp`, closes it, and renames it to `a`. The create, the content and the rename enter the
+//! queue in that order, and no call waits for the OM. A second later they leave as one batch. After a crash, `a` thus
+//! has its old or its new content.
+//!
 //! A change may be queued only under a delegation. The delegation is checked and the change is added under one
 //! lock, so a recall cannot miss a change. The queue is sent on demand, by age, or when it holds a full batch.
 

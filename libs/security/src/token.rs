@@ -1,5 +1,8 @@
 //! Block tokens, which authorize a client to access a block on a datanode.
 //!
+//! Example: Sam reads a file of 100 KiB that shares block B with a file of Ann. The OM checks Sam's rights, and signs a
+//! token to read those 100 KiB of B. The datanode verifies it without a call, and returns none of Ann's bytes.
+//!
 //! A token names a user, a block, the access modes and an expiry time. The OM signs it with the current secret key.
 //! Datanodes have the same keys and verify tokens locally. The formats are Apache Ozone's.
 

@@ -1,5 +1,8 @@
 //! Repairs under-replicated and over-replicated containers, one replica at a time.
 //!
+//! Example: container 7 is closed on the datanodes A, B and C, and C dies. SCM orders A to copy it to D. An hour later
+//! C returns, so there are four replicas, and SCM deletes one.
+//!
 //! If a closed container has too few good replicas, a datanode with a good replica copies it to a datanode without one.
 //! If it has too many, because a dead datanode returned or a damaged replica was replaced, one is deleted. Damaged
 //! replicas and stale replicas (closed at a lower sequence id) do not count. They are completed in place if

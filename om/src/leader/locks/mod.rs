@@ -1,5 +1,9 @@
 //! The leader's soft state about file locks: waiting requests, their order, and recalls of delegations.
 //!
+//! Example: mount A holds the lock delegation of `db`, and has locked it in memory. Mount B asks for the same lock. The
+//! leader recalls the delegation, and A writes its lock to the durable table. B waits here until A unlocks, and then
+//! goes before other sessions.
+//!
 //! Mutual exclusion depends on the durable table alone ([`crate::ops::session::lock`]). A mount repeats a waiting
 //! request every [`POLL_TIMEOUT`], so a new leader needs nothing from the old one.
 

@@ -1,6 +1,9 @@
 //! Reference counting of blocks: `blockRefTable` for files, `openBlockTable` for sessions, and the queue of freed
 //! blocks.
 //!
+//! Example: the files F and G share block B, which session S has written. The purge of F ends one reference. The purge
+//! of G ends the other, and queues B for deletion, unless S still holds it or a snapshot has one of the files.
+//!
 //! Invariant: references change in the same atomic write as the extent map. A block is therefore never freed while a
 //! file uses it, and never leaked.
 

@@ -1,5 +1,9 @@
 //! The garbage in each block, the queues of blocks that await a survey, and trimmed ranges (docs/adr/0023).
 //!
+//! Example: file F has all 32 MiB of block B, and a commit overwrites the first 12. Over a quarter of B is now garbage,
+//! so it is queued. Its survey finds that only the last 20 MiB are needed, and the first 12 are trimmed. If a file has
+//! gained a range of B in between, B has another epoch, and the survey has no effect.
+//!
 //! Invariant: no extent of a file or a snapshot overlaps a trimmed range. A survey finds the needed ranges of a sealed
 //! block in one view of the database. They can only shrink while the block's epoch stays the same, so [`settle`] trims
 //! only then, and [`count`] refuses all later references to trimmed ranges.

@@ -1,5 +1,9 @@
 //! The retry cache makes writes idempotent: a repeated call gets the first reply, and a late duplicate is refused.
 //!
+//! Example: a mount sends `unlink a` as call 42, and the leader dies before it replies. The mount sends call 42 to the
+//! next leader, and gets the stored success instead of `ENOENT`. Its call 43 creates a new `a`, with the mark 43. A
+//! delayed copy of call 42 is then refused, and cannot remove the new file.
+//!
 //! The cache is replicated state: the rows of `replyTable`, and this index of them in memory. Each call carries its
 //! client's low-water mark, the lowest call id that the client still awaits. Replies below the mark are dropped. Calls
 //! below it are refused, because applying a completed or abandoned call could undo later changes.

@@ -1,5 +1,9 @@
 //! Snapshots of buckets. One command creates a snapshot, as a hard-linked checkpoint of the whole database.
 //!
+//! Example: file F gets block B at the log index 100, snapshots follow at 200 and 300, and F is removed at 350. Both
+//! checkpoints still have F, so its purge records the reference to B under the newest of them, 300. B is freed only
+//! after both snapshots are deleted, in either order.
+//!
 //! The log index of that command identifies the snapshot in its bucket. It contains the effects of all earlier commands. The live
 //! database tracks the blocks that only snapshots still reference ([`crate::state::content::block_refs`]), and the
 //! changes since each snapshot ([`change_log`]).

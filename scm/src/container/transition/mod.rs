@@ -1,5 +1,9 @@
 //! Pure function from a container's state and reported replicas to the next actions.
 //!
+//! Example: the pipeline of A, B and C fails before it has closed container 7. A and B report quasi-closed replicas
+//! with the sequence ids 90 and 88, and C is dead. A and B are a quorum, so one of them has each acknowledged write.
+//! The container closes at 90, and the replica of B is stale.
+//!
 //! A container closes when it is full, on request, when it loses a replica, or when its pipeline closes.
 //! Replicas agree on their content by
 //! closing through the pipeline. Without the pipeline they become quasi-closed, and the highest sequence id in a quorum
