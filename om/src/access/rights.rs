@@ -79,6 +79,8 @@ pub(crate) enum Access<'a> {
     Admin,
     /// No client: only the OM itself proposes the command.
     Internal,
+    /// In the constant of a verb: each message decides. A request that leaves it undecided is refused.
+    ByMessage,
 }
 
 impl Access<'_> {
@@ -94,7 +96,7 @@ impl Access<'_> {
             }
             Self::OwnCredentials => role == Role::Gateway,
             Self::SecretOwner(_) => role == Role::Recon,
-            Self::Admin | Self::Internal => false,
+            Self::Admin | Self::Internal | Self::ByMessage => false,
         }
     }
 }

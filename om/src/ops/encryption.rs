@@ -15,7 +15,7 @@ use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    LeaderOperation, Operation, Proposer, RowBound, Serve, Space, Visitor, WriteOperation,
+    LeaderOperation, Operation, Proposer, RowBound, Serve, Space, Targets, Verb, WriteOperation,
 };
 use crate::replica::keyring::MAX_KEYS;
 use crate::state::apply::Apply;
@@ -148,16 +148,9 @@ async fn store(
 
 impl Operation for ManageKeysRequest {
     type Reply = ManageKeysResponse;
+    const VERB: Verb = Verb::leader(Access::Admin, RowBound::Limited);
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl LeaderOperation for ManageKeysRequest {
@@ -201,23 +194,12 @@ impl LeaderOperation for ManageKeysRequest {
 
 impl Operation for StoreNamedKeyRequest {
     type Reply = StoreNamedKeyResponse;
+    const VERB: Verb = Verb::write(Access::Internal, RowBound::Limited, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::Internal
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl WriteOperation for StoreNamedKeyRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         if let Some(grant) = &self.grant {
             return apply_grant(grant, apply).map(|()| StoreNamedKeyResponse {});

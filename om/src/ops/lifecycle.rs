@@ -14,7 +14,8 @@ use crate::error::{OmError, Result, refuse};
 use crate::ops::key::delete::{Object, prune};
 use crate::ops::multipart;
 use crate::ops::operation::{
-    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    ContentAccess, LeaseEffects, Operation, Plan, Prepare, RowBound, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::lifecycle::{self, Action, Schedule, scan};
@@ -25,33 +26,33 @@ use crate::tables;
 
 impl Operation for ApplyLifecycleRequest {
     type Reply = ApplyLifecycleResponse;
+    const VERB: Verb = Verb {
+        // The rules depend on the size and the time of the last write.
+        content: Some(ContentAccess::All),
+        effects: LeaseEffects::METADATA,
+        // It takes the path of a client's request, which recalls delegations. `prepare` refuses clients.
+        ..Verb::write(
+            Access::Right(Right::Own),
+            RowBound::PerItem(0),
+            Space::Frees,
+        )
+    };
 
-    /// It takes the path of a client's request, which recalls delegations. `prepare` refuses clients.
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Own)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         for candidate in &self.candidates {
-            visit(Target::Key(&self.volume, &self.bucket, &candidate.key));
+            targets.add(Target::Key(&self.volume, &self.bucket, &candidate.key));
         }
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(self.candidates.len())
-    }
-
-    /// The rules depend on the size and the time of the last write.
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
+    fn plan(&self) -> Plan {
+        Plan {
+            rows: RowBound::PerItem(self.candidates.len()),
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for ApplyLifecycleRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         if !ctx.is_internal() {
             return Err(OmError::refused(
@@ -63,10 +64,6 @@ impl WriteOperation for ApplyLifecycleRequest {
             candidate.holders = ctx.begin_unlink(Some(candidate.object_id));
         }
         Ok(())
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -1,7 +1,7 @@
-//! The OM's operations, and the registry: the only place that switches on the type of a request.
+//! The OM's operations, and the registry. Only the registry and [`special`] switch on the type of a request.
 //!
 //! To add a verb, declare its messages in `OmClientProtocol.proto`, implement the traits of `crate::ops::operation` in
-//! a new module here, and add one line to the table below.
+//! a new module here, and add one line to the table below (docs/internals/om-requests.md).
 
 pub mod admin;
 pub mod bucket;
@@ -23,6 +23,9 @@ pub mod quota;
 pub mod rights;
 pub mod session;
 pub mod snapshot;
+pub(crate) mod special;
+#[cfg(test)]
+mod tests;
 pub mod volume;
 pub(crate) mod write_lease;
 
@@ -30,11 +33,19 @@ use ozone_proto::om::OmRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 
+use crate::access::Filter;
+use crate::access::rights::NeedVisitor;
 use crate::error::{Result, refuse};
-use crate::ops::operation::check_rights;
-use crate::ops::operation::dispatch::registry;
-use crate::ops::operation::{Kind, ReadOperation, WriteOperation};
+use crate::leader::Leader;
+use crate::leader::grants::{Grantor, Leasable};
+use crate::ops::operation::dispatch::{listed, registry};
+use crate::ops::operation::{
+    Inputs, Kind, LeaderOperation, Operation, Plan, Prepare, ReadOperation, Rights, Serve, Targets,
+    Verb, Visitor, WriteOperation,
+};
+use crate::replica::Replica;
 use crate::state::apply::Apply;
+use crate::state::principal::Principal;
 use crate::store::rows::Rows;
 
 registry! {
@@ -201,6 +212,33 @@ registry! {
     }
 }
 
+pub(crate) fn kind(body: &Body) -> Kind {
+    verb(body).kind
+}
+
+/// Calls `visit` for each session and each part of the namespace that the request names.
+pub(crate) fn targets(body: &Body, visit: Visitor<'_>) {
+    list_targets(body, &mut Targets::named(visit));
+}
+
+/// Calls `visit` for each right that the request needs.
+pub(crate) fn needs(body: &Body, visit: NeedVisitor<'_>) {
+    list_targets(
+        body,
+        &mut Targets::with_rights(rights_of(body).access, visit),
+    );
+}
+
+/// Like [`operation::check_rights`], for any verb.
+pub(crate) fn check_rights(principal: &Principal, body: &Body, rows: &dyn Rows) -> Result<Filter> {
+    let rights = rights_of(body);
+    principal.check(
+        |visit| list_targets(body, &mut Targets::with_rights(rights.access, visit)),
+        rights.s3_action,
+        rows,
+    )
+}
+
 /// Applies an atomic write. Refuses other requests, including a batch, with `INVALID_REQUEST`.
 pub fn apply(request: &OmRequest, ctx: &mut Apply<'_>) -> Result<Reply> {
     match &request.body {
@@ -218,15 +256,10 @@ pub fn apply(request: &OmRequest, ctx: &mut Apply<'_>) -> Result<Reply> {
             {
                 ctx.bypasses_governance = object_lock::may_bypass(body, ctx)?;
             }
-            body.apply(ctx)
+            apply_unchecked(body, ctx)
         }
         None => Err(refuse::invalid(
             "the request body is missing or unknown to this version",
         )),
     }
-}
-
-/// Serves a read from `rows`, without block locations. Refuses other requests with `INVALID_REQUEST`.
-pub fn read(body: &Body, rows: &impl Rows) -> Result<Reply> {
-    body.read(rows)
 }

@@ -1,13 +1,14 @@
 //! SetObjectLock: changes the retention or the legal hold of a file or a version.
 
-use ozone_proto::namespace::{BucketRow, InodeLock, RequestFacts};
+use ozone_proto::namespace::{BucketRow, InodeLock};
+use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{KeyArgs, SetObjectLockRequest, SetObjectLockResponse};
 
-use crate::access::policy;
 use crate::access::rights::{Access, NeedVisitor, Right};
 use crate::error::Result;
 use crate::ops::operation::{
-    ContentAccess, LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation, visit_key,
+    ContentAccess, Facts, LeaseEffects, Operation, Rights, RowBound, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::content::write_lease;
@@ -21,44 +22,32 @@ const BYPASS: Right = Right::Action("bypassgovernanceretention");
 
 impl Operation for SetObjectLockRequest {
     type Reply = SetObjectLockResponse;
+    const VERB: Verb = Verb {
+        content: Some(ContentAccess::All),
+        effects: LeaseEffects::METADATA,
+        // A deletion may need the removal of a hold first.
+        ..Verb::write(Access::Right(SET_RETENTION), RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(SET_RETENTION)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            facts: Facts::Lock(&self.key_args),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit_key(&self.key_args, visit);
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        needs(&self.key_args, visit);
-    }
-
-    fn add_facts(&self, facts: &mut RequestFacts) {
-        policy::add_lock_facts(self.key_args.lock, facts);
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.name(Target::Session(self.key_args.session()));
+        targets.name(Target::key(&self.key_args));
+        needs(&self.key_args, &mut |right, target| {
+            targets.need(right, target)
+        });
     }
 }
 
 impl WriteOperation for SetObjectLockRequest {
-    fn space(&self) -> Space {
-        // A deletion may need the removal of a hold first.
-        Space::Frees
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_key(&self.key_args)
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -108,12 +97,12 @@ pub(crate) fn of_new_key(
 }
 
 /// Whether the caller may override the governance retention of all targets.
-pub(super) fn may_bypass(request: &impl Operation, apply: &Apply<'_>) -> Result<bool> {
+pub(super) fn may_bypass(request: &Body, apply: &Apply<'_>) -> Result<bool> {
     let Some(principal) = &apply.command.principal else {
         return Ok(true);
     };
     match principal.check(
-        |visit| request.targets(&mut |target| visit(BYPASS, target)),
+        |visit| super::targets(request, &mut |target| visit(BYPASS, target)),
         None,
         apply,
     ) {

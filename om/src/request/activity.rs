@@ -12,7 +12,7 @@ use ozone_rpc::load::{LoadCounter, Source, Work};
 use parking_lot::Mutex;
 
 use crate::ops;
-use crate::ops::operation::{Kind, Operation};
+use crate::ops::operation::Kind;
 use crate::request::peer::Peer;
 use crate::state::message::session_of;
 use crate::state::reads::paths::Place;
@@ -93,12 +93,15 @@ fn bucket_of(target: Target<'_>) -> Option<Source<'_>> {
 impl Activity {
     /// Counts an authenticated request for its user, its client and its first bucket, even if the OM then refuses it.
     pub(super) fn attribute(&self, request: &OmRequest, peer: &Peer) {
-        let body = request.body.as_ref().filter(|body| !body.is_heartbeat());
+        let body = request
+            .body
+            .as_ref()
+            .filter(|body| !ops::verb(body).is_heartbeat);
         let (Some(body), Some(user)) = (body, &request.user_info) else {
             return;
         };
         let mut has_bucket = false;
-        body.targets(&mut |target| {
+        ops::targets(body, &mut |target| {
             if !has_bucket && let Some(bucket) = bucket_of(target) {
                 self.load.count([bucket], Work::Request);
                 has_bucket = true;
@@ -148,7 +151,9 @@ impl Activity {
             return;
         }
         let mut place = None;
-        body.targets(&mut |target| place = place.take().or_else(|| Place::of(target)));
+        ops::targets(body, &mut |target| {
+            place = place.take().or_else(|| Place::of(target))
+        });
         let request = SlowRequest {
             op: ops::name(body).trim_end_matches("Request").to_owned(),
             path: String::new(),

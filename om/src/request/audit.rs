@@ -6,7 +6,6 @@ use ozone_proto::om::{OmRequest, OmResponse, Status};
 use serde_json::json;
 
 use crate::ops;
-use crate::ops::operation::Operation;
 use crate::request::peer::{Peer, Trust};
 use crate::state::target::Target;
 
@@ -19,8 +18,8 @@ pub(crate) struct Entry(Vec<Pending>);
 
 /// Converts `CreateVolumeRequest` to `CREATE_VOLUME`. The body decides, because `cmd_type` is not validated.
 fn op_name(body: &Body) -> String {
-    if let Some(name) = body.audit_name() {
-        return name;
+    if let Some(name) = ops::plan(body).audit_name {
+        return name.to_owned();
     }
     let mut name = String::new();
     for letter in ops::name(body).trim_end_matches("Request").chars() {
@@ -33,11 +32,15 @@ fn op_name(body: &Body) -> String {
 impl Entry {
     /// The lines name the claimed user only if the peer may act for others. Heartbeats get no line.
     pub(crate) fn new(log: &AuditLog, request: &OmRequest, peer: &Peer) -> Self {
-        let Some(body) = request.body.as_ref().filter(|body| !body.is_heartbeat()) else {
+        let Some(body) = request
+            .body
+            .as_ref()
+            .filter(|body| !ops::verb(body).is_heartbeat)
+        else {
             return Self::default();
         };
         let mut all = Vec::new();
-        body.targets(&mut |target| {
+        ops::targets(body, &mut |target| {
             if !matches!(target, Target::Session(0)) {
                 all.push(shortened(&target.to_string()));
             }
@@ -46,6 +49,7 @@ impl Entry {
             Trust::AnyUser => request.user_info.as_ref().map_or("", |it| it.user_name()),
             Trust::Only(user) => user,
         };
+        let op = op_name(body);
         let line = |targets| {
             let mut params = json!({ "targets": targets, "requestId": shortened(ozone_common::request::split(request.trace_id()).0) });
             if let Peer::Hadoop {
@@ -58,7 +62,7 @@ impl Entry {
             log.begin(Event {
                 user: shortened(user),
                 ip: peer.address(),
-                op: op_name(body),
+                op: op.clone(),
                 params,
                 failure: None,
             })

@@ -11,32 +11,31 @@ use crate::access::rights::Access;
 use crate::error::{OmError, Result};
 use crate::ops;
 use crate::ops::credentials::accounts;
-use crate::ops::operation::{Kind, WriteOperation};
+use crate::ops::operation::Kind;
 use crate::replica::Replica;
+use crate::request::call::Call;
 use crate::state::{limits, namespace};
 
-/// Refuses with `PERMISSION_DENIED` unless the request's user has the right `access`.
-pub(crate) async fn authorize(
-    request: &OmRequest,
-    access: Access<'_>,
-    replica: &Replica,
-) -> Result<()> {
+/// Refuses with `PERMISSION_DENIED` unless the request's user has the access that its verb demands.
+pub(crate) async fn authorize(call: &Call<'_>, replica: &Replica) -> Result<()> {
+    let request = call.request;
     let user = user_of(request);
     let context = request.context.as_ref();
-    if user != SUPERUSER && !is_for_all_users(request) {
+    if user != SUPERUSER && !is_for_all_users(call) {
         Box::pin(check_enabled(user, replica)).await?;
         if let Some(uid) = context.and_then(|it| it.unnamed_uid) {
             Box::pin(accounts::check_unnamed(uid, replica)).await?;
         }
     }
     let groups = context.map_or(&[][..], |context| &context.groups);
+    let access = ops::rights_of(call.body).access;
     match access {
         Access::Right(_) => Ok(()),
         _ if context.is_some_and(|context| context.anonymous()) => {
             Err(crate::access::anonymous_refusal())
         }
         Access::Authenticated | Access::OwnCredentials => Ok(()),
-        Access::Internal => Err(internal_only()),
+        Access::Internal | Access::ByMessage => Err(internal_only()),
         _ if replica.admins.is_admin_with(user, groups) => Ok(()),
         Access::BucketOwner {
             volume,
@@ -64,12 +63,13 @@ pub(crate) async fn check_enabled(user: &str, replica: &Replica) -> Result<()> {
 
 /// Whether the request is the OM's own, or fills or flushes the caches that the users of a trusted mount share. Such a
 /// mount stops a disabled user when it asks for that user's guards.
-fn is_for_all_users(request: &OmRequest) -> bool {
-    let (Some(context), Some(body)) = (&request.context, &request.body) else {
+fn is_for_all_users(call: &Call<'_>) -> bool {
+    let request = call.request;
+    let Some(context) = &request.context else {
         return true;
     };
     (context.kernel_checked() || request.leader_context.is_some_and(|it| it.for_any_user()))
-        && (ops::kind(body) != Kind::Write || body.lease_effects().write_back)
+        && (call.verb.kind != Kind::Write || call.plan.effects.write_back)
 }
 
 pub(crate) fn user_of(request: &OmRequest) -> &str {
@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn a_lookup_of_a_secret_needs_the_right_to_all_secrets() {
         assert_eq!(
-            LookupS3SecretRequest::default().access(),
+            LookupS3SecretRequest::default().rights().access,
             Access::AllSecrets
         );
     }

@@ -7,7 +7,8 @@ use ozone_proto::om::{OmRequest, Status};
 
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
-use crate::ops::operation::{Operation, RowBound, WriteOperation};
+use crate::ops;
+use crate::ops::operation::RowBound;
 use crate::request::targets::{self, ByName, RequestTargets};
 
 /// Maximum number of items in one command. Each touches a few rows, and a thousand take milliseconds.
@@ -15,8 +16,13 @@ const MAX_CHANGES: usize = 20_000;
 
 /// Refuses a write with oversized fields or too many items, with `INVALID_REQUEST`.
 pub fn check_size(body: &Body) -> Result<()> {
-    body.validate()?;
-    let RowBound::PerItem(changes) = body.row_bound() else {
+    check_bounds(body, ops::plan(body).rows)
+}
+
+/// Like [`check_size`], with the `rows` of a plan.
+pub(crate) fn check_bounds(body: &Body, rows: RowBound) -> Result<()> {
+    ops::validate(body)?;
+    let RowBound::PerItem(changes) = rows else {
         return Ok(());
     };
     match changes <= MAX_CHANGES {
@@ -34,7 +40,7 @@ pub(crate) async fn check_hadoop_client(body: &Body, leader: &Leader) -> Result<
         .by_name
         .retain(|name| matches!(name, ByName::Bucket(..)));
     let buckets = targets::buckets::ids(named, leader).await?;
-    if body.is_heartbeat() || !buckets.into_iter().any(|id| BucketId(id).is_gdpr()) {
+    if ops::verb(body).is_heartbeat || !buckets.into_iter().any(|id| BucketId(id).is_gdpr()) {
         return Ok(());
     }
     let message =

@@ -3,7 +3,8 @@
 use ozone_proto::om::OmRequest;
 use prost::Message;
 
-use crate::ops::operation::{Operation, RowBound};
+use crate::ops;
+use crate::ops::operation::RowBound;
 use crate::replica::admission::Cost;
 
 /// The memory of a request's task, its stream and a small reply.
@@ -18,9 +19,12 @@ const MAX_COMMAND: usize = 16;
 
 /// Returns `None` for a request that passes admission.
 pub(super) fn of(request: &OmRequest) -> Option<Cost> {
-    let body = request.body.as_ref().filter(|body| !body.is_heartbeat())?;
+    let body = request
+        .body
+        .as_ref()
+        .filter(|body| !ops::verb(body).is_heartbeat)?;
     let size = request.encoded_len();
-    let rows = match body.row_bound() {
+    let rows = match ops::plan(body).rows {
         RowBound::Few => 1,
         RowBound::Limited | RowBound::Background => 2,
         RowBound::PerItem(items) => 1 + items / ITEMS_PER_COMMAND,
@@ -28,6 +32,6 @@ pub(super) fn of(request: &OmRequest) -> Option<Cost> {
     Some(Cost {
         bytes: FIXED_BYTES + COPIES * size,
         command: (rows + size / BYTES_PER_COMMAND).min(MAX_COMMAND),
-        unblocks_others: body.unblocks_others(),
+        unblocks_others: ops::verb(body).unblocks_others,
     })
 }

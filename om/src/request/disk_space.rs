@@ -2,35 +2,41 @@
 //! space continue.
 
 use ozone_proto::om::Status;
-use ozone_proto::om::om_request::Body;
+
 pub use ozone_raft::DISK_RESERVE as RESERVE;
 
 use crate::error::{OmError, Result};
-use crate::ops::operation::{Space, WriteOperation};
+use crate::ops::operation::Space;
 
 /// Refuses a write that needs space with `NO_SPACE` if the disk is full.
 ///
 /// Batches are admitted, because mounts have already acknowledged their content. Their volume is bounded, since no
 /// directory is delegated while space is low.
-pub(crate) fn check(is_full: bool, body: &Body) -> Result<()> {
-    if !is_full || !takes_space(body) {
+pub(crate) fn check(is_full: bool, space: Space) -> Result<()> {
+    if !is_full || space == Space::Frees {
         return Ok(());
     }
     let message = "no space left on the disk of the OM: free disk space or delete files";
     Err(OmError::refused(Status::NoSpace, message))
 }
 
-fn takes_space(body: &Body) -> bool {
-    body.space() == Space::Takes
-}
-
 #[cfg(test)]
 mod tests {
     use ozone_proto::hdds::KeyValue;
     use ozone_proto::namespace::*;
+    use ozone_proto::om::om_request::Body;
     use ozone_proto::om::*;
 
     use super::*;
+    use crate::ops;
+
+    fn check(is_full: bool, body: &Body) -> Result<()> {
+        super::check(is_full, ops::plan(body).space)
+    }
+
+    fn takes_space(body: &Body) -> bool {
+        check(true, body).is_err()
+    }
 
     #[test]
     fn low_space_refuses_only_writes_that_need_space() {

@@ -9,7 +9,8 @@ use ozone_proto::om::{KeyArgs, OmRequest, OmResponse};
 use crate::error::{Result, refuse, unless_refused};
 use crate::leader::Leader;
 use crate::ops::encryption::{check_user, provide};
-use crate::ops::operation::{Content, Proposer, ReadOperation, WriteOperation};
+use crate::ops::operation::{Content, Proposer};
+use crate::ops::{self, special};
 use crate::replica::Replica;
 use crate::replica::keyring::extents::conceal;
 use crate::replica::keyring::shared_windows::shares_window;
@@ -41,7 +42,10 @@ pub(super) async fn conceal_request(
         last_bucket: None,
         principal,
     };
-    let all = request.body.as_mut().map(|body| body.content());
+    let all = request
+        .body
+        .as_mut()
+        .map(|body| ops::inputs(body).content());
     for content in all.unwrap_or_default() {
         Box::pin(concealer.conceal(content)).await?;
     }
@@ -54,8 +58,7 @@ pub(super) async fn reveal_response(
     response: &mut OmResponse,
     replica: &Replica,
 ) -> Result<()> {
-    let bodies = request.body.as_ref().zip(response.body.as_mut());
-    let Some(map) = bodies.and_then(|(body, reply)| body.extent_map(reply)) else {
+    let Some(map) = response.body.as_mut().and_then(special::extent_map) else {
         return Ok(());
     };
     let keys = request.context.as_ref().and_then(|it| it.keys.as_ref());

@@ -16,13 +16,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::error::Result;
 use crate::leader::grants::LEASE_DURATION;
-use crate::ops::operation::Operation;
 use crate::replica::Replica;
-use crate::request::runner::client_body;
+use crate::request::call::Call;
 use crate::request::targets::RequestTargets;
 use crate::request::{authorize, encryption, read};
 use crate::state::message::build_response;
-use crate::state::principal::Principal;
 
 /// Maximum number of reads in one read-index request.
 const MAX_BATCH: usize = 256;
@@ -52,7 +50,8 @@ impl Follower {
     }
 
     pub(crate) async fn execute(&self, request: &OmRequest) -> Result<OmResponse> {
-        let (replica, body) = (&*self.replica, client_body(request)?);
+        let call = &Call::plan(request)?;
+        let (replica, body) = (&*self.replica, call.body);
         let is_allowed = request
             .context
             .as_ref()
@@ -72,13 +71,10 @@ impl Follower {
             () = replica.group.wait_applied(index) => {}
             () = replica.clock.sleep(LAG_LIMIT) => return Err(RaftError::Timeout(LAG_LIMIT).into()),
         }
-        authorize::authorize(request, body.access(), replica).await?;
-        let principal = Principal::of(request).map(Arc::new);
+        authorize::authorize(call, replica).await?;
         let reply = match read::snapshot_of(body, &RequestTargets::of(body)) {
-            Some(snapshot) => {
-                Box::pin(read::read_snapshot(replica, body, snapshot, principal)).await
-            }
-            None => read::read_live(replica, body, Box::new(body.clone()), principal).await,
+            Some(snapshot) => Box::pin(read::read_snapshot(replica, call, snapshot)).await,
+            None => read::read_live(replica, call, Box::new(body.clone())).await,
         };
         if replica.now() > deadline || replica.group.is_damaged() {
             return Err(replica.not_leader());

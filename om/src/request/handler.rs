@@ -5,15 +5,14 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use ozone_common::audit::AuditLog;
 use ozone_proto::epoch::Position;
-use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::server::Charge;
 use ozone_security::identity::Role;
 use tokio::task::JoinError;
 
+use crate::ops;
 use crate::ops::credentials::delegation_tokens;
-use crate::ops::operation::Operation;
 use crate::replica::Replica;
 use crate::replica::admission::{Pools, Ticket};
 use crate::request::activity::Activity;
@@ -191,7 +190,11 @@ async fn run_until_interrupted(
 ) -> Result<OmResponse, JoinError> {
     let (cmd_type, trace_id) = (request.cmd_type, request.trace_id.clone());
     let run = async {
-        if request.body.as_ref().is_some_and(Body::is_cancellable) {
+        if request
+            .body
+            .as_ref()
+            .is_some_and(|body| ops::verb(body).is_cancellable)
+        {
             return Ok(entry.finish(ticket.scope(runner.run(request)).await));
         }
         // Use a separate task, so that a disconnecting client cannot cancel a write halfway.

@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 pub(crate) mod audit;
 pub(crate) mod authorize;
+mod call;
 pub mod callers;
 pub mod checks;
 mod cost;

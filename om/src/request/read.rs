@@ -11,9 +11,10 @@ use ozone_proto::om::om_response::Body as Reply;
 use crate::access::{AsOf, Remembered, Visible};
 use crate::error::Result;
 use crate::leader::grants::{Footprint, UnsentWrites};
-use crate::ops;
-use crate::ops::operation::{Operation, ReadOperation, RowBound, check_rights};
+use crate::ops::operation::RowBound;
+use crate::ops::{self, special};
 use crate::replica::Replica;
+use crate::request::call::Call;
 use crate::request::targets::RequestTargets;
 use crate::request::targets::recorder::Recorder;
 use crate::request::targets::unsent::WithUnsent;
@@ -24,18 +25,16 @@ use crate::state::target::Target;
 use crate::store::rows::Rows;
 use crate::store::{Store, View};
 
-/// Serves a read from the live tables, if `principal` may make it. The caller has passed a read barrier.
+/// Serves a read from the live tables, if the caller may make it. A read barrier has preceded.
 pub(crate) async fn read_live(
     replica: &Replica,
-    body: &Body,
+    call: &Call<'_>,
     prepared: Box<Body>,
-    principal: Option<Arc<Principal>>,
 ) -> Result<Reply> {
-    let checked = principal.clone();
+    let checked = call.principal.clone();
     let read = move |rows: &View<'_>| read_checked(&prepared, checked.as_deref(), rows);
-    let mut reply = on_view(replica, body.row_bound(), read).await?;
-    body.complete(&mut reply, replica, principal.as_deref())
-        .await?;
+    let mut reply = on_view(replica, call.plan.rows, read).await?;
+    ops::complete(call.body, &mut reply, replica, call.principal.as_deref()).await?;
     Ok(reply)
 }
 
@@ -51,13 +50,15 @@ pub(crate) struct Recorded {
 /// `bytes` of the files that it rests on. The rows show the `unsent` writes.
 pub(crate) async fn read_recorded(
     replica: &Replica,
+    call: &Call<'_>,
     prepared: Box<Body>,
-    principal: Option<Arc<Principal>>,
     bytes: Range<u64>,
     unsent: Vec<Arc<UnsentWrites>>,
 ) -> Result<Recorded> {
-    let (bound, mut lists_keys) = (prepared.row_bound(), false);
-    prepared.targets(&mut |target| lists_keys |= matches!(target, Target::Key(..)));
+    let (principal, mut lists_keys) = (call.principal.clone(), false);
+    ops::targets(&prepared, &mut |target| {
+        lists_keys |= matches!(target, Target::Key(..))
+    });
     let read = move |rows: &View<'_>| {
         let rows = WithUnsent::new(rows, &unsent);
         let recorder = Recorder::new(&rows, !lists_keys);
@@ -67,7 +68,7 @@ pub(crate) async fn read_recorded(
             reply => (reply, &bytes),
         };
         if let Some(reply) = outcome.as_mut().ok().filter(|_| !unsent.is_empty()) {
-            prepared.mark_unsent(reply);
+            special::mark_unsent(reply);
         }
         Ok(Recorded {
             outcome,
@@ -75,7 +76,7 @@ pub(crate) async fn read_recorded(
             unapplied: rows.unapplied(),
         })
     };
-    on_view(replica, bound, read).await
+    on_view(replica, call.plan.rows, read).await
 }
 
 pub(crate) fn read_checked(
@@ -87,7 +88,7 @@ pub(crate) fn read_checked(
         return ops::read(body, &Visible::new(rows, None));
     };
     let rows = Remembered::new(rows);
-    let filter = check_rights(principal, body, &rows)?;
+    let filter = ops::check_rights(principal, body, &rows)?;
     ops::read(body, &Visible::new(&rows, Some((principal, filter))))
 }
 
@@ -106,13 +107,11 @@ pub(crate) async fn on_view<T: Send + 'static>(
 /// Like [`read_live`], from a snapshot.
 pub(crate) async fn read_snapshot(
     replica: &Replica,
-    body: &Body,
+    call: &Call<'_>,
     snapshot: SnapshotTarget,
-    principal: Option<Arc<Principal>>,
 ) -> Result<Reply> {
-    let mut reply = read_checkpoint(body, snapshot, replica, principal.clone()).await?;
-    body.complete(&mut reply, replica, principal.as_deref())
-        .await?;
+    let mut reply = read_checkpoint(call, snapshot, replica).await?;
+    ops::complete(call.body, &mut reply, replica, call.principal.as_deref()).await?;
     Ok(reply)
 }
 
@@ -135,7 +134,7 @@ pub(crate) fn snapshot_of(body: &Body, targets: &RequestTargets) -> Option<Snaps
         });
     }
     let mut snapshot = None;
-    body.targets(&mut |target| {
+    ops::targets(body, &mut |target| {
         if let Target::Key(volume, bucket, key) = target
             && let Some((name, _)) = split(key)
         {
@@ -151,23 +150,23 @@ pub(crate) fn snapshot_of(body: &Body, targets: &RequestTargets) -> Option<Snaps
 
 /// Serves a read from a snapshot, without block locations.
 async fn read_checkpoint(
-    body: &Body,
+    call: &Call<'_>,
     snapshot: SnapshotTarget,
     replica: &Replica,
-    principal: Option<Arc<Principal>>,
 ) -> Result<Reply> {
-    let (mut original, state) = (body.clone(), replica.state.clone());
+    let (mut original, state) = (call.body.clone(), replica.state.clone());
+    let principal = call.principal.clone();
     let query = move |store: &Store| -> Result<Reply> {
         let live = store.view();
         let check = |rows: &dyn Rows| {
             principal
                 .as_ref()
-                .map(|principal| check_rights(principal, &original, rows))
+                .map(|principal| ops::check_rights(principal, &original, rows))
                 .transpose()
         };
         let row = match snapshot {
             SnapshotTarget::List => {
-                return check(&live).and_then(|_| original.read_snapshot_dir(&live));
+                return check(&live).and_then(|_| special::read_snapshot_dir(&original, &live));
             }
             SnapshotTarget::Ids(bucket, index) => snapshots::at(&live, BucketId(bucket), index)?,
             SnapshotTarget::Names(volume, bucket, name) => {
@@ -181,12 +180,13 @@ async fn read_checkpoint(
             snapshot: &checkpoint,
             live: &live,
         })?;
-        original.read_snapshot(
+        ops::read_snapshot(
+            &mut original,
             names,
             &Visible::new(&checkpoint, principal.as_deref().zip(filter)),
         )
     };
-    match body.row_bound() {
+    match call.plan.rows {
         RowBound::Limited => replica.scan(query).await,
         _ => replica.read(query).await,
     }

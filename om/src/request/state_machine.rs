@@ -21,7 +21,8 @@ use ozone_tables::PositionKey;
 use prost::Message;
 
 use crate::error::{OmError, Result, refuse};
-use crate::ops::operation::{SnapshotStep, WriteOperation};
+use crate::ops::operation::SnapshotStep;
+use crate::ops::special;
 use crate::replica::state::{OmState, complete_last_snapshot};
 use crate::state::apply::{Apply, Caller, CommandContext, TRIAL_INDEX, first_unused_id};
 use crate::state::history::Cursor;
@@ -63,7 +64,8 @@ fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<V
 /// Returns the deleted snapshot that the command is about to reclaim, in whole or in part.
 fn snapshot_to_reclaim(command: &Command, rows: &BatchOverlay) -> Result<Option<SnapshotRow>> {
     let request = OmRequest::decode(command.data.clone()).ok();
-    let Some(SnapshotStep::Reclaim(key)) = request.and_then(|it| it.body?.snapshot_step()) else {
+    let Some(SnapshotStep::Reclaim(key)) = request.and_then(|it| special::snapshot_step(&it.body?))
+    else {
         return Ok(None);
     };
     Ok(tables::SNAPSHOT_DELETED.get(rows, &key)?)
@@ -104,7 +106,7 @@ fn apply_one(
         rows.apply(cache.insert(&call, command.index, encoded.clone()));
     }
     if let (Some(body), Some(reply)) = (&request.body, &response.body) {
-        body.update_retry_cache(reply, client_of(&request), &mut cache);
+        special::update_retry_cache(body, reply, client_of(&request), &mut cache);
     }
     Ok(encoded)
 }
@@ -127,7 +129,7 @@ fn check_supported(index: u64, layout: LayoutVersion) -> Result<()> {
 /// Looks only at the request body, as `apply` does: `cmd_type` comes from the client and is not validated.
 /// Decodes no field, because it runs for every command.
 fn snapshot_step(command: &Command) -> Option<SnapshotStep> {
-    Body::peek_verb(&command.data)?.snapshot_step()
+    special::snapshot_step(&Body::peek_verb(&command.data)?)
 }
 
 /// Applies the body of a request, or refuses it.
@@ -138,7 +140,7 @@ fn apply_request(
 ) -> Result<OmResponse> {
     let mut unrevoked = None;
     let body = request.body.as_ref();
-    let applied = match body.and_then(|body| body.apply_parts(command, rows)) {
+    let applied = match body.and_then(|body| special::apply_batch(body, command, rows)) {
         Some(applied) => applied,
         None => apply_if_revoked(request, command, rows, &mut unrevoked),
     };
@@ -198,10 +200,10 @@ pub(crate) fn accepted(request: &OmRequest, store: &Store) -> Result<Vec<bool>> 
         ..command_context(request, TRIAL_INDEX)
     };
     let response = apply_request(request, &command, &mut store.overlay())?;
-    Ok(match (&request.body, &response.body) {
-        (Some(body), Some(reply)) => body.accepted_parts(reply),
-        _ => vec![false],
-    })
+    Ok(response
+        .body
+        .as_ref()
+        .map_or_else(|| vec![false], special::accepted_parts))
 }
 
 /// Builds the apply context of the command at `index`.

@@ -1,4 +1,5 @@
-//! Only the OM's registry switches on the type of a request (docs/adr/0008). Other code may only construct requests.
+//! Only the OM's registry and `om/src/ops/special.rs` switch on the type of a request (docs/adr/0105). Other code may
+//! only construct requests.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -68,6 +69,7 @@ fn only_the_registry_switches_on_the_request_type() {
         let name = file.to_string_lossy();
         // The translation of a mount's messages has no access to the registry (docs/adr/0069).
         if name.contains("client/src/om/directories/")
+            || name.ends_with("om/src/ops/special.rs")
             || name.ends_with("_test.rs")
             || name.ends_with("tests.rs")
         {
@@ -77,7 +79,7 @@ fn only_the_registry_switches_on_the_request_type() {
         let found = switches(&source);
         assert!(
             found.is_empty(),
-            "{name} switches on the request type: use a trait method of om/src/ops/operation: {found:#?}"
+            "{name} switches on the request type: declare a property in om/src/ops/operation: {found:#?}"
         );
     }
 }

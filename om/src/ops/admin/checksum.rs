@@ -7,23 +7,16 @@ use ozone_raft::{Comparison, MemberRole};
 
 use crate::access::rights::Access;
 use crate::error::{OmError, Result};
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Targets, Verb};
 
 /// Longest wait of one request for the scan. Well below the client's timeout for one attempt.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Operation for ChecksumRequest {
     type Reply = ChecksumResponse;
+    const VERB: Verb = Verb::leader(Access::Admin, RowBound::Background);
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Background
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl LeaderOperation for ChecksumRequest {

@@ -15,7 +15,7 @@ use crate::access::rights::{Access, Mounts};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::draft::abandon;
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Targets, Verb};
 use crate::ops::session::eviction::{Cause, evict};
 use crate::state::locks::{bucket_locks, file_locks};
 use crate::state::reads::paths::Place;
@@ -98,16 +98,9 @@ fn locks_of(session: u64, rows: &impl Rows) -> Result<(Vec<LockReport>, bool)> {
 
 impl Operation for ListClientsRequest {
     type Reply = ListClientsResponse;
+    const VERB: Verb = Verb::leader(Access::Admin, RowBound::Limited);
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl LeaderOperation for ListClientsRequest {
@@ -139,21 +132,13 @@ impl LeaderOperation for ListClientsRequest {
 
 impl Operation for EvictClientRequest {
     type Reply = EvictClientResponse;
-
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
+    const VERB: Verb = Verb {
+        unblocks_others: true,
+        ..Verb::leader(Access::Admin, RowBound::Limited)
+    };
 
     /// A target session would have to belong to the caller.
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn unblocks_others(&self) -> bool {
-        true
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl LeaderOperation for EvictClientRequest {
@@ -174,24 +159,13 @@ impl LeaderOperation for EvictClientRequest {
 
 impl Operation for ReportDeathRequest {
     type Reply = ReportDeathResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        unblocks_others: true,
+        ..Verb::leader(Access::Authenticated, RowBound::Limited)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Authenticated
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn unblocks_others(&self) -> bool {
-        true
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl LeaderOperation for ReportDeathRequest {

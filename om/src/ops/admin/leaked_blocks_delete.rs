@@ -7,21 +7,14 @@ use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::admin::fsck::blocks::use_of;
 use crate::ops::epoch::witness::Witness;
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Targets, Verb};
 use crate::state::content::move_journal;
 
 impl Operation for DeleteLeakedBlocksRequest {
     type Reply = DeleteLeakedBlocksResponse;
+    const VERB: Verb = Verb::leader(Access::Admin, RowBound::Limited);
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl LeaderOperation for DeleteLeakedBlocksRequest {

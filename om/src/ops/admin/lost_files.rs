@@ -8,7 +8,7 @@ use ozone_tables::LostFilesKey;
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
-use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, Plan, RowBound, Space, Targets, Verb, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::lost_files;
 use crate::tables;
@@ -18,23 +18,19 @@ const MAX_ENTRIES: usize = MAX_LOST_FILES + 2;
 
 impl Operation for RecordLostFilesRequest {
     type Reply = RecordLostFilesResponse;
+    const VERB: Verb = Verb::write(Access::Admin, RowBound::Limited, Space::ByMessage);
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn plan(&self) -> Plan {
+        Plan {
+            space: Space::takes_if(!self.found.is_empty()),
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for RecordLostFilesRequest {
-    fn space(&self) -> Space {
-        Space::takes_if(!self.found.is_empty())
-    }
-
     fn validate(&self) -> Result<()> {
         let is_long = |it: &LostFile| it.path.chars().count() > MAX_LOST_PATH;
         for files in [&self.checked, &self.found] {

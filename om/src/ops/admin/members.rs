@@ -13,7 +13,7 @@ use ozone_raft::{Group, Member, MemberRole, RaftError};
 
 use crate::access::rights::{Access, Mounts};
 use crate::error::{OmError, Result, refuse};
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Targets, Verb};
 use crate::replica::Replica;
 
 /// Within this time, a running OM hears of its removal and exits. It needs its certificate for that.
@@ -21,20 +21,12 @@ const REMOVAL_NOTICE: Duration = Duration::from_secs(3);
 
 impl Operation for ServiceListRequest {
     type Reply = ServiceListResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        ..Verb::leader(Access::Authenticated, RowBound::Few)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Authenticated
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl LeaderOperation for ServiceListRequest {
@@ -78,16 +70,9 @@ fn service_info(group: &Group, member: Member) -> Option<ServiceInfo> {
 
 impl Operation for TransferLeadershipRequest {
     type Reply = TransferLeadershipResponse;
+    const VERB: Verb = Verb::leader(Access::Admin, RowBound::Few);
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl LeaderOperation for TransferLeadershipRequest {
@@ -112,16 +97,9 @@ impl LeaderOperation for TransferLeadershipRequest {
 
 impl Operation for RemoveOmRequest {
     type Reply = RemoveOmResponse;
+    const VERB: Verb = Verb::leader(Access::Admin, RowBound::Few);
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl LeaderOperation for RemoveOmRequest {
@@ -159,16 +137,9 @@ async fn revoke(replica: &Replica, id: uuid::Uuid) -> Result<()> {
 
 impl Operation for FinalizeLayoutRequest {
     type Reply = FinalizeLayoutResponse;
+    const VERB: Verb = Verb::leader(Access::Admin, RowBound::Few);
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl LeaderOperation for FinalizeLayoutRequest {

@@ -7,7 +7,7 @@ use ozone_tables::OpenKey;
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse, unless_refused};
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Targets, Verb};
 use crate::state::namespace::{self, locations};
 use crate::state::reads::key_info::{self, Names};
 use crate::state::reads::paths;
@@ -25,23 +25,16 @@ type Open = (u64, u64);
 
 impl Operation for ListOpenFilesRequest {
     type Reply = ListOpenFilesResponse;
-
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
+    const VERB: Verb = Verb::leader(Access::Admin, RowBound::Limited);
 
     /// Recalls the delegations in the bucket of the prefix, under which mounts buffer the creates of open files.
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         let mut names = self.path().trim_start_matches('/').split('/');
         if let (Some(volume), Some(bucket)) =
             (names.next(), names.next().filter(|it| !it.is_empty()))
         {
-            visit(Target::Bucket(volume, bucket));
+            targets.add(Target::Bucket(volume, bucket));
         }
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
     }
 }
 

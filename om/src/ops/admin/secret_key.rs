@@ -5,20 +5,13 @@ use ozone_proto::om::{RefetchSecretKeyRequest, RefetchSecretKeyResponse, Status}
 
 use crate::access::rights::Access;
 use crate::error::{OmError, Result};
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Targets, Verb};
 
 impl Operation for RefetchSecretKeyRequest {
     type Reply = RefetchSecretKeyResponse;
+    const VERB: Verb = Verb::leader(Access::Admin, RowBound::Few);
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl LeaderOperation for RefetchSecretKeyRequest {

@@ -6,19 +6,16 @@ use ozone_common::names;
 use ozone_proto::bucket::gdpr_flag;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{Accounting, BucketRow, InodeKind, InodeRow, Replication, VolumeRow};
-use ozone_proto::om::{
-    BucketLayoutProto, CreateBucketRequest, CreateBucketResponse, OzoneAclInfo, Status,
-};
+use ozone_proto::om::{BucketLayoutProto, CreateBucketRequest, CreateBucketResponse, Status};
 use ozone_proto::settings::{BucketSetting, Encryption, ObjectLock, TypedSetting, Versioning};
 use ozone_tables::{BucketIdKey, BucketKey};
 
 use super::settings;
 use crate::access::new_objects;
-use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    Inputs, LeaseEffects, Operation, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::ops::volume::create::container_inode;
 use crate::state::apply::Apply;
@@ -47,45 +44,22 @@ pub struct NewBucket {
 
 impl Operation for CreateBucketRequest {
     type Reply = CreateBucketResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::GLOBAL,
+        ..Verb::write(Access::Right(Right::Create), RowBound::Few, Space::Takes)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Create)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         let info = &self.bucket_info;
-        visit(Target::BucketMetadata(&info.volume_name, &info.bucket_name));
+        targets.add(Target::BucketMetadata(&info.volume_name, &info.bucket_name));
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn inputs(&mut self) -> Inputs<'_> {
+        Inputs::Bucket(&mut self.bucket_info)
     }
 }
 
 impl WriteOperation for CreateBucketRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
-    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
-        self.bucket_info
-            .default_replication_config
-            .as_ref()
-            .map(RequestedRedundancy::of_bucket)
-    }
-
-    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
-        &mut self.bucket_info.acls
-    }
-
-    fn new_owner(&self) -> Option<&str> {
-        self.bucket_info.owner.as_deref()
-    }
-
-    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
-        owner.check_name(self.bucket_info.owner.as_deref(), "buckets")
-    }
-
     fn validate(&self) -> Result<()> {
         let info = &self.bucket_info;
         let kinds: BTreeSet<_> = info.settings.iter().map(|it| it.kind()).collect();
@@ -99,7 +73,9 @@ impl WriteOperation for CreateBucketRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        if self.requested_redundancy().is_none() && self.bucket_info.source_bucket().is_empty() {
+        if self.bucket_info.default_replication_config.is_none()
+            && self.bucket_info.source_bucket().is_empty()
+        {
             ctx.leader.check_default_scheme().await?;
         }
         if let Some(key) = self.bucket_info.beinfo.take() {
@@ -123,10 +99,6 @@ impl WriteOperation for CreateBucketRequest {
             settings::prepare(value, ctx).await?;
         }
         Ok(())
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::GLOBAL
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -157,8 +129,10 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
         owner,
         layout,
         gdpr: info.metadata.contains(&gdpr_flag()),
-        replication: request
-            .requested_redundancy()
+        replication: info
+            .default_replication_config
+            .as_ref()
+            .map(RequestedRedundancy::of_bucket)
             .map(RequestedRedundancy::to_row)
             .transpose()?,
         quota_bytes: quota(info.quota_in_bytes),

@@ -8,7 +8,9 @@ use super::create::adjust_bucket_count;
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
 use crate::ops::inode::unlink::detach_directory;
-use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    LeaseEffects, Operation, RowBound, Space, Targets, Verb, WriteOperation,
+};
 use crate::ops::snapshot::restore::clone;
 use crate::state::apply::Apply;
 use crate::state::namespace::cursor::{Order, TreeCursor};
@@ -24,29 +26,21 @@ const MAX_EMPTIED: usize = 1000;
 
 impl Operation for DeleteBucketRequest {
     type Reply = DeleteBucketResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::GLOBAL,
+        ..Verb::write(
+            Access::Right(Right::Delete),
+            RowBound::Limited,
+            Space::Frees,
+        )
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Delete)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Bucket(&self.volume_name, &self.bucket_name));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Bucket(&self.volume_name, &self.bucket_name));
     }
 }
 
 impl WriteOperation for DeleteBucketRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::GLOBAL
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }

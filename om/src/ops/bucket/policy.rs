@@ -13,7 +13,8 @@ use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::ops::credentials::accounts;
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
+    LeaseEffects, Operation, Prepare, ReadOperation, Rights, RowBound, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::ops::rights::check_access::revoke_guards;
 use crate::replica::Replica;
@@ -25,34 +26,29 @@ use crate::store::rows::Rows;
 
 impl Operation for SetBucketPolicyRequest {
     type Reply = SetBucketPolicyResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::METADATA,
+        // Access must be revocable on a full disk.
+        ..Verb::write(Access::Right(Right::Own), RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Own)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            s3_action: Some(if self.document.is_empty() {
+                "deletebucketpolicy"
+            } else {
+                "putbucketpolicy"
+            }),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn s3_action(&self) -> Option<&'static str> {
-        Some(if self.document.is_empty() {
-            "deletebucketpolicy"
-        } else {
-            "putbucketpolicy"
-        })
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Bucket(&self.volume_name, &self.bucket_name));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Bucket(&self.volume_name, &self.bucket_name));
     }
 }
 
 impl WriteOperation for SetBucketPolicyRequest {
-    fn space(&self) -> Space {
-        // Access must be revocable on a full disk.
-        Space::Frees
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let parse = || policy::document::parse(&self.document, Some(&self.bucket_name));
         self.policy = (!self.document.is_empty()).then(parse).transpose()?;
@@ -73,10 +69,6 @@ impl WriteOperation for SetBucketPolicyRequest {
         Ok(())
     }
 
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let bucket = namespace::bucket(apply, &self.volume_name, &self.bucket_name)?;
         if let Some(new) = &self.policy {
@@ -88,7 +80,7 @@ impl WriteOperation for SetBucketPolicyRequest {
         Ok(SetBucketPolicyResponse {})
     }
 
-    async fn after_apply(
+    async fn finish(
         &self,
         reply: Option<&Self::Reply>,
         _client: &[u8],
@@ -123,21 +115,13 @@ async fn check_denial(users: &[String], replica: &Replica) -> Result<()> {
 
 impl Operation for GetBucketPolicyRequest {
     type Reply = GetBucketPolicyResponse;
+    const VERB: Verb = Verb {
+        s3_action: Some("getbucketpolicy"),
+        ..Verb::read(Access::Right(Right::Own), RowBound::Few)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Own)
-    }
-
-    fn s3_action(&self) -> Option<&'static str> {
-        Some("getbucketpolicy")
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(&self.volume_name, &self.bucket_name));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(&self.volume_name, &self.bucket_name));
     }
 }
 

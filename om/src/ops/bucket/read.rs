@@ -1,13 +1,14 @@
 //! InfoBucket and ListBuckets.
 
-use ozone_proto::namespace::RequestFacts;
 use ozone_proto::om::{
     InfoBucketRequest, InfoBucketResponse, ListBucketsRequest, ListBucketsResponse, Standing,
 };
 
-use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
-use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
+use crate::ops::operation::{
+    Facts, Operation, Plan, ReadOperation, Rights, RowBound, Targets, Verb,
+};
 use crate::replica::Replica;
 use crate::state::principal::Principal;
 use crate::state::reads::listing;
@@ -17,56 +18,43 @@ use crate::store::rows::Rows;
 
 impl Operation for InfoBucketRequest {
     type Reply = InfoBucketResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        is_cancellable: true,
+        checks_unread_path: true,
+        ..Verb::read(Access::Right(Right::Read), RowBound::Few)
+    };
 
-    fn usage_may_lag(&self) -> bool {
-        self.usage_may_lag == Some(true)
-    }
-
-    fn checks_unread_path(&self) -> bool {
-        true
-    }
-
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Read)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        let (volume, bucket) = (&self.volume_name, &self.bucket_name);
-        visit(match &self.key_to_write {
-            Some(key) if snapshots::reads::split(key).is_some() => {
-                Target::BucketMetadata(volume, bucket)
-            }
-            // An upload needs no usage, but its right depends on the directories of its path.
-            Some(key) => Target::Key(volume, bucket, key),
-            None if self.properties_only() => Target::BucketMetadata(volume, bucket),
-            None => Target::Bucket(volume, bucket),
-        });
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        match &self.key_to_write {
-            Some(key) => visit(
-                Right::Put,
-                Target::Key(&self.volume_name, &self.bucket_name, key),
-            ),
-            None => self.targets(&mut |bucket| visit(Right::Read, bucket)),
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            facts: if self.key_is_open() {
+                Facts::ContinuesUpload
+            } else {
+                Facts::None
+            },
+            ..Self::VERB.rights()
         }
     }
 
-    fn add_facts(&self, facts: &mut RequestFacts) {
-        facts.continues_upload |= self.key_is_open();
+    fn targets(&self, targets: &mut Targets<'_>) {
+        let (volume, bucket) = (&self.volume_name, &self.bucket_name);
+        match &self.key_to_write {
+            Some(key) if snapshots::reads::split(key).is_some() => {
+                targets.name(Target::BucketMetadata(volume, bucket));
+                targets.need(Right::Put, Target::Key(volume, bucket, key));
+            }
+            // An upload needs no usage, but its right depends on the directories of its path.
+            Some(key) => targets.add_with(Right::Put, Target::Key(volume, bucket, key)),
+            None if self.properties_only() => targets.add(Target::BucketMetadata(volume, bucket)),
+            None => targets.add(Target::Bucket(volume, bucket)),
+        }
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn is_cancellable(&self) -> bool {
-        true
+    fn plan(&self) -> Plan {
+        Plan {
+            usage_may_lag: self.usage_may_lag == Some(true),
+            ..Self::VERB.plan()
+        }
     }
 }
 
@@ -78,21 +66,17 @@ impl ReadOperation for InfoBucketRequest {
 
 impl Operation for ListBucketsRequest {
     type Reply = ListBucketsResponse;
+    const VERB: Verb = Verb::read(Access::Right(Right::List), RowBound::Limited);
 
-    fn usage_may_lag(&self) -> bool {
-        self.usage_may_lag == Some(true)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketList(self));
     }
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::List)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketList(self));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn plan(&self) -> Plan {
+        Plan {
+            usage_may_lag: self.usage_may_lag == Some(true),
+            ..Self::VERB.plan()
+        }
     }
 }
 

@@ -7,7 +7,9 @@ use ozone_tables::FileId;
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
-use crate::ops::operation::{Operation, ReadOperation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    Operation, ReadOperation, RowBound, Space, Targets, Verb, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::state::content::{block_usage, fragmented_files};
 use crate::state::namespace::{self, key_path, locations};
@@ -19,25 +21,14 @@ const MAX_KEYS: usize = 1000;
 
 impl Operation for CompactRequest {
     type Reply = CompactResponse;
+    const VERB: Verb = Verb::write(Access::Admin, RowBound::Limited, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(&self.volume, &self.bucket));
     }
 }
 
 impl WriteOperation for CompactRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn validate(&self) -> Result<()> {
         if self.keys.len() > MAX_KEYS {
             return Err(refuse::invalid(format!(
@@ -74,16 +65,9 @@ impl WriteOperation for CompactRequest {
 
 impl Operation for GetGarbageRequest {
     type Reply = GetGarbageResponse;
+    const VERB: Verb = Verb::read(Access::Admin, RowBound::Few);
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl ReadOperation for GetGarbageRequest {

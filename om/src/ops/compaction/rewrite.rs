@@ -14,7 +14,7 @@ use ozone_tables::FileId;
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::compaction::settle::adopt_if_sealed;
-use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, RowBound, Space, Targets, Verb, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::{block_refs, block_usage, conversion, move_journal, relocation};
 use crate::state::limits;
@@ -22,23 +22,12 @@ use crate::state::namespace::locations;
 
 impl Operation for RewriteExtentsRequest {
     type Reply = RewriteExtentsResponse;
+    const VERB: Verb = Verb::write(Access::Internal, RowBound::Limited, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::Internal
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl WriteOperation for RewriteExtentsRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let target = self.block.unwrap_or_default();
         let block = BlockId::new(target.container, target.local);

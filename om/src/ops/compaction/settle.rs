@@ -9,7 +9,7 @@ use ozone_tables::{BackfillKey, BlockRefKey};
 
 use crate::access::rights::Access;
 use crate::error::Result;
-use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, RowBound, Space, Targets, Verb, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::assignment;
 use crate::state::content::{
@@ -20,23 +20,12 @@ use crate::tables;
 
 impl Operation for SettleCompactionRequest {
     type Reply = SettleCompactionResponse;
+    const VERB: Verb = Verb::write(Access::Internal, RowBound::Limited, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::Internal
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl WriteOperation for SettleCompactionRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         if self.resurvey {
             resurvey::advance(apply)?;

@@ -8,11 +8,11 @@ use ozone_proto::om::Status;
 use ozone_tables::FileId;
 
 use super::page::{self, MAX_EXTENTS};
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::inode::commit;
 use crate::ops::operation::{
-    ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    ContentAccess, Operation, Plan, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::content::write_lease;
@@ -24,43 +24,35 @@ const MAX_SOURCES: usize = 1000;
 
 impl Operation for ConcatRequest {
     type Reply = ConcatResponse;
+    const VERB: Verb = Verb {
+        content: Some(ContentAccess::All),
+        ..Verb::write(
+            Access::Right(Right::Write),
+            RowBound::PerItem(0),
+            Space::Takes,
+        )
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Write)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Inode(self.target.as_ref()));
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Inode(self.target.as_ref()));
         for source in &self.sources {
-            visit(Target::Entry(source.dir.as_ref(), &source.name));
-        }
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        visit(Right::Write, Target::Inode(self.target.as_ref()));
-        for source in &self.sources {
-            visit(Right::Read, Target::Inode(Some(source)));
-            visit(
+            targets.need(Right::Read, Target::Inode(Some(source)));
+            targets.add_with(
                 Right::Delete,
                 Target::Entry(source.dir.as_ref(), &source.name),
             );
         }
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(self.sources.len())
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
+    fn plan(&self) -> Plan {
+        Plan {
+            rows: RowBound::PerItem(self.sources.len()),
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for ConcatRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
     fn validate(&self) -> Result<()> {
         match self.sources.len() {
             1..=MAX_SOURCES => Ok(()),

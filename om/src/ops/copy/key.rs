@@ -2,23 +2,22 @@
 
 use std::borrow::Cow;
 
-use ozone_proto::namespace::{DirRef, InodeRow, RequestFacts};
-use ozone_proto::om::{CopiedKey, CopyKeyRequest, CopyKeyResponse, KeyArgs, OzoneAclInfo};
+use ozone_proto::namespace::{DirRef, InodeRow};
+use ozone_proto::om::{CopiedKey, CopyKeyRequest, CopyKeyResponse, KeyArgs};
 use ozone_proto::version;
 use ozone_tables::FileId;
 
 use super::page;
-use crate::access::privileged_attributes::Owner;
-use crate::access::rights::{Access, NeedVisitor, Right};
-use crate::access::{new_objects, policy};
+use crate::access::new_objects;
+use crate::access::rights::{Access, Right};
 use crate::error::Result;
 use crate::ops::key::commit::{put, with_content};
 use crate::ops::key::create::{check_path, new_inode};
 use crate::ops::key::{unmarked_copies, writers};
 use crate::ops::multipart;
 use crate::ops::operation::{
-    Content, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
-    WriteOperation, visit_key,
+    ContentAccess, Facts, Inputs, LeaseEffects, Operation, Plan, Prepare, Rights, RowBound, Space,
+    Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::arrival;
@@ -26,64 +25,60 @@ use crate::state::content::{etag, fencing};
 use crate::state::encryption;
 use crate::state::lifecycle;
 use crate::state::namespace::{self, Slot, StoredInode, drafts, key_path, versions};
-use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
 use crate::state::{limits, snapshots};
 use crate::store::rows::Rows;
 
 impl Operation for CopyKeyRequest {
     type Reply = CopyKeyResponse;
+    const VERB: Verb = Verb {
+        content: Some(ContentAccess::All),
+        ..Verb::write(
+            Access::Right(Right::Put),
+            RowBound::PerItem(0),
+            Space::Takes,
+        )
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Put)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit_key(&self.source, visit);
-        visit_key(&self.key_args, visit);
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        visit(Right::Read, Target::key(&self.source));
-        new_objects::key_needs(&self.key_args, visit);
-    }
-
-    fn add_facts(&self, facts: &mut RequestFacts) {
-        if self.replace_tags() {
-            new_objects::add_facts(&self.key_args, facts);
-        } else {
-            policy::add_lock_facts(self.key_args.lock, facts);
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            facts: if self.replace_tags() {
+                Facts::Key(&self.key_args)
+            } else {
+                Facts::Lock(&self.key_args)
+            },
+            ..Self::VERB.rights()
         }
     }
 
-    fn row_bound(&self) -> RowBound {
-        // `apply` also limits the source to `MAX_EXTENTS`.
-        RowBound::PerItem(limits::key_pieces(&self.key_args))
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.name(Target::Session(self.source.session()));
+        targets.add_with(Right::Read, Target::key(&self.source));
+        targets.new_key(&self.key_args);
     }
 
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
+    fn plan(&self) -> Plan {
+        Plan {
+            // `apply` also limits the source to `MAX_EXTENTS`.
+            rows: RowBound::PerItem(limits::key_pieces(&self.key_args)),
+            effects: LeaseEffects {
+                acl: self.key_args.exact_acl()
+                    && version::split(&self.source.key_name).0 == self.key_args.key_name,
+                ..LeaseEffects::DEFAULT
+            },
+            ..Self::VERB.plan()
+        }
+    }
+
+    fn inputs(&mut self) -> Inputs<'_> {
+        match self.key_args.multipart_upload_id {
+            Some(_) => Inputs::CopiedPart(&mut self.key_args),
+            None => Inputs::NewKey(&mut self.key_args),
+        }
     }
 }
 
 impl WriteOperation for CopyKeyRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
-    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
-        Some(RequestedRedundancy::of_key(&self.key_args))
-    }
-
-    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
-        &mut self.key_args.acls
-    }
-
-    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
-        owner.restrict_key(&mut self.key_args);
-        Ok(())
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_key(&self.key_args)
     }
@@ -91,21 +86,6 @@ impl WriteOperation for CopyKeyRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         unmarked_copies::check_start(self, ctx).await?;
         writers::prepare(&mut self.key_args, ctx).await
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects {
-            acl: self.key_args.exact_acl()
-                && version::split(&self.source.key_name).0 == self.key_args.key_name,
-            ..LeaseEffects::DEFAULT
-        }
-    }
-
-    fn content(&mut self) -> Vec<Content<'_>> {
-        match self.key_args.multipart_upload_id {
-            Some(_) => vec![Content::Part(&mut self.key_args)],
-            None => vec![Content::NewKey(&mut self.key_args)],
-        }
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -7,93 +7,76 @@ use std::borrow::Cow;
 
 use ozone_common::ids::SessionId;
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{
-    DirRef, InodeRow, OrphanRow, RequestFacts, SourcePage, SourceVersion,
-};
-use ozone_proto::om::{
-    CopyKeyPageRequest, CopyKeyPageResponse, CopyKeyRequest, KeyArgs, OzoneAclInfo, Status,
-};
+use ozone_proto::namespace::{DirRef, InodeRow, OrphanRow, SourcePage, SourceVersion};
+use ozone_proto::om::{CopyKeyPageRequest, CopyKeyPageResponse, CopyKeyRequest, KeyArgs, Status};
 use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 
 use super::key::{self, is_from_snapshot};
 use super::{page, snapshot};
-use crate::access::privileged_attributes::Owner;
-use crate::access::rights::{Access, NeedVisitor};
-use crate::access::{new_objects, policy};
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::inode::commit::{check_session, store_copied_extents};
 use crate::ops::key::commit::{publish, with_content};
 use crate::ops::multipart;
 use crate::ops::operation::{
-    Content, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
-    WriteOperation,
+    ContentAccess, Inputs, LeaseEffects, Operation, Plan, Prepare, Rights, RowBound, Space,
+    Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::content::packing_queue;
 use crate::state::namespace::unlink::NEVER_LINKED;
 use crate::state::namespace::{ROW_VERSION, key_path};
-use crate::state::redundancy::RequestedRedundancy;
+use crate::state::target::Target;
 use crate::state::usage;
 use crate::tables;
 
 impl Operation for CopyKeyPageRequest {
     type Reply = CopyKeyPageResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::METADATA,
+        ..Verb::write(
+            Access::Right(Right::Put),
+            RowBound::PerItem(0),
+            Space::Takes,
+        )
+    };
 
-    fn access(&self) -> Access<'_> {
-        self.copy.access()
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            facts: self.copy.rights().facts,
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        self.copy.targets(visit);
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         if is_from_snapshot(&self.copy) {
-            new_objects::key_needs(&self.copy.key_args, visit);
+            targets.name(Target::Session(self.copy.source.session()));
+            targets.name(Target::key(&self.copy.source));
+            targets.new_key(&self.copy.key_args);
         } else {
-            self.copy.needs(visit);
+            self.copy.targets(targets);
         }
     }
 
-    fn add_facts(&self, facts: &mut RequestFacts) {
-        if self.copy.replace_tags() {
-            new_objects::add_facts(&self.copy.key_args, facts);
-        } else {
-            policy::add_lock_facts(self.copy.key_args.lock, facts);
+    fn plan(&self) -> Plan {
+        Plan {
+            rows: self.copy.plan().rows,
+            content: if is_from_snapshot(&self.copy) {
+                ContentAccess::of_condition(&self.copy.key_args)
+            } else {
+                Some(ContentAccess::All)
+            },
+            ..Self::VERB.plan()
         }
     }
 
-    fn row_bound(&self) -> RowBound {
-        self.copy.row_bound()
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        if is_from_snapshot(&self.copy) {
-            ContentAccess::of_condition(&self.copy.key_args)
-        } else {
-            self.copy.content_access()
-        }
+    fn inputs(&mut self) -> Inputs<'_> {
+        self.copy.inputs()
     }
 }
 
 impl WriteOperation for CopyKeyPageRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
-    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
-        self.copy.requested_redundancy()
-    }
-
-    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
-        self.copy.acls_mut()
-    }
-
-    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
-        self.copy.restrict(owner)
-    }
-
     fn validate(&self) -> Result<()> {
         self.copy.validate()
     }
@@ -105,14 +88,6 @@ impl WriteOperation for CopyKeyPageRequest {
             self.page = Some(Box::pin(page).await?.into());
         }
         self.copy.prepare(ctx).await
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
-    }
-
-    fn content(&mut self) -> Vec<Content<'_>> {
-        self.copy.content()
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -1,72 +1,59 @@
 //! PatchKey: a PutKey whose unwritten ranges come from an earlier object. That object does not change.
 
-use ozone_proto::namespace::RequestFacts;
-use ozone_proto::om::{OzoneAclInfo, PatchKeyRequest, PutKeyResponse};
+use ozone_proto::om::{PatchKeyRequest, PutKeyResponse};
 use ozone_tables::FileId;
 
 use super::page;
-use crate::access::privileged_attributes::Owner;
-use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
+use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse};
 use crate::ops::key::commit::with_content;
 use crate::ops::key::put;
 use crate::ops::operation::{
-    Content, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    Inputs, LeaseEffects, Operation, Plan, Prepare, Rights, RowBound, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::arrival;
 use crate::state::namespace;
-use crate::state::redundancy::RequestedRedundancy;
 use crate::state::target::Target;
 
 impl Operation for PatchKeyRequest {
     type Reply = PutKeyResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::METADATA,
+        ..Verb::write(
+            Access::Right(Right::Put),
+            RowBound::PerItem(0),
+            Space::Takes,
+        )
+    };
 
-    fn access(&self) -> Access<'_> {
-        self.put.access()
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            facts: self.put.rights().facts,
+            ..Self::VERB.rights()
+        }
     }
 
-    fn needed_by(&self) -> Mounts {
-        self.put.needed_by()
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add_with(Right::Read, Target::Inode(self.base.as_ref()));
+        self.put.targets(targets);
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Inode(self.base.as_ref()));
-        self.put.targets(visit);
+    fn plan(&self) -> Plan {
+        Plan {
+            // `apply` also limits the base to `MAX_EXTENTS`.
+            rows: self.put.plan().rows,
+            ..Self::VERB.plan()
+        }
     }
 
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        visit(Right::Read, Target::Inode(self.base.as_ref()));
-        self.put.needs(visit);
-    }
-
-    fn add_facts(&self, facts: &mut RequestFacts) {
-        self.put.add_facts(facts);
-    }
-
-    fn row_bound(&self) -> RowBound {
-        // `apply` also limits the base to `MAX_EXTENTS`.
-        self.put.row_bound()
+    fn inputs(&mut self) -> Inputs<'_> {
+        self.put.inputs()
     }
 }
 
 impl WriteOperation for PatchKeyRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
-    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
-        self.put.requested_redundancy()
-    }
-
-    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
-        self.put.acls_mut()
-    }
-
-    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
-        self.put.restrict(owner)
-    }
-
     fn validate(&self) -> Result<()> {
         self.put.validate()
     }
@@ -74,14 +61,6 @@ impl WriteOperation for PatchKeyRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         ctx.refresh_location(self.base.as_mut());
         self.put.prepare(ctx).await
-    }
-
-    fn content(&mut self) -> Vec<Content<'_>> {
-        self.put.content()
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        self.put.lease_effects()
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

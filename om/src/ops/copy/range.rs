@@ -9,12 +9,12 @@ use ozone_tables::FileId;
 
 use super::page::{self, PAGE_EXTENTS};
 use super::snapshot;
-use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
 use crate::leader::grants::Leasable;
 use crate::ops::inode::commit::{self, store_copied_extents};
 use crate::ops::operation::{
-    ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    ContentAccess, Operation, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::content::{extents, file_map};
@@ -23,38 +23,20 @@ use crate::state::{limits, namespace};
 
 impl Operation for CopyRangeRequest {
     type Reply = CopyRangeResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        content: Some(ContentAccess::All),
+        ..Verb::write(Access::Right(Right::Write), RowBound::Limited, Space::Takes)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Write)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-        visit(match source_in_snapshot(self) {
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.name(Target::Session(self.session));
+        match source_in_snapshot(self) {
             // The runner refuses a write that names a snapshot.
-            Some(source) => Target::ObjectId(source.object_id),
-            None => Target::Inode(self.source.as_ref()),
-        });
-        visit(Target::Inode(self.target.as_ref()));
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        if source_in_snapshot(self).is_none() {
-            visit(Right::Read, Target::Inode(self.source.as_ref()));
+            Some(source) => targets.name(Target::ObjectId(source.object_id)),
+            None => targets.add_with(Right::Read, Target::Inode(self.source.as_ref())),
         }
-        visit(Right::Write, Target::Inode(self.target.as_ref()));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
+        targets.add(Target::Inode(self.target.as_ref()));
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
@@ -63,10 +45,6 @@ impl Operation for CopyRangeRequest {
 }
 
 impl WriteOperation for CopyRangeRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         ctx.refresh_location(self.target.as_mut());
         crate::ops::draft::downloads::keep(ctx, self.target.as_ref()).await?;

@@ -11,7 +11,6 @@ use ozone_proto::namespace::{
 };
 use ozone_proto::om::{OmRequest, Status};
 use ozone_security::delegation::{Identifier, has_password};
-use ozone_security::identity::Role;
 use ozone_tables::TokenKey;
 use prost::Message;
 
@@ -19,7 +18,8 @@ use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    LeaderOperation, Operation, Prepare, RowBound, Serve, Space, Visitor, WriteOperation,
+    LeaderOperation, Operation, Prepare, RowBound, Serve, Services, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::limits;
@@ -81,7 +81,10 @@ pub(crate) async fn admit(
     (user, id): (&str, u64),
     request: &OmRequest,
 ) -> Result<()> {
-    let access = request.body.as_ref().map(Operation::access);
+    let access = request
+        .body
+        .as_ref()
+        .map(|body| crate::ops::rights_of(body).access);
     if let Some(Access::OwnCredentials | Access::SecretOwner(_) | Access::AllSecrets) = access {
         let message = "Delegation tokens and S3 secrets are issued and renewed only with kerberos or a client \
                        certificate, not with a delegation token: unset HADOOP_TOKEN_FILE_LOCATION";
@@ -111,32 +114,24 @@ fn without_password(mut token: DelegationToken) -> DelegationTokenResponse {
 }
 
 macro_rules! token_operations {
-    ($($request:ty => $access:ident),*) => {$(
+    ($($request:ty => $verb:expr),*) => {$(
         impl Operation for $request {
             type Reply = DelegationTokenResponse;
+            const VERB: Verb = Verb {
+                services: Services::Gateway,
+                ..$verb
+            };
 
-            fn access(&self) -> Access<'_> {
-                Access::$access
-            }
-
-            fn admits(&self, role: Role) -> bool {
-                role == Role::Gateway
-            }
-
-            fn targets(&self, _visit: Visitor<'_>) {}
-
-            fn row_bound(&self) -> RowBound {
-                RowBound::Limited
-            }
+            fn targets(&self, _targets: &mut Targets<'_>) {}
         }
     )*};
 }
 
 token_operations!(
-    GetDelegationTokenRequest => OwnCredentials,
-    RenewDelegationTokenRequest => OwnCredentials,
-    CancelDelegationTokenRequest => Authenticated,
-    VerifyDelegationTokenRequest => Authenticated
+    GetDelegationTokenRequest => Verb::write(Access::OwnCredentials, RowBound::Limited, Space::Takes),
+    RenewDelegationTokenRequest => Verb::write(Access::OwnCredentials, RowBound::Limited, Space::Frees),
+    CancelDelegationTokenRequest => Verb::write(Access::Authenticated, RowBound::Limited, Space::Frees),
+    VerifyDelegationTokenRequest => Verb::leader(Access::Authenticated, RowBound::Limited)
 );
 
 impl LeaderOperation for VerifyDelegationTokenRequest {
@@ -150,10 +145,6 @@ impl LeaderOperation for VerifyDelegationTokenRequest {
 }
 
 impl WriteOperation for GetDelegationTokenRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_label(&self.renewer)
     }
@@ -202,10 +193,6 @@ impl WriteOperation for GetDelegationTokenRequest {
 }
 
 impl WriteOperation for RenewDelegationTokenRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let token = find(apply, self.id, apply.time_ms())?;
         let user = &apply.command.caller.user;
@@ -220,10 +207,6 @@ impl WriteOperation for RenewDelegationTokenRequest {
 }
 
 impl WriteOperation for CancelDelegationTokenRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let token = find(apply, self.id, apply.time_ms())?;
         let caller = &apply.command.caller;

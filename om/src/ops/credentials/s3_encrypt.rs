@@ -8,29 +8,25 @@ use prost::Message;
 use super::s3_secret::find;
 use crate::access::rights::Access;
 use crate::error::Result;
-use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, Plan, RowBound, Space, Targets, Verb, WriteOperation};
 use crate::state::apply::Apply;
 use crate::tables;
 
 impl Operation for EncryptS3SecretsRequest {
     type Reply = EncryptS3SecretsResponse;
+    const VERB: Verb = Verb::write(Access::Internal, RowBound::PerItem(0), Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::Internal
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(self.secrets.len())
+    fn plan(&self) -> Plan {
+        Plan {
+            rows: RowBound::PerItem(self.secrets.len()),
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for EncryptS3SecretsRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         for new in &self.secrets {
             let old = find(apply, &new.access_id)?;

@@ -8,7 +8,6 @@ use ozone_proto::om::{
     CreateS3KeyRequest, CreateS3KeyResponse, DeleteS3KeyRequest, DeleteS3KeyResponse,
     ListS3KeysRequest, ListS3KeysResponse, S3Key,
 };
-use ozone_security::identity::Role;
 use ozone_tables::{AccessId, S3ExpiryKey, S3UserKey};
 
 use super::s3_secret::{check_id, find, not_found, random_hex};
@@ -16,7 +15,8 @@ use crate::access::policy;
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::operation::{
-    Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
+    Operation, Prepare, ReadOperation, Rights, RowBound, Services, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::namespace::ROW_VERSION;
@@ -49,31 +49,28 @@ fn wanted_kind(request: &CreateS3KeyRequest) -> Result<KeyKind> {
 
 impl Operation for CreateS3KeyRequest {
     type Reply = CreateS3KeyResponse;
+    const VERB: Verb = Verb::write(Access::ByMessage, RowBound::Limited, Space::Takes);
 
-    fn access(&self) -> Access<'_> {
-        Access::SecretOwner(&self.user)
-    }
-
-    /// A gateway serves AssumeRole.
-    fn admits(&self, role: Role) -> bool {
+    fn rights(&self) -> Rights<'_> {
+        // A gateway serves AssumeRole.
         let is_temporary = self.lifetime_seconds.is_some() && !self.parent().is_empty();
-        self.access().admits(role) || (role == Role::Gateway && is_temporary)
+        Rights {
+            access: Access::SecretOwner(&self.user),
+            services: if is_temporary {
+                Services::Both
+            } else {
+                Services::ByAccess
+            },
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Secret(&self.user));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Secret(&self.user));
     }
 }
 
 impl WriteOperation for CreateS3KeyRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
     fn validate(&self) -> Result<()> {
         if self
             .lifetime_seconds
@@ -151,10 +148,6 @@ impl WriteOperation for CreateS3KeyRequest {
         apply.put(tables::S3_SECRET, &id, &row);
         Ok(CreateS3KeyResponse { key })
     }
-
-    fn secrets<'r>(&self, reply: &'r mut Self::Reply) -> Vec<&'r mut String> {
-        reply.key.secret.iter_mut().collect()
-    }
 }
 
 fn remove_expired(apply: &mut Apply<'_>) -> Result<()> {
@@ -182,17 +175,17 @@ pub(crate) fn has_key(rows: &impl Rows, user: &str) -> Result<bool> {
 
 impl Operation for ListS3KeysRequest {
     type Reply = ListS3KeysResponse;
+    const VERB: Verb = Verb::read(Access::ByMessage, RowBound::Limited);
 
-    fn access(&self) -> Access<'_> {
-        Access::SecretOwner(&self.user)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::SecretOwner(&self.user),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Secret(&self.user));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Secret(&self.user));
     }
 }
 
@@ -213,25 +206,21 @@ impl ReadOperation for ListS3KeysRequest {
 
 impl Operation for DeleteS3KeyRequest {
     type Reply = DeleteS3KeyResponse;
+    const VERB: Verb = Verb::write(Access::ByMessage, RowBound::Few, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::SecretOwner(&self.user)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::SecretOwner(&self.user),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Secret(&self.user));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Secret(&self.user));
     }
 }
 
 impl WriteOperation for DeleteS3KeyRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let id = &self.access_id;
         if !find(apply, id)?

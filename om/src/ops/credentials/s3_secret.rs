@@ -9,14 +9,14 @@ use ozone_proto::om::{
     SetS3SecretResponse, Status,
 };
 use ozone_security::data_keys::is_encrypted;
-use ozone_security::identity::Role;
 use ozone_tables::AccessId;
 
 use crate::access::disabled::is_disabled;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{
-    Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
+    Operation, Plan, Prepare, ReadOperation, Rights, RowBound, Services, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::replica::Replica;
 use crate::state::apply::Apply;
@@ -34,25 +34,28 @@ const MAX_LEN: usize = 1024;
 
 impl Operation for GetS3SecretRequest {
     type Reply = GetS3SecretResponse;
+    const VERB: Verb = Verb::write(Access::ByMessage, RowBound::Few, Space::ByMessage);
 
-    fn access(&self) -> Access<'_> {
-        Access::SecretOwner(&self.kerberos_id)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::SecretOwner(&self.kerberos_id),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Secret(&self.kerberos_id));
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Secret(&self.kerberos_id));
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn plan(&self) -> Plan {
+        Plan {
+            space: Space::takes_if(self.create_if_not_exist()),
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for GetS3SecretRequest {
-    fn space(&self) -> Space {
-        Space::takes_if(self.create_if_not_exist())
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let secret = self.generated.insert(random_hex::<32>(&*ctx.leader.rng));
         ctx.leader.encrypt_secret(secret).await
@@ -61,33 +64,25 @@ impl WriteOperation for GetS3SecretRequest {
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         get(self, ctx)
     }
-
-    fn secrets<'r>(&self, reply: &'r mut Self::Reply) -> Vec<&'r mut String> {
-        vec![&mut reply.s3_secret.aws_secret]
-    }
 }
 
 impl Operation for SetS3SecretRequest {
     type Reply = SetS3SecretResponse;
+    const VERB: Verb = Verb::write(Access::ByMessage, RowBound::Few, Space::Takes);
 
-    fn access(&self) -> Access<'_> {
-        Access::SecretOwner(&self.access_id)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::SecretOwner(&self.access_id),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Secret(&self.access_id));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Secret(&self.access_id));
     }
 }
 
 impl WriteOperation for SetS3SecretRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         check_secret(&self.secret_key)?;
         if is_encrypted(&self.secret_key) {
@@ -99,33 +94,25 @@ impl WriteOperation for SetS3SecretRequest {
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         set(self, ctx)
     }
-
-    fn secrets<'r>(&self, reply: &'r mut Self::Reply) -> Vec<&'r mut String> {
-        vec![&mut reply.secret_key]
-    }
 }
 
 impl Operation for RevokeS3SecretRequest {
     type Reply = RevokeS3SecretResponse;
+    const VERB: Verb = Verb::write(Access::ByMessage, RowBound::Few, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::SecretOwner(&self.kerberos_id)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::SecretOwner(&self.kerberos_id),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Secret(&self.kerberos_id));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Secret(&self.kerberos_id));
     }
 }
 
 impl WriteOperation for RevokeS3SecretRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         revoke(self, ctx)
     }
@@ -133,28 +120,23 @@ impl WriteOperation for RevokeS3SecretRequest {
 
 impl Operation for LookupS3SecretRequest {
     type Reply = LookupS3SecretResponse;
+    const VERB: Verb = Verb {
+        is_cancellable: true,
+        ..Verb::read(Access::AllSecrets, RowBound::Few)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::AllSecrets
-    }
-
-    fn admits(&self, role: Role) -> bool {
-        match KeyKind::of(&self.access_id) {
-            Some(KeyKind::Console) => role == Role::Recon,
-            _ => self.access().admits(role),
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            services: match KeyKind::of(&self.access_id) {
+                Some(KeyKind::Console) => Services::Recon,
+                _ => Services::ByAccess,
+            },
+            ..Self::VERB.rights()
         }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Secret(&self.access_id));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn is_cancellable(&self) -> bool {
-        true
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Secret(&self.access_id));
     }
 }
 

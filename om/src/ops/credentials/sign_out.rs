@@ -2,48 +2,32 @@
 
 use ozone_model::sign_outs;
 use ozone_proto::om::{SignOutRequest, SignOutResponse};
-use ozone_security::identity::Role;
 use ozone_tables::AccessId;
 
 use super::s3_secret::{check_id, find};
 use crate::access::rights::Access;
 use crate::error::Result;
-use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, RowBound, Services, Space, Targets, Verb, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for SignOutRequest {
     type Reply = SignOutResponse;
+    const VERB: Verb = Verb {
+        services: Services::Recon,
+        since_layout: Feature::SignOuts.layout(),
+        // A full disk must keep no session alive, and the list is bounded.
+        ..Verb::write(Access::Admin, RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
-
-    fn admits(&self, role: Role) -> bool {
-        role == Role::Recon
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Secret(&self.access_id));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Secret(&self.access_id));
     }
 }
 
 impl WriteOperation for SignOutRequest {
-    /// A full disk must keep no session alive, and the list is bounded.
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::SignOuts.layout()
-    }
-
     fn validate(&self) -> Result<()> {
         check_id(&self.access_id)
     }

@@ -9,7 +9,6 @@ use ozone_proto::namespace::UserRow;
 use ozone_proto::om::{
     ListUsersRequest, ListUsersResponse, SetUserRequest, SetUserResponse, UserSummary,
 };
-use ozone_security::identity::Role;
 use ozone_tables::UserKey;
 
 use super::accounts;
@@ -20,7 +19,8 @@ use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
+    Operation, Plan, Prepare, ReadOperation, RowBound, Services, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::ops::quota;
 use crate::ops::rights::check_access::revoke_all_guards;
@@ -54,39 +54,34 @@ fn is_administrator(replica: &Replica, user: &str, account: Option<&Caller>) -> 
 
 impl Operation for SetUserRequest {
     type Reply = SetUserResponse;
+    const VERB: Verb = Verb {
+        services: Services::Recon,
+        ..Verb::write(Access::Admin, RowBound::Limited, Space::ByMessage)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Secret(&self.user));
     }
 
-    fn admits(&self, role: Role) -> bool {
-        role == Role::Recon
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Secret(&self.user));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn audit_name(&self) -> Option<String> {
-        let name = if self.disabled? {
-            "DISABLE_USER"
-        } else {
-            "ENABLE_USER"
-        };
-        Some(name.to_owned())
+    fn plan(&self) -> Plan {
+        Plan {
+            // The user that fills the disk can still be disabled or limited.
+            space: Space::takes_if(
+                self.disabled.is_none() && self.max_space.or(self.max_names).is_none(),
+            ),
+            audit_name: self.disabled.map(|disabled| {
+                if disabled {
+                    "DISABLE_USER"
+                } else {
+                    "ENABLE_USER"
+                }
+            }),
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for SetUserRequest {
-    /// The user that fills the disk can still be disabled or limited.
-    fn space(&self) -> Space {
-        Space::takes_if(self.disabled.is_none() && self.max_space.or(self.max_names).is_none())
-    }
-
     fn validate(&self) -> Result<()> {
         check_name(&self.user)?;
         limits::check_label(self.bucket())
@@ -148,7 +143,7 @@ impl WriteOperation for SetUserRequest {
         Ok(SetUserResponse {})
     }
 
-    async fn after_apply(
+    async fn finish(
         &self,
         reply: Option<&Self::Reply>,
         _client: &[u8],
@@ -164,20 +159,12 @@ impl WriteOperation for SetUserRequest {
 
 impl Operation for ListUsersRequest {
     type Reply = ListUsersResponse;
+    const VERB: Verb = Verb {
+        services: Services::Recon,
+        ..Verb::read(Access::Admin, RowBound::Limited)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
-
-    fn admits(&self, role: Role) -> bool {
-        role == Role::Recon
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl ReadOperation for ListUsersRequest {

@@ -18,7 +18,8 @@ use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse, unless_refused};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, Proposer, RowBound, Space, Visitor, WriteOperation,
+    LeaseEffects, Operation, Plan, Prepare, Proposer, RowBound, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::namespace::unlink::UNKNOWN_HOLDERS;
@@ -110,40 +111,28 @@ async fn abandon_all(leader: &Leader, proposer: &dyn Proposer, session: u64) -> 
 
 impl Operation for AbandonDraftRequest {
     type Reply = AbandonDraftResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        effects: LeaseEffects::METADATA,
+        ..Verb::write(Access::Right(Right::Write), RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Write)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Inode(self.r#ref.as_ref()));
     }
 
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Inode(self.r#ref.as_ref()));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn plan(&self) -> Plan {
+        Plan {
+            since_layout: match self.keeps_name {
+                true => Feature::KeptDrafts.layout(),
+                false => LayoutVersion::FIRST,
+            },
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for AbandonDraftRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        match self.keeps_name {
-            true => Feature::KeptDrafts.layout(),
-            false => LayoutVersion::FIRST,
-        }
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         if self.keeps_name {
             return Ok(());

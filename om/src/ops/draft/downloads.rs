@@ -14,7 +14,7 @@ use ozone_tables::InodeKey;
 use crate::access::rights::Access;
 use crate::error::{Result, unless_refused};
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    LeaseEffects, Operation, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, Slot, StoredInode, unlink};
@@ -66,29 +66,17 @@ pub(crate) async fn keep(ctx: &Prepare<'_>, file: Option<&InodeRef>) -> Result<(
 
 impl Operation for KeepForDownloadsRequest {
     type Reply = KeepForDownloadsResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::METADATA,
+        ..Verb::write(Access::Internal, RowBound::Limited, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Internal
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Inode(self.r#ref.as_ref()));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Inode(self.r#ref.as_ref()));
     }
 }
 
 impl WriteOperation for KeepForDownloadsRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let (location, root) = namespace::ref_of(self.r#ref.as_ref())?;
         let StoredInode { slot, row: source } = namespace::find(apply, location)?;

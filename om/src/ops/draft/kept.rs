@@ -10,10 +10,10 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use ozone_tables::KeptDraftKey;
 
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse, unless_refused};
 use crate::ops::operation::{
-    ContentAccess, LeaderOperation, LeaseEffects, Operation, RowBound, Serve, Space, Visitor,
+    ContentAccess, LeaderOperation, LeaseEffects, Operation, RowBound, Serve, Space, Targets, Verb,
     WriteOperation,
 };
 use crate::state::apply::Apply;
@@ -21,7 +21,7 @@ use crate::state::content::packing_queue;
 use crate::state::namespace::{self, bucket_layout, drafts, kept_drafts, prefixes};
 use crate::state::principal::Principal;
 use crate::state::target::Target;
-use crate::store::layout_version::{Feature, LayoutVersion};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -100,17 +100,10 @@ pub(crate) fn erase_unpublished(apply: &mut Apply<'_>, root: &DirRef, key: &str)
 
 impl Operation for ListDraftsRequest {
     type Reply = ListDraftsResponse;
+    const VERB: Verb = Verb::leader(Access::Right(Right::Enter), RowBound::Limited);
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Enter)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(&self.volume, &self.bucket));
     }
 }
 
@@ -164,41 +157,19 @@ fn list(
 
 impl Operation for RecoverDraftRequest {
     type Reply = RecoverDraftResponse;
+    const VERB: Verb = Verb {
+        since_layout: Feature::KeptDrafts.layout(),
+        content: Some(ContentAccess::All),
+        ..Verb::write(Access::Right(Right::Put), RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Put)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Key(&self.volume, &self.bucket, &self.key));
-        visit(Target::Key(&self.volume, &self.bucket, &self.to_key));
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        visit(
-            Right::Put,
-            Target::Key(&self.volume, &self.bucket, &self.to_key),
-        );
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.name(Target::Key(&self.volume, &self.bucket, &self.key));
+        targets.add(Target::Key(&self.volume, &self.bucket, &self.to_key));
     }
 }
 
 impl WriteOperation for RecoverDraftRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::KeptDrafts.layout()
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let root = &namespace::root_of(apply, &self.volume, &self.bucket)?;
         let (from, to) = (self.key.as_bytes(), self.to_key.as_bytes());
@@ -234,33 +205,18 @@ impl WriteOperation for RecoverDraftRequest {
 
 impl Operation for DeleteDraftRequest {
     type Reply = DeleteDraftResponse;
+    const VERB: Verb = Verb {
+        since_layout: Feature::KeptDrafts.layout(),
+        effects: LeaseEffects::METADATA,
+        ..Verb::write(Access::Right(Right::Stat), RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Stat)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Key(&self.volume, &self.bucket, &self.key));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Key(&self.volume, &self.bucket, &self.key));
     }
 }
 
 impl WriteOperation for DeleteDraftRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        Feature::KeptDrafts.layout()
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let root = &namespace::root_of(apply, &self.volume, &self.bucket)?;
         let key = KeptDraftKey::of(root, self.key.as_bytes(), ObjectId(self.id));

@@ -7,7 +7,7 @@ use crate::error::{Result, refuse, unless_refused};
 use crate::leader::grants::Leasable;
 use crate::ops::inode::commit::check_session;
 use crate::ops::operation::{
-    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::content::etag;
@@ -17,46 +17,25 @@ use crate::store::layout_version::Feature;
 
 impl Operation for PublishRequest {
     type Reply = PublishResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        content: Some(ContentAccess::All),
+        effects: LeaseEffects::METADATA,
+        unblocks_others: true,
+        ..Verb::write(Access::Right(Right::Write), RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Write)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-        visit(Target::Inode(self.r#ref.as_ref()));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Session(self.session));
+        targets.add(Target::Inode(self.r#ref.as_ref()));
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
         Some(Leasable::inodes(&mut reply.inode))
     }
-
-    fn unblocks_others(&self) -> bool {
-        true
-    }
 }
 
 impl WriteOperation for PublishRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
-    }
-
     fn validate(&self) -> Result<()> {
         let is_digest =
             [0, 32].contains(&self.md5.len()) && self.md5.bytes().all(|it| it.is_ascii_hexdigit());

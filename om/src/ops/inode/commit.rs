@@ -15,9 +15,8 @@ use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
 use crate::ops::draft;
-use crate::ops::inode::incremental_truncate::{self, Steps};
 use crate::ops::operation::{
-    Content, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
+    ContentAccess, Inputs, LeaseEffects, Operation, Plan, Prepare, RowBound, Space, Targets, Verb,
     WriteOperation,
 };
 use crate::state::apply::Apply;
@@ -36,72 +35,63 @@ use crate::tables;
 /// Bytes that a key or a part may carry inline.
 const MAX_INLINE: usize = 64 << 10;
 
+fn content_access(request: &CommitRequest) -> Option<ContentAccess> {
+    if request.fencing_token.is_some() {
+        return None;
+    }
+    let start = request.extents.iter().map(|it| it.file_offset).min();
+    let written = start.zip(request.extents.iter().map(extents::end).max());
+    let is_only_write =
+        request.mode() == WriteMode::WriteThrough && request.size == 0 && request.holes.is_empty();
+    Some(match written.filter(|_| is_only_write) {
+        Some((start, end)) => ContentAccess::Bytes(start..end),
+        None => ContentAccess::All,
+    })
+}
+
 impl Operation for CommitRequest {
     type Reply = CommitResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        unblocks_others: true,
+        ..Verb::write(
+            Access::Right(Right::Write),
+            RowBound::PerItem(0),
+            Space::ByMessage,
+        )
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Write)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Session(self.session));
+        targets.add(Target::Inode(self.r#ref.as_ref()));
     }
 
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-        visit(Target::Inode(self.r#ref.as_ref()));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(item_count(self))
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        if self.fencing_token.is_some() {
-            return None;
+    fn plan(&self) -> Plan {
+        Plan {
+            rows: RowBound::PerItem(item_count(self)),
+            space: Space::takes_if(self.holes.is_empty() || !self.extents.is_empty()),
+            content: content_access(self),
+            effects: LeaseEffects {
+                write_back: self.fencing_token.is_some(),
+                ..LeaseEffects::DEFAULT
+            },
+            ..Self::VERB.plan()
         }
-        let start = self.extents.iter().map(|it| it.file_offset).min();
-        let written = start.zip(self.extents.iter().map(extents::end).max());
-        let is_only_write =
-            self.mode() == WriteMode::WriteThrough && self.size == 0 && self.holes.is_empty();
-        Some(match written.filter(|_| is_only_write) {
-            Some((start, end)) => ContentAccess::Bytes(start..end),
-            None => ContentAccess::All,
-        })
+    }
+
+    fn inputs(&mut self) -> Inputs<'_> {
+        Inputs::File(self)
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
         Some(Leasable::inodes(&mut reply.inode))
     }
-
-    fn unblocks_others(&self) -> bool {
-        true
-    }
 }
 
 impl WriteOperation for CommitRequest {
-    fn space(&self) -> Space {
-        Space::takes_if(self.holes.is_empty() || !self.extents.is_empty())
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         ctx.refresh_location(self.r#ref.as_mut());
         draft::downloads::keep(ctx, self.r#ref.as_ref()).await
-    }
-
-    async fn run_steps(&self, steps: &mut Steps<'_>) -> Result<()> {
-        incremental_truncate::punch(self, steps).await
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects {
-            write_back: self.fencing_token.is_some(),
-            ..LeaseEffects::DEFAULT
-        }
-    }
-
-    fn content(&mut self) -> Vec<Content<'_>> {
-        vec![Content::File(self)]
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

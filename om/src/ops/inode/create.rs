@@ -11,7 +11,6 @@ use ozone_tables::{ChildKey, InodeKey};
 
 use super::tmpfile;
 use crate::access::new_objects;
-use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
@@ -19,7 +18,7 @@ use crate::leader::grants::Grantor;
 use crate::leader::grants::Leasable;
 use crate::ops::draft;
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    Inputs, LeaseEffects, Operation, Plan, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::ops::{bucket, session, volume};
 use crate::state::apply::{Apply, without_location};
@@ -35,22 +34,25 @@ const MAX_TARGET: usize = 4095;
 
 impl Operation for CreateRequest {
     type Reply = CreateResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        ..Verb::write(Access::Right(Right::Create), RowBound::Few, Space::Takes)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Create)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Session(self.session));
+        targets.add(Target::Entry(self.dir.as_ref(), &self.name));
     }
 
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
+    fn plan(&self) -> Plan {
+        Plan {
+            effects: LeaseEffects::system_call_in(self.dir),
+            ..Self::VERB.plan()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-        visit(Target::Entry(self.dir.as_ref(), &self.name));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn inputs(&mut self) -> Inputs<'_> {
+        Inputs::Create(self)
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
@@ -65,19 +67,6 @@ impl Operation for CreateRequest {
 }
 
 impl WriteOperation for CreateRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
-    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
-        owner.restrict_create(self);
-        Ok(())
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::system_call_in(self.dir)
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         if matches!(
             self.dir.as_ref().map(namespace::level),

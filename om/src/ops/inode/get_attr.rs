@@ -5,66 +5,47 @@ use ozone_proto::namespace::{GetAttrRequest, GetAttrResponse};
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
-use crate::leader::Leader;
 use crate::leader::grants::Leasable;
-use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
-use crate::state::principal::Principal;
+use crate::ops::operation::{
+    ContentAccess, Inputs, Operation, Plan, ReadOperation, RowBound, Targets, Verb,
+};
 use crate::state::reads::inode;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 impl Operation for GetAttrRequest {
     type Reply = GetAttrResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        is_cancellable: true,
+        ..Verb::read(Access::Right(Right::Stat), RowBound::Few)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Stat)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Inode(self.r#ref.as_ref()));
     }
 
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
+    fn plan(&self) -> Plan {
+        Plan {
+            content: Some(match self.for_stat {
+                true => ContentAccess::Sizes,
+                false => ContentAccess::Bytes(self.bytes.map_or(ALL_BYTES, bytes_of)),
+            }),
+            ..Self::VERB.plan()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Inode(self.r#ref.as_ref()));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn is_cancellable(&self) -> bool {
-        true
+    fn inputs(&mut self) -> Inputs<'_> {
+        Inputs::Location(self.r#ref.as_mut())
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
         Some(Leasable::inodes(&mut reply.inode))
     }
-
-    fn mark_unsent(&self, reply: &mut Self::Reply) {
-        reply.shows_unsent = true;
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(match self.for_stat {
-            true => ContentAccess::Sizes,
-            false => ContentAccess::Bytes(self.bytes.map_or(ALL_BYTES, bytes_of)),
-        })
-    }
 }
 
 impl ReadOperation for GetAttrRequest {
-    async fn prepare_read(&mut self, leader: &Leader, principal: Option<&Principal>) -> Result<()> {
-        leader
-            .open_files
-            .refresh_location(self.r#ref.as_mut(), principal);
-        Ok(())
-    }
-
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         inode::get_attr(self, rows)
-    }
-
-    fn read_snapshot_dir(&self, rows: &impl Rows) -> Result<Self::Reply> {
-        inode::snapshots_attr(self, rows)
     }
 }

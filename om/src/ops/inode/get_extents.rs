@@ -6,8 +6,7 @@ use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse};
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
-use crate::leader::Leader;
-use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
+use crate::ops::operation::{Inputs, Operation, ReadOperation, RowBound, Targets, Verb};
 use crate::replica::Replica;
 use crate::state::principal::Principal;
 use crate::state::reads::inode;
@@ -16,40 +15,25 @@ use crate::store::rows::Rows;
 
 impl Operation for GetExtentsRequest {
     type Reply = GetExtentsResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        ..Verb::read(Access::Right(Right::Read), RowBound::Limited)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Read)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        inode::neighbours(self).for_each(|file| visit(Target::Inode(Some(file))));
+    fn targets(&self, targets: &mut Targets<'_>) {
+        inode::neighbours(self).for_each(|file| targets.add(Target::Inode(Some(file))));
         // The last target decides whether tags are hidden, and the reply has only this row.
-        visit(Target::Inode(self.r#ref.as_ref()));
+        targets.add(Target::Inode(self.r#ref.as_ref()));
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn inputs(&mut self) -> Inputs<'_> {
+        Inputs::Location(self.r#ref.as_mut())
     }
 }
 
 impl ReadOperation for GetExtentsRequest {
-    async fn prepare_read(&mut self, leader: &Leader, principal: Option<&Principal>) -> Result<()> {
-        leader
-            .open_files
-            .refresh_location(self.r#ref.as_mut(), principal);
-        Ok(())
-    }
-
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         inode::get_extents(self, rows)
-    }
-
-    fn extent_map<'r>(&self, reply: &'r mut Self::Reply) -> Option<&'r mut GetExtentsResponse> {
-        Some(reply)
     }
 
     async fn complete(

@@ -12,7 +12,8 @@ use ozone_tables::FileId;
 
 use crate::error::Result;
 use crate::leader::Leader;
-use crate::ops::operation::{Proposer, WriteOperation};
+use crate::ops::operation::Proposer;
+use crate::ops::special;
 use crate::state::content::file_map;
 use crate::state::message::internal_request;
 use crate::state::namespace;
@@ -46,7 +47,7 @@ pub(crate) async fn run_steps(
         part: 0,
     };
     match &request.body {
-        Some(body) => body.run_steps(steps).await,
+        Some(body) => special::run_steps(body, steps).await,
         None => Ok(()),
     }
 }

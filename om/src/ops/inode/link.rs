@@ -4,12 +4,12 @@ use ozone_proto::namespace::{InodeKind, InodeRow, LinkRequest, LinkResponse};
 use ozone_proto::om::Status;
 use ozone_tables::{ChildKey, FileId, InodeKey};
 
-use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
 use crate::ops::draft;
 use crate::ops::operation::{
-    ContentAccess, LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation,
+    ContentAccess, LeaseEffects, Operation, Plan, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::{Apply, without_location};
 use crate::state::arrival;
@@ -23,39 +23,28 @@ const MAX_LINKS: u32 = 65_000;
 
 impl Operation for LinkRequest {
     type Reply = LinkResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        effects: LeaseEffects::SYSTEM_CALL,
+        ..Verb::write(Access::Right(Right::Create), RowBound::Few, Space::Takes)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Create)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Inode(self.source.as_ref()));
-        visit(Target::EntryInBucket(self.dir.as_ref(), &self.name));
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         // As with Linux's `protected_hardlinks`.
-        visit(Right::Read, Target::Inode(self.source.as_ref()));
-        visit(Right::Write, Target::Inode(self.source.as_ref()));
-        visit(
-            Right::Create,
-            Target::EntryInBucket(self.dir.as_ref(), &self.name),
-        );
+        targets.add_with(Right::Read, Target::Inode(self.source.as_ref()));
+        targets.need(Right::Write, Target::Inode(self.source.as_ref()));
+        targets.add(Target::EntryInBucket(self.dir.as_ref(), &self.name));
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    /// In an object store, the link is a copy.
-    fn content_access(&self) -> Option<ContentAccess> {
-        self.dir
-            .filter(|dir| dir.is_object_store())
-            .map(|_| ContentAccess::All)
+    fn plan(&self) -> Plan {
+        Plan {
+            // In an object store, the link is a copy.
+            content: self
+                .dir
+                .filter(|dir| dir.is_object_store())
+                .map(|_| ContentAccess::All),
+            ..Self::VERB.plan()
+        }
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
@@ -66,14 +55,6 @@ impl Operation for LinkRequest {
 }
 
 impl WriteOperation for LinkRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::SYSTEM_CALL
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use ozone_model::prefixes::entry_of;
 use ozone_proto::namespace::{LocateRequest, LocateResponse, LookupRequest, LookupResponse};
 
-use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse};
 use crate::leader::grants::Leasable;
-use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
+use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Targets, Verb};
 use crate::state::namespace::locations;
 use crate::state::reads::inode;
 use crate::state::target::Target;
@@ -15,29 +15,15 @@ use crate::store::rows::Rows;
 
 impl Operation for LookupRequest {
     type Reply = LookupResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        content: Some(ContentAccess::Listed),
+        is_cancellable: true,
+        ..Verb::read(Access::Right(Right::Stat), RowBound::Few)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Stat)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Entry(self.dir.as_ref(), &self.name));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::Listed)
-    }
-
-    fn is_cancellable(&self) -> bool {
-        true
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Entry(self.dir.as_ref(), &self.name));
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
@@ -57,45 +43,23 @@ impl ReadOperation for LookupRequest {
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         inode::lookup(self, rows)
     }
-
-    fn read_snapshot_dir(&self, rows: &impl Rows) -> Result<Self::Reply> {
-        inode::lookup_snapshot(self, rows)
-    }
-
-    fn resolved_inode(&self, reply: &Self::Reply) -> Option<u64> {
-        Some(reply.inode.as_ref()?.row.as_ref()?.object_id)
-    }
 }
 
 impl Operation for LocateRequest {
     type Reply = LocateResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        is_cancellable: true,
+        ..Verb::read(Access::Right(Right::Stat), RowBound::Few)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Stat)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         static NO_NAME: Bytes = Bytes::new();
-        visit(match &self.in_snapshot {
+        targets.name(match &self.in_snapshot {
             Some(root) if root.snapshot != 0 => Target::Entry(Some(root), &NO_NAME),
             _ => Target::ObjectId(self.object_id),
         });
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        visit(Right::Stat, Target::ObjectId(self.object_id));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn is_cancellable(&self) -> bool {
-        true
+        targets.need(Right::Stat, Target::ObjectId(self.object_id));
     }
 }
 

@@ -13,7 +13,7 @@ use ozone_tables::FileId;
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
-use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, RowBound, Space, Targets, Verb, WriteOperation};
 use crate::ops::session;
 use crate::state::apply::Apply;
 use crate::state::content::{block_refs, file_map, packing_queue};
@@ -23,23 +23,12 @@ use crate::tables;
 
 impl Operation for PackInlineRequest {
     type Reply = PackInlineResponse;
+    const VERB: Verb = Verb::write(Access::Internal, RowBound::Limited, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::Internal
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl WriteOperation for PackInlineRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }

@@ -10,7 +10,9 @@ use ozone_tables::{ChildKey, FileId, FreedBlockKey, FreedRangesKey, InodeKey};
 use crate::access::rights::Access;
 use crate::error::Result;
 use crate::ops::multipart;
-use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    LeaseEffects, Operation, Plan, RowBound, Space, Targets, Verb, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
 use crate::state::content::{block_usage, file_map};
@@ -20,30 +22,22 @@ use crate::tables;
 
 impl Operation for PurgeRequest {
     type Reply = PurgeResponse;
+    const VERB: Verb = Verb::write(Access::Internal, RowBound::Limited, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::Internal
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn plan(&self) -> Plan {
+        Plan {
+            effects: LeaseEffects {
+                beyond_buckets: !self.deleted_dirs.is_empty(),
+                ..LeaseEffects::DEFAULT
+            },
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for PurgeRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects {
-            beyond_buckets: !self.deleted_dirs.is_empty(),
-            ..LeaseEffects::DEFAULT
-        }
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }

@@ -6,32 +6,21 @@ use ozone_proto::namespace::{ReadDirRequest, ReadDirResponse};
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
 use crate::leader::grants::Leasable;
-use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
+use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Targets, Verb};
 use crate::state::reads::listing;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 impl Operation for ReadDirRequest {
     type Reply = ReadDirResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        content: Some(ContentAccess::Listing),
+        ..Verb::read(Access::Right(Right::List), RowBound::Limited)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::List)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Listing(self));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::Listing)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Listing(self));
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
@@ -47,9 +36,5 @@ impl Operation for ReadDirRequest {
 impl ReadOperation for ReadDirRequest {
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         listing::read_dir(self, rows)
-    }
-
-    fn read_snapshot_dir(&self, rows: &impl Rows) -> Result<Self::Reply> {
-        listing::read_snapshots(self, rows)
     }
 }

@@ -10,14 +10,15 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use ozone_tables::{ChildKey, EntryKey, FileId, InodeKey};
 
-use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse, unless_refused};
 use crate::leader::Leader;
 use crate::leader::grants::Leasable;
 use crate::ops::copy;
 use crate::ops::draft;
 use crate::ops::operation::{
-    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    ContentAccess, LeaseEffects, Operation, Plan, Prepare, RowBound, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::state::apply::{Apply, without_location};
 use crate::state::arrival;
@@ -32,52 +33,37 @@ use crate::tables;
 
 impl Operation for RenameRequest {
     type Reply = RenameResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        effects: LeaseEffects::SYSTEM_CALL,
+        // A rename replaces a file, moves it to the trash, or empties a directory.
+        ..Verb::write(Access::Right(Right::Move), RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Move)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::EntryInBucket(
-            self.from_dir.as_ref(),
-            &self.from_name,
-        ));
-        visit(Target::EntryInBucket(self.to_dir.as_ref(), &self.to_name));
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         let from = Target::EntryInBucket(self.from_dir.as_ref(), &self.from_name);
         let to = Target::EntryInBucket(self.to_dir.as_ref(), &self.to_name);
-        visit(Right::Move, from);
-        visit(Right::Create, to);
-        if self.exchange || !self.no_replace {
-            visit(
-                if self.exchange {
-                    Right::Move
-                } else {
-                    Right::Replace
-                },
-                to,
-            );
+        targets.add_with(Right::Move, from);
+        targets.add_with(Right::Create, to);
+        if self.exchange {
+            targets.need(Right::Move, to);
+        } else if !self.no_replace {
+            targets.need(Right::Replace, to);
         }
         if self.exchange || self.whiteout {
-            visit(Right::Create, from);
+            targets.need(Right::Create, from);
         }
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    /// In an object store, a rename publishes.
-    fn content_access(&self) -> Option<ContentAccess> {
-        self.from_dir
-            .filter(DirRef::is_object_store)
-            .map(|_| ContentAccess::All)
+    fn plan(&self) -> Plan {
+        Plan {
+            // In an object store, a rename publishes.
+            content: self
+                .from_dir
+                .filter(DirRef::is_object_store)
+                .map(|_| ContentAccess::All),
+            ..Self::VERB.plan()
+        }
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
@@ -87,26 +73,17 @@ impl Operation for RenameRequest {
 }
 
 impl WriteOperation for RenameRequest {
-    fn space(&self) -> Space {
-        // A rename replaces a file, moves it to the trash, or empties a directory.
-        Space::Frees
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let replaced = ctx.leader.child(self.to_dir, self.to_name.to_vec()).await?;
         self.holders = ctx.begin_unlink(replaced);
         Ok(())
     }
 
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::SYSTEM_CALL
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }
 
-    async fn after_apply(
+    async fn finish(
         &self,
         reply: Option<&Self::Reply>,
         _client: &[u8],

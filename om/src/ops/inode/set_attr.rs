@@ -8,13 +8,13 @@ use ozone_proto::namespace::{InodeKind, InodeRow, SetAttrRequest, SetAttrRespons
 use ozone_proto::om::Status;
 use ozone_tables::FileId;
 
-use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
 use crate::ops::draft;
-use crate::ops::inode::incremental_truncate::{self, Steps};
 use crate::ops::operation::{
-    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    ContentAccess, LeaseEffects, Operation, Plan, Prepare, Rights, RowBound, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::state::apply::{Apply, CommandContext};
 use crate::state::arrival;
@@ -32,45 +32,56 @@ const MAX_XATTR_BYTES: usize = 64 << 10;
 
 impl Operation for SetAttrRequest {
     type Reply = SetAttrResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        ..Verb::write(Access::ByMessage, RowBound::PerItem(0), Space::ByMessage)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(if self.accessed {
-            Right::Read
-        } else {
-            Right::Write
-        })
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::Right(if self.accessed {
+                Right::Read
+            } else {
+                Right::Write
+            }),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.locking_session));
-        visit(Target::Inode(self.r#ref.as_ref()));
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
+        let inode = Target::Inode(self.r#ref.as_ref());
         let mut names = self
             .set_xattrs
             .iter()
             .map(|it| &it.name)
             .chain(&self.remove_xattrs);
         if self.mode.is_some() || self.group_bits != 0 || names.any(|name| acl::is_acl(name)) {
-            visit(Right::SetMode, Target::Inode(self.r#ref.as_ref()));
+            targets.need(Right::SetMode, inode);
         }
-        if let Access::Right(right) = self.access() {
-            self.targets(&mut |target| visit(right, target));
-        }
+        targets.add(Target::Session(self.locking_session));
+        targets.add(inode);
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(item_count(self))
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
+    fn plan(&self) -> Plan {
+        // A deletion may need another mode or owner first.
+        let permits = self.mode.is_some() || self.uid.is_some() || self.gid.is_some();
+        let frees = self.size.is_some() || !self.remove_xattrs.is_empty();
         let writes = self.size.is_some() || self.mtime_ns.is_some() || self.mtime_now;
-        writes.then_some(ContentAccess::All)
+        Plan {
+            rows: RowBound::PerItem(item_count(self)),
+            space: Space::takes_if(!self.set_xattrs.is_empty() || !(frees || permits)),
+            since_layout: match self.group_bits {
+                0 => LayoutVersion::FIRST,
+                _ => Feature::GroupBits.layout(),
+            },
+            content: writes.then_some(ContentAccess::All),
+            effects: LeaseEffects {
+                content: self.size.is_some(),
+                acl: self.mode.is_some() || self.group_bits != 0 || item_count(self) > 0,
+                ..LeaseEffects::system_call_in(self.r#ref.as_ref().and_then(|inode| inode.dir))
+            },
+            ..Self::VERB.plan()
+        }
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
@@ -79,20 +90,6 @@ impl Operation for SetAttrRequest {
 }
 
 impl WriteOperation for SetAttrRequest {
-    fn space(&self) -> Space {
-        // A deletion may need another mode or owner first.
-        let permits = self.mode.is_some() || self.uid.is_some() || self.gid.is_some();
-        let frees = self.size.is_some() || !self.remove_xattrs.is_empty();
-        Space::takes_if(!self.set_xattrs.is_empty() || !(frees || permits))
-    }
-
-    fn since_layout(&self) -> LayoutVersion {
-        match self.group_bits {
-            0 => LayoutVersion::FIRST,
-            _ => Feature::GroupBits.layout(),
-        }
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_label(&self.owner_name)
     }
@@ -100,18 +97,6 @@ impl WriteOperation for SetAttrRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         ctx.refresh_location(self.r#ref.as_mut());
         draft::downloads::keep(ctx, self.size.and(self.r#ref.as_ref())).await
-    }
-
-    async fn run_steps(&self, steps: &mut Steps<'_>) -> Result<()> {
-        incremental_truncate::truncate(self, steps).await
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects {
-            content: self.size.is_some(),
-            acl: self.mode.is_some() || self.group_bits != 0 || item_count(self) > 0,
-            ..LeaseEffects::system_call_in(self.r#ref.as_ref().and_then(|inode| inode.dir))
-        }
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -12,7 +12,7 @@ use crate::leader::Leader;
 use crate::leader::grants::Leasable;
 use crate::ops::draft;
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    LeaseEffects, Operation, Plan, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::ops::{bucket, volume};
 use crate::state::apply::{Apply, without_location};
@@ -23,21 +23,20 @@ use crate::tables;
 
 impl Operation for UnlinkRequest {
     type Reply = UnlinkResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        ..Verb::write(Access::Right(Right::Delete), RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Delete)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Entry(self.dir.as_ref(), &self.name));
     }
 
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Entry(self.dir.as_ref(), &self.name));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn plan(&self) -> Plan {
+        Plan {
+            effects: LeaseEffects::system_call_in(self.dir),
+            ..Self::VERB.plan()
+        }
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
@@ -46,25 +45,17 @@ impl Operation for UnlinkRequest {
 }
 
 impl WriteOperation for UnlinkRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let removed = ctx.leader.child(self.dir, self.name.to_vec()).await?;
         self.holders = ctx.begin_unlink(removed);
         Ok(())
     }
 
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::system_call_in(self.dir)
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }
 
-    async fn after_apply(
+    async fn finish(
         &self,
         reply: Option<&Self::Reply>,
         _client: &[u8],

@@ -3,23 +3,22 @@
 
 use ozone_model::{PosixAcl, acl};
 use ozone_proto::namespace::extent::Source;
-use ozone_proto::namespace::{
-    AclEntry, BlockSource, DirRef, Extent, InodeKind, InodeRow, RequestFacts,
-};
+use ozone_proto::namespace::{AclEntry, BlockSource, DirRef, Extent, InodeKind, InodeRow};
 use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, KeyLocation, Status};
 use ozone_tables::FileId;
 
 use super::create::check_path;
 use super::{file, writers};
 use crate::access::new_objects;
-use crate::access::privileged_attributes::{Owner, PRIVILEGED};
+use crate::access::privileged_attributes::PRIVILEGED;
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::inode;
 use crate::ops::inode::create::{Attributes, initial_row, insert_entry};
 use crate::ops::operation::{
-    Content, ContentAccess, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+    ContentAccess, Facts, Inputs, Operation, Plan, Prepare, RowBound, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::arrival;
@@ -36,52 +35,40 @@ use crate::tables;
 
 impl Operation for CommitKeyRequest {
     type Reply = CommitKeyResponse;
+    const VERB: Verb = Verb {
+        facts: Facts::ContinuesUpload,
+        ..Verb::write(
+            Access::Right(Right::Put),
+            RowBound::PerItem(0),
+            Space::Takes,
+        )
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Put)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.key(&self.key_args);
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit_key(&self.key_args, visit);
+    fn plan(&self) -> Plan {
+        Plan {
+            rows: RowBound::PerItem(limits::key_pieces(&self.key_args)),
+            needs_early_check: ContentAccess::of_condition(&self.key_args).is_some(),
+            content: ContentAccess::of_condition(&self.key_args),
+            ..Self::VERB.plan()
+        }
     }
 
-    fn add_facts(&self, facts: &mut RequestFacts) {
-        facts.continues_upload = true;
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(limits::key_pieces(&self.key_args))
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        ContentAccess::of_condition(&self.key_args)
+    fn inputs(&mut self) -> Inputs<'_> {
+        Inputs::OpenKey(&mut self.key_args, self.client_id)
     }
 }
 
 impl WriteOperation for CommitKeyRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
-    fn needs_early_check(&self) -> bool {
-        self.content_access().is_some()
-    }
-
-    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
-        owner.restrict_key(&mut self.key_args);
-        Ok(())
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_key(&self.key_args)
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         writers::prepare(&mut self.key_args, ctx).await
-    }
-
-    fn content(&mut self) -> Vec<Content<'_>> {
-        vec![Content::OpenKey(&mut self.key_args, self.client_id)]
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

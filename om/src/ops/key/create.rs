@@ -1,17 +1,16 @@
 //! CreateKey: opens a key for writing. It is not visible until it is committed.
 
-use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, OpenKeyRow, Replication, RequestFacts};
-use ozone_proto::om::{CreateKeyRequest, CreateKeyResponse, KeyArgs, OzoneAclInfo, Status};
+use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, OpenKeyRow, Replication};
+use ozone_proto::om::{CreateKeyRequest, CreateKeyResponse, KeyArgs, Status};
 use ozone_tables::OpenKey;
 
 use super::file;
 use crate::access::new_objects;
-use crate::access::privileged_attributes::Owner;
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
 use crate::ops::object_lock;
 use crate::ops::operation::{
-    Content, Operation, Prepare, RowBound, Space, Visitor, WriteOperation, visit_key,
+    Facts, Inputs, Operation, Plan, Prepare, Rights, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::encryption;
@@ -25,54 +24,40 @@ use crate::tables;
 
 impl Operation for CreateKeyRequest {
     type Reply = CreateKeyResponse;
+    const VERB: Verb = Verb {
+        needs_early_check: false,
+        ..Verb::write(
+            Access::Right(Right::Put),
+            RowBound::PerItem(0),
+            Space::Takes,
+        )
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Put)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            facts: Facts::Key(&self.key_args),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit_key(&self.key_args, visit);
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.new_key(&self.key_args);
     }
 
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        new_objects::key_needs(&self.key_args, visit);
+    fn plan(&self) -> Plan {
+        Plan {
+            rows: RowBound::PerItem(limits::key_pieces(&self.key_args)),
+            audit_name: self.file.map(|_| "CREATE_FILE"),
+            ..Self::VERB.plan()
+        }
     }
 
-    fn audit_name(&self) -> Option<String> {
-        self.file.map(|_| "CREATE_FILE".to_owned())
-    }
-
-    fn add_facts(&self, facts: &mut RequestFacts) {
-        new_objects::add_facts(&self.key_args, facts);
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(limits::key_pieces(&self.key_args))
+    fn inputs(&mut self) -> Inputs<'_> {
+        Inputs::NewKey(&mut self.key_args)
     }
 }
 
 impl WriteOperation for CreateKeyRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
-    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
-        Some(RequestedRedundancy::of_key(&self.key_args))
-    }
-
-    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
-        &mut self.key_args.acls
-    }
-
-    fn needs_early_check(&self) -> bool {
-        false
-    }
-
-    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
-        owner.restrict_key(&mut self.key_args);
-        Ok(())
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_key(&self.key_args)
     }
@@ -82,10 +67,6 @@ impl WriteOperation for CreateKeyRequest {
             Box::pin(file::create::prepare(&mut self.key_args, ctx.leader)).await?;
         }
         Ok(())
-    }
-
-    fn content(&mut self) -> Vec<Content<'_>> {
-        vec![Content::NewKey(&mut self.key_args)]
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

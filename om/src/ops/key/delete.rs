@@ -13,8 +13,8 @@ use crate::error::{OmError, Result};
 use crate::ops::draft::kept;
 use crate::ops::inode::unlink::detach_directory;
 use crate::ops::operation::{
-    ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
-    visit_key,
+    ContentAccess, LeaseEffects, Operation, Plan, Prepare, Rights, RowBound, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::content::etag;
@@ -25,41 +25,39 @@ use crate::state::usage;
 
 impl Operation for DeleteKeyRequest {
     type Reply = DeleteKeyResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::METADATA,
+        ..Verb::write(Access::ByMessage, RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(if self.key_args.recursive() {
-            Right::DeleteTree
-        } else {
-            Right::Delete
-        })
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::Right(if self.key_args.recursive() {
+                Right::DeleteTree
+            } else {
+                Right::Delete
+            }),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit_key(&self.key_args, visit);
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.key(&self.key_args);
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        ContentAccess::of_condition(&self.key_args)
+    fn plan(&self) -> Plan {
+        Plan {
+            content: ContentAccess::of_condition(&self.key_args),
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for DeleteKeyRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let removed = ctx.leader.key(&self.key_args).await?;
         self.holders = ctx.begin_unlink(removed);
         Ok(())
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -11,7 +11,7 @@ use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse};
 use crate::ops::draft::kept;
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    LeaseEffects, Operation, Plan, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, key_path};
@@ -22,27 +22,30 @@ const MAX_KEYS: usize = 1000;
 
 impl Operation for DeleteObjectsRequest {
     type Reply = DeleteObjectsResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::METADATA,
+        ..Verb::write(
+            Access::Right(Right::Delete),
+            RowBound::PerItem(0),
+            Space::Frees,
+        )
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Delete)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         for key in &self.keys {
-            visit(Target::Key(&self.volume_name, &self.bucket_name, key));
+            targets.add(Target::Key(&self.volume_name, &self.bucket_name, key));
         }
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(self.keys.len())
+    fn plan(&self) -> Plan {
+        Plan {
+            rows: RowBound::PerItem(self.keys.len()),
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for DeleteObjectsRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn validate(&self) -> Result<()> {
         match self.keys.len() {
             1..=MAX_KEYS => Ok(()),
@@ -71,10 +74,6 @@ impl WriteOperation for DeleteObjectsRequest {
             tokio::task::coop::consume_budget().await;
         }
         Ok(())
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

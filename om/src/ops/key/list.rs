@@ -4,8 +4,9 @@ use ozone_proto::om::{ListKeysRequest, ListKeysResponse, ListObjectsRequest, Lis
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
-
-use crate::ops::operation::{ContentAccess, Operation, ReadOperation, RowBound, Visitor};
+use crate::ops::operation::{
+    ContentAccess, Operation, ReadOperation, Rights, RowBound, Targets, Verb,
+};
 use crate::state::reads::{keys, objects};
 use crate::state::snapshots;
 use crate::state::target::Target;
@@ -13,25 +14,17 @@ use crate::store::rows::Rows;
 
 impl Operation for ListKeysRequest {
     type Reply = ListKeysResponse;
+    const VERB: Verb = Verb {
+        content: Some(ContentAccess::Sizes),
+        ..Verb::read(Access::Right(Right::List), RowBound::Limited)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::List)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Key(
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Key(
             &self.volume_name,
             &self.bucket_name,
             self.prefix(),
         ));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::Sizes)
     }
 }
 
@@ -47,29 +40,24 @@ impl ReadOperation for ListKeysRequest {
 
 impl Operation for ListObjectsRequest {
     type Reply = ListObjectsResponse;
+    const VERB: Verb = Verb {
+        content: Some(ContentAccess::Sizes),
+        ..Verb::read(Access::Right(Right::List), RowBound::Limited)
+    };
 
-    fn s3_action(&self) -> Option<&'static str> {
-        self.versions().then_some("listbucketversions")
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            s3_action: self.versions().then_some("listbucketversions"),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::List)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Key(
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Key(
             &self.volume_name,
             &self.bucket_name,
             self.prefix(),
         ));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::Sizes)
     }
 }
 

@@ -1,78 +1,63 @@
 //! PutKey: creates and publishes a key in one command. In a filesystem bucket, a trailing slash creates a directory.
 
-use ozone_proto::namespace::{DirRef, InodeRow, RequestFacts};
-use ozone_proto::om::{KeyArgs, OzoneAclInfo, PutKeyRequest, PutKeyResponse, Status};
+use ozone_proto::namespace::{DirRef, InodeRow};
+use ozone_proto::om::{KeyArgs, PutKeyRequest, PutKeyResponse, Status};
 
 use super::commit::{create_parents, store_key};
 use super::create::{check_path, new_inode};
 use super::{unmarked_copies, writers};
 use crate::access::new_objects;
-use crate::access::privileged_attributes::Owner;
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::inode;
 use crate::ops::operation::{
-    Content, ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Visitor,
-    WriteOperation, visit_key,
+    ContentAccess, Facts, Inputs, LeaseEffects, Operation, Plan, Prepare, Rights, RowBound, Space,
+    Targets, Verb, WriteOperation,
 };
 use crate::ops::quota::reserve_upload;
 use crate::state::apply::Apply;
 use crate::state::content::etag;
 use crate::state::limits;
 use crate::state::namespace::{self, bucket_layout, key_path, versions};
-use crate::state::redundancy::RequestedRedundancy;
 use crate::state::{lifecycle, object_lock};
 
 impl Operation for PutKeyRequest {
     type Reply = PutKeyResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::METADATA,
+        ..Verb::write(
+            Access::Right(Right::Put),
+            RowBound::PerItem(0),
+            Space::Takes,
+        )
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Put)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            facts: Facts::Key(&self.key_args),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit_key(&self.key_args, visit);
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.new_key(&self.key_args);
     }
 
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        new_objects::key_needs(&self.key_args, visit);
+    fn plan(&self) -> Plan {
+        Plan {
+            rows: RowBound::PerItem(limits::key_pieces(&self.key_args)),
+            needs_early_check: ContentAccess::of_condition(&self.key_args).is_some(),
+            content: ContentAccess::of_condition(&self.key_args),
+            ..Self::VERB.plan()
+        }
     }
 
-    fn add_facts(&self, facts: &mut RequestFacts) {
-        new_objects::add_facts(&self.key_args, facts);
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(limits::key_pieces(&self.key_args))
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        ContentAccess::of_condition(&self.key_args)
+    fn inputs(&mut self) -> Inputs<'_> {
+        Inputs::NewKey(&mut self.key_args)
     }
 }
 
 impl WriteOperation for PutKeyRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
-    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
-        Some(RequestedRedundancy::of_key(&self.key_args))
-    }
-
-    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
-        &mut self.key_args.acls
-    }
-
-    fn needs_early_check(&self) -> bool {
-        self.content_access().is_some()
-    }
-
-    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
-        owner.restrict_key(&mut self.key_args);
-        Ok(())
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_key(&self.key_args)
     }
@@ -80,14 +65,6 @@ impl WriteOperation for PutKeyRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         unmarked_copies::mark(&mut self.key_args, ctx).await?;
         writers::prepare(&mut self.key_args, ctx).await
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
-    }
-
-    fn content(&mut self) -> Vec<Content<'_>> {
-        vec![Content::NewKey(&mut self.key_args)]
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

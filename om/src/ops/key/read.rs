@@ -1,6 +1,5 @@
 //! GetKeyInfo, LookupKey and ReadKey: the attributes and block locations of a key.
 
-use ozone_proto::namespace::GetExtentsResponse;
 use ozone_proto::om::{
     GetKeyInfoRequest, GetKeyInfoResponse, KeyInfo, LookupKeyRequest, LookupKeyResponse,
     ReadKeyRequest, ReadKeyResponse,
@@ -9,7 +8,7 @@ use ozone_proto::om::{
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
 use crate::ops::operation::{
-    ContentAccess, Operation, ReadOperation, RowBound, Visitor, visit_key,
+    ContentAccess, Operation, Plan, ReadOperation, Rights, RowBound, Targets, Verb,
 };
 use crate::replica::Replica;
 use crate::state::principal::Principal;
@@ -19,45 +18,44 @@ use crate::store::rows::Rows;
 
 impl Operation for GetKeyInfoRequest {
     type Reply = GetKeyInfoResponse;
+    const VERB: Verb = Verb {
+        // It shows no more than an open does, and lets an operator try the certificate.
+        needed_by: Mounts::All,
+        is_cancellable: true,
+        ..Verb::read(Access::ByMessage, RowBound::Few)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(if self.status_only() {
-            Right::Stat
-        } else {
-            Right::Read
-        })
-    }
-
-    /// It shows no more than an open does, and lets an operator try the certificate.
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn s3_action(&self) -> Option<&'static str> {
+    fn rights(&self) -> Rights<'_> {
         // Policies treat a status like a HEAD request.
         let is_root = self.key_args.key_name.is_empty();
-        self.status_only()
-            .then_some(if is_root { "listbucket" } else { "getobject" })
+        Rights {
+            access: Access::Right(if self.status_only() {
+                Right::Stat
+            } else {
+                Right::Read
+            }),
+            s3_action: self.status_only().then_some(if is_root {
+                "listbucket"
+            } else {
+                "getobject"
+            }),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit_key(&self.key_args, visit);
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.key(&self.key_args);
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn is_cancellable(&self) -> bool {
-        true
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
+    fn plan(&self) -> Plan {
         let has_no_blocks = self.status_only() || (self.for_stat() && self.key_args.head_op());
-        Some(match has_no_blocks {
-            true => ContentAccess::Sizes,
-            false => ContentAccess::All,
-        })
+        Plan {
+            content: Some(match has_no_blocks {
+                true => ContentAccess::Sizes,
+                false => ContentAccess::All,
+            }),
+            ..Self::VERB.plan()
+        }
     }
 }
 
@@ -100,21 +98,13 @@ impl ReadOperation for GetKeyInfoRequest {
 
 impl Operation for LookupKeyRequest {
     type Reply = LookupKeyResponse;
+    const VERB: Verb = Verb {
+        content: Some(ContentAccess::All),
+        ..Verb::read(Access::Right(Right::Read), RowBound::Limited)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Read)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit_key(&self.key_args, visit);
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.key(&self.key_args);
     }
 }
 
@@ -145,35 +135,20 @@ impl ReadOperation for LookupKeyRequest {
 
 impl Operation for ReadKeyRequest {
     type Reply = ReadKeyResponse;
+    const VERB: Verb = Verb {
+        content: Some(ContentAccess::All),
+        is_cancellable: true,
+        ..Verb::read(Access::Right(Right::Read), RowBound::Few)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Read)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit_key(&self.key_args, visit);
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn is_cancellable(&self) -> bool {
-        true
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.key(&self.key_args);
     }
 }
 
 impl ReadOperation for ReadKeyRequest {
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         keys::read(self, rows)
-    }
-
-    fn extent_map<'r>(&self, reply: &'r mut Self::Reply) -> Option<&'r mut GetExtentsResponse> {
-        reply.map.as_mut()
     }
 
     fn read_snapshot(&mut self, bucket: (&str, &str), rows: &impl Rows) -> Result<Self::Reply> {

@@ -3,13 +3,13 @@
 use ozone_proto::namespace::RenameRequest;
 use ozone_proto::om::{RenameKeyRequest, RenameKeyResponse, Status};
 
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::ops::draft;
 use crate::ops::inode;
 use crate::ops::operation::{
-    LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation, visit_key,
+    LeaseEffects, Operation, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, drafts, kept_drafts, key_path};
@@ -18,50 +18,29 @@ use crate::store::Store;
 
 impl Operation for RenameKeyRequest {
     type Reply = RenameKeyResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::METADATA,
+        // Deleting through the trash needs a rename.
+        ..Verb::write(Access::Right(Right::Move), RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Move)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         let args = &self.key_args;
-        visit_key(args, visit);
-        visit(Target::Key(
-            &args.volume_name,
-            &args.bucket_name,
-            &self.to_key_name,
-        ));
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        let args = &self.key_args;
-        visit(Right::Move, Target::key(args));
-        visit(
+        targets.name(Target::Session(args.session()));
+        targets.add_with(Right::Move, Target::key(args));
+        targets.add_with(
             Right::Create,
             Target::Key(&args.volume_name, &args.bucket_name, &self.to_key_name),
         );
     }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
 }
 
 impl WriteOperation for RenameKeyRequest {
-    fn space(&self) -> Space {
-        // Deleting through the trash needs a rename.
-        Space::Frees
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }
 
-    async fn after_apply(
+    async fn finish(
         &self,
         reply: Option<&Self::Reply>,
         _client: &[u8],

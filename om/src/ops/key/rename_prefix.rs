@@ -14,7 +14,9 @@ use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::draft;
 use crate::ops::inode::commit::check_session;
-use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    LeaseEffects, Operation, RowBound, Space, Targets, Verb, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, bucket_layout, flat, prefixes};
 use crate::state::target::Target;
@@ -29,39 +31,20 @@ const MAX_ITEMS_READ: usize = 100_000;
 
 impl Operation for RenamePrefixRequest {
     type Reply = RenamePrefixResponse;
-
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Move)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-        rename_of(self, b"").targets(visit);
-    }
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        effects: LeaseEffects::SYSTEM_CALL,
+        ..Verb::write(Access::Right(Right::Move), RowBound::Limited, Space::Takes)
+    };
 
     /// Those of the directory's marker. `apply` checks each key.
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        rename_of(self, b"").needs(visit);
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.name(Target::Session(self.session));
+        rename_of(self, b"").targets(targets);
     }
 }
 
 impl WriteOperation for RenamePrefixRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::SYSTEM_CALL
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         let root = namespace::dir_of(self.root.as_ref())?;
         check_session(ctx, self.session)?;
@@ -96,11 +79,12 @@ impl WriteOperation for RenamePrefixRequest {
             let rename = rename_of(self, &key[self.from.len()..]);
             if let Some(principal) = &ctx.command.principal {
                 let needs = |visit: NeedVisitor<'_>| {
-                    rename.needs(&mut |right, target| {
+                    let access = rename.rights().access;
+                    rename.targets(&mut Targets::with_rights(access, &mut |right, target| {
                         if right != Right::Move {
                             visit(right, target);
                         }
-                    })
+                    }))
                 };
                 principal.check(needs, None, ctx)?;
             }
@@ -117,7 +101,7 @@ impl WriteOperation for RenamePrefixRequest {
         })
     }
 
-    async fn after_apply(
+    async fn finish(
         &self,
         reply: Option<&Self::Reply>,
         _client: &[u8],

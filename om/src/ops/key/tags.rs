@@ -1,12 +1,12 @@
 //! PutObjectTagging and DeleteObjectTagging: replace a key's tags. The content and the modification time do not change.
 
-use ozone_proto::namespace::RequestFacts;
 use ozone_proto::om::{KeyArgs, PutObjectTaggingRequest, PutObjectTaggingResponse};
 
-use crate::access::new_objects;
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation, visit_key};
+use crate::ops::operation::{
+    Facts, Operation, Plan, Rights, RowBound, Space, Targets, Verb, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::drafts;
@@ -14,37 +14,38 @@ use crate::state::namespace::{self, bucket_layout, key_path, versions};
 
 impl Operation for PutObjectTaggingRequest {
     type Reply = PutObjectTaggingResponse;
+    const VERB: Verb = Verb::write(
+        Access::Right(Right::Write),
+        RowBound::PerItem(0),
+        Space::ByMessage,
+    );
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Write)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            s3_action: Some(if self.key_args.tags.is_empty() {
+                "deleteobjecttagging"
+            } else {
+                "putobjecttagging"
+            }),
+            facts: Facts::Key(&self.key_args),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit_key(&self.key_args, visit);
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.key(&self.key_args);
     }
 
-    fn s3_action(&self) -> Option<&'static str> {
-        Some(if self.key_args.tags.is_empty() {
-            "deleteobjecttagging"
-        } else {
-            "putobjecttagging"
-        })
-    }
-
-    fn add_facts(&self, facts: &mut RequestFacts) {
-        new_objects::add_facts(&self.key_args, facts);
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(limits::key_pieces(&self.key_args))
+    fn plan(&self) -> Plan {
+        Plan {
+            rows: RowBound::PerItem(limits::key_pieces(&self.key_args)),
+            space: Space::takes_if(!self.key_args.tags.is_empty()),
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for PutObjectTaggingRequest {
-    fn space(&self) -> Space {
-        Space::takes_if(!self.key_args.tags.is_empty())
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_key(&self.key_args)
     }

@@ -10,7 +10,7 @@ use super::{content, history, locks};
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::operation::{
-    Content, LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation,
+    Inputs, LeaseEffects, Operation, Plan, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::namespace;
@@ -23,20 +23,23 @@ const MAX_ROW_BYTES: usize = 512 << 10;
 
 impl Operation for ReceiveRequest {
     type Reply = ReceiveResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects {
+            acl: true,
+            ..LeaseEffects::DEFAULT
+        },
+        ..Verb::write(Access::Admin, RowBound::PerItem(0), Space::ByMessage)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         // No directory of a fenced bucket is delegated, so the root stands for all.
-        visit(Target::EntryInBucket(self.root.as_ref(), &Bytes::new()));
+        targets.add(Target::EntryInBucket(self.root.as_ref(), &Bytes::new()));
         for commit in self.data.iter().flat_map(|it| &it.commit) {
-            visit(Target::Session(commit.session));
+            targets.add(Target::Session(commit.session));
         }
     }
 
-    fn row_bound(&self) -> RowBound {
+    fn plan(&self) -> Plan {
         let paths = self
             .staged
             .iter()
@@ -52,15 +55,20 @@ impl Operation for ReceiveRequest {
         let names = paths.map(|path| path.split(|byte| *byte == b'/').count());
         let commits = self.data.iter().flat_map(|it| &it.commit);
         let ranges = commits.map(|it| it.extents.len() + it.holes.len());
-        RowBound::PerItem(names.chain(ranges).map(|items| ENTRY_COST + items).sum())
+        Plan {
+            rows: RowBound::PerItem(names.chain(ranges).map(|items| ENTRY_COST + items).sum()),
+            space: Space::takes_if(!self.placed.is_empty() || !self.data.is_empty()),
+            ..Self::VERB.plan()
+        }
+    }
+
+    fn inputs(&mut self) -> Inputs<'_> {
+        let commits = self.data.iter_mut().flat_map(|it| &mut it.commit);
+        Inputs::Files(commits.collect())
     }
 }
 
 impl WriteOperation for ReceiveRequest {
-    fn space(&self) -> Space {
-        Space::takes_if(!self.placed.is_empty() || !self.data.is_empty())
-    }
-
     fn validate(&self) -> Result<()> {
         let mut rows = self
             .placed
@@ -73,18 +81,6 @@ impl WriteOperation for ReceiveRequest {
             )));
         }
         Ok(())
-    }
-
-    fn content(&mut self) -> Vec<Content<'_>> {
-        let commits = self.data.iter_mut().flat_map(|it| &mut it.commit);
-        commits.map(Content::File).collect()
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects {
-            acl: true,
-            ..LeaseEffects::DEFAULT
-        }
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{
-    Operation, Prepare, RowBound, SnapshotStep, Space, Visitor, WriteOperation,
+    Operation, Plan, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::ops::snapshot::restore::job;
 use crate::state::apply::Apply;
@@ -20,25 +20,24 @@ const MAX_STATE_BYTES: usize = 4096;
 
 impl Operation for UpdateMirrorRequest {
     type Reply = UpdateMirrorResponse;
+    const VERB: Verb = Verb {
+        takes_snapshot: true,
+        ..Verb::write(Access::Admin, RowBound::Few, Space::ByMessage)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Bucket(&self.volume_name, &self.bucket_name));
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Bucket(&self.volume_name, &self.bucket_name));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn plan(&self) -> Plan {
+        Plan {
+            space: Space::takes_if(self.snapshot.is_some()),
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for UpdateMirrorRequest {
-    fn space(&self) -> Space {
-        Space::takes_if(self.snapshot.is_some())
-    }
-
     fn validate(&self) -> Result<()> {
         if self
             .state
@@ -87,10 +86,6 @@ impl WriteOperation for UpdateMirrorRequest {
             snapshot.apply(apply)?;
         }
         Ok(UpdateMirrorResponse { state })
-    }
-
-    fn snapshot_step(&self) -> Option<SnapshotStep> {
-        Some(SnapshotStep::Create)
     }
 }
 

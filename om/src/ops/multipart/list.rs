@@ -7,7 +7,7 @@ use ozone_proto::om::{
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Targets, Verb};
 use crate::replica::Replica;
 use crate::state::namespace;
 use crate::state::principal::Principal;
@@ -17,21 +17,13 @@ use crate::store::rows::Rows;
 
 impl Operation for MultipartUploadListPartsRequest {
     type Reply = MultipartUploadListPartsResponse;
+    const VERB: Verb = Verb {
+        s3_action: Some("listmultipartuploadparts"),
+        ..Verb::read(Access::Right(Right::Put), RowBound::Limited)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Put)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Upload(&self.volume, &self.bucket, &self.key));
-    }
-
-    fn s3_action(&self) -> Option<&'static str> {
-        Some("listmultipartuploadparts")
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Upload(&self.volume, &self.bucket, &self.key));
     }
 }
 
@@ -61,21 +53,13 @@ impl ReadOperation for MultipartUploadListPartsRequest {
 
 impl Operation for ListMultipartUploadsRequest {
     type Reply = ListMultipartUploadsResponse;
+    const VERB: Verb = Verb {
+        s3_action: Some("listbucketmultipartuploads"),
+        ..Verb::read(Access::Right(Right::List), RowBound::Limited)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::List)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(&self.volume, &self.bucket));
-    }
-
-    fn s3_action(&self) -> Option<&'static str> {
-        Some("listbucketmultipartuploads")
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(&self.volume, &self.bucket));
     }
 }
 

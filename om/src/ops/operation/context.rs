@@ -66,6 +66,15 @@ pub(crate) struct Serve<'a> {
 }
 
 impl Serve<'_> {
+    /// Confirms that this OM leads. With `needs_barrier`, also waits until all committed writes are applied.
+    pub(crate) async fn confirm_leadership(&self, needs_barrier: bool) -> Result<()> {
+        match needs_barrier {
+            true => self.leader.tenure.read_barrier().await?,
+            false => self.leader.tenure.read_index().await.map(drop)?,
+        }
+        Ok(())
+    }
+
     /// Runs `query` in a view in which the caller has the rights for `request`. Since the runner's check, a name may have
     /// come to mean another bucket.
     pub(crate) async fn read_checked<T: Send + 'static>(

@@ -3,12 +3,12 @@
 use std::ops::Range;
 
 use ozone_model::grants::{ALL_BYTES, NO_BYTES};
-use ozone_proto::namespace::{CommitRequest, DirRef, InodeRef};
+use ozone_proto::namespace::{DirRef, RequestFacts};
 use ozone_proto::om::KeyArgs;
 
+use crate::access::{new_objects, policy};
 use crate::state::content::etag;
 use crate::state::namespace::{self, Level};
-use crate::state::target::Target;
 
 /// The section of the registry that lists a verb.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,13 +18,50 @@ pub(crate) enum Kind {
     Leader,
 }
 
-/// Receives the targets of a request.
-pub(crate) type Visitor<'v> = &'v mut dyn FnMut(Target<'_>);
+/// The services that may make a request in the name of a user.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Services {
+    /// Those that the request's access admits.
+    ByAccess,
+    Gateway,
+    Recon,
+    Both,
+}
 
-/// Visits the session and the key of `args`.
-pub(crate) fn visit_key(args: &KeyArgs, visit: Visitor<'_>) {
-    visit(Target::Session(args.session()));
-    visit(Target::key(args));
+/// The values of the condition keys of policies that the request itself holds.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Facts<'a> {
+    None,
+    /// The object lock of a key.
+    Lock(&'a KeyArgs),
+    /// The object lock, the tags and the other properties of a key.
+    Key(&'a KeyArgs),
+    /// Like `Key`, at the start of a multipart upload.
+    BeginsUpload(&'a KeyArgs),
+    ContinuesUpload,
+}
+
+impl Facts<'_> {
+    pub(crate) fn add_to(self, facts: &mut RequestFacts) {
+        match self {
+            Self::None => {}
+            Self::Lock(args) => policy::add_lock_facts(args.lock, facts),
+            Self::Key(args) => new_objects::add_facts(args, facts),
+            Self::BeginsUpload(args) => {
+                new_objects::add_facts(args, facts);
+                facts.add(policy::BEGINS_UPLOAD, "true");
+            }
+            Self::ContinuesUpload => facts.continues_upload = true,
+        }
+    }
+}
+
+/// A file that a session opens.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Opening {
+    pub(crate) session: u64,
+    pub(crate) inode: u64,
+    pub(crate) writes: bool,
 }
 
 /// The bound on the rows that one request touches.
@@ -36,7 +73,7 @@ pub(crate) enum RowBound {
     /// The operation enforces its own limit, such as a page size. Such a read runs on a blocking thread.
     Limited,
     /// A few rows for each of this many items in a write. [`crate::request::checks::check_size`] refuses too many
-    /// items.
+    /// items. The constant of a verb has 0, and the plan of a message has the number.
     PerItem(usize),
     /// The work grows with the database, so the operation runs it as a background job.
     Background,
@@ -49,6 +86,8 @@ pub(crate) enum Space {
     Takes,
     /// The write frees space or is a prerequisite of a deletion, and is always admitted.
     Frees,
+    /// In the constant of a verb: the plan of each message decides.
+    ByMessage,
 }
 
 impl Space {
@@ -157,20 +196,6 @@ pub(crate) enum SnapshotStep {
     Create,
     /// Removes the checkpoint of this snapshot, once it is reclaimed.
     Reclaim(ozone_tables::DeletedSnapshotKey),
-}
-
-/// A part of a request that begins a file or adds data to one. The leader encrypts it.
-pub(crate) enum Content<'a> {
-    /// A new key, with or without data.
-    NewKey(&'a mut KeyArgs),
-    /// The data of the open key with this client id.
-    OpenKey(&'a mut KeyArgs, u64),
-    /// A part of a multipart upload.
-    Part(&'a mut KeyArgs),
-    /// Data for an existing file.
-    File(&'a mut CommitRequest),
-    /// Data in a batch, with its file unless the batch creates it.
-    QueuedFile(&'a mut CommitRequest, Option<InodeRef>),
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use ozone_tables::OwnerKey;
 
 use crate::access::rights::Access;
 use crate::error::Result;
-use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
+use crate::ops::operation::{Operation, ReadOperation, Rights, RowBound, Targets, Verb};
 use crate::state::target::Target;
 use crate::state::{limits, namespace};
 use crate::store::rows::Rows;
@@ -16,21 +16,21 @@ const PAGE: usize = 1000;
 
 impl Operation for ListOwnerUsageRequest {
     type Reply = ListOwnerUsageResponse;
+    const VERB: Verb = Verb::read(Access::ByMessage, RowBound::Limited);
 
-    fn access(&self) -> Access<'_> {
-        Access::BucketOwner {
-            volume: &self.volume,
-            bucket: &self.bucket,
-            action: "see the usage of its users",
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::BucketOwner {
+                volume: &self.volume,
+                bucket: &self.bucket,
+                action: "see the usage of its users",
+            },
+            ..Self::VERB.rights()
         }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Bucket(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Bucket(&self.volume, &self.bucket));
     }
 }
 

@@ -6,11 +6,11 @@ use ozone_proto::namespace::{
 };
 
 use super::usage::bucket_of;
-use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse};
 use crate::ops::inode;
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    LeaseEffects, Operation, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::target::Target;
@@ -39,56 +39,35 @@ fn directory_of(request: &ReserveQuotaRequest) -> Option<u64> {
 
 impl Operation for ReserveQuotaRequest {
     type Reply = ReserveQuotaResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        effects: LeaseEffects::METADATA,
+        unblocks_others: true,
+        ..Verb::write(Access::Right(Right::Write), RowBound::Limited, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Write)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-        visit(Target::Blocks(self.root.as_ref()));
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        visit(
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.name(Target::Session(self.session));
+        targets.name(Target::Blocks(self.root.as_ref()));
+        targets.need(
             Right::Name,
             Target::ObjectId(self.root.unwrap_or_default().bucket_id),
         );
         if self.wants_more || self.keep.is_some_and(|keep| keep != Amount::default()) {
             let bucket = Target::Blocks(self.root.as_ref());
-            visit(
+            targets.need(
                 Right::Write,
                 directory_of(self).map_or(bucket, Target::ObjectId),
             );
         }
     }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn unblocks_others(&self) -> bool {
-        true
-    }
 }
 
 impl WriteOperation for ReserveQuotaRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let bucket = self.root.unwrap_or_default().bucket_id;
         self.wants_more &= !ctx.leader.reservation_pauses.is_pending(&bucket);
         Ok(())
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -6,12 +6,12 @@ use ozone_model::{BucketQuota, ContentUsage};
 use ozone_proto::namespace::{Amount, BucketRow, QuotaMode, Reservation, Usage};
 use ozone_proto::om::{KeyArgs, ReserveUploadRequest, ReserveUploadResponse};
 
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse};
 use crate::ops::inode;
 use crate::ops::key::create::replication_of;
 use crate::ops::operation::{
-    LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation, visit_key,
+    LeaseEffects, Operation, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::limits;
@@ -27,42 +27,29 @@ const MAX_UPLOADS: usize = 256;
 
 impl Operation for ReserveUploadRequest {
     type Reply = ReserveUploadResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::METADATA,
+        unblocks_others: true,
+        ..Verb::write(Access::Right(Right::Put), RowBound::Limited, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Put)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit_key(&self.key_args, visit);
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.name(Target::Session(self.key_args.session()));
+        targets.name(Target::key(&self.key_args));
         // A user that has lost the right must still be able to return the quota.
         if self.key_args.data_size.is_some() {
-            visit(Right::Put, Target::key(&self.key_args));
+            targets.need(Right::Put, Target::key(&self.key_args));
         } else {
             let args = &self.key_args;
-            visit(
+            targets.need(
                 Right::Name,
                 Target::BucketMetadata(&args.volume_name, &args.bucket_name),
             );
         }
     }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn unblocks_others(&self) -> bool {
-        true
-    }
 }
 
 impl WriteOperation for ReserveUploadRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn validate(&self) -> Result<()> {
         let args = &self.key_args;
         if args.session() == 0 || args.upload() == 0 {
@@ -71,10 +58,6 @@ impl WriteOperation for ReserveUploadRequest {
             ));
         }
         limits::check_key(args)
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

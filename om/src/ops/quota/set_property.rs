@@ -16,13 +16,13 @@ use ozone_proto::om::{
     BucketArgs, SetBucketPropertyRequest, SetBucketPropertyResponse, SetVolumePropertyRequest,
     SetVolumePropertyResponse, Status,
 };
-use ozone_security::identity::Role;
 use ozone_tables::InodeKey;
 
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    Inputs, LeaseEffects, Operation, Plan, Prepare, Rights, RowBound, Services, Space, Targets,
+    Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::assignment;
@@ -41,40 +41,37 @@ fn requested(space: Option<u64>, names: Option<u64>) -> [Option<i64>; 2] {
 
 impl Operation for SetVolumePropertyRequest {
     type Reply = SetVolumePropertyResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::GLOBAL,
+        ..Verb::write(Access::Admin, RowBound::Limited, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            // The console and HttpFS set the quotas of volumes.
+            services: match self.owner_name {
+                None => Services::Both,
+                Some(_) => Services::ByAccess,
+            },
+            ..Self::VERB.rights()
+        }
     }
 
-    /// The console and HttpFS set the quotas of volumes.
-    fn admits(&self, role: Role) -> bool {
-        matches!(role, Role::Gateway | Role::Recon) && self.owner_name.is_none()
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Volume(&self.volume_name));
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Volume(&self.volume_name));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn inputs(&mut self) -> Inputs<'_> {
+        Inputs::Properties {
+            owner: self.owner_name.as_deref(),
+            replication: None,
+        }
     }
 }
 
 impl WriteOperation for SetVolumePropertyRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
-    fn new_owner(&self) -> Option<&str> {
-        self.owner_name.as_deref()
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_label(self.owner_name())
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::GLOBAL
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -109,54 +106,57 @@ fn args_of(request: &SetBucketPropertyRequest) -> &BucketArgs {
 
 impl Operation for SetBucketPropertyRequest {
     type Reply = SetBucketPropertyResponse;
+    const VERB: Verb = Verb::write(Access::ByMessage, RowBound::Limited, Space::Frees);
 
-    /// A bucket's owner must not lift the quota that the volume's owner has set.
-    fn access(&self) -> Access<'_> {
+    fn rights(&self) -> Rights<'_> {
+        // A bucket's owner must not lift the quota that the volume's owner has set.
         let args = args_of(self);
         let volume = &args.volume_name;
-        match (
-            args.quota_in_bytes,
-            args.quota_in_namespace,
-            &args.owner_name,
-        ) {
-            (None, None, None) => Access::BucketOwner {
-                volume,
-                bucket: &args.bucket_name,
-                action: "change their replication",
+        Rights {
+            access: match (
+                args.quota_in_bytes,
+                args.quota_in_namespace,
+                &args.owner_name,
+            ) {
+                (None, None, None) => Access::BucketOwner {
+                    volume,
+                    bucket: &args.bucket_name,
+                    action: "change their replication",
+                },
+                _ => Access::VolumeOwner {
+                    volume,
+                    action: "change the quotas and owners of their buckets",
+                },
             },
-            _ => Access::VolumeOwner {
-                volume,
-                action: "change the quotas and owners of their buckets",
-            },
+            ..Self::VERB.rights()
         }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         let args = args_of(self);
-        visit(Target::Bucket(&args.volume_name, &args.bucket_name));
+        targets.add(Target::Bucket(&args.volume_name, &args.bucket_name));
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn plan(&self) -> Plan {
+        Plan {
+            effects: match args_of(self).owner_name {
+                Some(_) => LeaseEffects::GLOBAL,
+                None => LeaseEffects::METADATA,
+            },
+            ..Self::VERB.plan()
+        }
+    }
+
+    fn inputs(&mut self) -> Inputs<'_> {
+        let args = args_of(self);
+        Inputs::Properties {
+            owner: args.owner_name.as_deref(),
+            replication: args.default_replication_config.as_ref(),
+        }
     }
 }
 
 impl WriteOperation for SetBucketPropertyRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
-    fn requested_redundancy(&self) -> Option<RequestedRedundancy<'_>> {
-        args_of(self)
-            .default_replication_config
-            .as_ref()
-            .map(RequestedRedundancy::of_bucket)
-    }
-
-    fn new_owner(&self) -> Option<&str> {
-        args_of(self).owner_name.as_deref()
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_label(args_of(self).owner_name())
     }
@@ -178,11 +178,6 @@ impl WriteOperation for SetBucketPropertyRequest {
         let adds_limit = ctx.leader.read(check).await? || sets_limit(wanted);
         let names = (&*args.volume_name, &*args.bucket_name);
         limit_bucket(ctx, names, adds_limit, QuotaMode::Bucket).await
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        self.new_owner()
-            .map_or(LeaseEffects::METADATA, |_| LeaseEffects::GLOBAL)
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -209,8 +204,8 @@ impl WriteOperation for SetBucketPropertyRequest {
         }
         quotas::update_mode(&mut bucket, 0);
         held::recount(apply, &bucket)?;
-        if let Some(requested) = self.requested_redundancy() {
-            bucket.replication = Some(requested.to_row()?);
+        if let Some(config) = &args_of(self).default_replication_config {
+            bucket.replication = Some(RequestedRedundancy::of_bucket(config).to_row()?);
             assignment::begin(apply, &bucket)?;
         }
         apply.put_bucket(&bucket);
@@ -271,31 +266,30 @@ fn not_a_link(rows: &impl Rows, volume: &str, name: &str) -> Result<BucketRow> {
 
 impl Operation for SetDirectoryQuotaRequest {
     type Reply = SetDirectoryQuotaResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::METADATA,
+        ..Verb::write(Access::ByMessage, RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::BucketOwner {
-            volume: &self.volume,
-            bucket: &self.bucket,
-            action: "change the quotas of directories",
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::BucketOwner {
+                volume: &self.volume,
+                bucket: &self.bucket,
+                action: "change the quotas of directories",
+            },
+            ..Self::VERB.rights()
         }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Key(&self.volume, &self.bucket, &self.key));
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Key(&self.volume, &self.bucket, &self.key));
         // Recalls all buffered writes, which have no reservation under the new quota.
-        visit(Target::Bucket(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+        targets.add(Target::Bucket(&self.volume, &self.bucket));
     }
 }
 
 impl WriteOperation for SetDirectoryQuotaRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         // A mistyped path must not slow down the bucket's mounts.
         let (request, wanted) = (self.clone(), [self.max_space, self.max_names]);
@@ -314,10 +308,6 @@ impl WriteOperation for SetDirectoryQuotaRequest {
         ctx.leader.read(check).await?;
         let names = (&*self.volume, &*self.bucket);
         limit_bucket(ctx, names, sets_limit(wanted), QuotaMode::Directories).await
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -427,27 +417,16 @@ pub(crate) async fn limit_bucket(
 
 impl Operation for LimitBucketRequest {
     type Reply = LimitBucketResponse;
+    const VERB: Verb = Verb::write(Access::Internal, RowBound::Few, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::Internal
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         if !self.bucket.is_empty() {
-            visit(Target::Bucket(&self.volume, &self.bucket));
+            targets.add(Target::Bucket(&self.volume, &self.bucket));
         }
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
     }
 }
 
 impl WriteOperation for LimitBucketRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let root = namespace::dir_of(self.root.as_ref())?;
         let bucket = namespace::bucket_by_id(apply, root.volume(), root.bucket())?;

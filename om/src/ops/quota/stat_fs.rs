@@ -4,9 +4,9 @@ use ozone_model::Redundancy;
 use ozone_proto::namespace::{DiskSpace, StatFsRequest, StatFsResponse, Urgency};
 use ozone_tables::SparseBlockKey;
 
-use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Targets, Verb};
 use crate::state::content::block_usage;
 use crate::state::namespace;
 use crate::state::target::Target;
@@ -15,26 +15,16 @@ use crate::tables;
 
 impl Operation for StatFsRequest {
     type Reply = StatFsResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        ..Verb::leader(Access::Authenticated, RowBound::Few)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Authenticated
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         if let Some(dir) = &self.dir {
-            visit(Right::Name, Target::ObjectId(dir.bucket_id));
-            visit(Right::Name, Target::ObjectId(dir.parent_id));
+            targets.need(Right::Name, Target::ObjectId(dir.bucket_id));
+            targets.need(Right::Name, Target::ObjectId(dir.parent_id));
         }
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
     }
 }
 

@@ -6,10 +6,12 @@ use ozone_proto::namespace::{
     GetUsageResponse, RepairQuotaRequest, RepairQuotaResponse,
 };
 
-use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
-use crate::ops::operation::{Operation, ReadOperation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    Operation, Plan, ReadOperation, RowBound, Space, Targets, Verb, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, key_path};
 use crate::state::target::Target;
@@ -25,41 +27,32 @@ pub(super) fn bucket_of(rows: &impl Rows, dir: Option<&DirRef>) -> Result<Bucket
 
 impl Operation for GetUsageRequest {
     type Reply = GetUsageResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        ..Verb::read(Access::Right(Right::Stat), RowBound::Few)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Stat)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(match &self.root {
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.name(match &self.root {
             Some(root) => Target::ObjectId(root.bucket_id),
             None => Target::Bucket(&self.volume, &self.bucket),
         });
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
         if let Some(inode) = &self.scope_of {
-            visit(Right::Stat, Target::Inode(Some(inode)));
+            targets.need(Right::Stat, Target::Inode(Some(inode)));
         }
         match &self.root {
-            Some(root) if self.key.is_empty() => visit(Right::Enter, Target::Blocks(Some(root))),
-            Some(root) => visit(Right::Own, Target::Blocks(Some(root))),
-            None if self.key.trim_matches('/').is_empty() => {
-                visit(Right::Enter, Target::Bucket(&self.volume, &self.bucket))
+            Some(root) if self.key.is_empty() => {
+                targets.need(Right::Enter, Target::Blocks(Some(root)))
             }
-            None => visit(
+            Some(root) => targets.need(Right::Own, Target::Blocks(Some(root))),
+            None if self.key.trim_matches('/').is_empty() => {
+                targets.need(Right::Enter, Target::Bucket(&self.volume, &self.bucket))
+            }
+            None => targets.need(
                 Right::List,
                 Target::Key(&self.volume, &self.bucket, &format!("{}/", self.key)),
             ),
         }
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
     }
 }
 
@@ -96,25 +89,14 @@ impl ReadOperation for GetUsageRequest {
 
 impl Operation for RepairQuotaRequest {
     type Reply = RepairQuotaResponse;
+    const VERB: Verb = Verb::write(Access::Admin, RowBound::Background, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Background
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(&self.volume, &self.bucket));
     }
 }
 
 impl WriteOperation for RepairQuotaRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let mut bucket = namespace::bucket(apply, &self.volume, &self.bucket)?;
         bucket.accounting.get_or_insert_default().recount_due = true;
@@ -122,7 +104,7 @@ impl WriteOperation for RepairQuotaRequest {
         Ok(RepairQuotaResponse {})
     }
 
-    async fn after_apply(&self, _: Option<&Self::Reply>, _: &[u8], leader: &Leader) -> Result<()> {
+    async fn finish(&self, _: Option<&Self::Reply>, _: &[u8], leader: &Leader) -> Result<()> {
         leader.recount_due.notify_one();
         Ok(())
     }
@@ -130,23 +112,19 @@ impl WriteOperation for RepairQuotaRequest {
 
 impl Operation for CorrectUsageRequest {
     type Reply = CorrectUsageResponse;
+    const VERB: Verb = Verb::write(Access::Internal, RowBound::PerItem(0), Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::Internal
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(self.corrections.len() + self.owners.len())
+    fn plan(&self) -> Plan {
+        Plan {
+            rows: RowBound::PerItem(self.corrections.len() + self.owners.len()),
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for CorrectUsageRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let root = *namespace::dir_of(self.root.as_ref())?;
         apply.usage.is_exempt = true;

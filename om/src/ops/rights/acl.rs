@@ -10,12 +10,13 @@ use ozone_proto::om::{
 };
 
 use crate::access::controls::Controls;
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Right};
 use crate::access::{new_objects, rules};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    LeaseEffects, Operation, ReadOperation, RowBound, Space, Visitor, WriteOperation,
+    Inputs, LeaseEffects, Operation, Plan, ReadOperation, RowBound, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::ops::rights::check_access::revoke_guards;
 use crate::replica::Replica;
@@ -92,28 +93,18 @@ fn prefix_of(object: &OzoneObj) -> Result<&str> {
 
 impl Operation for GetAclRequest {
     type Reply = GetAclResponse;
+    const VERB: Verb = Verb::read(Access::Right(Right::ReadAcl), RowBound::Few);
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::ReadAcl)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(target(&self.obj));
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.name(target(&self.obj));
         let [volume, bucket, prefix] = names(&self.obj);
         match self.obj.res_type() {
             // The empty key is the bucket that a link leads to.
             ObjectType::Prefix if !prefix.is_empty() => {
-                visit(Right::ReadAcl, Target::Key(volume, bucket, ""))
+                targets.need(Right::ReadAcl, Target::Key(volume, bucket, ""))
             }
-            _ => visit(Right::ReadAcl, target(&self.obj)),
+            _ => targets.need(Right::ReadAcl, target(&self.obj)),
         }
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
     }
 }
 
@@ -231,38 +222,31 @@ macro_rules! acl_change {
     ($request:ident -> $response:ident, $entries:expr, $entries_mut:expr, $edit:expr) => {
         impl Operation for $request {
             type Reply = $response;
+            // Access must be revocable on a full disk.
+            const VERB: Verb =
+                Verb::write(Access::Right(Right::WriteAcl), RowBound::Few, Space::Frees);
 
-            fn access(&self) -> Access<'_> {
-                Access::Right(Right::WriteAcl)
+            fn targets(&self, targets: &mut Targets<'_>) {
+                targets.add(target(&self.obj));
             }
 
-            fn targets(&self, visit: Visitor<'_>) {
-                visit(target(&self.obj));
+            fn plan(&self) -> Plan {
+                Plan {
+                    effects: LeaseEffects {
+                        acl: true,
+                        beyond_buckets: self.obj.res_type() != ObjectType::Key,
+                        ..LeaseEffects::METADATA
+                    },
+                    ..Self::VERB.plan()
+                }
             }
 
-            fn row_bound(&self) -> RowBound {
-                RowBound::Few
+            fn inputs(&mut self) -> Inputs<'_> {
+                Inputs::Acls($entries_mut(&mut self.acl))
             }
         }
 
         impl WriteOperation for $request {
-            fn space(&self) -> Space {
-                // Access must be revocable on a full disk.
-                Space::Frees
-            }
-
-            fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
-                $entries_mut(&mut self.acl)
-            }
-
-            fn lease_effects(&self) -> LeaseEffects {
-                LeaseEffects {
-                    acl: true,
-                    beyond_buckets: self.obj.res_type() != ObjectType::Key,
-                    ..LeaseEffects::METADATA
-                }
-            }
-
             fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
                 let to_edit: fn(&[AclEntry]) -> AclEdit<'_> = $edit;
                 let entries = new_objects::entries($entries(&self.acl));
@@ -270,7 +254,7 @@ macro_rules! acl_change {
                 Ok($response { response })
             }
 
-            async fn after_apply(
+            async fn finish(
                 &self,
                 reply: Option<&Self::Reply>,
                 _client: &[u8],

@@ -11,7 +11,7 @@ use crate::access::admins::ACL_KEY;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
-use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
+use crate::ops::operation::{Operation, Plan, ReadOperation, Rights, RowBound, Targets, Verb};
 use crate::replica::Replica;
 use crate::state::principal::Principal;
 use crate::state::target::Target;
@@ -35,60 +35,57 @@ pub(crate) async fn revoke_all_guards(leader: &Leader) {
 
 impl Operation for CheckAccessRequest {
     type Reply = CheckAccessResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        is_cancellable: true,
+        records_account: true,
+        ..Verb::read(Access::ByMessage, RowBound::Few)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(match self.right() {
-            CheckedRight::Stat => Right::Stat,
-            CheckedRight::Read => Right::Read,
-            CheckedRight::List => Right::List,
-            CheckedRight::Write => Right::Write,
-            CheckedRight::Create => Right::Create,
-            CheckedRight::SetMode => Right::SetMode,
-            CheckedRight::Put => Right::Put,
-            CheckedRight::Delete => Right::Delete,
-        })
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::Right(match self.right() {
+                CheckedRight::Stat => Right::Stat,
+                CheckedRight::Read => Right::Read,
+                CheckedRight::List => Right::List,
+                CheckedRight::Write => Right::Write,
+                CheckedRight::Create => Right::Create,
+                CheckedRight::SetMode => Right::SetMode,
+                CheckedRight::Put => Right::Put,
+                CheckedRight::Delete => Right::Delete,
+            }),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         match &self.target {
-            Some(Named::Inode(inode)) => visit(Target::Inode(Some(inode))),
-            Some(Named::Entry(entry)) => visit(Target::Entry(entry.dir.as_ref(), &entry.name)),
-            Some(Named::Listing(page)) => visit(Target::Listing(page)),
-            Some(Named::Key(it)) => visit(Target::Key(&it.volume, &it.bucket, &it.key)),
+            Some(Named::Inode(inode)) => targets.add(Target::Inode(Some(inode))),
+            Some(Named::Entry(entry)) => {
+                targets.add(Target::Entry(entry.dir.as_ref(), &entry.name))
+            }
+            Some(Named::Listing(page)) => targets.add(Target::Listing(page)),
+            Some(Named::Key(it)) => targets.add(Target::Key(&it.volume, &it.bucket, &it.key)),
             None => {}
         }
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn audit_name(&self) -> Option<String> {
-        let planned = self.planned();
-        (planned != PlannedChange::None)
-            .then(|| planned.as_str_name().replace("PLANNED_CHANGE", "CHECK"))
-    }
-
-    fn is_cancellable(&self) -> bool {
-        true
-    }
-
-    fn records_account(&self) -> bool {
-        true
+    fn plan(&self) -> Plan {
+        Plan {
+            audit_name: match self.planned() {
+                PlannedChange::None => None,
+                PlannedChange::Create => Some("CHECK_CREATE"),
+                PlannedChange::Unlink => Some("CHECK_UNLINK"),
+                PlannedChange::SetAttr => Some("CHECK_SET_ATTR"),
+            },
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl ReadOperation for CheckAccessRequest {
     fn read(&self, _: &impl Rows) -> Result<Self::Reply> {
         Ok(CheckAccessResponse::default())
-    }
-
-    fn read_snapshot_dir(&self, rows: &impl Rows) -> Result<Self::Reply> {
-        self.read(rows)
     }
 
     /// Without ACLs, the mount would be open to all.

@@ -9,7 +9,7 @@ use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::inode;
-use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, Prepare, RowBound, Space, Targets, Verb, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs;
 use crate::state::target::Target;
@@ -20,34 +20,19 @@ const MAX_BLOCKS: u32 = 64;
 
 impl Operation for AllocateBlocksRequest {
     type Reply = AllocateBlocksResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        unblocks_others: true,
+        ..Verb::write(Access::Right(Right::Enter), RowBound::Limited, Space::Takes)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Enter)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-        visit(Target::Blocks(self.bucket.as_ref()));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn unblocks_others(&self) -> bool {
-        true
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Session(self.session));
+        targets.add(Target::Blocks(self.bucket.as_ref()));
     }
 }
 
 impl WriteOperation for AllocateBlocksRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         prepare(self, ctx.leader).await
     }

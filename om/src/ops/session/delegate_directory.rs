@@ -16,7 +16,7 @@ use ozone_tables::ChildKey;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse, unless_refused};
 use crate::leader::grants::{Grantor, LEASE_DURATION, Leasable, RETRY_DELAY, Scope};
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{LeaderOperation, Operation, Plan, RowBound, Serve, Targets, Verb};
 use crate::ops::session::delegations;
 use crate::state::apply::without_location;
 use crate::state::encryption;
@@ -40,28 +40,25 @@ const SCAN: usize = 256;
 
 impl Operation for DelegateDirectoryRequest {
     type Reply = DelegateDirectoryResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        ..Verb::leader(Access::Right(Right::List), RowBound::Limited)
+    };
 
-    fn wanted_delegation(&self) -> Option<(Scope, u32)> {
-        let page = self.page.as_ref().filter(|_| !self.wants_links)?;
-        Some((Scope::of(&listed_by(page)?), self.changes))
-    }
-
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::List)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         if let Some(page) = &self.page {
-            visit(Target::Listing(page));
+            targets.add(Target::Listing(page));
         }
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn plan(&self) -> Plan {
+        let page = self.page.as_ref().filter(|_| !self.wants_links);
+        Plan {
+            wanted_delegation: page
+                .and_then(listed_by)
+                .map(|dir| (Scope::of(&dir), self.changes)),
+            ..Self::VERB.plan()
+        }
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {

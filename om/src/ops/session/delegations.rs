@@ -12,8 +12,8 @@ use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse, unless_refused};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    ContentAccess, LeaderOperation, Operation, Proposer, RowBound, Serve, Space, Visitor,
-    WriteOperation,
+    ContentAccess, LeaderOperation, Operation, Plan, Proposer, RowBound, Serve, Space, Targets,
+    Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::message::internal_request;
@@ -24,25 +24,22 @@ use crate::tables;
 
 impl Operation for DelegateRangeRequest {
     type Reply = DelegateRangeResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        ..Verb::leader(Access::Right(Right::Write), RowBound::Few)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Write)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Inode(self.r#ref.as_ref()));
     }
 
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Inode(self.r#ref.as_ref()));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::Claim(bytes_of(self.bytes?)))
+    fn plan(&self) -> Plan {
+        Plan {
+            content: self
+                .bytes
+                .map(|bytes| ContentAccess::Claim(bytes_of(bytes))),
+            ..Self::VERB.plan()
+        }
     }
 }
 
@@ -97,25 +94,14 @@ async fn read_writable(request: &DelegateRangeRequest, ctx: &Serve<'_>) -> Resul
 
 impl Operation for ReturnDelegationRequest {
     type Reply = ReturnDelegationResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        unblocks_others: true,
+        ..Verb::leader(Access::Authenticated, RowBound::Limited)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Authenticated
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn unblocks_others(&self) -> bool {
-        true
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Session(self.session));
     }
 }
 
@@ -135,23 +121,12 @@ impl LeaderOperation for ReturnDelegationRequest {
 
 impl Operation for UpdateSessionRequest {
     type Reply = UpdateSessionResponse;
+    const VERB: Verb = Verb::write(Access::Internal, RowBound::Few, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::Internal
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl WriteOperation for UpdateSessionRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         let id = SessionId(self.session);
         if let Some(mut row) = tables::SESSION.get(ctx, &id)? {

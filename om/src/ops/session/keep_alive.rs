@@ -14,7 +14,7 @@ use crate::access::notices;
 use crate::access::rights::{Access, Mounts};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Targets, Verb};
 use crate::ops::session::orphans::Orphans;
 use crate::state::target::Target;
 use crate::tables;
@@ -25,35 +25,23 @@ const MAX_LISTED_BLOCKS: usize = 1000;
 
 impl Operation for KeepAliveRequest {
     type Reply = KeepAliveResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        is_heartbeat: true,
+        confirms_leadership: true,
+        ..Verb::leader(Access::Authenticated, RowBound::Limited)
+    };
 
-    fn is_heartbeat(&self) -> bool {
-        true
-    }
-
-    fn access(&self) -> Access<'_> {
-        Access::Authenticated
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Session(self.session));
     }
 }
 
 impl LeaderOperation for KeepAliveRequest {
-    fn needs_read_barrier(&self, _leader: &Leader) -> bool {
-        self.announcing || self.lists_holdings
-    }
-
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
         let leader = ctx.leader;
+        ctx.confirm_leadership(self.announcing || self.lists_holdings)
+            .await?;
         let session = self.session;
         let Some(must_announce) = leader.open_files.keep_alive(session, leader.now()) else {
             return Err(refuse::session(session));
@@ -100,35 +88,23 @@ async fn open_blocks(leader: &Leader, session: u64) -> Result<Vec<BlockSource>> 
 
 impl Operation for RenewLeasesRequest {
     type Reply = RenewLeasesResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        is_heartbeat: true,
+        confirms_leadership: true,
+        ..Verb::leader(Access::Authenticated, RowBound::Limited)
+    };
 
-    fn is_heartbeat(&self) -> bool {
-        true
-    }
-
-    fn access(&self) -> Access<'_> {
-        Access::Authenticated
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Session(self.session));
     }
 }
 
 impl LeaderOperation for RenewLeasesRequest {
-    fn needs_read_barrier(&self, leader: &Leader) -> bool {
-        leader.grants.acks_reset(self)
-    }
-
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
         let leader = ctx.leader;
+        ctx.confirm_leadership(leader.grants.acks_reset(self))
+            .await?;
         let Some(must_announce) = leader.open_files.keep_alive(self.session, leader.now()) else {
             return Err(refuse::session(self.session));
         };

@@ -15,11 +15,12 @@ use ozone_tables::{OpenBlockKey, SessionOrphanKey, SessionScoped};
 use crate::access::rights::{Access, Mounts};
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
-use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    Operation, Plan, Rights, RowBound, Space, Targets, Verb, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs;
 use crate::state::namespace::{ROW_VERSION, unlink};
-use crate::state::retry_cache::RetryCache;
 use crate::state::target::Target;
 use crate::state::{limits, retained_sessions};
 use crate::store::rows::Rows;
@@ -34,27 +35,15 @@ const PAGE: usize = 1000;
 
 impl Operation for OpenSessionRequest {
     type Reply = OpenSessionResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        ..Verb::write(Access::Authenticated, RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Authenticated
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl WriteOperation for OpenSessionRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_label(&self.description)
     }
@@ -64,11 +53,7 @@ impl WriteOperation for OpenSessionRequest {
         open(self, client.as_ref().map_or(&[], |id| id.as_slice()), ctx)
     }
 
-    fn update_retry_cache(&self, reply: &Self::Reply, client: &[u8], cache: &mut RetryCache) {
-        cache.session_opened(reply.session, client);
-    }
-
-    async fn after_apply(
+    async fn finish(
         &self,
         reply: Option<&Self::Reply>,
         client: &[u8],
@@ -91,45 +76,33 @@ impl WriteOperation for OpenSessionRequest {
 
 impl Operation for CloseSessionRequest {
     type Reply = CloseSessionResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        unblocks_others: true,
+        ..Verb::write(Access::ByMessage, RowBound::Limited, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        match self.expired || self.resumable.is_some() {
-            true => Access::Internal,
-            false => Access::Authenticated,
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: match self.expired || self.resumable.is_some() {
+                true => Access::Internal,
+                false => Access::Authenticated,
+            },
+            ..Self::VERB.rights()
         }
     }
 
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn unblocks_others(&self) -> bool {
-        true
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Session(self.session));
     }
 }
 
 impl WriteOperation for CloseSessionRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         close(self, ctx)
     }
 
-    fn update_retry_cache(&self, _reply: &Self::Reply, _client: &[u8], cache: &mut RetryCache) {
-        cache.session_closed(self.session);
-    }
-
-    async fn after_apply(
+    async fn finish(
         &self,
         reply: Option<&Self::Reply>,
         _client: &[u8],
@@ -144,32 +117,17 @@ impl WriteOperation for CloseSessionRequest {
 
 impl Operation for ReserveIdsRequest {
     type Reply = ReserveIdsResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        unblocks_others: true,
+        // The ids serve write-back, which stops while the disk is nearly full.
+        ..Verb::write(Access::Authenticated, RowBound::Few, Space::Takes)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Authenticated
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn unblocks_others(&self) -> bool {
-        true
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl WriteOperation for ReserveIdsRequest {
-    fn space(&self) -> Space {
-        // The ids serve write-back, which stops while the disk is nearly full.
-        Space::Takes
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         reserve_ids(self, ctx)
     }
@@ -177,29 +135,24 @@ impl WriteOperation for ReserveIdsRequest {
 
 impl Operation for ReleaseBlocksRequest {
     type Reply = ReleaseBlocksResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        ..Verb::write(Access::Authenticated, RowBound::PerItem(0), Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Authenticated
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Session(self.session));
     }
 
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(self.blocks.len())
+    fn plan(&self) -> Plan {
+        Plan {
+            rows: RowBound::PerItem(self.blocks.len()),
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for ReleaseBlocksRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         release_blocks(self, ctx)
     }
@@ -207,23 +160,12 @@ impl WriteOperation for ReleaseBlocksRequest {
 
 impl Operation for DropOrphansRequest {
     type Reply = CloseSessionResponse;
+    const VERB: Verb = Verb::write(Access::Internal, RowBound::Limited, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::Internal
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl WriteOperation for DropOrphansRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         drop_orphans(self, ctx)
     }

@@ -6,7 +6,7 @@ use ozone_proto::namespace::{BlockSource, Extent, LocateBlockRequest, LocateBloc
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
-use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Targets, Verb};
 use crate::replica::Replica;
 use crate::state::content::block_refs;
 use crate::state::principal::Principal;
@@ -16,18 +16,11 @@ use crate::tables;
 
 impl Operation for LocateBlockRequest {
     type Reply = LocateBlockResponse;
+    // The allocation has given the session's client a token for the whole block.
+    const VERB: Verb = Verb::read(Access::Authenticated, RowBound::Few);
 
-    /// The allocation has given the session's client a token for the whole block.
-    fn access(&self) -> Access<'_> {
-        Access::Authenticated
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Session(self.session));
     }
 }
 

@@ -13,11 +13,12 @@ use ozone_proto::namespace::{
 };
 use ozone_tables::{BucketLocksKey, FileId, FileLocksKey, SessionLockKey, SessionScoped};
 
-use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
+use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse};
 use crate::leader::{Leader, locks};
 use crate::ops::operation::{
-    LeaderOperation, Operation, Prepare, RowBound, Serve, Space, Visitor, WriteOperation,
+    LeaderOperation, Operation, Plan, Prepare, RowBound, Serve, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::locks::{bucket_locks, conflict, file_locks, reply};
@@ -40,48 +41,41 @@ fn locked_file(location: Option<&InodeRef>, bucket: u64, object: u64) -> Target<
 
 impl Operation for SetLocksRequest {
     type Reply = LockResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        unblocks_others: true,
+        ..Verb::write(
+            Access::Right(Right::Lock),
+            RowBound::PerItem(0),
+            Space::Frees,
+        )
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Lock)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-        visit(Target::ObjectId(self.object_id));
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.name(Target::Session(self.session));
+        targets.name(Target::ObjectId(self.object_id));
         if self.returns {
             // Others wait for the locks that the delegate has granted, even if it has lost its right since.
         } else if self.locks.is_empty() {
-            visit(Right::Name, Target::ObjectId(self.bucket_id));
+            targets.need(Right::Name, Target::ObjectId(self.bucket_id));
         } else {
-            visit(Right::Enter, Target::ObjectId(self.bucket_id));
-            visit(
+            targets.need(Right::Enter, Target::ObjectId(self.bucket_id));
+            targets.need(
                 Right::Lock,
                 locked_file(self.file.as_ref(), self.bucket_id, self.object_id),
             );
         }
     }
 
-    fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(self.locks.len())
-    }
-
-    fn unblocks_others(&self) -> bool {
-        true
+    fn plan(&self) -> Plan {
+        Plan {
+            rows: RowBound::PerItem(self.locks.len()),
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for SetLocksRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn validate(&self) -> Result<()> {
         // That id stands for the delegation of the whole bucket.
         if ObjectId(self.object_id) == BucketLocksKey::OBJECT {
@@ -98,7 +92,7 @@ impl WriteOperation for SetLocksRequest {
         set(self, ctx)
     }
 
-    async fn after_apply(
+    async fn finish(
         &self,
         _reply: Option<&Self::Reply>,
         _client: &[u8],
@@ -111,35 +105,20 @@ impl WriteOperation for SetLocksRequest {
 
 impl Operation for DelegateLocksRequest {
     type Reply = LockResponse;
-
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Own)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-        visit(Target::ObjectId(self.bucket_id));
-    }
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        ..Verb::write(Access::Right(Right::Own), RowBound::Few, Space::Frees)
+    };
 
     /// Without the right, `apply` answers with a conflict, after which a mount takes its locks at the OM.
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        visit(Right::Name, Target::ObjectId(self.bucket_id));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.name(Target::Session(self.session));
+        targets.name(Target::ObjectId(self.bucket_id));
+        targets.need(Right::Name, Target::ObjectId(self.bucket_id));
     }
 }
 
 impl WriteOperation for DelegateLocksRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         locks::prepare_delegate(self, ctx.leader);
         Ok(())
@@ -149,7 +128,7 @@ impl WriteOperation for DelegateLocksRequest {
         delegate(self, ctx)
     }
 
-    async fn after_apply(
+    async fn finish(
         &self,
         _reply: Option<&Self::Reply>,
         _client: &[u8],
@@ -164,35 +143,21 @@ impl WriteOperation for DelegateLocksRequest {
 
 impl Operation for QueryLockRequest {
     type Reply = LockResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        // A wait must end with its caller, or it would count in deadlock detection.
+        is_cancellable: true,
+        ..Verb::leader(Access::Right(Right::Lock), RowBound::Limited)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Lock)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-        visit(Target::ObjectId(self.object_id));
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        visit(Right::Enter, Target::ObjectId(self.bucket_id));
-        visit(
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.name(Target::Session(self.session));
+        targets.name(Target::ObjectId(self.object_id));
+        targets.need(Right::Enter, Target::ObjectId(self.bucket_id));
+        targets.need(
             Right::Lock,
             locked_file(self.file.as_ref(), self.bucket_id, self.object_id),
         );
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn is_cancellable(&self) -> bool {
-        // A wait must end with its caller, or it would count in deadlock detection.
-        true
     }
 }
 

@@ -8,10 +8,10 @@ use crate::leader::Leader;
 use crate::leader::grants::Grantor;
 use crate::leader::grants::Leasable;
 use crate::ops::operation::{
-    ContentAccess, LeaderOperation, Operation, ReadOperation, RowBound, Serve, Visitor,
+    ContentAccess, Inputs, LeaderOperation, Opening, Operation, Plan, ReadOperation, Rights,
+    RowBound, Serve, Targets, Verb,
 };
 use crate::ops::session::orphans::Orphans;
-use crate::state::principal::Principal;
 use crate::state::reads::inode;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
@@ -21,33 +21,44 @@ const MAX_OPENED_IDS: usize = 1000;
 
 impl Operation for OpenRequest {
     type Reply = OpenResponse;
+    const VERB: Verb = Verb {
+        content: Some(ContentAccess::All),
+        ..Verb::read(Access::ByMessage, RowBound::Few)
+    };
 
-    fn access(&self) -> Access<'_> {
-        match self.write {
-            true => Access::Right(Right::Write),
-            false => Access::Right(Right::Read),
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: match self.write {
+                true => Access::Right(Right::Write),
+                false => Access::Right(Right::Read),
+            },
+            needed_by: if self.write {
+                Mounts::Writable
+            } else {
+                Mounts::All
+            },
+            ..Self::VERB.rights()
         }
     }
 
-    fn needed_by(&self) -> Mounts {
-        if self.write {
-            Mounts::Writable
-        } else {
-            Mounts::All
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Session(self.session));
+        targets.add(Target::Inode(self.r#ref.as_ref()));
+    }
+
+    fn plan(&self) -> Plan {
+        Plan {
+            opens: self.r#ref.as_ref().map(|inode| Opening {
+                session: self.session,
+                inode: inode.object_id,
+                writes: self.write,
+            }),
+            ..Self::VERB.plan()
         }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-        visit(Target::Inode(self.r#ref.as_ref()));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
+    fn inputs(&mut self) -> Inputs<'_> {
+        Inputs::Location(self.r#ref.as_mut())
     }
 
     fn leasable<'r>(&self, reply: &'r mut Self::Reply) -> Option<Leasable<'r>> {
@@ -60,59 +71,32 @@ impl Operation for OpenRequest {
 }
 
 impl ReadOperation for OpenRequest {
-    fn opens(&self) -> Option<(u64, u64)> {
-        Some((self.session, self.r#ref.as_ref()?.object_id))
-    }
-
-    async fn prepare_read(&mut self, leader: &Leader, principal: Option<&Principal>) -> Result<()> {
-        leader
-            .open_files
-            .refresh_location(self.r#ref.as_mut(), principal);
-        let Some(inode) = &self.r#ref else {
-            return Ok(());
-        };
-        if self.session != 0
-            && leader
-                .open_files
-                .keep_alive(self.session, leader.now())
-                .is_none()
-        {
-            return Err(refuse::session(self.session));
-        }
-        // Before the read, so that a concurrent unlink keeps the inode for this session.
-        leader
-            .open_files
-            .hold(self.session, inode.object_id, self.write);
-        leader.pending_unlinks.wait_applied(&inode.object_id).await;
-        Ok(())
-    }
-
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
         inode::open(self, rows)
     }
 }
 
+/// Precedes the read of an open, so that a concurrent unlink keeps the inode for the session.
+pub(crate) async fn hold(leader: &Leader, opening: Opening) -> Result<()> {
+    let (open_files, session) = (&leader.open_files, opening.session);
+    if session != 0 && open_files.keep_alive(session, leader.now()).is_none() {
+        return Err(refuse::session(session));
+    }
+    open_files.hold(session, opening.inode, opening.writes);
+    leader.pending_unlinks.wait_applied(&opening.inode).await;
+    Ok(())
+}
+
 impl Operation for ReleaseRequest {
     type Reply = ReleaseResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        unblocks_others: true,
+        ..Verb::leader(Access::Authenticated, RowBound::Limited)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Authenticated
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Session(self.session));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn unblocks_others(&self) -> bool {
-        true
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Session(self.session));
     }
 }
 

@@ -13,7 +13,7 @@ use crate::access::rights::{Access, Mounts};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    Operation, Prepare, RowBound, SnapshotStep, Space, Visitor, WriteOperation,
+    Operation, Prepare, Rights, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::mirror;
@@ -25,51 +25,40 @@ use crate::tables;
 
 impl Operation for CreateSnapshotRequest {
     type Reply = CreateSnapshotResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        may_omit_unsent_changes: true,
+        takes_snapshot: true,
+        ..Verb::write(Access::ByMessage, RowBound::Few, Space::Takes)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::BucketOwner {
-            volume: self.volume_name(),
-            bucket: self.bucket_name(),
-            action: "create snapshots",
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::BucketOwner {
+                volume: self.volume_name(),
+                bucket: self.bucket_name(),
+                action: "create snapshots",
+            },
+            ..Self::VERB.rights()
         }
     }
 
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         let (volume, bucket) = (self.volume_name(), self.bucket_name());
-        visit(match self.no_flush() {
+        targets.add(match self.no_flush() {
             true => Target::BucketMetadata(volume, bucket),
             false => Target::Bucket(volume, bucket),
         });
     }
-
-    fn may_omit_unsent_changes(&self) -> bool {
-        true
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
 }
 
 impl WriteOperation for CreateSnapshotRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         prepare(self, ctx.leader).await
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
-    }
-
-    fn snapshot_step(&self) -> Option<SnapshotStep> {
-        Some(SnapshotStep::Create)
     }
 }
 

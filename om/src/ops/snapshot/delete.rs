@@ -7,7 +7,7 @@ use ozone_tables::{DeletedSnapshotKey, NewestFirst, SnapshotIndexKey, SnapshotKe
 
 use crate::access::rights::{Access, Mounts};
 use crate::error::Result;
-use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, Rights, RowBound, Space, Targets, Verb, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::snapshots;
 use crate::state::target::Target;
@@ -15,36 +15,31 @@ use crate::tables;
 
 impl Operation for DeleteSnapshotRequest {
     type Reply = DeleteSnapshotResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::Writable,
+        ..Verb::write(Access::ByMessage, RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::BucketOwner {
-            volume: self.volume_name(),
-            bucket: self.bucket_name(),
-            action: "delete snapshots",
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::BucketOwner {
+                volume: self.volume_name(),
+                bucket: self.bucket_name(),
+                action: "delete snapshots",
+            },
+            ..Self::VERB.rights()
         }
     }
 
-    fn needed_by(&self) -> Mounts {
-        Mounts::Writable
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(
             self.volume_name(),
             self.bucket_name(),
         ));
     }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
 }
 
 impl WriteOperation for DeleteSnapshotRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }

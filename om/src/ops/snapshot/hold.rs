@@ -11,7 +11,9 @@ use ozone_proto::om::Status;
 use super::delete;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
-use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    Operation, Prepare, Rights, RowBound, Space, Targets, Verb, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::state::snapshots::{self, holds};
 use crate::state::target::Target;
@@ -37,30 +39,26 @@ pub(crate) fn check_length(length: Duration, ctx: &Prepare<'_>) -> Result<()> {
 
 impl Operation for HoldSnapshotRequest {
     type Reply = HoldSnapshotResponse;
+    // Filling the disk must not prevent the protection of a snapshot.
+    const VERB: Verb = Verb::write(Access::ByMessage, RowBound::Few, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::BucketOwner {
-            volume: &self.volume,
-            bucket: &self.bucket,
-            action: "hold snapshots",
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::BucketOwner {
+                volume: &self.volume,
+                bucket: &self.bucket,
+                action: "hold snapshots",
+            },
+            ..Self::VERB.rights()
         }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(&self.volume, &self.bucket));
     }
 }
 
 impl WriteOperation for HoldSnapshotRequest {
-    fn space(&self) -> Space {
-        // Filling the disk must not prevent the protection of a snapshot.
-        Space::Frees
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let length_ms = self.until_ms().saturating_sub(ctx.leader.clock.wall_ms());
         check_length(Duration::from_millis(length_ms), ctx)
@@ -81,29 +79,25 @@ impl WriteOperation for HoldSnapshotRequest {
 
 impl Operation for ReleaseSnapshotRequest {
     type Reply = ReleaseSnapshotResponse;
+    const VERB: Verb = Verb::write(Access::ByMessage, RowBound::Few, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::BucketOwner {
-            volume: &self.volume,
-            bucket: &self.bucket,
-            action: "release snapshots",
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::BucketOwner {
+                volume: &self.volume,
+                bucket: &self.bucket,
+                action: "release snapshots",
+            },
+            ..Self::VERB.rights()
         }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(&self.volume, &self.bucket));
     }
 }
 
 impl WriteOperation for ReleaseSnapshotRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let mut row = snapshots::find(apply, &self.volume, &self.bucket, &self.snapshot)?;
         let existed = holds::release(apply, &mut row, &self.hold)?;

@@ -4,7 +4,7 @@ use ozone_proto::namespace::{ListChangesRequest, ListChangesResponse};
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Targets, Verb};
 use crate::state::reads::inode::without_map;
 use crate::state::snapshots::changes::Comparison;
 use crate::state::snapshots::changes::history::History;
@@ -19,17 +19,10 @@ const MAX_PAGE: usize = 2000;
 
 impl Operation for ListChangesRequest {
     type Reply = ListChangesResponse;
+    const VERB: Verb = Verb::leader(Access::Right(Right::Own), RowBound::Limited);
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Own)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(&self.volume, &self.bucket));
     }
 }
 

@@ -7,33 +7,33 @@ use ozone_proto::om::Status;
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{LeaderOperation, Operation, Rights, RowBound, Serve, Targets, Verb};
 use crate::state::snapshots::{self, freed_space};
 use crate::state::target::Target;
 use crate::store::View;
 
 impl Operation for MeasureSnapshotRequest {
     type Reply = MeasureSnapshotResponse;
+    const VERB: Verb = Verb::leader(Access::ByMessage, RowBound::Limited);
 
-    fn access(&self) -> Access<'_> {
-        // Each listing asks, so a refusal would look like an attack in the audit log. Only owners get figures.
-        Access::Right(if self.immediate {
-            Right::Name
-        } else {
-            Right::Own
-        })
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            // Each listing asks, so a refusal would look like an attack in the audit log. Only owners get figures.
+            access: Access::Right(if self.immediate {
+                Right::Name
+            } else {
+                Right::Own
+            }),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         // The first page recalls the deletions that mounts have buffered.
-        visit(match self.cursor.is_empty() && !self.immediate {
+        targets.add(match self.cursor.is_empty() && !self.immediate {
             true => Target::Bucket(&self.volume, &self.bucket),
             false => Target::BucketMetadata(&self.volume, &self.bucket),
         });
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
     }
 }
 

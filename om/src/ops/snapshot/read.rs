@@ -6,31 +6,23 @@ use ozone_proto::om::{
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;
-use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Targets, Verb};
 use crate::state::reads::snapshots;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
 
 impl Operation for SnapshotInfoRequest {
     type Reply = SnapshotInfoResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        ..Verb::read(Access::Right(Right::Enter), RowBound::Limited)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Enter)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(
             self.volume_name(),
             self.bucket_name(),
         ));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
     }
 }
 
@@ -42,24 +34,16 @@ impl ReadOperation for SnapshotInfoRequest {
 
 impl Operation for ListSnapshotRequest {
     type Reply = ListSnapshotResponse;
+    const VERB: Verb = Verb {
+        needed_by: Mounts::All,
+        ..Verb::read(Access::Right(Right::List), RowBound::Limited)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::List)
-    }
-
-    fn needed_by(&self) -> Mounts {
-        Mounts::All
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(
             self.volume_name(),
             self.bucket_name(),
         ));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
     }
 }
 

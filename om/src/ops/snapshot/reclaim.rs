@@ -11,7 +11,7 @@ use ozone_tables::DeletedSnapshotKey;
 
 use crate::access::rights::Access;
 use crate::error::Result;
-use crate::ops::operation::{Operation, RowBound, SnapshotStep, Space, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, RowBound, Space, Targets, Verb, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::{block_refs, block_usage};
 use crate::state::snapshots::change_log;
@@ -21,32 +21,14 @@ use crate::tables;
 
 impl Operation for ReclaimSnapshotRequest {
     type Reply = ReclaimSnapshotResponse;
+    const VERB: Verb = Verb::write(Access::Internal, RowBound::Limited, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::Internal
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl WriteOperation for ReclaimSnapshotRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
-    }
-
-    fn snapshot_step(&self) -> Option<SnapshotStep> {
-        Some(SnapshotStep::Reclaim(DeletedSnapshotKey::new(
-            BucketId(self.bucket_id),
-            self.index,
-        )))
     }
 }
 

@@ -8,7 +8,9 @@ use ozone_tables::{NewestFirst, SnapshotIndexKey, SnapshotKey};
 use crate::access::rights::Access;
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
-use crate::ops::operation::{Operation, Prepare, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    Operation, Prepare, Rights, RowBound, Space, Targets, Verb, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::state::snapshots;
 use crate::state::target::Target;
@@ -16,32 +18,28 @@ use crate::tables;
 
 impl Operation for RenameSnapshotRequest {
     type Reply = RenameSnapshotResponse;
+    const VERB: Verb = Verb::write(Access::ByMessage, RowBound::Few, Space::Takes);
 
-    fn access(&self) -> Access<'_> {
-        Access::BucketOwner {
-            volume: self.volume_name(),
-            bucket: self.bucket_name(),
-            action: "rename snapshots",
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: Access::BucketOwner {
+                volume: self.volume_name(),
+                bucket: self.bucket_name(),
+                action: "rename snapshots",
+            },
+            ..Self::VERB.rights()
         }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(
             self.volume_name(),
             self.bucket_name(),
         ));
     }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
 }
 
 impl WriteOperation for RenameSnapshotRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         prepare(ctx.leader)
     }

@@ -13,7 +13,7 @@ use super::create;
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, unless_refused};
 use crate::ops::operation::{
-    Operation, Prepare, RowBound, SnapshotStep, Space, Visitor, WriteOperation,
+    Operation, Plan, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::mirror;
@@ -25,32 +25,32 @@ use crate::tables;
 
 impl Operation for TakeScheduledSnapshotsRequest {
     type Reply = TakeScheduledSnapshotsResponse;
+    const VERB: Verb = Verb {
+        may_omit_unsent_changes: true,
+        takes_snapshot: true,
+        // It takes the path of a client's request, which recalls delegations. `prepare` refuses clients.
+        ..Verb::write(
+            Access::Right(Right::Own),
+            RowBound::PerItem(0),
+            Space::Takes,
+        )
+    };
 
-    /// It takes the path of a client's request, which recalls delegations. `prepare` refuses clients.
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Own)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         for due in &self.buckets {
-            visit(Target::Bucket(&due.volume, &due.bucket));
+            targets.add(Target::Bucket(&due.volume, &due.bucket));
         }
     }
 
-    fn may_omit_unsent_changes(&self) -> bool {
-        true
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::PerItem(self.buckets.len())
+    fn plan(&self) -> Plan {
+        Plan {
+            rows: RowBound::PerItem(self.buckets.len()),
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for TakeScheduledSnapshotsRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         if !ctx.is_internal() {
             return Err(OmError::refused(
@@ -84,10 +84,6 @@ impl WriteOperation for TakeScheduledSnapshotsRequest {
             apply.put(tables::LAST_SNAPSHOT, &LastSnapshotKey, &last);
         }
         Ok(TakeScheduledSnapshotsResponse { refusals })
-    }
-
-    fn snapshot_step(&self) -> Option<SnapshotStep> {
-        Some(SnapshotStep::Create)
     }
 }
 

@@ -3,15 +3,16 @@
 use ozone_common::names;
 use ozone_proto::ids::VolumeId;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, VolumeRow};
-use ozone_proto::om::{CreateVolumeRequest, CreateVolumeResponse, OzoneAclInfo, Status};
+use ozone_proto::om::{CreateVolumeRequest, CreateVolumeResponse, Status};
 use ozone_tables::{VolumeIdKey, VolumeKey, VolumeName};
 
 use crate::access::new_objects;
-use crate::access::privileged_attributes::Owner;
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
 use crate::ops::inode::create::{Attributes, initial_row};
-use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    Inputs, LeaseEffects, Operation, RowBound, Space, Targets, Verb, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::{self, ROW_VERSION, root};
@@ -20,44 +21,24 @@ use crate::tables;
 
 impl Operation for CreateVolumeRequest {
     type Reply = CreateVolumeResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::GLOBAL,
+        ..Verb::write(Access::Right(Right::Create), RowBound::Few, Space::Takes)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Create)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Volume(&self.volume_info.volume));
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Volume(&self.volume_info.volume));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn inputs(&mut self) -> Inputs<'_> {
+        Inputs::Volume(&mut self.volume_info)
     }
 }
 
 impl WriteOperation for CreateVolumeRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
-    fn acls_mut(&mut self) -> &mut [OzoneAclInfo] {
-        &mut self.volume_info.volume_acls
-    }
-
-    fn new_owner(&self) -> Option<&str> {
-        Some(&self.volume_info.owner_name)
-    }
-
-    fn restrict(&mut self, owner: &Owner<'_>) -> Result<()> {
-        owner.check_name(Some(&self.volume_info.owner_name), "volumes")
-    }
-
     fn validate(&self) -> Result<()> {
         limits::check_label(&self.volume_info.admin_name)?;
         limits::check_label(&self.volume_info.owner_name)
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::GLOBAL
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

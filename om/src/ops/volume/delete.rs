@@ -7,7 +7,9 @@ use ozone_tables::{VolumeIdKey, VolumeKey};
 
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
-use crate::ops::operation::{LeaseEffects, Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    LeaseEffects, Operation, RowBound, Space, Targets, Verb, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, Slot};
 use crate::state::target::Target;
@@ -15,29 +17,17 @@ use crate::tables;
 
 impl Operation for DeleteVolumeRequest {
     type Reply = DeleteVolumeResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::GLOBAL,
+        ..Verb::write(Access::Right(Right::Delete), RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Delete)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Volume(&self.volume_name));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Volume(&self.volume_name));
     }
 }
 
 impl WriteOperation for DeleteVolumeRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::GLOBAL
-    }
-
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         apply(self, ctx)
     }

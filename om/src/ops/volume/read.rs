@@ -6,7 +6,7 @@ use ozone_proto::om::{
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{Operation, ReadOperation, RowBound, Visitor};
+use crate::ops::operation::{Operation, ReadOperation, RowBound, Targets, Verb};
 use crate::ops::rights;
 use crate::replica::Replica;
 use crate::state::principal::Principal;
@@ -16,17 +16,10 @@ use crate::store::rows::Rows;
 
 impl Operation for InfoVolumeRequest {
     type Reply = InfoVolumeResponse;
+    const VERB: Verb = Verb::read(Access::Right(Right::Read), RowBound::Limited);
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Read)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Volume(&self.volume_name));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Volume(&self.volume_name));
     }
 }
 
@@ -47,16 +40,9 @@ impl ReadOperation for InfoVolumeRequest {
 
 impl Operation for ListVolumeRequest {
     type Reply = ListVolumeResponse;
+    const VERB: Verb = Verb::read(Access::Right(Right::List), RowBound::Limited);
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::List)
-    }
-
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl ReadOperation for ListVolumeRequest {

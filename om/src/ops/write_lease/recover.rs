@@ -9,7 +9,7 @@ use ozone_tables::FileId;
 use super::Tails;
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{LeaderOperation, Operation, Rights, RowBound, Serve, Targets, Verb};
 use crate::state::content::write_lease::WriteLease;
 use crate::state::namespace::{self, key_path};
 use crate::state::target::Target;
@@ -17,21 +17,21 @@ use crate::store::rows::Rows;
 
 impl Operation for RecoverWriteLeaseRequest {
     type Reply = RecoverWriteLeaseResponse;
+    const VERB: Verb = Verb::leader(Access::ByMessage, RowBound::Few);
 
-    fn access(&self) -> Access<'_> {
-        if self.accept_loss {
-            Access::Admin
-        } else {
-            Access::Right(Right::Write)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: if self.accept_loss {
+                Access::Admin
+            } else {
+                Access::Right(Right::Write)
+            },
+            ..Self::VERB.rights()
         }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Key(&self.volume, &self.bucket, &self.key));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Key(&self.volume, &self.bucket, &self.key));
     }
 }
 

@@ -7,7 +7,7 @@ use ozone_tables::{FileId, OpenKey};
 
 use crate::access::rights::Access;
 use crate::error::{OmError, Result};
-use crate::ops::operation::{Operation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{Operation, RowBound, Space, Targets, Verb, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::write_lease::WriteLease;
 use crate::state::open_keys::OpenedKey;
@@ -15,25 +15,14 @@ use crate::state::target::Target;
 
 impl Operation for UpdateWriteLeaseRequest {
     type Reply = UpdateWriteLeaseResponse;
+    const VERB: Verb = Verb::write(Access::Internal, RowBound::Limited, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        Access::Internal
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::ObjectId(self.object_id));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::ObjectId(self.object_id));
     }
 }
 
 impl WriteOperation for UpdateWriteLeaseRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let file = FileId::new(BucketId(self.bucket_id), ObjectId(self.object_id));
         let Some(mut lease) = WriteLease::find(apply, file)? else {

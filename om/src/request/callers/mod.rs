@@ -15,7 +15,7 @@ use crate::access::admins::Admins;
 use crate::access::privileged_attributes;
 use crate::access::users::Users;
 use crate::error::{OmError, Result, refuse};
-use crate::ops::operation::{Operation, WriteOperation};
+use crate::ops;
 use crate::request::peer::{Peer, Proof, Trust};
 use crate::state::message::unmarked_copy_source;
 
@@ -72,7 +72,7 @@ fn settle_facts(peer: &Peer, is_relayed: bool, request: &mut OmRequest) {
         _ => Some(RequestFacts::of_transport(peer.has_tls())),
     };
     if let (Some(mut facts), Some(body)) = (facts, &request.body) {
-        body.add_facts(&mut facts);
+        ops::rights_of(body).facts.add_to(&mut facts);
         context.facts = Some(facts.to_bytes());
     }
 }
@@ -80,7 +80,9 @@ fn settle_facts(peer: &Peer, is_relayed: bool, request: &mut OmRequest) {
 /// Refuses a request that the role of a gateway or Recon excludes, in the name of any user.
 fn check_role(peer: &Peer, request: &OmRequest) -> Result<()> {
     match (peer.service(), &request.body) {
-        (Some(service), Some(body)) if !body.admits(service.role) => Err(excluded(service.role)),
+        (Some(service), Some(body)) if !ops::rights_of(body).admits(service.role) => {
+            Err(excluded(service.role))
+        }
         // A gateway can obtain such a token for any user.
         (None, Some(body))
             if matches!(
@@ -89,7 +91,7 @@ fn check_role(peer: &Peer, request: &OmRequest) -> Result<()> {
                     proof: Proof::Token(_),
                     ..
                 }
-            ) && !body.admits(Role::Gateway) =>
+            ) && !ops::rights_of(body).admits(Role::Gateway) =>
         {
             let message = "a delegation token does not allow this request: log in with Kerberos";
             Err(OmError::refused(Status::PermissionDenied, message))
@@ -265,7 +267,7 @@ fn restrict(request: &mut OmRequest) -> Result<()> {
     let user = request.user_info.as_ref();
     let user = user.map_or("", |user| user.user_name());
     match &mut request.body {
-        Some(body) => body.restrict(&privileged_attributes::Owner::of(user, context)),
+        Some(body) => ops::inputs(body).restrict(&privileged_attributes::Owner::of(user, context)),
         None => Ok(()),
     }
 }

@@ -10,7 +10,7 @@ use crate::access::admins::{ACL_KEY, Admins};
 use crate::access::rights::Mounts;
 use crate::access::users::{SQUASHED, Users};
 use crate::error::{OmError, Result};
-use crate::ops::operation::Operation;
+use crate::ops;
 use crate::request::peer::Peer;
 use crate::state::target::Target;
 
@@ -68,14 +68,14 @@ fn check_request(limits: &MountLimits, request: &OmRequest) -> Result<()> {
         .context
         .as_ref()
         .is_some_and(|it| it.bypass_governance());
-    body.targets(&mut |target| {
+    ops::targets(body, &mut |target| {
         is_beyond_files |=
             matches!(target, Target::Key(_, _, key) if version::split(key).1.is_some());
     });
     let needed_by = if is_beyond_files {
         Mounts::None
     } else {
-        body.needed_by()
+        ops::rights_of(body).needed_by
     };
     match needed_by {
         Mounts::None => Err(excluded(Role::Mount)),

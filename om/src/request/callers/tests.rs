@@ -181,7 +181,7 @@ fn new_files_of_an_ordinary_caller_belong_to_it_and_have_no_privileges() {
     });
     owner.restrict_create(&mut file);
     assert_eq!((file.uid, file.gid, file.mode), (1000, 200, 0o1755));
-    batch.restrict(&owner).unwrap();
+    ops::inputs(&mut batch).restrict(&owner).unwrap();
     let Body::Batch(BatchRequest { parts, .. }) = batch else {
         panic!("no batch")
     };
@@ -200,7 +200,7 @@ fn new_files_of_an_ordinary_caller_belong_to_it_and_have_no_privileges() {
             ..Default::default()
         },
     });
-    key.restrict(&owner).unwrap();
+    ops::inputs(&mut key).restrict(&owner).unwrap();
     let Body::PutKey(PutKeyRequest { key_args }) = key else {
         panic!("no key")
     };

@@ -12,12 +12,13 @@ use prost::Message;
 
 use crate::error::Result;
 use crate::leader::grants::{AccessGuard, Notice};
-use crate::ops::operation::{Proposer, WriteOperation};
+use crate::ops::operation::{Plan, Proposer};
 use crate::ops::session::orphans::Orphans;
 use crate::replica::admission;
 use crate::replica::members::check_layout;
 use crate::request::runner::Runner;
 use crate::request::runner::revoke::Applied;
+use crate::request::runner::write::plan_of;
 use crate::request::state_machine;
 use crate::request::targets::RequestTargets;
 use crate::state::message::session_of;
@@ -26,7 +27,7 @@ use crate::store::layout_version::LayoutVersion;
 #[boxed_async]
 impl Proposer for Runner {
     async fn propose(&self, mut request: OmRequest) -> Result<OmResponse> {
-        let session = session_of(&request);
+        let (session, plan) = (session_of(&request), plan_of(&request)?);
         let targets = request
             .body
             .as_ref()
@@ -38,7 +39,7 @@ impl Proposer for Runner {
         } = loop {
             // Without a guard, no attempt meets a delegation.
             if let Some(applied) = self
-                .apply_change(&mut request, &targets.buckets, None)
+                .propose_change(&mut request, &plan, &targets.buckets, None)
                 .await?
             {
                 break applied;
@@ -50,7 +51,8 @@ impl Proposer for Runner {
     }
 
     async fn propose_without_revocation(&self, mut request: OmRequest) -> Result<()> {
-        self.propose_raw(&mut request).await.map(drop)
+        let plan = plan_of(&request)?;
+        self.propose_raw(&mut request, &plan).await.map(drop)
     }
 
     async fn would_accept(&self, mut request: OmRequest) -> Result<Vec<bool>> {
@@ -77,12 +79,10 @@ impl Proposer for Runner {
 impl Runner {
     /// Proposes the request without revoking leases. Returns the encoded reply, which still contains the invalidations
     /// for [`send_invalidations`](Self::send_invalidations).
-    pub(super) async fn propose_raw(&self, request: &mut OmRequest) -> Result<Bytes> {
+    pub(super) async fn propose_raw(&self, request: &mut OmRequest, plan: &Plan) -> Result<Bytes> {
         let _turn = admission::log_turn().await;
         let layout = self.decide(request);
-        if let Some(body) = &request.body {
-            check_layout(layout, body.since_layout())?;
-        }
+        check_layout(layout, plan.since_layout)?;
         if self.leader.group.is_damaged() {
             // A command that reads a corrupt row would keep this OM from applying all later ones.
             let request = Box::new(request.clone());

@@ -5,13 +5,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use ozone_proto::om::{OmRequest, ReadIndexRequest, ReadIndexResponse};
 
-use super::{Runner, client_body};
+use super::Runner;
 use crate::error::{Result, refuse};
 use crate::leader::grants::Scope;
-use crate::ops::operation::Operation;
+use crate::request::call::Call;
 use crate::request::read;
 use crate::request::targets::{RequestTargets, footprint};
-use crate::state::message::session_of;
 
 /// How long the other reads of a batch wait for the recalls of one. A slower read is repeated at the leader.
 const RECALL_TIMEOUT: Duration = Duration::from_millis(100);
@@ -35,28 +34,33 @@ impl Runner {
     }
 
     async fn recall_for(&self, read: &OmRequest) -> Result<()> {
-        let body = client_body(read)?;
+        // The follower checks the rights.
+        let call = &Call {
+            principal: None,
+            ..Call::plan(read)?
+        };
+        let body = call.body;
         if !body.is_follower_read() {
             return Err(refuse::not_supported());
         }
         let targets = RequestTargets::of(body);
-        self.check_sessions(read, &targets)?;
+        self.check_sessions(call, &targets)?;
         if read::snapshot_of(body, &targets).is_some() {
             return Ok(());
         }
-        let guard = self.enter(body, targets, session_of(read), false).await?;
+        let guard = self.enter(call, targets).await?;
         self.recall(read, &guard).await?;
         // Without delegations, all changes that were acknowledged before the read are in the log.
         while guard.meets_delegations() {
-            let mut found = if body.checks_unread_path() {
+            let mut found = if call.verb.checks_unread_path {
                 // Only the follower's check of rights reads the path of the key to write.
-                footprint::resolve(body, None, None, &self.leader).await?
+                footprint::resolve(call, None, &self.leader).await?
             } else {
                 read::read_recorded(
                     &self.leader,
+                    call,
                     Box::new(body.clone()),
-                    None,
-                    self.bytes_of(body, &guard),
+                    self.bytes_of(call, &guard),
                     Vec::new(),
                 )
                 .await?
@@ -73,7 +77,7 @@ impl Runner {
             self.recall(read, &guard).await?;
         }
         if self.meets_write_leases(&guard) {
-            Box::pin(self.recall_tails(body, None, &guard)).await?;
+            Box::pin(self.recall_tails(call, &guard)).await?;
         }
         Ok(())
     }

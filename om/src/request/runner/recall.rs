@@ -1,21 +1,19 @@
 //! Waits until the delegations in a request's way are returned, or their holders evicted (docs/adr/0068).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_model::grants::ALL_BYTES;
-use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, Status};
 
 use crate::error::{OmError, Result};
 use crate::leader::grants::{AccessGuard, Scope};
 use crate::leader::waits::Wait;
 use crate::ops;
-use crate::ops::operation::{ContentAccess, Operation};
-use crate::request::runner::{Runner, client_body};
+use crate::ops::operation::ContentAccess;
+use crate::request::call::Call;
+use crate::request::runner::Runner;
 use crate::state::message::is_from_hadoop_client;
-use crate::state::principal::Principal;
 
 /// Pacing: how often a waiting request reports its holders.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -44,8 +42,8 @@ impl Runner {
 
     async fn await_returns(&self, request: &OmRequest, guard: &AccessGuard<'_>) -> Result<()> {
         let (leader, began) = (&*self.leader, self.leader.now());
-        let body = client_body(request)?;
-        let may_pass = is_job(request) && body.may_omit_unsent_changes();
+        let call = &Call::plan(request)?;
+        let may_pass = is_job(request) && call.verb.may_omit_unsent_changes;
         if may_pass {
             // Once it has passed a silent mount, it can no longer recall the writes of the others.
             guard.cover_all(&ALL_BYTES);
@@ -65,13 +63,13 @@ impl Runner {
                     return Err(OmError::refused(Status::Timeout, message));
                 }
                 let evicts = holders.keys().any(|it| leader.is_overdue(*it));
-                let cut_off = match body.content_access() {
+                let cut_off = match call.plan.content {
                     // It waits only for the next report.
                     Some(ContentAccess::Sizes) => Vec::new(),
                     _ => leader.grants.cut_off_among(&delegations),
                 };
                 if evicts || !cut_off.is_empty() {
-                    self.check_rival(request, body).await?;
+                    self.check_rival(call).await?;
                 }
                 leader.grants.note_stall_rival(&cut_off);
                 for (holder, scope) in holders {
@@ -105,11 +103,8 @@ impl Runner {
     }
 
     /// Refuses a caller that would lack the right after the eviction, so that a stranger costs no mount its changes.
-    async fn check_rival(&self, request: &OmRequest, body: &Body) -> Result<()> {
-        let Some(principal) = Principal::of(request).map(Arc::new) else {
-            return Ok(());
-        };
-        match self.check_early(&principal, request, body).await {
+    async fn check_rival(&self, call: &Call<'_>) -> Result<()> {
+        match self.check_early(call).await {
             // For example, the name may be among the unsent changes.
             Err(error) if error.is_refusal() && error.status() != Status::PermissionDenied => {
                 Ok(())

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use ozone_model::native_acl::UNMAPPED;
 use ozone_proto::namespace::{AclEntry, AclType};
-use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OzoneAclInfo};
 
 use super::Runner;
@@ -12,55 +11,71 @@ use crate::access::new_objects;
 use crate::error::{Result, refuse};
 use crate::ops;
 use crate::ops::credentials::{accounts, s3_keys};
-use crate::ops::operation::{Kind, Operation, WriteOperation, check_rights};
+use crate::ops::operation::Kind;
+use crate::request::call::Call;
+use crate::request::targets::RequestTargets;
 use crate::request::{authorize, checks};
-use crate::state::limits;
+use crate::state::message::is_from_hadoop_client;
 use crate::state::principal::Principal;
+use crate::state::{limits, snapshots};
 use crate::store::View;
 
 /// A request with more targets is checked on a blocking thread.
 const FEW_TARGETS: usize = 4;
 
-impl Runner {
-    /// An anonymous caller or a lent key must not be able to fill the log.
-    /// A caller without rights must neither probe the names of encryption keys nor reach the KMS.
-    pub(super) fn needs_early_check(
-        &self,
-        principal: &Principal,
-        request: &OmRequest,
-        body: &Body,
-    ) -> bool {
-        match ops::kind(body) {
-            Kind::Read => false,
-            Kind::Leader => true,
-            Kind::Write => {
-                let keys = request.context.as_ref().and_then(|it| it.keys.as_ref());
-                body.needs_early_check()
-                    || keys.is_some_and(|it| !it.key_name.is_empty())
-                    || principal.is_anonymous()
-                    || principal.has_session_policy()
-            }
+/// An anonymous caller or a lent key must not be able to fill the log.
+/// A caller without rights must neither probe the names of encryption keys nor reach the KMS.
+pub(super) fn needs_early_check(call: &Call<'_>) -> bool {
+    let Some(principal) = &call.principal else {
+        return false;
+    };
+    match call.verb.kind {
+        Kind::Read => false,
+        Kind::Leader => true,
+        Kind::Write => {
+            let keys = call
+                .request
+                .context
+                .as_ref()
+                .and_then(|it| it.keys.as_ref());
+            call.plan.needs_early_check
+                || keys.is_some_and(|it| !it.key_name.is_empty())
+                || principal.is_anonymous()
+                || principal.has_session_policy()
         }
+    }
+}
+
+impl Runner {
+    /// Makes the checks that need no target's row. The rights on targets are checked in the view of a read, or in apply.
+    pub(super) async fn authorize(&self, call: &Call<'_>, targets: &RequestTargets) -> Result<()> {
+        authorize::authorize(call, &self.leader).await?;
+        if is_from_hadoop_client(call.request) {
+            Box::pin(checks::check_hadoop_client(call.body, &self.leader)).await?;
+        }
+        if call.verb.kind == Kind::Write && targets.snapshot.is_some() {
+            return Err(snapshots::reads::read_only());
+        }
+        Ok(())
     }
 
     /// Refuses a request before it has any effect on others. Returns true instead if its first copy has been applied
     /// meanwhile, which may have changed the rights.
-    pub(super) async fn check_early(
-        &self,
-        principal: &Arc<Principal>,
-        request: &OmRequest,
-        body: &Body,
-    ) -> Result<bool> {
+    pub(super) async fn check_early(&self, call: &Call<'_>) -> Result<bool> {
+        let (request, body) = (call.request, call.body);
+        let Some(principal) = &call.principal else {
+            return Ok(false);
+        };
         let mut needs_any = false;
-        body.needs(&mut |_, _| needs_any = true);
+        ops::needs(body, &mut |_, _| needs_any = true);
         if !needs_any {
             return Ok(false);
         }
-        checks::check_size(body)?;
+        checks::check_bounds(body, call.plan.rows)?;
         let (principal, checked) = (principal.clone(), body.clone());
-        let check = move |rows: &View<'_>| check_rights(&principal, &checked, rows).map(drop);
+        let check = move |rows: &View<'_>| ops::check_rights(&principal, &checked, rows).map(drop);
         let mut targets = 0;
-        body.targets(&mut |_| targets += 1);
+        ops::targets(body, &mut |_| targets += 1);
         let outcome = match targets <= FEW_TARGETS {
             true => self.leader.read_cached(check).await,
             false => self.leader.read(move |store| check(&store.view())).await,
@@ -127,11 +142,12 @@ impl Runner {
         let (users, Some(body)) = (&self.leader.users, &mut request.body) else {
             return Ok(());
         };
-        new_objects::validate(body.acls_mut())?;
-        users.add_ids(body.acls_mut()).await?;
-        self.admit_grants(body.acls_mut()).await?;
+        let mut inputs = ops::inputs(body);
+        new_objects::validate(inputs.acls())?;
+        users.add_ids(inputs.acls()).await?;
+        self.admit_grants(inputs.acls()).await?;
         let caller = request.user_info.as_ref().map(|user| user.user_name());
-        let Some(owner) = body.new_owner() else {
+        let Some(owner) = inputs.new_owner() else {
             return Ok(());
         };
         limits::check_label(owner)?;

@@ -1,22 +1,19 @@
 //! Commits the bytes that writers have hsynced, before a request reads their files (docs/adr/0034).
 
-use std::sync::Arc;
-
 use futures::future::join_all;
 use ozone_proto::ids::BucketId;
-use ozone_proto::om::om_request::Body;
 use ozone_tables::WriteLeaseKey;
 
 use super::Runner;
 use crate::error::Result;
 use crate::leader::grants::AccessGuard;
-use crate::ops;
-use crate::ops::operation::{Kind, Operation, RowBound, WriteOperation};
+use crate::ops::operation::{Kind, RowBound};
+use crate::ops::special;
 use crate::ops::write_lease::Tails;
+use crate::request::call::Call;
 use crate::request::read::on_view;
 use crate::request::targets::write_leases;
 use crate::state::content::write_lease::WriteLease;
-use crate::state::principal::Principal;
 use crate::store::View;
 use crate::tables;
 
@@ -34,22 +31,21 @@ impl Runner {
     /// Fails with `TIMEOUT` while a pipeline is unavailable, because the last known size may lack acknowledged bytes.
     pub(super) async fn recall_tails(
         &self,
-        body: &Body,
-        principal: Option<Arc<Principal>>,
+        call: &Call<'_>,
         guard: &AccessGuard<'_>,
     ) -> Result<()> {
-        if body.snapshot_step().is_some() {
+        if special::snapshot_step(call.body).is_some() {
             for bucket in guard.buckets() {
                 self.recall_bucket(BucketId(*bucket)).await?;
             }
             return Ok(());
         }
-        if body.content_access().is_none() && ops::kind(body) != Kind::Read {
+        if call.plan.content.is_none() && call.verb.kind != Kind::Read {
             return Ok(());
         }
-        let request = Box::new(body.clone());
+        let (request, principal) = (Box::new(call.body.clone()), call.principal.clone());
         let find = move |rows: &View<'_>| write_leases::of(&request, principal.as_deref(), rows);
-        let leases = match (ops::kind(body), body.row_bound()) {
+        let leases = match (call.verb.kind, call.plan.rows) {
             (Kind::Read, bound) | (_, bound @ RowBound::Few) => {
                 on_view(&self.leader, bound, find).await?
             }

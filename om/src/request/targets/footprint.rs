@@ -7,7 +7,6 @@ use ozone_model::grants::{ALL_BYTES, NO_BYTES};
 use ozone_model::prefixes;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{DirRef, InodeRef};
-use ozone_proto::om::om_request::Body;
 use ozone_proto::version;
 
 use super::recorder::{Recorder, directory_of_link};
@@ -16,7 +15,8 @@ use crate::error::{Result, unless_refused};
 use crate::leader::Leader;
 use crate::leader::grants::{Footprint, Scope};
 use crate::ops;
-use crate::ops::operation::{Kind, Operation, RowBound, check_rights};
+use crate::ops::operation::{Kind, RowBound};
+use crate::request::call::Call;
 use crate::state::namespace::{self, Slot, key_path};
 use crate::state::principal::Principal;
 use crate::state::target::Target;
@@ -25,17 +25,18 @@ use crate::store::rows::Rows;
 
 /// Returns the directories that follow from the kinds of the targets alone. The row of a bucket holds the attributes of
 /// its root, which every check of rights reads, and the usage of all its directories.
-pub(crate) fn declared(body: &Body, buckets: &[u64], is_checked: bool) -> Footprint {
+pub(crate) fn declared(call: &Call<'_>, buckets: &[u64]) -> Footprint {
+    let (body, is_checked) = (call.body, call.principal.is_some());
     let is_outside = |dir: Option<&DirRef>| dir.is_some_and(|dir| dir.bucket_id == 0);
     let (mut all, mut root, mut paths) = (false, is_checked, Vec::new());
-    body.targets(&mut |target| match target {
-        Target::Bucket(..) | Target::BucketList(_) if body.usage_may_lag() => root = true,
+    ops::targets(body, &mut |target| match target {
+        Target::Bucket(..) | Target::BucketList(_) if call.plan.usage_may_lag => root = true,
         Target::Bucket(..) | Target::BucketList(_) => all = true,
         Target::Key(_, _, key) => {
             root = true;
             // A read of an object store passes no directory, and so would miss those that a mount has buffered.
             for bucket in buckets.iter().filter(|id| BucketId(**id).is_object_store()) {
-                all |= body.access() == Access::Right(Right::List);
+                all |= ops::rights_of(body).access == Access::Right(Right::List);
                 paths.extend(path_of(*bucket, key));
             }
         }
@@ -72,24 +73,33 @@ fn path_of(bucket: u64, key: &str) -> impl Iterator<Item = Scope> {
     prefixes::ancestors(bucket, key).map(move |(_, id)| Scope::new(bucket, id))
 }
 
-/// Returns the directories of the targets as they are now, those that decide about the rights of `principal`, and with
+/// Returns the directories of the targets as they are now, those that decide about the caller's rights, and with
 /// `bytes` the files. A caller without the rights needs no bytes, and so recalls no data.
 pub(crate) async fn resolve(
-    body: &Body,
-    principal: Option<Arc<Principal>>,
+    call: &Call<'_>,
     bytes: Option<Range<u64>>,
     leader: &Leader,
 ) -> Result<Footprint> {
-    resolve_except(body, principal, (Footprint::default(), bytes), leader).await
+    resolve_except(
+        call,
+        call.principal.clone(),
+        (Footprint::default(), bytes),
+        leader,
+    )
+    .await
 }
 
 /// Like [`resolve`], for a batch. Targets in the sender's own directories need no lookup: it has proved their locations.
-pub(crate) async fn of_batch(body: &Body, session: u64, leader: &Leader) -> Result<Footprint> {
+pub(crate) async fn of_batch(call: &Call<'_>, leader: &Leader) -> Result<Footprint> {
+    let (body, session) = (call.body, call.session);
     let mut candidates = Footprint::default();
-    body.targets(&mut |target| named(target).for_each(|dir| candidates.read(dir)));
+    ops::targets(body, &mut |target| {
+        named(target).for_each(|dir| candidates.read(dir))
+    });
     let held = leader.grants.delegated_among(&candidates, session);
     let (mut found, mut is_complete) = (Footprint::default(), true);
-    body.targets(
+    ops::targets(
+        body,
         &mut |target| match named(target).find(|dir| held.contains(*dir)) {
             Some(dir) => found.change(dir),
             None => is_complete &= matches!(target, Target::Session(_)),
@@ -98,7 +108,7 @@ pub(crate) async fn of_batch(body: &Body, session: u64, leader: &Leader) -> Resu
     if is_complete {
         return Ok(found);
     }
-    resolve_except(body, None, (held, None), leader).await
+    resolve_except(call, None, (held, None), leader).await
 }
 
 /// Returns the directories that may cover a target, as the request names them. An inode may be a directory itself.
@@ -125,32 +135,33 @@ fn named(target: Target<'_>) -> impl Iterator<Item = Scope> + use<> {
 }
 
 async fn resolve_except(
-    body: &Body,
+    call: &Call<'_>,
     principal: Option<Arc<Principal>>,
     (held, bytes): (Footprint, Option<Range<u64>>),
     leader: &Leader,
 ) -> Result<Footprint> {
-    let is_small = matches!(body.row_bound(), RowBound::Few | RowBound::PerItem(0..=4));
-    let body = Box::new(body.clone());
+    let is_small = matches!(call.plan.rows, RowBound::Few | RowBound::PerItem(0..=4));
+    let (kind, usage_may_lag) = (call.verb.kind, call.plan.usage_may_lag);
+    let body = Box::new(call.body.clone());
     let query = move |rows: &View<'_>| -> Result<Footprint> {
         let recorder = Recorder::new(rows, false);
         let is_allowed = match &principal {
             Some(principal) => {
-                unless_refused(check_rights(principal, &*body, &recorder))?.is_some()
+                unless_refused(ops::check_rights(principal, &body, &recorder))?.is_some()
             }
             None => true,
         };
         let (mut found, mut outcome) = (recorder.into_footprint(&NO_BYTES), Ok(()));
-        body.targets(&mut |target| {
+        ops::targets(&body, &mut |target| {
             if let Some(dir) = named(target).find(|dir| held.contains(*dir)) {
                 found.change(dir);
                 return;
             }
             let needed = match target {
                 _ if !is_allowed => Some(NO_BYTES),
-                Target::Bucket(..) if body.usage_may_lag() => None,
+                Target::Bucket(..) if usage_may_lag => None,
                 // A snapshot or a new quota depends on the content of all files.
-                Target::Bucket(..) if ops::kind(&body) == Kind::Write => Some(ALL_BYTES),
+                Target::Bucket(..) if kind == Kind::Write => Some(ALL_BYTES),
                 _ => bytes.clone(),
             };
             // The request itself reports a refusal.

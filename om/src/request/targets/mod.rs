@@ -10,7 +10,7 @@ use ozone_proto::namespace::{DirRef, InodeRef, ReadDirRequest};
 use ozone_proto::om::ListBucketsRequest;
 use ozone_proto::om::om_request::Body;
 
-use crate::ops::operation::Operation;
+use crate::ops;
 use crate::state::namespace::{self, Level};
 use crate::state::target::Target;
 
@@ -42,7 +42,7 @@ pub(crate) enum ByName {
 impl RequestTargets {
     pub(crate) fn of(body: &Body) -> Self {
         let mut found = Self::default();
-        body.targets(&mut |target| found.add(target));
+        ops::targets(body, &mut |target| found.add(target));
         found
     }
 

@@ -5,7 +5,7 @@ use ozone_proto::om::om_request::Body;
 use super::recorder::Recorder;
 use crate::error::Result;
 use crate::ops;
-use crate::ops::operation::{Kind, Operation};
+use crate::ops::operation::Kind;
 use crate::request::read::read_checked;
 use crate::state::content::write_lease::WriteLease;
 use crate::state::namespace::{self, key_path};
@@ -24,7 +24,9 @@ pub(crate) fn of(
     if ops::kind(body) == Kind::Read {
         errors.extend(read_checked(body, principal, &recorder).err());
     } else {
-        body.targets(&mut |target| errors.extend(read_target(target, &recorder).err()));
+        ops::targets(body, &mut |target| {
+            errors.extend(read_target(target, &recorder).err())
+        });
     }
     // The request itself reports a refusal.
     if let Some(fault) = errors.into_iter().find(|error| !error.is_refusal()) {

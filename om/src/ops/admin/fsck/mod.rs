@@ -12,7 +12,7 @@ use ozone_proto::namespace::JournalStep;
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
-use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Targets, Verb};
 use crate::replica::Replica;
 use crate::state::content::{lost_files, move_journal};
 use crate::store::rows::Rows;
@@ -22,17 +22,10 @@ const WHOLE_CONTAINER: u64 = 0;
 
 impl Operation for FsckRequest {
     type Reply = FsckResponse;
-
-    fn access(&self) -> Access<'_> {
-        Access::Admin
-    }
+    const VERB: Verb = Verb::leader(Access::Admin, RowBound::Limited);
 
     /// Names no bucket, so that mounts keep their delegations.
-    fn targets(&self, _visit: Visitor<'_>) {}
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
+    fn targets(&self, _targets: &mut Targets<'_>) {}
 }
 
 impl LeaderOperation for FsckRequest {

@@ -18,11 +18,12 @@ use ozone_proto::settings::{
 };
 
 use crate::access::actions;
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, ReadOperation, RowBound, Space, Visitor, WriteOperation,
+    LeaseEffects, Operation, Prepare, ReadOperation, Rights, RowBound, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::ops::rights::check_access::revoke_guards;
 use crate::state::apply::Apply;
@@ -102,42 +103,44 @@ fn right_to_set(kind: SettingKind) -> Right {
     actions::of_setting(kind).map_or(Right::Own, |(_, write)| Right::Action(write))
 }
 
+fn access_to_set(request: &SetBucketSettingRequest) -> Access<'_> {
+    let action = match request.kind() {
+        SettingKind::SnapshotSchedule => "schedule snapshots",
+        // It gives the files of other users to the owner, also while ACLs are off.
+        SettingKind::Ownership => "change the object ownership",
+        kind => return Access::Right(right_to_set(kind)),
+    };
+    Access::BucketOwner {
+        volume: &request.volume,
+        bucket: &request.bucket,
+        action,
+    }
+}
+
 impl Operation for SetBucketSettingRequest {
     type Reply = SetBucketSettingResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::GLOBAL,
+        // On a full disk, access must be revocable, and lifecycle rules can free space.
+        ..Verb::write(Access::ByMessage, RowBound::Few, Space::Frees)
+    };
 
-    fn access(&self) -> Access<'_> {
-        let action = match self.kind() {
-            SettingKind::SnapshotSchedule => "schedule snapshots",
-            // It gives the files of other users to the owner, also while ACLs are off.
-            SettingKind::Ownership => "change the object ownership",
-            kind => return Access::Right(right_to_set(kind)),
-        };
-        Access::BucketOwner {
-            volume: &self.volume,
-            bucket: &self.bucket,
-            action,
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: access_to_set(self),
+            ..Self::VERB.rights()
         }
     }
 
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        self.targets(&mut |target| visit(right_to_set(self.kind()), target));
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Bucket(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add_with(
+            right_to_set(self.kind()),
+            Target::Bucket(&self.volume, &self.bucket),
+        );
     }
 }
 
 impl WriteOperation for SetBucketSettingRequest {
-    fn space(&self) -> Space {
-        // On a full disk, access must be revocable, and lifecycle rules can free space.
-        Space::Frees
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         if let Some(expected) = &self.expected {
             bucket_settings::check_size(expected)?;
@@ -146,10 +149,6 @@ impl WriteOperation for SetBucketSettingRequest {
             Some(value) => prepare(value, ctx).await,
             None => Ok(()),
         }
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::GLOBAL
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
@@ -167,7 +166,7 @@ impl WriteOperation for SetBucketSettingRequest {
         Ok(SetBucketSettingResponse {})
     }
 
-    async fn after_apply(
+    async fn finish(
         &self,
         reply: Option<&Self::Reply>,
         _client: &[u8],
@@ -195,18 +194,18 @@ impl WriteOperation for SetBucketSettingRequest {
 
 impl Operation for GetBucketSettingRequest {
     type Reply = GetBucketSettingResponse;
+    const VERB: Verb = Verb::read(Access::ByMessage, RowBound::Few);
 
-    fn access(&self) -> Access<'_> {
+    fn rights(&self) -> Rights<'_> {
         let actions = actions::of_setting(self.kind());
-        Access::Right(actions.map_or(Right::Own, |(read, _)| Right::Action(read)))
+        Rights {
+            access: Access::Right(actions.map_or(Right::Own, |(read, _)| Right::Action(read))),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(&self.volume, &self.bucket));
     }
 }
 

@@ -5,7 +5,7 @@ use ozone_proto::namespace::{Change, CreateRequest, CreateResponse};
 
 use crate::error::Result;
 use crate::ops::inode::create;
-use crate::ops::operation::{WriteOperation, check_rights};
+use crate::ops::operation::{LeaseEffects, check_rights};
 use crate::state::apply::CommandContext;
 use crate::store::BatchOverlay;
 
@@ -21,7 +21,7 @@ pub(super) fn apply(
         && !request.unnamed
         && !request.dir.is_some_and(|dir| dir.is_object_store())
         && request.object_id == 0
-        && !request.lease_effects().beyond_buckets;
+        && !LeaseEffects::system_call_in(request.dir).beyond_buckets;
     if !is_plain {
         return Ok(None);
     }

@@ -1,7 +1,6 @@
 //! AllocateBlock: gives an open file a further block.
 
 use ozone_proto::hdds::ExcludeListProto;
-use ozone_proto::namespace::RequestFacts;
 use ozone_proto::om::{AllocateBlockRequest, AllocateBlockResponse};
 
 use super::commit::unmoved_parent;
@@ -10,7 +9,7 @@ use crate::access::rights::{Access, Right};
 use crate::error::Result;
 use crate::ops::key::commit::own_key;
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    Facts, LeaseEffects, Operation, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::open_keys::OpenedKey;
@@ -18,29 +17,18 @@ use crate::state::target::Target;
 
 impl Operation for AllocateBlockRequest {
     type Reply = AllocateBlockResponse;
+    const VERB: Verb = Verb {
+        facts: Facts::ContinuesUpload,
+        effects: LeaseEffects::METADATA,
+        ..Verb::write(Access::Right(Right::Put), RowBound::Few, Space::Takes)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Put)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::upload(&self.key_args));
-    }
-
-    fn add_facts(&self, facts: &mut RequestFacts) {
-        facts.continues_upload = true;
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::upload(&self.key_args));
     }
 }
 
 impl WriteOperation for AllocateBlockRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let (leader, args, client) = (ctx.leader, self.key_args.clone(), self.client_id);
         let opened = leader.read_cached(move |rows| {
@@ -58,10 +46,6 @@ impl WriteOperation for AllocateBlockRequest {
             .take(&leader.blocks, redundancy, failed.unwrap_or_default());
         self.key_location = Some(Box::pin(block).await?);
         Ok(())
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::METADATA
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -12,32 +12,26 @@ use ozone_proto::om::{
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::operation::{ContentAccess, LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{
+    ContentAccess, LeaderOperation, Operation, RowBound, Serve, Targets, Verb,
+};
 use crate::state::target::Target;
 
 impl Operation for SubmitSnapshotDiffRequest {
     type Reply = SubmitSnapshotDiffResponse;
+    const VERB: Verb = Verb {
+        content: Some(ContentAccess::All),
+        ..Verb::leader(Access::Right(Right::Own), RowBound::Background)
+    };
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Own)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
+    fn targets(&self, targets: &mut Targets<'_>) {
         let (volume, bucket) = (self.volume_name(), self.bucket_name());
-        visit(
+        targets.add(
             match [self.from_snapshot(), self.to_snapshot()].contains(&LIVE_TREE) {
                 true => Target::Bucket(volume, bucket),
                 false => Target::BucketMetadata(volume, bucket),
             },
         );
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Background
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
     }
 }
 
@@ -49,20 +43,13 @@ impl LeaderOperation for SubmitSnapshotDiffRequest {
 
 impl Operation for SnapshotDiffRequest {
     type Reply = SnapshotDiffResponse;
+    const VERB: Verb = Verb::leader(Access::Right(Right::Own), RowBound::Limited);
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Own)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(
             self.volume_name(),
             self.bucket_name(),
         ));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
     }
 }
 
@@ -74,20 +61,13 @@ impl LeaderOperation for SnapshotDiffRequest {
 
 impl Operation for CancelSnapshotDiffRequest {
     type Reply = CancelSnapshotDiffResponse;
+    const VERB: Verb = Verb::leader(Access::Right(Right::Own), RowBound::Few);
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Own)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(
             self.volume_name(),
             self.bucket_name(),
         ));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
     }
 }
 
@@ -99,17 +79,10 @@ impl LeaderOperation for CancelSnapshotDiffRequest {
 
 impl Operation for ListSnapshotDiffJobRequest {
     type Reply = ListSnapshotDiffJobResponse;
+    const VERB: Verb = Verb::leader(Access::Right(Right::List), RowBound::Few);
 
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::List)
-    }
-
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(&self.volume_name, &self.bucket_name));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(&self.volume_name, &self.bucket_name));
     }
 }
 

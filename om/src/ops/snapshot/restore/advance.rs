@@ -13,7 +13,7 @@ use super::{clone, job, steps};
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, RowBound, Space, Visitor, WriteOperation,
+    LeaseEffects, Operation, Plan, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::ops::quota::set_property::limit_bucket;
 use crate::state::apply::Apply;
@@ -25,28 +25,39 @@ const PAGE: usize = 2000;
 
 impl Operation for AdvanceRestoreRequest {
     type Reply = AdvanceRestoreResponse;
+    // It takes the path of a client's request, which recalls delegations. `prepare` refuses clients.
+    const VERB: Verb = Verb::write(
+        Access::Right(Right::Own),
+        RowBound::Limited,
+        Space::ByMessage,
+    );
 
-    /// It takes the path of a client's request, which recalls delegations. `prepare` refuses clients.
-    fn access(&self) -> Access<'_> {
-        Access::Right(Right::Own)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Bucket(&self.volume, &self.bucket));
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Bucket(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn plan(&self) -> Plan {
+        let adds =
+            |step: &RestoreStep| matches!(step.action, Some(Action::Copy(_) | Action::Link(_)));
+        let sets_acl = |step: &RestoreStep| matches!(step.action, Some(Action::Attributes(_)));
+        Plan {
+            space: Space::takes_if(self.steps.iter().any(adds)),
+            effects: LeaseEffects {
+                // A clone ends with a change of its volume.
+                beyond_buckets: self.is_clone
+                    && self
+                        .cursor
+                        .as_ref()
+                        .is_some_and(|it| it.phase() == RestorePhase::Finish),
+                acl: self.steps.iter().any(sets_acl),
+                ..LeaseEffects::METADATA
+            },
+            ..Self::VERB.plan()
+        }
     }
 }
 
 impl WriteOperation for AdvanceRestoreRequest {
-    fn space(&self) -> Space {
-        let adds =
-            |step: &RestoreStep| matches!(step.action, Some(Action::Copy(_) | Action::Link(_)));
-        Space::takes_if(self.steps.iter().any(adds))
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         if !ctx.is_internal() {
             let message = "only the OM itself carries out a restore";
@@ -60,20 +71,6 @@ impl WriteOperation for AdvanceRestoreRequest {
             replaced.holders = ctx.begin_unlink(Some(replaced.object_id));
         }
         Ok(())
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        let sets_acl = |step: &RestoreStep| matches!(step.action, Some(Action::Attributes(_)));
-        LeaseEffects {
-            // A clone ends with a change of its volume.
-            beyond_buckets: self.is_clone
-                && self
-                    .cursor
-                    .as_ref()
-                    .is_some_and(|it| it.phase() == RestorePhase::Finish),
-            acl: self.steps.iter().any(sets_acl),
-            ..LeaseEffects::METADATA
-        }
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

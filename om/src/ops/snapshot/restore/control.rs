@@ -6,7 +6,9 @@ use ozone_proto::restore::{CancelRestoreRequest, GetRestoreRequest, RestoreJob, 
 use super::job;
 use crate::access::rights::{Access, Right};
 use crate::error::{Result, refuse};
-use crate::ops::operation::{Operation, ReadOperation, RowBound, Space, Visitor, WriteOperation};
+use crate::ops::operation::{
+    Operation, ReadOperation, Rights, RowBound, Space, Targets, Verb, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::state::namespace;
 use crate::state::principal::Principal;
@@ -36,17 +38,17 @@ pub(super) fn owned_bucket(
 
 impl Operation for GetRestoreRequest {
     type Reply = RestoreResponse;
+    const VERB: Verb = Verb::read(Access::ByMessage, RowBound::Few);
 
-    fn access(&self) -> Access<'_> {
-        owner_of(&self.volume, &self.bucket)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: owner_of(&self.volume, &self.bucket),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(&self.volume, &self.bucket));
     }
 }
 
@@ -60,25 +62,21 @@ impl ReadOperation for GetRestoreRequest {
 
 impl Operation for CancelRestoreRequest {
     type Reply = RestoreResponse;
+    const VERB: Verb = Verb::write(Access::ByMessage, RowBound::Few, Space::Frees);
 
-    fn access(&self) -> Access<'_> {
-        owner_of(&self.volume, &self.bucket)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: owner_of(&self.volume, &self.bucket),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(&self.volume, &self.bucket));
     }
 }
 
 impl WriteOperation for CancelRestoreRequest {
-    fn space(&self) -> Space {
-        Space::Frees
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let bucket = owned_bucket(
             apply,

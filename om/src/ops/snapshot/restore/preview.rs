@@ -7,27 +7,28 @@ use super::job;
 use super::plan::{self, scope};
 use crate::access::rights::Access;
 use crate::error::Result;
-use crate::ops::operation::{ContentAccess, LeaderOperation, Operation, RowBound, Serve, Visitor};
+use crate::ops::operation::{
+    ContentAccess, LeaderOperation, Operation, Rights, RowBound, Serve, Targets, Verb,
+};
 use crate::state::snapshots;
 use crate::state::target::Target;
 
 impl Operation for PreviewRestoreRequest {
     type Reply = PreviewRestoreResponse;
+    const VERB: Verb = Verb {
+        content: Some(ContentAccess::All),
+        ..Verb::leader(Access::ByMessage, RowBound::Limited)
+    };
 
-    fn access(&self) -> Access<'_> {
-        owner_of(&self.volume, &self.bucket)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: owner_of(&self.volume, &self.bucket),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Bucket(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
-    }
-
-    fn content_access(&self) -> Option<ContentAccess> {
-        Some(ContentAccess::All)
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Bucket(&self.volume, &self.bucket));
     }
 }
 

@@ -14,7 +14,7 @@ use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    Operation, Prepare, RowBound, SnapshotStep, Space, Visitor, WriteOperation,
+    Operation, Prepare, Rights, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::ops::snapshot::create;
 use crate::state::apply::Apply;
@@ -29,25 +29,24 @@ const MAX_OVERDRAFTS: u32 = 16;
 
 impl Operation for RestoreSnapshotRequest {
     type Reply = RestoreResponse;
+    const VERB: Verb = Verb {
+        takes_snapshot: true,
+        ..Verb::write(Access::ByMessage, RowBound::Limited, Space::Takes)
+    };
 
-    fn access(&self) -> Access<'_> {
-        owner_of(&self.volume, &self.bucket)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: owner_of(&self.volume, &self.bucket),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::Bucket(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Limited
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::Bucket(&self.volume, &self.bucket));
     }
 }
 
 impl WriteOperation for RestoreSnapshotRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let leader = ctx.leader;
         if !self.no_undo {
@@ -112,11 +111,7 @@ impl WriteOperation for RestoreSnapshotRequest {
         Ok(RestoreResponse { job: Some(job) })
     }
 
-    fn snapshot_step(&self) -> Option<SnapshotStep> {
-        Some(SnapshotStep::Create)
-    }
-
-    async fn after_apply(
+    async fn finish(
         &self,
         _reply: Option<&Self::Reply>,
         _client: &[u8],

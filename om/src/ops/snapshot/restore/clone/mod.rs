@@ -13,12 +13,12 @@ use ozone_proto::restore::{
 
 use super::job;
 use crate::access::READ_TAGS;
-use crate::access::rights::{Access, NeedVisitor, Right};
+use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse, unless_refused};
 use crate::leader::Leader;
 use crate::ops::copy::page;
 use crate::ops::operation::{
-    LeaseEffects, Operation, ReadOperation, RowBound, Space, Visitor, WriteOperation,
+    LeaseEffects, Operation, ReadOperation, Rights, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::target::Target;
@@ -38,40 +38,31 @@ fn owner_of<'a>(volume: &'a str, bucket: &'a str) -> Access<'a> {
 
 impl Operation for CloneBucketRequest {
     type Reply = RestoreResponse;
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::GLOBAL,
+        ..Verb::write(Access::ByMessage, RowBound::Few, Space::Takes)
+    };
 
-    fn access(&self) -> Access<'_> {
-        owner_of(&self.volume, &self.bucket)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: owner_of(&self.volume, &self.bucket),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        self.needs(&mut |_, target| visit(target));
-    }
-
-    fn needs(&self, visit: NeedVisitor<'_>) {
-        visit(
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add_with(
             Right::Own,
             Target::BucketMetadata(&self.volume, &self.bucket),
         );
-        visit(
+        targets.add_with(
             Right::Create,
             Target::BucketMetadata(&self.target_volume, &self.target_bucket),
         );
     }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
-    }
 }
 
 impl WriteOperation for CloneBucketRequest {
-    fn space(&self) -> Space {
-        Space::Takes
-    }
-
-    fn lease_effects(&self) -> LeaseEffects {
-        LeaseEffects::GLOBAL
-    }
-
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         let source = namespace::bucket(apply, &self.volume, &self.bucket)?;
         if let Some(principal) = &apply.command.principal {
@@ -96,7 +87,7 @@ impl WriteOperation for CloneBucketRequest {
         Ok(RestoreResponse { job: Some(job) })
     }
 
-    async fn after_apply(
+    async fn finish(
         &self,
         _reply: Option<&Self::Reply>,
         _client: &[u8],
@@ -124,17 +115,17 @@ fn attach(snapshot: &SnapshotRow, running: RestoreJob) -> Result<RestoreJob> {
 
 impl Operation for GetCloneRequest {
     type Reply = RestoreResponse;
+    const VERB: Verb = Verb::read(Access::ByMessage, RowBound::Few);
 
-    fn access(&self) -> Access<'_> {
-        owner_of(&self.volume, &self.bucket)
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            access: owner_of(&self.volume, &self.bucket),
+            ..Self::VERB.rights()
+        }
     }
 
-    fn targets(&self, visit: Visitor<'_>) {
-        visit(Target::BucketMetadata(&self.volume, &self.bucket));
-    }
-
-    fn row_bound(&self) -> RowBound {
-        RowBound::Few
+    fn targets(&self, targets: &mut Targets<'_>) {
+        targets.add(Target::BucketMetadata(&self.volume, &self.bucket));
     }
 }
 

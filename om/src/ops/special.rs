@@ -1,0 +1,134 @@
+//! The few steps of the request path that concern only particular verbs. None of them decides about a right, so a verb
+//! that is missing here skips no check.
+
+use ozone_proto::ids::BucketId;
+use ozone_proto::namespace::{BatchRequest, Change, GetExtentsResponse};
+use ozone_proto::om::om_request::Body;
+use ozone_proto::om::om_response::Body as Reply;
+use ozone_tables::DeletedSnapshotKey;
+
+use crate::error::{Result, refuse};
+use crate::ops::inode::batch;
+use crate::ops::inode::incremental_truncate::{self, Steps};
+use crate::ops::operation::{ReadOperation, SnapshotStep};
+use crate::state::apply::CommandContext;
+use crate::state::reads::{inode, listing};
+use crate::state::retry_cache::RetryCache;
+use crate::store::BatchOverlay;
+use crate::store::rows::Rows;
+
+pub(crate) fn as_batch(body: &Body) -> Option<&BatchRequest> {
+    match body {
+        Body::Batch(request) => Some(request),
+        _ => None,
+    }
+}
+
+/// Leaves out the synchronous create at the end of a batch.
+pub(crate) fn skip_trailing_create(body: &mut Body) {
+    if let Body::Batch(request) = body {
+        request.skip_create = true;
+    }
+}
+
+/// Applies a batch, whose parts succeed or fail independently, and also returns its invalidations.
+pub(crate) fn apply_batch(
+    body: &Body,
+    command: &CommandContext,
+    rows: &mut BatchOverlay,
+) -> Option<Result<(Reply, Vec<Change>)>> {
+    let applied = batch::apply(as_batch(body)?, command, rows);
+    Some(applied.map(|(reply, changes)| (Reply::Batch(reply), changes)))
+}
+
+/// Returns for each part of a successful trial apply whether the part was accepted.
+pub(crate) fn accepted_parts(reply: &Reply) -> Vec<bool> {
+    match reply {
+        Reply::Batch(reply) => reply.outcomes.iter().map(batch::is_accepted).collect(),
+        _ => vec![true],
+    }
+}
+
+/// Proposes preliminary commands, so that a truncation or a hole stays within its row bound.
+pub(super) async fn run_steps(body: &Body, steps: &mut Steps<'_>) -> Result<()> {
+    match body {
+        Body::SetAttr(request) => incremental_truncate::truncate(request, steps).await,
+        Body::Commit(request) => incremental_truncate::punch(request, steps).await,
+        Body::Batch(request) => batch::run_steps(request, steps).await,
+        _ => Ok(()),
+    }
+}
+
+/// Runs on every replica after a successful `apply`, but not after a trial.
+pub(crate) fn update_retry_cache(
+    body: &Body,
+    reply: &Reply,
+    client: &[u8],
+    cache: &mut RetryCache,
+) {
+    match (body, reply) {
+        (Body::OpenSession(_), Reply::OpenSession(reply)) => {
+            cache.session_opened(reply.session, client)
+        }
+        (Body::CloseSession(request), _) => cache.session_closed(request.session),
+        _ => {}
+    }
+}
+
+/// Returns the checkpoint work that must directly follow the command. An empty message gives the same kind.
+pub(crate) fn snapshot_step(body: &Body) -> Option<SnapshotStep> {
+    if let Body::ReclaimSnapshot(request) = body {
+        let key = DeletedSnapshotKey::new(BucketId(request.bucket_id), request.index);
+        return Some(SnapshotStep::Reclaim(key));
+    }
+    super::verb(body)
+        .takes_snapshot
+        .then_some(SnapshotStep::Create)
+}
+
+/// Serves a read in the `.snapshot` directory itself.
+pub(crate) fn read_snapshot_dir(body: &Body, rows: &impl Rows) -> Result<Reply> {
+    match body {
+        Body::GetAttr(request) => inode::snapshots_attr(request, rows).map(Reply::GetAttr),
+        Body::Lookup(request) => inode::lookup_snapshot(request, rows).map(Reply::Lookup),
+        Body::ReadDir(request) => listing::read_snapshots(request, rows).map(Reply::ReadDir),
+        Body::CheckAccess(request) => request.read(rows).map(Reply::CheckAccess),
+        _ => Err(refuse::invalid(
+            "the .snapshot directory does not support this request",
+        )),
+    }
+}
+
+/// Returns the S3 secrets in the reply to a write, which the runner decrypts.
+pub(crate) fn secrets(reply: &mut Reply) -> Vec<&mut String> {
+    match reply {
+        Reply::CreateS3Key(reply) => reply.key.secret.iter_mut().collect(),
+        Reply::GetS3SecretResponse(reply) => vec![&mut reply.s3_secret.aws_secret],
+        Reply::SetS3SecretResponse(reply) => vec![&mut reply.secret_key],
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the extent map in the reply, whose secrets the OM unwraps.
+pub(crate) fn extent_map(reply: &mut Reply) -> Option<&mut GetExtentsResponse> {
+    match reply {
+        Reply::GetExtents(reply) => Some(reply),
+        Reply::ReadKey(reply) => reply.map.as_mut(),
+        _ => None,
+    }
+}
+
+/// Returns the inode that a name resolved to. The runner repeats the read if that inode is being unlinked.
+pub(crate) fn resolved_inode(reply: &Reply) -> Option<u64> {
+    match reply {
+        Reply::Lookup(reply) => Some(reply.inode.as_ref()?.row.as_ref()?.object_id),
+        _ => None,
+    }
+}
+
+/// Marks a reply whose rows may show the unsent writes of a stalled file.
+pub(crate) fn mark_unsent(reply: &mut Reply) {
+    if let Reply::GetAttr(reply) = reply {
+        reply.shows_unsent = true;
+    }
+}
