@@ -12,6 +12,7 @@ use crate::root;
 /// Each crate with its top modules, the highest first.
 const ORDERS: &[(&str, &[&str])] = &[
     ("om", OM),
+    ("om/rules", OM_RULES),
     ("scm", SCM),
     ("fs", FS),
     ("cli", CLI),
@@ -80,6 +81,8 @@ const OM: &[&str] = &[
     "server", "workers", "request", "ops", "leader", "replica", "access", "state", "store",
     "error", "tables",
 ];
+
+const OM_RULES: &[&str] = &["access", "state", "store", "error", "tables"];
 
 const SCM: &[&str] = &[
     "server",

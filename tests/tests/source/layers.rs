@@ -28,7 +28,11 @@ fn allowed(name: &str) -> Option<&'static [&'static str]> {
         "raft" => Some(&["proto", "common", "rpc"]),
         "backup" => Some(&["proto", "common", "raft", "s3-client"]),
         "security" => Some(&["proto", "common", "rpc"]),
-        "om" | "scm" | "datanode" => Some(FOUNDATIONS),
+        "om-rules" | "scm" | "datanode" => Some(FOUNDATIONS),
+        "om" => Some(&[
+            "om-rules", "proto", "common", "kv", "rpc", "raft", "security", "tables", "model",
+            "blockio", "hadoop", "backup",
+        ]),
         "client" => Some(&["proto", "common", "rpc", "security", "model", "blockio"]),
         "fs" | "cli" | "s3" | "httpfs" | "csi" => Some(&["client", "common"]),
         "mirror" => Some(&["client", "common", "s3-client"]),

@@ -29,7 +29,7 @@ fn product_sources(include: &dyn Fn(&str) -> bool) -> String {
         let path = path.strip_prefix(root()).unwrap().to_str().unwrap();
         path.ends_with(".rs") && include(path)
     };
-    let crates = ["", "libs"]
+    let crates = ["", "libs", "om"]
         .into_iter()
         .flat_map(|dir| fs::read_dir(root().join(dir)).unwrap())
         .map(|e| e.unwrap().path());

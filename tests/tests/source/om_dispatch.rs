@@ -64,7 +64,7 @@ fn is_inspected(before: &str, after: &str) -> bool {
 #[test]
 fn only_the_registry_switches_on_the_request_type() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let files = ["om/src", "client/src"].map(|dir| source_files(&root.join(dir)));
+    let files = ["om/src", "om/rules/src", "client/src"].map(|dir| source_files(&root.join(dir)));
     for file in files.concat() {
         let name = file.to_string_lossy();
         // The translation of a mount's messages has no access to the registry (docs/adr/0069).

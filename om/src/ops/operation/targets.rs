@@ -11,7 +11,7 @@ pub(crate) type Visitor<'v> = &'v mut dyn FnMut(Target<'_>);
 
 /// Passes the targets of a request to a visitor. It stores none, so a check of rights in apply allocates nothing here.
 ///
-/// The order matters: the check of a `Create` uses the preceding `Move`, and the last check decides what a read hides.
+/// The order matters: the check of a `Create` uses the preceding `Move`, and the last check sets the filter of a read.
 pub(crate) struct Targets<'v>(Receiver<'v>);
 
 enum Receiver<'v> {

@@ -1,0 +1,79 @@
+//! Keeps names and hidden files from callers that guess object ids, which are consecutive.
+
+use ozone_model::NativeAcl;
+use ozone_proto::om::Standing;
+
+use super::place::{BUCKET, Depth, Place};
+use super::rights::Right;
+use crate::error::{Result, refuse};
+use crate::state::principal::Principal;
+use crate::state::target::Target;
+use crate::store::layout_version::Feature;
+
+impl Principal {
+    /// Whether the caller is a trusted mount, a gateway or an administrator.
+    pub fn may_resolve_ids(&self) -> bool {
+        !self.is_confined || self.is_for_any_user || self.standing == Standing::Exempt
+    }
+
+    /// Returns the text that a refusal shows in place of the path: only the name in the request.
+    pub(super) fn label(&self, target: Target<'_>) -> Option<String> {
+        if self.may_resolve_ids() || !self.layout.has(Feature::RefusalsWithoutPaths) {
+            return None;
+        }
+        let name: &[u8] = match target {
+            Target::Entry(_, name) | Target::EntryInBucket(_, name) => name,
+            Target::Inode(inode) => &inode?.name,
+            Target::Listing(page) => page.prefix(),
+            Target::ObjectId(_) => b"",
+            _ => return None,
+        };
+        Some(String::from_utf8_lossy(name).into_owned())
+    }
+
+    /// Refuses a request that asks for the name of an id, or uses a file without its name, unless the caller may list that
+    /// name, owns the inode, or may enter it. Requests name a directory only by its id, and `.snapshot` needs the path of
+    /// each one in which a user can work. After `STALE`, clients search by name.
+    pub(super) fn check_name_known(
+        &self,
+        right: Right,
+        target: Target<'_>,
+        place: &Place,
+    ) -> Result<()> {
+        let lacks_name = match target {
+            Target::ObjectId(_) => right == Right::Stat,
+            Target::Inode(Some(inode)) if place.is_directory() => {
+                right == Right::Stat && place.is_in_snapshot && inode.name.is_empty()
+            }
+            // The holder of a lock must be able to release it after a rename.
+            Target::Inode(Some(inode)) => {
+                inode.name != place.name
+                    && !matches!(right, Right::Name | Right::Lock)
+                    && self.layout.has(Feature::RefusalsWithoutPaths)
+            }
+            _ => false,
+        };
+        let is_checked = lacks_name && place.depth == Depth::Key && !self.may_resolve_ids();
+        let Some(row) = place.target.as_ref().filter(|_| is_checked) else {
+            return Ok(());
+        };
+        let is_shown = row.is_owned_by(&self.identity)
+            || (place.is_directory() && row.may_search(&self.identity))
+            || self.decide(Right::List, None, &parent(place)).is_ok();
+        is_shown
+            .then_some(())
+            .ok_or_else(|| refuse::stale(row.object_id))
+    }
+}
+
+/// Returns the directory of a key.
+fn parent(place: &Place) -> Place {
+    let mut parent = place.clone();
+    (parent.target, parent.version) = (parent.above.pop(), None);
+    let slash = place.key.trim_end_matches('/').rfind('/');
+    parent.key.truncate(slash.map_or(0, |at| at + 1));
+    if parent.above.len() == BUCKET {
+        parent.depth = Depth::Bucket;
+    }
+    parent
+}

@@ -1,0 +1,134 @@
+//! The user database of the OM's host, behind a cache. It alone decides about the ids and groups of a checked caller.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::caller::{
+    Caller, LookupError, MISSING_TTL, find_group_id, find_group_name, find_user_name,
+};
+use ozone_common::clock::Clock;
+use ozone_proto::namespace::AclType;
+use ozone_proto::om::OzoneAclInfo;
+use parking_lot::Mutex;
+
+use crate::error::{OmError, Result};
+
+/// The user that replaces the administrators on a host that squashes root.
+pub const SQUASHED: &str = "nobody";
+/// Pacing: how long an entry is cached. A failure is never cached.
+const CACHE_TTL: Duration = Duration::from_secs(60);
+/// Maximum number of results of one kind.
+const MAX_CACHED: usize = 10_000;
+
+/// Results with the time of their lookup.
+type Cache<K, V> = Mutex<HashMap<K, (Duration, Option<V>)>>;
+
+pub struct Users {
+    clock: Arc<dyn Clock>,
+    by_name: Cache<String, Arc<Caller>>,
+    by_uid: Cache<u32, Arc<Caller>>,
+    group_ids: Cache<String, u32>,
+    user_names: Cache<u32, String>,
+    group_names: Cache<u32, String>,
+}
+
+impl Users {
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            clock,
+            by_name: Mutex::default(),
+            by_uid: Mutex::default(),
+            group_ids: Mutex::default(),
+            user_names: Mutex::default(),
+            group_names: Mutex::default(),
+        }
+    }
+
+    /// Returns a user with all groups, or `None` if this host does not know the name.
+    pub async fn find(&self, user: &str) -> Result<Option<Arc<Caller>>> {
+        self.cached(&self.by_name, user.to_owned(), |user| look_up(user))
+            .await
+    }
+
+    /// Like [`Self::find`], by uid.
+    pub async fn find_by_uid(&self, uid: u32) -> Result<Option<Arc<Caller>>> {
+        let account = |uid: &u32| find_user_name(*uid)?.map_or(Ok(None), |name| look_up(&name));
+        self.cached(&self.by_uid, uid, account).await
+    }
+
+    /// Replaces the ids in entries from a client with those of their names.
+    pub async fn add_ids(&self, entries: &mut [OzoneAclInfo]) -> Result<()> {
+        for entry in entries {
+            entry.id = match AclType::try_from(entry.r#type) {
+                Ok(AclType::User) => self.find(&entry.name).await?.map(|user| user.uid),
+                Ok(AclType::Group) => {
+                    let id = |name: &String| find_group_id(name);
+                    self.cached(&self.group_ids, entry.name.clone(), id).await?
+                }
+                _ => None,
+            };
+        }
+        Ok(())
+    }
+
+    /// Names the entries that have only an id.
+    pub async fn add_names(&self, entries: &mut [OzoneAclInfo]) -> Result<()> {
+        for entry in entries.iter_mut().filter(|entry| entry.name.is_empty()) {
+            let name = match entry.r#type == i32::from(AclType::User) {
+                true => {
+                    self.cached(&self.user_names, entry.id(), |uid| find_user_name(*uid))
+                        .await?
+                }
+                false => {
+                    self.cached(&self.group_names, entry.id(), |gid| find_group_name(*gid))
+                        .await?
+                }
+            };
+            entry.name = name.unwrap_or_else(|| entry.id().to_string());
+        }
+        Ok(())
+    }
+
+    /// `look_up` may block on a directory service.
+    async fn cached<K, V>(
+        &self,
+        cache: &Cache<K, V>,
+        key: K,
+        look_up: fn(&K) -> Result<Option<V>, LookupError>,
+    ) -> Result<Option<V>>
+    where
+        K: Hash + Eq + Send + 'static,
+        V: Clone + Send + 'static,
+    {
+        let now = self.clock.monotonic();
+        if let Some((since, value)) = cache.lock().get(&key)
+            && now.saturating_sub(*since) < value.as_ref().map_or(MISSING_TTL, |_| CACHE_TTL)
+        {
+            return Ok(value.clone());
+        }
+        let found = ozone_kv::blocking(move || (look_up(&key), key)).await;
+        let (value, key) = found.map_err(|error| OmError::Start(error.to_string()))?;
+        let value = value?;
+        let mut cache = cache.lock();
+        if cache.len() >= MAX_CACHED {
+            cache.clear();
+        }
+        cache.insert(key, (now, value.clone()));
+        Ok(value)
+    }
+}
+
+fn look_up(user: &str) -> Result<Option<Arc<Caller>>, LookupError> {
+    // A mount gives this name to a uid without an account.
+    if user.parse::<u32>().is_ok() {
+        return Ok(None);
+    }
+    let account = match Caller::of_account(user) {
+        // The groups of a directory service must stop neither the repair of its outage, nor the sessions of hosts that squash root.
+        Err(_) if matches!(user, "root" | SQUASHED) => Some(Caller::try_named(user)?),
+        found => found?,
+    };
+    Ok(account.map(Arc::new))
+}

@@ -1,0 +1,140 @@
+//! Lists a directory of an object store in the order of its names.
+//!
+//! That is not the order of keys: the directory `a` precedes the file `a.txt`, but its key `a/x` follows. So a page that ends
+//! at `a.txt` also looks for the directories whose names are a beginning of that one.
+
+use std::collections::BTreeMap;
+
+use ozone_proto::namespace::{DirRef, InodeRow};
+
+use super::{describe, drafts_in, has_names, past};
+use crate::error::Result;
+use crate::state::namespace::{self, drafts, flat};
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// Keys that are read at a time: after a file, and after a subdirectory, whose further keys are skipped.
+const LONG_SCAN: usize = 128;
+const SHORT_SCAN: usize = 4;
+
+/// Consecutive names of a directory.
+#[derive(Default)]
+pub struct Page {
+    /// The key or the prefix of each entry, with its row.
+    pub entries: Vec<(Vec<u8>, InodeRow)>,
+    /// Whether keys are left out, because they are no paths or a directory has their name.
+    pub hides_keys: bool,
+    /// The last name, unless the directory ends here.
+    pub resume: Option<Vec<u8>>,
+}
+
+/// All that has one name.
+#[derive(Default)]
+struct Name {
+    file: Option<InodeRow>,
+    is_directory: bool,
+}
+
+/// Returns the first `limit` names of the directory `prefix` that follow `after`. Hidden ones count.
+pub fn page(
+    rows: &impl Rows,
+    root: &DirRef,
+    prefix: &[u8],
+    after: &[u8],
+    limit: usize,
+) -> Result<Page> {
+    let (names, mut page) = (
+        names(rows, root, prefix, after, limit + 1)?,
+        Page::default(),
+    );
+    let has_more = names.len() > limit;
+    for (name, found) in names.into_iter().take(limit) {
+        let (mut key, is_valid) = (
+            [prefix, &name].concat(),
+            namespace::check_name(&name).is_ok(),
+        );
+        page.hides_keys |= !is_valid || (found.is_directory && found.file.is_some());
+        if is_valid && found.is_directory {
+            key.push(b'/');
+            let row = describe(rows, root, &key)?.row;
+            page.entries.push((key, row));
+        } else if is_valid {
+            page.entries.extend(found.file.map(|row| (key, row)));
+        }
+        page.resume = has_more.then_some(name);
+    }
+    Ok(page)
+}
+
+/// Returns at least the first `count` names after `after`.
+fn names(
+    rows: &impl Rows,
+    root: &DirRef,
+    prefix: &[u8],
+    after: &[u8],
+    count: usize,
+) -> Result<BTreeMap<Vec<u8>, Name>> {
+    let (mut names, mut cursor, mut scan) =
+        (BTreeMap::<_, Name>::new(), after.to_vec(), SHORT_SCAN);
+    while names.len() < count {
+        let found = keys(rows, root, prefix, &cursor, scan.min(count))?;
+        if found.is_empty() {
+            return Ok(names);
+        }
+        for (rest, row) in found {
+            let Some(end) = rest.iter().position(|byte| *byte == b'/') else {
+                names.entry(rest.clone()).or_default().file = row;
+                (cursor, scan) = (rest, LONG_SCAN);
+                continue;
+            };
+            // An empty name would precede all pages. It stands among them as a slash, which is no valid name either.
+            let name = &rest[..end.max(1)];
+            if name > after {
+                names.entry(name.to_vec()).or_default().is_directory = true;
+            }
+            // Keys are UTF-8, and so lack this byte.
+            (cursor, scan) = ([&rest[..=end], &[0xff]].concat(), SHORT_SCAN);
+        }
+    }
+    let last = cursor
+        .split(|byte| *byte == b'/')
+        .next()
+        .unwrap_or_default();
+    for end in (1..=last.len()).filter(|end| last.get(*end).is_none_or(|next| *next < b'/')) {
+        let name = &last[..end];
+        if name > after && has_names(rows, root, &[prefix, name, b"/"].concat(), None)? {
+            names.entry(name.to_vec()).or_default().is_directory = true;
+        }
+    }
+    Ok(names)
+}
+
+/// Returns the next `count` keys, drafts and emptied directories after `cursor`, without the prefix.
+fn keys(
+    rows: &impl Rows,
+    root: &DirRef,
+    prefix: &[u8],
+    cursor: &[u8],
+    count: usize,
+) -> Result<Vec<(Vec<u8>, Option<InodeRow>)>> {
+    let (objects, mut found) = (
+        flat::bucket_key(rows, root)?.objects(prefix),
+        BTreeMap::new(),
+    );
+    for (key, row) in tables::KEY.scan(rows, &past(objects, cursor), count)? {
+        found.insert(key.name()[prefix.len()..].to_vec(), Some(row));
+    }
+    if rows.snapshot() == 0 {
+        for key in tables::DRAFT.scan_keys(rows, &past(drafts_in(root, prefix), cursor), count)? {
+            let rest = key.name[prefix.len()..].to_vec();
+            // Reading a draft further down would recall the delegation of its directory.
+            let draft = if rest.contains(&b'/') {
+                None
+            } else {
+                drafts::at(rows, root, &key.name)?
+            };
+            found.insert(rest, draft.map(|it| it.row));
+        }
+    }
+    Ok(found.into_iter().take(count).collect())
+}

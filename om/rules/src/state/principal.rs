@@ -1,0 +1,84 @@
+//! The identity against which [`crate::access`] checks rights.
+
+use ozone_model::native_acl::{Identity, UNMAPPED};
+use ozone_proto::namespace::{Policy, RequestFacts};
+use ozone_proto::om::{OmRequest, Standing};
+use prost::Message;
+
+use crate::state::message::session_of;
+use crate::store::layout_version::LayoutVersion;
+
+/// A caller whose rights are checked.
+#[derive(Debug, Clone)]
+pub struct Principal {
+    pub identity: Identity,
+    pub standing: Standing,
+    /// Whether the caller holds block tokens itself, and must not reach the bytes of other files in the same block.
+    pub is_confined: bool,
+    /// The path outside which the caller's host has no rights.
+    pub subtree: Option<String>,
+    /// Whether the request is from a host that squashes root, for a file that any of its users may have open.
+    pub(crate) is_for_any_user: bool,
+    pub session_policy: Option<Policy>,
+    /// The action that a gateway names in place of the request's own.
+    pub s3_action: Option<String>,
+    /// Whether the request to the gateway names a version.
+    pub(crate) is_versioned: bool,
+    /// `None` unless a gateway has sent them.
+    pub facts: Option<RequestFacts>,
+    /// The OM's time of the request, since the epoch.
+    pub time_ns: u64,
+    pub session: u64,
+    /// The layout of a command; the newest for a read.
+    pub layout: LayoutVersion,
+}
+
+impl Principal {
+    /// Returns the caller of an authenticated request, or `None` if it is not checked.
+    pub fn of(request: &OmRequest) -> Option<Self> {
+        let decided = request
+            .leader_context
+            .filter(|decided| decided.standing.is_some())?;
+        let (context, user) = (request.context.as_ref()?, request.user_info.as_ref()?);
+        let is_mapped = |id: &u32| *id != UNMAPPED;
+        // An undecodable policy allows nothing.
+        let decode = |bytes: &bytes::Bytes| Policy::decode(&**bytes).unwrap_or_default();
+        Some(Self {
+            identity: Identity {
+                user: user.user_name().to_owned(),
+                groups: context.groups.clone(),
+                uid: context.uid.filter(is_mapped),
+                gids: context.gids.iter().copied().filter(is_mapped).collect(),
+                address: user.remote_address().parse().ok(),
+                is_anonymous: decided.standing() == Standing::Anonymous,
+            },
+            standing: decided.standing(),
+            is_confined: decided.confined(),
+            is_for_any_user: decided.for_any_user(),
+            subtree: context.subtree.clone(),
+            session_policy: context.session_policy.as_ref().map(decode),
+            s3_action: context.s3_action.clone(),
+            is_versioned: context.s3_versioned(),
+            facts: context
+                .facts
+                .as_deref()
+                .and_then(|it| RequestFacts::decode(it).ok()),
+            time_ns: decided.time_ns(),
+            session: session_of(request),
+            layout: LayoutVersion::of(&decided),
+        })
+    }
+
+    pub fn is_anonymous(&self) -> bool {
+        self.identity.is_anonymous
+    }
+
+    pub fn has_session_policy(&self) -> bool {
+        self.session_policy.is_some()
+    }
+
+    /// Returns false if only a session policy or a subtree restricts the caller.
+    pub fn is_bound_by_acls(&self) -> bool {
+        self.standing != Standing::Exempt
+    }
+}

@@ -1,0 +1,103 @@
+//! The versions of the stored data and of the log, and the features that each has added.
+
+use std::fmt;
+
+use ozone_common::version_file::NodeType;
+use ozone_proto::om::LeaderContext;
+
+/// A version of the OM's formats. Each command carries the version whose rules apply it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LayoutVersion(pub u32);
+
+impl LayoutVersion {
+    /// The oldest layout that this software can open. It is that of release 0.5.0 (docs/adr/0061).
+    pub const FIRST: Self = Self(NodeType::Om.oldest_layout());
+    /// The layout that this software writes: that of the newest [`Feature`]. A release adds one layout.
+    pub const CURRENT: Self = Self(18);
+
+    /// Returns the layout of a command, or the newest if no leader has stamped it.
+    pub fn of(decided: &LeaderContext) -> Self {
+        decided.layout_version.map_or(Self::CURRENT, Self)
+    }
+
+    /// Returns whether commands of this layout follow the rules of `feature`.
+    pub const fn has(self, feature: Feature) -> bool {
+        self.0 >= feature.layout().0
+    }
+}
+
+impl fmt::Display for LayoutVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// A change to the result of apply. It takes effect once its layout is finalized.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Feature {
+    /// A new POSIX ACL, and a new time of a prefix, also revoke the bits that grantees have copied from other users.
+    CopiedAclBits,
+    /// SetAttr has `group_bits`.
+    GroupBits,
+    /// The reply to a commit, which the retry cache stores, has the previous data version.
+    PreviousDataVersions,
+    /// The row of a key lists the console sessions that have signed out.
+    SignOuts,
+    /// Abandoned drafts are kept.
+    KeptDrafts,
+    /// Each directory of an object store has a row, and each key and draft has a location.
+    PrefixIndex,
+    /// SetLocks grants and returns the lock delegation of a file.
+    FileLockDelegations,
+    /// A default ACL replaces the umask of a mount in object stores too.
+    DefaultAclOverUmask,
+    /// The copy that takes the place of an object borrows its map.
+    BorrowedMaps,
+    /// A rename drops the version that its mount has just created, and a batch makes one version of a file.
+    TemporaryVersions,
+    /// Orphans count against quotas.
+    ChargedOrphans,
+    /// Copies onto themselves and conditional deletions respect the writers of a file.
+    GuardedRewrites,
+    /// Clones and restores keep the `Last-Modified` of their snapshot, and departures are recorded.
+    KeptDates,
+    /// An upload gets the modification time that its metadata names.
+    UploadedTimes,
+    /// The target of a mirror hides a noncurrent version whose successor is missing.
+    ProvisionalMarkers,
+    /// The refusal of a request by id, which the retry cache stores, has no path. A change needs the name of a hidden file.
+    RefusalsWithoutPaths,
+    /// SetUser records the uids that have an account.
+    RecordedAccounts,
+    /// An orphan has one holder in the place of many sessions that may have it open.
+    UnknownHolders,
+    /// Similar parts of a batch are one operation, so that the batch reaches its limit of work later.
+    Runs,
+}
+
+impl Feature {
+    /// Returns the first layout with this feature. Logs hold these numbers, so they never change.
+    pub const fn layout(self) -> LayoutVersion {
+        LayoutVersion(match self {
+            Self::CopiedAclBits
+            | Self::BorrowedMaps
+            | Self::TemporaryVersions
+            | Self::GroupBits
+            | Self::PreviousDataVersions
+            | Self::SignOuts
+            | Self::KeptDrafts
+            | Self::PrefixIndex
+            | Self::FileLockDelegations
+            | Self::DefaultAclOverUmask
+            | Self::ChargedOrphans
+            | Self::GuardedRewrites
+            | Self::KeptDates
+            | Self::UploadedTimes
+            | Self::RefusalsWithoutPaths
+            | Self::RecordedAccounts
+            | Self::UnknownHolders
+            | Self::Runs
+            | Self::ProvisionalMarkers => 18,
+        })
+    }
+}
