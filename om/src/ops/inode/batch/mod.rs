@@ -9,8 +9,6 @@ mod precondition;
 mod runs;
 mod trailing_create;
 
-use std::collections::HashSet;
-
 use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::{BatchOutcome, BatchRequest, BatchResponse};
 use ozone_proto::om::Status;
