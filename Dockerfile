@@ -1,6 +1,6 @@
 # Build from source:
 #   docker build -t ozone .
-# Or use the Debian package that `make dist` wrote to dist/out:
+# Or use the Debian package that `make dist` wrote to dist:
 #   docker build -t ozone --build-arg PACKAGE=prebuilt .
 ARG DEBIAN=bookworm
 ARG PACKAGE=compiled
@@ -16,7 +16,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     OZONE_BUILD_CACHE=/src/target/native scripts/native.sh && cargo build --locked --release --package ozone && scripts/dist.sh target/release/ozone /out
 
 FROM scratch AS prebuilt
-COPY dist/out/*.deb /out/
+COPY dist/*.deb /out/
 
 FROM ${PACKAGE} AS package
 
@@ -26,7 +26,7 @@ RUN --mount=type=bind,from=package,source=/out,target=/out \
     groupadd --gid 10001 ozone && useradd --uid 10001 --gid ozone --home-dir /var/lib/ozone --no-create-home ozone && \
     apt-get update && apt-get install -y --no-install-recommends ca-certificates curl tini /out/*.deb && rm -rf /var/lib/apt/lists/* && \
     install -d -o ozone -g ozone /var/lib/ozone/conf
-COPY --chmod=755 dist/docker/ready.sh /usr/local/bin/ozone-ready
+COPY --chmod=755 deploy/docker/ready.sh /usr/local/bin/ozone-ready
 ENV OZONE_CONF_DIR=/var/lib/ozone/conf
 VOLUME /var/lib/ozone
 EXPOSE 9878 9888

@@ -48,8 +48,8 @@ help:
 	@echo '             SEED=       seed of a run to reproduce; by default, each test picks a new seed and prints it'
 	@echo 'make advisories   check the libraries against the RustSec database'
 	@echo 'make docs    regenerate the references of metrics, commands and settings, and recon/openapi.json'
-	@echo 'make manual  build the manual in dist/out/manual'
-	@echo 'make dist    build a binary tarball and a Debian package in dist/out'
+	@echo 'make manual  build the manual in dist/manual'
+	@echo 'make dist    build a binary tarball and a Debian package in dist'
 	@echo '             PORTABLE=no   accepts a binary that needs newer libraries than those of Enterprise Linux 9'
 	@echo 'make aarch64   cross-compile the binary for Arm   (PROFILE=$(PROFILE))'
 	@echo 'make bench   benchmark the mount, Raft, snapshots and S3   (ARGS="--quick --minio FILE --older OZONE")'
@@ -88,7 +88,7 @@ dist: setup manual
 	$(BUILD) --release -p ozone
 	@scripts/setup.sh dist
 	@[ "$(PORTABLE)" = no ] || scripts/portability/symbols.sh "$(RELEASE)/ozone"
-	HTML_MANUAL=dist/out/manual scripts/dist.sh "$(RELEASE)/ozone" dist/out
+	HTML_MANUAL=dist/manual scripts/dist.sh "$(RELEASE)/ozone" dist
 
 aarch64:
 	@scripts/setup.sh aarch64

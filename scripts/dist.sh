@@ -25,21 +25,21 @@ trap 'rm -rf "$work"' EXIT
 fill() {
   local prefix=$1 page
   install -D "$work/ozone" "$prefix/bin/ozone"
-  install -D dist/umount.fuse.ozone "$prefix/sbin/umount.fuse.ozone"
+  install -D deploy/package/umount.fuse.ozone "$prefix/sbin/umount.fuse.ozone"
   ln -s ../bin/ozone "$prefix/sbin/mount.ozone"
   ln -s ../bin/ozone "$prefix/sbin/mount.fuse.ozone"
   install -d "$prefix/lib/systemd/system"
-  cp -r dist/systemd/. "$prefix/lib/systemd/system"
+  cp -r deploy/package/systemd/. "$prefix/lib/systemd/system"
   for page in "$work"/docs/*.[18]; do
     install -D -m 644 "$page" "$prefix/share/man/man${page##*.}/${page##*/}"
   done
   gzip -n "$prefix"/share/man/man?/*
   install -D -m 644 "$work/docs/ozone.bash" "$prefix/share/bash-completion/completions/ozone"
   install -D -m 644 "$work/docs/ozone.fish" "$prefix/share/fish/vendor_completions.d/ozone.fish"
-  cp -rT --no-preserve=mode deploy "$prefix/share/ozone"
+  install -D -m 644 -t "$prefix/share/ozone" deploy/prometheus-alerts.yml deploy/grafana-dashboard.json
+  cp -r --no-preserve=mode deploy/helm "$prefix/share/ozone"
   # Messages name pages by their paths in the source tree.
   install -d "$prefix/share/doc/ozone"
-  install -D -m 644 -t "$prefix/share/ozone" deploy/prometheus-alerts.yml deploy/grafana-dashboard.json
   cp -r --no-preserve=mode docs "$prefix/share/doc/ozone"
   [[ -z $html ]] || cp -r --no-preserve=mode "$html" "$prefix/share/doc/ozone/html"
 }
@@ -50,7 +50,7 @@ tarball() {
   top=$work/tar/$name
   fill "$top"
   install -D -m 644 "$work/docs/_ozone" "$top/share/zsh/site-functions/_ozone"
-  install -D -m 644 -t "$top/etc/ozone" dist/ozone-site.xml dist/ozone-site.cluster.xml
+  install -D -m 644 -t "$top/etc/ozone" deploy/package/ozone-site.xml deploy/package/ozone-site.cluster.xml
   install -m 644 README.md LICENSE "$top"
   ln -s share/doc/ozone/docs "$top/docs" # For the links of README.md.
   tar --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner --format=gnu \
@@ -90,9 +90,9 @@ debian() {
   install -D -m 644 "$work/docs/_ozone" "$root/usr/share/zsh/vendor-completions/_ozone"
   install -m 644 README.md "$root/usr/share/doc/ozone"
   install -m 644 LICENSE "$root/usr/share/doc/ozone/copyright"
-  install -D -m 644 -t "$root/etc/ozone" dist/ozone-site.xml dist/ozone-site.cluster.xml
+  install -D -m 644 -t "$root/etc/ozone" deploy/package/ozone-site.xml deploy/package/ozone-site.cluster.xml
   size=$(du -k -s --apparent-size "$root" | cut -f1)
-  install -D -t "$root/DEBIAN" dist/debian/*
+  install -D -t "$root/DEBIAN" deploy/package/debian/*
   depends=$(libraries "$root/usr/bin/ozone")
   printf '/etc/ozone/%s\n' ozone-site.xml ozone-site.cluster.xml >"$root/DEBIAN/conffiles"
   (cd "$root" && find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum) >"$root/DEBIAN/md5sums"

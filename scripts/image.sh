@@ -36,8 +36,8 @@ build_base() {
 build() {
   local context=$work/context files
   echo "image: building $image"
-  DPKG_DEB_COMPRESSOR_TYPE=none scripts/dist.sh "$binary" "$context/dist/out" debian
-  cp -r --parents Dockerfile dist/docker "$context"
+  DPKG_DEB_COMPRESSOR_TYPE=none scripts/dist.sh "$binary" "$context/dist" debian
+  cp -r --parents Dockerfile deploy/docker "$context"
   # The default limits of buildah can exceed those of this process.
   files=$(ulimit -Hn)
   buildah bud --quiet --isolation chroot --pull-never --ulimit "nofile=$files:$files" --ulimit nproc=4096:4096 \
@@ -47,7 +47,7 @@ build() {
   buildah rmi $image
 }
 
-inputs=$(cksum "$binary" Dockerfile dist/docker/* dist/debian/* scripts/dist.sh)
+inputs=$(cksum "$binary" Dockerfile deploy/docker/* deploy/package/debian/* scripts/dist.sh)
 if [[ ! -f $archive || $inputs != "$(cat "$cache/inputs" 2>/dev/null)" ]]; then
   mkdir -p "$cache"
   rm -f "$cache/inputs"
