@@ -17,7 +17,8 @@ export const isReachable = createStore(true);
 const changes = createStore(0);
 
 export const refresh = () => changes.set(changes.get() + 1);
-export const address = <P extends Path, M extends Method = 'get'>(path: P, parameters?: Query<P, M>) => withQuery(`api/v1/${path}`, parameters);
+export const address = <P extends Path, M extends Method = 'get'>(path: P, parameters?: Query<P, M>) =>
+  withQuery(`api/v1/${path}`, parameters);
 
 /** `status` is 0 without a reply. */
 export class ApiError extends Error {
@@ -65,7 +66,8 @@ export function readText<P extends Path>(path: P, parameters?: Query<P>, cancell
   return request(address(path, parameters), { signal: AbortSignal.any(signals) });
 }
 
-export const read = async <P extends Path>(...question: Parameters<typeof readText<P>>): Promise<Reply<P>> => JSON.parse(await readText(...question));
+export const read = async <P extends Path>(...question: Parameters<typeof readText<P>>): Promise<Reply<P>> =>
+  JSON.parse(await readText(...question));
 
 async function changeSession(reply: Promise<Reply<'session'>>) {
   session.set(await reply);
@@ -111,7 +113,10 @@ export function usePoll<P extends Path>(path: P | Absent, parameters?: Query<P>,
     const poll = async (isFirst: boolean) => {
       let outcome: Poll<Reply<P>> = {};
       if (isFirst || !document.hidden) {
-        outcome = await read(path, parameters, ended.signal).then((data) => ({ data, error: null }), (error) => ({ error }));
+        outcome = await read(path, parameters, ended.signal).then(
+          (data) => ({ data, error: null }),
+          (error) => ({ error }),
+        );
       }
       if (ended.signal.aborted) return;
       setState((old) => ({ ...(old.url === url && old), url, ...outcome }));

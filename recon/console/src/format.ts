@@ -3,7 +3,10 @@
 export type Format = (value: number | null | undefined) => string;
 
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB', 'EiB'];
-const orDash = (format: (value: number) => string): Format => (value) => (value == null ? '–' : format(value));
+const orDash =
+  (format: (value: number) => string): Format =>
+  (value) =>
+    value == null ? '–' : format(value);
 const digits = (value: number, most: number) => value.toLocaleString('en', { maximumFractionDigits: most });
 
 export const number = orDash((value) => digits(value, value < 10 ? 1 : 0));
@@ -38,12 +41,15 @@ export const words = (constant: string) => capitalized(constant.toLowerCase().re
 export const quoted = (word: string) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
 /** A template tag that quotes each value. */
-export const shell = (parts: TemplateStringsArray, ...values: unknown[]) => parts.reduce((line, part, at) => line + quoted(String(values[at - 1])) + part);
+export const shell = (parts: TemplateStringsArray, ...values: unknown[]) =>
+  parts.reduce((line, part, at) => line + quoted(String(values[at - 1])) + part);
 
 /** `{ objectLock: true, days: 3, mode: '' }` becomes ` --object-lock --days 3`. */
 export function flags(options: Record<string, string | number | boolean | null | undefined>) {
   const given = Object.entries(options).filter(([, value]) => value || value === 0);
-  return given.map(([name, value]) => ` --${name.replace(/[A-Z]/g, '-$&').toLowerCase()}${value === true ? '' : shell` ${value}`}`).join('');
+  return given
+    .map(([name, value]) => ` --${name.replace(/[A-Z]/g, '-$&').toLowerCase()}${value === true ? '' : shell` ${value}`}`)
+    .join('');
 }
 
 /** Units are powers of 1024, as in the commands. */

@@ -51,14 +51,23 @@ function Account({ visitor }: { visitor: Reply<'session'> }) {
 }
 
 function Header({ visitor, pages, current }: { visitor: Reply<'session'> | null; pages: Destination[]; current?: Destination }) {
-  const entry = (page: Destination) => page.icon && (
-    <a href={link(page.name)} aria-current={page === current ? 'page' : page.name === current?.parent || undefined}><Icon name={page.icon} />{page.title}</a>
-  );
+  const entry = (page: Destination) =>
+    page.icon && (
+      <a href={link(page.name)} aria-current={page === current ? 'page' : page.name === current?.parent || undefined}>
+        <Icon name={page.icon} />
+        {page.title}
+      </a>
+    );
   return (
     <header class="top">
       <div class="bar">
-        <button type="button" class="button skip" onClick={() => document.querySelector('main')?.focus()}>Skip to the content</button>
-        <span class="brand"><img src="icon.svg" alt="" width="26" height="26" />Ozone</span>
+        <button type="button" class="button skip" onClick={() => document.querySelector('main')?.focus()}>
+          Skip to the content
+        </button>
+        <span class="brand">
+          <img src="icon.svg" alt="" width="26" height="26" />
+          Ozone
+        </span>
         {current && <nav aria-label="Pages">{pages.map(entry)}</nav>}
         {current && visitor && <Account visitor={visitor} />}
       </div>
@@ -68,8 +77,18 @@ function Header({ visitor, pages, current }: { visitor: Reply<'session'> | null;
 
 function Tabs({ pages, current }: { pages: Destination[]; current: Destination }) {
   const group = pages.filter((it) => (it.parent ?? it.name) === (current.parent ?? current.name));
-  const entry = (page: Destination) => <a href={link(page.name)} aria-current={page === current ? 'page' : undefined}>{page.parent ? page.title : 'Overview'}</a>;
-  return group.length > 1 && <nav class="tabs" aria-label={group[0].title}>{group.map(entry)}</nav>;
+  const entry = (page: Destination) => (
+    <a href={link(page.name)} aria-current={page === current ? 'page' : undefined}>
+      {page.parent ? page.title : 'Overview'}
+    </a>
+  );
+  return (
+    group.length > 1 && (
+      <nav class="tabs" aria-label={group[0].title}>
+        {group.map(entry)}
+      </nav>
+    )
+  );
 }
 
 function Page({ View, parameters }: { View: View; parameters: Record<string, string> }) {
@@ -79,7 +98,8 @@ function Page({ View, parameters }: { View: View; parameters: Record<string, str
 
 const Outage = () => (
   <p class="failure outage" role="alert">
-    <strong>Recon does not answer.</strong> This page may be out of date, and keeps trying. In a terminal, <code>ozone doctor</code> works without Recon.
+    <strong>Recon does not answer.</strong> This page may be out of date, and keeps trying. In a terminal, <code>ozone doctor</code> works
+    without Recon.
   </p>
 );
 
@@ -108,7 +128,12 @@ function App() {
       <main ref={main} tabindex={-1}>
         {!isReachable.use() && <Outage />}
         {!visitor && error && error.status > 0 && <Failure error={error} />}
-        {visitor && !current && <div class="card gate"><h1>Sign in</h1><Form {...SIGN_IN} /></div>}
+        {visitor && !current && (
+          <div class="card gate">
+            <h1>Sign in</h1>
+            <Form {...SIGN_IN} />
+          </div>
+        )}
         {current && <Tabs pages={pages} current={current} />}
         {current && <Page key={`${current.name} ${visitor?.user}`} View={current.View} parameters={parameters} />}
         {current && <Uploads />}

@@ -7,7 +7,9 @@ type Parameters = Record<string, string | number | boolean | null | undefined>;
 /** Leaves out empty parameters. */
 export function withQuery(path: string, parameters: object = {}) {
   const encode = ([name, value]: [string, string]) => `${name}=${encodeURIComponent(value).replaceAll('%2F', '/')}`;
-  const pairs = Object.entries(parameters).filter(([, value]) => value).map(encode);
+  const pairs = Object.entries(parameters)
+    .filter(([, value]) => value)
+    .map(encode);
   return pairs.length ? `${path}?${pairs.join('&')}` : path;
 }
 

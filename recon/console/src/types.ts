@@ -22,6 +22,12 @@ export type Reply<P extends Path, M extends Method = 'get'> =
   Operation<P, M> extends { responses: { 200: Json<infer Content> } } ? Content : never;
 export type Refusal = components['responses']['Failure']['content']['application/json'];
 
-type Outcomes = { addUser: Schema<'AddedUser'>; createKey: Schema<'CreatedKey'>; share: Schema<'ShareLink'>; startRestore: Schema<'Restore'>; trash: Schema<'Trashed'> };
+type Outcomes = {
+  addUser: Schema<'AddedUser'>;
+  createKey: Schema<'CreatedKey'>;
+  share: Schema<'ShareLink'>;
+  startRestore: Schema<'Restore'>;
+  trash: Schema<'Trashed'>;
+};
 /** The description lists the results of all actions together. */
 export type Outcome<Name> = Name extends keyof Outcomes ? Outcomes[Name] : Schema<'Empty'>;

@@ -19,7 +19,9 @@ const { CONSOLE_URL, ACCESS_KEY, SECRET, MOUNT, SCREENSHOTS, BUNDLE } = process.
 export const inMount = (...parts) => join(MOUNT, ...parts);
 
 function findChromium() {
-  const found = process.env.PATH.split(delimiter).map((dir) => join(dir, 'chromium')).find(existsSync);
+  const found = process.env.PATH.split(delimiter)
+    .map((dir) => join(dir, 'chromium'))
+    .find(existsSync);
   return found ?? assert.fail('chromium is not in PATH: run scripts/setup.sh test');
 }
 
@@ -35,11 +37,14 @@ export async function eventually(check) {
 }
 
 async function serveBundle(page) {
-  await page.route((url) => !url.pathname.startsWith('/api/'), async (route) => {
-    const name = new URL(route.request().url()).pathname.slice(1) || 'index.html';
-    const policy = (await route.fetch()).headers()['content-security-policy'];
-    await route.fulfill({ path: join(BUNDLE, name), headers: { 'content-security-policy': policy } });
-  });
+  await page.route(
+    (url) => !url.pathname.startsWith('/api/'),
+    async (route) => {
+      const name = new URL(route.request().url()).pathname.slice(1) || 'index.html';
+      const policy = (await route.fetch()).headers()['content-security-policy'];
+      await route.fulfill({ path: join(BUNDLE, name), headers: { 'content-security-policy': policy } });
+    },
+  );
 }
 
 /** One tab with the console. */
@@ -99,11 +104,14 @@ class Tab {
 
   /** Calls the API in the session of the tab, as a visitor can without a button. With a `body`, it is a POST. */
   request(path, body) {
-    return this.page.evaluate(async ([path, body]) => {
-      const { token } = await (await fetch('api/v1/session')).json();
-      const response = await fetch(`api/v1/${path}`, body && { method: 'POST', headers: { 'x-csrf-token': token }, body });
-      return { status: response.status, body: await response.json() };
-    }, [path, JSON.stringify(body)]);
+    return this.page.evaluate(
+      async ([path, body]) => {
+        const { token } = await (await fetch('api/v1/session')).json();
+        const response = await fetch(`api/v1/${path}`, body && { method: 'POST', headers: { 'x-csrf-token': token }, body });
+        return { status: response.status, body: await response.json() };
+      },
+      [path, JSON.stringify(body)],
+    );
   }
 
   /** Uses only the keyboard. */
@@ -123,7 +131,9 @@ class Tab {
   async assertAccessible(name) {
     if (!(await this.page.evaluate('Boolean(window.axe)'))) await this.page.evaluate(axe.source);
     const { violations } = await this.page.evaluate(() => window.axe.run({ resultTypes: ['violations'] }));
-    const faults = violations.flatMap(({ id, impact, nodes }) => nodes.map((node) => `${impact} ${id}: ${node.html}: ${node.failureSummary}`));
+    const faults = violations.flatMap(({ id, impact, nodes }) =>
+      nodes.map((node) => `${impact} ${id}: ${node.html}: ${node.failureSummary}`),
+    );
     assert.deepEqual(faults, [], `axe-core finds faults on ${name}`);
   }
 

@@ -21,7 +21,13 @@ async function change(tab, setting, { fields = {}, confirm = 'Save', command, re
   await tab.fill(fields);
   await tab.see(command, tab.dialog);
   await tab.submit(confirm);
-  await tab.see(result, tab.card('Settings').getByRole('row').filter({ has: tab.button(`Change the ${setting}`) }));
+  await tab.see(
+    result,
+    tab
+      .card('Settings')
+      .getByRole('row')
+      .filter({ has: tab.button(`Change the ${setting}`) }),
+  );
 }
 
 await mkdir(`${bucket}/logs`, { recursive: true });
@@ -44,15 +50,37 @@ await runSteps({
     await tab.open('browse?path=/team/plain');
     await tab.link('Bucket settings').click();
     await change(tab, 'redundancy', { fields: { Redundancy: 'Three copies' }, command: '--replication THREE', result: 'Three copies' });
-    await change(tab, 'encryption', { fields: { Key: 'secret' }, confirm: 'Encrypt new files', command: '--key secret', result: 'With the key secret' });
-    for (const [confirm, state] of [['Enable', 'enabled'], ['Suspend', 'suspended'], ['Enable', 'enabled']]) {
+    await change(tab, 'encryption', {
+      fields: { Key: 'secret' },
+      confirm: 'Encrypt new files',
+      command: '--key secret',
+      result: 'With the key secret',
+    });
+    for (const [confirm, state] of [
+      ['Enable', 'enabled'],
+      ['Suspend', 'suspended'],
+      ['Enable', 'enabled'],
+    ]) {
       await change(tab, 'versioning', { confirm, command: `set-versioning /team/plain ${state}`, result: state });
     }
     const retention = { 'Retention of new files': 'Governance', Period: '3' };
-    await change(tab, 'object lock', { fields: retention, confirm: 'Enable for good', command: '--mode governance --days 3', result: 'Governance for 3 days' });
+    await change(tab, 'object lock', {
+      fields: retention,
+      confirm: 'Enable for good',
+      command: '--mode governance --days 3',
+      result: 'Governance for 3 days',
+    });
     const Statement = [{ Effect: 'Allow', Principal: '*', Action: 's3:GetObject', Resource: 'arn:aws:s3:::plain/*' }];
-    await change(tab, 'policy', { fields: { Policy: JSON.stringify({ Version: '2012-10-17', Statement }) }, command: 'setpolicy /team/plain', result: /^Public$/ });
-    for (const [count, command, result] of [['2', '--daily 2', '2 daily'], ['', 'schedule remove', 'None'], ['7', '--daily 7', '7 daily']]) {
+    await change(tab, 'policy', {
+      fields: { Policy: JSON.stringify({ Version: '2012-10-17', Statement }) },
+      command: 'setpolicy /team/plain',
+      result: /^Public$/,
+    });
+    for (const [count, command, result] of [
+      ['2', '--daily 2', '2 daily'],
+      ['', 'schedule remove', 'None'],
+      ['7', '--daily 7', '7 daily'],
+    ]) {
       await change(tab, 'snapshot schedule', { fields: { 'Daily snapshots': count }, command, result });
     }
   },

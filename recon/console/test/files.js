@@ -12,8 +12,10 @@ const SECOND = 'The second plan.\n';
 const bucket = inMount('team/documents');
 
 const expectInMount = (path, content) => eventually(async () => assert.equal(await readFile(`${bucket}/${path}`, 'utf8'), content));
-const expectPlan = (tab, cells) => eventually(async () => assert.deepEqual(await tab.card('Changes').getByRole('cell').allTextContents(), cells));
-const choose = (tab, name, content) => tab.page.locator('[type=file]').setInputFiles({ name, mimeType: 'text/plain', buffer: Buffer.from(content) });
+const expectPlan = (tab, cells) =>
+  eventually(async () => assert.deepEqual(await tab.card('Changes').getByRole('cell').allTextContents(), cells));
+const choose = (tab, name, content) =>
+  tab.page.locator('[type=file]').setInputFiles({ name, mimeType: 'text/plain', buffer: Buffer.from(content) });
 
 async function takeSnapshot(tab, name) {
   await tab.button('Take a snapshot').click();
@@ -34,11 +36,14 @@ await runSteps({
   },
 
   async 'a dropped file appears in the mount'(tab) {
-    const dataTransfer = await tab.page.evaluateHandle(([name, content]) => {
-      const transfer = new DataTransfer();
-      transfer.items.add(new File([content], name));
-      return transfer;
-    }, [NAME, FIRST]);
+    const dataTransfer = await tab.page.evaluateHandle(
+      ([name, content]) => {
+        const transfer = new DataTransfer();
+        transfer.items.add(new File([content], name));
+        return transfer;
+      },
+      [NAME, FIRST],
+    );
     await tab.page.dispatchEvent('main', 'dragover', { dataTransfer });
     await tab.see('Drop to upload to /team/documents');
     await tab.page.dispatchEvent('main', 'drop', { dataTransfer });
@@ -71,7 +76,10 @@ await runSteps({
     await eventually(async () => assert.deepEqual((await readdir(bucket)).sort(), ['.Trash', 'notes.txt']));
     const [user] = await readdir(`${bucket}/.Trash`);
     const trashed = await readdir(`${bucket}/.Trash/${user}`, { recursive: true });
-    assert(trashed.some((path) => path.endsWith(NAME)), `the trash has ${trashed}`);
+    assert(
+      trashed.some((path) => path.endsWith(NAME)),
+      `the trash has ${trashed}`,
+    );
     await takeSnapshot(tab, 'tuesday');
   },
 

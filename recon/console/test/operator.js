@@ -38,7 +38,10 @@ await runSteps({
     await goTo(tab, 'Cluster', 'Hosts');
     for (const text of [/^Up$/, /^scm$/, /^om$/, /^datanode$/]) await tab.see(text, tab.card('Hosts and services'));
     await tab.inspect('hosts');
-    await tab.page.getByRole('button', { name: /^Commands for / }).first().click();
+    await tab.page
+      .getByRole('button', { name: /^Commands for / })
+      .first()
+      .click();
     await tab.see(/^ozone host ok-to-stop \S/, tab.dialog);
     await tab.submit('Done');
   },

@@ -6,7 +6,12 @@ import { mkdir, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { eventually, inMount, runSteps } from './browser.js';
 
-const FILES_KIB = { 'media/photos/2025/alps.raw': 900, 'media/photos/2026/coast.raw': 600, 'media/video/talk.mp4': 700, 'lab/runs/first.csv': 400 };
+const FILES_KIB = {
+  'media/photos/2025/alps.raw': 900,
+  'media/photos/2026/coast.raw': 600,
+  'media/video/talk.mp4': 700,
+  'lab/runs/first.csv': 400,
+};
 
 for (const [path, kib] of Object.entries(FILES_KIB)) {
   await mkdir(dirname(inMount(path)), { recursive: true });
@@ -58,7 +63,10 @@ await runSteps({
     await tab.submit('Create', { User: 'ada' });
     await tab.see('It is shown only once', tab.dialog);
     await tab.submit('Done');
-    await tab.card('S3 keys').getByRole('button', { name: /^Delete / }).click();
+    await tab
+      .card('S3 keys')
+      .getByRole('button', { name: /^Delete / })
+      .click();
     await tab.submit('Delete');
     await tab.see('ada has no keys');
     const statement = { Effect: 'Allow', Principal: '*', Action: 's3:GetObject', Resource: 'arn:aws:s3:::video/*' };
@@ -88,14 +96,21 @@ await runSteps({
     await tab.link('clip.mp4').waitFor();
     await goTo(tab, 'Live');
     await tab.card('Mounts').getByRole('cell').first().waitFor();
-    await tab.card('Follow a request').getByRole('button', { name: /^upload/ }).click();
-    for (const server of [/^OM$/, /^SCM$/, /^Datanode$/]) await tab.see(server, tab.page.getByRole('list', { name: 'Steps of the request' }));
+    await tab
+      .card('Follow a request')
+      .getByRole('button', { name: /^upload/ })
+      .click();
+    for (const server of [/^OM$/, /^SCM$/, /^Datanode$/])
+      await tab.see(server, tab.page.getByRole('list', { name: 'Steps of the request' }));
     await tab.inspect('live');
   },
 
   async 'Cluster starts and ends the maintenance of a datanode'(tab) {
     await goTo(tab, 'Cluster');
-    await tab.page.getByRole('button', { name: /^Maintain: / }).first().click();
+    await tab.page
+      .getByRole('button', { name: /^Maintain: / })
+      .first()
+      .click();
     await tab.submit('Start maintenance', { Hours: '2' });
     await tab.see(/^(Entering|In) maintenance$/);
     await tab.see(/127\.0\.0\.1:\d+ · /, tab.card('Containers'));

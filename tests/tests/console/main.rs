@@ -211,6 +211,12 @@ fn the_committed_bundle_is_small_and_equals_a_fresh_build() {
 }
 
 #[test]
+fn the_sources_are_formatted() {
+    let check = ["run", "prettier", "--", "--check"];
+    output(Command::new("npm").args(check).current_dir(&install()));
+}
+
+#[test]
 fn the_console_fits_the_types_of_the_api_and_a_misspelt_name_does_not() {
     // A field of a reply, a parameter, a path and a field of an action.
     let typos = [

@@ -15,14 +15,28 @@ const RATES: Column<Rate>[] = [
   ['Read', (row) => throughput(row.readBytesPerSecond), 'number'],
   ['Written', (row) => throughput(row.writtenBytesPerSecond), 'number'],
 ];
-const source = ({ name, session }: Rate) => <div><strong>{name}</strong>{session && <div class="muted">Session {session}</div>}</div>;
+const source = ({ name, session }: Rate) => (
+  <div>
+    <strong>{name}</strong>
+    {session && <div class="muted">Session {session}</div>}
+  </div>
+);
 
 function Busiest({ kind, rows }: { kind: string; rows: Rate[] }) {
   const [showsAll, setShowsAll] = useState(false);
-  const tools = rows.length > LISTED && <Button kind="small" onClick={() => setShowsAll(!showsAll)}>{showsAll ? `Show ${LISTED}` : `Show all ${rows.length}`}</Button>;
+  const tools = rows.length > LISTED && (
+    <Button kind="small" onClick={() => setShowsAll(!showsAll)}>
+      {showsAll ? `Show ${LISTED}` : `Show all ${rows.length}`}
+    </Button>
+  );
   return (
     <Card title={`Load by ${kind.toLowerCase()}`} tools={tools}>
-      <Table columns={[[kind, source], ...RATES]} rows={showsAll ? rows : rows.slice(0, LISTED)} rowKey={(it) => `${it.session} ${it.name}`} empty="No recent load." />
+      <Table
+        columns={[[kind, source], ...RATES]}
+        rows={showsAll ? rows : rows.slice(0, LISTED)}
+        rowKey={(it) => `${it.session} ${it.name}`}
+        empty="No recent load."
+      />
     </Card>
   );
 }
@@ -45,7 +59,10 @@ export function Clients() {
   const [load, live] = [usePoll('load', {}, everyMs), usePoll('live', {}, everyMs)];
   return (
     <>
-      <PageHead title="Clients" note={isPaused ? 'Updates are paused.' : 'The last 5 to 10 seconds, the busiest first. Only disks count the copies.'}>
+      <PageHead
+        title="Clients"
+        note={isPaused ? 'Updates are paused.' : 'The last 5 to 10 seconds, the busiest first. Only disks count the copies.'}
+      >
         <Button onClick={() => setPaused(!isPaused)}>{isPaused ? 'Resume' : 'Pause'}</Button>
       </PageHead>
       <Loaded of={load}>{(data) => <Sources {...data} />}</Loaded>

@@ -10,7 +10,14 @@ const PER_PAGE = 50;
 const COLUMNS: Column<Reply<'events'>[number]>[] = [
   ['Time', ({ atMs }) => <time>{new Date(atMs).toLocaleString([], { dateStyle: 'medium', timeStyle: 'medium' })}</time>],
   ['Severity', ({ severity }) => <Badge tone={severity ?? ''}>{capitalized(severity ?? 'info')}</Badge>],
-  ['Event', ({ text }) => <span><Prose text={text} /></span>],
+  [
+    'Event',
+    ({ text }) => (
+      <span>
+        <Prose text={text} />
+      </span>
+    ),
+  ],
 ];
 
 export function Events() {
@@ -20,7 +27,9 @@ export function Events() {
     <>
       <PageHead title="Events" note="Problems that began or ended, new leaders, and changes of datanodes." />
       <Card title="Newest first">
-        <Loaded of={events}>{(rows) => <Table columns={COLUMNS} rows={rows} rowKey={({ id }) => String(id)} empty="No older events." />}</Loaded>
+        <Loaded of={events}>
+          {(rows) => <Table columns={COLUMNS} rows={rows} rowKey={({ id }) => String(id)} empty="No older events." />}
+        </Loaded>
         <Pager starts={starts} next={events.data?.at(PER_PAGE - 1)?.id} onChange={setStarts} />
       </Card>
     </>

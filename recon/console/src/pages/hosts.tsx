@@ -24,27 +24,41 @@ function state({ isRemoving, services }: Host) {
 
 function service(it: Schema<'HostService'>) {
   const [label, tone] = STATES[it.state];
-  return <Badge tone={tone}>{it.name}{it.state !== 'UP' && `: ${label.toLowerCase()}`}</Badge>;
+  return (
+    <Badge tone={tone}>
+      {it.name}
+      {it.state !== 'UP' && `: ${label.toLowerCase()}`}
+    </Badge>
+  );
 }
 
-const showCommands = ({ address }: Host) => show({
-  title: `Commands for ${address}`,
-  text: (
-    <>
-      <p>Run them as root.</p>
-      <TitledCommand title="Start its services, on that host" text="ozone host start" />
-      <TitledCommand title="Check that it may stop, on a manager" text={shell`ozone host ok-to-stop ${address}`} />
-      <TitledCommand title="Remove it for good, on another manager" text={shell`ozone host remove ${address}`} />
-    </>
-  ),
-});
+const showCommands = ({ address }: Host) =>
+  show({
+    title: `Commands for ${address}`,
+    text: (
+      <>
+        <p>Run them as root.</p>
+        <TitledCommand title="Start its services, on that host" text="ozone host start" />
+        <TitledCommand title="Check that it may stop, on a manager" text={shell`ozone host ok-to-stop ${address}`} />
+        <TitledCommand title="Remove it for good, on another manager" text={shell`ozone host remove ${address}`} />
+      </>
+    ),
+  });
 
 const HOSTS: Column<Host>[] = [
   ['Host', (host) => <strong>{host.address}</strong>],
   ['State', state],
   ['Services', (host) => <span class="replicas">{host.services.map(service)}</span>],
   ['Release', (host) => [...new Set(host.services.flatMap((it) => it.version ?? []))].join(', ') || '–'],
-  ['Actions', (host) => <Button kind="small" aria-label={`Commands for ${host.address}`} onClick={() => showCommands(host)}>Commands</Button>, 'actions'],
+  [
+    'Actions',
+    (host) => (
+      <Button kind="small" aria-label={`Commands for ${host.address}`} onClick={() => showCommands(host)}>
+        Commands
+      </Button>
+    ),
+    'actions',
+  ],
 ];
 
 export function Hosts() {
@@ -54,7 +68,9 @@ export function Hosts() {
       <PageHead title="Hosts" note="The hosts that run servers. Those that only mount are under Live, Clients." />
       <Card title="Hosts and services">
         {list.data?.isComplete === false && <p class="obstacle">No SCM leads, so the list has only OMs and SCMs.</p>}
-        <Loaded of={list}>{({ hosts }) => <Table columns={HOSTS} rows={hosts} rowKey={(host) => host.address} empty="No host answers." />}</Loaded>
+        <Loaded of={list}>
+          {({ hosts }) => <Table columns={HOSTS} rows={hosts} rowKey={(host) => host.address} empty="No host answers." />}
+        </Loaded>
       </Card>
     </>
   );

@@ -35,11 +35,17 @@ const SLOWEST: Column<Schema<'SlowRequest'>>[] = [
 ];
 
 const waiter = ({ client, path, forLock, ms }: Schema<'Waiter'>) => (
-  <p class="obstacle">{client} has waited {duration(ms)} for the {forLock ? 'lock' : 'lease'} on <code>{path}</code></p>
+  <p class="obstacle">
+    {client} has waited {duration(ms)} for the {forLock ? 'lock' : 'lease'} on <code>{path}</code>
+  </p>
 );
 const MOUNTS: Column<Schema<'Mount'>>[] = [
   ['Mount', (mount) => <strong>{mount.description || `Session ${mount.session}`}</strong>],
-  ['State', ({ silentMs }) => (silentMs > SILENT_MS ? <Badge tone="warning">Silent for {duration(silentMs)}</Badge> : <Badge tone="healthy">Active</Badge>)],
+  [
+    'State',
+    ({ silentMs }) =>
+      silentMs > SILENT_MS ? <Badge tone="warning">Silent for {duration(silentMs)}</Badge> : <Badge tone="healthy">Active</Badge>,
+  ],
   ['Leases', (mount) => number(mount.leases), 'number'],
   ['Locks', (mount) => number(mount.locks), 'number'],
   ['Delegated buckets', (mount) => mount.buckets.join(', ') || 'None'],
@@ -48,7 +54,9 @@ const MOUNTS: Column<Schema<'Mount'>>[] = [
 
 export const Mounts = ({ live }: { live: Poll<Reply<'live'>> }) => (
   <Card title="Mounts">
-    <FromLeader service="OM" live={live}>{({ mounts }) => <Table columns={MOUNTS} rows={mounts} rowKey={(it) => it.session} empty="Nothing is mounted." />}</FromLeader>
+    <FromLeader service="OM" live={live}>
+      {({ mounts }) => <Table columns={MOUNTS} rows={mounts} rowKey={(it) => it.session} empty="Nothing is mounted." />}
+    </FromLeader>
   </Card>
 );
 
@@ -62,15 +70,23 @@ function Waterfall({ spans }: { spans: Span[] }) {
   const bar = (span: Span) => ({ marginLeft: percent(span.startUs - spans[0].startUs), width: percent(span.durationUs) });
   const step = (span: Span) => (
     <li key={span.id}>
-      <span><strong>{named(span.service)}</strong> {span.op}</span>
-      <span class="lane" aria-hidden="true"><span class={SERVICE_TONES[span.service] ?? 'violet'} style={bar(span)} /></span>
+      <span>
+        <strong>{named(span.service)}</strong> {span.op}
+      </span>
+      <span class="lane" aria-hidden="true">
+        <span class={SERVICE_TONES[span.service] ?? 'violet'} style={bar(span)} />
+      </span>
       <span class="number">{latency(span.durationUs / 1000)}</span>
     </li>
   );
   return (
     <div class="waterfall">
-      <p class="muted">Request <code>{spans[0].requestId}</code></p>
-      <ol tabindex={0} aria-label="Steps of the request">{spans.map(step)}</ol>
+      <p class="muted">
+        Request <code>{spans[0].requestId}</code>
+      </p>
+      <ol tabindex={0} aria-label="Steps of the request">
+        {spans.map(step)}
+      </ol>
     </div>
   );
 }
@@ -85,23 +101,36 @@ function TraceList({ traces, unreachable }: Reply<'traces'>) {
       <button type="button" aria-pressed={spans[0].requestId === shown[0].requestId} onClick={() => choose(spans)}>
         <strong>{spans[0].op}</strong>
         <span class="number">{latency(lengthOf(spans) / 1000)}</span>
-        <small class="muted">{clock(spans[0].startUs / 1000)} · {servicesOf(spans).join(' → ')}</small>
+        <small class="muted">
+          {clock(spans[0].startUs / 1000)} · {servicesOf(spans).join(' → ')}
+        </small>
       </button>
     </li>
   );
   return (
     <>
-      {unreachable.length > 0 && <p class="obstacle footnote">The steps at {unreachable.join(', ')} are missing: these servers do not answer.</p>}
-      {shown
-        ? <div class="traces"><ul aria-label="Sampled requests">{traces.map(entry)}</ul><Waterfall spans={shown} /></div>
-        : <Empty>No request has been sampled yet. Upload or download a file in Browse: the console traces each transfer.</Empty>}
+      {unreachable.length > 0 && (
+        <p class="obstacle footnote">The steps at {unreachable.join(', ')} are missing: these servers do not answer.</p>
+      )}
+      {shown ? (
+        <div class="traces">
+          <ul aria-label="Sampled requests">{traces.map(entry)}</ul>
+          <Waterfall spans={shown} />
+        </div>
+      ) : (
+        <Empty>No request has been sampled yet. Upload or download a file in Browse: the console traces each transfer.</Empty>
+      )}
     </>
   );
 }
 
 function Traces({ isPaused }: { isPaused: boolean }) {
   const traces = usePoll('traces', {}, isPaused ? 0 : 5000);
-  return <Card title="Follow a request" note="A sample of recent requests"><Loaded of={traces}>{(data) => <TraceList {...data} />}</Loaded></Card>;
+  return (
+    <Card title="Follow a request" note="A sample of recent requests">
+      <Loaded of={traces}>{(data) => <TraceList {...data} />}</Loaded>
+    </Card>
+  );
 }
 
 export function Live() {
@@ -127,7 +156,16 @@ export function Live() {
       <Traces isPaused={isPaused} />
       <Mounts live={live} />
       <Card title="Slowest paths">
-        <FromLeader service="OM" live={live}>{({ slowest }) => <Table columns={SLOWEST} rows={slowest} rowKey={(it) => `${it.requestId} ${it.op} ${it.ms}`} empty="No recent request was slow." />}</FromLeader>
+        <FromLeader service="OM" live={live}>
+          {({ slowest }) => (
+            <Table
+              columns={SLOWEST}
+              rows={slowest}
+              rowKey={(it) => `${it.requestId} ${it.op} ${it.ms}`}
+              empty="No recent request was slow."
+            />
+          )}
+        </FromLeader>
       </Card>
     </>
   );

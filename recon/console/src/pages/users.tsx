@@ -11,59 +11,74 @@ import { Limit, NO_LIMIT, asArgument, quotaFields, spaceLimit } from './people.t
 
 type User = Schema<'UserInfo'>;
 
-const keyPair = (kind: string, key?: Schema<'CreatedKey'> | null) => key && (
-  <>
-    <TitledCommand title={`${kind} key`} text={key.accessKey} />
-    <TitledCommand title={`${kind} secret`} text={key.secret ?? ''} />
-  </>
-);
-
-const showAdded = (user: string, { bucket, s3Key, consoleKey, hasAccount, needsCertificate }: Schema<'AddedUser'>) => show({
-  title: `Added ${user}`,
-  text: (
+const keyPair = (kind: string, key?: Schema<'CreatedKey'> | null) =>
+  key && (
     <>
-      <p>The bucket is <code>{bucket}</code>. {s3Key || consoleKey ? 'Copy the secrets now. They are shown only once.' : 'The user has keys already.'}</p>
-      {keyPair('S3', s3Key)}
-      {keyPair('Console', consoleKey)}
-      {needsCertificate && <TitledCommand title="For a certificate, run as root on a manager" text={shell`ozone user add ${user}`} />}
-      {!hasAccount && <p class="obstacle">For mounts, create the account {user} with the same uid on all managers and clients, and add the user again after a minute.</p>}
+      <TitledCommand title={`${kind} key`} text={key.accessKey} />
+      <TitledCommand title={`${kind} secret`} text={key.secret ?? ''} />
     </>
-  ),
-});
+  );
 
-const add = () => ask({
-  title: 'Add a user',
-  text: 'The user gets a private bucket, and keys for S3 and this console.',
-  fields: [
-    { name: 'user', label: 'Name', hint: 'For mounts, the name of the account.' },
-    { name: 'bucket', label: 'Bucket', optional: true, hint: 'Empty for the name of the user.' },
-  ],
-  command: ({ user, bucket }) => shell`ozone user add ${user.trim()}` + flags({ bucket: bucket.trim() }),
-  confirm: 'Add',
-  run: async ({ user, bucket }) => showAdded(user.trim(), await act({ action: 'addUser', user: user.trim(), bucket: bucket.trim() || null })),
-});
+const showAdded = (user: string, { bucket, s3Key, consoleKey, hasAccount, needsCertificate }: Schema<'AddedUser'>) =>
+  show({
+    title: `Added ${user}`,
+    text: (
+      <>
+        <p>
+          The bucket is <code>{bucket}</code>.{' '}
+          {s3Key || consoleKey ? 'Copy the secrets now. They are shown only once.' : 'The user has keys already.'}
+        </p>
+        {keyPair('S3', s3Key)}
+        {keyPair('Console', consoleKey)}
+        {needsCertificate && <TitledCommand title="For a certificate, run as root on a manager" text={shell`ozone user add ${user}`} />}
+        {!hasAccount && (
+          <p class="obstacle">
+            For mounts, create the account {user} with the same uid on all managers and clients, and add the user again after a minute.
+          </p>
+        )}
+      </>
+    ),
+  });
+
+const add = () =>
+  ask({
+    title: 'Add a user',
+    text: 'The user gets a private bucket, and keys for S3 and this console.',
+    fields: [
+      { name: 'user', label: 'Name', hint: 'For mounts, the name of the account.' },
+      { name: 'bucket', label: 'Bucket', optional: true, hint: 'Empty for the name of the user.' },
+    ],
+    command: ({ user, bucket }) => shell`ozone user add ${user.trim()}` + flags({ bucket: bucket.trim() }),
+    confirm: 'Add',
+    run: async ({ user, bucket }) =>
+      showAdded(user.trim(), await act({ action: 'addUser', user: user.trim(), bucket: bucket.trim() || null })),
+  });
 
 const switchVerb = (user: User) => (user.isDisabled ? 'Enable' : 'Disable');
-const switchState = (user: User) => ask({
-  title: `${switchVerb(user)} ${user.name}`,
-  text: user.isDisabled ? 'The keys and certificates of the user work again.' : 'All interfaces then refuse the user. The data, keys and certificates stay.',
-  command: () => shell`ozone user ${switchVerb(user).toLowerCase()} ${user.name}`,
-  confirm: switchVerb(user),
-  danger: !user.isDisabled,
-  run: () => act({ action: 'setUser', user: user.name, disabled: !user.isDisabled }).then(() => `${switchVerb(user)}d ${user.name}.`),
-});
+const switchState = (user: User) =>
+  ask({
+    title: `${switchVerb(user)} ${user.name}`,
+    text: user.isDisabled
+      ? 'The keys and certificates of the user work again.'
+      : 'All interfaces then refuse the user. The data, keys and certificates stay.',
+    command: () => shell`ozone user ${switchVerb(user).toLowerCase()} ${user.name}`,
+    confirm: switchVerb(user),
+    danger: !user.isDisabled,
+    run: () => act({ action: 'setUser', user: user.name, disabled: !user.isDisabled }).then(() => `${switchVerb(user)}d ${user.name}.`),
+  });
 
-const editQuota = (user: User) => ask({
-  title: `Quota of ${user.name}`,
-  text: 'It limits the sum of all buckets that the user owns.',
-  fields: quotaFields(user, 'Files and directories'),
-  command: ({ space, names }) => shell`ozone user quota ${user.name} --space ${asArgument(space) || 'none'} --names ${names || 'none'}`,
-  confirm: 'Save',
-  run: async ({ space, names }) => {
-    await act({ action: 'setUser', user: user.name, space: spaceLimit(space), names: Number(names) || NO_LIMIT });
-    return `Saved the quota of ${user.name}.`;
-  },
-});
+const editQuota = (user: User) =>
+  ask({
+    title: `Quota of ${user.name}`,
+    text: 'It limits the sum of all buckets that the user owns.',
+    fields: quotaFields(user, 'Files and directories'),
+    command: ({ space, names }) => shell`ozone user quota ${user.name} --space ${asArgument(space) || 'none'} --names ${names || 'none'}`,
+    confirm: 'Save',
+    run: async ({ space, names }) => {
+      await act({ action: 'setUser', user: user.name, space: spaceLimit(space), names: Number(names) || NO_LIMIT });
+      return `Saved the quota of ${user.name}.`;
+    },
+  });
 
 function state({ isDisabled, isAdministrator }: User) {
   if (isDisabled) return <Badge tone="warning">Disabled</Badge>;
@@ -80,14 +95,22 @@ const USERS: Column<User>[] = [
   ['Certificates', (user) => number(user.certificates), 'number'],
   ['Space', ({ space, spaceQuota }) => (space == null ? noLimit() : <Limit used={space} limit={spaceQuota} format={size} />)],
   ['Names', ({ names, namesQuota }) => (names == null ? noLimit() : <Limit used={names} limit={namesQuota} format={number} />)],
-  ['Actions', (user) => (
-    <div class="buttons">
-      {(user.isDisabled || !user.isAdministrator) && (
-        <Button kind="small" aria-label={`${switchVerb(user)} ${user.name}`} onClick={() => switchState(user)}>{switchVerb(user)}</Button>
-      )}
-      <Button kind="small" aria-label={`Quota of ${user.name}`} onClick={() => editQuota(user)}>Quota</Button>
-    </div>
-  ), 'actions'],
+  [
+    'Actions',
+    (user) => (
+      <div class="buttons">
+        {(user.isDisabled || !user.isAdministrator) && (
+          <Button kind="small" aria-label={`${switchVerb(user)} ${user.name}`} onClick={() => switchState(user)}>
+            {switchVerb(user)}
+          </Button>
+        )}
+        <Button kind="small" aria-label={`Quota of ${user.name}`} onClick={() => editQuota(user)}>
+          Quota
+        </Button>
+      </div>
+    ),
+    'actions',
+  ],
 ];
 
 export function Users() {
@@ -96,10 +119,14 @@ export function Users() {
   return (
     <>
       <PageHead title="Users" note="Everyone who was added, or has a key or a certificate.">
-        <Button icon="plus" kind="primary" onClick={add}>Add a user</Button>
+        <Button icon="plus" kind="primary" onClick={add}>
+          Add a user
+        </Button>
       </PageHead>
       <Card title="Users and quotas">
-        <Loaded of={page}>{({ users }) => <Table columns={USERS} rows={users} rowKey={(user) => user.name} empty="No users yet." />}</Loaded>
+        <Loaded of={page}>
+          {({ users }) => <Table columns={USERS} rows={users} rowKey={(user) => user.name} empty="No users yet." />}
+        </Loaded>
         <Pager starts={starts} next={page.data?.next} onChange={setStarts} />
       </Card>
     </>

@@ -26,7 +26,10 @@ export function useWidth() {
 }
 
 /** A function, so that the next drawing follows a switch to dark mode. */
-const colour = (name: string, alpha = '') => () => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim() + alpha;
+const colour =
+  (name: string, alpha = '') =>
+  () =>
+    getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim() + alpha;
 
 function timeLabels(_plot: uPlot, ticks: number[], _axis: number, _space: number, step: number) {
   const day = (ms: number) => new Date(ms).toLocaleDateString([], { month: 'short', day: 'numeric' });
@@ -36,7 +39,12 @@ function timeLabels(_plot: uPlot, ticks: number[], _axis: number, _space: number
 
 function options({ series, format, isBytes }: ChartSpec, onHover: (index: number) => void): uPlot.Options {
   const axis = { stroke: colour('muted'), font: FONT, ticks: { show: false } };
-  const line = ({ tone }: Required<Figure>) => ({ stroke: colour(tone), fill: colour(tone, '1f'), width: 1.75, points: { size: 4, fill: colour(tone) } });
+  const line = ({ tone }: Required<Figure>) => ({
+    stroke: colour(tone),
+    fill: colour(tone, '1f'),
+    width: 1.75,
+    points: { size: 4, fill: colour(tone) },
+  });
   return {
     width: 0,
     height: HEIGHT,
@@ -73,11 +81,22 @@ export function Chart(props: ChartSpec & { points: Point[] }) {
   }, [points, width]);
   const shown = points[hovered] ?? points.at(-1);
   const when = points[hovered] && (Date.now() - shown.atMs < DAY_SECONDS * 1000 ? clock : moment)(shown.atMs);
-  const figure = ({ field, label, tone }: Figure) => <div><dt>{tone && <i class={`swatch ${tone}`} />}{label}</dt><dd>{format(shown?.[field])}</dd></div>;
+  const figure = ({ field, label, tone }: Figure) => (
+    <div>
+      <dt>
+        {tone && <i class={`swatch ${tone}`} />}
+        {label}
+      </dt>
+      <dd>{format(shown?.[field])}</dd>
+    </div>
+  );
   const peak = Math.max(0, ...series.flatMap(({ field }) => points.map((it) => it[field] ?? 0)));
   return (
     <div class="card chart">
-      <div class="card-head"><h3>{title}</h3><span class="muted">{when}</span></div>
+      <div class="card-head">
+        <h3>{title}</h3>
+        <span class="muted">{when}</span>
+      </div>
       <dl class="figures">
         {series.map(figure)}
         {extra && figure(extra)}

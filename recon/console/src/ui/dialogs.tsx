@@ -77,9 +77,19 @@ function Field({ label, hint, optional, rows, options, half, when: _, ...input }
     <div class={`field ${half ? 'half' : ''} ${isCheckbox ? 'check' : ''}`}>
       {isCheckbox && <input type="checkbox" checked={Boolean(value)} {...common} />}
       <label for={id}>{label}</label>
-      {options && <select value={value} {...common}>{options.map(([own, text]) => <option value={own}>{text}</option>)}</select>}
+      {options && (
+        <select value={value} {...common}>
+          {options.map(([own, text]) => (
+            <option value={own}>{text}</option>
+          ))}
+        </select>
+      )}
       {!options && !isCheckbox && <Tag rows={rows} required={!optional} {...common} {...plain} {...input} />}
-      {hint && <small id={`${id}-hint`} class="muted">{hint}</small>}
+      {hint && (
+        <small id={`${id}-hint`} class="muted">
+          {hint}
+        </small>
+      )}
     </div>
   );
 }
@@ -112,12 +122,21 @@ export function Form({ text, fields = [], command, confirm, danger, run, onClose
   return (
     <form onSubmit={submit}>
       {typeof text === 'string' ? <p>{text}</p> : text}
-      {shown.map((field) => <Field key={field.name} {...field} value={values[field.name]} onInput={edit} />)}
-      {command && <div class="field"><small class="muted">In a terminal</small><Command text={command(values)} /></div>}
+      {shown.map((field) => (
+        <Field key={field.name} {...field} value={values[field.name]} onInput={edit} />
+      ))}
+      {command && (
+        <div class="field">
+          <small class="muted">In a terminal</small>
+          <Command text={command(values)} />
+        </div>
+      )}
       {error && <Failure error={error} />}
       <div class="buttons">
         {run && onClose && <Button onClick={onClose}>Cancel</Button>}
-        <Button type="submit" kind={danger ? 'danger' : 'primary'} aria-disabled={isBusy}>{isBusy ? 'Working…' : confirm ?? 'Done'}</Button>
+        <Button type="submit" kind={danger ? 'danger' : 'primary'} aria-disabled={isBusy}>
+          {isBusy ? 'Working…' : (confirm ?? 'Done')}
+        </Button>
       </div>
     </form>
   );
@@ -125,7 +144,11 @@ export function Form({ text, fields = [], command, confirm, danger, run, onClose
 
 export const SIGN_IN = {
   title: 'Sign in',
-  text: <p>Use a console key. <code>ozone s3 createkey --console</code> makes one.</p>,
+  text: (
+    <p>
+      Use a console key. <code>ozone s3 createkey --console</code> makes one.
+    </p>
+  ),
   fields: [
     { name: 'accessKey', label: 'Access key', autocomplete: 'username' },
     { name: 'secret', label: 'Secret', type: 'password', autocomplete: 'current-password' },
@@ -150,5 +173,11 @@ export function Dialogs() {
   const form = current.use();
   // The form's `run` may have opened the next dialog.
   const close = () => current.get() === form && current.set(null);
-  return form && <Modal key={form.id} title={form.title} wide={form.wide} onClose={close}><Form {...form} onClose={close} /></Modal>;
+  return (
+    form && (
+      <Modal key={form.id} title={form.title} wide={form.wide} onClose={close}>
+        <Form {...form} onClose={close} />
+      </Modal>
+    )
+  );
 }

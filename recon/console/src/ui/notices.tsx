@@ -13,5 +13,9 @@ export function notify(text: string) {
 
 export function Notices() {
   const text = notice.use();
-  return <div class="notices" role="status">{text && <p>{text}</p>}</div>;
+  return (
+    <div class="notices" role="status">
+      {text && <p>{text}</p>}
+    </div>
+  );
 }

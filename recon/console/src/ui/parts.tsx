@@ -68,7 +68,11 @@ export const Empty = ({ children }: Parent) => <p class="empty">{children}</p>;
 /** Shows the parts of a server's message between backticks as code. */
 export const Prose = ({ text }: { text: string }) => text.split('`').map((part, at) => (at % 2 ? <code>{part}</code> : part));
 
-export const Failure = ({ error }: { error: Error }) => <p class="failure" role="alert"><Prose text={sentence(error.message)} /></p>;
+export const Failure = ({ error }: { error: Error }) => (
+  <p class="failure" role="alert">
+    <Prose text={sentence(error.message)} />
+  </p>
+);
 
 /** Renders `children(data)` once the poll `of` has data. A banner above the page reports an unreachable Recon. */
 export function Loaded<Data>({ of: { data, error }, children }: { of: Poll<Data>; children: Render<Data> }) {
@@ -109,18 +113,34 @@ export function Command({ text, label = 'Copy the command' }: { text: string; la
 }
 
 export const TitledCommand = ({ title, text }: { title: string; text: string }) => (
-  <div class="field"><small class="muted">{title}</small><Command text={text} label={`Copy: ${title}`} /></div>
+  <div class="field">
+    <small class="muted">{title}</small>
+    <Command text={text} label={`Copy: ${title}`} />
+  </div>
 );
 
 /** A bar that repeats a figure next to it. With `warns`, it changes colour when nearly full. */
 export function Meter({ value, most, warns }: { value: number; most: number; warns?: boolean }) {
   const share = most > 0 ? Math.min(value / most, 1) : 0;
   const tone = warns && share >= 0.95 ? 'critical' : '';
-  return <span class={`meter ${tone}`} aria-hidden="true"><span style={{ width: `${share * 100}%` }} /></span>;
+  return (
+    <span class={`meter ${tone}`} aria-hidden="true">
+      <span style={{ width: `${share * 100}%` }} />
+    </span>
+  );
 }
 
 export function Figures({ items }: { items: [label: string, value: string][] }) {
-  return <dl class="figures">{items.map(([label, value]) => <div><dt>{label}</dt><dd>{value}</dd></div>)}</dl>;
+  return (
+    <dl class="figures">
+      {items.map(([label, value]) => (
+        <div>
+          <dt>{label}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
+    </dl>
+  );
 }
 
 /**
@@ -133,12 +153,27 @@ type TableProps<Row> = { columns: Column<Row>[]; rows: Row[]; rowKey: (row: Row)
 
 export function Table<Row>({ columns, rows, rowKey, empty, compact }: TableProps<Row>) {
   if (!rows.length) return <Empty>{empty}</Empty>;
-  const head = ([title, , kind]: Column<Row>) => <th scope="col" class={kind}><span class={kind === 'actions' || kind === 'mark' ? 'unseen' : ''}>{title}</span></th>;
-  const cells = (row: Row) => columns.map(([title, cell, kind]) => <td class={kind} data-title={title}>{cell(row)}</td>);
+  const head = ([title, , kind]: Column<Row>) => (
+    <th scope="col" class={kind}>
+      <span class={kind === 'actions' || kind === 'mark' ? 'unseen' : ''}>{title}</span>
+    </th>
+  );
+  const cells = (row: Row) =>
+    columns.map(([title, cell, kind]) => (
+      <td class={kind} data-title={title}>
+        {cell(row)}
+      </td>
+    ));
   return (
     <table class={compact ? 'compact' : 'stacks'}>
-      <thead><tr>{columns.map(head)}</tr></thead>
-      <tbody>{rows.map((row) => <tr key={rowKey(row)}>{cells(row)}</tr>)}</tbody>
+      <thead>
+        <tr>{columns.map(head)}</tr>
+      </thead>
+      <tbody>
+        {rows.map((row) => (
+          <tr key={rowKey(row)}>{cells(row)}</tr>
+        ))}
+      </tbody>
     </table>
   );
 }
@@ -147,16 +182,40 @@ export type Option = [value: string, label: string];
 type ChoiceProps = { label: string; options: Option[]; value: string; onChange: (value: string) => void };
 
 export function Choice({ label, options, value, onChange }: ChoiceProps) {
-  const option = ([own, text]: Option) => <button type="button" aria-pressed={own === value} onClick={() => onChange(own)}>{text}</button>;
-  return <div class="choice" role="group" aria-label={label}>{options.map(option)}</div>;
+  const option = ([own, text]: Option) => (
+    <button type="button" aria-pressed={own === value} onClick={() => onChange(own)}>
+      {text}
+    </button>
+  );
+  return (
+    <div class="choice" role="group" aria-label={label}>
+      {options.map(option)}
+    </div>
+  );
 }
 
 /** `starts` has the cursor of each page after the first, up to the current one. */
-export function Pager<Cursor>({ starts, next, onChange }: { starts: Cursor[]; next: NoInfer<Cursor> | Absent; onChange: (starts: Cursor[]) => void }) {
+export function Pager<Cursor>({
+  starts,
+  next,
+  onChange,
+}: {
+  starts: Cursor[];
+  next: NoInfer<Cursor> | Absent;
+  onChange: (starts: Cursor[]) => void;
+}) {
   return (
     <div class="buttons pages">
-      {starts.length > 0 && <Button kind="small" onClick={() => onChange(starts.slice(0, -1))}>Previous page</Button>}
-      {next && <Button kind="small" onClick={() => onChange([...starts, next])}>Next page</Button>}
+      {starts.length > 0 && (
+        <Button kind="small" onClick={() => onChange(starts.slice(0, -1))}>
+          Previous page
+        </Button>
+      )}
+      {next && (
+        <Button kind="small" onClick={() => onChange([...starts, next])}>
+          Next page
+        </Button>
+      )}
     </div>
   );
 }

@@ -24,12 +24,23 @@ function Trail({ place: { parts, snapshot }, children }: Parent & { place: Place
   const names = ['All volumes', ...parts];
   const step = (name: string, depth: number) => {
     const target = { path: `/${parts.slice(0, depth).join('/')}`, snapshot: depth >= 2 && snapshot };
-    return <li><a href={link('browse', target)}>{name}</a></li>;
+    return (
+      <li>
+        <a href={link('browse', target)}>{name}</a>
+      </li>
+    );
   };
   return (
     <div>
-      {parts.length > 0 && <nav class="trail" aria-label="Parents"><ol>{names.slice(0, -1).map(step)}</ol></nav>}
-      <div class="buttons"><h1>{names.at(-1)}</h1>{children}</div>
+      {parts.length > 0 && (
+        <nav class="trail" aria-label="Parents">
+          <ol>{names.slice(0, -1).map(step)}</ol>
+        </nav>
+      )}
+      <div class="buttons">
+        <h1>{names.at(-1)}</h1>
+        {children}
+      </div>
     </div>
   );
 }
@@ -37,16 +48,34 @@ function Trail({ place: { parts, snapshot }, children }: Parent & { place: Place
 function Tools({ place, isObjectStore }: { place: Place; isObjectStore?: boolean }) {
   const picker = useRef<HTMLInputElement>(null);
   const chosen = ({ currentTarget: target }: TargetedEvent<HTMLInputElement>) => {
-    enqueue(place, [...target.files ?? []].map((file) => [file.name, file]));
+    enqueue(
+      place,
+      [...(target.files ?? [])].map((file) => [file.name, file]),
+    );
     target.value = '';
   };
   return (
     <div class="buttons">
-      {place.isInBucket && <a class="button" href={link('browse', { path: place.bucket, view: 'settings' })}><Icon name="settings" />Bucket settings</a>}
-      {!isObjectStore && <Button icon="plus" kind={place.isInBucket ? '' : 'primary'} onClick={() => (place.childKind === 'bucket' ? createBucket : create)(place)}>New {place.childKind}</Button>}
+      {place.isInBucket && (
+        <a class="button" href={link('browse', { path: place.bucket, view: 'settings' })}>
+          <Icon name="settings" />
+          Bucket settings
+        </a>
+      )}
+      {!isObjectStore && (
+        <Button
+          icon="plus"
+          kind={place.isInBucket ? '' : 'primary'}
+          onClick={() => (place.childKind === 'bucket' ? createBucket : create)(place)}
+        >
+          New {place.childKind}
+        </Button>
+      )}
       {place.isInBucket && (
         <>
-          <Button icon="upload" kind="primary" onClick={() => picker.current?.click()}>Upload</Button>
+          <Button icon="upload" kind="primary" onClick={() => picker.current?.click()}>
+            Upload
+          </Button>
           <input ref={picker} type="file" multiple hidden onChange={chosen} />
           <DropTarget place={place} />
         </>
@@ -63,11 +92,23 @@ function Search({ place, prefix = '', view }: { place: Place; prefix?: string; v
     event.preventDefault();
     const parts = field.current!.value.split('/');
     const start = parts.pop();
-    location.hash = link('browse', { path: parts.length ? place.child(parts.join('/')) : place.path, snapshot: place.snapshot, view, prefix: start });
+    location.hash = link('browse', {
+      path: parts.length ? place.child(parts.join('/')) : place.path,
+      snapshot: place.snapshot,
+      view,
+      prefix: start,
+    });
   };
   return (
     <form class="search" role="search" onSubmit={search}>
-      <input ref={field} type="search" aria-label="Search by prefix" placeholder="Search by prefix" autocapitalize="off" onInput={(event) => event.currentTarget.value || search(event)} />
+      <input
+        ref={field}
+        type="search"
+        aria-label="Search by prefix"
+        placeholder="Search by prefix"
+        autocapitalize="off"
+        onInput={(event) => event.currentTarget.value || search(event)}
+      />
     </form>
   );
 }
@@ -78,7 +119,10 @@ function SettingsPage({ place }: { place: Place }) {
     <>
       <div class="page-head">
         <Trail place={place} />
-        <a class="button" href={link('browse', { path: place.path })}><Icon name="folder" />Files</a>
+        <a class="button" href={link('browse', { path: place.path })}>
+          <Icon name="folder" />
+          Files
+        </a>
       </div>
       <Loaded of={bucket}>{(data) => <Settings path={place.path} bucket={data} />}</Loaded>
     </>
@@ -101,7 +145,15 @@ function FilesPage({ path = '/', snapshot = '', compare, file, after, view, pref
   const isAbsent = place.snapshot && page.error?.status === 404;
   const entry = page.data?.entries.find((it) => it.name === file && !it.isDirectory);
   const views = page.data?.hasVersions && !place.snapshot && (
-    <Choice label="View" options={[['', 'Current'], ['versions', 'Versions']]} value={view ?? ''} onChange={(chosen) => amend({ view: chosen, prefix: '', after: '' })} />
+    <Choice
+      label="View"
+      options={[
+        ['', 'Current'],
+        ['versions', 'Versions'],
+      ]}
+      value={view ?? ''}
+      onChange={(chosen) => amend({ view: chosen, prefix: '', after: '' })}
+    />
   );
   return (
     <>
@@ -110,10 +162,29 @@ function FilesPage({ path = '/', snapshot = '', compare, file, after, view, pref
         {!place.snapshot && <Tools place={place} isObjectStore={page.data?.isObjectStore} />}
       </div>
       <div class="browser">
-        <Card title={place.snapshot ? `Content in ${place.snapshot}` : 'Content'} note={place.snapshot && 'Read-only'} tools={<><Search place={place} prefix={prefix} view={view} />{views}</>}>
-          {showsVersions ? <Versions place={place} prefix={prefix} after={after} /> : (
+        <Card
+          title={place.snapshot ? `Content in ${place.snapshot}` : 'Content'}
+          note={place.snapshot && 'Read-only'}
+          tools={
+            <>
+              <Search place={place} prefix={prefix} view={view} />
+              {views}
+            </>
+          }
+        >
+          {showsVersions ? (
+            <Versions place={place} prefix={prefix} after={after} />
+          ) : (
             <Loaded of={isAbsent ? { data: { entries: [], snapshots: [], hasVersions: false } } : page}>
-              {(data) => <Listing key={`${place.path} ${place.snapshot}`} place={place} page={data} position={{ prefix, after }} tiles={sizes?.tiles} />}
+              {(data) => (
+                <Listing
+                  key={`${place.path} ${place.snapshot}`}
+                  place={place}
+                  page={data}
+                  position={{ prefix, after }}
+                  tiles={sizes?.tiles}
+                />
+              )}
             </Loaded>
           )}
         </Card>

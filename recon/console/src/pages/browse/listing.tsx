@@ -26,7 +26,10 @@ function Name({ place, entry, position, fate }: Row & { position: Position }) {
   const icon = entry.isDirectory ? (place.childKind === 'directory' ? 'folder' : place.childKind) : 'file';
   return (
     <div class="entry">
-      <a href={place.linkTo(entry, position)}><Icon name={icon} />{entry.name}</a>
+      <a href={place.linkTo(entry, position)}>
+        <Icon name={icon} />
+        {entry.name}
+      </a>
       {fate === 'deleted' && <Badge tone="critical">Deleted since</Badge>}
       {fate === 'changed' && <Badge tone="warning">Changed since</Badge>}
     </div>
@@ -42,12 +45,22 @@ function Actions({ place, entry, fate, isObjectStore, hasVersions }: Row & { isO
   return (
     <div class="buttons">
       {place.snapshot && <IconButton icon="restore" label={`Restore ${name}`} onClick={() => restore(place, entry, fate === 'changed')} />}
-      {isChangeable && !isObjectStore && place.formerKey(name) && <IconButton icon="restore" label={`Restore ${name}`} onClick={() => restoreFromTrash(place, name)} />}
-      {hasVersions && isChangeable && <IconButton icon="restore" label={`Versions of ${name}`} onClick={() => amend({ view: 'versions', prefix: name, after: '' })} />}
+      {isChangeable && !isObjectStore && place.formerKey(name) && (
+        <IconButton icon="restore" label={`Restore ${name}`} onClick={() => restoreFromTrash(place, name)} />
+      )}
+      {hasVersions && isChangeable && (
+        <IconButton icon="restore" label={`Versions of ${name}`} onClick={() => amend({ view: 'versions', prefix: name, after: '' })} />
+      )}
       {!isDirectory && <IconButton icon="download" label={`Download ${name}`} href={download} download={name} />}
       {!isDirectory && <IconButton icon="share" label={`Share ${name}`} onClick={() => share(place, name)} />}
       {isChangeable && place.isInBucket && <IconButton icon="rename" label={`Rename ${name}`} onClick={() => rename(place, name)} />}
-      {isChangeable && <IconButton icon="trash" label={`Delete ${name}`} onClick={() => (hasTrash ? trash(place, name) : (hasVersions ? hide : deleteForGood)(place, entry))} />}
+      {isChangeable && (
+        <IconButton
+          icon="trash"
+          label={`Delete ${name}`}
+          onClick={() => (hasTrash ? trash(place, name) : (hasVersions ? hide : deleteForGood)(place, entry))}
+        />
+      )}
     </div>
   );
 }
@@ -69,12 +82,22 @@ export function Listing({ place, page, position, tiles = [] }: ListingProps) {
     ['Size', (entry) => size(sizeOf(entry)), 'number'],
     ['Owner', (entry) => entry.owner || '–', 'minor'],
     ['Modified', (entry) => moment(entry.modified), 'minor'],
-    ['Actions', (entry) => <Actions place={place} entry={entry} fate={fateOf(entry, now)} isObjectStore={isObjectStore} hasVersions={hasVersions} />, 'actions'],
+    [
+      'Actions',
+      (entry) => <Actions place={place} entry={entry} fate={fateOf(entry, now)} isObjectStore={isObjectStore} hasVersions={hasVersions} />,
+      'actions',
+    ],
   ];
   return (
     <>
       {bar}
-      <Table compact columns={bar ? [['Selected', checkbox, 'mark'], ...columns] : columns} rows={entries} rowKey={(entry) => `${entry.isDirectory} ${entry.name}`} empty={emptyText(place, position)} />
+      <Table
+        compact
+        columns={bar ? [['Selected', checkbox, 'mark'], ...columns] : columns}
+        rows={entries}
+        rowKey={(entry) => `${entry.isDirectory} ${entry.name}`}
+        empty={emptyText(place, position)}
+      />
       <Pages after={position.after} next={next} />
     </>
   );
@@ -83,8 +106,16 @@ export function Listing({ place, page, position, tiles = [] }: ListingProps) {
 export function Pages({ after, next }: { after?: string; next?: string | null }) {
   return (
     <div class="buttons pages">
-      {after && <Button kind="small" onClick={() => amend({ after: '' })}>First page</Button>}
-      {next && <Button kind="small" onClick={() => amend({ after: next })}>Next page</Button>}
+      {after && (
+        <Button kind="small" onClick={() => amend({ after: '' })}>
+          First page
+        </Button>
+      )}
+      {next && (
+        <Button kind="small" onClick={() => amend({ after: next })}>
+          Next page
+        </Button>
+      )}
     </div>
   );
 }

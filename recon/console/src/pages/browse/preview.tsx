@@ -15,11 +15,22 @@ const PREVIEW_BYTES = 64 << 10;
 
 function Text({ file }: { file: Query<'file'> }) {
   const [state, setState] = useState<Poll<{ text: string }>>({});
-  useEffect(() => void readText('file', file).then((text) => setState({ data: { text } }), (error) => setState({ error })), []);
+  useEffect(
+    () =>
+      void readText('file', file).then(
+        (text) => setState({ data: { text } }),
+        (error) => setState({ error }),
+      ),
+    [],
+  );
   const content = ({ text }: { text: string }) => {
     if (!text) return <Empty>The file is empty.</Empty>;
     if (/[\0-\x08]/.test(text)) return <Empty>The file is neither text nor an image, so it has no preview.</Empty>;
-    return <pre class="preview" tabindex={0} role="region" aria-label="Content">{text}</pre>;
+    return (
+      <pre class="preview" tabindex={0} role="region" aria-label="Content">
+        {text}
+      </pre>
+    );
   };
   return <Loaded of={state}>{content}</Loaded>;
 }
@@ -44,8 +55,15 @@ export function Preview({ place, name, entry }: { place: Place; name: string; en
       <p class="muted">{facts.filter(Boolean).join(' · ')}</p>
       <View file={{ ...file, preview: true }} name={name} />
       <div class="buttons">
-        {place.snapshot && <Button icon="restore" onClick={() => restore(place, { name })}>Restore</Button>}
-        <a class="button primary" href={address('file', file)} download={name}><Icon name="download" />Download</a>
+        {place.snapshot && (
+          <Button icon="restore" onClick={() => restore(place, { name })}>
+            Restore
+          </Button>
+        )}
+        <a class="button primary" href={address('file', file)} download={name}>
+          <Icon name="download" />
+          Download
+        </a>
       </div>
     </Modal>
   );

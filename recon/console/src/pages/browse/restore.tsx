@@ -29,12 +29,28 @@ function Plan({ place, path, preview: { changes, more } }: { place: Place; path:
   const job = usePoll('restore', { path: place.bucket }, 1000).data?.job;
   return (
     <>
-      <p>{path} returns to its state in {place.snapshot}. A new snapshot keeps the current state, so you can undo this.</p>
+      <p>
+        {path} returns to its state in {place.snapshot}. A new snapshot keeps the current state, so you can undo this.
+      </p>
       <div class="plan" role="region" aria-label="Changes" tabIndex={0}>
-        <Table compact columns={COLUMNS} rows={changes} rowKey={(it) => `${it.kind} ${it.path}`} empty={more ? 'No change was found so far.' : 'Nothing has changed since.'} />
+        <Table
+          compact
+          columns={COLUMNS}
+          rows={changes}
+          rowKey={(it) => `${it.kind} ${it.path}`}
+          empty={more ? 'No change was found so far.' : 'Nothing has changed since.'}
+        />
       </div>
-      {more && <p class="muted">There may be further changes. The command lists all with <code>--dry-run</code>.</p>}
-      {job?.state === 'RUNNING' && <p role="status">The restore from {job.snapshot} has made {counted(job.changed, 'change')}. It continues without this page.</p>}
+      {more && (
+        <p class="muted">
+          There may be further changes. The command lists all with <code>--dry-run</code>.
+        </p>
+      )}
+      {job?.state === 'RUNNING' && (
+        <p role="status">
+          The restore from {job.snapshot} has made {counted(job.changed, 'change')}. It continues without this page.
+        </p>
+      )}
     </>
   );
 }
@@ -55,32 +71,37 @@ async function runJob(path: string, snapshot: string) {
 }
 
 /** Restores an entry of the place, or else the place itself. A file is copied if the OM refuses to restore it. */
-export const restore = (place: Place, entry?: { name: string; isDirectory?: boolean }, isChanged = false) => whenSignedIn(async () => {
-  const [{ bucket, snapshot }, parts] = [place, entry ? [...place.parts, entry.name] : place.parts];
-  const [name, isFile] = [parts.at(-1)!, entry && !entry.isDirectory];
-  // In an object store, a key can have the name of a directory.
-  const key = parts.slice(2).join('/') + (isFile || parts.length === 2 ? '' : '/');
-  const [title, path] = [`Restore ${name}`, `${bucket}/${key}`];
-  const copyInstead = (error: ApiError) => {
-    if (!isFile || !REFUSALS.includes(error.status)) throw error;
-    copyFromSnapshot(place, name, isChanged);
-  };
-  const offer = (preview: Reply<'restore/preview'>) => show({
-    title,
-    text: <Plan place={place} path={path} preview={preview} />,
-    command: () => shell`ozone sh snapshot restore ${bucket} ${snapshot}` + (key && shell` ${key}`),
-    confirm: 'Restore',
-    danger: preview.more || preview.changes.some(({ kind }) => kind === 'MODIFY' || kind === 'REMOVE'),
-    run: () => runJob(path, snapshot).then((undo) => `Restored ${name}. The snapshot ${undo} has the state before.`, copyInstead),
+export const restore = (place: Place, entry?: { name: string; isDirectory?: boolean }, isChanged = false) =>
+  whenSignedIn(async () => {
+    const [{ bucket, snapshot }, parts] = [place, entry ? [...place.parts, entry.name] : place.parts];
+    const [name, isFile] = [parts.at(-1)!, entry && !entry.isDirectory];
+    // In an object store, a key can have the name of a directory.
+    const key = parts.slice(2).join('/') + (isFile || parts.length === 2 ? '' : '/');
+    const [title, path] = [`Restore ${name}`, `${bucket}/${key}`];
+    const copyInstead = (error: ApiError) => {
+      if (!isFile || !REFUSALS.includes(error.status)) throw error;
+      copyFromSnapshot(place, name, isChanged);
+    };
+    const offer = (preview: Reply<'restore/preview'>) =>
+      show({
+        title,
+        text: <Plan place={place} path={path} preview={preview} />,
+        command: () => shell`ozone sh snapshot restore ${bucket} ${snapshot}` + (key && shell` ${key}`),
+        confirm: 'Restore',
+        danger: preview.more || preview.changes.some(({ kind }) => kind === 'MODIFY' || kind === 'REMOVE'),
+        run: () => runJob(path, snapshot).then((undo) => `Restored ${name}. The snapshot ${undo} has the state before.`, copyInstead),
+      });
+    await read('restore/preview', { path, snapshot })
+      .then(offer, copyInstead)
+      .catch((error) => show({ title, text: <Failure error={error} /> }));
   });
-  await read('restore/preview', { path, snapshot }).then(offer, copyInstead).catch((error) => show({ title, text: <Failure error={error} /> }));
-});
 
-export const restoreFromTrash = (place: Place, name: string) => ask({
-  title: `Restore ${name}`,
-  text: 'It moves out of the trash, and replaces nothing. If its directory is gone, a new one is made that only you can open.',
-  fields: [{ name: 'to', label: `Path in ${place.bucket}`, value: place.formerKey(name) }],
-  command: ({ to }) => shell`ozone fs -mv ${place.child(name)} ${`${place.bucket}/${to}`}`,
-  confirm: 'Restore',
-  run: ({ to }) => act({ action: 'restoreFromTrash', path: place.child(name), to }).then(() => `Restored ${place.bucket}/${to}.`),
-});
+export const restoreFromTrash = (place: Place, name: string) =>
+  ask({
+    title: `Restore ${name}`,
+    text: 'It moves out of the trash, and replaces nothing. If its directory is gone, a new one is made that only you can open.',
+    fields: [{ name: 'to', label: `Path in ${place.bucket}`, value: place.formerKey(name) }],
+    command: ({ to }) => shell`ozone fs -mv ${place.child(name)} ${`${place.bucket}/${to}`}`,
+    confirm: 'Restore',
+    run: ({ to }) => act({ action: 'restoreFromTrash', path: place.child(name), to }).then(() => `Restored ${place.bucket}/${to}.`),
+  });

@@ -25,8 +25,11 @@ async function download(place: Place, files: Entry[]) {
 
 function remove(place: Place, { isObjectStore, hasVersions }: Reply<'browse'>, names: string[], onRemoved: (name: string) => void) {
   const hasTrash = !isObjectStore && !place.isTrash(names[0]);
-  const [fate, confirm] = hasTrash ? ['They move to the directory .Trash of their bucket.', 'Move to trash']
-    : hasVersions ? [VERSIONS_STAY, 'Delete'] : ['They do not go to the trash. Only a snapshot can bring them back.', 'Delete for good'];
+  const [fate, confirm] = hasTrash
+    ? ['They move to the directory .Trash of their bucket.', 'Move to trash']
+    : hasVersions
+      ? [VERSIONS_STAY, 'Delete']
+      : ['They do not go to the trash. Only a snapshot can bring them back.', 'Delete for good'];
   // A second attempt repeats only the failures.
   const left = new Set(names);
   const run = async () => {
@@ -45,7 +48,17 @@ function remove(place: Place, { isObjectStore, hasVersions }: Reply<'browse'>, n
   };
   ask({
     title: `Delete ${counted(names.length, 'item')}`,
-    text: <><p><strong>{names.slice(0, NAMED).join(', ')}{names.length > NAMED && ', …'}</strong></p><p>{fate}</p></>,
+    text: (
+      <>
+        <p>
+          <strong>
+            {names.slice(0, NAMED).join(', ')}
+            {names.length > NAMED && ', …'}
+          </strong>
+        </p>
+        <p>{fate}</p>
+      </>
+    ),
     // In other buckets, the configuration of the shell decides whether the command uses the trash.
     command: isObjectStore ? () => [...left].map((name) => shell`ozone sh key delete ${place.child(name)}`).join('\n') : undefined,
     confirm,
@@ -75,9 +88,26 @@ export function useSelection(place: Place, page: Reply<'browse'>) {
         <input type="checkbox" checked={isAll} onChange={() => setNames(isAll ? [] : all.map((it) => it.name))} />
         Select this page
       </label>
-      {files.length > 0 && <Button kind="small" icon="download" onClick={() => download(place, files)}>Download {counted(files.length, 'file')}</Button>}
+      {files.length > 0 && (
+        <Button kind="small" icon="download" onClick={() => download(place, files)}>
+          Download {counted(files.length, 'file')}
+        </Button>
+      )}
       {chosen.length > 0 && !place.snapshot && (
-        <Button kind="small" icon="trash" onClick={() => remove(place, page, chosen.map((it) => it.name), drop)}>Delete {counted(chosen.length, 'item')}</Button>
+        <Button
+          kind="small"
+          icon="trash"
+          onClick={() =>
+            remove(
+              place,
+              page,
+              chosen.map((it) => it.name),
+              drop,
+            )
+          }
+        >
+          Delete {counted(chosen.length, 'item')}
+        </Button>
       )}
     </div>
   );

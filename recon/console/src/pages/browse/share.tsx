@@ -19,10 +19,24 @@ function showLink(name: string, { token, expires, origin }: Schema<'ShareLink'>)
   });
 }
 
-export const share = (place: Place, name: string) => ask({
-  title: `Share ${name}`,
-  text: `The link downloads this file from the console without a sign-in, ${place.snapshot ? `as it is in ${place.snapshot}` : 'with all later changes'}.`,
-  fields: [{ name: 'hours', label: 'Valid for', value: '24', options: [['1', '1 hour'], ['12', '12 hours'], ['24', '1 day'], ['168', '7 days']] }],
-  confirm: 'Create link',
-  run: async ({ hours }) => showLink(name, await act({ action: 'share', path: place.child(name), snapshot: place.snapshot, seconds: Number(hours) * 3600 })),
-});
+export const share = (place: Place, name: string) =>
+  ask({
+    title: `Share ${name}`,
+    text: `The link downloads this file from the console without a sign-in, ${place.snapshot ? `as it is in ${place.snapshot}` : 'with all later changes'}.`,
+    fields: [
+      {
+        name: 'hours',
+        label: 'Valid for',
+        value: '24',
+        options: [
+          ['1', '1 hour'],
+          ['12', '12 hours'],
+          ['24', '1 day'],
+          ['168', '7 days'],
+        ],
+      },
+    ],
+    confirm: 'Create link',
+    run: async ({ hours }) =>
+      showLink(name, await act({ action: 'share', path: place.child(name), snapshot: place.snapshot, seconds: Number(hours) * 3600 })),
+  });

@@ -21,18 +21,25 @@ const KINDS: Record<string, [label: string, tone: string]> = {
 
 function Slider({ snapshots, at, description }: { snapshots: Schema<'Snapshot'>[]; at: number; description: string }) {
   const stops = [...snapshots.map((it) => it.name), 'Now'];
-  const move = ({ currentTarget }: TargetedEvent<HTMLInputElement>) => amend({ snapshot: snapshots[currentTarget.valueAsNumber]?.name, after: '' });
+  const move = ({ currentTarget }: TargetedEvent<HTMLInputElement>) =>
+    amend({ snapshot: snapshots[currentTarget.valueAsNumber]?.name, after: '' });
   const [gap, isCrowded] = [100 / snapshots.length, stops.length > LABELLED_STOPS];
   const stop = (name: string, own: number) => {
     // The labels at the ends are not centred, so they have less room.
     const isEnd = own === 0 || own === snapshots.length;
     const style = { left: `${own * gap}%`, maxWidth: `${isCrowded ? 45 : gap * (isEnd ? 0.56 : 0.8)}%` };
-    return <span class={own === at ? 'current' : ''} style={style}>{(isEnd || !isCrowded) && name}</span>;
+    return (
+      <span class={own === at ? 'current' : ''} style={style}>
+        {(isEnd || !isCrowded) && name}
+      </span>
+    );
   };
   return (
     <div class="slider">
       <input type="range" min="0" max={snapshots.length} value={at} aria-label="Moment" aria-valuetext={description} onInput={move} />
-      <div class="stops" aria-hidden="true">{stops.map(stop)}</div>
+      <div class="stops" aria-hidden="true">
+        {stops.map(stop)}
+      </div>
     </div>
   );
 }
@@ -47,12 +54,26 @@ function Changes({ bucket, from, to }: { bucket: string; from: string; to: strin
   };
   const columns: Column<Schema<'Change'>>[] = [
     ['Change', ({ kind }) => <Badge tone={KINDS[kind][1]}>{KINDS[kind][0]}</Badge>, 'narrow'],
-    ['Path', (change) => <><a class="underlined" href={version(change)}>{plain(change.path)}</a>{change.target && ` → ${plain(change.target)}`}</>],
+    [
+      'Path',
+      (change) => (
+        <>
+          <a class="underlined" href={version(change)}>
+            {plain(change.path)}
+          </a>
+          {change.target && ` → ${plain(change.target)}`}
+        </>
+      ),
+    ],
   ];
   const note = diff.data && `${diff.data.more ? 'The first ' : ''}${counted(diff.data.changes.length, 'change')} in ${bucket}`;
   return (
     <Card title={`From ${from} to ${to}`} note={note}>
-      <Loaded of={diff}>{({ changes }) => <Table compact columns={columns} rows={changes} rowKey={(it) => `${it.kind} ${it.path}`} empty="Nothing has changed." />}</Loaded>
+      <Loaded of={diff}>
+        {({ changes }) => (
+          <Table compact columns={columns} rows={changes} rowKey={(it) => `${it.kind} ${it.path}`} empty="Nothing has changed." />
+        )}
+      </Loaded>
     </Card>
   );
 }
@@ -69,18 +90,30 @@ export function Timeline({ place, snapshots, compare }: { place: Place; snapshot
         Compare with
         <select value={pair?.length === 2 ? compare : ''} onChange={({ currentTarget }) => amend({ compare: currentTarget.value })}>
           <option value="">Now</option>
-          {others.map(({ name }) => <option value={name}>{name}</option>)}
+          {others.map(({ name }) => (
+            <option value={name}>{name}</option>
+          ))}
         </select>
       </label>
-      <Button kind="small" icon="restore" onClick={() => restore(place)}>Restore this {place.path === place.bucket ? 'bucket' : 'directory'}</Button>
-      <Button kind="small" onClick={() => deleteSnapshot(place)}>Delete snapshot</Button>
+      <Button kind="small" icon="restore" onClick={() => restore(place)}>
+        Restore this {place.path === place.bucket ? 'bucket' : 'directory'}
+      </Button>
+      <Button kind="small" onClick={() => deleteSnapshot(place)}>
+        Delete snapshot
+      </Button>
     </>
-  ) : <Button kind="small" icon="camera" onClick={() => takeSnapshot(place)}>Take a snapshot</Button>;
+  ) : (
+    <Button kind="small" icon="camera" onClick={() => takeSnapshot(place)}>
+      Take a snapshot
+    </Button>
+  );
   const hint = snapshots.length ? 'Move the slider to see the past.' : 'Take a snapshot, and you can return to this moment later.';
   return (
     <>
       <Card title="Time">
-        {snapshots.length > 0 && <Slider snapshots={snapshots} at={shown ? snapshots.indexOf(shown) : snapshots.length} description={description} />}
+        {snapshots.length > 0 && (
+          <Slider snapshots={snapshots} at={shown ? snapshots.indexOf(shown) : snapshots.length} description={description} />
+        )}
         <p class="muted">{shown ? description : hint}</p>
         <div class="buttons footnote">{tools}</div>
       </Card>

@@ -15,15 +15,39 @@ const LABELLED = { width: 64, height: 44 };
 export function Treemap({ place, tiles, total }: { place: Place; tiles: Schema<'Tile'>[]; total: number }) {
   const [box, width] = useWidth();
   const rest = total - tiles.reduce((sum, tile) => sum + tile.size, 0);
-  const children = [...tiles.toSorted((a, b) => b.size - a.size), { name: 'All others', size: rest, isRest: true }].filter((it) => it.size > 0);
-  const root = treemap<Area>().size([width, HEIGHT]).paddingInner(3).round(true)(hierarchy<Area>({ name: '', size: 0, children }).sum((it) => it.size));
+  const children = [...tiles.toSorted((a, b) => b.size - a.size), { name: 'All others', size: rest, isRest: true }].filter(
+    (it) => it.size > 0,
+  );
+  const root = treemap<Area>().size([width, HEIGHT]).paddingInner(3).round(true)(
+    hierarchy<Area>({ name: '', size: 0, children }).sum((it) => it.size),
+  );
   const tile = ({ data, x0, x1, y0, y1 }: HierarchyRectangularNode<Area>, at: number) => {
     const style = { left: `${x0}px`, top: `${y0}px`, width: `${x1 - x0}px`, height: `${y1 - y0}px` };
     const isLabelled = x1 - x0 >= LABELLED.width && y1 - y0 >= LABELLED.height;
-    const [text, title] = [isLabelled && <span><strong>{data.name}</strong> {size(data.size)}</span>, `${data.name} ${size(data.size)}`];
-    if (data.isRest) return <div class="tile grey" style={style} title={title}>{text}</div>;
+    const [text, title] = [
+      isLabelled && (
+        <span>
+          <strong>{data.name}</strong> {size(data.size)}
+        </span>
+      ),
+      `${data.name} ${size(data.size)}`,
+    ];
+    if (data.isRest)
+      return (
+        <div class="tile grey" style={style} title={title}>
+          {text}
+        </div>
+      );
     const kind = `tile ${TONES[at % TONES.length]}`;
-    return <a key={data.name} class={kind} style={style} href={place.linkTo(data)} title={title} tabindex={isLabelled ? 0 : -1}>{text}</a>;
+    return (
+      <a key={data.name} class={kind} style={style} href={place.linkTo(data)} title={title} tabindex={isLabelled ? 0 : -1}>
+        {text}
+      </a>
+    );
   };
-  return <div ref={box} class="treemap" style={{ height: `${HEIGHT}px` }}>{width > 0 && root.children?.map(tile)}</div>;
+  return (
+    <div ref={box} class="treemap" style={{ height: `${HEIGHT}px` }}>
+      {width > 0 && root.children?.map(tile)}
+    </div>
+  );
 }

@@ -33,7 +33,11 @@ async function run() {
   for (let job = nextJob(); job; job = nextJob()) {
     job.controller = new AbortController();
     try {
-      await upload(job.path, job.file, { replace: job.replace, signal: job.controller.signal, onProgress: (sent) => update(job, { sent }) });
+      await upload(job.path, job.file, {
+        replace: job.replace,
+        signal: job.controller.signal,
+        onProgress: (sent) => update(job, { sent }),
+      });
       remove(job);
       done += 1;
     } catch (error) {
@@ -54,7 +58,8 @@ export function enqueue(place: Place, files: NamedFile[]) {
 }
 
 async function filesBelow(entry: FileSystemEntry): Promise<NamedFile[]> {
-  if (entry.isFile) return [[entry.fullPath.slice(1), await new Promise<File>((...settle) => (entry as FileSystemFileEntry).file(...settle))]];
+  if (entry.isFile)
+    return [[entry.fullPath.slice(1), await new Promise<File>((...settle) => (entry as FileSystemFileEntry).file(...settle))]];
   const reader = (entry as FileSystemDirectoryEntry).createReader();
   const files: NamedFile[] = [];
   for (;;) {
@@ -74,30 +79,44 @@ export function DropTarget({ place }: { place: Place }) {
   const [isOver, setOver] = useState(false);
   useEffect(() => {
     const listening = new AbortController();
-    const on = (type: 'dragover' | 'dragleave' | 'drop', handle?: (items: DataTransferItem[]) => void) => addEventListener(type, (event) => {
-      if (!event.dataTransfer?.types.includes('Files')) return;
-      event.preventDefault();
-      setOver(type === 'dragover' || (type === 'dragleave' && event.relatedTarget !== null));
-      handle?.([...event.dataTransfer.items].filter((item) => item.kind === 'file'));
-    }, { signal: listening.signal });
+    const on = (type: 'dragover' | 'dragleave' | 'drop', handle?: (items: DataTransferItem[]) => void) =>
+      addEventListener(
+        type,
+        (event) => {
+          if (!event.dataTransfer?.types.includes('Files')) return;
+          event.preventDefault();
+          setOver(type === 'dragover' || (type === 'dragleave' && event.relatedTarget !== null));
+          handle?.([...event.dataTransfer.items].filter((item) => item.kind === 'file'));
+        },
+        { signal: listening.signal },
+      );
     on('dragover');
     on('dragleave');
-    on('drop', (items) => Promise.all(items.map(droppedFiles)).then(
-      (files) => enqueue(place, files.flat()),
-      (error) => notify(`The files cannot be read. ${sentence(error.message)}`),
-    ));
+    on('drop', (items) =>
+      Promise.all(items.map(droppedFiles)).then(
+        (files) => enqueue(place, files.flat()),
+        (error) => notify(`The files cannot be read. ${sentence(error.message)}`),
+      ),
+    );
     return () => listening.abort();
   }, [place.path]);
-  return isOver && <div class="drop"><p>Drop to upload to {place.path}</p></div>;
+  return (
+    isOver && (
+      <div class="drop">
+        <p>Drop to upload to {place.path}</p>
+      </div>
+    )
+  );
 }
 
 function Job({ job }: { job: Upload }) {
   const { path, file, sent, error } = job;
   const exists = error?.status === CONFLICT;
-  const retry = () => whenSignedIn(() => {
-    update(job, { error: null, sent: 0, replace: job.replace || exists });
-    run();
-  });
+  const retry = () =>
+    whenSignedIn(() => {
+      update(job, { error: null, sent: 0, replace: job.replace || exists });
+      run();
+    });
   const cancel = () => {
     remove(job);
     job.controller?.abort();
@@ -106,11 +125,24 @@ function Job({ job }: { job: Upload }) {
     <li>
       <div>
         <strong title={path}>{file.name}</strong>
-        {error
-          ? <small class="obstacle" role="alert">{exists ? 'This name exists already.' : sentence(error.message)}</small>
-          : <><Meter value={sent} most={file.size} /><small class="muted">{size(sent)} of {size(file.size)}</small></>}
+        {error ? (
+          <small class="obstacle" role="alert">
+            {exists ? 'This name exists already.' : sentence(error.message)}
+          </small>
+        ) : (
+          <>
+            <Meter value={sent} most={file.size} />
+            <small class="muted">
+              {size(sent)} of {size(file.size)}
+            </small>
+          </>
+        )}
       </div>
-      {error && <Button kind="small" onClick={retry}>{exists ? 'Replace' : 'Retry'}</Button>}
+      {error && (
+        <Button kind="small" onClick={retry}>
+          {exists ? 'Replace' : 'Retry'}
+        </Button>
+      )}
       <IconButton icon="close" label={`Cancel the upload of ${file.name}`} onClick={cancel} />
     </li>
   );
@@ -120,10 +152,19 @@ addEventListener('beforeunload', (event) => isRunning && event.preventDefault())
 
 export function Uploads() {
   const all = jobs.use();
-  return all.length > 0 && (
-    <section class="card uploads" aria-label="Uploads">
-      <div class="card-head"><h2>Uploads</h2><span class="muted">{counted(all.length, 'file')} left</span></div>
-      <ul>{all.slice(0, LISTED).map((job) => <Job job={job} />)}</ul>
-    </section>
+  return (
+    all.length > 0 && (
+      <section class="card uploads" aria-label="Uploads">
+        <div class="card-head">
+          <h2>Uploads</h2>
+          <span class="muted">{counted(all.length, 'file')} left</span>
+        </div>
+        <ul>
+          {all.slice(0, LISTED).map((job) => (
+            <Job job={job} />
+          ))}
+        </ul>
+      </section>
+    )
   );
 }

@@ -16,7 +16,14 @@ type Row = { name: string; version?: Schema<'Version'> };
 function Name({ place, name, version }: Row & { place: Place }) {
   return (
     <div class="entry">
-      {version ? <span>{name}</span> : <a href={link('browse', { path: place.child(name), view: 'versions' })}><Icon name="folder" />{name}</a>}
+      {version ? (
+        <span>{name}</span>
+      ) : (
+        <a href={link('browse', { path: place.child(name), view: 'versions' })}>
+          <Icon name="folder" />
+          {name}
+        </a>
+      )}
       {version?.isDeleteMarker && <Badge tone={version.isLatest ? 'critical' : ''}>Deleted</Badge>}
       {version?.isLatest && !version.isDeleteMarker && <Badge>Current</Badge>}
     </div>
@@ -29,7 +36,12 @@ function Actions({ place, version }: { place: Place; version: Schema<'Version'> 
   return (
     <div class="buttons">
       {!isLatest && <IconButton icon="restore" label={`Restore ${label}`} onClick={() => restoreVersion(place, version)} />}
-      <IconButton icon="download" label={`Download ${label}`} href={address('file', { path: place.child(name), version: id })} download={name} />
+      <IconButton
+        icon="download"
+        label={`Download ${label}`}
+        href={address('file', { path: place.child(name), version: id })}
+        download={name}
+      />
     </div>
   );
 }
@@ -49,7 +61,13 @@ export function Versions({ place, prefix, after }: { place: Place; prefix?: stri
         const rows: Row[] = [...directories.map((name) => ({ name })), ...versions.map((version) => ({ name: version.name, version }))];
         return (
           <>
-            <Table compact columns={columns} rows={rows} rowKey={(row) => `${row.version?.id} ${row.name}`} empty="There are no versions here." />
+            <Table
+              compact
+              columns={columns}
+              rows={rows}
+              rowKey={(row) => `${row.version?.id} ${row.name}`}
+              empty="There are no versions here."
+            />
             <Pages after={after} next={next} />
           </>
         );

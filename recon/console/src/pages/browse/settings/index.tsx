@@ -4,7 +4,17 @@ import { usePoll } from '../../../api.ts';
 import { counted, moment, sentence, shell, size, words } from '../../../format.ts';
 import { link } from '../../../route.ts';
 import { Badge, Button, Card, type Column, Command, Empty, Figures, Table } from '../../../ui/parts.tsx';
-import { type Bucket, DEFAULT, editEncryption, editLock, editPolicy, editRedundancy, editSchedule, editVersioning, redundancyName } from './actions.tsx';
+import {
+  type Bucket,
+  DEFAULT,
+  editEncryption,
+  editLock,
+  editPolicy,
+  editRedundancy,
+  editSchedule,
+  editVersioning,
+  redundancyName,
+} from './actions.tsx';
 import { Lifecycle } from './lifecycle.tsx';
 
 type Props = { path: string; bucket: Bucket };
@@ -25,7 +35,13 @@ export function Traits({ bucket }: { bucket: Bucket }) {
     bucket.incomingMirror && bucket.incomingMirror.phase !== 'FAILED_OVER' && 'Mirror target',
     bucket.outgoingMirrors?.length && 'Mirror source',
   ];
-  return <>{traits.filter(Boolean).map((text) => <Badge>{text}</Badge>)}</>;
+  return (
+    <>
+      {traits.filter(Boolean).map((text) => (
+        <Badge>{text}</Badge>
+      ))}
+    </>
+  );
 }
 
 function lockText({ objectLock, retention }: Bucket) {
@@ -37,7 +53,13 @@ function lockText({ objectLock, retention }: Bucket) {
 function scheduleText({ schedule, mayReadSchedule }: Bucket) {
   if (!schedule) return mayReadSchedule ? 'None' : HIDDEN;
   const { every, keep, hourly, daily, weekly, hold } = schedule;
-  return listed(every && `${keep} at intervals of ${every}`, hourly && `${hourly} hourly`, daily && `${daily} daily`, weekly && `${weekly} weekly`, hold && `held for ${hold}`);
+  return listed(
+    every && `${keep} at intervals of ${every}`,
+    hourly && `${hourly} hourly`,
+    daily && `${daily} daily`,
+    weekly && `${weekly} weekly`,
+    hold && `held for ${hold}`,
+  );
 }
 
 function usePolicyText(path: string) {
@@ -50,11 +72,27 @@ function usePolicyText(path: string) {
 function Mirrors({ path, bucket: { incomingMirror: incoming, outgoingMirrors: outgoing } }: Props) {
   return (
     <Card title="Mirror" note={incoming ? `The target of ${incoming.source}` : undefined}>
-      {incoming && <Figures items={[['State', words(incoming.phase)], ['Copy as of', moment(incoming.asOf)], ['Skipped', counted(incoming.skipped, 'file')]]} />}
+      {incoming && (
+        <Figures
+          items={[
+            ['State', words(incoming.phase)],
+            ['Copy as of', moment(incoming.asOf)],
+            ['Skipped', counted(incoming.skipped, 'file')],
+          ]}
+        />
+      )}
       {incoming && <Command text={shell`ozone mirror status ${path}`} />}
-      {outgoing?.map(({ id, asOf }) => <p class="footnote">The source of the mirror <code>{id}</code>, which holds the snapshot of {moment(asOf)}.</p>)}
+      {outgoing?.map(({ id, asOf }) => (
+        <p class="footnote">
+          The source of the mirror <code>{id}</code>, which holds the snapshot of {moment(asOf)}.
+        </p>
+      ))}
       {!outgoing && <Empty>You may not see whether a mirror copies this bucket.</Empty>}
-      {!incoming && outgoing?.length === 0 && <Empty>This bucket has no mirror. <code>ozone mirror run</code> starts one.</Empty>}
+      {!incoming && outgoing?.length === 0 && (
+        <Empty>
+          This bucket has no mirror. <code>ozone mirror run</code> starts one.
+        </Empty>
+      )}
     </Card>
   );
 }
@@ -64,9 +102,20 @@ export function Settings({ path, bucket }: Props) {
   const unversioned = isObjectStore ? 'Off' : 'Only for object stores: use snapshots';
   const rows: Row[] = [
     ['Layout', isObjectStore ? 'Object store' : 'File system'],
-    ['Redundancy', listed(redundancy ? redundancyName(redundancy) : DEFAULT, converting != null && `converting ${converting ? size(converting) : 'its files'}`), !bucket.link && editRedundancy],
-    ['Encryption', listed(encryptionKey && `With the key ${encryptionKey}`, isGdpr && 'GDPR: a secret for each file') || 'Off', editEncryption],
-    ['Versioning', versioning == null ? unversioned : (versioning ? 'Enabled' : 'Suspended'), isObjectStore && editVersioning],
+    [
+      'Redundancy',
+      listed(
+        redundancy ? redundancyName(redundancy) : DEFAULT,
+        converting != null && `converting ${converting ? size(converting) : 'its files'}`,
+      ),
+      !bucket.link && editRedundancy,
+    ],
+    [
+      'Encryption',
+      listed(encryptionKey && `With the key ${encryptionKey}`, isGdpr && 'GDPR: a secret for each file') || 'Off',
+      editEncryption,
+    ],
+    ['Versioning', versioning == null ? unversioned : versioning ? 'Enabled' : 'Suspended', isObjectStore && editVersioning],
     ['Object lock', lockText(bucket), editLock],
     ['Policy', usePolicyText(path), editPolicy],
     ['Snapshot schedule', scheduleText(bucket), editSchedule],
@@ -74,12 +123,29 @@ export function Settings({ path, bucket }: Props) {
   const columns: Column<Row>[] = [
     ['Setting', ([name]) => <strong>{name}</strong>, 'term'],
     ['Value', ([, value]) => value],
-    ['Actions', ([name, , edit]) => edit && <Button kind="small" aria-label={`Change the ${name.toLowerCase()}`} onClick={() => edit(path, bucket)}>Change</Button>, 'actions'],
+    [
+      'Actions',
+      ([name, , edit]) =>
+        edit && (
+          <Button kind="small" aria-label={`Change the ${name.toLowerCase()}`} onClick={() => edit(path, bucket)}>
+            Change
+          </Button>
+        ),
+      'actions',
+    ],
   ];
   return (
     <>
       <Card title="Settings">
-        {bucket.link && <p>This link has the settings of <a class="underlined" href={link('browse', { path: bucket.link, view: 'settings' })}>{bucket.link}</a>.</p>}
+        {bucket.link && (
+          <p>
+            This link has the settings of{' '}
+            <a class="underlined" href={link('browse', { path: bucket.link, view: 'settings' })}>
+              {bucket.link}
+            </a>
+            .
+          </p>
+        )}
         <Table compact columns={columns} rows={rows} rowKey={([name]) => name} />
       </Card>
       <Lifecycle path={path} bucket={bucket} />

@@ -39,7 +39,13 @@ function editRule(path: string, { lifecycle, isObjectStore }: Bucket, old?: Opti
       { ...countField('transitionNoncurrent', 'Erasure-code old versions after', old?.transitionNoncurrent), when },
       { ...countField('keepNoncurrent', 'Old versions to keep', old?.keepNoncurrent), when },
       countField('abortUploads', 'Abort uploads after', old?.abortUploads),
-      { name: 'expireMarkers', label: 'Remove delete markers without versions', type: 'checkbox', value: old?.expireMarkers ? 'on' : '', when },
+      {
+        name: 'expireMarkers',
+        label: 'Remove delete markers without versions',
+        type: 'checkbox',
+        value: old?.expireMarkers ? 'on' : '',
+        when,
+      },
     ],
     command: (values) => shell`ozone sh bucket lifecycle set ${path}` + flags(optionsOf(values, old)),
     confirm: 'Save',
@@ -52,23 +58,27 @@ function editRule(path: string, { lifecycle, isObjectStore }: Bucket, old?: Opti
   });
 }
 
-const deleteRule = (path: string, id: string) => ask({
-  title: `Delete the rule ${id}`,
-  command: () => shell`ozone sh bucket lifecycle delete ${path} --id ${id}`,
-  confirm: 'Delete',
-  danger: true,
-  run: () => act({ action: 'deleteLifecycleRule', path, id }).then(() => `Deleted the rule ${id}.`),
-});
+const deleteRule = (path: string, id: string) =>
+  ask({
+    title: `Delete the rule ${id}`,
+    command: () => shell`ozone sh bucket lifecycle delete ${path} --id ${id}`,
+    confirm: 'Delete',
+    danger: true,
+    run: () => act({ action: 'deleteLifecycleRule', path, id }).then(() => `Deleted the rule ${id}.`),
+  });
 
 /** The form would drop the parts that only S3 sets, and the rule would then delete more. */
 const fitsForm = ({ options: _, enabled, tags, ...rest }: Rule) => enabled && !tags.length && Object.values(rest).every((it) => it == null);
 
-const scope = ({ options: { prefix }, tags, largerThan, smallerThan }: Rule) => [
-  prefix && `${prefix}…`,
-  ...tags.map((tag) => `tag ${tag}`),
-  largerThan != null && `over ${size(largerThan)}`,
-  smallerThan != null && `under ${size(smallerThan)}`,
-].filter(Boolean).join(', ') || 'All';
+const scope = ({ options: { prefix }, tags, largerThan, smallerThan }: Rule) =>
+  [
+    prefix && `${prefix}…`,
+    ...tags.map((tag) => `tag ${tag}`),
+    largerThan != null && `over ${size(largerThan)}`,
+    smallerThan != null && `under ${size(smallerThan)}`,
+  ]
+    .filter(Boolean)
+    .join(', ') || 'All';
 
 function effects({ options, expireAt, transitionAt, keepUnconverted }: Rule) {
   const after = (effect: string, days?: number | null, spared?: number | null) =>
@@ -87,21 +97,55 @@ function effects({ options, expireAt, transitionAt, keepUnconverted }: Rule) {
 
 export function Lifecycle({ path, bucket }: { path: string; bucket: Bucket }) {
   const columns: Column<Rule>[] = [
-    ['Rule', ({ options, enabled }) => <span><strong>{options.id}</strong> {!enabled && <Badge>Disabled</Badge>}</span>],
+    [
+      'Rule',
+      ({ options, enabled }) => (
+        <span>
+          <strong>{options.id}</strong> {!enabled && <Badge>Disabled</Badge>}
+        </span>
+      ),
+    ],
     ['Files', scope],
-    ['Effect', (rule) => <div>{effects(rule).map((text) => <p>{text}</p>)}</div>],
-    ['Actions', (rule) => (
-      <div class="buttons">
-        {fitsForm(rule) && <IconButton icon="rename" label={`Change the rule ${rule.options.id}`} onClick={() => editRule(path, bucket, rule.options)} />}
-        <IconButton icon="trash" label={`Delete the rule ${rule.options.id}`} onClick={() => deleteRule(path, rule.options.id)} />
-      </div>
-    ), 'actions'],
+    [
+      'Effect',
+      (rule) => (
+        <div>
+          {effects(rule).map((text) => (
+            <p>{text}</p>
+          ))}
+        </div>
+      ),
+    ],
+    [
+      'Actions',
+      (rule) => (
+        <div class="buttons">
+          {fitsForm(rule) && (
+            <IconButton icon="rename" label={`Change the rule ${rule.options.id}`} onClick={() => editRule(path, bucket, rule.options)} />
+          )}
+          <IconButton icon="trash" label={`Delete the rule ${rule.options.id}`} onClick={() => deleteRule(path, rule.options.id)} />
+        </div>
+      ),
+      'actions',
+    ],
   ];
   // A changed rule becomes the last. In that order, another rule's button would move under the pointer.
   const rows = (bucket.lifecycle ?? []).toSorted((a, b) => a.options.id.localeCompare(b.options.id));
   return (
-    <Card title="Lifecycle" tools={<Button kind="small" icon="plus" onClick={() => editRule(path, bucket)}>Add a rule</Button>}>
-      <Table columns={columns} rows={rows} rowKey={(rule) => rule.options.id} empty={bucket.lifecycle ? 'No rule deletes or converts files by their age.' : 'You may not see the rules.'} />
+    <Card
+      title="Lifecycle"
+      tools={
+        <Button kind="small" icon="plus" onClick={() => editRule(path, bucket)}>
+          Add a rule
+        </Button>
+      }
+    >
+      <Table
+        columns={columns}
+        rows={rows}
+        rowKey={(rule) => rule.options.id}
+        empty={bucket.lifecycle ? 'No rule deletes or converts files by their age.' : 'You may not see the rules.'}
+      />
     </Card>
   );
 }
