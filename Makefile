@@ -95,7 +95,9 @@ aarch64:
 	scripts/portability/cross.sh --profile $(PROFILE) $(TEST_CONFIG)
 
 lint: setup
+	@scripts/setup.sh lint
 	cargo fmt --all --check
+	grep -rlE '^#!.*(bash|/sh)|^# shellcheck shell' .ci deploy findings scripts tests | xargs shellcheck -x -P SCRIPTDIR --severity=warning
 	cargo clippy --workspace --all-targets -- -D warnings
 
 docs: setup

@@ -5,6 +5,7 @@
 #   manual       mdBook, without the tools of the build
 #   test         the tools of `make test`, from Debian, crates.io, PyPI and Maven Central
 #   long-test    also a browser, Node.js, MinIO and backup programs
+#   lint         ShellCheck
 #   deny         cargo-deny
 #   conformance  the outside suites
 #   csi          csi-sanity, built by Go
@@ -231,6 +232,10 @@ if [[ $1 == peers ]]; then
   require_from_conda seaweedfs weed
   require_from_conda minio-server minio
   exit 0
+fi
+if [[ $1 == lint || $1 == *test ]]; then
+  install shellcheck
+  [[ $1 != lint ]] || exit 0
 fi
 if [[ $1 == deny ]]; then
   cargo deny --version >/dev/null 2>&1 || install_from_conda cargo-deny 0.19.0 || install_crates cargo-deny@0.19.0

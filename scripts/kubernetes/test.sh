@@ -11,6 +11,7 @@ shift
 cd "$(dirname "$0")/../.."
 source scripts/steps.sh
 export KUBE_DIR=${KUBE_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/kubernetes-node}
+# shellcheck disable=SC2034 # The commands of the guide use IMAGE.
 readonly NODE=scripts/kubernetes/node.sh GUIDE=docs/operations/kubernetes.md IMAGE=localhost/ozone:test
 readonly PODS=(ozone-manager-{0,1,2} ozone-datanode-0) S3=https://ozone-s3.ozone.svc:9878
 

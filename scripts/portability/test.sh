@@ -117,7 +117,8 @@ arm_kernel() {
 }
 
 ip link set lo up
-for step in ${*:-el9 arm arm_kernel}; do
+(($#)) || set -- el9 arm arm_kernel
+for step in "$@"; do
   work=$(mktemp -d)
   echo "$step: runs in $work"
   # Over one stripe, and no multiple of a page.

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # The hosts and users of the site. tests/tests/site/site.rs has the same numbers.
 
+# shellcheck disable=SC2034 # The steps use them.
 readonly MANAGERS=(1 2 3) SERVERS=(1 2 3 4 5 6) EDGE=9
 # The clients. The mount of OLD has only the FUSE features of Linux 5.14.
 readonly NEW=7 OLD=8

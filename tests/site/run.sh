@@ -15,6 +15,7 @@ done
 # Runs the step $1 with the variant $2. If that is a layout, `on_client` and `on_both` start in a new directory of such a bucket.
 run_step() {
   if [[ $2 == fso || $2 == obs ]]; then
+    # shellcheck disable=SC2034 # The steps use it.
     DIR=$(as ann $NEW mktemp -d "$BUCKETS/ann-$2/$1-XXXX")
   fi
   "step_$1" "$2"

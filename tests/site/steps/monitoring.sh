@@ -72,6 +72,7 @@ step_profile() {
 profile_copy() {
   local notice
   ozone profile /mnt/ozone -d 1s
+  # shellcheck disable=SC2069 # The pipe gets the messages, and the file the result.
   coproc { exec ozone profile /mnt/ozone --json -d 5m 2>&1 >~/profile.json; }
   local recorder=$COPROC_PID
   read -r notice <&"${COPROC[0]}"
