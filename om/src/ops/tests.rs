@@ -61,3 +61,13 @@ fn the_constants_of_all_verbs_leave_nothing_undecided() {
         assert_ne!(plan(&body).space, Space::ByMessage, "{name}");
     }
 }
+
+#[test]
+fn a_conditional_patch_recalls_buffered_writes() {
+    for etag in [None, Some("abc".to_owned())] {
+        let mut patch = ozone_proto::om::PatchKeyRequest::default();
+        patch.put.key_args.expected_e_tag = etag.clone();
+        let plan = plan(&Body::PatchKey(patch));
+        assert_eq!(plan.content.is_some(), etag.is_some());
+    }
+}

@@ -41,9 +41,11 @@ impl Operation for PatchKeyRequest {
     }
 
     fn plan(&self) -> Plan {
+        let put = self.put.plan();
         Plan {
             // `apply` also limits the base to `MAX_EXTENTS`.
-            rows: self.put.plan().rows,
+            rows: put.rows,
+            content: put.content,
             ..Self::VERB.plan()
         }
     }
