@@ -1,13 +1,17 @@
 //! Sessions and their keepalives. The OM keeps the open files and unfinished blocks of a mount or another long-lived
 //! client for as long as its session lives.
-
-mod creates;
+//!
+//! A client learns the id of a new file only from the reply. Suppose that mount A creates a file, and the reply is lost with
+//! the leader. If A told the next leader its open files now, the new one would be missing. B could remove it for good, and A's
+//! retry would still succeed from the retry cache. So an announcement waits for the creates that began before A heard from
+//! that leader, and no other leader accepts it.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use ozone_common::in_flight::{InFlight, InFlightGuard};
 use ozone_common::supervisor;
 use ozone_proto::namespace::{
     BlockLocation, BlockSource, CloseSessionRequest, KeepAliveRequest, KeepAliveResponse,
@@ -20,8 +24,6 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-pub use self::creates::CreateGuard;
-use self::creates::Creates;
 use crate::data::{BlockPool, DataEnv, PoolKey};
 use crate::namespace::Namespace;
 use crate::om::OmClient;
@@ -42,8 +44,8 @@ pub struct Session {
     /// Object ids of open files. Shared with the session that resumes this one.
     /// The value tells whether an announcement has listed the file.
     opens: Arc<Mutex<HashMap<u64, bool>>>,
-    /// Shared likewise.
-    creates: Creates,
+    /// The requests that open a new file. Shared likewise.
+    creates: InFlight,
     /// The tenure for which an announcement waits, and its task.
     delayed: Mutex<Option<(u64, AbortHandle)>>,
     /// The number of downloads of each open key. Locked during a release, which must not overtake the next open.
@@ -187,7 +189,7 @@ impl Session {
     }
 
     /// Begins a request that opens a new file. The caller keeps the guard until it has [tracked](Self::track_open) the file.
-    pub fn begin_create(&self) -> CreateGuard {
+    pub fn begin_create(&self) -> InFlightGuard {
         self.creates.begin()
     }
 

@@ -14,6 +14,7 @@ pub mod disk;
 pub mod gateway;
 pub mod http;
 pub mod ids;
+pub mod in_flight;
 pub mod json;
 pub mod latency;
 pub mod machine;

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Duration;
 
+use ozone_common::in_flight::InFlight;
 use ozone_kv::{Keys, Machine};
 use ozone_proto::epoch::Position;
 use ozone_proto::namespace::{
@@ -67,6 +68,8 @@ pub struct Leader {
     pub pending_unlinks: Pending<u64>,
     /// Creates whose open is not registered yet.
     pub pending_creates: Pending<EntryName>,
+    /// Commands from their proposal until the files that they have opened are registered.
+    pub proposals: InFlight,
     /// Leases and delegations.
     pub grants: Grants,
     pub(crate) evictions: Evictions,
@@ -133,6 +136,7 @@ impl Leader {
             open_files,
             pending_unlinks: Pending::default(),
             pending_creates: Pending::default(),
+            proposals: InFlight::default(),
             grants: Grants::new(lease_clock.clone()).sized_for(Machine::of_process().memory),
             evictions: Evictions::default(),
             eviction_timeout,

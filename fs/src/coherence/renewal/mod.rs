@@ -136,7 +136,7 @@ impl LeaseRenewer {
                     self.recalls.handle(&renewal.recalls, &session);
                     let renew = || self.renew_while_busy(&session, seen);
                     if renewal.invalidate_all {
-                        // A new leader learns of the open files before its grace period ends.
+                        // Unless a create is in flight, a new leader learns of the open files before its grace period ends.
                         with_renewals(&*self.clock, self.sessions.probe(), renew).await;
                     }
                     tokio::select! {

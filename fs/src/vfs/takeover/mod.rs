@@ -272,5 +272,9 @@ fn restore_files(base: &Base, named: &HashSet<u64>) -> Vec<Arc<Inode>> {
     for file in base.inodes.open() {
         session.track_open(file.id);
     }
+    // A new leader has not seen their creates, and the resent requests will not ask it.
+    for id in named.iter().filter(|id| **id != 0) {
+        session.track_open(*id);
+    }
     unowned
 }

@@ -45,17 +45,23 @@ impl<'a> Orphans<'a> {
         Self { leader, proposer }
     }
 
-    /// Returns the object ids of the session's orphans.
+    /// Returns the object ids of the session's orphans, once their opens are registered.
+    ///
+    /// An unnamed file is an orphan from its create on. If the session's announcement ran between that command and the
+    /// registration of its open, it would release the file.
     pub(crate) async fn of_session(&self, session: u64) -> Result<Vec<u64>> {
-        self.leader
-            .read(move |rows| {
-                let held = SessionOrphanKey::of_session(SessionId(session));
-                let keys = tables::SESSION_ORPHAN.scan_keys(rows, &held, usize::MAX)?;
-                let mut objects: Vec<u64> = keys.iter().map(|key| key.object.0).collect();
-                objects.dedup();
-                Ok(objects)
-            })
-            .await
+        let objects = self.leader.read(move |rows| {
+            let held = SessionOrphanKey::of_session(SessionId(session));
+            let keys = tables::SESSION_ORPHAN.scan_keys(rows, &held, usize::MAX)?;
+            let mut objects: Vec<u64> = keys.iter().map(|key| key.object.0).collect();
+            objects.dedup();
+            Ok(objects)
+        });
+        let objects = objects.await?;
+        if !objects.is_empty() {
+            self.leader.proposals.earlier().await;
+        }
+        Ok(objects)
     }
 
     /// Returns the orphans that the session is known to have open.

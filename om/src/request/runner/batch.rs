@@ -22,7 +22,6 @@ use crate::ops::operation::{LeaseEffects, Plan};
 use crate::ops::special;
 use crate::request::call::Call;
 use crate::request::targets::{RequestTargets, footprint};
-use crate::state::message::decode;
 
 pub(super) fn of(request: &OmRequest) -> Option<&BatchRequest> {
     special::as_batch(request.body.as_ref()?)
@@ -93,7 +92,7 @@ impl Runner {
         session: u64,
     ) -> Result<Applied> {
         let written = inodes_with(request, |part| part.content);
-        let mut response = decode(self.propose_raw(request, plan).await?)?;
+        let mut response = self.propose_raw(request, plan).await?;
         let changes = std::mem::take(&mut response.invalidations);
         let (revoked, others): (Vec<_>, Vec<_>) =
             changes.into_iter().partition(|change| change.unlinked);

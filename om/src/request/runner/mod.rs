@@ -207,7 +207,6 @@ impl Runner {
             let Some(applied) = proposed.await? else {
                 return Ok(None);
             };
-            self.register_opens(&command, &applied.response);
             drop(preparation);
             let finished = self.finish(call, (&command, &plan), applied, guard, read_stamp);
             finished.await.map(Some)

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
 use ozone_macros::boxed_async;
 use ozone_model::grants::ALL_BYTES;
@@ -21,7 +20,7 @@ use crate::request::runner::revoke::Applied;
 use crate::request::runner::write::plan_of;
 use crate::request::state_machine;
 use crate::request::targets::RequestTargets;
-use crate::state::message::session_of;
+use crate::state::message::{decode, session_of};
 use crate::store::layout_version::LayoutVersion;
 
 #[boxed_async]
@@ -77,9 +76,13 @@ impl Proposer for Runner {
 }
 
 impl Runner {
-    /// Proposes the request without revoking leases. Returns the encoded reply, which still contains the invalidations
-    /// for [`send_invalidations`](Self::send_invalidations).
-    pub(super) async fn propose_raw(&self, request: &mut OmRequest, plan: &Plan) -> Result<Bytes> {
+    /// Proposes the request without revoking leases. Registers the files that it has opened. The reply still contains the
+    /// invalidations for [`send_invalidations`](Self::send_invalidations).
+    pub(super) async fn propose_raw(
+        &self,
+        request: &mut OmRequest,
+        plan: &Plan,
+    ) -> Result<OmResponse> {
         let _turn = admission::log_turn().await;
         let layout = self.decide(request);
         check_layout(layout, plan.since_layout)?;
@@ -90,12 +93,15 @@ impl Runner {
                 .read(move |store| state_machine::trial(&request, store))
                 .await?;
         }
+        let _proposed = self.leader.proposals.begin();
         let reply = self
             .leader
             .tenure
             .propose(request.encode_to_vec().into())
             .await?;
-        Ok(reply)
+        let response = decode(reply)?;
+        self.register_opens(request, &response);
+        Ok(response)
     }
 
     /// Adds the leader's time and defaults. Returns the layout of the command.

@@ -15,7 +15,7 @@ use crate::ops::operation::Plan;
 use crate::request::runner::Runner;
 use crate::request::runner::batch;
 use crate::request::state_machine::{self, digest};
-use crate::state::message::{decode, session_of};
+use crate::state::message::session_of;
 
 /// The outcome of a command, to be passed to [`Runner::send_invalidations`].
 pub(super) struct Applied {
@@ -59,7 +59,7 @@ impl Runner {
         let Some(unshared) = self.leader.grants.begin_unshared(buckets.to_vec(), author) else {
             return Box::pin(self.revoke_and_log(request, author, plan, buckets, guard)).await;
         };
-        let response = decode(self.propose_raw(request, plan).await?)?;
+        let response = self.propose_raw(request, plan).await?;
         unshared.applied(&response.invalidations);
         let revoked = Vec::new();
         Ok(Some(Applied { response, revoked }))
@@ -105,7 +105,7 @@ impl Runner {
                 .leader_context
                 .get_or_insert_default()
                 .revoked_digest = Some(digest(&revoked));
-            let response = decode(self.propose_raw(request, plan).await?)?;
+            let response = self.propose_raw(request, plan).await?;
             drop(revocation);
             if !response.mispredicted() {
                 if effects.acl {
@@ -134,6 +134,7 @@ mod tests {
 
     use super::*;
     use crate::replica::state::OmState;
+    use crate::state::message::decode;
 
     #[test]
     fn a_mispredicted_command_has_no_effect_and_can_be_proposed_again() {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use ozone_om::state::namespace::unlink::UNKNOWN_HOLDERS;
 use ozone_proto::namespace::{
-    ByteRange, CloseSessionRequest, DelegateRangeRequest, GetAttrRequest, Inode, InodeKind,
-    KeepAliveRequest, Recall, ReleaseRequest, RenewLeasesRequest, ReturnDelegationRequest,
-    UnsentFile, UnsentFiles,
+    ByteRange, CloseSessionRequest, CreateRequest, DelegateRangeRequest, GetAttrRequest, Inode,
+    InodeKind, KeepAliveRequest, Recall, ReleaseRequest, RenewLeasesRequest,
+    ReturnDelegationRequest, UnsentFile, UnsentFiles,
 };
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -208,6 +208,39 @@ async fn a_leader_ignores_an_announcement_that_was_meant_for_its_predecessor() {
     assert!(is_kept(&user, &file).await);
     assert!(!send(true, reply.tenure).await.reannounce);
     until_gone(&user, &file).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_announcement_does_not_release_an_unnamed_file_that_is_being_created() {
+    let cluster = secure::start(0);
+    let user = User::new(&cluster, "root");
+    let tree = user.bucket("tree").await;
+    for _ in 0..100 {
+        let session = user.open_session().await;
+        let create = async || {
+            let request = CreateRequest {
+                unnamed: true,
+                session,
+                ..create_request(tree, "", InodeKind::File, 0o600)
+            };
+            match user.succeed(Body::Create(request)).await {
+                Reply::Create(created) => created.inode.unwrap(),
+                other => panic!("{other:?}"),
+            }
+        };
+        let announce = async {
+            for _ in 0..4 {
+                let request = KeepAliveRequest {
+                    session,
+                    announcing: true,
+                    ..Default::default()
+                };
+                user.succeed(Body::KeepAlive(request)).await;
+            }
+        };
+        let (first, second, ()) = tokio::join!(create(), create(), announce);
+        assert!(is_kept(&user, &first).await && is_kept(&user, &second).await);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -11,7 +11,7 @@ use nix::libc;
 use ozone_client::Namespace;
 use ozone_client::acl;
 use ozone_client::model::PosixAcl;
-use ozone_client::session::CreateGuard;
+use ozone_common::in_flight::InFlightGuard;
 use ozone_macros::boxed_async;
 
 use crate::cache::attr::AttrReply;
@@ -264,7 +264,7 @@ impl Creator {
         caller: &Caller,
         inode: &Arc<Inode>,
         flags: i32,
-        creating: CreateGuard,
+        creating: InFlightGuard,
     ) -> Result<Opened> {
         let (wanted, row) = (wanted_access(flags), inode.with_row(Clone::clone));
         if self.asks_om {
