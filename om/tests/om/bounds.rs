@@ -189,36 +189,60 @@ fn a_batch_of_small_commits_to_a_fragmented_file_ends_early() {
     assert_eq!(answered_parts(&mut om, session, commit), 10);
 }
 
-#[test]
-fn a_batch_of_creates_in_a_directory_that_is_too_deep_ends_early() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut om = Om::open(dir.path());
-    let (mut deepest, session) = om.bucket();
-    let first = om.reserve(session, 5000);
-    let create = |dir, object_id| {
-        batch_part::Change::Create(CreateRequest {
-            dir: Some(dir),
-            name: "d".into(),
-            kind: InodeKind::Directory.into(),
-            exclusive: true,
-            object_id,
-            ..Default::default()
-        })
+fn mkdir(dir: DirRef, object_id: u64) -> BatchPart {
+    let create = CreateRequest {
+        dir: Some(dir),
+        name: object_id.to_string().into(),
+        kind: InodeKind::Directory.into(),
+        exclusive: true,
+        object_id,
+        ..Default::default()
     };
-    let chain = (first..=first + MAX_DEPTH as u64).map(|id| {
-        let change = Some(create(deepest, id));
-        deepest.parent_id = id;
-        BatchPart {
-            change,
-            ..Default::default()
-        }
+    BatchPart {
+        change: Some(batch_part::Change::Create(create)),
+        ..Default::default()
+    }
+}
+
+/// Creates a chain of directories below `dir`, and returns the last.
+fn chain(om: &mut Om, session: u64, mut dir: DirRef, depth: usize) -> DirRef {
+    let first = om.reserve(session, 5000);
+    let chain = (first..).take(depth).map(|id| {
+        let part = mkdir(dir, id);
+        dir.parent_id = id;
+        part
     });
     for parts in chain.collect::<Vec<_>>().chunks(20) {
         let outcomes = om.batch(session, parts.to_vec());
         assert!(outcomes.iter().all(|outcome| outcome.inode.is_some()));
     }
-    let refused = create(deepest, first + 4999);
+    dir
+}
+
+#[test]
+fn a_batch_of_creates_in_a_directory_that_is_too_deep_ends_early() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, session) = om.bucket();
+    let deepest = chain(&mut om, session, root, MAX_DEPTH + 1);
+    let refused = mkdir(deepest, om.reserve(session, 1)).change.unwrap();
     assert_eq!(answered_parts(&mut om, session, refused), 25);
+}
+
+#[test]
+fn a_batch_of_creates_in_many_deep_directories_ends_early() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, session) = om.bucket();
+    let deep = chain(&mut om, session, root, MAX_DEPTH - 10);
+    let first = om.reserve(session, 2000);
+    let ids = first..first + 1000;
+    let siblings = ids.clone().map(|id| mkdir(deep, id)).collect();
+    assert_eq!(om.batch(session, siblings).len(), 1000);
+    let children = ids.map(|parent_id| mkdir(DirRef { parent_id, ..deep }, parent_id + 1000));
+    let outcomes = om.batch(session, children.collect());
+    assert!(outcomes.iter().all(|outcome| outcome.inode.is_some()));
+    assert!(outcomes.len() < 1000);
 }
 
 #[test]

@@ -176,8 +176,11 @@ fn runs_have_the_effect_of_single_parts_beside_quotas_snapshots_links_and_orphan
             directories: vec![root],
             files: Vec::new(),
         };
-        if seed % 3 > 0 {
-            assert_eq!(set_quota(&mut om, "", Some(12_000), Some(25)), Status::Ok);
+        // A mount gets a reservation only from the larger quota.
+        if let Some((space, names)) =
+            [None, Some((12_000, 25)), Some((16 << 20, 100))][seed as usize % 3]
+        {
+            assert_eq!(set_quota(&mut om, "", Some(space), Some(names)), Status::Ok);
         }
         for round in 0..25 {
             if seed % 2 == 0 && round == 5 {

@@ -390,21 +390,24 @@ impl Apply<'_> {
             | Slot::Prefix(_)
             | Slot::Orphan(_) => {}
         }
+        if row.version == ROW_VERSION && row.update_id >= self.removal_index {
+            return self.store_unchanged(slot, row);
+        }
         let row = InodeRow {
             version: ROW_VERSION,
             update_id: row.update_id.max(self.removal_index),
             ..row.clone()
         };
-        self.store_unchanged(slot, row)
+        self.store_unchanged(slot, &row)
     }
 
     /// Like [`store`](Self::store), but records no change.
-    pub fn store_unchanged(&mut self, slot: &Slot, row: InodeRow) -> Result<()> {
+    pub fn store_unchanged(&mut self, slot: &Slot, row: &InodeRow) -> Result<()> {
         match slot {
-            Slot::Root => self.put(tables::ROOT, &RootKey, &row),
+            Slot::Root => self.put(tables::ROOT, &RootKey, row),
             Slot::Volume(name) => {
                 let mut volume = namespace::volume(self, name)?;
-                volume.inode = Some(row);
+                volume.inode = Some(row.clone());
                 self.put_volume(&volume);
             }
             Slot::Bucket { volume, bucket } => {
@@ -413,27 +416,27 @@ impl Apply<'_> {
                     .ok_or_else(|| refuse::no_directory(row.object_id))?;
                 bucket.inode = Some(InodeRow {
                     is_indexed: false,
-                    ..row
+                    ..row.clone()
                 });
                 self.put_bucket(&bucket);
             }
-            Slot::Directory(key) => self.put(tables::DIRECTORY, key, &row),
-            Slot::File(key) => self.put(tables::FILE, key, &row),
+            Slot::Directory(key) => self.put(tables::DIRECTORY, key, row),
+            Slot::File(key) => self.put(tables::FILE, key, row),
             Slot::Prefix(_) => {
                 return Err(refuse::invalid("a directory of an object store has no row"));
             }
             Slot::Inode(key) | Slot::Version(key) | Slot::Draft(key) => {
-                self.put(tables::INODE, key, &row)
+                self.put(tables::INODE, key, row)
             }
             Slot::Key { dir, name } => {
                 let key = bucket_layout::of(dir).row_key(self, dir, name)?;
-                key.put(&mut self.rows, &row);
+                key.put(&mut self.rows, row);
             }
             Slot::Orphan(key) => {
                 let mut orphan = tables::ORPHAN
                     .get(self, key)?
                     .ok_or_else(|| refuse::stale(row.object_id))?;
-                orphan.inode = Some(row);
+                orphan.inode = Some(row.clone());
                 self.put(tables::ORPHAN, key, &orphan);
             }
         }
@@ -458,7 +461,7 @@ impl Apply<'_> {
         row.ctime_ns = self.time_ns;
         self.adjust_nlink(&mut row, subdirectories);
         self.inode_changed(row.object_id);
-        self.store_unchanged(&slot, row.clone())?;
+        self.store_unchanged(&slot, &row)?;
         Ok(row)
     }
 }

@@ -254,7 +254,7 @@ fn assign(
     }
     cursor.offset = 0;
     let extents = queue_blocks(apply, &row, cursor, limit)?;
-    apply.store_unchanged(&slot, row)?;
+    apply.store_unchanged(&slot, &row)?;
     Ok(extents)
 }
 

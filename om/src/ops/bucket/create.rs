@@ -148,7 +148,7 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
         volume: info.volume_name.clone(),
         bucket: info.bucket_name.clone(),
     };
-    apply.store_unchanged(&slot, row)?;
+    apply.store_unchanged(&slot, &row)?;
     let needs_versions = ObjectLock::find(&info.settings).is_some()
         && namespace::root_of(apply, &info.volume_name, &info.bucket_name)?.is_object_store();
     let implied = needs_versions.then(|| BucketSetting::from(Versioning { enabled: true }));

@@ -122,7 +122,7 @@ pub(crate) fn leave_copy(
     );
     locations::set_key(apply, &copy, root, name);
     apply.log_entry_change(ozone_tables::InodeKey::of(root, root.parent()), name);
-    apply.store_unchanged(&slot, copy.clone())?;
+    apply.store_unchanged(&slot, &copy)?;
     (row.origin_id, row.object_version, row.lock) = (0, None, None);
     Ok(StoredInode { slot, row: copy })
 }

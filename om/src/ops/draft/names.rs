@@ -201,7 +201,7 @@ pub(crate) fn set_directory_attr(
             }
             markers::check_claim(apply, root, prefix, &row)?;
             match old {
-                Some(it) => apply.store_unchanged(&it.slot, row.clone()).map(|()| row)?,
+                Some(it) => apply.store_unchanged(&it.slot, &row).map(|()| row)?,
                 None => put_marker(apply, root, prefix, row)?,
             }
         }

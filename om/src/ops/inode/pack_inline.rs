@@ -102,7 +102,7 @@ fn pack_file(apply: &mut Apply<'_>, block: &BlockSource, file: &PackedFile) -> R
         } else if let (Some(dir), Some(name)) = (&location.dir, row.noncurrent_key()) {
             namespace::locations::set_key(apply, &row, dir, name);
         }
-        apply.store_unchanged(&found.slot, row)?;
+        apply.store_unchanged(&found.slot, &row)?;
     }
     if !tables::INLINE.any(apply, &id.inline_values())? {
         packing_queue::remove(apply, id, &queued);

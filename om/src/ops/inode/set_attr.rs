@@ -159,7 +159,7 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
         row.atime_ns = apply.time_ns;
         // Snapshot diffs ignore access times.
         apply.inode_changed(row.object_id);
-        apply.store_unchanged(&found.slot, row.clone())?;
+        apply.store_unchanged(&found.slot, &row)?;
         let inode = Some(namespace::inode(dir, &location.name, row));
         return Ok(SetAttrResponse { inode });
     }

@@ -294,5 +294,5 @@ pub(super) fn remove(apply: &mut Apply<'_>, root: &DirRef, removed: &RemovedVers
 fn erase(apply: &mut Apply<'_>, root: &DirRef, key: &[u8], row: &InodeRow) -> Result<()> {
     let before = namespace::directory(apply, root)?;
     versions::remove(apply, root, key, row.version_id(), Some(&no_holders(row)))?;
-    apply.store_unchanged(&before.slot, before.row)
+    apply.store_unchanged(&before.slot, &before.row)
 }

@@ -271,7 +271,7 @@ impl<'a> Tree<'a> {
                 ..self.root
             };
             if let Some(found) = unless_refused(namespace::directory(apply, &dir))? {
-                apply.store_unchanged(&found.slot, with_attributes(apply, found.row, &before))?;
+                apply.store_unchanged(&found.slot, &with_attributes(apply, found.row, &before))?;
             }
         }
         Ok(())

@@ -328,7 +328,7 @@ impl WriteOperation for SetDirectoryQuotaRequest {
                 },
             )?;
             implied::make_explicit(&mut found.row);
-            apply.store_unchanged(&found.slot, found.row)?;
+            apply.store_unchanged(&found.slot, &found.row)?;
         }
         Ok(SetDirectoryQuotaResponse {})
     }

@@ -67,7 +67,7 @@ pub fn keep(apply: &mut Apply<'_>, dir: &DirRef, current: &InodeRow) -> Result<(
     }
     let mut found = super::directory(apply, dir)?;
     found.row.kept = true;
-    apply.store_unchanged(&found.slot, found.row)
+    apply.store_unchanged(&found.slot, &found.row)
 }
 
 /// Like [`keep`], for the directory of the file in `slot`. `dir` may be any directory of the bucket.

@@ -158,7 +158,8 @@ pub fn of_bucket(rows: &impl Rows, bucket: &BucketRow) -> Result<Vec<Limit>> {
             reservations: Vec::new(),
             ..found[0]
         };
-        for path in &user.charged_buckets {
+        let own = Some((&*bucket.volume, &*bucket.name));
+        for path in (user.charged_buckets.iter()).filter(|it| it.split_once('/') != own) {
             if let Some(other) = &*users::Share::of(rows, path)?
                 && other.bucket.id() != bucket.id()
             {

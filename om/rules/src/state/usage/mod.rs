@@ -58,6 +58,13 @@ pub fn of_name(is_directory: bool) -> Usage {
     }
 }
 
+impl PendingUsage {
+    /// Returns the number of directories whose ancestors [`settle`] will visit.
+    pub fn directories(&self) -> usize {
+        self.changes.values().map(BTreeMap::len).sum()
+    }
+}
+
 /// Returns the usage of a part of a multipart upload. It counts for the bucket alone.
 pub fn of_part(row: &InodeRow) -> Usage {
     Usage {

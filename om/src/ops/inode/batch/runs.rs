@@ -13,6 +13,7 @@ use ozone_proto::namespace::{
     BatchOutcome, BatchPart, BatchRequest, BatchResponse, Change, DirRef, Inode,
 };
 use ozone_proto::om::Status;
+use ozone_tables::HeldKey;
 use prost::Message;
 
 use super::{is_accepted, precondition, trailing_create};
@@ -20,7 +21,7 @@ use crate::error::{OmError, Result, refuse};
 use crate::ops::inode::{commit, create, link, rename, set_attr, unlink};
 use crate::ops::operation::{WriteOperation, check_rights};
 use crate::state::apply::{Apply, CommandContext};
-use crate::state::limits::MAX_ITEMS_READ;
+use crate::state::limits::{MAX_DEPTH, MAX_ITEMS_READ};
 use crate::state::namespace;
 use crate::state::reads::inode::without_map;
 use crate::store::BatchOverlay;
@@ -33,6 +34,8 @@ const MAX_REPLY: usize = 1 << 20;
 const CHECK_COST: usize = 500;
 /// Most parts of a run, and so the most that one refusal repeats.
 const MAX_RUN: usize = 256;
+/// Most directories of a run. Their ancestors count as work only when it ends.
+const MAX_RUN_DIRECTORIES: usize = MAX_ITEMS_READ / MAX_DEPTH;
 
 /// Applies the parts in order. Stops when the reply is full or the work is too much: parts without an outcome have had
 /// no effect, and the client sends them again.
@@ -67,6 +70,7 @@ pub fn apply_in_runs(
         }
         let work = command.work();
         match done.apply_run(&rest[..length], command, rows) {
+            Ok(()) if length > 1 => singles_end = done.outcomes.len(),
             Ok(()) => {}
             Err(fault) if !fault.is_refusal() => return Err(fault),
             Err(_) if length > 1 => {
@@ -110,7 +114,8 @@ fn similarity(part: &BatchPart) -> Option<(DirRef, Trend)> {
 
 /// Returns the number of similar parts at the start of `parts`, and whether they may be one operation.
 ///
-/// Drafts, object locks and the quotas of directories have rules for each single change.
+/// Drafts, object locks and the quotas of directories have rules for each single change. Beside a held snapshot, each
+/// overwrite takes quota from the next part.
 fn find_run(
     parts: &[BatchPart],
     command: &CommandContext,
@@ -124,8 +129,11 @@ fn find_run(
     if count == 1 || root.is_object_store() || !command.layout.has(Feature::Runs) {
         return Ok((count, false));
     }
-    let bucket = namespace::bucket_by_id(&command.begin(rows), root.volume(), root.bucket())?;
-    let may_join = bucket.is_some_and(|it| it.object_lock.is_none() && !it.has_directory_quotas());
+    let rows = command.begin(rows);
+    let bucket = namespace::bucket_by_id(&rows, root.volume(), root.bucket())?;
+    let held = tables::HELD.get(&rows, &HeldKey::new(root.bucket()))?;
+    let may_join = bucket.is_some_and(|it| it.object_lock.is_none() && !it.has_directory_quotas())
+        && held.is_none_or(|it| it.space == 0);
     Ok((count, may_join))
 }
 
@@ -151,7 +159,7 @@ impl Progress {
         !is_barred && !is_full(self.reply_bytes, command)
     }
 
-    /// Applies `run` as one operation, or its start if the batch becomes full.
+    /// Applies `run` as one operation, or its start if it or the batch becomes full.
     fn apply_run(
         &mut self,
         run: &[BatchPart],
@@ -201,7 +209,7 @@ fn apply_parts(
         let outcome = accepted(apply_part(part, apply)?);
         reply_bytes += outcome.encoded_len();
         outcomes.push(outcome);
-        if is_full(reply_bytes, apply.command) {
+        if is_full(reply_bytes, apply.command) || apply.usage.directories() >= MAX_RUN_DIRECTORIES {
             break;
         }
     }

@@ -40,7 +40,7 @@ pub fn move_file(
     };
     let referrer = unlink::referrer(apply, file, &slot)?;
     move_map(apply, (referrer, &mut row), target, ranges)?;
-    apply.store_unchanged(&slot, row)
+    apply.store_unchanged(&slot, &row)
 }
 
 /// Like [`move_file`], but does not store `row`.
