@@ -56,6 +56,9 @@ pub(crate) struct Effect {
     /// The `handle` of a create may lack its record. The reply has then not been sent.
     #[prost(bool, tag = "9")]
     is_opening: bool,
+    /// The create returns a handle, unlike `mkdir`, `mknod` and `symlink`.
+    #[prost(bool, tag = "10")]
+    pub(crate) opens_file: bool,
 }
 
 impl Effect {
@@ -231,6 +234,7 @@ impl Change {
         let mut held = self.held.lock();
         let effect = held.recorded.get_or_insert_default();
         effect.is_create = Step::Create.decides(self.op);
+        effect.opens_file = self.op == "create";
         change(effect);
         self.ledger.put(Kind::Effect, self.request, || *effect);
     }

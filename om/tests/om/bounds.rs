@@ -240,7 +240,15 @@ fn a_batch_of_creates_in_many_deep_directories_ends_early() {
     let siblings = ids.clone().map(|id| mkdir(deep, id)).collect();
     assert_eq!(om.batch(session, siblings).len(), 1000);
     let children = ids.map(|parent_id| mkdir(DirRef { parent_id, ..deep }, parent_id + 1000));
-    let outcomes = om.batch(session, children.collect());
+    let batch = BatchRequest {
+        parts: children.collect(),
+        ..Default::default()
+    };
+    let Some(Reply::Batch(BatchResponse { outcomes, .. })) =
+        om.call_as(session, Body::Batch(batch)).body
+    else {
+        panic!("no outcomes")
+    };
     assert!(outcomes.iter().all(|outcome| outcome.inode.is_some()));
     assert!(outcomes.len() < 1000);
 }

@@ -171,6 +171,38 @@ fn a_mount_shows_the_changes_that_it_has_heard_of_during_its_rest() {
 }
 
 #[test]
+fn a_create_of_another_mount_drops_no_page_of_a_closed_file() {
+    let daemons = Daemons::start(DaemonOptions::single_replica());
+    let om = daemons.property("ozone.om.address");
+    let neighbour = SecondMount::start(om, cluster_dir("neighbour"), "");
+    let port = daemons.http_port(Daemon::Datanode(1));
+    for layout in LAYOUTS {
+        let here = bucket(&daemons, layout);
+        put(
+            &daemons,
+            &format!("{layout}/bucket/data"),
+            &content::bytes(1, 4 << 20),
+        );
+        let fetched = || {
+            let before = metrics::served_bytes(port);
+            assert_eq!(fs::read(here.join("data")).unwrap().len(), 4 << 20);
+            metrics::served_bytes(port) - before
+        };
+        // A full machine evicts pages.
+        wait_for(TIMEOUT, || {
+            fetched();
+            let name = fs::read_dir(&here).unwrap().count().to_string();
+            fs::File::create(neighbour.path().join(format!("{layout}/bucket/{name}"))).unwrap();
+            assert!(here.join(name).exists());
+            match fetched() {
+                0 => Ok(()),
+                bytes => Err(format!("{bytes} bytes were fetched again")),
+            }
+        });
+    }
+}
+
+#[test]
 fn a_new_leader_costs_only_the_pages_of_the_open_files_that_have_changed() {
     let mut daemons = Daemons::start(DaemonOptions::single_replica());
     let bucket = daemons.bucket("vol", "bucket");

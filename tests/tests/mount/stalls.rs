@@ -114,6 +114,22 @@ fn a_mount_that_reaches_no_datanode_loses_only_the_writes_that_a_reader_waits_fo
 }
 
 #[test]
+fn a_scheduled_snapshot_costs_a_mount_that_reaches_no_datanode_no_writes() {
+    let site = Site::start();
+    let writer = site.open("fso/file");
+    site.network.set_linked(WRITER, DATANODE, false);
+    site.assert_shows_unsent(&writer, "fso/file");
+    let schedule = "sh snapshot schedule set vol/fso --every 1s --keep 2";
+    site.cluster.succeed(&Vec::from_iter(schedule.split(' ')));
+    outlast(3 * EVICTION_TIMEOUT, || {
+        assert_eq!(writer.eval("os.fstat(fd).st_size"), SIZE.to_string());
+    });
+    site.network.set_linked(WRITER, DATANODE, true);
+    writer.run("os.fsync(fd)");
+    assert_eq!(fs::read(site.here("fso/file")).unwrap().len() as u64, SIZE);
+}
+
+#[test]
 fn after_a_restart_of_the_om_a_stalled_file_delays_no_return_of_its_directory() {
     let mut site = Site::start();
     let writer = site.open("fso/file");

@@ -26,6 +26,7 @@ use crate::disk_cache::DiskCache;
 use crate::errno::Result;
 use crate::kernel::NodeMask;
 use crate::ledger::Kind;
+use crate::ledger::change::Effect;
 use crate::session::requests::Requests;
 use crate::session::sessions::SessionRecord;
 use crate::session::tasks::Tasks;
@@ -273,8 +274,10 @@ fn restore_files(base: &Base, named: &HashSet<u64>) -> Vec<Arc<Inode>> {
         session.track_open(file.id);
     }
     // A new leader has not seen their creates, and the resent requests will not ask it.
-    for id in named.iter().filter(|id| **id != 0) {
-        session.track_open(*id);
+    for (_, effect) in ledger.all::<Effect>(Kind::Effect) {
+        if effect.opens_file && effect.is_applied && effect.awaits_handle() {
+            session.track_open(effect.object_id);
+        }
     }
     unowned
 }

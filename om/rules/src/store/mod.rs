@@ -49,7 +49,7 @@ pub struct Store {
     /// Only [`Store::write`] may change it.
     pub db: Arc<Db>,
     cache: RowCache,
-    /// What the last batches of commands have read and derived. Empty while a batch is applied, and after another write.
+    /// The rows and derived values of the last batches of commands. Empty while a batch is applied, and after another write.
     recent: Mutex<Option<BatchOverlay>>,
     pub feed: Feed,
 }

@@ -58,7 +58,8 @@ impl<'a> Orphans<'a> {
             Ok(objects)
         });
         let objects = objects.await?;
-        if !objects.is_empty() {
+        let is_open = |id: &u64| self.leader.open_files.has_open(session, *id);
+        if !objects.iter().all(is_open) {
             self.leader.proposals.earlier().await;
         }
         Ok(objects)

@@ -37,7 +37,7 @@ fn at(rows: &impl Rows, path: &str) -> Result<Option<BucketRow>> {
     tables::BUCKET.get(rows, &BucketKey::new(volume, name))
 }
 
-/// What a bucket takes of its owner's quota.
+/// The amounts that a bucket takes of its owner's quota.
 pub(super) struct Share {
     pub(super) bucket: BucketRow,
     /// The space of its held snapshots.
