@@ -212,8 +212,8 @@ fn the_committed_bundle_is_small_and_equals_a_fresh_build() {
 
 #[test]
 fn the_sources_are_formatted() {
-    let check = ["run", "prettier", "--", "--check"];
-    output(Command::new("npm").args(check).current_dir(&install()));
+    let (copy, check) = (install(), ["run", "prettier", "--", "--check"]);
+    output(Command::new("npm").args(check).current_dir(&copy));
 }
 
 #[test]

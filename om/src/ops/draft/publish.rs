@@ -110,7 +110,7 @@ pub(super) fn publish(
     {
         version.creator = record.session;
         let (dir, name) = (*root, name.to_vec());
-        apply.store_unchanged(&Slot::Key { dir, name }, &row)?;
+        apply.store_unchanged(&Slot::Key { dir, name }, row)?;
     }
     Ok(())
 }

@@ -133,9 +133,15 @@ impl Operation for SetBucketSettingRequest {
     }
 
     fn targets(&self, targets: &mut Targets<'_>) {
+        use SettingKind::{Cors, Lifecycle, SnapshotSchedule, Tags};
+        let target = match self.kind() {
+            // These decide about no buffered change. To wait for a stalled file would cost its mount the unsent writes.
+            Cors | Lifecycle | SnapshotSchedule | Tags => Target::BucketMetadata,
+            _ => Target::Bucket,
+        };
         targets.add_with(
             right_to_set(self.kind()),
-            Target::Bucket(&self.volume, &self.bucket),
+            target(&self.volume, &self.bucket),
         );
     }
 }
