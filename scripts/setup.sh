@@ -233,9 +233,9 @@ if [[ $1 == peers ]]; then
   require_from_conda minio-server minio
   exit 0
 fi
-if [[ $1 == lint || $1 == *test ]]; then
+if [[ $1 == lint ]]; then
   install shellcheck
-  [[ $1 != lint ]] || exit 0
+  exit 0
 fi
 if [[ $1 == deny ]]; then
   cargo deny --version >/dev/null 2>&1 || install_from_conda cargo-deny 0.19.0 || install_crates cargo-deny@0.19.0
@@ -244,7 +244,7 @@ fi
 install dpkg-dev
 [[ $1 == *test ]] || exit 0
 
-install acl attr curl e2fsprogs git iproute2 openssl procps protobuf-compiler python3 sqlite3 tzdata xz-utils \
+install acl attr curl e2fsprogs git iproute2 openssl procps protobuf-compiler python3 shellcheck sqlite3 tzdata xz-utils \
   krb5-kdc krb5-admin-server krb5-user liblmdb0
 install_java client
 install_boto3

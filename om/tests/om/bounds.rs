@@ -155,18 +155,17 @@ fn answered_parts(om: &mut Om, session: u64, change: batch_part::Change) -> usiz
         change: Some(change),
         ..Default::default()
     };
-    let parts = vec![part; 1000];
-    match om
-        .call_as(
-            session,
-            Body::Batch(BatchRequest {
-                parts,
-                ..Default::default()
-            }),
-        )
-        .body
-    {
-        Some(Reply::Batch(done)) => done.outcomes.len(),
+    answered(om, session, vec![part; 1000]).len()
+}
+
+/// Returns the outcomes of a batch that may end early.
+fn answered(om: &mut Om, session: u64, parts: Vec<BatchPart>) -> Vec<BatchOutcome> {
+    let batch = BatchRequest {
+        parts,
+        ..Default::default()
+    };
+    match om.call_as(session, Body::Batch(batch)).body {
+        Some(Reply::Batch(done)) => done.outcomes,
         other => panic!("{other:?}"),
     }
 }
@@ -240,15 +239,7 @@ fn a_batch_of_creates_in_many_deep_directories_ends_early() {
     let siblings = ids.clone().map(|id| mkdir(deep, id)).collect();
     assert_eq!(om.batch(session, siblings).len(), 1000);
     let children = ids.map(|parent_id| mkdir(DirRef { parent_id, ..deep }, parent_id + 1000));
-    let batch = BatchRequest {
-        parts: children.collect(),
-        ..Default::default()
-    };
-    let Some(Reply::Batch(BatchResponse { outcomes, .. })) =
-        om.call_as(session, Body::Batch(batch)).body
-    else {
-        panic!("no outcomes")
-    };
+    let outcomes = answered(&mut om, session, children.collect());
     assert!(outcomes.iter().all(|outcome| outcome.inode.is_some()));
     assert!(outcomes.len() < 1000);
 }
