@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use ozone_common::config::Config;
 
 use crate::kernel;
-use crate::plan::{Feature, Plan};
+use crate::plan::{Fault, Feature, Plan};
 
 /// An index into [`NAMES`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -129,10 +129,7 @@ pub(crate) fn site(plan: &Plan) -> Config {
         ("fs.trash.interval", "10080"),
         ("ozone.backup.dir", BACKUP_DIR),
         ("ozone.s3g.http-address", &gateway),
-        // An outage can make a datanode stale, and two in a row can make it dead.
         ("ozone.scm.heartbeat.thread.interval", "500ms"),
-        ("ozone.scm.stale.node.interval", "2s"),
-        ("ozone.scm.dead.node.interval", "4s"),
         ("hdds.scm.replication.thread.interval", "2s"),
         ("hdds.scm.replication.event.timeout", "10s"),
         // Each pipeline costs threads and heartbeats.
@@ -142,6 +139,12 @@ pub(crate) fn site(plan: &Plan) -> Config {
         ),
         ("ozone.scm.pipeline.creation.auto.factor.one", "false"),
     ];
+    // An outage can make a datanode stale, and two in a row can make it dead. On a narrow link, a heartbeat waits a third
+    // of a second for each busy connection of its host. These intervals would turn that into an outage.
+    if plan.has_outages() || !plan.injects(Fault::LastingNarrowLinks) {
+        values.push(("ozone.scm.stale.node.interval", "2s"));
+        values.push(("ozone.scm.dead.node.interval", "4s"));
+    }
     if plan.has(Feature::EagerJobs) {
         values.extend(EAGER_JOBS);
     }
