@@ -72,6 +72,8 @@ const REST_PER_MOUNT: Duration = Duration::from_millis(16);
 const MAX_REST: Duration = Duration::from_secs(40);
 /// Gap in sequence numbers between leaders. Far exceeds the invalidations that one reply can carry.
 const SEQUENCE_GAP: u64 = 1 << 20;
+/// Leaders whose clocks are behind a session's numbers add their start time to the gap, modulo so many ns.
+const SEQUENCE_SPREAD: u64 = 1 << 40;
 /// Highest valid sequence number: numbering starts at the leader's clock in ns. Higher values from a session are
 /// clamped to prevent overflow.
 const MAX_SEQUENCE: u64 = i64::MAX as u64;
@@ -292,15 +294,19 @@ impl Grants {
     }
 
     /// `seen` is the last sequence number that the session has acknowledged to any leader.
+    ///
+    /// No two leaders may issue the same number, even if both start from the same `seen`. Suppose that leader A has a fast
+    /// clock, and that a mount still carries out the reset of its successor B when C takes over. If C numbered like B,
+    /// it would take the acknowledgement of B's reset for that of its own, and of its recall.
     fn holder_or_new(&self, session: u64, seen: u64) -> Arc<LeaseHolder> {
         if let Some(holder) = self.holder(session) {
             return holder;
         }
-        // An earlier leader with a faster clock used higher numbers, and its last reply may still be in flight.
-        let first = self
-            .first
-            .load(Ordering::Acquire)
-            .max(seen.min(MAX_SEQUENCE) + SEQUENCE_GAP);
+        let start = self.first.load(Ordering::Acquire);
+        let first = match seen.min(MAX_SEQUENCE) + SEQUENCE_GAP {
+            lowest if lowest <= start => start,
+            lowest => lowest + start % SEQUENCE_SPREAD,
+        };
         let new = LeaseHolder::new(first);
         if self.table.lock().is_inherited(session) {
             new.recall(Vec::new(), true);

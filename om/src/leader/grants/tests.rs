@@ -2,7 +2,7 @@
 
 use std::task::Poll;
 
-use futures::poll;
+use futures::{FutureExt, poll};
 use ozone_common::clock::ManualClock;
 use ozone_proto::namespace::BucketIds;
 
@@ -372,6 +372,23 @@ async fn invalidation_works_after_the_leaders_clock_is_set_back() {
     renew(&grants, &clock, 7, renewal.seq).await;
     assert!(grants.lease(7, grants.read_stamp(), &[FILE]));
     assert!(poll!(Box::pin(grants.applied(change(), 8))).is_pending());
+}
+
+#[tokio::test]
+async fn the_late_acknowledgement_of_a_reset_does_not_count_for_the_next_leader() {
+    let (clock, fast) = grants();
+    take_over(&fast, &[7], Some(&[5]));
+    let seen = attach(&fast, &clock, 7).await;
+    let mut resets = Vec::new();
+    let [_, last] = [500_000, 501_000].map(|wall_ms| {
+        clock.set_wall_ms(wall_ms);
+        let grants = Grants::new(clock.clone());
+        take_over(&grants, &[7], Some(&[5]));
+        resets.push(renew(&grants, &clock, 7, seen).now_or_never().unwrap());
+        grants
+    });
+    let reply = renew(&last, &clock, 7, resets[0].seq).await;
+    assert!(reply.invalidate_all && reply.recalls.iter().any(|it| it.is_inherited));
 }
 
 #[tokio::test]
