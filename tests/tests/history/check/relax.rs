@@ -7,6 +7,8 @@ use super::{Event, History, Lapse, NEVER, STALL, Via};
 
 /// The kernel raises the size of a file page by page during a write.
 const PAGE: usize = 4096;
+/// A writer reports the size of a file after its recall has lasted this long.
+const REPORT_DELAY: Duration = Duration::from_millis(250);
 
 /// The events that must be linearizable, sorted by start. A failed one takes effect within its interval, or not at all.
 pub(super) fn relax(history: &History) -> Vec<Event> {
@@ -28,7 +30,7 @@ pub(super) fn relax(history: &History) -> Vec<Event> {
     for event in events.iter_mut().filter(|e| e.failed()) {
         event.end = NEVER;
     }
-    allow_lost_changes(&mut events, &history.events);
+    allow_lost_changes(&mut events, history);
     events.retain(|e| e.op.is_change() || !e.failed() && !matches!(e.op, Op::Sync | Op::Other(_)));
     let mut events: Vec<_> = events.iter().flat_map(|e| split_read(e, &events)).collect();
     events.sort_by_key(|e| e.start);
@@ -75,6 +77,28 @@ fn ignore_witnesses(events: &mut [Event], change: &Event, until: Duration) {
     }
 }
 
+/// Ignores the sizes that other mounts may have got from the writer, because its data was slow. That takes a call which has
+/// waited for the data, and a writer that is still there at the start of the `stat`, which is before `until`.
+fn ignore_reported_sizes(
+    events: &mut [Event],
+    recorded: &[Event],
+    change: &Event,
+    until: Duration,
+) {
+    let reports = recorded.iter().filter_map(|call| {
+        let at = call.start.max(change.start) + REPORT_DELAY;
+        (call.via != change.via && at <= call.end).then_some(at)
+    });
+    let Some(first) = reports.min().filter(|at| *at <= until) else {
+        return;
+    };
+    for stat in events.iter_mut() {
+        if stat.op == Op::Size && on_mount(stat) && stat.overlaps(first, until) {
+            stat.op = Op::Other("ignored");
+        }
+    }
+}
+
 /// The end of the next successful fsync by the client of a change, on the same mount.
 fn synced_at(recorded: &[Event], index: usize) -> Duration {
     let change = &recorded[index];
@@ -97,7 +121,8 @@ fn at_risk_until(recorded: &[Event], index: usize) -> Option<Duration> {
 }
 
 /// A mount that is killed, or cannot store them, loses buffered changes, which its own programs have seen.
-fn allow_lost_changes(events: &mut [Event], recorded: &[Event]) {
+fn allow_lost_changes(events: &mut [Event], history: &History) {
+    let recorded = &history.events;
     for (index, change) in recorded.iter().enumerate() {
         if !on_mount(change)
             || !change.changes()
@@ -112,6 +137,9 @@ fn allow_lost_changes(events: &mut [Event], recorded: &[Event]) {
             events[index].outcome = Outcome::Failed("done, but possibly lost".to_owned());
         }
         ignore_witnesses(events, change, until);
+        if let Some((_, death)) = history.killed.iter().find(|it| it.0 == change.via) {
+            ignore_reported_sizes(events, recorded, change, until.min(*death));
+        }
     }
 }
 

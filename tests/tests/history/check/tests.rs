@@ -136,6 +136,20 @@ fn a_change_is_lost_only_before_fsync_and_with_an_error_or_a_kill() {
 }
 
 #[test]
+fn a_size_is_taken_back_only_if_it_came_from_a_writer_that_then_died() {
+    let finds_less = |waited, killed| {
+        let rows = [
+            (0, 1, 2, Append((1, 10)), Done),
+            (2, 3, 3 + waited, Size, Outcome::Size(10)),
+            (2, 900, 901, Size, Outcome::Size(0)),
+        ];
+        passes_with(&rows, killed, Some(500))
+    };
+    assert!(finds_less(260, Some(0)));
+    assert!(!finds_less(100, Some(0)) && !finds_less(260, None));
+}
+
+#[test]
 fn a_lost_write_does_not_replace_newer_data() {
     let finds = |value| {
         passes(&[
