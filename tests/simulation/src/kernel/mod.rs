@@ -22,10 +22,10 @@ use self::scheduler::{Priority, Scheduler};
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Process(usize);
 
-/// This many waiting threads grow the table of parking_lot to 2,048 entries, which suffice for [`MAX_THREADS`].
-const TABLE_THREADS: usize = 342;
+/// This many waiting threads grow the table of parking_lot to 4,096 entries, which suffice for [`MAX_THREADS`].
+const TABLE_THREADS: usize = 683;
 /// Includes the threads of killed processes.
-const MAX_THREADS: usize = 682;
+const MAX_THREADS: usize = 1365;
 
 /// Never contended: only the running thread locks it.
 static SCHEDULER: Mutex<Scheduler> = Mutex::new(Scheduler::new());
