@@ -13,7 +13,7 @@ pub(crate) const EXIT_FAILURE: u8 = 255;
 
 /// The reason a command failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CliError {
+pub enum CliError {
     /// A command group was given without a subcommand.
     #[error("Missing required subcommand\n{help}")]
     MissingSubcommand {
@@ -64,15 +64,9 @@ pub(crate) enum CliError {
     LoadTest,
     #[error("cannot record latencies: {0}")]
     Histogram(#[from] hdrhistogram::CreationError),
-    #[error(transparent)]
-    Replicas(#[from] ComparisonError),
-    #[error(
-        "{failures} compaction tasks have failed: run `ozone doctor`, and see the log of the leading OM"
-    )]
-    Compaction { failures: u64 },
-    /// The names of the keys that have failed. Their errors are already on stderr.
-    #[error("these keys were not rotated, and still need their old master keys: {}", .0.join(", "))]
-    Rotation(Vec<String>),
+    /// The command has run, and its result is bad.
+    #[error("{0}")]
+    Failed(String),
     #[error("the restore is incomplete: {0}")]
     IncompleteRestore(String),
     #[error("the clone was not created: {0}")]
@@ -87,7 +81,7 @@ pub(crate) enum CliError {
     Json(#[from] serde_json::Error),
 }
 
-pub(crate) type Result<T, E = CliError> = std::result::Result<T, E>;
+pub type Result<T, E = CliError> = std::result::Result<T, E>;
 
 impl CliError {
     /// Returns a `map_err` adapter for I/O errors on the local `path`.
@@ -109,7 +103,7 @@ impl CliError {
     }
 
     /// Returns the text for stderr: the first line only, unless the error includes a help text.
-    pub(crate) fn report(&self) -> String {
+    pub fn report(&self) -> String {
         let text = self.to_string();
         match self {
             Self::MissingSubcommand { .. } => text,
@@ -134,25 +128,6 @@ fn local_line(path: &Path, source: &io::Error) -> String {
         io::ErrorKind::AlreadyExists => format!("Error: File already exists: {path}"),
         _ => format!("Error: {path}: {source}"),
     }
-}
-
-/// Why a comparison has not shown that all replicas are equal.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ComparisonError {
-    #[error(
-        "the database of {node_id} is corrupt ({cause}). It takes a new copy if a healthy member leads: check its disk, and run `ozone doctor`"
-    )]
-    Corrupt { node_id: String, cause: String },
-    #[error(
-        "the replicas differ in {}. One that differs from a majority takes a new copy now: see the leader's log, and compare again",
-        .0.join(", ")
-    )]
-    Differ(Vec<String>),
-    #[error(
-        "no checksum from {}, which is down or lags: start it, and compare again",
-        .0.join(" and ")
-    )]
-    Incomplete(Vec<String>),
 }
 
 #[cfg(test)]

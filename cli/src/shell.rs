@@ -9,7 +9,7 @@ use tokio::sync::OnceCell;
 
 use crate::args::address::Address;
 use crate::error::{CliError, Result};
-use crate::mount_path::{MountPath, Syntax, cluster_path};
+use crate::mount_path::{MountPath, Syntax};
 
 /// How long to wait for an unreachable OM. Short, because the shell is interactive.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ async fn check_hosts(servers: &[String]) -> Result<()> {
 }
 
 /// Connects to the configured cluster, allowing [`CONNECT_TIMEOUT`] for the first reply.
-pub(crate) async fn connect(config: &Config) -> Result<Client> {
+pub async fn connect(config: &Config) -> Result<Client> {
     let is_secure = config.get_bool("ozone.security.enabled")?;
     let mut config = ClientConfig::from_config(config)?;
     if let Some(user) = std::env::var(USER_VARIABLE)
@@ -57,12 +57,7 @@ pub async fn connect_to_bucket(
     Ok((client, volume.to_owned(), bucket.to_owned()))
 }
 
-/// Returns the `/volume/bucket/key` of a path in a mount of the cluster of `client`. An address keeps its meaning.
-pub async fn resolve_path(text: &str, client: &Client) -> anyhow::Result<String> {
-    Ok(cluster_path(text, client).await?)
-}
-
-/// Like [`resolve_path`], for a command that needs no OM otherwise. Connects only for a path in a mount.
+/// Like [`crate::cluster_path`], for a command that needs no OM otherwise. Connects only for a path in a mount.
 pub async fn resolve_path_alone(text: &str, config: &Config) -> anyhow::Result<String> {
     let Some(path) = MountPath::find(text, Syntax::Shell).await else {
         return Ok(text
@@ -77,13 +72,13 @@ pub async fn resolve_path_alone(text: &str, config: &Config) -> anyhow::Result<S
 
 /// The context of one command. A command uses a single cluster.
 #[derive(Debug)]
-pub(crate) struct Shell<'a> {
+pub struct Shell<'a> {
     config: &'a Config,
     client: OnceCell<Client>,
 }
 
 impl<'a> Shell<'a> {
-    pub(crate) fn new(config: &'a Config) -> Self {
+    pub fn new(config: &'a Config) -> Self {
         Self {
             config,
             client: OnceCell::new(),
@@ -95,7 +90,7 @@ impl<'a> Shell<'a> {
     }
 
     /// Parses an address, or resolves a path in a mount of the configured cluster.
-    pub(crate) async fn address(&self, text: &str) -> Result<Address> {
+    pub async fn address(&self, text: &str) -> Result<Address> {
         self.address_beside(text, &Address::default()).await
     }
 
@@ -127,7 +122,7 @@ impl<'a> Shell<'a> {
     }
 
     /// Returns the client. The first call connects to the cluster in `address`.
-    pub(crate) async fn client(&self, address: &Address) -> Result<&Client> {
+    pub async fn client(&self, address: &Address) -> Result<&Client> {
         let connect = || async { connect(&address.apply_to(self.config)?).await };
         self.client.get_or_try_init(connect).await
     }

@@ -2,6 +2,7 @@
 
 mod admin;
 mod bundle;
+mod clients;
 mod conf;
 mod csi;
 mod daemon;
@@ -154,7 +155,7 @@ enum Command {
     Profile(profile::ProfileArgs),
     /// Lists the sessions of mounts, with their locks and waiters, or evicts one.
     #[command(subcommand)]
-    Client(ozone_cli::ClientCommand),
+    Client(clients::ClientCommand),
     /// Reads files into the disk cache of their mount.
     Warmup(warmup::WarmupArgs),
     /// Runs administrative commands.
@@ -526,7 +527,9 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
         Command::Freon(freon) => {
             return Ok(ozone_cli::run_freon(freon, &config, version::REVISION).await);
         }
-        Command::Client(client) => return Ok(ozone_cli::run_client(client, &config).await),
+        Command::Client(client) => {
+            return Ok(admin::as_request(clients::run(client, &config)).await);
+        }
         Command::Debug(debug) => return Ok(ozone_cli::run_debug(debug, &config).await),
         Command::Admin(admin) => return Ok(admin::run(admin, config).await),
         Command::Status(status) => return Ok(status::run(&status, config).await),

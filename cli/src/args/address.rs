@@ -19,7 +19,7 @@ const OM_ADDRESS: &str = "ozone.om.address";
 
 /// A parsed address. Omitted parts are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Address {
+pub struct Address {
     /// `host`, `host:port` or the id of an OM service.
     server: String,
     volume: String,
@@ -45,7 +45,7 @@ impl Address {
     }
 
     /// Returns volume, bucket and key, of which any may be empty.
-    pub(crate) fn parts(&self) -> KeyName<'_> {
+    pub fn parts(&self) -> KeyName<'_> {
         KeyName {
             volume: &self.volume,
             bucket: &self.bucket,
@@ -181,7 +181,7 @@ impl Address {
 
 /// Returns `config` adjusted to reach `server`: `host`, `host:port` or an OM service id. An empty string selects the
 /// configured cluster.
-pub(crate) fn config_for(server: &str, config: &Config) -> Result<Config> {
+pub fn config_for(server: &str, config: &Config) -> Result<Config> {
     let services = config.get_list(SERVICE_IDS)?;
     if server.is_empty() {
         let ambiguous = services.len() > 1 && config.get_str(CHOSEN_SERVICE)?.is_empty();

@@ -29,7 +29,7 @@ const TMP: &str = "tmp";
 
 /// The kind of address that a command takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Syntax {
+pub enum Syntax {
     /// `o3://`
     Shell,
     /// `ofs://`, where a relative path lies below `/user/NAME`.
@@ -37,14 +37,14 @@ pub(crate) enum Syntax {
 }
 
 /// An argument that has the form of a path in a mount.
-pub(crate) struct MountPath<'a> {
+pub struct MountPath<'a> {
     text: &'a str,
     syntax: Syntax,
     table: Table,
 }
 
 /// Returns the `/volume/bucket/key` of a path in a mount or of `o3:///…`. Any other text stays as it is.
-pub(crate) async fn cluster_path(text: &str, client: &Client) -> Result<String> {
+pub async fn cluster_path(text: &str, client: &Client) -> Result<String> {
     if let Some(path) = text.strip_prefix("o3:///") {
         return Ok(format!("/{path}"));
     }
@@ -56,7 +56,7 @@ pub(crate) async fn cluster_path(text: &str, client: &Client) -> Result<String> 
 
 impl<'a> MountPath<'a> {
     /// Returns `None` for an address.
-    pub(crate) async fn find(text: &'a str, syntax: Syntax) -> Option<Self> {
+    pub async fn find(text: &'a str, syntax: Syntax) -> Option<Self> {
         if !text.starts_with('/') && !is_dotted(text) {
             return None;
         }
@@ -71,7 +71,7 @@ impl<'a> MountPath<'a> {
     }
 
     /// Returns `/volume/bucket/key` in the cluster of `client`. The object need not exist.
-    pub(crate) async fn resolve(&self, client: &Client) -> Result<String> {
+    pub async fn resolve(&self, client: &Client) -> Result<String> {
         Box::pin(self.translate(client)).await
     }
 

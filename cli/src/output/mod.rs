@@ -21,11 +21,11 @@ pub(crate) async fn print(text: &[u8]) -> Result<()> {
     out.flush().await.map_err(CliError::Output)
 }
 
-pub(crate) async fn print_line(line: &str) -> Result<()> {
+pub async fn print_line(line: &str) -> Result<()> {
     print(format!("{line}\n").as_bytes()).await
 }
 
-pub(crate) async fn print_json(value: &impl Serialize) -> Result<()> {
+pub async fn print_json(value: &impl Serialize) -> Result<()> {
     let mut text = json::pretty(value)?;
     text.push(b'\n');
     print(&text).await
@@ -118,7 +118,7 @@ pub fn is_closed_pipe(error: &std::io::Error) -> bool {
 }
 
 /// Prints the error, if any, to stderr and returns the exit code.
-pub(crate) fn exit(outcome: Result<()>) -> ExitCode {
+pub fn exit(outcome: Result<()>) -> ExitCode {
     let Err(error) = outcome else {
         return ExitCode::SUCCESS;
     };
@@ -129,6 +129,6 @@ pub(crate) fn exit(outcome: Result<()>) -> ExitCode {
 }
 
 /// Prints a line to stderr. Unlike `eprintln!`, ignores write errors.
-pub(crate) fn print_stderr(line: &str) {
+pub fn print_stderr(line: &str) {
     let _ = writeln!(std::io::stderr(), "{}", line.trim_end());
 }

@@ -1,7 +1,7 @@
 //! Sizes as Hadoop prints them.
 
 /// Formats a size, with a binary prefix if `human` is set.
-pub(crate) fn size(bytes: u64, human: bool) -> String {
+pub fn size(bytes: u64, human: bool) -> String {
     const PREFIXES: [char; 6] = ['K', 'M', 'G', 'T', 'P', 'E'];
     if !human || bytes < 1024 {
         return bytes.to_string();

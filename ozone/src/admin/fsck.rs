@@ -18,7 +18,7 @@ pub(super) async fn run(mut args: FsckArgs, config: Config) -> ExitCode {
         let mut config = blocking(move || ClientConfig::from_config(&config)).await??;
         config.first_deadline = DEADLINE;
         let client = Client::connect(config).await?;
-        args.path = ozone_cli::resolve_path(&args.path, &client).await?;
+        args.path = ozone_cli::cluster_path(&args.path, &client).await?;
         report = Report::new(&args);
         ozone_fsck::check(&args, &client, scm, &mut report).await
     };

@@ -1,18 +1,24 @@
-//! `ozone admin`. The commands here need SCM's crate, which `ozone-cli` may not use. That crate has the others.
+//! `ozone admin`. It has one module for each group of commands.
 
 mod backup;
 mod balancer;
 mod cert;
+mod compact;
 mod container;
 mod datanode;
 mod drain;
 mod drain_disk;
+mod encryption;
 mod fsck;
+mod namespace;
 mod node_json;
 mod ok_to_stop;
+pub(crate) mod om;
 mod pipeline;
+mod replicas;
 mod safemode;
 mod scm;
+mod table;
 mod target;
 mod upgrade;
 mod usage;
@@ -50,7 +56,7 @@ enum AdminCommand {
     #[command(subcommand)]
     Cert(cert::Command),
     /// Frees the garbage in the blocks of a path now, and defragments its files.
-    Compact(ozone_cli::AdminCompactArgs),
+    Compact(compact::CompactArgs),
     /// Lists, inspects, creates and closes containers.
     Container(OnScm<container::Command>),
     /// Evens out the utilization of datanodes.
@@ -60,7 +66,7 @@ enum AdminCommand {
     Datanode(OnScm<DatanodeCommand>),
     /// Creates, lists and rotates the keys of encryption at rest.
     #[command(subcommand)]
-    Encryption(ozone_cli::AdminEncryptionCommand),
+    Encryption(encryption::EncryptionCommand),
     /// Checks that the datanodes have all data of files and snapshots, and finds unreferenced blocks.
     Fsck(ozone_fsck::FsckArgs),
     /// Lists, creates and closes pipelines.
@@ -78,10 +84,10 @@ enum AdminCommand {
     ReplicationManager(OnScm<balancer::ReplicationCommand>),
     /// Shows the usage of volumes, buckets and directories.
     #[command(subcommand)]
-    Namespace(ozone_cli::AdminNamespaceCommand),
+    Namespace(namespace::NamespaceCommand),
     /// Administers the Ozone Manager.
     #[command(subcommand)]
-    Om(ozone_cli::AdminOmCommand),
+    Om(om::OmCommand),
     /// Shows and changes SCM's safe mode.
     Safemode(safemode::SafeModeArgs),
     /// Administers the Storage Container Managers.
@@ -124,9 +130,9 @@ pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
     let done = match args.command {
         AdminCommand::Backup(command) => backup::run(command, config).await,
         AdminCommand::Cert(cert) => cert::run(cert, config).await,
-        AdminCommand::Compact(args) => return ozone_cli::run_admin_compact(args, &config).await,
+        AdminCommand::Compact(args) => return ozone_cli::exit(compact::run(args, &config).await),
         AdminCommand::Encryption(command) => {
-            return ozone_cli::run_admin_encryption(command, &config).await;
+            return as_request(encryption::run(command, &config)).await;
         }
         AdminCommand::Container(args) => args.run(config, container::run).await,
         AdminCommand::ContainerBalancer(args) => args.run(config, balancer::run).await,
@@ -164,9 +170,14 @@ pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
             return safemode::run(args, config).await.unwrap_or_else(fail);
         }
         AdminCommand::Namespace(command) => {
-            return ozone_cli::run_admin_namespace(command, &config).await;
+            return as_request(namespace::run(command, &config)).await;
         }
-        AdminCommand::Om(command) => return ozone_cli::run_admin_om(command, &config).await,
+        AdminCommand::Om(command) => return as_request(om::run(command, &config)).await,
     };
     done.map_or_else(fail, |()| ExitCode::SUCCESS)
+}
+
+/// Runs a command under one request id. Its errors and exit codes are those of `ozone sh`.
+pub(crate) async fn as_request(command: impl Future<Output = ozone_cli::Result<()>>) -> ExitCode {
+    ozone_cli::exit(ozone_common::request::begin("admin", Box::pin(command)).await)
 }

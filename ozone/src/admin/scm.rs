@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
-use ozone_cli::{ReplicaReport, ReplicaSummary, TableSummary, format_table};
 use ozone_common::config::{Config, HostPort};
 use ozone_proto::scm::{ScmMember, ScmReplica, ScmTableChecksum};
 use ozone_scm::AdminClient;
 use serde_json::{Value, json};
 
+use super::replicas::{ReplicaReport, ReplicaSummary, TableSummary};
+use super::table::format_table;
 use super::target::{DEADLINE, Target, connect};
 use crate::daemon::blocking;
 use crate::output;

@@ -1,7 +1,7 @@
 //! The `--table` format of Apache Ozone's `admin` commands.
 
 /// Formats a title, a header and rows. Each cell is centred in its column.
-pub fn format_table<const N: usize>(
+pub(crate) fn format_table<const N: usize>(
     title: &str,
     header: [&str; N],
     rows: &[[String; N]],

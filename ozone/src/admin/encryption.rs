@@ -1,25 +1,20 @@
 //! `ozone admin encryption`: the named keys of encryption at rest.
 
-use std::process::ExitCode;
-
 use clap::{Args, Subcommand};
-use futures::future::LocalBoxFuture;
+use ozone_cli::json::Instant;
+use ozone_cli::{CliError, Result, print_stderr};
 use ozone_client::Objects;
 use ozone_client::wire::encryption::manage_keys_request::Change;
 use ozone_client::wire::encryption::{KeyGrant, KeyStatus};
 use ozone_common::config::Config;
-use ozone_common::request;
 use serde_json::json;
 
 use crate::admin::om::OmService;
 use crate::admin::table::format_table;
-use crate::error::{CliError, Result};
-use crate::output::json::Instant;
-use crate::output::{exit, print_stderr};
 
 /// The subcommands of `ozone admin encryption`.
 #[derive(Debug, Clone, Subcommand)]
-pub enum AdminEncryptionCommand {
+pub(crate) enum EncryptionCommand {
     /// Creates a key for --bucketkey and SSE-KMS, unless it exists
     Create {
         /// Name of the key
@@ -39,7 +34,7 @@ pub enum AdminEncryptionCommand {
 
 /// The arguments of `grant` and `revoke`.
 #[derive(Debug, Clone, Args)]
-pub struct KeyUser {
+pub(crate) struct KeyUser {
     /// Name of the key
     name: String,
     /// A user, @GROUP, or * for all
@@ -48,16 +43,8 @@ pub struct KeyUser {
     service: OmService,
 }
 
-/// Runs the command. The exit codes are those of `ozone sh`.
-pub fn run_admin_encryption(
-    command: AdminEncryptionCommand,
-    config: &Config,
-) -> LocalBoxFuture<'_, ExitCode> {
-    Box::pin(async move { exit(request::begin("admin", run(command, config)).await) })
-}
-
-async fn run(command: AdminEncryptionCommand, config: &Config) -> Result<()> {
-    use AdminEncryptionCommand::{Create, Grant, List, Revoke, Rotate};
+pub(crate) async fn run(command: EncryptionCommand, config: &Config) -> Result<()> {
+    use EncryptionCommand::{Create, Grant, List, Revoke, Rotate};
     let (Create { service, .. }
     | Grant(KeyUser { service, .. })
     | Revoke(KeyUser { service, .. })
@@ -124,5 +111,8 @@ async fn rotate(objects: &Objects) -> Result<Vec<KeyStatus>> {
         return Ok(keys);
     }
     failed.sort();
-    Err(CliError::Rotation(failed))
+    Err(CliError::Failed(format!(
+        "these keys were not rotated, and still need their old master keys: {}",
+        failed.join(", ")
+    )))
 }

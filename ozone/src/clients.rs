@@ -1,10 +1,9 @@
 //! `ozone client`: the sessions of mounts.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Subcommand;
-use futures::future::LocalBoxFuture;
+use ozone_cli::Result;
 use ozone_client::proto::FileLock;
 use ozone_client::wire::monitor::{
     EvictClientRequest, ListClientsRequest, ListClientsResponse, LockReport, MountReport,
@@ -14,20 +13,17 @@ use ozone_client::wire::om::om_request::Body as Request;
 use ozone_client::wire::om::om_response::Body as Reply;
 use ozone_common::config::Config;
 use ozone_common::names::printable;
-use ozone_common::request;
 use ozone_common::units::rounded_duration;
 use serde_json::{Value, json};
 
 use crate::admin::om::OmService;
-use crate::error::Result;
-use crate::output::exit;
 
 /// The last byte of a lock that reaches to the end of any file.
 const LAST_BYTE: u64 = i64::MAX.unsigned_abs();
 
 /// The subcommands of `ozone client`.
 #[derive(Debug, Clone, Subcommand)]
-pub enum ClientCommand {
+pub(crate) enum ClientCommand {
     /// Lists the sessions of mounts, their locks and delegations, and the clients that wait for them (administrators only)
     #[command(visible_alias = "ls")]
     List {
@@ -43,12 +39,7 @@ pub enum ClientCommand {
     },
 }
 
-/// Runs the command. The exit codes are those of `ozone sh`.
-pub fn run_client(command: ClientCommand, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
-    Box::pin(async move { exit(request::begin("admin", run(command, config)).await) })
-}
-
-async fn run(command: ClientCommand, config: &Config) -> Result<()> {
+pub(crate) async fn run(command: ClientCommand, config: &Config) -> Result<()> {
     match command {
         ClientCommand::List { service } => list(&service, config).await,
         ClientCommand::Evict { service, session } => evict(&service, session, config).await,

@@ -1,8 +1,8 @@
 //! `ozone admin compact`: queues the files below a path for compaction, and waits for the OM's worker.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
+use ozone_cli::{CliError, Result, Shell, print_json, print_line, print_stderr};
 use ozone_client::Client;
 use ozone_client::objects::{KeyName, Page};
 use ozone_client::proto::{CompactRequest, GarbageTotals, GetGarbageRequest};
@@ -13,10 +13,6 @@ use ozone_common::units::rounded_size;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::error::{CliError, Result};
-use crate::output::{exit, print_json, print_line, print_stderr};
-use crate::shell::Shell;
-
 /// Names in one listing, and in one request.
 const PAGE_SIZE: u32 = 1000;
 /// The listing waits while the OM has more requested tasks than this.
@@ -26,7 +22,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The arguments of `ozone admin compact`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct AdminCompactArgs {
+pub(crate) struct CompactArgs {
     /// /, a volume, a bucket, a directory or a file
     #[arg(required_unless_present = "status", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     path: Option<String>,
@@ -38,12 +34,7 @@ pub struct AdminCompactArgs {
     json: bool,
 }
 
-/// Runs `ozone admin compact`.
-pub async fn run_admin_compact(args: AdminCompactArgs, config: &Config) -> ExitCode {
-    exit(run(args, config).await)
-}
-
-async fn run(args: AdminCompactArgs, config: &Config) -> Result<()> {
+pub(crate) async fn run(args: CompactArgs, config: &Config) -> Result<()> {
     let shell = Shell::new(config);
     let address = shell.address(args.path.as_deref().unwrap_or("/")).await?;
     let client = shell.client(&address).await?.clone();
@@ -267,7 +258,9 @@ impl Run<'_> {
             .await?;
         }
         if failures > 0 {
-            return Err(CliError::Compaction { failures });
+            return Err(CliError::Failed(format!(
+                "{failures} compaction tasks have failed: run `ozone doctor`, and see the log of the leading OM"
+            )));
         }
         Ok(())
     }

@@ -1,20 +1,15 @@
 //! `ozone admin om lease`.
 
 use clap::Subcommand;
+use ozone_cli::{CliError, MountPath, Result, Syntax, config_for, connect, print_line};
 use ozone_client::ofs::Ofs;
 use ozone_client::proto::RecoverWriteLeaseRequest;
 use ozone_client::wire::om::om_request::Body as Request;
 use ozone_common::config::Config;
 
-use crate::args::address::config_for;
-use crate::error::{CliError, Result};
-use crate::mount_path::{MountPath, Syntax};
-use crate::output::print_line;
-use crate::shell::connect;
-
 /// The subcommands of `ozone admin om lease`.
 #[derive(Debug, Clone, Subcommand)]
-pub enum LeaseCommand {
+pub(crate) enum LeaseCommand {
     /// Stops the writer of a file, and closes the file with every byte that was hsynced
     Recover {
         /// The file: /VOLUME/BUCKET/KEY or ofs://OM/VOLUME/BUCKET/KEY

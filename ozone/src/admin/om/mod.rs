@@ -3,10 +3,9 @@
 mod lease;
 mod open_files;
 
-use std::process::ExitCode;
-
 use clap::{Args, Subcommand};
-use futures::future::LocalBoxFuture;
+use ozone_cli::json::Instant;
+use ozone_cli::{CliError, Result, config_for, connect, print_json, print_line};
 use ozone_client::Client;
 use ozone_client::proto::AdvanceClockRequest;
 use ozone_client::wire::om::om_request::Body as Request;
@@ -16,22 +15,16 @@ use ozone_client::wire::om::{
     ServiceListRequest, TableChecksum, TransferLeadershipRequest,
 };
 use ozone_common::config::Config;
-use ozone_common::request;
 use serde_json::json;
 
 use self::lease::LeaseCommand;
 use self::open_files::ListOpenFiles;
 use crate::admin::replicas::{ReplicaReport, ReplicaSummary, TableSummary};
 use crate::admin::table::format_table;
-use crate::args::address::config_for;
-use crate::error::{CliError, Result};
-use crate::output::json::Instant;
-use crate::output::{exit, print_json, print_line};
-use crate::shell::connect;
 
 /// The subcommands of `ozone admin om`.
 #[derive(Debug, Clone, Subcommand)]
-pub enum AdminOmCommand {
+pub(crate) enum OmCommand {
     /// Lists the OMs and their roles
     #[command(alias = "getserviceroles")]
     Roles {
@@ -94,7 +87,7 @@ pub enum AdminOmCommand {
 
 /// The options of the subcommands that, as in Apache Ozone, need an OM service or a host.
 #[derive(Debug, Clone, Args)]
-pub struct NamedOm {
+pub(crate) struct NamedOm {
     #[command(flatten)]
     service: OmService,
     /// An OM outside the configured services (also -host)
@@ -124,7 +117,7 @@ impl NamedOm {
 
 /// The options of every subcommand.
 #[derive(Debug, Clone, Args)]
-pub struct OmService {
+pub(crate) struct OmService {
     /// The OM service, if ozone.om.service.ids names several (also -id)
     #[arg(long, alias = "om-service-id")]
     service_id: Option<String>,
@@ -134,25 +127,20 @@ pub struct OmService {
 }
 
 impl OmService {
-    pub(super) async fn report(&self, json: serde_json::Value, text: &str) -> Result<()> {
+    pub(crate) async fn report(&self, json: serde_json::Value, text: &str) -> Result<()> {
         match self.json {
             true => print_json(&json).await,
             false => print_line(text).await,
         }
     }
 
-    pub(super) async fn connect(&self, config: &Config) -> Result<Client> {
+    pub(crate) async fn connect(&self, config: &Config) -> Result<Client> {
         let chosen = self
             .service_id
             .iter()
             .map(|id| ("ozone.om.internal.service.id", id.as_str()));
         connect(&config.with(chosen)?).await
     }
-}
-
-/// Runs the command. The exit codes are those of `ozone sh`.
-pub fn run_admin_om(command: AdminOmCommand, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
-    Box::pin(async move { exit(request::begin("admin", run(command, config)).await) })
 }
 
 async fn confirm_clock(service: &OmService, config: &Config) -> Result<()> {
@@ -171,14 +159,14 @@ async fn confirm_clock(service: &OmService, config: &Config) -> Result<()> {
         .await
 }
 
-async fn run(command: AdminOmCommand, config: &Config) -> Result<()> {
+pub(crate) async fn run(command: OmCommand, config: &Config) -> Result<()> {
     match command {
-        AdminOmCommand::Roles { service, table } => {
+        OmCommand::Roles { service, table } => {
             // The connection needs a leader too.
             let listed = async { roles(&service.connect(config).await?).await };
             print_roles(&unless_leaderless(listed).await?, service.json, table).await
         }
-        AdminOmCommand::Transfer {
+        OmCommand::Transfer {
             service, node_id, ..
         } => {
             let client = service.connect(config).await?;
@@ -194,7 +182,7 @@ async fn run(command: AdminOmCommand, config: &Config) -> Result<()> {
                 )
                 .await
         }
-        AdminOmCommand::Decommission {
+        OmCommand::Decommission {
             service,
             nodeid,
             node_host_address,
@@ -208,11 +196,11 @@ async fn run(command: AdminOmCommand, config: &Config) -> Result<()> {
                 )
                 .await
         }
-        AdminOmCommand::Checksum { service } => compare(&service.connect(config).await?).await,
-        AdminOmCommand::ConfirmClock { service } => confirm_clock(&service, config).await,
-        AdminOmCommand::ListOpenFiles(list) => list.run(config).await,
-        AdminOmCommand::Lease(lease) => lease.run(config).await,
-        AdminOmCommand::FetchKey(om) => {
+        OmCommand::Checksum { service } => compare(&service.connect(config).await?).await,
+        OmCommand::ConfirmClock { service } => confirm_clock(&service, config).await,
+        OmCommand::ListOpenFiles(list) => list.run(config).await,
+        OmCommand::Lease(lease) => lease.run(config).await,
+        OmCommand::FetchKey(om) => {
             let id = fetch_key(&om.connect(config).await?).await?;
             om.service
                 .report(json!({ "id": id }), &format!("Current Secret Key ID: {id}"))
@@ -359,7 +347,9 @@ async fn compare(client: &Client) -> Result<()> {
         replicas: reply.replicas.into_iter().map(replica).collect(),
     };
     print_json(&report.to_json()).await?;
-    Ok(report.check()?)
+    report
+        .check()
+        .map_err(|error| CliError::Failed(error.to_string()))
 }
 
 /// Polls until the scans are done. The OM delays each reply, so the loop needs no pause.

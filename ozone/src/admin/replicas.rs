@@ -5,32 +5,30 @@ use std::collections::BTreeSet;
 use ozone_common::checksum::RunningCrc;
 use serde_json::{Value, json};
 
-use crate::error::ComparisonError;
-
 /// The summary of one table of a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TableSummary {
-    pub name: String,
-    pub rows: u64,
-    pub crc32c: u32,
+pub(crate) struct TableSummary {
+    pub(crate) name: String,
+    pub(crate) rows: u64,
+    pub(crate) crc32c: u32,
 }
 
 /// The state of one member at the compared index.
 #[derive(Debug, Clone)]
-pub struct ReplicaSummary {
-    pub node_id: String,
-    pub is_leader: bool,
+pub(crate) struct ReplicaSummary {
+    pub(crate) node_id: String,
+    pub(crate) is_leader: bool,
     /// Empty if the member is down, lags or is corrupt.
-    pub tables: Vec<TableSummary>,
+    pub(crate) tables: Vec<TableSummary>,
     /// Why its database is corrupt.
-    pub corruption: Option<String>,
+    pub(crate) corruption: Option<String>,
 }
 
 /// The states of all members of a service at one log index.
 #[derive(Debug, Clone)]
-pub struct ReplicaReport {
-    pub applied_index: u64,
-    pub replicas: Vec<ReplicaSummary>,
+pub(crate) struct ReplicaReport {
+    pub(crate) applied_index: u64,
+    pub(crate) replicas: Vec<ReplicaSummary>,
 }
 
 fn hex(crc: u32) -> String {
@@ -51,7 +49,7 @@ impl ReplicaSummary {
 
 impl ReplicaReport {
     /// Returns the leader's tables, and one checksum for each member: `null` if it is down, lags or is corrupt.
-    pub fn to_json(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         let leader = self.replicas.iter().find(|replica| replica.is_leader);
         let table = |table: &TableSummary| {
             let summary = json!({ "rows": table.rows, "checksum": hex(table.crc32c) });
@@ -68,7 +66,7 @@ impl ReplicaReport {
     }
 
     /// Succeeds if all members have replied, and are equal.
-    pub fn check(&self) -> Result<(), ComparisonError> {
+    pub(crate) fn check(&self) -> Result<(), ComparisonError> {
         for replica in &self.replicas {
             if let Some(cause) = replica.corruption.clone() {
                 return Err(ComparisonError::Corrupt {
@@ -96,6 +94,25 @@ impl ReplicaReport {
             )),
         }
     }
+}
+
+/// Why a comparison has not shown that all replicas are equal.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ComparisonError {
+    #[error(
+        "the database of {node_id} is corrupt ({cause}). It takes a new copy if a healthy member leads: check its disk, and run `ozone doctor`"
+    )]
+    Corrupt { node_id: String, cause: String },
+    #[error(
+        "the replicas differ in {}. One that differs from a majority takes a new copy now: see the leader's log, and compare again",
+        .0.join(", ")
+    )]
+    Differ(Vec<String>),
+    #[error(
+        "no checksum from {}, which is down or lags: start it, and compare again",
+        .0.join(" and ")
+    )]
+    Incomplete(Vec<String>),
 }
 
 #[cfg(test)]

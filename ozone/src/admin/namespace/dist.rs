@@ -1,5 +1,6 @@
 //! `ozone admin namespace dist`: how many files there are of each size. It lists all of them.
 
+use ozone_cli::{Result, print_json, print_line};
 use ozone_client::Client;
 use ozone_client::namespace::dir_of;
 use ozone_client::objects::KeyName;
@@ -8,8 +9,6 @@ use ozone_common::size_bins::{BINS, bin_of, end_of};
 use serde_json::json;
 
 use super::{directory, size};
-use crate::error::Result;
-use crate::output::{print_json, print_line};
 
 async fn count(client: &Client, top: DirRef) -> Result<[u64; BINS]> {
     let (mut bins, mut pages) = ([0; BINS], vec![(top, Vec::new())]);

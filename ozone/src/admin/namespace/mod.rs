@@ -3,28 +3,21 @@
 mod dist;
 mod owners;
 
-use std::process::ExitCode;
-
 use clap::{Args, Subcommand};
-use futures::future::LocalBoxFuture;
+use ozone_cli::{CliError, Result, Shell, hadoop_size, print_json, print_line};
 use ozone_client::Client;
 use ozone_client::model::ContentUsage;
 use ozone_client::namespace::{ROOT, dir_of};
 use ozone_client::objects::KeyName;
 use ozone_client::proto::{DirRef, InodeKind, InodeRow, Quota, Usage};
 use ozone_common::config::Config;
-use ozone_common::request;
 use serde_json::json;
 
 use self::owners::Owner;
-use crate::error::{CliError, Result};
-use crate::output::size::size as hadoop_size;
-use crate::output::{exit, print_json, print_line};
-use crate::shell::Shell;
 
 /// The subcommands of `ozone admin namespace`.
 #[derive(Debug, Clone, Subcommand)]
-pub enum AdminNamespaceCommand {
+pub(crate) enum NamespaceCommand {
     /// Prints the numbers of volumes, buckets, directories and keys below a path
     Summary(Target),
     /// Prints the size of a path, and of the largest directories in it
@@ -56,7 +49,7 @@ pub enum AdminNamespaceCommand {
 
 /// The path that a command describes.
 #[derive(Debug, Clone, Args)]
-pub struct Target {
+pub(crate) struct Target {
     /// /, /VOLUME, /VOLUME/BUCKET or, except for users and groups, /VOLUME/BUCKET/DIRECTORY
     path: String,
     /// Prints JSON
@@ -66,7 +59,7 @@ pub struct Target {
 
 /// The path whose owners a command lists.
 #[derive(Debug, Clone, Args)]
-pub struct OwnerTarget {
+pub(crate) struct OwnerTarget {
     #[command(flatten)]
     target: Target,
     /// Prints only this one
@@ -83,16 +76,9 @@ struct Totals {
     quota: Quota,
 }
 
-/// Runs the command. The exit codes are those of `ozone sh`.
-pub fn run_admin_namespace(
-    command: AdminNamespaceCommand,
-    config: &Config,
-) -> LocalBoxFuture<'_, ExitCode> {
-    Box::pin(async move { exit(request::begin("admin", run(command, &Shell::new(config))).await) })
-}
-
-async fn run(command: AdminNamespaceCommand, shell: &Shell<'_>) -> Result<()> {
-    use AdminNamespaceCommand::{Dist, Du, Groups, Quota, Summary, Users};
+pub(crate) async fn run(command: NamespaceCommand, config: &Config) -> Result<()> {
+    use NamespaceCommand::{Dist, Du, Groups, Quota, Summary, Users};
+    let shell = Shell::new(config);
     let (Summary(target)
     | Quota(target)
     | Dist(target)

@@ -1,5 +1,7 @@
 //! `ozone admin om list-open-files`.
 
+use ozone_cli::json::Instant;
+use ozone_cli::{Result, cluster_path};
 use ozone_client::wire::om::om_request::Body as Request;
 use ozone_client::wire::om::om_response::Body as Reply;
 use ozone_client::wire::om::{KeyInfo, ListOpenFilesRequest, ListOpenFilesResponse};
@@ -7,13 +9,10 @@ use ozone_common::config::Config;
 use serde_json::{Value, json};
 
 use super::NamedOm;
-use crate::error::Result;
-use crate::mount_path::cluster_path;
-use crate::output::json::Instant;
 
 /// The arguments of `ozone admin om list-open-files`.
 #[derive(Debug, Clone, clap::Args)]
-pub struct ListOpenFiles {
+pub(crate) struct ListOpenFiles {
     #[command(flatten)]
     om: NamedOm,
     /// Only paths with this prefix. If it names a bucket, mounts first send the new files that they have buffered there

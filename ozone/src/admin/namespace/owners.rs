@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use ozone_cli::{CliError, Result, print_json, print_line, print_stderr};
 use ozone_client::Client;
 use ozone_client::objects::KeyName;
 use ozone_client::proto::{InodeKind, InodeRow, OwnerUsage, Usage};
@@ -10,8 +11,6 @@ use ozone_common::caller::group_name;
 use serde_json::json;
 
 use super::{child, for_each_entry, size};
-use crate::error::{CliError, Result};
-use crate::output::{print_json, print_line, print_stderr};
 
 /// The kind of owner whose usage is summed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
