@@ -28,6 +28,9 @@ const JOIN_PERIOD: Duration = Duration::from_secs(60);
 /// Once a pipeline has this multiple of its target number of open containers, exclude lists no longer cause new
 /// containers to be created.
 const EXCLUSION_BOUND: usize = 4;
+/// A request of a large cluster looks at so many pipelines, or at one for each block. It looks at all of them if fewer than
+/// a quarter of those are faultless.
+const SAMPLED_PIPELINES: usize = 32;
 
 #[derive(Debug, Clone)]
 pub(crate) struct BlockRequest {
@@ -154,6 +157,9 @@ impl Allocator {
         loop {
             passes.borrow_and_update();
             self.log.require_leader()?;
+            if let Some(sample) = self.sample(request) {
+                return Ok(choose::by_free_space(sample, |it| self.free_space(it)));
+            }
             let allowed = choose::candidates(
                 self.store.open_pipelines(request.replication),
                 &request.excluded,
@@ -173,6 +179,26 @@ impl Allocator {
                 () = self.clock.sleep(left) => {}
             }
         }
+    }
+
+    /// Returns the faultless ones among some open pipelines, unless the request should choose among all.
+    fn sample(&self, request: &BlockRequest) -> Option<Vec<Arc<Pipeline>>> {
+        let size = SAMPLED_PIPELINES.max(request.count as usize);
+        let mut sample: Vec<_> = {
+            let model = self.store.model();
+            let open =
+                Some(model.open_pipelines(request.replication)).filter(|it| it.len() > size)?;
+            // The ids are random, and so are the members of neighbours.
+            let (before, after) = open.split_at(self.rng.u64() as usize % open.len());
+            let ids = after.iter().chain(before).take(size);
+            ids.filter_map(|id| model.pipeline(*id).cloned()).collect()
+        };
+        sample.retain(|it| {
+            request.excluded.allows(it)
+                && it.is_whole(|id| self.cluster.is_silent(id))
+                && self.free_space(it) > 0
+        });
+        (sample.len() >= size / 4).then_some(sample)
     }
 
     /// Explains why `usable` datanodes give no pipeline.
@@ -352,14 +378,20 @@ impl Allocator {
         });
     }
 
+    /// Sweeps only when the entries have doubled, so that a new container does not pay for all open ones.
     pub(super) fn forget_use_of_closed_containers(&self) {
         let model = self.store.model();
+        let mut last_used = self.last_used.lock();
+        if last_used.len() < 2 * self.swept.load(Ordering::Relaxed) {
+            return;
+        }
         let is_open = |id| {
             model
                 .container(id)
                 .is_some_and(|it| it.state == LifeCycleState::Open)
         };
-        self.last_used.lock().retain(|id, _| is_open(*id));
+        last_used.retain(|id, _| is_open(*id));
+        self.swept.store(last_used.len(), Ordering::Relaxed);
     }
 
     pub(crate) async fn create_container(

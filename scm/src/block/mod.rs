@@ -54,6 +54,8 @@ pub(crate) struct Allocator {
     creation_locks: Mutex<HashMap<PipelineId, Weak<tokio::sync::Mutex<()>>>>,
     /// The time of the last allocation in each open container, in ms since the epoch.
     last_used: Mutex<HashMap<ContainerId, u64>>,
+    /// The size of `last_used` after its last sweep.
+    swept: AtomicUsize,
 }
 
 impl Allocator {
@@ -93,6 +95,7 @@ impl Allocator {
             ids: LocalIds::default(),
             creation_locks: Mutex::default(),
             last_used: Mutex::default(),
+            swept: AtomicUsize::default(),
         })
     }
 }

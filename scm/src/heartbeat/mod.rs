@@ -388,10 +388,7 @@ impl Heartbeats {
 
     /// Returns the delay until the datanode's next heartbeat in ms, or 0 for the configured interval.
     fn next_heartbeat(&self, id: DatanodeId, now: Duration) -> u64 {
-        let opening = self.store.model().pipelines().any(|pipeline| {
-            pipeline.state == ozone_proto::hdds::PipelineState::PipelineAllocated
-                && pipeline.members.contains(&id)
-        });
+        let opening = self.store.model().is_opening(id);
         let is_new = self
             .nodes
             .age(id, now)

@@ -90,6 +90,8 @@ pub(crate) struct Model {
     open_containers: HashMap<PipelineId, BTreeSet<ContainerId>>,
     /// Derived: ids of open pipelines by replication.
     open_pipelines: BTreeMap<Redundancy, Vec<PipelineId>>,
+    /// Derived: the members of the pipelines that are not open yet.
+    opening: BTreeSet<DatanodeId>,
     /// Derived: ids of closing, quasi-closed and deleting containers.
     in_transition: BTreeSet<ContainerId>,
 }
@@ -112,6 +114,11 @@ impl Model {
         self.open_pipelines
             .get(&replication)
             .map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether the datanode belongs to a pipeline that is not open yet.
+    pub(crate) fn is_opening(&self, id: DatanodeId) -> bool {
+        self.opening.contains(&id)
     }
 
     pub(crate) fn container(&self, id: ContainerId) -> Option<Arc<Container>> {
@@ -335,6 +342,9 @@ impl Model {
             let open = self.open_pipelines.entry(pipeline.replication).or_default();
             open.push(pipeline.id);
         }
+        let opening = self.pipelines.values();
+        let opening = opening.filter(|it| it.state == PipelineState::PipelineAllocated);
+        self.opening = opening.flat_map(|it| it.members.iter().copied()).collect();
     }
 
     fn apply_container(&mut self, container: &Container) {

@@ -9,6 +9,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ozone_common::config::Config;
+use ozone_proto::hdds::block::scm_block_location_protocol_service_client::ScmBlockLocationProtocolServiceClient;
+use ozone_proto::hdds::block::scm_block_location_request::Body as Query;
+use ozone_proto::hdds::block::scm_block_location_response::Body as Answer;
+use ozone_proto::hdds::block::{AllocateScmBlockRequestProto, ScmBlockLocationRequest, Type};
+use ozone_proto::hdds::{ReplicationFactor, ReplicationType};
 use ozone_proto::monitor::InspectRequest;
 use ozone_proto::scm::scm_admin_service_client::ScmAdminServiceClient;
 use ozone_proto::scm::{GetContainerReportRequest, ReplicaState, StatusRequest, StatusResponse};
@@ -166,7 +171,52 @@ impl Site {
     }
 }
 
+impl Site {
+    /// Allocates `count` single blocks, as an OM does. Returns the members of their pipelines.
+    fn allocate(&self, count: usize) -> BTreeSet<String> {
+        let address = self.cluster.property("ozone.scm.block.client.address");
+        let request = ScmBlockLocationRequest {
+            cmd_type: Type::AllocateScmBlock.into(),
+            body: Some(Query::AllocateScmBlockRequest(
+                AllocateScmBlockRequestProto {
+                    size: 1 << 20,
+                    num_blocks: 1,
+                    r#type: ReplicationType::Ratis.into(),
+                    factor: Some(ReplicationFactor::Three.into()),
+                    owner: "om".to_owned(),
+                    ..Default::default()
+                },
+            )),
+            ..Default::default()
+        };
+        self.runtime.block_on(async {
+            let scm = ScmBlockLocationProtocolServiceClient::connect(format!("http://{address}"));
+            let (mut scm, mut members) = (scm.await.unwrap(), BTreeSet::new());
+            for _ in 0..count {
+                let reply = scm.send(request.clone()).await.unwrap().into_inner();
+                let Some(Answer::AllocateScmBlockResponse(mut allocated)) = reply.body else {
+                    panic!("{reply:?}")
+                };
+                let pipeline = allocated.blocks.remove(0).pipeline.unwrap();
+                members.extend(pipeline.members.iter().map(|it| it.uuid().to_owned()));
+            }
+            members
+        })
+    }
+}
+
+#[test]
+fn single_blocks_reach_all_datanodes_of_a_cluster_with_more_pipelines_than_a_request_sees() {
+    let mut site = Site::prepare(60, 3, Duration::from_millis(500), &[]);
+    site.cluster.start_one(Daemon::Scm);
+    site.wait_until_healthy();
+    let pipelines = site.status().unwrap().pipelines;
+    assert!(pipelines.iter().filter(|it| it.members.len() == 3).count() > 32);
+    site.wait("all datanodes", || Some(site.allocate(400).len() == 60));
+}
+
 const DEATH: &str = "health=DEAD";
+const ALLOCATIONS: usize = 10_000;
 
 #[test]
 fn dead_datanodes_are_rebuilt_from_many_peers_and_last_copies_go_first() {
@@ -262,10 +312,10 @@ fn measure(datanodes: usize, each: u64) -> String {
     site.wait_for_log(from, "datanode registered", datanodes);
     site.wait_for_log(from, "checked the replicas of all containers", 1);
     site.wait_until_healthy();
+    let replica_us = site.cpu_seconds() * 1e6 / (3 * site.closed) as f64;
     eprintln!(
-        "{datanodes} datanodes: all healthy after {:.0?} and {} s of CPU",
-        began.elapsed(),
-        site.cpu_seconds()
+        "{datanodes} datanodes: all healthy after {:.0?}",
+        began.elapsed()
     );
 
     // Datanodes that have just registered send more heartbeats.
@@ -278,6 +328,13 @@ fn measure(datanodes: usize, each: u64) -> String {
         sleep(Duration::from_secs(5));
     }
     let cores = (site.cpu_seconds() - cpu) / began.elapsed().as_secs_f64();
+    let heartbeat_us = cores * 3e6 / datanodes as f64;
+    // The first allocations create containers.
+    site.allocate(ALLOCATIONS);
+    let (cpu, began) = (site.cpu_seconds(), Instant::now());
+    site.allocate(ALLOCATIONS);
+    let seconds = site.cpu_seconds() - cpu - cores * began.elapsed().as_secs_f64();
+    let allocation_us = seconds * 1e6 / ALLOCATIONS as f64;
     eprintln!("{datanodes} datanodes: {cores:.2} cores; ending one");
 
     assert!(
@@ -301,7 +358,8 @@ fn measure(datanodes: usize, each: u64) -> String {
     let first_order = (find_line(order.unwrap(), "scheduled").0 - died).rem_euclid(86_400.0);
     let pid = site.cluster.pid(Daemon::Scm);
     format!(
-        "| {datanodes} | {} | {} MiB | {} MiB | {cores:.3} | {restart:.1} s | {first_order:.2} s | {} |",
+        "| {datanodes} | {} | {} MiB | {} MiB | {cores:.3} | {restart:.1} s | {first_order:.2} s | {} \
+         | {replica_us:.1} | {heartbeat_us:.0} | {allocation_us:.0} |",
         site.closed,
         resident_kib(pid) >> 10,
         peak_kib(pid) >> 10,
@@ -321,7 +379,8 @@ fn print_the_costs_of_scm_by_the_number_of_datanodes() {
         .map(|size| measure(size.parse().unwrap(), each))
         .collect();
     println!(
-        "| datanodes | containers | memory | peak | cores for heartbeats | restart | first order | sources |"
+        "| datanodes | containers | memory | peak | cores for heartbeats | restart | first order | sources \
+         | µs for a replica | a heartbeat | an allocation |"
     );
-    println!("|---|---|---|---|---|---|---|---|\n{}", rows.join("\n"));
+    println!("|{}\n{}", "---|".repeat(11), rows.join("\n"));
 }
