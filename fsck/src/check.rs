@@ -9,12 +9,13 @@ use futures::future::try_join_all;
 use ozone_common::backoff::Backoff;
 use ozone_common::rate::RateLimit;
 use ozone_proto::fsck::fsck_request::Query;
-use ozone_proto::fsck::{Block, BlockUse, ListExtents, ListReferenced, MAX_ITEMS};
+use ozone_proto::fsck::{Block, BlockUse, ExtentCursor, ListExtents, ListReferenced, MAX_ITEMS};
 use tokio::time::{Instant, sleep};
 
 use crate::FsckArgs;
 use crate::cluster::Cluster;
 use crate::report::Report;
+use crate::saved::{Saved, StateFile};
 use crate::unreferenced::Candidates;
 use crate::verdict::{Need, Verdict};
 use crate::verifier::{Damage, Verifier};
@@ -48,10 +49,16 @@ pub(crate) struct Check<'a> {
     unnamed: HashSet<Block>,
     /// The blocks that lacked a replica when their checksums were verified. It may return.
     unverified: HashSet<Block>,
+    file: Option<StateFile>,
 }
 
 impl<'a> Check<'a> {
-    pub(crate) fn new(args: &'a FsckArgs, cluster: &'a Cluster, report: &'a mut Report) -> Self {
+    pub(crate) fn new(
+        args: &'a FsckArgs,
+        cluster: &'a Cluster,
+        report: &'a mut Report,
+        file: Option<StateFile>,
+    ) -> Self {
         Self {
             args,
             cluster,
@@ -62,20 +69,71 @@ impl<'a> Check<'a> {
             damage: HashMap::new(),
             unnamed: HashSet::new(),
             unverified: HashSet::new(),
+            file,
         }
     }
 
     pub(crate) async fn run(mut self) -> Result<()> {
+        let (container, files) = self.resume().await?;
         if self.args.path.trim_matches('/').is_empty() {
-            self.check_containers().await?;
+            if let Some(start) = container {
+                self.check_containers(start).await?;
+            }
             // All damage must be known before the files are listed.
             self.settle().await?;
-            self.check_files(false).await?;
+            self.check_files(files, false).await?;
             self.name_skipped_files().await?;
         } else {
-            self.check_files(self.args.deep).await?;
+            self.check_files(files, self.args.deep).await?;
         }
-        self.settle().await
+        self.settle().await?;
+        match self.file {
+            Some(file) => file.remove().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Takes over the saved state, if there is one. Returns the next container, if any, and the next page of files.
+    async fn resume(&mut self) -> Result<(Option<u64>, Option<ExtentCursor>)> {
+        let Some(file) = &self.file else {
+            return Ok((Some(0), None));
+        };
+        let Some(saved) = file.load().await? else {
+            // A file that cannot be written must not show only after hours.
+            return self
+                .save((Some(0), None), Instant::now())
+                .await
+                .map(|()| (Some(0), None));
+        };
+        self.report.resume(saved.report);
+        for damage in saved.damage {
+            self.damage.entry(damage.block).or_default().push(damage);
+        }
+        self.unnamed.extend(saved.unnamed);
+        self.unverified.extend(saved.unverified);
+        Ok((saved.container, saved.files))
+    }
+
+    /// Settles the suspects, and saves the state from which the check would go on at that container or page.
+    async fn save(
+        &mut self,
+        (container, files): (Option<u64>, Option<ExtentCursor>),
+        began: Instant,
+    ) -> Result<()> {
+        self.settle().await?;
+        let saved = Saved {
+            container,
+            files,
+            report: self.report.save(),
+            damage: self.damage.values().flatten().cloned().collect(),
+            unnamed: self.unnamed.iter().copied().collect(),
+            unverified: self.unverified.iter().copied().collect(),
+            subject: String::new(),
+        };
+        match &mut self.file {
+            Some(file) => file.save(saved, began).await,
+            None => Ok(()),
+        }
     }
 
     /// The work of a tenth of a second.
@@ -96,8 +154,8 @@ impl<'a> Check<'a> {
     }
 
     /// Checks each referenced block once, and finds the other blocks.
-    async fn check_containers(&mut self) -> Result<()> {
-        let (mut start, mut candidates) = (0, Candidates::new(self.cluster, self.args));
+    async fn check_containers(&mut self, mut start: u64) -> Result<()> {
+        let mut candidates = Candidates::new(self.cluster, self.args);
         loop {
             let ids = self.cluster.container_ids(start, CONTAINERS).await?;
             let referenced = self.check_referenced(&ids).await?;
@@ -106,6 +164,10 @@ impl<'a> Check<'a> {
             match ids.last() {
                 Some(last) if ids.len() == CONTAINERS as usize => start = last + 1,
                 _ => return candidates.classify(self.report).await,
+            }
+            if let Some(began) = self.file.as_ref().and_then(StateFile::due) {
+                candidates.classify(self.report).await?;
+                self.save((Some(start), None), began).await?;
             }
         }
     }
@@ -135,8 +197,8 @@ impl<'a> Check<'a> {
         Ok(referenced)
     }
 
-    async fn check_files(&mut self, deep: bool) -> Result<()> {
-        let (limit, mut cursor) = (self.page_size(), None);
+    async fn check_files(&mut self, mut cursor: Option<ExtentCursor>, deep: bool) -> Result<()> {
+        let limit = self.page_size();
         loop {
             let list = ListExtents {
                 path: self.args.path.clone(),
@@ -170,6 +232,9 @@ impl<'a> Check<'a> {
             cursor = page.next;
             if cursor.is_none() {
                 return Ok(());
+            }
+            if let Some(began) = self.file.as_ref().and_then(StateFile::due) {
+                self.save((None, cursor.clone()), began).await?;
             }
             self.rate.acquire(limit.into()).await;
         }

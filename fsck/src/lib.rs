@@ -8,10 +8,12 @@ mod lost_files;
 mod parity;
 mod plan;
 mod report;
+mod saved;
 mod unreferenced;
 mod verdict;
 mod verifier;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Error, Result, bail};
@@ -24,6 +26,7 @@ use ozone_scm::AdminClient;
 use self::check::Check;
 use self::cluster::Cluster;
 pub use self::report::Report;
+use self::saved::StateFile;
 
 /// Arguments of `ozone admin fsck`.
 #[derive(Args)]
@@ -49,6 +52,9 @@ pub struct FsckArgs {
     /// Prints the plan of --accept-losses, and changes nothing.
     #[arg(long, requires = "accept_losses")]
     dry_run: bool,
+    /// Saves the progress in this file, and continues from it if it exists. The end of the check removes it.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["delete_leaked", "accept_losses"])]
+    resume: Option<PathBuf>,
     /// Prints JSON.
     #[arg(long)]
     pub json: bool,
@@ -96,7 +102,12 @@ pub fn check<'a>(
         }
         // Read first, so that this check does not clear the later findings of another.
         let known = cluster.lost_files().await?;
-        let outcome = Check::new(args, &cluster, report).run().await;
+        let file = StateFile::of(
+            args,
+            client.cluster_id().unwrap_or_default(),
+            client.epoch(),
+        );
+        let outcome = Check::new(args, &cluster, report, file).run().await;
         if !args.dry_run
             && let Some(update) = report.lost_files(known, outcome.is_ok())
             && let Err(error) = cluster.record_lost_files(update).await

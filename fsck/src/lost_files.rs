@@ -7,7 +7,7 @@ use crate::verdict::Verdict;
 pub(crate) struct LostFiles {
     deep: bool,
     /// One more than the OM names, so that it notices the rest.
-    found: Vec<LostFile>,
+    pub(crate) found: Vec<LostFile>,
     /// Whether silent datanodes have hidden the state of some extent.
     pub(crate) has_outage: bool,
 }

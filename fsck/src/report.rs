@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use ozone_common::names::printable;
 use ozone_common::units::{rounded_duration, rounded_size};
+use ozone_model::Redundancy;
 use ozone_proto::fsck::{Block, FileExtents, LostFile, RecordLostFilesRequest};
+use ozone_proto::namespace::Replication;
+use prost::Message;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
@@ -48,24 +51,79 @@ struct Finding {
     verdict: Verdict,
 }
 
-#[derive(Default)]
+#[derive(Clone, Message)]
 struct Counts {
-    containers: usize,
-    blocks: usize,
+    #[prost(uint64, tag = "1")]
+    containers: u64,
+    #[prost(uint64, tag = "2")]
+    blocks: u64,
+    #[prost(uint64, tag = "3")]
     files: u64,
+    #[prost(uint64, tag = "4")]
     extents: u64,
+    #[prost(uint64, tag = "5")]
     bytes: u64,
+    #[prost(uint64, tag = "6")]
     unreadable: u64,
+    #[prost(uint64, tag = "7")]
     under_replicated: u64,
+    #[prost(uint64, tag = "8")]
     damaged_replicas: u64,
+    #[prost(uint64, tag = "9")]
     unverified_blocks: u64,
-    open_blocks: usize,
-    queued_blocks: usize,
+    #[prost(uint64, tag = "10")]
+    open_blocks: u64,
+    #[prost(uint64, tag = "11")]
+    queued_blocks: u64,
+    #[prost(uint64, tag = "12")]
     unreferenced: u64,
+    #[prost(uint64, tag = "13")]
     leaked: u64,
+    #[prost(uint64, tag = "14")]
     miscounted: u64,
-    deleted: usize,
+    #[prost(uint64, tag = "15")]
+    deleted: u64,
+    #[prost(uint64, tag = "16")]
     unlisted_replicas: u64,
+}
+
+/// An entry of [`Report::affected`].
+#[derive(Message)]
+struct SavedFinding {
+    /// Its position in [`State::ALL`].
+    #[prost(uint32, tag = "1")]
+    state: u32,
+    #[prost(string, tag = "2")]
+    path: String,
+    #[prost(message, optional, tag = "3")]
+    block: Option<Block>,
+    #[prost(uint64, tag = "4")]
+    replicas: u64,
+    #[prost(message, optional, tag = "5")]
+    redundancy: Option<Replication>,
+    #[prost(uint64, tag = "6")]
+    needed_copies: u64,
+    #[prost(string, repeated, tag = "7")]
+    faults: Vec<String>,
+}
+
+/// The part of a [`Report`] that a resumed check takes over. It deletes nothing, so it needs no lists for that.
+#[derive(Message)]
+pub(crate) struct SavedReport {
+    #[prost(message, required, tag = "1")]
+    counts: Counts,
+    #[prost(message, repeated, tag = "2")]
+    affected: Vec<SavedFinding>,
+    #[prost(message, repeated, tag = "3")]
+    unreferenced: Vec<Unreferenced>,
+    #[prost(message, repeated, tag = "4")]
+    lost: Vec<LostFile>,
+    #[prost(string, repeated, tag = "5")]
+    miscounts: Vec<String>,
+    #[prost(bool, tag = "6")]
+    is_truncated: bool,
+    #[prost(string, optional, tag = "7")]
+    incomplete: Option<String>,
 }
 
 /// The findings of a check. Its text form is the output of the command.
@@ -89,6 +147,8 @@ pub struct Report {
     /// Collected during a suspension, by a check of everything.
     plan: Option<Plan>,
     is_accepted: bool,
+    /// Whether an earlier process has done a part of the check.
+    is_resumed: bool,
 }
 
 impl Report {
@@ -112,7 +172,57 @@ impl Report {
             suspension: None,
             plan: None,
             is_accepted: false,
+            is_resumed: false,
         }
+    }
+
+    pub(crate) fn save(&self) -> SavedReport {
+        let affected = self
+            .affected
+            .iter()
+            .map(|((state, path), it)| SavedFinding {
+                state: *state as u32,
+                path: path.clone(),
+                block: it.block,
+                replicas: it.verdict.replicas as u64,
+                redundancy: it.verdict.redundancy.map(Into::into),
+                needed_copies: it.verdict.needed_copies as u64,
+                faults: it.verdict.faults.clone(),
+            });
+        SavedReport {
+            counts: self.counts.clone(),
+            affected: affected.collect(),
+            unreferenced: self.unreferenced.clone(),
+            lost: self.lost.found.clone(),
+            miscounts: self.miscounts.clone(),
+            is_truncated: self.is_truncated,
+            incomplete: self.incomplete.clone(),
+        }
+    }
+
+    /// Must precede the rest of the check.
+    pub(crate) fn resume(&mut self, saved: SavedReport) {
+        for it in saved.affected {
+            let state = State::ALL.get(it.state as usize);
+            let state = state.copied().unwrap_or(State::Unreadable);
+            let verdict = Verdict {
+                replicas: it.replicas as usize,
+                redundancy: it.redundancy.map(|it| Redundancy::of_row(Some(it))),
+                needed_copies: it.needed_copies as usize,
+                is_readable: state != State::Unreadable,
+                faults: it.faults,
+                ..Verdict::default()
+            };
+            let block = it.block;
+            self.affected
+                .insert((state, it.path), Finding { block, verdict });
+        }
+        (self.counts, self.unreferenced) = (saved.counts, saved.unreferenced);
+        (self.lost.found, self.miscounts) = (saved.lost, saved.miscounts);
+        (self.is_truncated, self.incomplete) = (saved.is_truncated, saved.incomplete);
+        // It would lack the earlier losses.
+        (self.plan, self.is_resumed) = (None, true);
+        eprintln!("Resuming after: {}", self.checked());
     }
 
     /// Runs `work`, and prints the counts to stderr whenever that is due.
@@ -131,8 +241,8 @@ impl Report {
     }
 
     pub(crate) fn add_containers(&mut self, containers: usize, blocks: usize) {
-        self.counts.containers += containers;
-        self.counts.blocks += blocks;
+        self.counts.containers += containers as u64;
+        self.counts.blocks += blocks as u64;
     }
 
     pub(crate) fn add_file(&mut self, file: &FileExtents) {
@@ -205,8 +315,8 @@ impl Report {
 
     /// Records blocks without a reference that sessions hold, and that await deletion.
     pub(crate) fn add_pending_blocks(&mut self, open: usize, queued: usize) {
-        self.counts.open_blocks += open;
-        self.counts.queued_blocks += queued;
+        self.counts.open_blocks += open as u64;
+        self.counts.queued_blocks += queued as u64;
     }
 
     pub(crate) fn add_unreferenced(&mut self, found: Unreferenced) {
@@ -261,7 +371,7 @@ impl Report {
     }
 
     pub(crate) fn add_deleted_blocks(&mut self, blocks: usize) {
-        self.counts.deleted += blocks;
+        self.counts.deleted += blocks as u64;
     }
 
     /// Records why the check has ended early.
@@ -292,8 +402,11 @@ impl Report {
         known: Vec<LostFile>,
         has_ended: bool,
     ) -> Option<RecordLostFilesRequest> {
-        let is_complete =
-            has_ended && self.incomplete.is_none() && self.counts.unverified_blocks == 0;
+        // Another check may have found a loss since this one has passed that file.
+        let is_complete = has_ended
+            && !self.is_resumed
+            && self.incomplete.is_none()
+            && self.counts.unverified_blocks == 0;
         self.lost
             .update(known, is_complete.then_some(self.path.as_str()))
     }
@@ -459,14 +572,11 @@ impl fmt::Display for Report {
                 "Blocks with an unverified replica",
                 counts.unverified_blocks,
             ),
-            ("Blocks that are being written", counts.open_blocks as u64),
-            ("Blocks that await deletion", counts.queued_blocks as u64),
+            ("Blocks that are being written", counts.open_blocks),
+            ("Blocks that await deletion", counts.queued_blocks),
             ("Wrong counts or index rows", counts.miscounted),
             ("Unreferenced blocks", counts.unreferenced),
-            (
-                "Leaked blocks now queued for deletion",
-                counts.deleted as u64,
-            ),
+            ("Leaked blocks now queued for deletion", counts.deleted),
             (
                 "Replicas not searched for unreferenced blocks",
                 counts.unlisted_replicas,

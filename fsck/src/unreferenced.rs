@@ -24,10 +24,14 @@ const MAX_CANDIDATES: usize = 1_000_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// A block that is neither in use nor queued for deletion.
+#[derive(Clone, prost::Message)]
 pub(crate) struct Unreferenced {
+    #[prost(message, required, tag = "1")]
     pub(crate) block: Block,
+    #[prost(string, repeated, tag = "2")]
     pub(crate) datanodes: Vec<String>,
     /// False if it may go with a surplus replica.
+    #[prost(bool, tag = "3")]
     pub(crate) is_leaked: bool,
 }
 

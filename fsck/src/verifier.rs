@@ -23,10 +23,14 @@ pub(crate) const CONCURRENCY: usize = 32;
 const MAX_CACHED: usize = 500_000;
 
 /// Damage that a datanode has found for this check.
+#[derive(Clone, prost::Message)]
 pub(crate) struct Damage {
+    #[prost(message, required, tag = "1")]
     pub(crate) block: Block,
     /// The first affected byte of the block.
+    #[prost(uint64, tag = "2")]
     pub(crate) offset: u64,
+    #[prost(string, tag = "3")]
     pub(crate) fault: String,
 }
 

@@ -326,6 +326,46 @@ fn a_check_survives_a_failover_and_finds_a_key_that_moves_behind_it() {
 }
 
 #[test]
+fn a_killed_check_resumes_with_its_counts_and_findings() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let dir = cluster.bucket("vol", "tree");
+    write_durably(&dir.join("00-lost"), &bytes(1, SIZE)).unwrap();
+    (1..200).for_each(|n| write_durably(&dir.join(format!("{n:03}-small")), b"").unwrap());
+    let (site, state) = (
+        cluster.dir().join("conf/ozone-site.xml"),
+        cluster.dir().join("state"),
+    );
+    let options = format!(
+        "--conf {} --settle=0s --resume {}",
+        site.display(),
+        state.display()
+    );
+    let is_block = |path: &Path| path.extension().is_some_and(|end| end == "block");
+    without(&find(cluster.dir(), &is_block), || {
+        let mut slow = std::process::Command::new(ozone_tests::cluster::binary());
+        slow.args(fsck(&options)).arg("--rate=10");
+        let mut slow = slow.stdout(Stdio::null()).spawn().unwrap();
+        wait_for(TIMEOUT, || {
+            let saved = fs::read(&state).unwrap_or_default();
+            let has_finding = String::from_utf8_lossy(&saved).contains("00-lost");
+            has_finding.then_some(()).ok_or("not saved".to_owned())
+        });
+        slow.kill().unwrap();
+        slow.wait().unwrap();
+    });
+    let refused = report(&cluster.ozone(&fsck(&format!("{options} --deep"))), 3);
+    assert!(
+        refused["error"]
+            .to_string()
+            .contains("belongs to the check of")
+    );
+    // The blocks are back, so only the saved state has this finding.
+    let found = report(&cluster.ozone(&fsck(&options)), 2);
+    assert_eq!(paths(&found, "UNREADABLE"), ["/vol/tree/00-lost"]);
+    assert!(found["files"] == 200 && found["blocks"] == 1 && !state.exists());
+}
+
+#[test]
 fn concurrent_changes_raise_no_alarm() {
     let cluster = Daemons::start(DaemonOptions {
         properties: NO_GRACE.to_vec(),
