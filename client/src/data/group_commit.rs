@@ -4,6 +4,8 @@
 //! Example: a gateway stores upload A at once, in a new block. Meanwhile B and C arrive. When A is durable, their group
 //! takes over its writer and appends both. The OM refuses B, whose bytes become garbage. No further group waits, so the
 //! block is released after the last of the three commits.
+//!
+//! An upload within the inline limit joins a group only under load, when a block costs less than the OM's log and database.
 
 use std::collections::HashMap;
 use std::mem::take;
@@ -18,7 +20,7 @@ use ozone_model::Redundancy;
 use ozone_proto::namespace::{DirRef, Extent};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Data, FileWriter, uncommitted};
 use crate::session::Session;
@@ -30,6 +32,12 @@ pub(crate) const SMALL_UPLOAD_BYTES: u64 = 512 << 10;
 const GROUP_BYTES: usize = 2 << 20;
 /// A writer that has stored so much takes no further group. This bounds the garbage that one key can keep.
 const WRITER_BYTES: usize = 4 << 20;
+/// While a scope has so many bytes of inline uploads under way, further ones join its groups.
+const BUSY_BYTES: usize = 256 << 10;
+/// Deadline after which such an upload is stored inline after all, because that needs no datanode.
+const INLINE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Pacing: no such upload joins a group for so long after one has missed that deadline.
+const INLINE_PAUSE: Duration = Duration::from_secs(30);
 /// Pacing: the longest wait for the previous group, and for the lookup of another key. Only a stall reaches it.
 const STALL_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -65,6 +73,51 @@ pub(crate) struct Stored {
 /// The newest group of each scope, until it ends.
 #[derive(Debug, Default)]
 pub(super) struct Groups(Mutex<HashMap<Scope, Newest>>);
+
+/// The bytes of the uploads of each scope that could be inline, from the end of their data until their commit.
+#[derive(Debug, Default)]
+pub(super) struct InlineLoads {
+    bytes: Mutex<HashMap<Scope, usize>>,
+    /// The last time that one has missed its deadline.
+    timed_out: Mutex<Option<Instant>>,
+}
+
+/// Counts one upload in [`InlineLoads`] until dropped.
+#[derive(Debug)]
+pub(crate) struct InlineLoad {
+    all: Arc<InlineLoads>,
+    scope: Scope,
+    bytes: usize,
+    /// Whether the upload should join a group.
+    pub(crate) is_busy: bool,
+}
+
+impl InlineLoad {
+    /// Waits for the upload's group. Returns `None` if the upload must be stored inline after all.
+    pub(crate) async fn await_group(
+        &self,
+        storing: impl Future<Output = Option<Result<Stored>>>,
+    ) -> Option<Stored> {
+        let stored = timeout(INLINE_TIMEOUT, storing).await;
+        if stored.is_err() {
+            *self.all.timed_out.lock() = Some(Instant::now());
+        }
+        stored.ok()??.ok()
+    }
+}
+
+impl Drop for InlineLoad {
+    fn drop(&mut self) {
+        let mut all = self.all.bytes.lock();
+        let Some(bytes) = all.get_mut(&self.scope) else {
+            return;
+        };
+        *bytes -= self.bytes;
+        if *bytes == 0 {
+            all.remove(&self.scope);
+        }
+    }
+}
 
 #[derive(Debug)]
 struct Newest {
@@ -150,6 +203,23 @@ impl Group {
 }
 
 impl Data {
+    /// Counts an upload of at least one byte that is within the inline limit.
+    pub(crate) fn count_inline(&self, scope: Scope, bytes: usize) -> InlineLoad {
+        let all = self.env.inline_loads.clone();
+        let before = {
+            let mut loads = all.bytes.lock();
+            let load = loads.entry(scope.clone()).or_default();
+            std::mem::replace(load, *load + bytes)
+        };
+        let is_paused = (*all.timed_out.lock()).is_some_and(|it| it.elapsed() < INLINE_PAUSE);
+        InlineLoad {
+            all,
+            scope,
+            bytes,
+            is_busy: before >= BUSY_BYTES && !is_paused,
+        }
+    }
+
     /// Makes a small upload durable together with others of its scope. Returns `None` if the caller must store it alone.
     /// Only the `lookup` of a group's first member runs. Cancel safe.
     pub(crate) async fn store_in_group(

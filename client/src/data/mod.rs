@@ -62,6 +62,7 @@ pub(crate) struct DataEnv {
     read_ahead_budget: Arc<read_ahead::Budget>,
     throttle: Arc<Throttle>,
     groups: Arc<Groups>,
+    inline_loads: Arc<group_commit::InlineLoads>,
     pages: Option<Arc<dyn PageStore>>,
     recent: Arc<RecentReads>,
 }
@@ -82,6 +83,7 @@ impl Data {
             read_ahead_budget: Arc::new(read_ahead::Budget::new(READ_AHEAD_KIB)),
             throttle: Throttle::new(),
             groups: Arc::default(),
+            inline_loads: Arc::default(),
             pages: None,
             recent: Arc::default(),
             config,

@@ -127,7 +127,7 @@ impl Upload {
             key_args: key.apply_to(written.args),
         };
         let put = call_until_resolved!(objects, PutKey, PutKey, request);
-        drop(written.writer);
+        drop((written.writer, written.load));
         put
     }
 }

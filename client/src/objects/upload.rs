@@ -11,7 +11,9 @@ use ozone_proto::om::KeyArgs;
 use ozone_proto::om::om_request::Body as Request;
 
 use super::{KeyName, Objects};
-use crate::data::group_commit::{Destination, SMALL_UPLOAD_BYTES, Scope, SharedWriter, Stored};
+use crate::data::group_commit::{
+    Destination, InlineLoad, SMALL_UPLOAD_BYTES, Scope, SharedWriter, Stored,
+};
 use crate::data::{FileWriter, inline_extents, uncommitted};
 use crate::{Result, own_session};
 
@@ -38,6 +40,8 @@ pub(super) struct FlushedUpload {
     pub(super) args: KeyArgs,
     /// Must outlive the commit, because dropping it releases the blocks.
     pub(super) writer: Option<SharedWriter>,
+    /// Counts until the commit has ended.
+    pub(super) load: Option<InlineLoad>,
 }
 
 impl Objects {
@@ -209,24 +213,38 @@ impl Upload {
 
     /// Like [`finish`](Self::finish), but a small upload shares its block with concurrent ones.
     pub(super) async fn finish_in_group(mut self) -> Result<(Objects, FlushedUpload)> {
-        if self.lacks_block(self.size) {
-            let (user, remote, mut claims) = self.objects.identity();
-            // The facts hold the digest of the body, so no two signed uploads would share a group. Each commit has its own.
-            claims.facts = None;
-            let scope = Scope {
-                identity: (user, remote, claims),
-                volume: self.args.volume_name.clone(),
-                bucket: self.args.bucket_name.clone(),
-                replication: self.replication,
-            };
-            let (data, lookup) = (&self.objects.data, self.destination());
-            let content = std::mem::take(&mut self.buffered).freeze();
-            if let Some(stored) = data.store_in_group(scope, &content, lookup).await {
-                return Ok(self.flushed(Some(stored?)));
-            }
-            self.buffered.extend_from_slice(&content);
+        if self.writer.is_some() || self.size == 0 {
+            return Box::pin(self.finish()).await;
         }
-        Box::pin(self.finish()).await
+        let (user, remote, mut claims) = self.objects.identity();
+        // The facts hold the digest of the body, so no two signed uploads would share a group. Each commit has its own.
+        claims.facts = None;
+        let scope = Scope {
+            identity: (user, remote, claims),
+            volume: self.args.volume_name.clone(),
+            bucket: self.args.bucket_name.clone(),
+            replication: self.replication,
+        };
+        let data = &self.objects.data;
+        let may_be_inline = !self.lacks_block(self.size);
+        let load = may_be_inline.then(|| data.count_inline(scope.clone(), self.buffered.len()));
+        let mut stored = None;
+        if load.as_ref().is_none_or(|it| it.is_busy) && !self.objects.requests_encryption() {
+            let content = std::mem::take(&mut self.buffered).freeze();
+            let storing = data.store_in_group(scope, &content, self.destination());
+            stored = match &load {
+                Some(load) => load.await_group(storing).await,
+                None => storing.await.transpose()?,
+            };
+            if stored.is_none() {
+                self.buffered.extend_from_slice(&content);
+            }
+        }
+        let (objects, flushed) = match stored {
+            Some(_) => self.flushed(stored),
+            None => Box::pin(self.finish()).await?,
+        };
+        Ok((objects, FlushedUpload { load, ..flushed }))
     }
 
     /// Without `stored`, the data is inline.
@@ -241,7 +259,14 @@ impl Upload {
             session,
             ..self.args
         };
-        (self.objects, FlushedUpload { args, writer })
+        (
+            self.objects,
+            FlushedUpload {
+                args,
+                writer,
+                load: None,
+            },
+        )
     }
 }
 

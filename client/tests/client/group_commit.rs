@@ -10,6 +10,7 @@ use futures::{FutureExt, poll};
 use ozone_client::objects::{KeyName, S3Key};
 use ozone_client::{Objects, Result};
 use ozone_proto::encryption::FileEncryption;
+use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::namespace::Extent;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::om::{Status, Type};
@@ -81,6 +82,38 @@ async fn concurrent_uploads_share_one_lookup_block_and_flush() {
     assert_eq!(cluster.om.count(Type::PutKey), KEYS.len());
     assert!(keys(&cluster).values().all(|extents| extents.len() == 1));
     assert_intact(&cluster, KEYS.len()).await;
+}
+
+/// Puts so many keys of the largest inline size at once. Returns how many are inline.
+async fn inline_among(cluster: &Cluster, count: usize) -> usize {
+    cluster.om.keys.lock().as_mut().unwrap().clear();
+    let put = async |n: usize| {
+        let name = KeyName {
+            volume: "vol",
+            bucket: "bucket",
+            key: &n.to_string(),
+        };
+        let mut upload = cluster.client.objects().upload(name, None);
+        upload.write(data(16 << 10)).await?;
+        upload.put(S3Key::default()).await
+    };
+    try_join_all((0..count).map(put)).await.unwrap();
+    let extents = keys(cluster).into_values().flatten();
+    extents
+        .filter(|it| matches!(it.source, Some(Source::Inline(_))))
+        .count()
+}
+
+#[tokio::test]
+async fn tiny_uploads_share_a_block_only_under_load_and_while_a_datanode_answers() {
+    let cluster = start().await;
+    assert_eq!(inline_among(&cluster, 28).await, 16);
+    assert_eq!(cluster.nodes[0].puts.load(SeqCst), 1);
+    assert_eq!(inline_among(&cluster, 16).await, 16);
+    for node in &cluster.nodes {
+        *node.write_error.lock() = Some(Code::DiskOutOfSpace);
+    }
+    assert_eq!(inline_among(&cluster, 28).await, 28);
 }
 
 #[tokio::test]

@@ -146,6 +146,11 @@ impl QueueGuard<'_> {
         self.state.ids.next()
     }
 
+    /// Returns the size of the changes that are not sent yet.
+    pub(crate) fn bytes(&self) -> usize {
+        self.state.bytes
+    }
+
     pub(crate) fn push(&mut self, mut part: Part) {
         if let Some(Caller { uid, .. }) = part.caller {
             let (number, settled) = (self.state.added + 1, self.state.settled);

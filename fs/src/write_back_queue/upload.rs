@@ -1,4 +1,4 @@
-//! The upload of queued content that is too large to be stored inline.
+//! The upload of queued content that is too large, or too plentiful, to be stored inline.
 //!
 //! Files that are closed in quick succession form a group, which shares one block, and thus its requests and fsyncs.
 //! The batch waits for the group. An upload keeps its bytes, and returns them inline if the group fails. Acknowledged
@@ -34,6 +34,9 @@ const GROUP_BYTES: usize = 2 << 20;
 /// A file of this size has its own block, whose space its deletion frees without a compaction.
 const OWN_BLOCK_BYTES: usize = 1 << 20;
 
+/// Behind so many queued bytes of small files of one bucket, a block costs less than the OM's log and database.
+const BUSY_BYTES: usize = 256 << 10;
+
 /// The durable extents of each file, and the writer that keeps their blocks allocated until they are committed.
 type Stored = Arc<(Vec<Vec<Extent>>, FileWriter)>;
 
@@ -41,6 +44,8 @@ type Stored = Arc<(Vec<Vec<Extent>>, FileWriter)>;
 pub(crate) struct Uploader {
     runtime: Handle,
     newest: Mutex<Weak<Group>>,
+    /// The bucket of the latest small files, and at most how many of their bytes are queued.
+    small_files: Mutex<(u64, usize)>,
     failed: Arc<AtomicBool>,
 }
 
@@ -79,6 +84,7 @@ impl Uploader {
         Self {
             runtime: runtime.clone(),
             newest: Mutex::default(),
+            small_files: Mutex::default(),
             failed: Arc::default(),
         }
     }
@@ -91,6 +97,18 @@ impl Uploader {
     /// Records that datanodes store data again.
     pub(crate) fn resume(&self) {
         self.failed.store(false, Ordering::Relaxed);
+    }
+
+    /// Counts a file in `dir` that could be inline, and returns whether to upload it. The whole queue has `queued` bytes.
+    /// Files of alternating buckets, or with secrets of their own, stay inline, because each would get its own block.
+    pub(crate) fn prefers_block(&self, dir: DirRef, bytes: usize, queued: usize) -> bool {
+        let mut latest = self.small_files.lock();
+        let before = match latest.0 == dir.bucket_id {
+            true => latest.1.min(queued),
+            false => 0,
+        };
+        *latest = (dir.bucket_id, before + bytes);
+        bytes > 0 && before >= BUSY_BYTES && !dir.bucket().is_gdpr()
     }
 
     /// Uploads `pieces` for a file in `dir`. `writer` creates a writer of `session`.

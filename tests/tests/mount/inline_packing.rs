@@ -15,7 +15,7 @@ const RECORD: usize = 300;
 const PACKING_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns how many bytes of the key are stored in blocks.
-fn in_blocks(cluster: &Cluster, key: &str) -> u64 {
+pub(crate) fn in_blocks(cluster: &Cluster, key: &str) -> u64 {
     let output = cluster.ozone(&["sh", "key", "info", key]);
     assert!(output.status.success(), "{output:?}");
     let info: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();

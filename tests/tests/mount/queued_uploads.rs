@@ -1,4 +1,4 @@
-//! Closed files that are too large to be stored inline: their upload runs behind the program, in the write-back queue.
+//! Closed files that are too large or too many to be stored inline: their upload runs behind the program, in the write-back queue.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -11,6 +11,7 @@ use ozone_tests::signal::kill;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, blocks, metrics};
 
+use crate::inline_packing::in_blocks;
 use crate::queued_names::within_requests;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -126,5 +127,35 @@ fn files_that_are_closed_together_share_blocks_and_outlive_each_other() {
             fs::read(dir.join(hole.to_string())).unwrap() == expected,
             "file {hole}"
         );
+    }
+}
+
+#[test]
+fn many_small_files_go_straight_to_blocks_and_survive_a_kill() {
+    const SMALL: usize = 16 << 10;
+    const MANY: u64 = 100;
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    // A stall of the machine empties the queue.
+    let mut rounds = 0..;
+    let dir = wait_for(TIMEOUT, || {
+        cluster.await_delegation(&bucket);
+        let name = rounds.next().unwrap().to_string();
+        let dir = bucket.join(&name);
+        fs::create_dir(&dir).unwrap();
+        for n in 0..MANY {
+            fs::write(dir.join(n.to_string()), bytes(n, SMALL)).unwrap();
+        }
+        File::open(&dir).unwrap().sync_all().unwrap();
+        // Inline packing takes only older files.
+        match [0, MANY / 2].map(|n| in_blocks(&cluster, &format!("vol/bucket/{name}/{n}"))) {
+            [0, later] if later == SMALL as u64 => Ok(dir),
+            found => Err(format!("bytes in blocks: {found:?}")),
+        }
+    });
+    cluster.kill9();
+    cluster.restart();
+    for n in 0..MANY {
+        assert!(fs::read(dir.join(n.to_string())).unwrap() == bytes(n, SMALL));
     }
 }

@@ -136,7 +136,10 @@ impl ContentWriteBack {
             };
             let pieces = buffer.queue_commit(limit, queued_at.epoch)?;
             let bytes: usize = pieces.iter().map(|(_, data)| data.len()).sum();
-            let (extents, upload) = match bytes > MAX_INLINE_BYTES {
+            let (uploader, dir) = (&self.uploader, inode.parent());
+            let uploads = bytes > MAX_INLINE_BYTES
+                || (is_empty && may_upload && uploader.prefers_block(dir, bytes, queue.bytes()));
+            let (extents, upload) = match uploads {
                 true => (Vec::new(), Some(self.start_upload(inode, pieces))),
                 false => (inline_extents(pieces), None),
             };
