@@ -80,6 +80,7 @@ pub(crate) struct Base {
     pub(crate) leases: Arc<Leases>,
     pub(crate) inodes: Arc<InodeTable>,
     pub(crate) snapshot_inodes: Arc<SnapshotInodes>,
+    pub(crate) neighbours: Arc<Neighbours>,
     pub(crate) handles: Arc<HandleTable>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) dirty: Arc<DirtyFiles>,
@@ -177,6 +178,7 @@ impl Base {
             stop: watch::Sender::new(false),
             inodes,
             snapshot_inodes: Arc::new(SnapshotInodes::new(ledger.clone())),
+            neighbours: Arc::new(Neighbours::new(&Handle::current())),
             handles: Arc::new(HandleTable::new(settings.direct_io, ledger.clone())),
             positions: Arc::new(Positions::new(ledger.clone())),
             dirty,
@@ -357,8 +359,13 @@ impl DataPath {
             &base.clock,
             &base.tasks,
         );
-        let neighbours = Neighbours::new(&base.inodes, &base.sessions, &base.runtime);
-        let reader = DataReader::new(&base.queue, &base.sessions, &metadata.requests, &neighbours);
+        let reader = DataReader::new(
+            &base.inodes,
+            &base.queue,
+            &base.sessions,
+            &metadata.requests,
+            &base.neighbours,
+        );
         let write_through = WriteThrough::new(
             &base.locks,
             &base.sessions,

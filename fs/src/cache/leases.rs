@@ -30,6 +30,8 @@ pub(crate) struct Leases {
     suspended: AtomicU64,
     /// The epoch of the last change of the rules of any bucket.
     rules_changed: AtomicU64,
+    /// The epoch of the last end of the lease on the names of snapshots.
+    snapshot_names_ended: AtomicU64,
     /// The id of the current session.
     session: Arc<AtomicU64>,
     /// Whether a call has wanted a lease since [`Self::take_use`].
@@ -47,6 +49,7 @@ impl Leases {
             until: AtomicU64::new(0),
             suspended: AtomicU64::new(0),
             rules_changed: AtomicU64::new(0),
+            snapshot_names_ended: AtomicU64::new(0),
             session: Arc::default(),
             is_used: AtomicBool::new(false),
             first_use: Notify::new(),
@@ -130,6 +133,18 @@ impl Leases {
     /// Voids all guards requested so far.
     pub(crate) fn invalidate_guards(&self) {
         self.rules_changed
+            .fetch_max(self.next_epoch(), Ordering::AcqRel);
+    }
+
+    /// Whether the name of a snapshot that was requested at `issued` is still valid, and so is the right to look it up.
+    pub(crate) fn is_snapshot_name_valid(&self, issued: RequestEpoch) -> bool {
+        self.are_guards_valid(issued)
+            && self.snapshot_names_ended.load(Ordering::Acquire) <= issued.epoch
+    }
+
+    /// Voids all names of snapshots requested so far.
+    pub(crate) fn invalidate_snapshot_names(&self) {
+        self.snapshot_names_ended
             .fetch_max(self.next_epoch(), Ordering::AcqRel);
     }
 

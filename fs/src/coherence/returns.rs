@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_client::model::grants::SNAPSHOT_NAMES;
 use ozone_common::clock::Clock;
 use ozone_macros::boxed_async;
 
@@ -49,6 +50,14 @@ impl Waiting {
 
 fn count(returned: &ReturnedLeases) -> usize {
     returned.files.len() + returned.directories.len() + returned.open_files.len()
+}
+
+/// Whether the reply ends the lease on the names of snapshots.
+pub(super) fn revokes_snapshot_names(renewal: &RenewLeasesResponse) -> bool {
+    let noticed = renewal.invalidations.iter().map(|it| &it.object_id);
+    noticed
+        .chain(&renewal.wanted_back)
+        .any(|id| *id == SNAPSHOT_NAMES)
 }
 
 /// Chooses the leases to return with each renewal.
@@ -118,7 +127,9 @@ impl Returns {
         let room = MAX_RETURNED * usize::from(has_room);
         let kept = self.inodes.take_kept(room).into_iter();
         let kept = kept.filter(|id| self.inodes.peek(*id).is_some());
-        for id in renewal.wanted_back.iter().copied().chain(kept) {
+        // A mount that has stopped reading snapshots need not hear of each deletion.
+        let names = revokes_snapshot_names(renewal).then_some(SNAPSHOT_NAMES);
+        for id in renewal.wanted_back.iter().copied().chain(kept).chain(names) {
             match self.inodes.peek(id) {
                 // The OM will ask again.
                 Some(inode) if inode.has_queued_changes() => {}

@@ -3,7 +3,6 @@
 //! extent maps.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -12,14 +11,11 @@ use ozone_client::FileReader;
 use ozone_client::data::Data;
 use ozone_client::timesheet::Timesheet;
 use ozone_common::metric;
-use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use crate::cache::inode::table::InodeTable;
-use crate::cache::inode::{Inode, Version};
-use crate::session::sessions::Sessions;
+use crate::cache::inode::Version;
 use crate::wire::{self, InodeKind, InodeRow};
 
 /// Largest file that is fetched ahead, in bytes.
@@ -49,12 +45,41 @@ enum Depth {
     Content,
 }
 
+/// A file to fetch, with the version of that row.
+pub(crate) type Wanted = (wire::Inode, Version);
+
+/// The first read of a small file, with the part of its directory that its tree has cached.
+pub(crate) trait Reading {
+    /// Another entry of the directory.
+    type Sibling;
+
+    /// Returns the inode numbers of the file and of its directory, and its name.
+    fn place(&self) -> (u64, u64, Bytes);
+
+    /// Returns up to `limit` cached entries after `name`.
+    fn following(&self, name: &[u8], limit: usize) -> Vec<Self::Sibling>;
+
+    /// Returns the inode number.
+    fn id(&self, sibling: &Self::Sibling) -> u64;
+
+    /// Returns `None` unless it is a small file that is worth fetching.
+    fn wanted(&self, sibling: &Self::Sibling) -> Option<Wanted>;
+
+    /// Returns the file itself, if it may join a batch.
+    fn own(&self) -> Option<Wanted>;
+
+    /// Returns the present version of the file itself.
+    fn version(&self) -> Version;
+
+    fn data(&self) -> Data;
+}
+
 /// One version of a file.
-pub(super) struct Prefetched {
-    pub(super) version: Version,
+pub(crate) struct Prefetched {
+    pub(crate) version: Version,
     /// Has the whole extent map.
-    pub(super) reader: FileReader,
-    pub(super) content: Option<Bytes>,
+    pub(crate) reader: FileReader,
+    pub(crate) content: Option<Bytes>,
 }
 
 /// A running or completed fetch.
@@ -141,120 +166,62 @@ impl State {
 /// The fetched files of a mount.
 pub(crate) struct Neighbours {
     state: Mutex<State>,
-    inodes: Arc<InodeTable>,
-    sessions: Arc<Sessions>,
     runtime: Handle,
     fetches: Timesheet,
 }
 
-#[boxed_async]
 impl Neighbours {
-    pub(crate) fn new(
-        inodes: &Arc<InodeTable>,
-        sessions: &Arc<Sessions>,
-        runtime: &Handle,
-    ) -> Arc<Self> {
-        Arc::new(Self {
+    pub(crate) fn new(runtime: &Handle) -> Self {
+        Self {
             state: Mutex::default(),
-            inodes: inodes.clone(),
-            sessions: sessions.clone(),
             runtime: runtime.clone(),
             fetches: Timesheet::default(),
-        })
+        }
     }
 
-    /// Called for the first read of a file's committed data. Returns the file if it was fetched ahead, and starts to
-    /// fetch others.
-    pub(super) async fn take(&self, inode: &Inode) -> Option<Prefetched> {
-        if !inode.with_row(is_small) {
-            return None;
-        }
-        self.read_ahead(inode);
-        let fetch = self.state.lock().remove(inode.id)?;
+    /// Returns the file if it was fetched ahead, and starts to fetch others.
+    pub(crate) async fn take(&self, file: &impl Reading) -> Option<Prefetched> {
+        let fetch = self.read_ahead(file)?;
         let fetched = self.fetches.follow(fetch.result).await.ok()?;
-        if fetched.version != inode.version() {
+        if fetched.version != file.version() {
             return None;
         }
         metrics::counter!(metric::FS_PREFETCHED_FILES).increment(1);
         Some(fetched)
     }
 
-    fn read_ahead(&self, inode: &Inode) {
-        let (dir, name) = (inode.parent().parent_id, inode.reference().name);
-        let mut state = self.state.lock();
+    /// Returns the fetch of the file itself.
+    fn read_ahead(&self, file: &impl Reading) -> Option<Fetch> {
+        let ((id, dir, name), mut state) = (file.place(), self.state.lock());
         let (last_dir, last) = std::mem::replace(&mut state.last, (dir, name.clone()));
-        let follows = |name: &[u8]| self.following(dir, name, 2).contains(&inode.id);
-        let in_order = if last_dir == dir {
+        let follows = |name: &[u8]| file.following(name, 2).iter().any(|it| file.id(it) == id);
+        state.was_in_order = if last_dir == dir {
             follows(&last)
         } else {
             state.was_in_order && follows(b"")
         };
-        state.was_in_order = in_order;
         state.add_credits(CREDITS_PER_READ);
-        let fetched = state.depth(inode.id);
-        let (depth, ids) = if in_order || fetched == Some(Depth::Content) {
-            let next = self.following(dir, &name, LOOKAHEAD);
-            if self.candidates(&state, next, Depth::Content).is_empty() {
-                return;
+        if let Some((depth, others)) = plan(&state, file, (id, &name)) {
+            if depth == Depth::Map {
+                state.add_credits(-(others.len() as i64));
             }
-            (
-                Depth::Content,
-                self.following(dir, &name, LOOKAHEAD + BATCH_FILES),
-            )
-        } else if fetched.is_none() && state.credits >= MIN_CREDITS {
-            let mut ids = self.following(dir, &name, BATCH_FILES);
-            let from_start = self.following(dir, b"", BATCH_FILES - ids.len());
-            ids.extend(from_start.into_iter().take_while(|id| *id != inode.id));
-            (Depth::Map, ids)
-        } else {
-            return;
-        };
-        let others = self.candidates(&state, ids, depth);
-        if others.is_empty() {
-            return;
+            let own = state.depth(id).is_none().then(|| file.own()).flatten();
+            let files = own.map(|it| (id, it)).into_iter().chain(others);
+            self.start(&mut state, file.data(), files, depth);
         }
-        if depth == Depth::Map {
-            state.add_credits(-(others.len() as i64));
-        }
-        let own = (fetched.is_none() && is_settled(inode)).then_some(inode);
-        self.start(
-            &mut state,
-            self.sessions.data_of(inode),
-            own.into_iter().chain(others.iter().map(|it| &**it)),
-            depth,
-        );
+        state.remove(id)
     }
 
-    /// Returns the inode numbers of the cached entries of the directory `dir` that follow `name`.
-    fn following(&self, dir: u64, name: &[u8], limit: usize) -> Vec<u64> {
-        let dir = self.inodes.peek(dir);
-        dir.map(|dir| dir.names().lock().following(name, limit))
-            .unwrap_or_default()
-    }
-
-    /// Returns the files among `ids` that are worth fetching to `depth`.
-    fn candidates(&self, state: &State, ids: Vec<u64>, depth: Depth) -> Vec<Arc<Inode>> {
-        ids.into_iter()
-            .filter(|id| state.depth(*id) < Some(depth))
-            .filter_map(|id| self.inodes.peek(id))
-            // The kernel probably has the pages of a file that was opened before.
-            .filter(|inode| {
-                inode.cached().is_none() && is_settled(inode) && inode.with_row(is_small)
-            })
-            .collect()
-    }
-
-    /// Starts one batch with the first of `inodes`.
-    fn start<'a>(
+    /// Starts one batch with the first of the `wanted` files, each with its inode number.
+    fn start(
         &self,
         state: &mut State,
         data: Data,
-        inodes: impl Iterator<Item = &'a Inode>,
+        wanted: impl Iterator<Item = (u64, Wanted)>,
         depth: Depth,
     ) {
         let (mut files, mut deliveries, mut total) = (Vec::new(), Vec::new(), 0);
-        for inode in inodes.take(BATCH_FILES) {
-            let (file, version) = inode.to_wire();
+        for (id, (file, version)) in wanted.take(BATCH_FILES) {
             let size = file.row.as_ref().map_or(0, |row| row.size);
             let holds_content = depth == Depth::Content || size <= INLINE_BYTES;
             let bytes = READER_BYTES + if holds_content { size } else { 0 };
@@ -262,13 +229,43 @@ impl Neighbours {
             if total > BATCH_BYTES {
                 break;
             }
-            let result = state.insert(inode.id, depth, bytes);
+            let result = state.insert(id, depth, bytes);
             files.push(file);
             deliveries.push(Delivery { version, result });
         }
         self.runtime
             .spawn(self.fetches.scope(fetch(data, files, deliveries, depth)));
     }
+}
+
+/// Returns the other files of a batch that is due, with their inode numbers.
+fn plan(
+    state: &State,
+    file: &impl Reading,
+    (id, name): (u64, &[u8]),
+) -> Option<(Depth, Vec<(u64, Wanted)>)> {
+    let missing = |siblings: Vec<_>, depth| {
+        siblings.into_iter().filter_map(move |sibling| {
+            let id = Some(file.id(&sibling)).filter(|id| state.depth(*id) < Some(depth))?;
+            Some((id, file.wanted(&sibling)?))
+        })
+    };
+    let (depth, siblings) = match state.depth(id) {
+        fetched if state.was_in_order || fetched == Some(Depth::Content) => {
+            missing(file.following(name, LOOKAHEAD), Depth::Content).next()?;
+            let siblings = file.following(name, LOOKAHEAD + BATCH_FILES);
+            (Depth::Content, siblings)
+        }
+        None if state.credits >= MIN_CREDITS => {
+            let mut siblings = file.following(name, BATCH_FILES);
+            let from_start = file.following(b"", BATCH_FILES - siblings.len());
+            siblings.extend(from_start.into_iter().take_while(|it| file.id(it) != id));
+            (Depth::Map, siblings)
+        }
+        _ => return None,
+    };
+    let others = Vec::from_iter(missing(siblings, depth));
+    (!others.is_empty()).then_some((depth, others))
 }
 
 /// Fetches a batch. A file that is not delivered is left to its own read, which also reports errors.
@@ -296,12 +293,8 @@ async fn fetch(data: Data, files: Vec<wire::Inode>, deliveries: Vec<Delivery>, d
     while reads.next().await.is_some() {}
 }
 
-/// Whether the cached row is the OM's.
-fn is_settled(inode: &Inode) -> bool {
-    inode.is_leased() && !inode.has_queued_changes()
-}
-
-fn is_small(row: &InodeRow) -> bool {
+/// Whether the file takes part in the read-ahead.
+pub(crate) fn is_small(row: &InodeRow) -> bool {
     row.kind() == InodeKind::File && (1..=MAX_FILE_BYTES).contains(&row.size)
 }
 

@@ -5,16 +5,18 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use nix::errno::Errno;
+use ozone_client::data::Data;
 use ozone_client::data::Run;
 use ozone_client::model::grants::NO_BYTES;
 use ozone_macros::boxed_async;
 
 use crate::cache::handles::FileHandle;
-use crate::cache::inode::Inode;
 use crate::cache::inode::change_guard::ChangeGuard;
 use crate::cache::inode::file_data::Reader;
+use crate::cache::inode::table::InodeTable;
+use crate::cache::inode::{Inode, Version};
 use crate::cache::write_buffer::dirty_map::Piece;
-use crate::data::neighbours::Neighbours;
+use crate::data::neighbours::{Neighbours, Reading, Wanted, is_small};
 use crate::errno::{FsError, Result};
 use crate::session::requests::Requests;
 use crate::session::sessions::Sessions;
@@ -23,8 +25,55 @@ use crate::write_back_queue::WriteBackQueue;
 /// Bounds the retries when a file changes during a read.
 const MAX_ATTEMPTS: usize = 16;
 
+/// The first read of the committed data of a live file.
+struct LiveReading<'a>(&'a DataReader, &'a Inode);
+
+impl Reading for LiveReading<'_> {
+    type Sibling = u64;
+
+    fn place(&self) -> (u64, u64, Bytes) {
+        (
+            self.1.id,
+            self.1.parent().parent_id,
+            self.1.reference().name,
+        )
+    }
+
+    fn following(&self, name: &[u8], limit: usize) -> Vec<u64> {
+        let dir = self.0.inodes.peek(self.1.parent().parent_id);
+        dir.map(|dir| dir.names().lock().following(name, limit))
+            .unwrap_or_default()
+    }
+
+    fn id(&self, sibling: &u64) -> u64 {
+        *sibling
+    }
+
+    fn wanted(&self, sibling: &u64) -> Option<Wanted> {
+        let inode = self.0.inodes.peek(*sibling)?;
+        // The kernel probably has the pages of a file that was opened before.
+        let is_wanted = inode.cached().is_none() && inode.with_row(is_small);
+        is_wanted.then(|| LiveReading(self.0, &inode).own())?
+    }
+
+    fn own(&self) -> Option<Wanted> {
+        // Only then is the cached row the OM's.
+        let is_settled = self.1.is_leased() && !self.1.has_queued_changes();
+        is_settled.then(|| self.1.to_wire())
+    }
+
+    fn version(&self) -> Version {
+        self.1.version()
+    }
+
+    fn data(&self) -> Data {
+        self.0.sessions.data_of(self.1)
+    }
+}
+
 /// Reads the current content of files.
 pub(crate) struct DataReader {
+    inodes: Arc<InodeTable>,
     queue: Arc<WriteBackQueue>,
     sessions: Arc<Sessions>,
     requests: Arc<Requests>,
@@ -34,12 +83,14 @@ pub(crate) struct DataReader {
 #[boxed_async]
 impl DataReader {
     pub(crate) fn new(
+        inodes: &Arc<InodeTable>,
         queue: &Arc<WriteBackQueue>,
         sessions: &Arc<Sessions>,
         requests: &Arc<Requests>,
         neighbours: &Arc<Neighbours>,
     ) -> Arc<Self> {
         Arc::new(Self {
+            inodes: inodes.clone(),
             queue: queue.clone(),
             sessions: sessions.clone(),
             requests: requests.clone(),
@@ -136,7 +187,10 @@ impl DataReader {
 
     async fn read_committed(&self, inode: &Inode, offset: u64, len: usize) -> Result<Bytes> {
         let is_first = offset == 0 && inode.data().reader.lock().is_none();
-        if is_first && let Some(fetched) = self.neighbours.take(inode).await {
+        if is_first
+            && inode.with_row(is_small)
+            && let Some(fetched) = self.neighbours.take(&LiveReading(self, inode)).await
+        {
             let (reader, version) = (Arc::new(fetched.reader), fetched.version);
             inode
                 .data()

@@ -90,6 +90,9 @@ impl Trees {
                 &base.sessions,
                 &base.callers,
                 &base.queue,
+                &base.leases,
+                &base.neighbours,
+                &base.clock,
             ),
         }
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use ozone_common::disk::{Disk, RealDisk, TMP_SUFFIX};
 use ozone_common::version_file::FILE_NAME;
-use ozone_raft::Checkpoint;
+use ozone_raft::{Checkpoint, ListedFile};
 use ring::digest::{Context, SHA256};
 
 use crate::error::{Result, at};
@@ -41,7 +41,8 @@ pub(crate) struct SourceFile {
 }
 
 pub(crate) enum Content {
-    File(PathBuf),
+    /// With the checkpoint that must still be intact after the open.
+    File(PathBuf, Option<Checkpoint>),
     Memory(Vec<u8>),
 }
 
@@ -120,7 +121,8 @@ impl ServerDirs {
             fingerprint: Bytes::new(),
         });
         let mut files: Vec<_> = in_memory.collect();
-        for file in checkpoint.files().map_err(at(checkpoint.dir()))? {
+        let listed = checkpoint.files().map_err(at(checkpoint.dir()))?;
+        for ListedFile { about: file, path } in listed {
             // A checkpoint has one folder, which is the database.
             let name = file
                 .name
@@ -128,7 +130,7 @@ impl ServerDirs {
                 .map_or(file.name.as_str(), |(_, rest)| rest);
             files.push(SourceFile {
                 name: format!("{DB}/{name}"),
-                content: Content::File(checkpoint.dir().join(&file.name)),
+                content: Content::File(path, Some(checkpoint.clone())),
                 length: file.length,
                 fingerprint: file.fingerprint,
             });

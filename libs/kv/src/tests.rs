@@ -412,3 +412,34 @@ fn a_scan_fills_its_pages_between_the_rows_of_another_table() {
     TENTHS.for_each(&db, Keys::all(), collect).unwrap();
     assert!(seen.into_iter().eq((0..6000).step_by(10)));
 }
+
+#[test]
+fn a_checkpoint_copies_a_file_once_when_that_has_no_room_for_links() {
+    let dir = tempfile::tempdir().unwrap();
+    let tables = [crate::TableSpec::lookup("rows")];
+    let db = Db::open(&dir.path().join("db"), &tables, DbOptions::without_wal()).unwrap();
+    let mut batch = Batch::default();
+    batch.put("rows", b"key".to_vec(), b"value".to_vec());
+    db.write(&batch, true).unwrap();
+    let mut files = std::fs::read_dir(db.path())
+        .unwrap()
+        .map(|it| it.unwrap().path());
+    let file = files
+        .find(|it| it.extension().is_some_and(|end| end == "sst"))
+        .unwrap();
+    let link = |n: u32| std::fs::hard_link(&file, dir.path().join(n.to_string()));
+    // XFS and tmpfs allow billions.
+    let is_full = (0..66_000).try_for_each(link).is_err();
+    for name in ["first", "second"] {
+        db.checkpoint(&dir.path().join(name)).unwrap();
+        let copy = Db::open_read_only(&dir.path().join(name), &tables, DbOptions::default());
+        assert_eq!(
+            copy.unwrap().get("rows", b"key").unwrap().unwrap(),
+            b"value"
+        );
+    }
+    assert_eq!(
+        file.metadata().unwrap().nlink(),
+        if is_full { 3 } else { 66_003 }
+    );
+}

@@ -16,6 +16,10 @@ pub const NO_BYTES: Range<u64> = 0..0;
 /// Distance between the ids of a session and its successor; above every id that the OM allocates.
 pub const SESSION_STEP: u64 = 1 << 48;
 
+/// The object whose lease covers the names of snapshots that a session has looked up, in all buckets. A mount then has one
+/// grant, however many snapshots it reads. No inode or prefix has this id.
+pub const SNAPSHOT_NAMES: u64 = 1 << 60;
+
 /// Returns the log index of the last change in `stamp` that neither `session` nor one of its predecessors has made.
 pub fn foreign_index(stamp: WriteStamp, session: u64) -> u64 {
     match stamp.writer == session % SESSION_STEP {

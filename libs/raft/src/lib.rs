@@ -30,7 +30,7 @@ mod timing;
 mod types;
 mod wire;
 
-pub use checkpoint::Checkpoint;
+pub use checkpoint::{Checkpoint, ListedFile};
 pub use config::{
     GroupConfig, HostConfig, LayoutConfig, MemberInfo, Peer, RaftOptions, ScrubConfig,
     ServiceConfig,
@@ -44,7 +44,7 @@ pub use group::{
 pub use history::{Survivor, force_sole_member, incarnation, replaced_copies};
 pub use host::{CloseMode, RaftHost};
 pub use log::{check_log_format, commands_in_log, find_in_log};
-pub use machine::{ApplyBatch, Command, StateMachine, StateMachineError, TableChecksum};
+pub use machine::{ApplyBatch, Command, Pinned, StateMachine, StateMachineError, TableChecksum};
 pub use net::{RaftService, RaftServiceServer};
 pub use timing::Timings;
 pub use wire::CheckpointFile;

@@ -80,6 +80,15 @@ impl From<std::io::Error> for StateMachineError {
     }
 }
 
+/// Directories of the live state that belong to a checkpoint. They do not change while this exists. Dropping it may block.
+pub trait Pinned: std::fmt::Debug + Send + Sync {
+    /// Returns the name of each directory in the checkpoint, separated by `/`, and its place.
+    fn dirs(&self) -> Vec<(String, PathBuf)>;
+
+    /// Returns false once a [`restore`](StateMachine::restore) has begun, which puts other files in those places.
+    fn is_intact(&self) -> bool;
+}
+
 /// One state machine replicated by one Raft group.
 ///
 /// All methods may block; the adapter calls them on a dedicated thread, never on async threads, and
@@ -106,14 +115,14 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Makes all applied commands durable. The log may then purge them.
     fn flush(&self) -> Result<(), StateMachineError>;
 
-    /// Writes a self-contained copy of the state and its position (say a hard-linked checkpoint)
+    /// Writes a copy of the state and its position (say a hard-linked checkpoint)
     /// into the existing, empty directory `dir`.
     fn checkpoint(&self, dir: &Path) -> Result<(), StateMachineError>;
 
-    /// Adds the parts of a checkpoint that later commands cannot change. Follows each successful
-    /// [`checkpoint`](Self::checkpoint), on another thread, while applies continue.
-    fn complete_checkpoint(&self, _dir: &Path) -> Result<(), StateMachineError> {
-        Ok(())
+    /// Returns the parts of the checkpoint in `dir` that stay where they are. Directly follows each successful
+    /// [`checkpoint`](Self::checkpoint).
+    fn pin(&self, _dir: &Path) -> Option<Box<dyn Pinned>> {
+        None
     }
 
     /// Durably replaces the state with another member's [`checkpoint`](Self::checkpoint) in `dir`. A crash must leave

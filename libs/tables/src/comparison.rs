@@ -1,13 +1,14 @@
 //! Finds the differences between a copy of the [`OBSERVED`] tables and the OM's rows (docs/adr/0015).
 //!
 //! The reader sends a digest for each range of its rows. The OM returns its rows of the ranges that differ. Each call
-//! does a bounded amount of work.
+//! does a bounded amount of work. Both skip the [partitions](crate::partitions) that have not changed during the gap.
 
 use ozone_kv::{Row, RowSource};
 use ozone_proto::monitor::{Comparison, CopyCursor, Differences, KeySpan, RangeDigest, RowChange};
 use sha2::{Digest, Sha256};
 
 use crate::OBSERVED;
+use crate::partitions::Changed;
 
 /// Rows of the reader in one range. One changed row costs the transfer of all.
 const RANGE_ROWS: usize = 64;
@@ -29,14 +30,25 @@ fn bytes_of(rows: &[Row]) -> usize {
     rows.iter().map(|(key, row)| key.len() + row.len()).sum()
 }
 
-/// Returns the next ranges of the reader's `copy`, from `cursor` on.
-pub fn digests<S: RowSource>(copy: &S, cursor: &CopyCursor) -> Result<Vec<RangeDigest>, S::Error> {
+/// Returns the rows of `source` that the `comparison` covers, and its cursor.
+fn begin<'a, S>(source: &'a S, comparison: &'a Comparison) -> (Changed<'a, S>, CopyCursor) {
+    let bitmap = comparison.changed.as_deref();
+    let cursor = comparison.cursor.clone().unwrap_or_default();
+    (Changed { source, bitmap }, cursor)
+}
+
+/// Returns the next ranges of the reader's `copy`.
+pub fn digests<S: RowSource>(
+    copy: &S,
+    comparison: &Comparison,
+) -> Result<Vec<RangeDigest>, S::Error> {
+    let (copy, cursor) = begin(copy, comparison);
     let (mut ranges, mut after, mut bytes) = (Vec::new(), cursor.after.clone(), 0);
     let Some((table, prefix)) = OBSERVED.get(cursor.table as usize) else {
         return Ok(ranges);
     };
     loop {
-        let rows = copy.scan_raw(*table, prefix, after.as_deref(), RANGE_ROWS)?;
+        let rows = copy.scan((*table, prefix), (after.as_deref(), None), RANGE_ROWS)?;
         bytes += bytes_of(&rows);
         after = rows.get(RANGE_ROWS - 1).map(|(key, _)| key.clone().into());
         ranges.push(RangeDigest {
@@ -55,7 +67,7 @@ pub fn differences<S: RowSource>(
     comparison: &Comparison,
     visible: impl Fn(&str, Vec<u8>) -> Vec<u8>,
 ) -> Result<Differences, S::Error> {
-    let mut cursor = comparison.cursor.clone().unwrap_or_default();
+    let (source, mut cursor) = begin(source, comparison);
     let (mut found, mut bytes) = (Differences::default(), 0);
     let Some((table, prefix)) = OBSERVED.get(cursor.table as usize) else {
         return Ok(found);
@@ -65,7 +77,11 @@ pub fn differences<S: RowSource>(
         let Some(range) = ranges.peek().filter(|_| bytes < MAX_BYTES) else {
             break;
         };
-        let mut rows = source.scan_raw(*table, prefix, cursor.after.as_deref(), RANGE_ROWS + 1)?;
+        let mut rows = source.scan(
+            (*table, prefix),
+            (cursor.after.as_deref(), range.last.as_deref()),
+            RANGE_ROWS + 1,
+        )?;
         bytes += bytes_of(&rows);
         rows.retain(|(key, _)| range.last.as_deref().is_none_or(|last| &key[..] <= last));
         let rows = rows.into_iter();
@@ -101,18 +117,22 @@ pub fn differences<S: RowSource>(
 }
 
 /// Returns the removals of the reader's rows in `spans`. They must lie in ranges that [`digests`] has returned for
-/// `cursor` and the same state of `copy`.
+/// `comparison` and the same state of `copy`.
 pub fn removals<S: RowSource>(
     copy: &S,
-    cursor: &CopyCursor,
+    comparison: &Comparison,
     spans: &[KeySpan],
 ) -> Result<Vec<RowChange>, S::Error> {
-    let mut removals = Vec::new();
+    let ((copy, cursor), mut removals) = (begin(copy, comparison), Vec::new());
     let Some((table, prefix)) = OBSERVED.get(cursor.table as usize) else {
         return Ok(removals);
     };
     for span in spans {
-        let mut rows = copy.scan_raw(*table, prefix, span.after.as_deref(), RANGE_ROWS)?;
+        let mut rows = copy.scan(
+            (*table, prefix),
+            (span.after.as_deref(), span.last.as_deref()),
+            RANGE_ROWS,
+        )?;
         rows.retain(|(key, _)| span.last.as_deref().is_none_or(|last| &key[..] <= last));
         removals.extend(rows.into_iter().map(|(key, _)| RowChange {
             table: table.name.to_owned(),

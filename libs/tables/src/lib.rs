@@ -114,6 +114,7 @@
 pub mod comparison;
 mod entry;
 mod keys;
+pub mod partitions;
 mod schema;
 mod values;
 

@@ -26,7 +26,7 @@ pub struct OmState {
     /// `None` during a restore, after one that failed half-way, and if the database is too corrupt to be opened.
     store: RwLock<Option<Arc<Store>>>,
     dir: PathBuf,
-    /// The checkpoints share its alarm.
+    /// The checkpoints share its block cache and its alarm.
     options: DbOptions,
     feed_bytes: usize,
     /// Locked only briefly, because requests query the cache concurrently with apply.
@@ -56,11 +56,7 @@ impl OmState {
             ..DbOptions::without_wal().sized_for(Machine::of_process())
         };
         let state = Self {
-            checkpoints: Checkpoints::new(
-                &dir.join(store::NAME),
-                checkpoints,
-                options.alarm.clone(),
-            ),
+            checkpoints: Checkpoints::new(&dir.join(store::NAME), checkpoints, &options),
             store: RwLock::default(),
             dir: dir.to_owned(),
             options,

@@ -13,6 +13,7 @@ pub(crate) mod follower;
 pub(crate) mod handler;
 pub(crate) mod peer;
 mod read;
+pub mod read_ahead;
 pub mod runner;
 pub(crate) mod serving;
 pub mod state_machine;

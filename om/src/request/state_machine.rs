@@ -16,7 +16,7 @@ use ozone_proto::namespace::{Change, SnapshotRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
-use ozone_raft::{ApplyBatch, Command, StateMachine, StateMachineError, TableChecksum};
+use ozone_raft::{ApplyBatch, Command, Pinned, StateMachine, StateMachineError, TableChecksum};
 use ozone_tables::PositionKey;
 use prost::Message;
 
@@ -24,6 +24,7 @@ use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::SnapshotStep;
 use crate::ops::special;
 use crate::replica::state::{OmState, complete_last_snapshot};
+use crate::request::read_ahead;
 use crate::state::apply::{Apply, Caller, CommandContext, TRIAL_INDEX, first_unused_id};
 use crate::state::history::Cursor;
 use crate::state::message::{build_response, call_of, client_of, is_ordinary, session_of};
@@ -39,13 +40,22 @@ fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<V
     let mut rows = store.overlay_for_commands();
     let mut cursor = Cursor::load(&rows)?;
     let step = commands.last().and_then(snapshot_step);
+    let requests: Vec<_> = commands.iter().map(decode).collect::<Result<_>>()?;
     let (mut responses, mut reclaiming) = (Vec::with_capacity(commands.len()), Vec::new());
-    for command in commands {
-        if matches!(step, Some(SnapshotStep::Reclaim(_))) {
-            reclaiming.extend(snapshot_to_reclaim(command, &rows)?);
+    read_ahead::during(&store, &requests, || {
+        for (command, request) in commands.iter().zip(&requests) {
+            if matches!(step, Some(SnapshotStep::Reclaim(_))) {
+                reclaiming.extend(snapshot_to_reclaim(request, &rows)?);
+            }
+            responses.push(apply_one(
+                state,
+                (command, request),
+                &mut cursor,
+                &mut rows,
+            )?);
         }
-        responses.push(apply_one(state, command, &mut cursor, &mut rows)?);
-    }
+        Ok::<_, OmError>(())
+    })?;
     tables::POSITION.put_owned(&mut rows, &PositionKey, Raw(position.to_vec()));
     let reached = cursor.store(&mut rows);
     // Before the write, so that no reply carries an older position than that of its rows.
@@ -61,10 +71,14 @@ fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<V
     Ok(responses)
 }
 
-/// Returns the deleted snapshot that the command is about to reclaim, in whole or in part.
-fn snapshot_to_reclaim(command: &Command, rows: &BatchOverlay) -> Result<Option<SnapshotRow>> {
-    let request = OmRequest::decode(command.data.clone()).ok();
-    let Some(SnapshotStep::Reclaim(key)) = request.and_then(|it| special::snapshot_step(&it.body?))
+fn decode(command: &Command) -> Result<OmRequest> {
+    OmRequest::decode(command.data.clone())
+        .map_err(|e| OmError::Storage(format!("undecodable command {}: {e}", command.index)))
+}
+
+/// Returns the deleted snapshot that the request is about to reclaim, in whole or in part.
+fn snapshot_to_reclaim(request: &OmRequest, rows: &BatchOverlay) -> Result<Option<SnapshotRow>> {
+    let Some(SnapshotStep::Reclaim(key)) = request.body.as_ref().and_then(special::snapshot_step)
     else {
         return Ok(None);
     };
@@ -73,22 +87,20 @@ fn snapshot_to_reclaim(command: &Command, rows: &BatchOverlay) -> Result<Option<
 
 fn apply_one(
     state: &OmState,
-    command: &Command,
+    (command, request): (&Command, &OmRequest),
     cursor: &mut Cursor,
     rows: &mut BatchOverlay,
 ) -> Result<Bytes> {
-    let request = OmRequest::decode(command.data.clone())
-        .map_err(|e| OmError::Storage(format!("undecodable command {}: {e}", command.index)))?;
     let decided = request.leader_context.unwrap_or_default();
     check_supported(command.index, LayoutVersion::of(&decided))?;
     let index = cursor.advance(rows, command.index, &decided)?;
-    match state.cached_reply(&request) {
+    match state.cached_reply(request) {
         Ok(None) => {}
         Ok(Some(response)) => return Ok(response),
-        Err(late) => return Ok(build_response(&request, Err(late)).encode_to_vec().into()),
+        Err(late) => return Ok(build_response(request, Err(late)).encode_to_vec().into()),
     }
-    let context = command_context(&request, index);
-    let response = apply_request(&request, &context, rows)?;
+    let context = command_context(request, index);
+    let response = apply_request(request, &context, rows)?;
     if context.client.is_none() {
         // Only the OM's own commands begin epochs.
         cursor.reload_epoch(rows)?;
@@ -102,11 +114,11 @@ fn apply_one(
         return Ok(encoded);
     }
     let mut cache = state.retry_cache();
-    if let Some(call) = call_of(&request) {
+    if let Some(call) = call_of(request) {
         rows.apply(cache.insert(&call, command.index, encoded.clone()));
     }
     if let (Some(body), Some(reply)) = (&request.body, &response.body) {
-        special::update_retry_cache(body, reply, client_of(&request), &mut cache);
+        special::update_retry_cache(body, reply, client_of(request), &mut cache);
     }
     Ok(encoded)
 }
@@ -245,6 +257,25 @@ fn fault(error: OmError) -> StateMachineError {
     StateMachineError::new(error)
 }
 
+/// The checkpoints of the bucket snapshots in a copy of the database.
+#[derive(Debug)]
+struct PinnedSnapshots {
+    root: PathBuf,
+    pin: checkpoints::Pin,
+}
+
+impl Pinned for PinnedSnapshots {
+    fn dirs(&self) -> Vec<(String, PathBuf)> {
+        let names = self.pin.dirs().map(|dir| format!("{}/{dir}", store::NAME));
+        let located = names.map(|name| (name.clone(), self.root.join(name)));
+        located.collect()
+    }
+
+    fn is_intact(&self) -> bool {
+        self.pin.is_intact()
+    }
+}
+
 impl StateMachine for OmState {
     fn load(&self) -> Result<Option<Vec<u8>>, StateMachineError> {
         let store = self.store().map_err(fault)?;
@@ -266,20 +297,23 @@ impl StateMachine for OmState {
     }
 
     fn flush(&self) -> Result<(), StateMachineError> {
-        self.store().and_then(|s| s.flush()).map_err(fault)
+        let store = self.store().map_err(fault)?;
+        store.flush().map_err(fault)?;
+        store.feed.save(store.db.path());
+        Ok(())
     }
 
     fn checkpoint(&self, dir: &Path) -> Result<(), StateMachineError> {
         self.store()
             .and_then(|s| s.checkpoint(&dir.join(store::NAME)))
-            .and_then(|()| self.checkpoints.begin_copy(&dir.join(store::NAME)))
             .map_err(fault)
     }
 
-    fn complete_checkpoint(&self, dir: &Path) -> Result<(), StateMachineError> {
-        self.checkpoints
-            .complete_copy(&dir.join(store::NAME))
-            .map_err(fault)
+    fn pin(&self, dir: &Path) -> Option<Box<dyn Pinned>> {
+        Some(Box::new(PinnedSnapshots {
+            root: self.dir().to_owned(),
+            pin: self.checkpoints.pin(&dir.join(store::NAME)),
+        }))
     }
 
     fn checkpoint_dir(&self) -> Option<PathBuf> {
@@ -311,9 +345,9 @@ impl StateMachine for OmState {
         dir: &Path,
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Option<String>, StateMachineError> {
-        let mut verifier = Verifier::new(tables::ALL, pace);
-        let outcome = checkpoints::verify(&dir.join(store::NAME), &mut verifier);
-        verifier.finish(outcome).map_err(fault)
+        let verifier = Verifier::new(tables::ALL, pace);
+        let found = self.checkpoints.verify(&dir.join(store::NAME), verifier);
+        found.map_err(fault)
     }
 
     fn restore(&self, dir: &Path) -> Result<(), StateMachineError> {

@@ -207,15 +207,13 @@ impl Tenures {
         workers.spawn(MissingCopySearch::new(runner.clone()));
         workers.spawn(Scheduler::new(runner.clone()));
         workers.spawn(ClockTicker::new(runner.clone()));
-        workers.spawn(LifecycleWorker {
-            runner: runner.clone(),
-            is_enabled: self
-                .config
-                .get_bool("ozone.lifecycle.service.enabled")
-                .map_err(start)?,
-            interval: duration("ozone.lifecycle.service.interval")?,
-            day: duration("ozone.lifecycle.day")?,
-        });
+        let has_lifecycle = self.config.get_bool("ozone.lifecycle.service.enabled");
+        workers.spawn(LifecycleWorker::new(
+            runner.clone(),
+            has_lifecycle.map_err(start)?,
+            duration("ozone.lifecycle.service.interval")?,
+            duration("ozone.lifecycle.day")?,
+        ));
         if let Some(emptier) = EmptyTrash::from_config(&self.config, runner)? {
             workers.spawn(emptier);
         }

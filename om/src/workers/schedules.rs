@@ -1,6 +1,9 @@
 //! Takes and thins the snapshots of buckets that have a schedule. The failure of one bucket holds up no other.
+//!
+//! The schedules wait in the order of their next slots, so a tick costs only as much as is due. The scheduler reads them
+//! again after any setting of a bucket has changed.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +25,7 @@ use crate::request::runner::Runner;
 use crate::state::message::internal_request;
 use crate::state::namespace;
 use crate::state::snapshots::schedule;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -29,8 +33,11 @@ use crate::tables;
 const TICK_MS: u64 = 1000;
 /// The pause after a failure, unless a new slot begins earlier.
 const RETRY: Duration = Duration::from_secs(10);
-/// Buckets in one command. Apply waits while the checkpoint is linked for each.
-const MAX_BUCKETS: usize = 100;
+/// Buckets in one command, and before the finalization, when apply creates a checkpoint for each.
+const MAX_BUCKETS: usize = 1000;
+const MAX_UNSHARED_BUCKETS: usize = 10;
+/// A command that fails is repeated in so many parts.
+const SPLIT: usize = 10;
 /// Deletions in one bucket and pass.
 const MAX_DELETIONS: usize = 16;
 
@@ -68,9 +75,50 @@ struct Failure {
     last: Duration,
 }
 
+/// The schedules of one version of the settings. An unreadable one is `None`, and [`Scheduler::take`] reports it.
+#[derive(Default)]
+struct Queue {
+    version: Option<u64>,
+    plans: HashMap<BucketId, (BucketSettingKey, Option<SnapshotSchedule>)>,
+    /// By the wall time in ms at which the last slot that was seen ends.
+    by_end: BTreeSet<(u64, BucketId)>,
+    /// The wall time of the last tick.
+    now_ms: u64,
+}
+
+impl Queue {
+    /// Returns the buckets whose slot may have changed since the last call.
+    fn advance(&mut self, now_ms: u64) -> Vec<BucketId> {
+        let is_set_back = now_ms < std::mem::replace(&mut self.now_ms, now_ms);
+        let mut ended = Vec::new();
+        while self
+            .by_end
+            .first()
+            .is_some_and(|it| is_set_back || it.0 <= now_ms)
+        {
+            ended.extend(self.by_end.pop_first().map(|it| it.1));
+        }
+        for id in &ended {
+            let plan = self.plans.get(id).and_then(|it| it.1);
+            let end_ms = plan.map_or(u64::MAX, |it| schedule::slot_end_ms(&it, now_ms));
+            self.by_end.insert((end_ms, *id));
+        }
+        ended
+    }
+
+    fn turn(&self, id: BucketId) -> Option<(BucketSettingKey, Option<Turn>)> {
+        let (key, plan) = self.plans.get(&id)?;
+        let turn = plan.map(|it| (it, schedule::slot(&it, self.now_ms)));
+        Some((key.clone(), turn))
+    }
+}
+
 pub(crate) struct Scheduler {
     runner: Arc<Runner>,
+    queue: Queue,
     buckets: HashMap<BucketId, Progress>,
+    /// The buckets that each tick visits: those that fail, or may have a surplus.
+    unsettled: BTreeSet<BucketId>,
 }
 
 #[boxed_async]
@@ -90,16 +138,21 @@ impl Scheduler {
     pub(crate) fn new(runner: Arc<Runner>) -> Self {
         Self {
             runner,
+            queue: Queue::default(),
             buckets: HashMap::new(),
+            unsettled: BTreeSet::new(),
         }
     }
 
     async fn pass(&mut self) -> Result<()> {
         let leader = self.runner.leader.clone();
-        let (turns, now) = (self.current_turns().await?, leader.now());
-        let (mut known, mut due) = (std::mem::take(&mut self.buckets), Vec::new());
+        self.reload().await?;
+        self.unsettled
+            .extend(self.queue.advance(leader.clock.wall_ms()));
+        let turns = self.unsettled.iter().filter_map(|id| self.queue.turn(*id));
+        let (turns, now, mut due) = (Vec::from_iter(turns), leader.now(), Vec::new());
         for (key, turn) in &turns {
-            let mut progress = known.remove(&key.bucket).unwrap_or_default();
+            let progress = self.progress(key);
             let is_due = match &progress.failure {
                 _ if progress.turn != *turn => true,
                 Some(failure) => now >= failure.last + RETRY,
@@ -109,13 +162,17 @@ impl Scheduler {
                 (progress.turn, progress.may_have_surplus) = (*turn, true);
                 due.push(key.clone());
             }
-            self.buckets.insert(key.bucket, progress);
         }
-        for keys in due.chunks(MAX_BUCKETS) {
-            if !self.take(keys).await && keys.len() > 1 {
-                // One bucket can fail the command, for example by an hsynced file whose datanodes are down.
-                for key in keys.chunks(1) {
-                    self.take(key).await;
+        let most = match leader.common_layout().has(Feature::SharedCheckpoints) {
+            true => MAX_BUCKETS,
+            false => MAX_UNSHARED_BUCKETS,
+        };
+        for keys in due.chunks(most) {
+            // One bucket can fail the command, for example by an hsynced file whose datanodes are down.
+            let mut left = vec![keys];
+            while let Some(keys) = left.pop() {
+                if !self.take(keys).await && keys.len() > 1 {
+                    left.extend(keys.chunks(keys.len().div_ceil(SPLIT)));
                 }
             }
         }
@@ -129,31 +186,43 @@ impl Scheduler {
                 }
             }
         }
-        let now = leader.now();
-        let overdue = self.buckets.values_mut().filter_map(|it| it.end_pass(now));
-        leader.schedules.record(overdue.collect(), now);
+        let (now, mut overdue) = (leader.now(), Vec::new());
+        self.unsettled.retain(|id| {
+            self.buckets.get_mut(id).is_some_and(|progress| {
+                overdue.extend(progress.end_pass(now));
+                progress.failure.is_some() || progress.may_have_surplus
+            })
+        });
+        leader.schedules.record(overdue, now);
         Ok(())
     }
 
-    /// An unreadable schedule has no turn, and [`take`](Self::take) reports it.
-    async fn current_turns(&self) -> Result<Vec<(BucketSettingKey, Option<Turn>)>> {
+    /// Reads the schedules if a setting has changed, or one was unreadable. The next tick then looks at all.
+    async fn reload(&mut self) -> Result<()> {
         let leader = &self.runner.leader;
-        // Without schedules, a tick needs no other thread.
-        let first =
-            leader.read_cached(|rows| tables::BUCKET_SETTING.scan_keys(rows, &schedule::all(), 1));
-        if first.await?.is_empty() {
-            return Ok(Vec::new());
+        let version = Some(leader.state.store()?.settings_version());
+        if self.queue.version == version {
+            return Ok(());
         }
-        let now_ms = leader.clock.wall_ms();
-        let turns = leader.read(move |store| {
-            let (rows, mut turns) = (&store.view(), Vec::new());
+        let plans = leader.read(move |store| {
+            let (rows, mut plans) = (&store.view(), HashMap::new());
+            let mut is_complete = true;
             for key in tables::BUCKET_SETTING.scan_keys(rows, &schedule::all(), usize::MAX)? {
-                let plan = schedule::find(rows, &key).ok().flatten();
-                turns.push((key, plan.map(|it| (it, schedule::slot(&it, now_ms)))));
+                let plan = schedule::find(rows, &key);
+                is_complete &= plan.is_ok();
+                plans.insert(key.bucket, (key, plan.ok().flatten()));
             }
-            Ok(turns)
+            Ok((plans, is_complete))
         });
-        turns.await
+        let (plans, is_complete) = plans.await?;
+        self.buckets.retain(|id, _| plans.contains_key(id));
+        self.queue = Queue {
+            version: version.filter(|_| is_complete),
+            by_end: plans.keys().map(|id| (0, *id)).collect(),
+            plans,
+            now_ms: 0,
+        };
+        Ok(())
     }
 
     /// Serves the current slot of the buckets with one command. Returns false if that has failed as a whole.
@@ -272,6 +341,23 @@ fn bucket_of(rows: &impl Rows, key: &BucketSettingKey) -> Result<BucketRow> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tick_visits_only_the_schedules_whose_slot_has_ended() {
+        let mut queue = Queue::default();
+        for (id, interval_ms) in [(1, 10_000), (2, 60_000)] {
+            let plan = SnapshotSchedule {
+                interval_ms,
+                keep: 1,
+                ..SnapshotSchedule::default()
+            };
+            let key = BucketSettingKey::new(0, Default::default(), BucketId(id));
+            queue.plans.insert(key.bucket, (key, Some(plan)));
+            queue.by_end.insert((0, BucketId(id)));
+        }
+        let visits = [1, 9, 10, 11, 60, 61, 30].map(|it| queue.advance(it * 1000).len());
+        assert_eq!(visits, [2, 0, 1, 0, 2, 0, 2]);
+    }
 
     #[test]
     fn a_failure_ages_until_a_whole_pass_succeeds() {

@@ -33,6 +33,7 @@ mod preconditions;
 mod prefixes;
 mod privileges;
 mod quotas;
+mod read_ahead;
 mod request_checks;
 mod requests;
 mod restored_drafts;

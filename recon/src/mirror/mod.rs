@@ -20,6 +20,7 @@ use ozone_proto::monitor::{Comparison, CopyCursor, FollowRequest, FollowResponse
 use ozone_proto::namespace::Usage;
 use ozone_tables::{OBSERVED, comparison};
 use prost::Message;
+use prost::bytes::Bytes;
 
 pub(crate) use self::totals::Total;
 pub(crate) use self::tree::{Child, Node};
@@ -103,8 +104,7 @@ impl Mirror {
     pub(crate) fn request(&self, mut position: FollowRequest) -> Result<FollowRequest> {
         position.accepts_gap = true;
         if let (None, Some(running)) = (&position.cursor, &mut position.comparison) {
-            let cursor = running.cursor.clone().unwrap_or_default();
-            running.ranges = comparison::digests(&self.view(), &cursor)?;
+            running.ranges = comparison::digests(&self.view(), running)?;
         }
         Ok(position)
     }
@@ -121,16 +121,16 @@ impl Mirror {
             batch.delete_range(ROWS, Vec::new(), vec![u8::MAX]);
             batch.put(ROWS, FORMAT.to_vec(), format());
             pending = None;
-        } else if response.gap {
-            pending = Some(after_gap(pending));
         }
         if let Some(found) = response.differences
             && let Some(running) = pending.take()
         {
-            let cursor = running.cursor.clone().unwrap_or_default();
-            changes.extend(comparison::removals(&self.view(), &cursor, &found.spans)?);
+            changes.extend(comparison::removals(&self.view(), &running, &found.spans)?);
             changes.extend(found.rows);
             pending = advanced(running, found.next);
+        }
+        if response.gap {
+            pending = Some(after_gap(pending, response.changed));
         }
         self.add_changes(changes, response.restart, &mut batch)?;
         let next = FollowRequest {
@@ -214,10 +214,17 @@ impl Mirror {
 }
 
 /// Returns the comparison that follows a gap. One that has begun ends first, so that frequent gaps starve no table.
-fn after_gap(running: Option<Comparison>) -> Comparison {
-    let running = running.unwrap_or_default();
+fn after_gap(running: Option<Comparison>, changed: Option<Bytes>) -> Comparison {
+    let Some(running) = running else {
+        return Comparison {
+            changed,
+            ..Comparison::default()
+        };
+    };
+    let union = |(old, new): (Bytes, Bytes)| old.iter().zip(new).map(|(a, b)| a | b).collect();
     Comparison {
         repeat: running.cursor.is_some(),
+        changed: running.changed.zip(changed).map(union),
         ..running
     }
 }
@@ -225,7 +232,10 @@ fn after_gap(running: Option<Comparison>) -> Comparison {
 /// Returns the comparison that continues at `next`, or `None` if the copy is exact.
 fn advanced(running: Comparison, next: Option<CopyCursor>) -> Option<Comparison> {
     match next.filter(|next| (next.table as usize) < OBSERVED.len()) {
-        None => running.repeat.then(Comparison::default),
+        None => running.repeat.then(|| Comparison {
+            changed: running.changed,
+            ..Comparison::default()
+        }),
         cursor => Some(Comparison { cursor, ..running }),
     }
 }

@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use ozone_proto::namespace::{InodeKind, InodeRow};
-use ozone_tables::KEY;
+use ozone_tables::{KEY, partitions};
 
 use super::*;
 
@@ -10,6 +10,10 @@ struct Pair {
     source: Mirror,
     copy: Mirror,
     next: FollowRequest,
+    /// The slots that the next gap names.
+    changed: Option<Bytes>,
+    /// The ranges of all requests.
+    ranges: usize,
     _dir: tempfile::TempDir,
 }
 
@@ -52,6 +56,8 @@ impl Pair {
             source,
             copy,
             next: FollowRequest::default(),
+            changed: None,
+            ranges: 0,
             _dir: dir,
         }
     }
@@ -62,9 +68,11 @@ impl Pair {
         store(&self.source, changes.clone());
         let compare = |it| comparison::differences(&self.source.view(), it, |_, row| row).unwrap();
         let differences = request.comparison.as_ref().map(compare);
+        self.ranges += request.comparison.as_ref().map_or(0, |it| it.ranges.len());
         let fetched = differences.as_ref().map_or(0, |found| found.rows.len());
         let response = FollowResponse {
             gap,
+            changed: self.changed.take_if(|_| gap),
             changes,
             differences,
             ..FollowResponse::default()
@@ -130,4 +138,27 @@ fn a_gap_during_a_comparison_repeats_it() {
     assert!(pair.next.comparison.is_some());
     store(&pair.source, [change("00099", None)]);
     pair.repair();
+}
+
+#[test]
+fn a_comparison_skips_the_buckets_that_no_gap_has_changed() {
+    let mut pair = Pair::with_keys(10_000);
+    let miss = |pair: &mut Pair, key: &'static str, id| {
+        let missed = RowChange {
+            key: key.into(),
+            ..change("", id)
+        };
+        store(&pair.source, [missed]);
+        let slot = partitions::slot(KEY.name(), key.as_bytes());
+        pair.changed = Some(partitions::bitmap(slot.into_iter()).into());
+    };
+    miss(&mut pair, "/v/a/before", Some(1 << 30));
+    pair.step(true, Vec::new());
+    pair.step(false, Vec::new());
+    // Its name continues that of the large bucket.
+    miss(&mut pair, "/v/b0/after", Some(1 << 31));
+    pair.repair();
+    miss(&mut pair, "/v/a/before", None);
+    pair.repair();
+    assert!(pair.ranges <= 4 * OBSERVED.len(), "{}", pair.ranges);
 }

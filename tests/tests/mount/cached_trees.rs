@@ -120,6 +120,80 @@ fn files_that_were_fetched_ahead_show_later_changes_by_another_mount() {
     assert!(cluster.metric("fs_prefetched_files_total", &[]) > 0);
 }
 
+#[test]
+fn small_files_in_snapshots_are_read_in_batches_and_each_from_its_own_snapshot() {
+    const FILES: u64 = 400;
+    let cluster = Cluster::start(ClusterOptions::default());
+    let tree = cluster.bucket("vol", "tree");
+    cluster.sh("bucket create --layout OBJECT_STORE /vol/flat");
+    for bucket in ["tree", "flat"] {
+        let root = tree.with_file_name(bucket);
+        let name = |n: u64| format!("set/{n:03}");
+        // Every tenth is in a block.
+        let content = |n: u64, day| {
+            bytes(
+                n + day * FILES,
+                if n.is_multiple_of(10) { 40_000 } else { 100 },
+            )
+        };
+        fs::create_dir(root.join("set")).unwrap();
+        for day in 0..3 {
+            (0..FILES).for_each(|n| fs::write(root.join(name(n)), content(n, day)).unwrap());
+            cluster.sh(&format!("snapshot create /vol/{bucket} day{day}"));
+        }
+        // After a listing, without one, and in a scattered order.
+        for (day, step, most) in [(0, 1, FILES / 10), (1, 1, FILES / 10), (2, 173, FILES / 2)] {
+            let past = root.join(format!(".snapshot/day{day}"));
+            let requests = || ["ReadDir", "Lookup", "GetExtents"].map(|op| cluster.om_requests(op));
+            let before: u64 = requests().iter().sum();
+            if day == 0 {
+                assert_eq!(names(&past.join("set")).len() as u64, FILES);
+            }
+            for n in (0..FILES).map(|n| n * step % FILES) {
+                assert!(
+                    fs::read(past.join(name(n))).unwrap() == content(n, day),
+                    "{n}"
+                );
+            }
+            assert!(!past.join(name(FILES)).exists());
+            let sent = requests().iter().sum::<u64>() - before;
+            assert!(sent <= most, "{sent} requests for day {day} of {bucket}");
+        }
+    }
+}
+
+#[test]
+fn a_cached_name_of_a_snapshot_ends_with_its_deletion_or_renaming() {
+    let cluster = Cluster::start(ClusterOptions {
+        sets: vec!["ozone.om.snapshot.rename.allowed=true".into()],
+        ..ClusterOptions::single_replica()
+    });
+    let root = cluster.bucket("vol", "tree");
+    let past = |name: &str| root.join(".snapshot").join(name);
+    let read = |name| fs::read_to_string(past(name).join("file"));
+    let cache = |name| {
+        wait_for(TIMEOUT, || {
+            let before = cluster.om_requests("Lookup");
+            read(name).unwrap();
+            let is_cached = cluster.om_requests("Lookup") == before;
+            is_cached.then_some(()).ok_or("a lookup".into())
+        })
+    };
+    let remotely = || drop(cluster.sh("snapshot delete /vol/tree last"));
+    let locally = || fs::remove_dir(past("last")).unwrap();
+    let by_renaming = || drop(cluster.sh("snapshot rename /vol/tree last older"));
+    let ends: [&dyn Fn(); 3] = [&remotely, &locally, &by_renaming];
+    for (day, end) in ends.into_iter().enumerate() {
+        fs::write(root.join("file"), day.to_string()).unwrap();
+        cluster.sh("snapshot create /vol/tree last");
+        assert_eq!(read("last").unwrap(), day.to_string());
+        cache("last");
+        end();
+        assert_eq!(read("last").unwrap_err().kind(), ErrorKind::NotFound);
+    }
+    assert_eq!(read("older").unwrap(), "2");
+}
+
 /// Opens `path` until that needs no request.
 fn open_locally(cluster: &Cluster, path: &Path) -> File {
     wait_for(TIMEOUT, || {

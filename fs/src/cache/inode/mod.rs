@@ -117,6 +117,17 @@ pub(crate) struct Version {
     moved: u64,
 }
 
+impl Version {
+    /// Returns that of a file in the snapshot with this index. Its inode number may have been that of another snapshot.
+    pub(crate) fn in_snapshot(index: u64) -> Self {
+        Self {
+            data: index,
+            size: 0,
+            moved: 0,
+        }
+    }
+}
+
 /// Selects the reservation for a buffered change.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct QuotaAccount {

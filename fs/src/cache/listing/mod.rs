@@ -16,6 +16,19 @@ use crate::wire::ReadDirResponse;
 
 /// Number of entries per request to the OM.
 pub(crate) const PAGE: u32 = 1000;
+/// Lookups of files in one directory after which the mount lists it. It continues whenever their number has doubled,
+/// or has grown by the interval.
+const MIN_MISSES: u32 = 4;
+const MISS_INTERVAL: u32 = 64;
+/// This many listed entries cost about as much as one lookup.
+pub(crate) const ENTRIES_PER_MISS: u32 = 32;
+
+/// Returns how many entries of a directory to list ahead, if any, after the OM has found so many files in it.
+pub(crate) fn entries_to_list(misses: u32) -> Option<u32> {
+    let is_due =
+        misses >= MIN_MISSES && (misses.is_power_of_two() || misses.is_multiple_of(MISS_INTERVAL));
+    is_due.then(|| misses.saturating_mul(ENTRIES_PER_MISS).min(PAGE))
+}
 /// Positions of `.` and `..`.
 pub(crate) const DOTS: u64 = 2;
 

@@ -4,12 +4,14 @@
 //! number is a slot number above the object id. All `.snapshot` directories share one slot, and each snapshot that the
 //! mount accesses gets one for each [`View`].
 
+pub(crate) mod listings;
+pub(crate) mod names;
 mod record;
 mod slots;
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
@@ -96,6 +98,7 @@ pub(crate) struct Node {
     /// The value of [`SnapshotInodes::inserts`] at the last lookup.
     last_used: AtomicU64,
     reader: Mutex<Weak<FileReader>>,
+    was_read: AtomicBool,
 }
 
 impl Node {
@@ -121,7 +124,18 @@ impl Node {
             slot,
             last_used: AtomicU64::new(0),
             reader: Mutex::default(),
+            was_read: AtomicBool::new(false),
         }
+    }
+
+    /// Records a read, and returns whether it is the first.
+    pub(crate) fn begin_reading(&self) -> bool {
+        !self.was_read.swap(true, Ordering::Relaxed)
+    }
+
+    /// Whether the kernel probably has the pages.
+    pub(crate) fn was_read(&self) -> bool {
+        self.was_read.load(Ordering::Relaxed)
     }
 
     /// Returns the inode as the OM has sent it.

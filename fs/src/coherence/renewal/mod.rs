@@ -18,7 +18,7 @@ use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::coherence::orphans::OrphanQueue;
 use crate::coherence::recalls::Recalls;
-use crate::coherence::returns::Returns;
+use crate::coherence::returns::{Returns, revokes_snapshot_names};
 use crate::coherence::revoke::{Revoker, Verdict};
 use crate::kernel::entries::Entries;
 use crate::kernel::fences::Fences;
@@ -132,6 +132,9 @@ impl LeaseRenewer {
                     }
                     if renewal.invalidations.iter().any(|it| it.rules) {
                         self.leases.invalidate_guards();
+                    }
+                    if revokes_snapshot_names(&renewal) {
+                        self.leases.invalidate_snapshot_names();
                     }
                     self.recalls.handle(&renewal.recalls, &session);
                     let renew = || self.renew_while_busy(&session, seen);

@@ -2,6 +2,7 @@
 
 mod export;
 mod inner;
+mod read_ahead;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,16 +10,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use nix::errno::Errno;
 use nix::libc;
+use ozone_client::data::Data;
 use ozone_client::namespace::LookupResult;
 use ozone_client::{FileReader, Namespace};
+use ozone_common::clock::Clock;
+use parking_lot::Mutex;
 
 use crate::cache::attr::{Attr, AttrReply};
 use crate::cache::handles::open::Opened;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
+use crate::cache::leases::Leases;
 use crate::cache::listing::PAGE;
 use crate::cache::listing::positions::Positions;
+use crate::cache::snapshot_inodes::listings::Listings;
+use crate::cache::snapshot_inodes::names::SnapshotNames;
 use crate::cache::snapshot_inodes::{Handle, Node, SnapshotInodes, View};
+use crate::data::neighbours::Neighbours;
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::kernel::entries::LookupReply;
@@ -51,9 +59,14 @@ pub(crate) struct SnapshotTree {
     positions: Arc<Positions>,
     sessions: Arc<Sessions>,
     callers: Arc<Callers>,
+    names: SnapshotNames,
+    listings: Mutex<Listings>,
+    neighbours: Arc<Neighbours>,
+    clock: Arc<dyn Clock>,
 }
 
 impl SnapshotTree {
+    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
         settings: &Settings,
         snapshots: &Arc<SnapshotInodes>,
@@ -62,6 +75,9 @@ impl SnapshotTree {
         sessions: &Arc<Sessions>,
         callers: &Arc<Callers>,
         queue: &Arc<WriteBackQueue>,
+        leases: &Arc<Leases>,
+        neighbours: &Arc<Neighbours>,
+        clock: &Arc<dyn Clock>,
     ) -> Self {
         Self {
             snapshots: snapshots.clone(),
@@ -73,6 +89,10 @@ impl SnapshotTree {
             positions: positions.clone(),
             sessions: sessions.clone(),
             callers: callers.clone(),
+            names: SnapshotNames::new(leases),
+            listings: Mutex::new(Listings::new(settings.cached_inodes / 2)),
+            neighbours: neighbours.clone(),
+            clock: clock.clone(),
         }
     }
 
@@ -145,12 +165,12 @@ impl SnapshotTree {
         Ok(full)
     }
 
+    fn data_of(&self, handle: &Handle) -> Data {
+        self.sessions.data_for(handle.user.get().cloned())
+    }
+
     fn reader<'a>(&self, handle: &'a Handle) -> &'a FileReader {
-        handle.reader(|| {
-            self.sessions
-                .data_for(handle.user.get().cloned())
-                .reader(handle.node.found())
-        })
+        handle.reader(|| self.data_of(handle).reader(handle.node.found()))
     }
 }
 
@@ -160,6 +180,16 @@ impl Tree for SnapshotTree {
     async fn lookup(&self, caller: &Caller, dir: u64, name: &[u8]) -> Result<LookupReply> {
         let parent = self.snapshots.get(dir)?;
         let dir = parent.children;
+        // Below the root of a bucket, each lookup of a snapshot also checks the way down to the directory.
+        let may_cache = parent.is_snapshot_dir() && !parent.is_inner_snapshot_dir();
+        let key = (may_cache && !self.asks_om).then_some((dir.bucket_id, name, caller.uid));
+        let cached = key.and_then(|key| self.names.find(key));
+        if let Some(found) = cached.or_else(|| self.find_listed(&parent, name)) {
+            return self
+                .entry(&parent, &found, View::Bucket)
+                .map(LookupReply::Inode);
+        }
+        let issued = self.inodes.request_epoch();
         let found = self
             .callers
             .call_as(caller, |ns| async move { ns.find(dir, name).await })
@@ -172,9 +202,14 @@ impl Tree for SnapshotTree {
                     None => LookupReply::Absent(Duration::ZERO),
                 })
             }
-            LookupResult::Inode(found) => self
-                .entry(&parent, &found, View::Bucket)
-                .map(LookupReply::Inode),
+            LookupResult::Inode(found) => {
+                if let Some(key) = key {
+                    self.names.insert(key, &found, issued);
+                }
+                Box::pin(self.list_ahead(caller, &parent, &found)).await;
+                self.entry(&parent, &found, View::Bucket)
+                    .map(LookupReply::Inode)
+            }
             LookupResult::Absent { .. } if parent.is_snapshot_dir() => {
                 Ok(LookupReply::Absent(Duration::ZERO))
             }
@@ -282,7 +317,14 @@ impl Tree for SnapshotTree {
         if len == 0 {
             return Ok(Bytes::new());
         }
-        let data = self.reader(&handle).read(offset, len).await?;
+        let fetched = match offset {
+            0 => Box::pin(self.take_neighbour(&handle)).await,
+            _ => None,
+        };
+        let data = match fetched {
+            Some(content) => content.slice(..len.min(content.len())),
+            None => self.reader(&handle).read(offset, len).await?,
+        };
         // The kernel would pad a short read with zeros.
         match data.len() == len {
             true => Ok(data),
@@ -354,6 +396,7 @@ impl Tree for SnapshotTree {
                 async move { ns.read_dir(dir, &after, PAGE).await }
             };
             let (entries, more) = self.callers.call_as(caller, call).await?;
+            self.note_listed(node, &entries);
             Ok((entries, more, issued))
         };
         let emit = |entry: &wire::Inode, next, _| {

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 
-use ozone_common::disk::{Disk, RealDisk};
+use ozone_common::disk::{Disk, RealDisk, link_or_copy};
 use ozone_common::version_file::{FILE_NAME, VersionFile};
 use ozone_proto::backup::BackupFile;
 
@@ -107,7 +107,7 @@ impl Series {
             }
             match written.get(&file.fingerprint[..]) {
                 Some(equal) if !file.fingerprint.is_empty() => {
-                    std::fs::hard_link(equal, &path).map_err(at(&path))?
+                    link_or_copy(&RealDisk, equal, &path).map_err(at(&path))?
                 }
                 _ => self.download(file, &path, progress)?,
             }

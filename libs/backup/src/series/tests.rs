@@ -46,7 +46,7 @@ impl Rig {
         fs::write(&path, content).unwrap();
         SourceFile {
             name: format!("db/{name}"),
-            content: Content::File(path),
+            content: Content::File(path, None),
             length: content.len() as u64,
             fingerprint: fingerprint.into(),
         }

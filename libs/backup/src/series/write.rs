@@ -6,6 +6,7 @@ use std::io::Read;
 use std::path::Path;
 
 use ozone_proto::backup::{BackupFile, BackupInfo, Manifest, Reason};
+use ozone_raft::Checkpoint;
 use prost::Message;
 
 use super::{CHUNKS, CORRUPT, LABEL, MANIFESTS, Series};
@@ -33,10 +34,11 @@ impl Upload<'_> {
             added_bytes,
         } = self;
         let (mut file, path): (Box<dyn Read + '_>, &Path) = match &source.content {
-            Content::File(path) => (
-                Box::new(File::open(path).map_err(at(path))?),
-                path.as_path(),
-            ),
+            Content::File(path, checkpoint) => {
+                let opened = File::open(path);
+                let intact = checkpoint.as_ref().map_or(Ok(()), Checkpoint::check_intact);
+                (Box::new(intact.and(opened).map_err(at(path))?), path)
+            }
             Content::Memory(content) => (Box::new(content.as_slice()), Path::new(&source.name)),
         };
         let mut stored = BackupFile {

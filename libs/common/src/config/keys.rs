@@ -174,7 +174,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.lifecycle.day", "24h", Kind::Duration, "The length of a day in lifecycle rules. Shorten it only to try rules on a test cluster.").above_zero(),
     KeySpec::new("ozone.om.save.metrics.interval", "5m", Kind::Duration, "How often the OM writes omMetrics, which records the number of keys.").above_zero(),
     KeySpec::new("ozone.om.fs.snapshot.max.limit", "10000", Kind::Int, "Maximum number of snapshots of each bucket."),
-    KeySpec::new("ozone.om.snapshot.cache.max.size", "10", Kind::Int, "Maximum number of snapshot databases kept open at a time.").above_zero(),
+    KeySpec::new("ozone.om.snapshot.cache.max.size", "1000", Kind::Int, "Maximum number of snapshot databases kept open. Beyond 16, they also get at most a quarter of the descriptors and a sixteenth of the memory.").above_zero(),
     KeySpec::new("ozone.om.snapshot.hold.max", "31d", Kind::Duration, "The longest dated hold on a snapshot, unless an administrator places it."),
     KeySpec::new("ozone.om.mirror.max.lag", "1h", Kind::Duration, "The lag of a mirror above which `ozone doctor` warns.").above_zero(),
     KeySpec::new("ozone.om.snapshot.rename.allowed", "false", Kind::Bool, "Whether a snapshot may be renamed."),

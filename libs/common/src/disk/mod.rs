@@ -8,6 +8,7 @@ mod direct;
 mod faulty;
 mod huge_pages;
 mod keep;
+mod links;
 mod real;
 mod replace;
 
@@ -21,6 +22,7 @@ use std::time::SystemTime;
 pub use direct::{ALIGNMENT as DIRECT_IO_ALIGNMENT, UNCACHED_WRITE_OFFSET, aligned_copy};
 pub use faulty::{FaultyDisk, PowerCut};
 pub use keep::{keep_copy, kept_path, set_aside};
+pub use links::{Linker, link_or_copy, renew_if_full};
 pub use real::RealDisk;
 pub use replace::{TMP_SUFFIX, create_dir_durably, replace_file};
 

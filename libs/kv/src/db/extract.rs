@@ -8,6 +8,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use ozone_common::disk::{RealDisk, link_or_copy};
 use rocksdb::{
     ColumnFamilyDescriptor, DBRawIteratorWithThreadMode, IngestExternalFileOptions, LogLevel,
     ReadOptions, SstFileWriter,
@@ -121,7 +122,7 @@ impl Extraction<'_> {
         for (n, file) in files[..kept].iter().enumerate() {
             let original = base.path.join(file.name.trim_start_matches('/'));
             let link = target.path.join(format!("{}-{n}", selection.table.name));
-            fs::hard_link(&original, &link).map_err(io_error("link", &original))?;
+            link_or_copy(&RealDisk, &original, &link).map_err(io_error("link", &original))?;
             links.push(link);
         }
         Ok(ingest(target, selection.table, links)?)

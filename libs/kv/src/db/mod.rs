@@ -11,6 +11,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ozone_common::disk::{Disk, RealDisk, renew_if_full};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     ColumnFamily, ColumnFamilyDescriptor, DBRecoveryMode, DBWithThreadMode, ErrorKind,
@@ -185,9 +186,16 @@ impl Db {
     }
 
     /// Creates a durable checkpoint of all earlier writes in `dir`, which must not exist. It hard-links immutable
-    /// files, so the cost depends on the amount of unflushed data, not on the database size.
+    /// files, so the cost depends on the amount of unflushed data, not on the database size. Only a file at the
+    /// filesystem's limit of links is copied, once for all further checkpoints.
     pub fn checkpoint(&self, dir: &Path) -> Result<(), KvError> {
-        let created = Checkpoint::new(&*self.rocks).and_then(|c| c.create_checkpoint(dir));
+        let create = || Checkpoint::new(&*self.rocks).and_then(|c| c.create_checkpoint(dir));
+        let (mut created, mut has_renewed) = (create(), true);
+        // Also once without a renewal: a removal elsewhere may have made room for the link meanwhile.
+        while created.is_err() && has_renewed {
+            has_renewed = self.renew_full_files(&dir.with_added_extension("link"))?;
+            created = create();
+        }
         created.map_err(|source| self.fail("create a checkpoint of", source))?;
         let parent = dir.parent().unwrap_or(Path::new("."));
         let synced = File::open(parent).and_then(|parent| parent.sync_all());
@@ -196,6 +204,30 @@ impl Db {
             path: parent.to_owned(),
             source,
         })
+    }
+
+    /// Replaces the table files that can have no further link with copies. Returns whether there were any.
+    fn renew_full_files(&self, scratch: &Path) -> Result<bool, KvError> {
+        let files = self.rocks.live_files();
+        let mut has_renewed = false;
+        for file in files.map_err(|source| self.fail("list", source))? {
+            let path = self.path.join(file.name.trim_start_matches('/'));
+            match renew_if_full(&RealDisk, &path, scratch) {
+                Ok(is_renewed) => has_renewed |= is_renewed,
+                // A compaction has replaced it.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                Err(source) => {
+                    // The error to report is the first.
+                    let _ = RealDisk.remove_file(scratch);
+                    return Err(KvError::Io {
+                        action: "link or copy",
+                        path,
+                        source,
+                    });
+                }
+            }
+        }
+        Ok(has_renewed)
     }
 
     /// Returns a point-in-time view. Cheap but not free: reuse it for many reads.

@@ -17,25 +17,16 @@ impl Adapter {
     /// Returns a checkpoint of the current state, and its position.
     pub(crate) async fn checkpoint(&self) -> io::Result<(Checkpoint, Position)> {
         let adapter = self.clone();
-        // In a task of its own, so that a checkpoint is completed even if its reader leaves.
+        // In a task of its own, so that the lock lasts as long as the call, even if the reader leaves.
         tokio::spawn(async move {
-            let exclusive = adapter.0.exclusive.lock().await;
-            let begun = adapter.call(|shared| {
+            let _exclusive = adapter.0.exclusive.lock().await;
+            let created = adapter.call(|shared| {
                 let files = shared.checkpoint_dir.create("out")?;
                 shared.machine.checkpoint(files.dir())?;
+                files.add_pinned(shared.machine.pin(files.dir()));
                 Ok((files, shared.progress.lock().position.clone()))
             });
-            let (files, position) = begun.await?;
-            drop(exclusive);
-            let machine = adapter.0.machine.clone();
-            let complete = move || {
-                machine
-                    .complete_checkpoint(files.dir())
-                    .map(|()| (files, position))
-            };
-            supervisor::spawn_blocking(complete)
-                .await?
-                .map_err(io::Error::other)
+            created.await
         })
         .await?
     }

@@ -10,10 +10,10 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use ozone_common::disk::{Disk, OpenMode, create_dir_durably};
+use ozone_common::disk::{Disk, Linker, OpenMode, create_dir_durably};
 use ozone_common::supervisor;
 use sha2::{Digest, Sha256};
 use tonic::Status;
@@ -21,6 +21,7 @@ use uuid::Uuid;
 
 pub(crate) use self::receive::{Fetched, fetch};
 pub(crate) use self::send::serve;
+use crate::Pinned;
 use crate::wire::CheckpointFile;
 
 /// The subdirectory with the complete SST files of an unfinished transfer, by fingerprint. It survives restarts.
@@ -29,7 +30,7 @@ const RECEIVED: &str = "received";
 /// the session that wrote the file and the file's number: a globally unique pair.
 const FINGERPRINT_BYTES: u64 = 32 << 10;
 
-/// The directory of one checkpoint. Dropping the last handle removes it.
+/// The directory of one checkpoint, and the [`Pinned`] ones of the live state. Dropping the last handle removes it.
 #[derive(Debug, Clone)]
 pub struct Checkpoint(Arc<Owned>);
 
@@ -37,12 +38,23 @@ pub struct Checkpoint(Arc<Owned>);
 struct Owned {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    pinned: OnceLock<Option<Box<dyn Pinned>>>,
+}
+
+/// A file of a checkpoint.
+#[derive(Debug, Clone)]
+pub struct ListedFile {
+    pub about: CheckpointFile,
+    /// Its place. [`Checkpoint::check_intact`] must follow the open.
+    pub path: PathBuf,
 }
 
 impl Drop for Owned {
     fn drop(&mut self) {
         let (disk, dir) = (self.disk.clone(), std::mem::take(&mut self.dir));
+        let pinned = self.pinned.take();
         let remove = move || {
+            drop(pinned);
             if let Err(cause) = disk.remove_dir_all(&dir) {
                 tracing::warn!(dir = %dir.display(), %cause, "cannot remove a checkpoint");
             }
@@ -59,15 +71,47 @@ impl Checkpoint {
         &self.0.dir
     }
 
+    pub(crate) fn add_pinned(&self, pinned: Option<Box<dyn Pinned>>) {
+        let added = self.0.pinned.set(pinned);
+        debug_assert!(added.is_ok(), "a checkpoint has one pin");
+    }
+
+    fn pinned(&self) -> Option<&dyn Pinned> {
+        self.0.pinned.get()?.as_deref()
+    }
+
+    /// Fails if the files that were opened so far may not be those of this checkpoint.
+    pub fn check_intact(&self) -> io::Result<()> {
+        match self.pinned().is_none_or(Pinned::is_intact) {
+            true => Ok(()),
+            false => Err(io::Error::other("the database was replaced meanwhile")),
+        }
+    }
+
+    /// Links the pinned files into the directory, which is complete then. Blocks.
+    pub(crate) fn link_pinned(&self) -> io::Result<()> {
+        let (disk, mut linker) = (&*self.0.disk, Linker::default());
+        for (name, place) in self.pinned().map(Pinned::dirs).unwrap_or_default() {
+            let dir = self.dir().join(name);
+            disk.create_dir_all(&dir)?;
+            for file in disk.list(&place)? {
+                linker.link(disk, &file, &dir.join(&file.name))?;
+            }
+        }
+        self.check_intact()
+    }
+
     /// Lists all files, and reads each only once, however many links it has. Blocks.
-    pub fn files(&self) -> io::Result<Vec<CheckpointFile>> {
-        let (mut files, mut dirs) = (Vec::new(), vec![String::new()]);
-        let mut by_inode = HashMap::<u64, Bytes>::new();
-        while let Some(prefix) = dirs.pop() {
-            for entry in self.0.disk.list(&self.dir().join(&prefix))? {
+    pub fn files(&self) -> io::Result<Vec<ListedFile>> {
+        let pinned = self.pinned().map(Pinned::dirs).unwrap_or_default();
+        let pinned = pinned.into_iter().map(|(name, dir)| (name + "/", dir));
+        let mut dirs = Vec::from_iter(pinned.chain([(String::new(), self.dir().to_owned())]));
+        let (mut files, mut by_inode) = (Vec::new(), HashMap::<u64, Bytes>::new());
+        while let Some((prefix, dir)) = dirs.pop() {
+            for entry in self.0.disk.list(&dir)? {
                 let (name, length) = (format!("{prefix}{}", entry.name), entry.info.len);
                 if entry.info.is_dir {
-                    dirs.push(format!("{name}/"));
+                    dirs.push((name + "/", entry.path));
                     continue;
                 }
                 let is_table = entry.path.extension().is_some_and(|end| end == "sst");
@@ -78,14 +122,17 @@ impl Checkpoint {
                         .insert(fingerprint(&*self.0.disk, &entry.path, length)?)
                         .clone(),
                 };
-                files.push(CheckpointFile {
-                    name,
-                    length,
-                    fingerprint,
+                files.push(ListedFile {
+                    about: CheckpointFile {
+                        name,
+                        length,
+                        fingerprint,
+                    },
+                    path: entry.path,
                 });
             }
         }
-        Ok(files)
+        self.check_intact().map(|()| files)
     }
 }
 
@@ -127,6 +174,7 @@ impl CheckpointDir {
         Ok(Checkpoint(Arc::new(Owned {
             disk: self.disk.clone(),
             dir,
+            pinned: OnceLock::new(),
         })))
     }
 

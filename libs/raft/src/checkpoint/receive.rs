@@ -1,20 +1,20 @@
 //! Fetches a checkpoint from another member, without the SST files that this member has.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::checksum::crc32c;
-use ozone_common::disk::{OpenMode, create_dir_durably};
+use ozone_common::disk::{OpenMode, create_dir_durably, link_or_copy};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Status, Streaming};
 use uuid::Uuid;
 
-use super::{Checkpoint, CheckpointDir, RECEIVED, blocking};
+use super::{Checkpoint, CheckpointDir, ListedFile, RECEIVED, blocking};
 use crate::apply::Position;
 use crate::net::Client;
 use crate::wire::checkpoint_part::Part;
@@ -177,11 +177,14 @@ impl Receiver {
             .filter_map(|file| self.kept_path(file))
             .collect();
         if let Some(own) = own {
-            for file in own.files()? {
-                if let Some(kept) = self.kept_path(&file).filter(|kept| needed.contains(kept)) {
-                    self.link_if_missing(&own.dir().join(&file.name), &kept)?;
+            for ListedFile { about, path } in own.files()? {
+                if let Some(kept) = self.kept_path(&about).filter(|kept| needed.contains(kept)) {
+                    // A file that has no room for a further link is fetched instead.
+                    let _ = self.link_if_missing(&path, &kept);
                 }
             }
+            own.check_intact()
+                .or_else(|error| disk.remove_dir_all(&received).and(Err(error)))?;
         }
         let mut present = HashSet::new();
         for entry in disk.list(&received)? {
@@ -249,9 +252,14 @@ impl Receiver {
 
     /// Links the SST files that were not sent, and makes the checkpoint durable. Blocks.
     fn finish(&self) -> io::Result<Checkpoint> {
+        // Each link is the source of the next, so that one copy serves many links.
+        let (disk, mut latest) = (&*self.dir.disk, HashMap::new());
         for file in &self.files {
-            if let Some(kept) = self.kept_path(file) {
-                self.link_if_missing(&kept, &self.path(file))?;
+            if let Some(kept) = self.kept_path(file)
+                && !disk.exists(&self.path(file))?
+            {
+                let source = latest.insert(&file.fingerprint, self.path(file));
+                link_or_copy(disk, &source.unwrap_or(kept), &self.path(file))?;
             }
         }
         self.dirs()

@@ -9,12 +9,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use super::{Checkpoint, blocking};
+use super::{Checkpoint, ListedFile, blocking};
 use crate::apply::Position;
 use crate::wire::checkpoint_part::Part;
-use crate::wire::{
-    CheckpointFile, CheckpointHeader, CheckpointPart, FetchRequest, FileChunk, WireError,
-};
+use crate::wire::{CheckpointHeader, CheckpointPart, FetchRequest, FileChunk, WireError};
 
 const CHUNK_BYTES: u64 = 1 << 20;
 /// Number of messages to read ahead of the network.
@@ -63,7 +61,7 @@ impl Sender {
         };
         self.send(Part::Header(header)).await?;
         for file in &files {
-            self.send(Part::File(file.clone())).await?;
+            self.send(Part::File(file.about.clone())).await?;
         }
         let selection = requests.message().await?.ok_or(WireError("selection"))?;
         for at in selection.wanted {
@@ -73,14 +71,15 @@ impl Sender {
         Ok(())
     }
 
-    async fn send_file(&self, file: &CheckpointFile) -> Result<(), Status> {
-        let (disk, path) = (
-            self.checkpoint.0.disk.clone(),
-            self.checkpoint.dir().join(&file.name),
-        );
-        let opened = blocking(move || disk.open(&path, OpenMode::Read)).await?;
-        for offset in (0..file.length).step_by(CHUNK_BYTES as usize) {
-            let (opened, size) = (opened.clone(), CHUNK_BYTES.min(file.length - offset));
+    async fn send_file(&self, file: &ListedFile) -> Result<(), Status> {
+        let (checkpoint, path) = (self.checkpoint.clone(), file.path.clone());
+        let opened = blocking(move || {
+            let opened = checkpoint.0.disk.open(&path, OpenMode::Read);
+            checkpoint.check_intact().and(opened)
+        });
+        let (opened, length) = (opened.await?, file.about.length);
+        for offset in (0..length).step_by(CHUNK_BYTES as usize) {
+            let (opened, size) = (opened.clone(), CHUNK_BYTES.min(length - offset));
             let chunk = blocking(move || {
                 let mut data = vec![0; size as usize];
                 opened.read_exact_at(&mut data, offset)?;

@@ -162,6 +162,7 @@ impl History {
         tracing::warn!(kept = %kept.display(), "this member was away too long for a comparison of histories: keeping its state and log");
         spawn_blocking(move || {
             keep_copy(&*disk, &log, now_ms)?;
+            state.link_pinned()?;
             disk.rename(state.dir(), &kept)?;
             kept.parent().map_or(Ok(()), |dir| disk.sync_dir(dir))
         })

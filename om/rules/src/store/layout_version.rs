@@ -73,6 +73,8 @@ pub enum Feature {
     UnknownHolders,
     /// Similar parts of a batch are one operation, so that the batch reaches its limit of work later.
     Runs,
+    /// The snapshots of one command have one checkpoint, and a cluster may have more snapshots.
+    SharedCheckpoints,
 }
 
 impl Feature {
@@ -97,6 +99,7 @@ impl Feature {
             | Self::RecordedAccounts
             | Self::UnknownHolders
             | Self::Runs
+            | Self::SharedCheckpoints
             | Self::ProvisionalMarkers => 18,
         })
     }

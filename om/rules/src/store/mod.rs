@@ -11,14 +11,15 @@ pub mod storage_dirs;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ozone_common::disk::RealDisk;
 use ozone_kv::{
-    Batch, Db, DbOptions, Generation, Overlay, ReadCache, Row, RowCache, RowSource, Snapshot,
-    TableSpec, finish_swap,
+    Batch, Db, DbOptions, Generation, KeyCodec, Op, Overlay, ReadCache, Row, RowCache, RowSource,
+    Snapshot, TableSpec, finish_swap,
 };
-use ozone_tables::LastCommandKey;
+use ozone_tables::{BucketSettingKey, LastCommandKey};
 use parking_lot::Mutex;
 
 use crate::error::{OmError, Result};
@@ -52,6 +53,8 @@ pub struct Store {
     /// The rows and derived values of the last batches of commands. Empty while a batch is applied, and after another write.
     recent: Mutex<Option<BatchOverlay>>,
     pub feed: Feed,
+    /// Counts the writes that have changed a setting of a bucket.
+    setting_writes: AtomicU64,
 }
 
 impl Store {
@@ -61,9 +64,10 @@ impl Store {
         finish_swap(&RealDisk, &path)?;
         let db = Db::open(&path, tables::ALL, options)?;
         Ok(Self {
-            feed: Feed::new(last_command(&db)?.unwrap_or(0), feed_bytes),
+            feed: Feed::new(&path, last_command(&db)?.unwrap_or(0), feed_bytes),
             db: Arc::new(db),
             recent: Mutex::default(),
+            setting_writes: AtomicU64::new(0),
             cache: RowCache::new(CACHED),
         })
     }
@@ -120,7 +124,19 @@ impl Store {
 
     fn write_batch(&self, batch: &Batch) -> Result<()> {
         let written = self.cache.write(batch, || self.db.write(batch, false));
+        let is_setting = |op: &Op| {
+            matches!(op, Op::Put { table, key, .. } | Op::Delete { table, key }
+                if key.starts_with(BucketSettingKey::TAG) && *table == tables::BUCKET_SETTING.name())
+        };
+        if batch.ops().iter().any(is_setting) {
+            self.setting_writes.fetch_add(1, Ordering::Release);
+        }
         written.map_err(OmError::from)
+    }
+
+    /// Returns a number that changes after each write of a bucket's setting.
+    pub fn settings_version(&self) -> u64 {
+        self.setting_writes.load(Ordering::Acquire)
     }
 
     /// Returns a view that later writes do not affect.

@@ -325,7 +325,9 @@ impl Grants {
 
     /// Like [`enter`](Self::enter), for a read or for buffered changes, which contradict no such lease.
     pub async fn enter_during_grace(&self, buckets: Vec<u64>, session: u64) -> AccessGuard<'_> {
-        let meets_mounts = self.users.enter(&buckets, session, |id| self.is_mount(id));
+        let meets_mounts = self
+            .users
+            .enter(&buckets, session, |id| self.has_renewed(id));
 
         let guard = AccessGuard {
             grants: self,

@@ -424,7 +424,7 @@ impl Grants {
     }
 
     /// Whether the session has renewed its leases at this leader.
-    pub(crate) fn is_mount(&self, session: u64) -> bool {
+    pub(crate) fn has_renewed(&self, session: u64) -> bool {
         self.sessions.contains_key(&session)
     }
 

@@ -151,6 +151,8 @@ pub(crate) struct LeaseEffects {
     pub(crate) content: bool,
     /// A POSIX ACL can change.
     pub(crate) acl: bool,
+    /// A snapshot can lose its name.
+    pub(crate) snapshot_names: bool,
 }
 
 impl LeaseEffects {
@@ -162,6 +164,12 @@ impl LeaseEffects {
         queued: false,
         content: true,
         acl: false,
+        snapshot_names: false,
+    };
+    /// The deletion or the renaming of a snapshot.
+    pub(crate) const SNAPSHOT_NAME: Self = Self {
+        snapshot_names: true,
+        ..Self::DEFAULT
     };
     /// A change that leaves the bytes of existing inodes intact.
     pub(crate) const METADATA: Self = Self {

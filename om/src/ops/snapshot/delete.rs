@@ -7,7 +7,9 @@ use ozone_tables::{DeletedSnapshotKey, NewestFirst, SnapshotIndexKey, SnapshotKe
 
 use crate::access::rights::{Access, Mounts};
 use crate::error::Result;
-use crate::ops::operation::{Operation, Rights, RowBound, Space, Targets, Verb, WriteOperation};
+use crate::ops::operation::{
+    LeaseEffects, Operation, Rights, RowBound, Space, Targets, Verb, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::state::snapshots;
 use crate::state::target::Target;
@@ -17,6 +19,7 @@ impl Operation for DeleteSnapshotRequest {
     type Reply = DeleteSnapshotResponse;
     const VERB: Verb = Verb {
         needed_by: Mounts::Writable,
+        effects: LeaseEffects::SNAPSHOT_NAME,
         ..Verb::write(Access::ByMessage, RowBound::Few, Space::Frees)
     };
 
@@ -59,7 +62,8 @@ pub fn apply(
     Ok(DeleteSnapshotResponse {})
 }
 
-/// Deletes a snapshot, unless it is held. No other function removes one.
+/// Deletes a snapshot, unless it is held. No other function removes one. The verb must declare
+/// [`LeaseEffects::snapshot_names`].
 pub(crate) fn remove(apply: &mut Apply<'_>, row: SnapshotRow) -> Result<()> {
     snapshots::holds::check_unheld(&row, apply.command.now())?;
     let count = snapshots::count(apply)?;

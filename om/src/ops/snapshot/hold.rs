@@ -12,7 +12,7 @@ use super::delete;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{
-    Operation, Prepare, Rights, RowBound, Space, Targets, Verb, WriteOperation,
+    LeaseEffects, Operation, Prepare, Rights, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::snapshots::{self, holds};
@@ -79,7 +79,10 @@ impl WriteOperation for HoldSnapshotRequest {
 
 impl Operation for ReleaseSnapshotRequest {
     type Reply = ReleaseSnapshotResponse;
-    const VERB: Verb = Verb::write(Access::ByMessage, RowBound::Few, Space::Frees);
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::SNAPSHOT_NAME,
+        ..Verb::write(Access::ByMessage, RowBound::Few, Space::Frees)
+    };
 
     fn rights(&self) -> Rights<'_> {
         Rights {

@@ -9,7 +9,7 @@ use crate::access::rights::Access;
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    Operation, Prepare, Rights, RowBound, Space, Targets, Verb, WriteOperation,
+    LeaseEffects, Operation, Prepare, Rights, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::snapshots;
@@ -18,7 +18,10 @@ use crate::tables;
 
 impl Operation for RenameSnapshotRequest {
     type Reply = RenameSnapshotResponse;
-    const VERB: Verb = Verb::write(Access::ByMessage, RowBound::Few, Space::Takes);
+    const VERB: Verb = Verb {
+        effects: LeaseEffects::SNAPSHOT_NAME,
+        ..Verb::write(Access::ByMessage, RowBound::Few, Space::Takes)
+    };
 
     fn rights(&self) -> Rights<'_> {
         Rights {

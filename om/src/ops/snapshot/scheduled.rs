@@ -21,6 +21,7 @@ use crate::state::namespace;
 use crate::state::snapshots::{self, holds, schedule};
 use crate::state::target::Target;
 use crate::state::usage::held;
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for TakeScheduledSnapshotsRequest {
@@ -80,6 +81,8 @@ impl WriteOperation for TakeScheduledSnapshotsRequest {
             });
         }
         if let Some(mut last) = created.pop() {
+            last.shares_checkpoint =
+                !created.is_empty() && apply.command.layout.has(Feature::SharedCheckpoints);
             last.sibling_ids = created.into_iter().map(|row| row.id).collect();
             apply.put(tables::LAST_SNAPSHOT, &LastSnapshotKey, &last);
         }

@@ -72,7 +72,8 @@ impl Runner {
 
     /// Returns the bytes that the request needs of each of its files.
     pub(super) fn bytes_of(&self, call: &Call<'_>, guard: &AccessGuard<'_>) -> Range<u64> {
-        let is_mount = self.leader.grants.is_mount(guard.session());
+        // By its row: after a failover, a mount's read can arrive before its first renewal.
+        let is_mount = self.leader.open_files.has_leases(guard.session());
         // Other clients see only published content.
         let reads_objects = !is_mount
             && call.verb.kind == Kind::Read

@@ -43,7 +43,7 @@ use crate::ops::session::orphans::Orphans;
 use crate::request::activity::Activity;
 use crate::request::call::Call;
 use crate::request::encryption;
-use crate::request::read::{read_snapshot, snapshot_of};
+use crate::request::read::snapshot_of;
 use crate::request::targets::RequestTargets;
 use crate::state::message::{build_response, client_of};
 
@@ -121,8 +121,7 @@ impl Runner {
         if call.verb.kind == Kind::Read
             && let Some(snapshot) = snapshot_of(call.body, &targets)
         {
-            self.leader.tenure.read_barrier().await?;
-            let reply = Box::pin(read_snapshot(&self.leader, call, snapshot)).await?;
+            let reply = Box::pin(self.answer_from_snapshot(call, snapshot)).await?;
             return Ok(build_response(call.request, Ok(reply)));
         }
         let _turn = match self.await_turn(call).await {

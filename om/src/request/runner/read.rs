@@ -1,5 +1,6 @@
 //! Answers the requests that change nothing.
 
+use ozone_model::grants::SNAPSHOT_NAMES;
 use ozone_proto::om::om_response::Body as Reply;
 
 use super::Runner;
@@ -9,7 +10,7 @@ use crate::ops::operation::{Inputs, Kind, Serve};
 use crate::ops::session::open;
 use crate::ops::{self, special};
 use crate::request::call::Call;
-use crate::request::read::{Recorded, read_live, read_recorded};
+use crate::request::read::{Recorded, SnapshotTarget, read_live, read_recorded, read_snapshot};
 use crate::state::message::is_ordinary;
 
 /// Maximum number of attempts for a lookup that keeps racing with unlinks.
@@ -50,6 +51,26 @@ impl Runner {
             }
             attempts += 1;
         }
+    }
+
+    /// Nothing in a snapshot changes, so only its name gets a lease.
+    pub(super) async fn answer_from_snapshot(
+        &self,
+        call: &Call<'_>,
+        snapshot: SnapshotTarget,
+    ) -> Result<Reply> {
+        let grants = &self.leader.grants;
+        let may_lease = call.session != 0 && matches!(snapshot, SnapshotTarget::List);
+        let read_stamp = grants.read_stamp();
+        self.leader.tenure.read_barrier().await?;
+        let mut reply = read_snapshot(&self.leader, call, snapshot).await?;
+        if may_lease
+            && let Reply::Lookup(found) = &mut reply
+            && let Some(root) = &mut found.inode
+        {
+            root.leased = grants.lease(call.session, read_stamp, &[SNAPSHOT_NAMES]);
+        }
+        Ok(reply)
     }
 
     async fn serve(&self, call: &Call<'_>, grantor: &Grantor<'_>) -> Result<Reply> {

@@ -5,11 +5,12 @@
 //! leader starts again. Commands therefore need no locks, and still share writes of the log.
 
 use ozone_common::metric;
+use ozone_model::grants::SNAPSHOT_NAMES;
 use ozone_proto::namespace::Change;
 use ozone_proto::om::{OmRequest, OmResponse};
 
 use crate::error::Result;
-use crate::leader::grants::{AccessGuard, Author};
+use crate::leader::grants::{AccessGuard, Author, Revocation};
 use crate::ops::inode::batch::new_files;
 use crate::ops::operation::Plan;
 use crate::request::runner::Runner;
@@ -52,6 +53,10 @@ impl Runner {
                 .await
                 .map(Some);
         }
+        let _names = match effects.snapshot_names {
+            true => Some(Box::pin(self.revoke_snapshot_names()).await),
+            false => None,
+        };
         if anywhere {
             self.leader.grants.wait_grace_period(author.session).await;
             return Box::pin(self.revoke_and_log(request, author, plan, buckets, guard)).await;
@@ -63,6 +68,21 @@ impl Runner {
         unshared.applied(&response.invalidations);
         let revoked = Vec::new();
         Ok(Some(Applied { response, revoked }))
+    }
+
+    /// Needs no trial, because one lease covers all names. The author's mount gets the notice like any other.
+    async fn revoke_snapshot_names(&self) -> Revocation<'_> {
+        let grants = &self.leader.grants;
+        grants.wait_grace_period(0).await;
+        let names = Change {
+            object_id: SNAPSHOT_NAMES,
+            ..Default::default()
+        };
+        let nobody = Author {
+            session: 0,
+            caches_old_state: true,
+        };
+        grants.revoke(&[names], nobody).await
     }
 
     async fn revoke_and_log(

@@ -13,7 +13,7 @@ use ozone_om::tables;
 use ozone_proto::namespace::{DirRef, InodeKind, SnapshotRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{CreateSnapshotRequest, Status};
-use ozone_raft::StateMachine;
+use ozone_raft::{Pinned, StateMachine};
 
 use super::model::Model;
 use super::oracle::tree;
@@ -39,6 +39,16 @@ pub(crate) fn defragment_all(om: &Om) {
             all.defragment(row, rows[..at].last(), u64::MAX, &mut |_| true)
                 .unwrap();
             assert!(all.is_defragmented(row));
+        }
+    }
+}
+
+/// Adds the pinned checkpoints to the copy in `dir`, as a transfer does.
+pub(crate) fn complete_copy(pinned: &dyn Pinned, dir: &Path) {
+    for (name, place) in pinned.dirs() {
+        fs::create_dir_all(dir.join(&name)).unwrap();
+        for file in RealDisk.list(&place).unwrap() {
+            fs::copy(file.path, dir.join(&name).join(file.name)).unwrap();
         }
     }
 }
@@ -231,4 +241,38 @@ fn an_interrupted_defragmentation_is_undone_at_startup() {
     model.crash(dir.path());
     model.check_snapshots();
     assert!(left.iter().all(|it| !it.exists()));
+}
+
+#[test]
+fn a_copy_links_no_checkpoint_and_keeps_each_as_it_is_until_its_end() {
+    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut om = Om::open(dir.path());
+    om.bucket();
+    snapshot(&mut om, 0);
+    let (row, all) = (&all_snapshots(&om)[0], &om.state.checkpoints);
+    om.state.checkpoint(copy.path()).unwrap();
+    let pinned = om.state.pin(copy.path()).unwrap();
+    assert!(!copy.path().join("om.db/snapshots").exists());
+    let outcome = all.defragment(row, None, u64::MAX, &mut |_| true);
+    assert_eq!(outcome.unwrap(), Outcome::Pinned);
+    all.remove(row).unwrap();
+    assert_eq!(om.state.verify(copy.path(), &mut |_| true).unwrap(), None);
+    drop(pinned);
+    assert!(!checkpoint_dir(dir.path(), row).exists());
+}
+
+#[test]
+fn a_copy_fails_instead_of_reading_the_checkpoints_of_the_next_database() {
+    let [dir, first, second] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let mut om = Om::open(dir.path());
+    om.bucket();
+    om.state.checkpoint(first.path()).unwrap();
+    snapshot(&mut om, 0);
+    om.state.checkpoint(second.path()).unwrap();
+    let pinned = om.state.pin(second.path()).unwrap();
+    assert!(pinned.is_intact());
+    om.state.restore(first.path()).unwrap();
+    assert!(!pinned.is_intact());
+    // A finding would mark the new database as corrupt.
+    assert!(om.state.verify(second.path(), &mut |_| true).is_err());
 }

@@ -7,7 +7,7 @@ use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_raft::StateMachine;
 
-use super::ageing::defragment_all;
+use super::ageing::{complete_copy, defragment_all};
 use super::model::Model;
 use crate::support::{Om, extent, id, unlink};
 
@@ -66,8 +66,8 @@ fn a_raft_checkpoint_includes_the_snapshots() {
     (0..30).for_each(|_| model.step());
     let copy = tempfile::tempdir().unwrap();
     model.om.state.checkpoint(copy.path()).unwrap();
-    defragment_all(&model.om);
-    model.om.state.complete_checkpoint(copy.path()).unwrap();
+    let pinned = model.om.state.pin(copy.path()).unwrap();
+    complete_copy(&*pinned, copy.path());
     let other = Om::open(two.path());
     other.state.restore(copy.path()).unwrap();
     model.om = Om {

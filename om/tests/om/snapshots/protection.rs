@@ -1,18 +1,20 @@
 //! Holds and the slots of schedules, at chosen times.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use ozone_kv::Keys;
 use ozone_om::state::namespace;
-use ozone_om::store::checkpoints;
+use ozone_om::store::checkpoints::{self, Outcome};
 use ozone_om::tables;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{DeleteSnapshotRequest, LeaderContext, OmRequest, OmResponse, Status};
 use ozone_proto::settings::{SetBucketSettingRequest, SettingKind, SnapshotSchedule};
+use ozone_raft::StateMachine;
 
+use super::ageing::complete_copy;
 use crate::fixture::snapshot;
 use crate::support::Om;
 
@@ -174,14 +176,65 @@ fn the_buckets_of_a_slot_share_a_checkpoint_that_a_restart_completes() {
         let name = format!("om.db/snapshots/om.db-{}", checkpoints::id(&rows[n]));
         dir.path().join(name)
     };
-    assert_eq!(fs::metadata(path(0).join("CURRENT")).unwrap().nlink(), 3);
+    let shared = fs::canonicalize(path(0)).unwrap();
+    assert!([1, 2].map(|n| fs::canonicalize(path(n)).unwrap() == shared) == [true; 2]);
     drop(om);
-    fs::rename(path(0), format!("{}.tmp", path(0).display())).unwrap();
-    fs::remove_dir_all(path(2)).unwrap();
+    fs::rename(&shared, shared.with_extension("tmp")).unwrap();
+    fs::remove_file(path(2)).unwrap();
     let om = Om::open(dir.path());
+    assert!((0..3).all(|n| path(n).join("CURRENT").exists()));
+    read_all(&om);
+}
+
+fn read_all(om: &Om) {
     let store = om.state.store().unwrap();
-    for row in &rows {
+    for row in &all(om) {
         let checkpoint = om.state.checkpoints.open(row, &*store).unwrap();
         namespace::bucket(&checkpoint, "vol", &row.bucket).unwrap();
     }
+}
+
+#[test]
+fn a_shared_checkpoint_reaches_a_new_member_once_and_goes_with_its_last_snapshot() {
+    let [one, copy, two] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let mut om = Om::open(one.path());
+    let (root, _) = om.bucket();
+    for name in ["one", "two", "three"] {
+        let volume = namespace::inside_volume(root.volume_id);
+        om.create(volume, name, InodeKind::Directory);
+        schedule(&mut om, name);
+    }
+    serve(&mut om, 1, &["one", "two", "three"]);
+    let (rows, checkpoints) = (all(&om), &om.state.checkpoints);
+    let defragment = |om: &Om, row| {
+        let outcome = om
+            .state
+            .checkpoints
+            .defragment(row, None, u64::MAX, &mut |_| true);
+        assert!(matches!(outcome.unwrap(), Outcome::Replaced(_)));
+    };
+    defragment(&om, &rows[0]);
+    om.state.checkpoint(copy.path()).unwrap();
+    let pinned = om.state.pin(copy.path()).unwrap();
+    defragment(&om, &rows[1]);
+    checkpoints.remove(&rows[2]).unwrap();
+    assert_eq!(pinned.dirs().len(), 2);
+    complete_copy(&*pinned, copy.path());
+    let entries = |dir: &Path| fs::read_dir(dir.join("om.db/snapshots")).unwrap().count();
+    drop(pinned);
+    assert_eq!(entries(one.path()), 2);
+
+    let member = Om::open(two.path());
+    assert_eq!(
+        member.state.verify(copy.path(), &mut |_| true).unwrap(),
+        None
+    );
+    member.state.restore(copy.path()).unwrap();
+    assert_eq!(entries(two.path()), 4);
+    let store = member.state.store().unwrap();
+    let reader = member.state.checkpoints.open(&rows[2], &*store).unwrap();
+    rows[1..].iter().for_each(|row| defragment(&member, row));
+    assert_eq!(entries(two.path()), 3);
+    namespace::bucket(&reader, "vol", &rows[2].bucket).unwrap();
+    read_all(&member);
 }

@@ -137,7 +137,7 @@ fn a_change_is_lost_only_before_fsync_and_with_an_error_or_a_kill() {
 
 #[test]
 fn a_size_is_taken_back_only_if_it_came_from_a_writer_that_then_died() {
-    let finds_less = |waited, killed| {
+    let finds_less = |waited: u64, killed| {
         let rows = [
             (0, 1, 2, Append((1, 10)), Done),
             (2, 3, 3 + waited, Size, Outcome::Size(10)),

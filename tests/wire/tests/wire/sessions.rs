@@ -164,6 +164,31 @@ async fn only_a_caller_that_may_write_gets_a_range_or_recalls_one() {
     assert_eq!(returned, Status::Ok);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_read_in_an_object_store_recalls_writes_before_its_mount_has_renewed() {
+    let cluster = secure::start_with(0, true, "");
+    cluster.succeed(&["sh", "bucket", "create", "vol/flat", "--layout", "obs"]);
+    let mut holder = Mount::open(User::new(&cluster, "root")).await;
+    let flat = holder.user.bucket("flat").await;
+    let file = holder.user.create(flat, "file", 0o644).await;
+    holder.acquire(&file).await;
+    // As at a new leader.
+    let user = User::new(&cluster, "root");
+    let reader = Mount {
+        session: user.open_session().await,
+        user,
+        seen: 0,
+    };
+    let read = reader.call(Body::GetAttr(GetAttrRequest {
+        r#ref: file.r#ref.clone(),
+        ..Default::default()
+    }));
+    tokio::select! {
+        reply = read => panic!("the read has passed the delegation: {reply:?}"),
+        () = async { while holder.recall_of(&file).await.is_none() {} } => {}
+    }
+}
+
 async fn is_kept(user: &User, file: &Inode) -> bool {
     let request = GetAttrRequest {
         r#ref: file.r#ref.clone(),

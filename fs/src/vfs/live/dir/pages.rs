@@ -12,18 +12,11 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::cache::inode::Inode;
 use crate::cache::leases::RequestEpoch;
 use crate::cache::listing::cursor::Fetched;
-use crate::cache::listing::{DirHandle, NextPage, PAGE};
+use crate::cache::listing::{DirHandle, NextPage, PAGE, entries_to_list};
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::vfs::live::dir::Directories;
 use crate::wire::{self, ReadDirResponse};
-
-/// Lookups of files in one directory after which the mount lists it. It continues whenever their number has doubled,
-/// or has grown by the interval.
-const MIN_MISSES: u32 = 4;
-const MISS_INTERVAL: u32 = 64;
-/// This many listed entries cost about as much as one lookup.
-const ENTRIES_PER_MISS: u32 = 32;
 
 #[boxed_async]
 impl Directories {
@@ -32,12 +25,10 @@ impl Directories {
         let Some((misses, after)) = dir.names().lock().count_miss() else {
             return;
         };
-        let is_due = misses >= MIN_MISSES
-            && (misses.is_power_of_two() || misses.is_multiple_of(MISS_INTERVAL));
-        if !is_due || dir.names().lock().len() > self.cached_inodes / 2 {
+        let has_room = |_: &u32| dir.names().lock().len() <= self.cached_inodes / 2;
+        let Some(limit) = entries_to_list(misses).filter(has_room) else {
             return;
-        }
-        let limit = misses.saturating_mul(ENTRIES_PER_MISS).min(PAGE);
+        };
         let (this, caller, dir) = (self.clone(), *caller, dir.clone());
         self.runtime.spawn(async move {
             let namespace = this.callers.namespace(&caller).await;

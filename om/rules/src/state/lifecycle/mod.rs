@@ -3,6 +3,7 @@
 pub mod scan;
 #[cfg(test)]
 mod tests;
+pub mod walk;
 
 use ozone_model::{Redundancy, Scheme};
 use ozone_proto::namespace::{BucketRow, DirRef, InodeKind, InodeRow, Moment, MultipartRow};
@@ -40,6 +41,15 @@ impl Rank {
         Ok(Self::Current { ancestors_ms })
     }
 
+    /// Returns the time from which rules count, and the number of noncurrent versions before this one.
+    fn start_of_age(self, row: &InodeRow) -> (u64, usize) {
+        match self {
+            Self::Noncurrent { since_ms, newer } => (since_ms, newer),
+            Self::Current { ancestors_ms } => (created_ms(row).max(ancestors_ms), 0),
+            Self::LoneMarker => (created_ms(row), 0),
+        }
+    }
+
     pub fn is_current(self) -> bool {
         matches!(self, Self::Current { .. })
     }
@@ -52,6 +62,7 @@ pub enum Action {
 }
 
 /// The enabled rules of a bucket.
+#[derive(PartialEq)]
 pub struct Schedule {
     rules: Vec<LifecycleRule>,
     day_ms: u64,
@@ -159,11 +170,7 @@ impl Schedule {
 
     /// Returns the action that is due. Expiry goes before transition, and waits for the end of a lock.
     pub fn action(&self, key: &str, row: &InodeRow, rank: Rank, now: Moment) -> Option<Action> {
-        let (since_ms, newer) = match rank {
-            Rank::Noncurrent { since_ms, newer } => (since_ms, newer),
-            Rank::Current { ancestors_ms } => (created_ms(row).max(ancestors_ms), 0),
-            Rank::LoneMarker => (created_ms(row), 0),
-        };
+        let (since_ms, newer) = rank.start_of_age(row);
         let is_due = |due: Option<Due>| {
             due.is_some_and(|due| {
                 newer >= due.spared_versions as usize && self.time_ms(due, since_ms) <= now.wall_ms
@@ -196,6 +203,19 @@ impl Schedule {
             }
         }
         action
+    }
+
+    /// Returns the next time after `now` at which the age of a version can change its [`action`](Self::action), or
+    /// `u64::MAX`.
+    fn next_due_ms(&self, key: &str, row: &InodeRow, rank: Rank, now: Moment) -> u64 {
+        let (since_ms, _) = rank.start_of_age(row);
+        let dues = self.matching(key, row).flat_map(|rule| match rank {
+            Rank::Noncurrent { .. } => [rule.noncurrent_expiration, rule.noncurrent_transition],
+            _ => [rule.expiration, rule.transition],
+        });
+        let times = dues.flatten().map(|due| self.time_ms(due, since_ms));
+        let later = times.filter(|time_ms| *time_ms > now.wall_ms);
+        later.min().unwrap_or(u64::MAX)
     }
 
     pub fn has_aborts(&self) -> bool {

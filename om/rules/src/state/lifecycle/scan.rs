@@ -17,7 +17,7 @@ use crate::tables;
 pub const PAGE: usize = 128;
 
 /// The position of a scan of one prefix.
-#[derive(Default)]
+#[derive(Default, Clone, PartialEq)]
 pub struct Scan {
     prefix: String,
     /// The last entry: its key, its time, and the number of noncurrent versions up to it.
@@ -27,30 +27,83 @@ pub struct Scan {
     is_done: bool,
 }
 
+/// The result of [`Scan::next_page`].
+pub struct Page {
+    pub(super) candidates: Vec<LifecycleCandidate>,
+    pub(super) end: Scan,
+    /// The wall times at which it was read, and at which it must be read again.
+    pub(super) read_ms: u64,
+    pub(super) next_due_ms: u64,
+}
+
+/// The candidates of a page, and when the next action on its entries becomes due.
+type Found = (Vec<LifecycleCandidate>, u64);
+
 impl Scan {
-    pub fn new(prefix: String) -> Self {
+    pub(super) fn new(prefix: String) -> Self {
         Self {
             prefix,
             ..Default::default()
         }
     }
 
-    pub fn is_done(&self) -> bool {
+    pub(super) fn is_done(&self) -> bool {
         self.is_done
     }
 
-    /// Returns the candidates of the next page, which may be none. Blocks.
+    /// Whether this scan is certainly at `other` or beyond. The places among the versions of one key can shift.
+    pub(super) fn has_reached(&self, other: &Self) -> bool {
+        self == other || other.precedes(self)
+    }
+
+    /// Whether `other` is at a later key.
+    pub(super) fn precedes(&self, other: &Self) -> bool {
+        !self.is_done && (other.is_done || self.key < other.key)
+    }
+
+    #[cfg(test)]
+    pub(super) fn after_pages(count: usize, is_done: bool) -> Self {
+        Self {
+            key: count.to_be_bytes().into(),
+            is_done,
+            ..Default::default()
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn page_number(&self) -> usize {
+        self.key[..].try_into().map_or(0, usize::from_be_bytes)
+    }
+
+    /// Blocks.
     pub fn next_page(
+        mut self,
+        rows: &impl Rows,
+        bucket: &BucketRow,
+        schedule: &Schedule,
+        now: Moment,
+    ) -> Result<Page> {
+        let root = namespace::bucket_root(bucket);
+        let (candidates, next_due_ms) = match root.is_object_store() {
+            true => self.versions(rows, &root, schedule, now)?,
+            false => self.files(rows, bucket, schedule, now)?,
+        };
+        Ok(Page {
+            candidates,
+            end: self,
+            read_ms: now.wall_ms,
+            next_due_ms: next_due_ms.min(now.wall_ms.saturating_add(schedule.day_ms)),
+        })
+    }
+
+    fn files(
         &mut self,
         rows: &impl Rows,
         bucket: &BucketRow,
         schedule: &Schedule,
         now: Moment,
-    ) -> Result<Vec<LifecycleCandidate>> {
+    ) -> Result<Found> {
         let root = namespace::bucket_root(bucket);
-        if root.is_object_store() {
-            return self.versions(rows, &root, schedule, now);
-        }
         let request = ListObjectsRequest {
             volume_name: bucket.volume.clone(),
             bucket_name: bucket.name.clone(),
@@ -61,23 +114,25 @@ impl Scan {
         };
         let page = objects::list(&request, rows)?;
         (self.key, self.is_done) = (page.last().to_vec(), !page.more());
-        let mut due = Vec::new();
+        let (mut candidates, mut next_due_ms) = (Vec::new(), u64::MAX);
         for key in page.objects.iter().map(|it| it.key()) {
             // A path of the mount can be too long for a key.
-            if let Some((_, _, found)) =
+            let Some((_, _, found)) =
                 unless_refused(key_path::resolve(rows, &root, key))?.flatten()
-                && schedule
-                    .action(key, &found.row, Rank::current(rows, &root, key)?, now)
-                    .is_some()
-            {
-                due.push(LifecycleCandidate {
+            else {
+                continue;
+            };
+            let rank = Rank::current(rows, &root, key)?;
+            next_due_ms = next_due_ms.min(schedule.next_due_ms(key, &found.row, rank, now));
+            if schedule.action(key, &found.row, rank, now).is_some() {
+                candidates.push(LifecycleCandidate {
                     key: key.to_owned(),
                     object_id: found.row.object_id,
                     ..Default::default()
                 });
             }
         }
-        Ok(due)
+        Ok((candidates, next_due_ms))
     }
 
     fn versions(
@@ -86,12 +141,12 @@ impl Scan {
         root: &DirRef,
         schedule: &Schedule,
         now: Moment,
-    ) -> Result<Vec<LifecycleCandidate>> {
+    ) -> Result<Found> {
         let mut entries = Entries::new(rows, root, self.prefix.as_bytes())?;
         if !self.key.is_empty() {
             entries.seek(&self.key, self.time_ms);
         }
-        let (mut due, mut marker) = (Vec::new(), None);
+        let (mut due, mut marker, mut next_due_ms) = (Vec::new(), None, u64::MAX);
         for _ in 0..PAGE {
             let Some(entry) = entries.take()? else {
                 self.is_done = true;
@@ -108,6 +163,7 @@ impl Scan {
                 },
             };
             let key = String::from_utf8_lossy(&entry.key);
+            next_due_ms = next_due_ms.min(schedule.next_due_ms(&key, &entry.row, rank, now));
             let candidate =
                 schedule
                     .action(&key, &entry.row, rank, now)
@@ -126,7 +182,7 @@ impl Scan {
             (self.time_ms, self.key) = (entry.row.version_time_ms(), entry.key);
         }
         due.extend(marker);
-        Ok(due)
+        Ok((due, next_due_ms))
     }
 }
 

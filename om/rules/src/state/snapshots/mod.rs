@@ -31,6 +31,7 @@ use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::namespace;
 use crate::store::checkpoints::id;
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -117,15 +118,16 @@ pub fn count(rows: &impl Rows) -> Result<u64> {
     }
 }
 
-/// Returns the most snapshots of one bucket while the cluster has `total`. The second half of the cluster's room is for
+/// Returns the most snapshots of one bucket while the cluster has `total`. Most of the cluster's room is for
 /// buckets with few, so that the buckets of a user with a quota cannot fill it.
-fn allowance(limit: u64, total: u64) -> u64 {
+fn allowance(limit: u64, total: u64, layout: LayoutVersion) -> u64 {
     /// The default limit. A lower one does not shrink the cluster's room.
     const USUAL: u64 = 10_000;
     const FEW: u64 = 100;
     match total / limit.max(USUAL) {
         0..2 => limit,
         2..4 => limit.min(FEW),
+        4..10 if layout.has(Feature::SharedCheckpoints) => limit.min(FEW),
         _ => 0,
     }
 }
@@ -139,7 +141,7 @@ pub fn count_at_limit(apply: &Apply<'_>, bucket: BucketId, limit: u64) -> Result
     let keys = SnapshotIndexKey::in_bucket(bucket);
     let own = tables::SNAPSHOT.scan_keys(apply, &keys, usize::MAX)?.len() as u64;
     let shown = if own < limit { total } else { own };
-    Ok((own >= allowance(limit, total)).then_some(shown))
+    Ok((own >= allowance(limit, total, apply.command.layout)).then_some(shown))
 }
 
 /// Stores the row of a snapshot under its name.
@@ -209,16 +211,15 @@ pub fn info(row: &SnapshotRow) -> SnapshotInfo {
 
 #[cfg(test)]
 mod tests {
-    use super::allowance;
+    use super::*;
 
     #[test]
     fn the_last_room_of_a_cluster_is_for_buckets_with_few_snapshots() {
-        let totals = [19_999, 20_000, 39_999, 40_000];
-        assert_eq!(
-            totals.map(|it| allowance(10_000, it)),
-            [10_000, 100, 100, 0]
-        );
-        assert_eq!(totals.map(|it| allowance(8, it)), [8, 8, 8, 0]);
-        assert_eq!(allowance(30_000, 40_000), 30_000);
+        let most = |limit, total| allowance(limit, total, LayoutVersion::CURRENT);
+        let totals = [19_999, 20_000, 99_999, 100_000];
+        assert_eq!(totals.map(|it| most(10_000, it)), [10_000, 100, 100, 0]);
+        assert_eq!(totals.map(|it| most(8, it)), [8, 8, 8, 0]);
+        assert_eq!(most(30_000, 40_000), 30_000);
+        assert_eq!(allowance(10_000, 40_000, LayoutVersion::FIRST), 0);
     }
 }

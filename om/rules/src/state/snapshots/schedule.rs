@@ -53,6 +53,12 @@ pub fn slot(schedule: &SnapshotSchedule, time_ms: u64) -> u64 {
     starts.max().unwrap_or(0)
 }
 
+/// Returns the wall time at which the slot of `time_ms` ends, or `u64::MAX`.
+pub fn slot_end_ms(schedule: &SnapshotSchedule, time_ms: u64) -> u64 {
+    let end = |tier: Tier| tier.start_of(time_ms).saturating_add(tier.period_ms) - SINCE_MONDAY_MS;
+    tiers(schedule).map(end).min().unwrap_or(u64::MAX)
+}
+
 /// Selects the schedules of all buckets.
 pub fn all() -> Keys<BucketSettingKey> {
     BucketSettingKey::of_kind(SettingKind::SnapshotSchedule)

@@ -6,18 +6,19 @@ use std::io;
 use std::path::Path;
 
 use ozone_common::disk::{Disk, OpenMode, RealDisk};
-use ozone_kv::{Db, ExtractError, Extraction, Keys};
+use ozone_kv::{Db, DbOptions, ExtractError, Extraction, Keys};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::SnapshotRow;
 
-use super::{Checkpoints, bucket_rows, fault, id};
+use super::catalog::Dir;
+use super::{Checkpoints, MARKER, bucket_rows, fault, id};
 use crate::error::Result;
 use crate::tables;
 
-/// The empty file that marks a defragmented checkpoint.
-const MARKER: &str = "DEFRAGMENTED";
 /// The checkpoints of a bucket stay as they are while they pin fewer bytes.
 const MIN_PINNED_BYTES: u64 = 1 << 20;
+/// Beyond so many whole checkpoints, all are defragmented. Each has a link to the oldest files, and ext4 allows 65,000.
+const MAX_WHOLE: usize = 20_000;
 /// Bytes read for one bucket, after which the next one has its turn.
 const TURN_BYTES: u64 = 1 << 30;
 /// A turn writes at most the free disk space divided by this.
@@ -32,6 +33,8 @@ pub enum Outcome {
     TooLarge,
     /// The pacer has returned `false`.
     Stopped,
+    /// A copy of the database reads the checkpoint, so its files would stay anyway.
+    Pinned,
 }
 
 impl Checkpoints {
@@ -44,13 +47,19 @@ impl Checkpoints {
         budget: u64,
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Outcome> {
+        if self.catalog.lock().is_pinned(Dir::Own(id(row))) {
+            return Ok(Outcome::Pinned);
+        }
         let staging = self.staging();
         RealDisk.remove_dir_all(&staging).map_err(fault)?;
         let outcome = match self.extract(row, base, budget, pace) {
             Ok(bytes) => mark(&staging)
+                .map_err(fault)
                 .and_then(|()| self.replace(id(row), &staging))
-                .map(|()| Outcome::Replaced(bytes))
-                .map_err(fault),
+                .map(|is_replaced| match is_replaced {
+                    true => Outcome::Replaced(bytes),
+                    false => Outcome::Pinned,
+                }),
             Err(ExtractError::TooLarge) => Ok(Outcome::TooLarge),
             Err(ExtractError::Stopped) => Ok(Outcome::Stopped),
             Err(error) => Err(fault(error)),
@@ -67,10 +76,11 @@ impl Checkpoints {
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<u64, ExtractError> {
         let open = |row: &SnapshotRow| {
+            let path = self.path(self.home(row).unwrap_or(Dir::Own(id(row))));
             Db::open_read_only(
-                &self.path(id(row)),
+                &path,
                 &bucket_rows::specs(),
-                self.options.clone(),
+                DbOptions::clone(&self.options),
             )
         };
         // Shared files would keep the secrets of deleted keys beyond the deletion of their last snapshot.
@@ -89,13 +99,13 @@ impl Checkpoints {
 
     /// Returns whether the snapshot has a checkpoint, and that is defragmented.
     pub fn is_defragmented(&self, row: &SnapshotRow) -> bool {
-        self.path(id(row)).join(MARKER).exists()
+        self.catalog.lock().is_defragmented(id(row))
     }
 
     /// Returns the checkpoint's share of the files whose inodes are not among those of the `live` database.
-    fn pinned_bytes(&self, row: &SnapshotRow, live: &HashSet<u64>) -> u64 {
+    fn pinned_bytes(&self, dir: Dir, live: &HashSet<u64>) -> u64 {
         // The snapshot may have been deleted meanwhile.
-        let files = RealDisk.list(&self.path(id(row))).unwrap_or_default();
+        let files = RealDisk.list(&self.path(dir)).unwrap_or_default();
         let pinned = files.iter().filter(|it| !live.contains(&it.info.inode));
         pinned
             .map(|it| it.info.allocated / it.info.links.max(1))
@@ -109,6 +119,9 @@ fn mark(dir: &Path) -> io::Result<()> {
 }
 
 /// Selects the checkpoints to defragment. For each bucket, it writes no more bytes than its checkpoints pin.
+///
+/// The snapshots of a shared checkpoint have equal parts of it. The small buckets leave first, and the part of a large one
+/// grows with each of them.
 #[derive(Debug, Default)]
 pub struct Defragmenter {
     /// The budgets that were too small. The next attempt waits for twice as much.
@@ -123,6 +136,23 @@ impl Defragmenter {
         checkpoints: &Checkpoints,
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<bool> {
+        let whole = checkpoints.catalog.lock().whole();
+        // Listed after the checkpoints, so that none of them has a newer live file.
+        let live = RealDisk.list(db.path()).map_err(fault)?;
+        let live: HashSet<_> = live.iter().map(|file| file.info.inode).collect();
+        let (mut parts, mut total) = (HashMap::new(), 0);
+        for (dir, snapshots) in &whole {
+            let pinned = checkpoints.pinned_bytes(*dir, &live);
+            parts.insert(*dir, pinned / snapshots);
+            total += pinned;
+            if !pace(0) {
+                return Ok(false);
+            }
+        }
+        let is_crowded = whole.len() > MAX_WHOLE;
+        if total < MIN_PINNED_BYTES && !is_crowded {
+            return Ok(false);
+        }
         let mut buckets = BTreeMap::<BucketId, Vec<SnapshotRow>>::new();
         for (_, row) in tables::SNAPSHOT_INFO.scan(db, &Keys::all(), usize::MAX)? {
             buckets
@@ -131,17 +161,15 @@ impl Defragmenter {
                 .push(row);
         }
         self.insufficient.retain(|id, _| buckets.contains_key(id));
-        // Listed after the snapshots, so that no checkpoint has a newer live file.
-        let live = RealDisk.list(db.path()).map_err(fault)?;
-        let live: HashSet<_> = live.iter().map(|file| file.info.inode).collect();
         let mut has_more = false;
         for (bucket, mut rows) in buckets {
-            let mut pinned = 0;
-            for row in rows.iter().filter(|row| !checkpoints.is_defragmented(row)) {
-                pinned += checkpoints.pinned_bytes(row, &live);
-                if !pace(0) {
-                    return Ok(false);
-                }
+            let part = |row| parts.get(&checkpoints.home(row)?);
+            let pinned = match rows.iter().filter_map(part).sum::<u64>() {
+                1.. if is_crowded => u64::MAX,
+                pinned => pinned,
+            };
+            if !pace(0) {
+                return Ok(false);
             }
             let free = RealDisk.space(db.path()).map_err(fault)?.available;
             let budget = pinned.min(free / FREE_SPACE_SHARE);
@@ -166,7 +194,7 @@ impl Defragmenter {
     ) -> bool {
         let mut read = 0;
         for (at, row) in rows.iter().enumerate() {
-            if checkpoints.is_defragmented(row) || !checkpoints.exists(row).unwrap_or(false) {
+            if checkpoints.is_defragmented(row) || checkpoints.home(row).is_none() {
                 continue;
             }
             let mut neighbours = rows[..at].iter().rev().chain(&rows[at..]);
@@ -188,12 +216,13 @@ impl Defragmenter {
                     break;
                 }
                 Ok(Outcome::Stopped) => break,
+                Ok(Outcome::Pinned) => {}
                 // One of the two snapshots was deleted meanwhile.
                 Err(_)
                     if base
                         .into_iter()
                         .chain([row])
-                        .any(|it| !checkpoints.exists(it).unwrap_or(true)) => {}
+                        .any(|it| checkpoints.home(it).is_none()) => {}
                 Err(error) => {
                     let snapshot = format!("{}/{}/{}", row.volume, row.bucket, row.name);
                     tracing::warn!(%error, %snapshot, "cannot defragment a checkpoint");

@@ -189,7 +189,7 @@ impl<'a> Grantor<'a> {
         let (mut table, session) = (grants.table.lock(), claim.session);
         // An append relies on the size in the reply.
         let is_exact = grants.is_unchanged(claim.file.object, session, self.read_stamp);
-        if !is_exact || !grants.is_mount(session) || !grants.is_grace_over(session) {
+        if !is_exact || !grants.has_renewed(session) || !grants.is_grace_over(session) {
             return;
         }
         if table.lacks_bucket(session, claim.file.bucket, grants.clock.monotonic()) {

@@ -228,7 +228,7 @@ impl Grants {
         bucket: u64,
         propose: impl FnOnce(UpdateSessionRequest) -> F,
     ) -> Result<()> {
-        if !self.is_mount(session)
+        if !self.has_renewed(session)
             || !self
                 .table
                 .lock()

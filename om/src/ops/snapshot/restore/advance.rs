@@ -40,15 +40,13 @@ impl Operation for AdvanceRestoreRequest {
         let adds =
             |step: &RestoreStep| matches!(step.action, Some(Action::Copy(_) | Action::Link(_)));
         let sets_acl = |step: &RestoreStep| matches!(step.action, Some(Action::Attributes(_)));
+        let finishes = (self.cursor.as_ref()).is_some_and(|it| it.phase() == RestorePhase::Finish);
         Plan {
             space: Space::takes_if(self.steps.iter().any(adds)),
             effects: LeaseEffects {
                 // A clone ends with a change of its volume.
-                beyond_buckets: self.is_clone
-                    && self
-                        .cursor
-                        .as_ref()
-                        .is_some_and(|it| it.phase() == RestorePhase::Finish),
+                beyond_buckets: self.is_clone && finishes,
+                snapshot_names: finishes,
                 acl: self.steps.iter().any(sets_acl),
                 ..LeaseEffects::METADATA
             },

@@ -6,7 +6,10 @@
 //!
 //! A reader that has missed changes keeps its rows, and repairs them by a [`comparison`] while it follows the feed.
 
+mod stamps;
+
 use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
 use std::sync::Arc;
 
 use ozone_kv::{Batch, Op};
@@ -14,6 +17,7 @@ use ozone_proto::monitor::{CopyCursor, FollowRequest, FollowResponse, RowChange}
 use ozone_tables::comparison;
 use parking_lot::Mutex;
 
+use self::stamps::Stamps;
 use crate::error::Result;
 use crate::store::rows::Rows;
 use crate::store::{Store, secrets};
@@ -33,13 +37,13 @@ struct Entry {
     changes: Vec<Op>,
 }
 
-#[derive(Default)]
 struct State {
     /// All changes after this index are kept.
     first: u64,
     last: u64,
     bytes: usize,
     entries: VecDeque<Arc<Entry>>,
+    stamps: Stamps,
 }
 
 pub struct Feed {
@@ -63,16 +67,39 @@ fn parts(op: &Op) -> (&'static str, &[u8], Option<&[u8]>) {
 }
 
 impl Feed {
-    /// Begins after the command `index`, and keeps `capacity` bytes.
-    pub(crate) fn new(index: u64, capacity: usize) -> Self {
+    /// Begins after the command `index` of the database in `dir`, and keeps `capacity` bytes. Blocks.
+    pub(crate) fn new(dir: &Path, index: u64, capacity: usize) -> Self {
         Self {
             capacity,
             state: Mutex::new(State {
                 first: index,
                 last: index,
-                ..State::default()
+                bytes: 0,
+                entries: VecDeque::new(),
+                stamps: Stamps::load(dir, index),
             }),
         }
+    }
+
+    /// Lets the next start shorten the comparisons of the readers that are behind. Follows a flush of the database in `dir`.
+    pub fn save(&self, dir: &Path) {
+        let encoded = {
+            let state = self.state.lock();
+            state.stamps.encode(state.last)
+        };
+        if let Err(error) = stamps::save(dir, &encoded) {
+            tracing::warn!(%error, "cannot save the stamps of the change feed: after a restart, Recon may compare all rows");
+        }
+    }
+
+    /// Returns the present position, and the slots that have changed since `position` if they are known.
+    fn gap_after(&self, position: Option<u64>) -> (u64, Option<Vec<u8>>) {
+        let state = self.state.lock();
+        let known = position.filter(|it| *it <= state.last);
+        (
+            state.last,
+            known.and_then(|it| state.stamps.changed_after(it)),
+        )
     }
 
     /// Adds the changes of the commands up to `index`, which the database has already.
@@ -92,6 +119,9 @@ impl Feed {
         let bytes = sizes.sum();
         let state = &mut *self.state.lock();
         state.last = index;
+        for (table, key, _) in changes.iter().map(parts) {
+            state.stamps.note(table, key, index);
+        }
         if bytes > 0 {
             state.bytes += bytes;
             state.entries.push_back(Arc::new(Entry {
@@ -152,8 +182,10 @@ pub fn follow(store: &Store, request: &FollowRequest) -> Result<FollowResponse> 
             (response.position, response.more) = (position, more);
         }
         None => {
-            response.position = store.feed.state.lock().last;
-            response.gap = request.accepts_gap && request.position.is_some();
+            let missed = request.position.filter(|_| request.accepts_gap);
+            let (position, changed) = store.feed.gap_after(missed);
+            (response.position, response.gap) = (position, missed.is_some());
+            response.changed = changed.map(Into::into);
             if !response.gap {
                 (response.restart, response.cursor) = (true, Some(CopyCursor::default()));
             }
@@ -211,7 +243,7 @@ fn copy_pages(rows: &impl Rows, response: &mut FollowResponse) -> Result<()> {
 mod tests {
     use ozone_kv::{DbOptions, EncodeKey, RowSource, TableSpec, WriteTarget};
     use ozone_proto::ids::BucketId;
-    use ozone_tables::{OwnerKey, TokenKey};
+    use ozone_tables::{Counter, LastCommandKey, OwnerKey, TokenKey, partitions};
     use rand::{Rng, SeedableRng};
 
     use super::*;
@@ -358,6 +390,7 @@ mod tests {
                 cursor: Some(CopyCursor { table, after: None }),
                 ranges: vec![Default::default()],
                 repeat: false,
+                changed: None,
             });
             let found = follow(&store, &late.request).unwrap().differences.unwrap();
             assert_eq!(found.rows[0].value, Some(row.into()));
@@ -390,5 +423,44 @@ mod tests {
             let keys: Vec<_> = reader.rows.keys().map(|(_, key)| key.clone()).collect();
             assert_eq!(keys, [OwnerKey::new(BucketId(1), "ann", 1).encode()]);
         }
+    }
+
+    #[test]
+    fn a_gap_names_the_changed_buckets_also_after_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Store::open(dir.path(), DbOptions::without_wal(), 0).unwrap();
+        let key = |index: u64| format!("/v/bucket{index}/key").into_bytes();
+        let put = |store: &Store, index| {
+            let mut rows = store.overlay();
+            rows.put(tables::KEY.name(), key(index), vec![1]);
+            tables::LAST_COMMAND.put(&mut rows, &LastCommandKey, &Counter(index));
+            store.write_commands(rows, Some(index)).unwrap();
+            store.flush().unwrap();
+        };
+        let changed = |store: &Store, position| {
+            let request = FollowRequest {
+                position: Some(position),
+                accepts_gap: true,
+                ..FollowRequest::default()
+            };
+            follow(store, &request).unwrap().changed.map(Vec::from)
+        };
+        let only = |index| {
+            let slot = partitions::slot(tables::KEY.name(), &key(index));
+            Some(partitions::bitmap(slot.into_iter()))
+        };
+        let store = open();
+        (1..=2).for_each(|index| put(&store, index));
+        assert_eq!(changed(&store, 1), only(2));
+        store.feed.save(store.db.path());
+        drop(store);
+        let store = open();
+        assert_eq!(changed(&store, 1), only(2));
+        // The saved stamps lack this change.
+        put(&store, 3);
+        drop(store);
+        let store = open();
+        put(&store, 4);
+        assert_eq!((changed(&store, 2), changed(&store, 3)), (None, only(4)));
     }
 }
