@@ -91,6 +91,8 @@ pub(crate) enum Part {
     Hadoop,
     /// One OM with up to 50 million keys. Runs only if it is named.
     Scale,
+    /// The OM's CPU time with ten times the keys, buckets, snapshots or sessions. Runs only if it is named.
+    Growth,
 }
 
 #[derive(ClapArgs)]

@@ -11,6 +11,7 @@ mod deployed;
 mod erasure;
 mod error;
 mod floods;
+mod growth;
 mod hadoop;
 mod machine;
 mod measure;
@@ -88,7 +89,12 @@ fn bench(args: &RunArgs) -> Result<()> {
     }
     if !matches!(
         args.only[..],
-        [Part::Deployed | Part::Hadoop | Part::Erasure | Part::Protection | Part::Floods]
+        [Part::Deployed
+            | Part::Hadoop
+            | Part::Erasure
+            | Part::Protection
+            | Part::Floods
+            | Part::Growth]
     ) {
         println!("{}\n", machine::conditions(args, &sizes));
     }
@@ -140,6 +146,9 @@ fn bench(args: &RunArgs) -> Result<()> {
     }
     if args.only.contains(&Part::Hadoop) {
         hadoop::run(&dir.path().join("hadoop"), &args.hadoop, &sizes)?;
+    }
+    if args.only.contains(&Part::Growth) {
+        growth::run(&dir.path().join("growth"), args, sizes.rounds)?;
     }
     if args.only.contains(&Part::Scale) {
         scale::run(&dir.path().join("scale"), &args.scale)?;

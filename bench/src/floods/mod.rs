@@ -20,6 +20,7 @@ use ozone_tests::memory;
 
 use self::heavy::{Flood, Sent, Verb};
 use self::light::{Latency, Probe};
+pub(crate) use self::simulated_mount::SimulatedMount;
 use self::site::{Scale, Site};
 use crate::args::RunArgs;
 use crate::error::{Result, system_error};

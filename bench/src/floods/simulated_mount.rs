@@ -19,7 +19,7 @@ const UNUSED_NOTICES: u64 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const PAGE: u32 = 1000;
 
-pub(super) struct SimulatedMount {
+pub(crate) struct SimulatedMount {
     namespace: Namespace,
     session: Arc<Session>,
     is_resting: AtomicBool,
@@ -33,7 +33,7 @@ pub(super) struct SimulatedMount {
 
 impl SimulatedMount {
     /// Returns when the session has its first lease. Its renewals end with the runtime.
-    pub(super) async fn start(client: &Client) -> Result<Arc<Self>> {
+    pub(crate) async fn start(client: &Client) -> Result<Arc<Self>> {
         let session = Session::open(client, "simulated mount").await?;
         let id = Arc::new(AtomicU64::new(session.id()));
         let mount = Arc::new(Self {
@@ -51,7 +51,7 @@ impl SimulatedMount {
     }
 
     /// Behaves like a mount that has had no call for long. An OM of release 0.5.0 knows no rest.
-    pub(super) fn rest(&self) {
+    pub(crate) fn rest(&self) {
         self.is_resting.store(true, Relaxed);
     }
 
@@ -64,7 +64,7 @@ impl SimulatedMount {
     }
 
     /// Gets leases on `dir` and its first files.
-    pub(super) async fn list(&self, dir: DirRef) -> Result<()> {
+    pub(crate) async fn list(&self, dir: DirRef) -> Result<()> {
         let (entries, _) = self.namespace.read_dir(dir, b"", PAGE).await?;
         let files = entries.iter().filter_map(|it| it.r#ref.as_ref());
         *self.listed.lock() = ReturnedLeases {

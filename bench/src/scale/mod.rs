@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 
 use self::om::Om;
 use self::report::Sample;
-use self::tree::Tree;
+pub(crate) use self::tree::Tree;
 use crate::error::{Result, io_error};
 
 const BUCKET: BucketName<'static> = BucketName {

@@ -30,7 +30,7 @@ struct Directory {
     files: u64,
 }
 
-pub(super) struct Tree {
+pub(crate) struct Tree {
     root: DirRef,
     directories: Vec<Directory>,
     keys: u64,
@@ -124,7 +124,7 @@ async fn create_project(
 }
 
 impl Tree {
-    pub(super) async fn create(client: &Client, name: BucketName<'_>) -> Result<Self> {
+    pub(crate) async fn create(client: &Client, name: BucketName<'_>) -> Result<Self> {
         let volume = make_directory(client, ROOT, name.volume.to_owned()).await?;
         Ok(Self {
             root: make_directory(client, volume, name.bucket.to_owned()).await?,
@@ -145,7 +145,7 @@ impl Tree {
     }
 
     /// Adds projects until the tree has `keys`.
-    pub(super) async fn grow(&mut self, client: &Client, keys: u64) -> Result<()> {
+    pub(crate) async fn grow(&mut self, client: &Client, keys: u64) -> Result<()> {
         let mut writers = JoinSet::new();
         let (mut done, mut shown) = (self.keys, (self.keys, Instant::now()));
         loop {
@@ -197,7 +197,7 @@ impl Tree {
     }
 
     /// Looks up random files, one at a time. Returns the seconds that each has taken.
-    pub(super) async fn look_up(&mut self, client: &Client, count: usize) -> Result<Vec<f64>> {
+    pub(crate) async fn look_up(&mut self, client: &Client, count: usize) -> Result<Vec<f64>> {
         let mut times = Vec::new();
         for _ in 0..count {
             let Directory { id, files } = *self.any_directory();

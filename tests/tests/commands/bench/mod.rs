@@ -232,6 +232,25 @@ fn the_scale_benchmark_writes_a_row_and_a_point_for_each_size() {
 }
 
 #[test]
+fn the_growth_benchmark_has_a_ratio_for_each_axis() {
+    let dir = tempfile::tempdir().unwrap();
+    let output = Command::new(binary().with_file_name("ozone-bench"))
+        .arg("--dir")
+        .arg(dir.path())
+        .args(["--only", "growth", "--quick"])
+        .output()
+        .expect("ozone-bench starts: build it first: cargo build --workspace");
+    let failed = String::from_utf8_lossy(&output.stderr).contains("has failed");
+    assert!(output.status.success() && !failed, "{output:?}");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(
+        text.matches("take and delete a snapshot").count(),
+        4,
+        "{text}"
+    );
+}
+
+#[test]
 fn the_benchmarks_measure_all_targets_and_clean_up() {
     let dir = tempfile::tempdir().unwrap();
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
