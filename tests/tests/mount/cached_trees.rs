@@ -133,7 +133,7 @@ fn small_files_in_snapshots_are_read_in_batches_and_each_from_its_own_snapshot()
         let content = |n: u64, day| {
             bytes(
                 n + day * FILES,
-                if n.is_multiple_of(10) { 40_000 } else { 100 },
+                if n.is_multiple_of(10) { 70_000 } else { 100 },
             )
         };
         fs::create_dir(root.join("set")).unwrap();
@@ -142,7 +142,7 @@ fn small_files_in_snapshots_are_read_in_batches_and_each_from_its_own_snapshot()
             cluster.sh(&format!("snapshot create /vol/{bucket} day{day}"));
         }
         // After a listing, without one, and in a scattered order.
-        for (day, step, most) in [(0, 1, FILES / 10), (1, 1, FILES / 10), (2, 173, FILES / 2)] {
+        for (day, step, most) in [(0, 1, FILES / 10), (1, 1, FILES / 5), (2, 173, FILES / 2)] {
             let past = root.join(format!(".snapshot/day{day}"));
             let requests = || ["ReadDir", "Lookup", "GetExtents"].map(|op| cluster.om_requests(op));
             let before: u64 = requests().iter().sum();

@@ -362,7 +362,8 @@ fn a_killed_check_resumes_with_its_counts_and_findings() {
     // The blocks are back, so only the saved state has this finding.
     let found = report(&cluster.ozone(&fsck(&options)), 2);
     assert_eq!(paths(&found, "UNREADABLE"), ["/vol/tree/00-lost"]);
-    assert!(found["files"] == 200 && found["blocks"] == 1 && !state.exists());
+    assert!(found["files"] == 200 && found["blocks"] == 1, "{found}");
+    assert!(!state.exists());
 }
 
 #[test]

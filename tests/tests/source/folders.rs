@@ -22,7 +22,8 @@ const ORDERS: &[(&str, &[&str])] = &[
 ];
 
 const CLI: &[&str] = &[
-    "admin",
+    "debug",
+    "repair",
     "freon",
     "fs",
     "s3",

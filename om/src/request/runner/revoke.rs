@@ -78,11 +78,11 @@ impl Runner {
             object_id: SNAPSHOT_NAMES,
             ..Default::default()
         };
-        let nobody = Author {
+        let no_mount = Author {
             session: 0,
             caches_old_state: true,
         };
-        grants.revoke(&[names], nobody).await
+        grants.revoke(&[names], no_mount).await
     }
 
     async fn revoke_and_log(

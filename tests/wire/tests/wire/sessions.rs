@@ -170,7 +170,11 @@ async fn a_read_in_an_object_store_recalls_writes_before_its_mount_has_renewed()
     cluster.succeed(&["sh", "bucket", "create", "vol/flat", "--layout", "obs"]);
     let mut holder = Mount::open(User::new(&cluster, "root")).await;
     let flat = holder.user.bucket("flat").await;
-    let file = holder.user.create(flat, "file", 0o644).await;
+    let draft = create_request(flat, "file", InodeKind::File, 0o644);
+    let Some(Reply::Create(created)) = holder.call(Body::Create(draft)).await.body else {
+        panic!("no draft")
+    };
+    let file = created.inode.unwrap();
     holder.acquire(&file).await;
     // As at a new leader.
     let user = User::new(&cluster, "root");
