@@ -125,17 +125,7 @@ impl LeaseRenewer {
                     } else if renewal.lease_ms == 0 && !is_resting {
                         tracing::debug!(seen, seq = renewal.seq, "the mount has missed notices");
                     }
-                    for notice in renewal.invalidations.iter().filter(|it| it.encrypts) {
-                        self.sessions
-                            .namespace()
-                            .record_encryption(notice.object_id);
-                    }
-                    if renewal.invalidations.iter().any(|it| it.rules) {
-                        self.leases.invalidate_guards();
-                    }
-                    if revokes_snapshot_names(&renewal) {
-                        self.leases.invalidate_snapshot_names();
-                    }
+                    self.note_bucket_changes(&renewal);
                     self.recalls.handle(&renewal.recalls, &session);
                     let renew = || self.renew_while_busy(&session, seen);
                     if renewal.invalidate_all {
@@ -170,6 +160,21 @@ impl LeaseRenewer {
                     self.clock.sleep(RETRY_DELAY).await;
                 }
             }
+        }
+    }
+
+    /// Carries out the notices that concern no single inode. Must precede their acknowledgement.
+    fn note_bucket_changes(&self, renewal: &RenewLeasesResponse) {
+        for notice in renewal.invalidations.iter().filter(|it| it.encrypts) {
+            self.sessions
+                .namespace()
+                .record_encryption(notice.object_id);
+        }
+        if renewal.invalidations.iter().any(|it| it.rules) {
+            self.leases.invalidate_guards();
+        }
+        if revokes_snapshot_names(renewal) {
+            self.leases.invalidate_snapshot_names();
         }
     }
 
@@ -272,6 +277,7 @@ impl LeaseRenewer {
             if renewal.invalidations.is_empty() {
                 return;
             }
+            self.note_bucket_changes(&renewal);
             self.invalidate_renewing(&renewal, session, seen).await;
             revoked = renewal.seq;
         }
