@@ -49,6 +49,15 @@ pub(crate) enum View {
     PredecessorOf(u64),
 }
 
+/// The owner of a slot. The snapshots that one command has taken of several buckets have the same index.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct SlotKey {
+    snapshot: u64,
+    /// 0 if a server of release 0.5.0 has given out the slot.
+    bucket: u64,
+    view: View,
+}
+
 /// Returns the bits by which a number of this table differs from the live one, or `None` for a `.snapshot` directory.
 pub(crate) fn slot_bits(ino: u64) -> Option<u64> {
     let slot = ino >> SLOT_SHIFT;
@@ -205,7 +214,7 @@ pub(crate) struct SnapshotInodes {
     nodes: DashMap<u64, Arc<Node>>,
     handles: DashMap<u64, Arc<Handle>>,
     inserts: AtomicU64,
-    slots: Mutex<Slots<(u64, View)>>,
+    slots: Mutex<Slots<SlotKey>>,
     /// Is random, because a number may mean another file in the next mount.
     first_generation: u32,
     ledger: Ledger,
@@ -295,7 +304,15 @@ impl SnapshotInodes {
         if found.snapshot == 0 {
             return parent.slot.clone().ok_or_else(|| Errno::EPROTO.into());
         }
-        let (key, mut slots) = ((found.snapshot, view), self.slots.lock());
+        let mut key = SlotKey {
+            snapshot: found.snapshot,
+            bucket: 0,
+            view,
+        };
+        let mut slots = self.slots.lock();
+        if !slots.contains(key) {
+            key.bucket = parent.children.bucket_id;
+        }
         let Some(slot) = slots.of(key) else {
             tracing::warn!(
                 "the kernel holds inodes of too many snapshots: close their files, or write 2 to /proc/sys/vm/drop_caches"
@@ -321,7 +338,7 @@ impl SnapshotInodes {
 
     /// Returns the snapshot of a number that need not be cached. Fails with ESTALE if this mount has not given out its slot.
     pub(crate) fn origin(&self, ino: u64) -> Result<Origin> {
-        let ((_, view), slot) = self
+        let (SlotKey { view, .. }, slot) = self
             .slots
             .lock()
             .get(ino >> SLOT_SHIFT)
@@ -451,5 +468,34 @@ impl SnapshotInodes {
 
     pub(crate) fn close(&self, number: u64) {
         self.handles.remove(&number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_leads_to_its_own_bucket_among_snapshots_with_one_index() {
+        let table = SnapshotInodes::new(Ledger::default());
+        let numbers = [10, 20].map(|bucket| {
+            let dir = DirRef {
+                bucket_id: bucket,
+                parent_id: bucket,
+                ..DirRef::default()
+            };
+            let entry = wire::Inode {
+                row: Some(InodeRow {
+                    object_id: bucket,
+                    ..InodeRow::default()
+                }),
+                snapshot: 7,
+                ..wire::Inode::default()
+            };
+            let parent = table.snapshot_dir(&dir, InodeRow::default());
+            table.number(&parent, &entry, View::Bucket).unwrap()
+        });
+        let roots = numbers.map(|it| table.origin(it).unwrap().entry.row.unwrap().object_id);
+        assert_eq!(roots, [10, 20]);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use prost::Message;
 
 use super::slots::Slot;
-use super::{Node, SLOT_SHIFT, SnapshotInodes, View};
+use super::{Node, SLOT_SHIFT, SlotKey, SnapshotInodes, View};
 use crate::ledger::Kind;
 use crate::wire::{self, DirRef};
 
@@ -23,6 +23,8 @@ struct SlotRecord {
     generation: u32,
     #[prost(bytes = "vec", tag = "5")]
     entry: Vec<u8>,
+    #[prost(uint64, tag = "6")]
+    bucket: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -39,15 +41,16 @@ struct NodeRecord {
 }
 
 impl SnapshotInodes {
-    pub(super) fn record_slot(&self, (snapshot, view): (u64, View), slot: &Slot) {
-        let (depth, predecessor_of) = match view {
+    pub(super) fn record_slot(&self, key: SlotKey, slot: &Slot) {
+        let (depth, predecessor_of) = match key.view {
             View::Bucket => (None, None),
             View::Depth(depth) => (Some(depth as u64), None),
             View::PredecessorOf(id) => (None, Some(id)),
         };
         self.ledger
             .put(Kind::SnapshotSlot, slot.number, || SlotRecord {
-                snapshot,
+                snapshot: key.snapshot,
+                bucket: key.bucket,
                 depth,
                 predecessor_of,
                 generation: slot.generation,
@@ -88,10 +91,12 @@ impl SnapshotInodes {
                 (None, Some(id)) => View::PredecessorOf(id),
                 (None, None) => View::Bucket,
             };
-            let slot = self
-                .slots
-                .lock()
-                .restore((it.snapshot, view), it.generation);
+            let key = SlotKey {
+                snapshot: it.snapshot,
+                bucket: it.bucket,
+                view,
+            };
+            let slot = self.slots.lock().restore(key, it.generation);
             assert_eq!(
                 slot.number, number,
                 "the ledger lacks the slot of a snapshot"
