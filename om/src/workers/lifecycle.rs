@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::error::{OmError, Result, refuse};
 use crate::request::runner::Runner;
 use crate::state::lifecycle::scan::PAGE;
-use crate::state::lifecycle::walk::Walk;
+use crate::state::lifecycle::walk::{Walk, longest_rest_ms};
 use crate::state::lifecycle::{SCHEME, Schedule};
 use crate::state::message::internal_request;
 use crate::state::namespace;
@@ -46,6 +46,8 @@ pub(crate) struct LifecycleWorker {
     unfinished: BTreeMap<BucketId, BucketSettingKey>,
     /// The monotonic time at which all buckets get their next turn.
     next_pass: Duration,
+    /// Follows the number of keys under rules at the start of each pass.
+    longest_rest_ms: u64,
 }
 
 /// The scans of one bucket under its present rules.
@@ -113,6 +115,7 @@ impl LifecycleWorker {
             buckets: BTreeMap::new(),
             unfinished: BTreeMap::new(),
             next_pass: Duration::ZERO,
+            longest_rest_ms: 0,
         }
     }
 
@@ -128,6 +131,9 @@ impl LifecycleWorker {
                 let keys = leader.read(scan).await?;
                 let present = BTreeSet::from_iter(keys.iter().map(|key| key.bucket));
                 self.buckets.retain(|id, _| present.contains(id));
+                let walks = self.buckets.values().flat_map(|it| &it.walks);
+                self.longest_rest_ms =
+                    longest_rest_ms(walks.map(Walk::pages).sum(), self.day.as_millis() as u64);
                 keys
             }
             false => unfinished.into_values().collect(),
@@ -212,7 +218,7 @@ impl LifecycleWorker {
         };
         let (bucket, mut pages) = (Arc::new(bucket), 0..TURN_PAGES);
         for walk in &mut progress.walks {
-            while walk.advance(leader.moment().wall_ms) {
+            while walk.advance(leader.moment().wall_ms, self.longest_rest_ms) {
                 if pages.next().is_none() {
                     return Ok(false);
                 }

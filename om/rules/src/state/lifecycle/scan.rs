@@ -31,7 +31,7 @@ pub struct Scan {
 pub struct Page {
     pub(super) candidates: Vec<LifecycleCandidate>,
     pub(super) end: Scan,
-    /// The wall times at which it was read, and at which it must be read again.
+    /// The wall times at which it was read, and at which its next action becomes due.
     pub(super) read_ms: u64,
     pub(super) next_due_ms: u64,
 }
@@ -92,7 +92,7 @@ impl Scan {
             candidates,
             end: self,
             read_ms: now.wall_ms,
-            next_due_ms: next_due_ms.min(now.wall_ms.saturating_add(schedule.day_ms)),
+            next_due_ms,
         })
     }
 
