@@ -362,8 +362,11 @@ fn a_killed_check_resumes_with_its_counts_and_findings() {
     // The blocks are back, so only the saved state has this finding.
     let found = report(&cluster.ozone(&fsck(&options)), 2);
     assert_eq!(paths(&found, "UNREADABLE"), ["/vol/tree/00-lost"]);
-    assert!(found["files"] == 200 && found["blocks"] == 1, "{found}");
+    assert!(found["files"] == 200 && found["extents"] == 1, "{found}");
     assert!(!state.exists());
+    // The OM has blocks of its own, and may have added one.
+    let fresh = report(&cluster.ozone(&fsck(&options)), 0);
+    assert!((1..=fresh["blocks"].as_u64().unwrap()).contains(&found["blocks"].as_u64().unwrap()));
 }
 
 #[test]
