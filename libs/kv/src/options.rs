@@ -10,6 +10,8 @@ use crate::{CorruptionAlarm, Machine};
 const ARENA_BLOCK: usize = 64 << 10;
 /// Write-ahead log size at which memtables are flushed.
 const MAX_WAL: u64 = 128 << 20;
+/// The least capacity of a shard of the table cache.
+const FILES_PER_SHARD: i32 = 64;
 /// Each checkpoint copies the MANIFEST, so RocksDB rewrites it once it has 32 KiB and has doubled.
 const MANIFEST_OPTIONS: &str = "max_manifest_file_size=32768;max_manifest_space_amp_pct=100";
 /// Size of an index or filter partition in bytes.
@@ -162,6 +164,10 @@ impl DbOptions {
         options.set_atomic_flush(!self.wal);
         options.set_max_total_wal_size(MAX_WAL.min(4 * self.memtable_total as u64));
         options.set_max_open_files(self.max_open_files);
+        // Each shard of the table cache has a fixed share of that limit, and the files that were opened in advance never leave
+        // theirs. With the default of 64 shards and a low limit, another file in such a shard is opened again for each read.
+        let shards = (self.max_open_files / FILES_PER_SHARD).clamp(1, 64);
+        options.set_table_cache_num_shard_bits(shards.ilog2() as i32);
         // With that limit, RocksDB opens only 16 files in advance. By default, it starts 15 threads for each table to do so.
         options.set_max_file_opening_threads(1);
         options.set_max_background_jobs(self.background_jobs);

@@ -221,6 +221,33 @@ fn a_checkpoint_is_complete_hard_linked_and_immutable() {
 }
 
 #[test]
+fn a_database_within_a_low_limit_of_files_opens_each_only_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let (live, copy) = (dir.path().join("live"), dir.path().join("copy"));
+    let db = Db::open(&live, &[NAMES.spec()], DbOptions::default()).unwrap();
+    let names = Vec::from_iter((10..50).map(|n| n.to_string()));
+    for name in &names {
+        set_name(&db, name);
+        db.flush().unwrap();
+    }
+    db.checkpoint(&copy).unwrap();
+    let options = DbOptions {
+        max_open_files: 64,
+        ..DbOptions::default()
+    };
+    let old = Db::open_read_only(&copy, &[NAMES.spec()], options).unwrap();
+    let has_all = || {
+        names
+            .iter()
+            .all(|it| NAMES.contains(&old, it.as_str()).unwrap())
+    };
+    assert!(has_all());
+    assert!(fs::read_dir(&copy).unwrap().count() > names.len());
+    fs::remove_dir_all(&copy).unwrap();
+    assert!(has_all());
+}
+
+#[test]
 fn tables_newer_than_a_checkpoint_read_as_empty_in_it() {
     let dir = tempfile::tempdir().unwrap();
     let (live, copy) = (dir.path().join("live"), dir.path().join("copy"));

@@ -42,8 +42,8 @@ const REPLACED: &str = "replaced";
 const STAGING: &str = "defrag.tmp";
 /// The empty file that marks a defragmented checkpoint.
 const MARKER: &str = "DEFRAGMENTED";
-/// Maximum number of open files for one checkpoint.
-const MAX_OPEN_FILES: u16 = 64;
+/// Each checkpoint may keep at least so many files open.
+const MIN_OPEN_FILES: u64 = 64;
 /// Assumption: the memory of an open checkpoint, beside the block cache.
 const OPEN_BYTES: u64 = 2 << 20;
 /// So many checkpoints may stay open on any machine.
@@ -69,18 +69,21 @@ impl Checkpoints {
     /// to `limit` of them open, within a quarter of the descriptors and a sixteenth of the memory.
     pub fn new(db_dir: &Path, limit: usize, options: &DbOptions) -> Self {
         let machine = Machine::of_process();
-        let room = (machine.descriptors / 4 / u64::from(MAX_OPEN_FILES))
+        let descriptors = machine.descriptors / 4;
+        let room = (descriptors / MIN_OPEN_FILES)
             .min(machine.memory / 16 / OPEN_BYTES)
             .max(MIN_OPEN);
+        let limit = limit.clamp(1, room as usize);
+        let files = (descriptors / limit as u64).clamp(MIN_OPEN_FILES, u16::MAX.into());
         Self {
             dir: db_dir.join(NAME).into(),
             options: Arc::new(DbOptions {
                 cache: options.cache.clone(),
                 alarm: options.alarm.clone(),
-                max_open_files: MAX_OPEN_FILES.into(),
+                max_open_files: files as i32,
                 ..DbOptions::without_wal()
             }),
-            open: Arc::new(Mutex::new(OpenDbs::new(limit.clamp(1, room as usize)))),
+            open: Arc::new(Mutex::new(OpenDbs::new(limit))),
             catalog: Arc::default(),
         }
     }
