@@ -12,7 +12,7 @@ use ozone_proto::om::{
 };
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::{Objects, Page, call, read_up_to};
+use super::{Objects, Page, call, call_until_resolved, read_up_to};
 use crate::data::{FileReader, FileWriter, inline_extents, uncommitted};
 use crate::{ClientError, Result, own_session};
 
@@ -137,10 +137,22 @@ impl Objects {
         let is_inline = head.len() <= inline_limit;
         // PutKey takes one command instead of two. It knows no generations, and takes a trailing slash for a directory.
         if is_inline && new.if_generation.is_none() && !name.key.ends_with('/') {
-            let mut content = Content::inline(head);
-            let key_args = content.describe(args);
-            call!(self, PutKey, PutKey, PutKeyRequest { key_args })?;
-            return Ok(content.size);
+            let mut upload = self.upload(name, new.replication);
+            upload.write(head).await?;
+            let (_, written) = Box::pin(upload.finish_in_group()).await?;
+            let size = written.args.data_size();
+            let key_args = KeyArgs {
+                data_size: Some(size),
+                extents: written.args.extents,
+                session: written.args.session,
+                ..args
+            };
+            match written.writer {
+                // Its block must stay allocated while the command may apply.
+                Some(_) => call_until_resolved!(self, PutKey, PutKey, PutKeyRequest { key_args }),
+                None => call!(self, PutKey, PutKey, PutKeyRequest { key_args }),
+            }?;
+            return Ok(size);
         }
         let request = CreateKeyRequest {
             key_args: args.clone(),
