@@ -8,6 +8,8 @@
 
 #![allow(unsafe_code)]
 
+mod compare;
+
 use std::ffi::{CStr, CString, c_char, c_int, c_uint, c_void};
 use std::io;
 use std::ptr::null_mut;
