@@ -30,6 +30,8 @@ const BUCKET: BucketName<'static> = BucketName {
 };
 /// Entries in a listing. Each cluster has at least so many of each kind.
 const LISTED: u64 = 20;
+/// The keys of a cluster on the other axes.
+const FEW_KEYS: u64 = 1000;
 const FACTOR: u64 = 10;
 /// A request at the larger size may cost so many times as much.
 const GOAL: f64 = 1.5;
@@ -184,7 +186,7 @@ impl Site {
         let (client, tree, _mounts) = runtime.block_on(async {
             let client = Client::connect(config.clone()).await?;
             let mut tree = Tree::create(&client, BUCKET).await?;
-            tree.grow(&client, count(Axis::Keys, 1000)).await?;
+            tree.grow(&client, FEW_KEYS).await?;
             add_rule(&client, BUCKET.bucket).await?;
             let buckets = stream::iter(0..count(Axis::Buckets, LISTED));
             let buckets = buckets.map(|n| add_bucket(&client, n));
@@ -192,9 +194,12 @@ impl Site {
                 .buffer_unordered(CONCURRENCY)
                 .try_collect::<()>()
                 .await?;
-            for n in 0..count(Axis::Snapshots, LISTED) {
+            for n in 1..count(Axis::Snapshots, LISTED) {
                 take_snapshot(&client, &format!("old-{n}")).await?;
             }
+            // Only one snapshot has all keys, because fsck reads each.
+            tree.grow(&client, count(Axis::Keys, FEW_KEYS)).await?;
+            take_snapshot(&client, "old-0").await?;
             let mounts = stream::iter(0..count(Axis::Sessions, 0)).map(|_| add_mount(&config));
             let mounts = mounts.buffer_unordered(CONCURRENCY).try_collect().await?;
             Ok::<_, BenchError>((client, tree, mounts))
