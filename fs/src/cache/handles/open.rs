@@ -8,6 +8,7 @@ use ozone_client::Session;
 
 use crate::cache::handles::{FileHandle, HandleTable};
 use crate::cache::inode::Inode;
+use crate::cache::page_bases::PAGE;
 use crate::ledger::Ledger;
 
 /// An open file.
@@ -63,6 +64,9 @@ struct Sharing {
     has_evicted_handle: bool,
     /// The close of a process that has written publishes the file, and only direct writes identify that process.
     is_object: bool,
+    /// The file has stores, and ends within a page. The write-back of that page would clear the bytes of a cached write
+    /// that extends it (findings/fuse-write-back-clears-a-write.sh).
+    has_mapped_tail: bool,
 }
 
 /// Whether a new handle bypasses the page cache (docs/adr/0006). Only then are its reads independent of the kernel's
@@ -77,7 +81,7 @@ fn is_direct(flags: i32, sharing: Sharing, support: Support) -> bool {
         && !sharing.uses_page_cache;
     let is_better = sharing.has_other_writer
         || sharing.has_evicted_handle
-        || (sharing.is_object && is_writable(flags))
+        || ((sharing.is_object || sharing.has_mapped_tail) && is_writable(flags))
         || appends
         || follows
         || streams;
@@ -123,14 +127,15 @@ impl HandleTable {
 
     pub(crate) fn open(&self, inode: &Arc<Inode>, flags: i32) -> Opened {
         let (version, grows) = inode.with_row(|row| (row.data_version, row.hsync_client != 0));
-        let empty = inode.attr().size == 0;
+        let size = inode.attr().size;
         let size_stale = inode.has_unreported_size();
         let sharing = Sharing {
             has_other_writer: inode.has_other_writer(),
-            is_size_uncertain: size_stale || empty || grows || inode.recently_resized(),
+            is_size_uncertain: size_stale || size == 0 || grows || inode.recently_resized(),
             uses_page_cache: inode.uses_page_cache(),
             has_evicted_handle: inode.has_evicted_handle(),
             is_object: inode.is_in_object_store(),
+            has_mapped_tail: inode.has_stores() && !size.is_multiple_of(PAGE as u64),
         };
         let direct = is_direct(flags, sharing, self.support());
         inode.add_handle(direct);

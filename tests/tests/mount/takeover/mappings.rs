@@ -104,11 +104,12 @@ fn a_write_back_before_the_kernel_knows_the_size_clears_no_append() {
 #[test]
 fn write_backs_clear_no_concurrent_append_of_their_host() {
     in_all_setups(|dirs| {
-        // Past the page cache, and through it.
-        for flags in ["os.O_WRONLY | os.O_APPEND", "os.O_RDWR"] {
+        for flags in ["os.O_WRONLY | os.O_APPEND", "os.O_WRONLY"] {
             let paths = dirs.each_ref().map(|it| it.join(flags));
             fs::write(&paths[0], ".").unwrap();
             let mapper = Program::start(&paths[0], "start() or map_file()");
+            // The kernel clears the bytes of a cached writer, which only a known mapping can prevent.
+            mapper.run("store(0, 'a') or mapped.flush()");
             let writer = Program::start(&paths[0], &format!("start({flags})"));
             assert_eq!(mapper.eval("write_back_until_input()"), "started");
             assert_eq!(
