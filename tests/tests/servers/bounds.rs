@@ -130,8 +130,11 @@ impl ShortLogs {
     /// Writes until datanode 1 has removed all its present logs but the `unused` ones.
     fn write_until_renewed(&mut self, unused: usize) {
         let home = self.cluster.datanode_property(1, "ozone.metadata.dirs");
-        let logs = children(&Path::new(home).join("datanode/ratis"));
-        assert!(logs.len() > unused, "{logs:?}");
+        let logs = wait_for(TIMEOUT, || {
+            let logs = children(&Path::new(home).join("datanode/ratis"));
+            let has_used = logs.len() > unused;
+            has_used.then_some(logs).ok_or("no pipeline".to_owned())
+        });
         wait_for(TIMEOUT, || {
             self.write();
             let left: Vec<_> = logs.iter().filter(|log| log.exists()).collect();
