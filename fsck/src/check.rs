@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 use ozone_common::backoff::Backoff;
 use ozone_common::rate::RateLimit;
@@ -99,12 +99,21 @@ impl<'a> Check<'a> {
             return Ok((Some(0), None));
         };
         let Some(saved) = file.load().await? else {
-            // A file that cannot be written must not show only after hours.
-            return self
-                .save((Some(0), None), Instant::now())
-                .await
-                .map(|()| (Some(0), None));
+            return Ok((Some(0), None));
         };
+        if let Some(cursor) = &saved.files {
+            let first = ListExtents {
+                path: self.args.path.clone(),
+                limit: 1,
+                ..ListExtents::default()
+            };
+            let next = self.cluster.extents(first).await?.0.next;
+            ensure!(
+                next.is_some_and(|it| it.scope == cursor.scope),
+                "{} has been replaced since the start of this check: remove the file of --resume",
+                self.args.path
+            );
+        }
         self.report.resume(saved.report);
         for damage in saved.damage {
             self.damage.entry(damage.block).or_default().push(damage);

@@ -1,15 +1,16 @@
 //! The state file of `--resume`: how far a check has come, and its findings up to there.
 
-use std::io;
-use std::path::PathBuf;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use ozone_common::checksum::crc32c;
-use ozone_common::disk::{Disk, RealDisk, replace_file};
+use ozone_common::disk::{Disk, RealDisk};
 use ozone_common::supervisor::spawn_blocking;
 use ozone_proto::fsck::{Block, ExtentCursor};
 use prost::Message;
+use tempfile::NamedTempFile;
 use tokio::time::Instant;
 
 use crate::FsckArgs;
@@ -63,10 +64,13 @@ impl StateFile {
         })
     }
 
-    /// Returns `None` if there is no file yet.
+    /// Returns `None` if there is no file yet. Fails if none can be written, which must not show only after hours.
     pub(crate) async fn load(&self) -> Result<Option<Saved>> {
         let (path, name) = (self.path.clone(), self.path.display());
-        let content = match spawn_blocking(move || RealDisk.read(&path)).await? {
+        let (draft, read) =
+            spawn_blocking(move || (draft_of(&path).map(drop), RealDisk.read(&path))).await?;
+        draft.with_context(|| format!("cannot write {name}"))?;
+        let content = match read {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.with_context(|| format!("cannot read {name}"))?,
         };
@@ -95,10 +99,17 @@ impl StateFile {
     /// Replaces the file. The work for this save has begun at `began`.
     pub(crate) async fn save(&mut self, mut saved: Saved, began: Instant) -> Result<()> {
         saved.subject = self.subject.clone();
-        let (path, body) = (std::path::absolute(&self.path)?, saved.encode_to_vec());
+        let (path, body) = (self.path.clone(), saved.encode_to_vec());
         let content = [MAGIC, &crc32c(&body).to_be_bytes(), &body].concat();
-        let written = spawn_blocking(move || replace_file(&RealDisk, &path, &content)).await?;
-        written.with_context(|| format!("cannot write {}", self.path.display()))?;
+        let written = spawn_blocking(move || {
+            let mut draft = draft_of(&path)?;
+            draft.write_all(&content)?;
+            draft.as_file().sync_data()?;
+            io::Result::Ok(drop(draft.persist(&path)?))
+        });
+        written
+            .await?
+            .with_context(|| format!("cannot write {}", self.path.display()))?;
         self.next_save = Instant::now() + MIN_PAUSE.max(began.elapsed() * PAUSE_FACTOR);
         Ok(())
     }
@@ -110,5 +121,16 @@ impl StateFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed.with_context(|| format!("cannot remove {}", self.path.display())),
         }
+    }
+}
+
+/// Creates a private file beside `path`. Its name is random, because others may write in that directory.
+fn draft_of(path: &Path) -> io::Result<NamedTempFile> {
+    let beside = std::path::absolute(path)?;
+    match beside.parent() {
+        Some(dir) if !path.as_os_str().as_encoded_bytes().ends_with(b"/") => {
+            NamedTempFile::new_in(dir)
+        }
+        _ => Err(io::ErrorKind::IsADirectory.into()),
     }
 }

@@ -325,8 +325,22 @@ fn a_check_survives_a_failover_and_finds_a_key_that_moves_behind_it() {
     });
 }
 
+/// Runs a slow check until its `state` has `text`.
+fn kill_once_saved(options: &str, state: &Path, text: &str) {
+    let mut slow = std::process::Command::new(ozone_tests::cluster::binary());
+    slow.args(fsck(options)).arg("--rate=10");
+    let mut slow = slow.stdout(Stdio::null()).spawn().unwrap();
+    wait_for(TIMEOUT, || {
+        let saved = fs::read(state).unwrap_or_default();
+        let has_text = String::from_utf8_lossy(&saved).contains(text);
+        has_text.then_some(()).ok_or("not saved".to_owned())
+    });
+    slow.kill().unwrap();
+    slow.wait().unwrap();
+}
+
 #[test]
-fn a_killed_check_resumes_with_its_counts_and_findings() {
+fn a_killed_check_resumes_with_its_findings_unless_its_path_was_replaced() {
     let cluster = Cluster::start(ClusterOptions::default());
     let dir = cluster.bucket("vol", "tree");
     write_durably(&dir.join("00-lost"), &bytes(1, SIZE)).unwrap();
@@ -342,16 +356,7 @@ fn a_killed_check_resumes_with_its_counts_and_findings() {
     );
     let is_block = |path: &Path| path.extension().is_some_and(|end| end == "block");
     without(&find(cluster.dir(), &is_block), || {
-        let mut slow = std::process::Command::new(ozone_tests::cluster::binary());
-        slow.args(fsck(&options)).arg("--rate=10");
-        let mut slow = slow.stdout(Stdio::null()).spawn().unwrap();
-        wait_for(TIMEOUT, || {
-            let saved = fs::read(&state).unwrap_or_default();
-            let has_finding = String::from_utf8_lossy(&saved).contains("00-lost");
-            has_finding.then_some(()).ok_or("not saved".to_owned())
-        });
-        slow.kill().unwrap();
-        slow.wait().unwrap();
+        kill_once_saved(&options, &state, "00-lost");
     });
     let refused = report(&cluster.ozone(&fsck(&format!("{options} --deep"))), 3);
     assert!(
@@ -367,6 +372,16 @@ fn a_killed_check_resumes_with_its_counts_and_findings() {
     // The OM has blocks of its own, and may have added one.
     let fresh = report(&cluster.ozone(&fsck(&options)), 0);
     assert!((1..=fresh["blocks"].as_u64().unwrap()).contains(&found["blocks"].as_u64().unwrap()));
+
+    let options = format!("{options} /vol/tree/.snapshot/nightly");
+    report(&cluster.ozone(&fsck(&options)), 3);
+    assert!(!state.exists(), "a wrong path blocks the right one");
+    cluster.sh("snapshot create vol/tree nightly");
+    kill_once_saved(&options, &state, "small");
+    cluster.sh("snapshot delete vol/tree nightly");
+    cluster.sh("snapshot create vol/tree nightly");
+    let refused = report(&cluster.ozone(&fsck(&options)), 3);
+    assert!(refused["error"].to_string().contains("has been replaced"));
 }
 
 #[test]
