@@ -105,7 +105,7 @@ impl StateFile {
             let mut draft = draft_of(&path)?;
             draft.write_all(&content)?;
             draft.as_file().sync_data()?;
-            io::Result::Ok(drop(draft.persist(&path)?))
+            draft.persist(&path).map(drop).map_err(io::Error::from)
         });
         written
             .await?
