@@ -17,6 +17,7 @@ use procfs::process::{Process, Task};
 use tokio::runtime::Runtime;
 
 use crate::args::RunArgs;
+use crate::daemons::daemons_in;
 use crate::error::{BenchError, Result, system_error};
 use crate::floods::SimulatedMount;
 use crate::measure::median;
@@ -170,14 +171,7 @@ impl Site {
     fn start(dir: &Path, axis: Axis, size: u64) -> Result<Self> {
         eprintln!("{axis:?}: filling a cluster with {size}");
         let count = |of: Axis, least: u64| if of == axis { size.max(least) } else { least };
-        let mut cluster = Daemons::new(DaemonOptions {
-            datanodes_in: Some(dir.to_owned()),
-            ..DaemonOptions::single_replica()
-        });
-        cluster.set(
-            "ozone.metadata.dirs",
-            &dir.join("metadata").to_string_lossy(),
-        );
+        let mut cluster = daemons_in(dir, DaemonOptions::single_replica());
         let interval = format!("{}s", IDLE_TIME.as_secs());
         cluster.set("ozone.lifecycle.service.interval", &interval);
         cluster.start_servers();

@@ -13,6 +13,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use crate::args::Sizes;
+use crate::daemons::daemons_in;
 use crate::error::{BenchError, Result, system_error};
 use crate::measure::median;
 use crate::table::align;
@@ -90,14 +91,7 @@ fn failure(name: &str, thrown: &Exception) -> BenchError {
 
 /// Starts SCM, an OM and three datanodes as separate processes, with default settings.
 fn start_cluster(dir: &Path) -> Daemons {
-    let mut cluster = Daemons::new(DaemonOptions {
-        datanodes_in: Some(dir.to_owned()),
-        ..DaemonOptions::default()
-    });
-    cluster.set(
-        "ozone.metadata.dirs",
-        &dir.join("metadata").to_string_lossy(),
-    );
+    let mut cluster = daemons_in(dir, DaemonOptions::default());
     for (key, _) in SHORT_INTERVALS {
         cluster.unset(key);
     }

@@ -7,6 +7,7 @@
 mod aged;
 mod args;
 mod commits;
+mod daemons;
 mod deployed;
 mod erasure;
 mod error;

@@ -15,6 +15,7 @@ use ozone_tests::{Daemon, DaemonOptions, Daemons, metrics};
 use serde_json::Value;
 
 use crate::args::Sizes;
+use crate::daemons::daemons_in;
 use crate::deployed::output;
 use crate::error::{BenchError, Result, io_error};
 use crate::measure::timed;
@@ -79,16 +80,16 @@ pub(crate) fn run(dir: &Path, sizes: &Sizes) -> Result<()> {
 }
 
 fn start(dir: &Path) -> Daemons {
-    let mut cluster = Daemons::new(DaemonOptions {
-        properties: vec![
-            ("ozone.scm.stale.node.interval", "30m"),
-            ("ozone.scm.dead.node.interval", "60m"),
-        ],
-        datanodes_in: Some(dir.to_owned()),
-        ..DaemonOptions::default()
-    });
-    let metadata = dir.join("metadata");
-    cluster.set("ozone.metadata.dirs", &metadata.to_string_lossy());
+    let mut cluster = daemons_in(
+        dir,
+        DaemonOptions {
+            properties: vec![
+                ("ozone.scm.stale.node.interval", "30m"),
+                ("ozone.scm.dead.node.interval", "60m"),
+            ],
+            ..DaemonOptions::default()
+        },
+    );
     cluster.start_servers();
     cluster.start_one(Daemon::Mount);
     cluster

@@ -12,6 +12,7 @@ use ozone_tests::s3::{Gateway, S3};
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use procfs::process::Process;
 
+use crate::daemons::daemons_in;
 use crate::error::{BenchError, Result, io_error};
 
 /// The content of small objects and files.
@@ -39,18 +40,16 @@ impl Scale {
 
 /// Starts the servers of this build, or those of `older`.
 pub(super) fn start_servers(dir: &Path, older: Option<PathBuf>) -> Daemons {
-    let mut cluster = Daemons::new(DaemonOptions {
-        properties: vec![
-            ("ozone.scm.stale.node.interval", "30m"),
-            ("ozone.scm.dead.node.interval", "60m"),
-        ],
-        datanodes_in: Some(dir.to_owned()),
-        old_binary: older,
-        ..DaemonOptions::single_replica()
-    });
-    cluster.set(
-        "ozone.metadata.dirs",
-        &dir.join("metadata").to_string_lossy(),
+    let mut cluster = daemons_in(
+        dir,
+        DaemonOptions {
+            properties: vec![
+                ("ozone.scm.stale.node.interval", "30m"),
+                ("ozone.scm.dead.node.interval", "60m"),
+            ],
+            old_binary: older,
+            ..DaemonOptions::single_replica()
+        },
     );
     cluster.start_servers();
     cluster

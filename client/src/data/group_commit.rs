@@ -32,8 +32,9 @@ pub(crate) const SMALL_UPLOAD_BYTES: u64 = 512 << 10;
 const GROUP_BYTES: usize = 2 << 20;
 /// A writer that has stored so much takes no further group. This bounds the garbage that one key can keep.
 const WRITER_BYTES: usize = 4 << 20;
-/// While a scope has so many bytes of inline uploads under way, further ones join its groups.
-const BUSY_BYTES: usize = 256 << 10;
+/// Behind so many bytes of inline files for one bucket, a block costs less than the OM's log and database. Further uploads
+/// of that scope then join its groups.
+pub const BUSY_BYTES: usize = 256 << 10;
 /// Deadline after which such an upload is stored inline after all, because that needs no datanode.
 const INLINE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pacing: no such upload joins a group for so long after one has missed that deadline.

@@ -41,6 +41,7 @@ use crate::{OwnSession, Result};
 
 pub use cache::{PAGE_BYTES, PageKey, PageStore};
 pub use extent_map::Run;
+pub use group_commit::BUSY_BYTES;
 pub use ozone_blockio::erasure::Codec;
 pub use ozone_blockio::{
     BlockError, BlockReplica, ContainerReplica, ProgressWatch, inline_extents,

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use ozone_client::data::BUSY_BYTES;
 use ozone_client::model::Redundancy;
 use ozone_client::timesheet::Waiting;
 use ozone_client::{ClientError, FileWriter, inline_extents};
@@ -33,9 +34,6 @@ const LINGER: Duration = Duration::from_millis(50);
 const GROUP_BYTES: usize = 2 << 20;
 /// A file of this size has its own block, whose space its deletion frees without a compaction.
 const OWN_BLOCK_BYTES: usize = 1 << 20;
-
-/// Behind so many queued bytes of small files of one bucket, a block costs less than the OM's log and database.
-const BUSY_BYTES: usize = 256 << 10;
 
 /// The durable extents of each file, and the writer that keeps their blocks allocated until they are committed.
 type Stored = Arc<(Vec<Vec<Extent>>, FileWriter)>;
