@@ -104,6 +104,7 @@ impl Checkpoints {
     /// Creates the missing checkpoints of a snapshot and its siblings, from the current database.
     pub fn create(&self, db: &Db, row: &SnapshotRow) -> Result<()> {
         create_dir_durably(&RealDisk, &self.dir).map_err(fault)?;
+        let mut checked = None;
         for id in row.sibling_ids.iter().chain([&row.id]) {
             let id = Uuid::from_slice(id).unwrap_or_default();
             if self.catalog.lock().home(id).is_some() {
@@ -113,7 +114,9 @@ impl Checkpoints {
                 true => Dir::Shared(row.index),
                 false => Dir::Own(id),
             };
-            if !RealDisk.exists(&self.path(dir)).map_err(fault)? {
+            if checked.replace(dir) != Some(dir)
+                && !RealDisk.exists(&self.path(dir)).map_err(fault)?
+            {
                 db.checkpoint(&self.path(dir)).map_err(fault)?;
                 remove_options(&self.path(dir)).map_err(fault)?;
             }
