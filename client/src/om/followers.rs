@@ -40,7 +40,7 @@ impl Shared {
         &self,
         request: &OmRequest,
         pin: Option<Generation>,
-    ) -> Option<OmResponse> {
+    ) -> Option<Box<OmResponse>> {
         let followers = self.followers.as_ref()?;
         request
             .body
@@ -52,7 +52,7 @@ impl Shared {
         if *server == self.failover.leader() || excluded_until > Some(self.clock.monotonic()) {
             return None;
         }
-        let mut request = request.clone();
+        let mut request = Box::new(request.clone());
         request.context.as_mut()?.follower_read = Some(true);
         let attempt = tokio::select! {
             attempt = self.attempt(server.clone(), request, pin) => Some(attempt),

@@ -21,14 +21,13 @@ use ozone_common::waiting::Wait;
 use ozone_proto::encryption::CallerKeys;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
-use ozone_proto::om::ozone_manager_service_client::OzoneManagerServiceClient;
 use ozone_proto::om::{CallContext, OmRequest, OmResponse, Status, UserInfo};
 use ozone_rpc::call::{Call, CallIds};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::failover::{Failover, FailoverError, FailoverPolicy};
 use ozone_rpc::server::is_busy;
 use ozone_rpc::trust::describe;
-use ozone_rpc::{CLUSTER_ID_HEADER, MAX_MESSAGE, MEMBERS_HEADER};
+use ozone_rpc::{CLUSTER_ID_HEADER, MEMBERS_HEADER, OM_PATH, unary};
 use parking_lot::Mutex;
 use tonic::metadata::AsciiMetadataValue;
 
@@ -277,13 +276,14 @@ impl OmClient {
     }
 
     fn call_once(&self, body: Request) -> BoxFuture<'_, Result<Option<Response>>> {
+        let body = Box::new(body);
         Box::pin(async move {
             let call = self.begin(&body);
             let request = self.request(&call, body);
             let _waiting = Waiting::for_om();
             match self.shared.read_from_any(&request, self.pin).await {
                 Some(response) => outcome(response),
-                None => self.send(&call, &request, &AtomicU32::new(0)).await,
+                None => outcome(self.send(&call, &request, &AtomicU32::new(0)).await?),
             }
         })
     }
@@ -299,6 +299,7 @@ impl OmClient {
     }
 
     fn resolve(&self, body: Request) -> BoxFuture<'_, Result<Option<Response>>> {
+        let body = Box::new(body);
         Box::pin(async move {
             let call = self.begin(&body);
             let request = self.request(&call, body);
@@ -312,7 +313,7 @@ impl OmClient {
                     Err(ClientError::NoOm { .. } | ClientError::Timeout { .. })
                 );
                 if !unanswered || received.load(Ordering::Relaxed) == 0 {
-                    return response;
+                    return outcome(response?);
                 }
                 let waited = self.shared.clock.monotonic().saturating_sub(start);
                 if let Err(error) = response
@@ -332,13 +333,13 @@ impl OmClient {
         call: &Call,
         request: &OmRequest,
         received: &AtomicU32,
-    ) -> Result<Option<Response>> {
+    ) -> Result<Box<OmResponse>> {
         let wait =
             &Wait::begin(|| format!("an OM at {}", self.shared.failover.servers().join(", ")));
         let (was_busy, is_overdue) = (&AtomicBool::new(false), &AtomicBool::new(false));
         let try_server = |server: String| {
             let reports_busy = attempt::reports_busy(request, is_overdue.load(Ordering::Relaxed));
-            let request = for_attempt(request.clone(), call);
+            let request = for_attempt(Box::new(request.clone()), call);
             async move {
                 // Count it first, because an attempt that times out is cancelled.
                 received.fetch_add(1, Ordering::Relaxed);
@@ -350,7 +351,7 @@ impl OmClient {
                     Err(AttemptError::Deferred(busy)) if busy.status() == Status::Busy => {
                         was_busy.store(true, Ordering::Relaxed);
                         match reports_busy && received.load(Ordering::Relaxed) == 0 {
-                            true => Ok(*busy),
+                            true => Ok(busy),
                             false => Err(AttemptError::Deferred(busy)),
                         }
                     }
@@ -368,14 +369,13 @@ impl OmClient {
                 is_overdue.store(true, Ordering::Relaxed);
             }
         };
-        let response = tokio::select! {
-            response = response => response.map_err(|error| self.shared.client_error(error))?,
+        tokio::select! {
+            response = response => response.map_err(|error| self.shared.client_error(error)),
             reason = self.shared.first_contact_timeout() => {
                 let servers = self.shared.failover.servers().to_vec();
-                return Err(ClientError::NoOm { servers, reason });
+                Err(ClientError::NoOm { servers, reason })
             }
-        };
-        outcome(response)
+        }
     }
 
     /// Like [`call`](Self::call), with an additional timeout.
@@ -407,7 +407,7 @@ impl OmClient {
     fn attempt_once(&self, body: Request) -> BoxFuture<'_, Result<Option<Response>>> {
         Box::pin(async move {
             let (call, leader) = (self.begin(&body), self.shared.failover.leader());
-            let request = for_attempt(self.request(&call, body), &call);
+            let request = for_attempt(self.request(&call, Box::new(body)), &call);
             match self.shared.attempt(leader.clone(), request, self.pin).await {
                 Ok(response) => outcome(response),
                 Err(error) => Err(ClientError::NoOm {
@@ -418,7 +418,8 @@ impl OmClient {
         })
     }
 
-    fn request(&self, call: &Call, body: Request) -> OmRequest {
+    /// Requests and responses take about 2 KiB each, so they pass through the futures of a call in boxes.
+    fn request(&self, call: &Call, body: Box<Request>) -> Box<OmRequest> {
         let caller = &self.caller;
         let client = call.client().uuid();
         let session = Some(self.session.load(Ordering::Acquire)).filter(|session| *session != 0);
@@ -454,16 +455,16 @@ impl OmClient {
             remote_address: caller.remote.map(|ip| ip.to_string()),
             host_name: None,
         };
-        OmRequest {
+        Box::new(OmRequest {
             cmd_type: body.cmd_type().into(),
             trace_id: Some(current_context().unwrap_or_else(|| call.request_id())),
             client_id: client.to_string(),
             user_info: Some(user),
             version: Some(ozone_proto::CLIENT_VERSION),
             context: Some(context),
-            body: Some(body),
+            body: Some(*body),
             ..Default::default()
-        }
+        })
     }
 }
 
@@ -471,18 +472,18 @@ impl Shared {
     async fn attempt(
         &self,
         server: String,
-        mut request: OmRequest,
+        mut request: Box<OmRequest>,
         pin: Option<Generation>,
-    ) -> Result<OmResponse, AttemptError> {
+    ) -> Result<Box<OmResponse>, AttemptError> {
         let (generation, seen) = self.history.current();
         if pin.is_some_and(|pin| pin != generation) {
             // A caller that retries must not keep its thread.
             tokio::task::yield_now().await;
-            return Ok(OmResponse {
+            return Ok(Box::new(OmResponse {
                 status: Status::Stale.into(),
                 message: Some("the namespace was restored to an earlier state".to_owned()),
                 ..Default::default()
-            });
+            }));
         }
         request.seen = Some(seen);
         let mut request = tonic::Request::new(request);
@@ -505,11 +506,11 @@ impl Shared {
             | Status::OmNotInitialized
             | Status::RatisError
             | Status::Timeout
-            | Status::ScmInSafeMode => Err(AttemptError::Deferred(Box::new(response))),
+            | Status::ScmInSafeMode => Err(AttemptError::Deferred(response)),
             _ => {
                 self.history.observe(generation, &response);
                 match response.diverged() && pin.is_none() {
-                    true => Err(AttemptError::Deferred(Box::new(response))),
+                    true => Err(AttemptError::Deferred(response)),
                     false => Ok(response),
                 }
             }
@@ -529,18 +530,17 @@ impl Shared {
     async fn submit(
         &self,
         server: &str,
-        request: tonic::Request<OmRequest>,
-    ) -> Result<tonic::Response<OmResponse>, tonic::Status> {
+        request: tonic::Request<Box<OmRequest>>,
+    ) -> Result<tonic::Response<Box<OmResponse>>, tonic::Status> {
         if let Some(LocalOm(service)) = &self.local {
-            return service.submit_request(request).await;
+            let reply = service.submit_request(request.map(|it| *it));
+            return Ok(reply.await?.map(Box::new));
         }
         let channel = self.channels.get(server);
         let channel = channel.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
-        let mut stub = OzoneManagerServiceClient::new(channel)
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE);
-        // Boxed, because the future takes kilobytes, which each caller would move.
-        Box::pin(stub.submit_request(request)).await
+        let (metadata, _, message) = request.into_parts();
+        let message = unary::encode(&{ message })?;
+        Box::pin(unary::call(channel, OM_PATH, metadata, message)).await
     }
 
     fn transport_error(&self, server: &str, status: tonic::Status) -> AttemptError {
@@ -610,7 +610,7 @@ impl Shared {
 }
 
 /// Tells the OM's retry cache which replies the client no longer needs.
-fn for_attempt(mut request: OmRequest, call: &Call) -> OmRequest {
+fn for_attempt(mut request: Box<OmRequest>, call: &Call) -> Box<OmRequest> {
     if let Some(context) = &mut request.context {
         context.lowest_pending_call = Some(call.lowest_pending().get());
     }
@@ -618,7 +618,7 @@ fn for_attempt(mut request: OmRequest, call: &Call) -> OmRequest {
 }
 
 /// Returns the reply in a final response, or its refusal.
-fn outcome(response: OmResponse) -> Result<Option<Response>> {
+fn outcome(response: Box<OmResponse>) -> Result<Option<Response>> {
     // The generated accessor reads the status of a newer release as `Ok`.
     match Status::try_from(response.status).unwrap_or(Status::InternalError) {
         Status::Ok => Ok(response.body),

@@ -52,7 +52,7 @@ impl OmClient {
 
     pub(crate) async fn settle(&self, id: CallId) -> Result<Option<Response>> {
         let call = self.shared.calls.repeat(id);
-        let request = self.request(&call, Request::Batch(BatchRequest::default()));
-        self.send(&call, &request, &AtomicU32::new(0)).await
+        let request = self.request(&call, Box::new(Request::Batch(BatchRequest::default())));
+        super::outcome(self.send(&call, &request, &AtomicU32::new(0)).await?)
     }
 }

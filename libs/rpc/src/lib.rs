@@ -3,6 +3,7 @@
 //! - [`server`] serves tonic services (plaintext on loopback, or TLS) with bounded memory and graceful shutdown.
 //! - [`channel`] keeps one channel per address, and opens separate connections for data.
 //! - [`messages`] streams file data without copies in the codec.
+//! - [`unary`] makes a call with one frame in each direction.
 //! - [`failover`] finds the leader among several servers and retries within a deadline.
 //! - [`discovery`] lists the SCMs that have joined since the start of the process.
 //! - [`liveness`] distinguishes an unresponsive server from a slow one.
@@ -29,9 +30,12 @@ pub mod server;
 mod stream;
 pub mod tls;
 pub mod trust;
+pub mod unary;
 
 /// Maximum message size in bytes. Both clients and services must set it: `.max_decoding_message_size(MAX_MESSAGE)`.
 pub const MAX_MESSAGE: usize = 64 << 20;
+/// The method that carries the requests of clients to an OM.
+pub const OM_PATH: &str = "/hadoop.ozone.OzoneManagerService/submitRequest";
 /// gRPC metadata with a cluster id. An OM's reply names its cluster, and the client repeats that in later requests.
 pub const CLUSTER_ID_HEADER: &str = "ozone-cluster-id";
 /// gRPC metadata in an OM's reply, if there are several OMs: their client addresses, separated by commas.

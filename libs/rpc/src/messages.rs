@@ -38,7 +38,7 @@ pub(crate) const PREFIX_BYTES: usize = 5;
 const MAX_COPIED_BYTES: usize = 128 << 10;
 /// Messages that are ready share a frame until it has this many bytes.
 const BATCH_BYTES: usize = 32 << 10;
-const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+pub(crate) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// A message that can carry file data.
 pub trait HasPayload: Message + Send + 'static {
@@ -77,18 +77,29 @@ pub async fn call(
     path: &'static str,
     requests: impl Stream<Item: HasPayload> + Send + Unpin + 'static,
 ) -> Result<Incoming, Status> {
-    let mut request = http::Request::new(Body::new(StreamBody::new(Outgoing::new(requests))));
+    let body = Body::new(StreamBody::new(Outgoing::new(requests)));
+    let headers = HeaderMap::from_iter([(TE, HeaderValue::from_static("trailers"))]);
+    let response = send(channel, path, headers, body).await?;
+    Ok(Incoming::new(response.into_body()))
+}
+
+/// Starts a call. Fails if the server is unreachable or refuses it.
+pub(crate) async fn send(
+    channel: Channel,
+    path: &'static str,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<http::Response<Body>, Status> {
+    let mut request = http::Request::new(body);
     *request.method_mut() = Method::POST;
     *request.version_mut() = Version::HTTP_2;
     *request.uri_mut() = Uri::from_static(path);
-    let trailers = HeaderValue::from_static("trailers");
-    request
-        .headers_mut()
-        .extend([(CONTENT_TYPE, GRPC), (TE, trailers)]);
+    *request.headers_mut() = headers;
+    request.headers_mut().insert(CONTENT_TYPE, GRPC);
     let response = channel.oneshot(request).await;
     let response = response.map_err(|error| Status::from_error(error.into()))?;
     check_status(response.headers())?;
-    Ok(Incoming::new(response.into_body()))
+    Ok(response)
 }
 
 /// An encoded response, which counts for its client until it has left the buffers of the connection.
@@ -278,7 +289,7 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    fn new(body: Body) -> Self {
+    pub(crate) fn new(body: Body) -> Self {
         Self {
             body,
             frame: Bytes::new(),

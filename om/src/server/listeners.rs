@@ -7,7 +7,6 @@ use ozone_common::config::{HostPort, ServiceNode};
 use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
 use ozone_hadoop::{Limits, Server};
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerServiceServer;
-use ozone_proto::om::ozone_manager_service_server::OzoneManagerServiceServer;
 use ozone_proto::virtual_block::virtual_block_service_server::VirtualBlockServiceServer;
 use ozone_raft::{Group, LogPosition, RaftHost};
 use ozone_rpc::server::{Listener, ServerHandle};
@@ -58,16 +57,13 @@ pub(crate) fn serve_clients(
     hadoop: HadoopService,
     maps: MapService,
 ) -> ServerHandle {
-    let routes = OzoneManagerServiceServer::from_arc(service.clone())
-        .max_decoding_message_size(ozone_rpc::MAX_MESSAGE)
-        .max_encoding_message_size(ozone_rpc::MAX_MESSAGE);
     listener
         .naming_clients(client_name)
         .also_serving(Server::new(hadoop, Limits::default()))
         .serve(
             monitor
                 .into_routes()
-                .add_service(routes)
+                .add_service(ozone_rpc::unary::Server(service.clone()))
                 .add_service(VirtualBlockServiceServer::new(maps)),
         )
 }

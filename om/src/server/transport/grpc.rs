@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerService;
-use ozone_proto::om::ozone_manager_service_server::OzoneManagerService;
+use ozone_proto::om::ozone_manager_service_server::{OzoneManagerService, SERVICE_NAME};
 use ozone_proto::om::{self, OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse};
 use ozone_rpc::server::{Charge, PeerInfo};
-use ozone_rpc::{CLUSTER_ID_HEADER, MEMBERS_HEADER};
+use ozone_rpc::{CLUSTER_ID_HEADER, MEMBERS_HEADER, OM_PATH, unary};
 use ozone_security::guard::Guard;
 use ozone_security::identity::Role;
 use tonic::metadata::AsciiMetadataValue;
@@ -33,17 +34,22 @@ pub(crate) struct OmService {
     cluster_id: AsciiMetadataValue,
 }
 
-#[ozone_macros::boxed_async]
-impl OzoneManagerService for OmService {
-    async fn submit_request(
+impl unary::Method for OmService {
+    const SERVICE: &'static str = SERVICE_NAME;
+    const PATH: &'static str = OM_PATH;
+    type Request = OmRequest;
+    type Reply = OmResponse;
+
+    fn call(
         &self,
-        request: Request<OmRequest>,
-    ) -> Result<Response<OmResponse>, Status> {
-        self.check_cluster(&request)?;
-        let peer = peer_of(&self.guard, &request)?;
-        let charge = request.extensions().get::<Arc<Charge>>().cloned();
-        self.submit(peer, Box::new(request.into_inner()), charge)
-            .await
+        request: Request<Box<OmRequest>>,
+    ) -> BoxFuture<'_, Result<Response<OmResponse>, Status>> {
+        Box::pin(async move {
+            self.check_cluster(&request)?;
+            let peer = peer_of(&self.guard, &request)?;
+            let charge = request.extensions().get::<Arc<Charge>>().cloned();
+            self.submit(peer, request.into_inner(), charge).await
+        })
     }
 }
 
@@ -122,7 +128,7 @@ impl OmService {
         Ok(response)
     }
 
-    fn check_cluster(&self, request: &Request<OmRequest>) -> Result<(), Status> {
+    fn check_cluster<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let expected = request.metadata().get(CLUSTER_ID_HEADER);
         if expected.is_some_and(|expected| *expected != self.cluster_id) {
             return Err(self.other_cluster());
