@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use std::ops::Range;
 
 use crate::batch::WriteTarget;
-use crate::codec::{CodecError, EncodeKey, Encoded, KeyCodec, Projection, ValueCodec};
+use crate::codec::{CodecError, EncodeKey, Encoded, KeyCodec, Projection, Raw, ValueCodec};
 use crate::error::KvError;
 use crate::keys::Keys;
 use crate::options::TableSpec;
@@ -58,6 +58,11 @@ impl<K, V> Table<K, V> {
             spec,
             types: PhantomData,
         }
+    }
+
+    /// Returns the same table with values that stay encoded.
+    pub const fn raw(&self) -> Table<K, Raw> {
+        Table::with_spec(self.spec)
     }
 
     pub const fn name(&self) -> &'static str {

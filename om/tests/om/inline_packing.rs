@@ -293,6 +293,26 @@ fn inline_data_across_segments_survives_a_partial_overwrite() {
 }
 
 #[test]
+fn an_inline_value_stays_while_an_earlier_extent_of_its_row_has_a_part_of_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (root, session) = om.bucket();
+    let file = file(&mut om, root, "f");
+    for n in 0..40 {
+        om.commit(&file, session, vec![inline(100 + n * 2, b"x")]);
+    }
+    for (offset, data) in [(0, &b"one.two.three"[..]), (4, b"TWO."), (8, b"THREE")] {
+        om.commit(&file, session, vec![inline(offset, data)]);
+    }
+    assert_eq!(&content(&om, &file, &Blocks::new())[..13], b"one.TWO.THREE");
+    om.commit(&file, session, vec![inline(0, b"ONE.")]);
+    assert_eq!(
+        (om.rows(tables::INLINE), row(&om, &file).allocated),
+        (43, 53)
+    );
+}
+
+#[test]
 fn a_new_file_keeps_the_default_replication_and_is_accounted_by_it() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());

@@ -89,6 +89,13 @@ impl RefChange {
         self.count(map, 1);
     }
 
+    /// Declares that other extents of the map still use these inline values. Must follow [`add`](Self::add).
+    pub(crate) fn keep_inline(&mut self, ids: &[u64]) {
+        if !self.inline_before.is_subset(&self.inline_after) {
+            self.inline_after.extend(ids);
+        }
+    }
+
     fn count(&mut self, map: &[Extent], sign: i64) {
         for extent in map {
             match &extent.source {

@@ -5,19 +5,21 @@
 //! Invariant: an inline value never crosses a segment boundary, so one row determines whether the value is still in
 //! use. [`crate::state::content::block_refs`] updates the reference counts in the same atomic write.
 
+mod head;
 pub mod inline;
 pub mod loans;
 mod segments;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use ozone_kv::Encoded;
+use ozone_kv::{Encoded, Raw};
 use ozone_proto::encryption::Framing;
 use ozone_proto::namespace::{
     BlockSource, Extent, ExtentSegment, InodeRow, MovedRange, PackedRange, Urgency, extent::Source,
 };
 use ozone_tables::{ExtentKey, FileId};
 
+use self::head::Head;
 pub use self::inline::inline_bytes;
 use self::segments::{SegmentEditor, row_before};
 use crate::error::Result;
@@ -25,7 +27,6 @@ use crate::state::apply::Apply;
 use crate::state::content::block_refs::{RefChange, Referrer};
 use crate::state::content::{extents, fragmented_files, relocation};
 use crate::state::encryption;
-use crate::state::namespace::ROW_VERSION;
 use crate::state::usage::held;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -256,7 +257,7 @@ pub(crate) fn moved(extent: &Extent, range: &MovedRange, block: &BlockSource) ->
     Some(Extent { source, ..*extent })
 }
 
-/// Queues the file for defragmentation if `map`, the row of one segment, calls for it.
+/// Queues the file for defragmentation if `map`, which has all block extents of one segment, calls for it.
 fn queue_if_fragmented(apply: &mut Apply<'_>, file: FileId, map: &[Extent]) -> Result<()> {
     let urgency = fragmented_files::urgency_of(extents::seams(map));
     if urgency == Urgency::None {
@@ -327,23 +328,27 @@ fn put_segment(
     segment: u64,
     extents: Vec<Extent>,
 ) -> Result<()> {
+    put_after(apply, file, segment, Head::default(), extents)
+}
+
+/// Stores the row that has `extents` after `head`.
+fn put_after(
+    apply: &mut Apply<'_>,
+    file: FileId,
+    segment: u64,
+    head: Head,
+    extents: Vec<Extent>,
+) -> Result<()> {
     debug_assert!(
         apply.is_trial() || extents.iter().all(|e| e.file_offset / SEGMENT == segment),
         "an extent of {file:?} begins outside of its segment {segment}"
     );
-    queue_if_fragmented(apply, file, &extents)?;
+    queue_if_fragmented(apply, file, &[&head.others[..], &extents].concat())?;
     let key = file.segment(segment);
-    if extents.is_empty() {
+    if extents.is_empty() && head.len() == 0 {
         apply.delete(tables::EXTENT, &key);
     } else {
-        apply.put(
-            tables::EXTENT,
-            &key,
-            &ExtentSegment {
-                version: ROW_VERSION,
-                extents,
-            },
-        );
+        apply.put(tables::EXTENT.raw(), &key, &Raw(head.join(extents)));
     }
     Ok(())
 }

@@ -7,10 +7,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use ozone_kv::Raw;
 use ozone_proto::namespace::{Extent, InodeRow};
 use ozone_tables::FileId;
 
-use super::{Change, SEGMENT, put_segment};
+use super::head::Head;
+use super::{Change, SEGMENT, put_after, put_segment};
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::RefChange;
@@ -26,6 +28,8 @@ const PAGE: usize = 64;
 
 pub(super) struct SegmentEditor {
     file: FileId,
+    /// The extents that precede those in `before` and in `edited`, by segment.
+    heads: BTreeMap<u64, Head>,
     /// The stored rows, by segment.
     before: BTreeMap<u64, Vec<Extent>>,
     /// The edited rows, by segment. No row is empty.
@@ -37,6 +41,7 @@ impl SegmentEditor {
     pub(super) fn load(change: &Change, file: FileId, apply: &Apply<'_>) -> Result<Self> {
         let mut editor = Self {
             file,
+            heads: BTreeMap::new(),
             before: BTreeMap::new(),
             edited: BTreeMap::new(),
         };
@@ -47,8 +52,9 @@ impl SegmentEditor {
             editor.read(apply, floor, from, to)?;
             floor = to / SEGMENT + 1;
         }
-        let loaded = editor.before.values().map(Vec::len).sum();
-        apply.command.count_items_read(loaded);
+        let loaded = editor.before.values().map(Vec::len);
+        let skipped = editor.heads.values().map(Head::len);
+        apply.command.count_items_read(loaded.chain(skipped).sum());
         editor.edited.clone_from(&editor.before);
         Ok(editor)
     }
@@ -62,9 +68,13 @@ impl SegmentEditor {
             for segment in first..=last {
                 let key = self.file.segment(segment);
                 if !self.before.contains_key(&segment)
-                    && let Some(row) = tables::EXTENT.get(apply, &key)?
+                    && let Some(Raw(row)) = tables::EXTENT.raw().get(apply, &key)?
                 {
-                    self.before.insert(segment, row.extents);
+                    // The ranges ascend, so no later one reaches the head.
+                    let (head, rest) = Head::split(&row, from).unwrap_or((Head::default(), &row));
+                    self.before
+                        .insert(segment, tables::EXTENT.decode_value(rest)?.extents);
+                    self.heads.insert(segment, head);
                 }
             }
         } else {
@@ -110,6 +120,7 @@ impl SegmentEditor {
         let range = self.file.segment(segments.start)..self.file.segment(segments.end);
         let mut found = Vec::new();
         for (key, row) in tables::EXTENT.scan_between(&apply.rows, range, reverse, limit)? {
+            self.heads.remove(&key.segment);
             self.before.insert(key.segment, row.extents);
             found.push(key.segment);
         }
@@ -193,9 +204,11 @@ impl SegmentEditor {
             }
             refs.remove(&old);
             refs.add(&new);
+            let head = self.heads.remove(&segment).unwrap_or_default();
+            refs.keep_inline(&head.inline_ids);
             left += bytes(&old);
             row.allocated += bytes(&new);
-            put_segment(apply, self.file, segment, new)?;
+            put_after(apply, self.file, segment, head, new)?;
         }
         for (segment, new) in self.edited {
             debug_assert!(
