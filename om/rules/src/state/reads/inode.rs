@@ -186,8 +186,17 @@ pub fn open(request: &OpenRequest, rows: &impl Rows) -> Result<OpenResponse> {
 
 /// GetExtents: a piece of a file's map, with the bytes of inline extents.
 pub fn get_extents(request: &GetExtentsRequest, rows: &impl Rows) -> Result<GetExtentsResponse> {
+    let (location, _) = namespace::ref_of(request.r#ref.as_ref())?;
+    extents_of(request, namespace::find(rows, location)?.row, rows)
+}
+
+/// Like [`get_extents`], for a caller that has the file's `row`.
+pub(super) fn extents_of(
+    request: &GetExtentsRequest,
+    row: InodeRow,
+    rows: &impl Rows,
+) -> Result<GetExtentsResponse> {
     let (location, dir) = namespace::ref_of(request.r#ref.as_ref())?;
-    let row = namespace::find(rows, location)?.row;
     let to = match request.length {
         0 => u64::MAX,
         length => request.offset.saturating_add(length),

@@ -29,10 +29,11 @@ const READ_EXTENTS: u32 = 2048;
 
 /// GetKeyInfo and LookupKey. As in Apache Ozone, a trailing slash is optional for a directory and never matches a file.
 pub fn info(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
-    describe(args, !args.head_op(), rows)
+    describe(args, !args.head_op(), rows).map(|(key, _)| key)
 }
 
-fn describe(args: &KeyArgs, with_locations: bool, rows: &impl Rows) -> Result<KeyInfo> {
+/// Also returns the stored row.
+fn describe(args: &KeyArgs, with_locations: bool, rows: &impl Rows) -> Result<(KeyInfo, InodeRow)> {
     let root = root_of(&args.volume_name, &args.bucket_name, rows)?;
     let found = key_path::resolve(rows, &root, &args.key_name)?.filter(|(.., found)| {
         namespace::is_dir(&found.row) || !bucket_layout::of(&root).is_directory_name(&args.key_name)
@@ -40,7 +41,7 @@ fn describe(args: &KeyArgs, with_locations: bool, rows: &impl Rows) -> Result<Ke
     let Some((dir, name, found)) = found else {
         return Err(key_path::explain_absence(rows, &root, &args.key_name)?);
     };
-    let mut row = found.row;
+    let mut row = found.row.clone();
     let inode_ref = namespace::inode(&dir, name, super::inode::without_map(row.clone()));
     let names = Names {
         volume: &args.volume_name,
@@ -56,12 +57,13 @@ fn describe(args: &KeyArgs, with_locations: bool, rows: &impl Rows) -> Result<Ke
     let is_versioned = row.object_version.is_some() || versions::setting(rows, &root)?.is_some();
     let version_id = is_versioned.then(|| row.version_id().to_string());
     let ancestors_ms = arrival::date_of_ancestors(rows, &root, names.key)?;
-    Ok(KeyInfo {
+    let key = KeyInfo {
         version_id,
         arrival_time: Some(arrival::of_key(&row, ancestors_ms)),
         expiry: lifecycle::expiry(rows, &root, names.key, &row)?,
         ..key_info::of(names, row, Some(inode_ref))
-    })
+    };
+    Ok((key, found.row))
 }
 
 /// Returns the attributes of a key, without its blocks. The empty key is the root of the bucket.
@@ -118,16 +120,17 @@ pub fn root(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
 
 /// ReadKey: the key, and as much of its extent map as fits into one reply.
 pub fn read(request: &ReadKeyRequest, rows: &impl Rows) -> Result<ReadKeyResponse> {
-    let mut key = describe(&request.key_args, false, rows)?;
+    let (mut key, row) = describe(&request.key_args, false, rows)?;
     key.key_location_list.clear();
     let inode_ref = key.inode.as_ref().and_then(|inode| inode.r#ref.clone());
     let map = match key.is_file() {
-        true => Some(super::inode::get_extents(
+        true => Some(super::inode::extents_of(
             &GetExtentsRequest {
                 r#ref: inode_ref,
                 limit: READ_EXTENTS,
                 ..Default::default()
             },
+            row,
             rows,
         )?),
         false => None,
