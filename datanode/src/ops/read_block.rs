@@ -26,6 +26,8 @@ const MIN_PIECE_BYTES: u64 = 64 << 10;
 const MAX_PIECE_BYTES: u64 = 16 << 20;
 /// The bytes by which usual checksum windows extend a range. A read with larger ones reserves its memory again.
 const WINDOW_MARGIN: u64 = 64 << 10;
+/// For a longer range, new checksums would cost more than the rest of its windows takes to encrypt and send.
+const MAX_CLIPPED_BYTES: u64 = 32 << 10;
 
 pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult<Response> {
     let block = request.block_id;
@@ -46,10 +48,13 @@ pub(super) async fn run(call: &Call, request: ReadBlockRequestProto) -> OpResult
         .response_data_size
         .map_or(DEFAULT_PIECE_BYTES, u64::from)
         .clamp(MIN_PIECE_BYTES, MAX_PIECE_BYTES);
-    let delivery = if is_partial {
-        Delivery::Masked(request.offset, end)
-    } else if request.short_circuit() {
+    let is_short = end - request.offset <= MAX_CLIPPED_BYTES;
+    let delivery = if request.short_circuit() && !is_partial {
         Delivery::InPlace
+    } else if request.may_clip() && (is_partial || is_short) {
+        Delivery::Clipped(request.offset, end)
+    } else if is_partial {
+        Delivery::Masked(request.offset, end)
     } else {
         Delivery::Whole
     };
@@ -134,7 +139,9 @@ fn unit_range(
 #[derive(Clone, Copy)]
 enum Delivery {
     Whole,
-    /// Only the bytes between two offsets: the token does not cover the rest of their checksum windows.
+    /// Only the bytes between two offsets.
+    Clipped(u64, u64),
+    /// The same with zeros in the rest of their checksum windows, which the token does not cover.
     Masked(u64, u64),
     /// Only the position and the checksums, for a short-circuit reader.
     InPlace,
@@ -147,7 +154,7 @@ impl Delivery {
     /// Returns the memory that a piece of so many `bytes` takes.
     fn memory(self, bytes: u64) -> u64 {
         match self {
-            Self::Whole | Self::Masked(..) => bytes,
+            Self::Whole | Self::Clipped(..) | Self::Masked(..) => bytes,
             Self::InPlace => 0,
         }
     }
@@ -156,8 +163,12 @@ impl Delivery {
     fn load(self, container: &Container, plan: &ReadPlan, index: usize) -> OpResult<Loaded> {
         Ok(match self {
             Self::Whole => (plan.read(container, index)?, None),
-            Self::Masked(start, end) => {
-                (masked(plan.read(container, index)?, &(start..end))?, None)
+            Self::Clipped(start, end) | Self::Masked(start, end) => {
+                let is_padded = matches!(self, Self::Masked(..));
+                (
+                    cut(plan.read(container, index)?, &(start..end), is_padded)?,
+                    None,
+                )
             }
             Self::InPlace => {
                 let (length, piece) = plan.prefetch(index)?;
@@ -195,7 +206,8 @@ impl Reader<'_> {
             self.check_for_damage(index).await?;
         }
         let (piece, in_place) = loaded?;
-        let length = in_place.unwrap_or(piece.data.len() as u64);
+        // The disk has read whole windows, also for a clipped piece.
+        let length = self.plan.piece_len(index);
         if in_place.is_some() {
             metrics::counter!(metric::DATANODE_SHORT_CIRCUIT_READ_BYTES).increment(length);
         } else {
@@ -229,9 +241,9 @@ impl Reader<'_> {
     }
 }
 
-/// Zeroes the bytes outside `range`, which may belong to other files. The client cannot verify the windows that change,
-/// so that is done here.
-fn masked(mut piece: Piece, range: &Range<u64>) -> OpResult<Piece> {
+/// Removes or zeroes the bytes outside `range`, which may belong to other files. The client cannot verify the windows that
+/// change. That is done here, after the new checksums are known, so that these never cover unverified bytes.
+fn cut(mut piece: Piece, range: &Range<u64>, is_padded: bool) -> OpResult<Piece> {
     let within = |offset: u64| {
         offset
             .saturating_sub(piece.offset)
@@ -246,16 +258,22 @@ fn masked(mut piece: Piece, range: &Range<u64>) -> OpResult<Piece> {
         let sums = Checksums::compute(data, window).to_be_bytes();
         sums.iter().map(|sum| Bytes::copy_from_slice(sum)).collect()
     };
-    if sums(&piece.data) != piece.checksums.checksums {
+    let kept = if is_padded {
+        let mut data = vec![0; piece.data.len()];
+        data[start..end].copy_from_slice(&piece.data[start..end]);
+        data.into()
+    } else {
+        piece.offset += start as u64;
+        piece.data.slice(start..end)
+    };
+    let stored = std::mem::replace(&mut piece.checksums.checksums, sums(&kept));
+    if sums(&piece.data) != stored {
         return Err(OpError::new(
             Code::ChecksumMismatch,
             "the data does not match its checksums",
         ));
     }
-    let mut data = vec![0; piece.data.len()];
-    data[start..end].copy_from_slice(&piece.data[start..end]);
-    piece.checksums.checksums = sums(&data);
-    piece.data = data.into();
+    piece.data = kept;
     Ok(piece)
 }
 
@@ -304,6 +322,31 @@ mod tests {
     fn read(number: u32, range: Range<u64>, readable: &[Range<u64>]) -> Result<Range<u64>, Code> {
         let unit = Unit::parse(Some(&Scheme::RS_3_2.into()), number).unwrap();
         unit_range(unit, 4 * MIB + 7, range, readable).map_err(|error| error.code)
+    }
+
+    #[test]
+    fn a_cut_piece_has_only_its_range_and_never_new_checksums_of_damaged_data() {
+        let sums = |data: &[u8]| {
+            let sums = Checksums::compute(data, 4).to_be_bytes();
+            Vec::from_iter(sums.iter().map(|sum| Bytes::copy_from_slice(sum)))
+        };
+        let piece = |data: &'static [u8]| Piece {
+            offset: 100,
+            data: data.into(),
+            checksums: ChecksumData {
+                r#type: ChecksumType::Crc32c.into(),
+                bytes_per_checksum: 4,
+                checksums: sums(b"abcdefgh"),
+            },
+        };
+        for (is_padded, offset, data) in [(false, 101, &b"bcdef"[..]), (true, 100, b"\0bcdef\0\0")]
+        {
+            let kept = cut(piece(b"abcdefgh"), &(101..106), is_padded).unwrap();
+            assert_eq!((kept.offset, &kept.data[..]), (offset, data));
+            assert_eq!(kept.checksums.checksums, sums(data));
+            let damaged = cut(piece(b"abXdefgh"), &(101..106), is_padded);
+            assert_eq!(damaged.unwrap_err().code, Code::ChecksumMismatch);
+        }
     }
 
     #[test]

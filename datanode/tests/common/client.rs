@@ -257,6 +257,7 @@ impl Client {
     ) -> Result<Vec<u8>, (Code, String)> {
         let read = ReadBlockRequestProto {
             short_circuit: None,
+            may_clip: None,
             block_id: self.id(block),
             offset,
             length,

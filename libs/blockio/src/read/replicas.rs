@@ -183,6 +183,7 @@ fn start(
     let location = &range.location;
     let body = ReadBlockRequestProto {
         short_circuit: in_place.then_some(true),
+        may_clip: Some(true),
         block_id: location.id_on(member, range.bcsid),
         offset: range.offset,
         length: Some(range.length),
