@@ -18,6 +18,7 @@ use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use ozone_common::rng::{OsRng, Rng};
@@ -100,6 +101,8 @@ pub struct Credentials {
     pub(crate) key: KeyPair,
     pub(crate) certificate: CertificateDer<'static>,
     pub(crate) authorities: Vec<CertificateDer<'static>>,
+    /// Each heartbeat carries it, and it takes a dozen passes of the parser.
+    report: OnceLock<CertificateReport>,
 }
 
 impl fmt::Debug for Credentials {
@@ -133,6 +136,7 @@ impl Credentials {
             key,
             certificate,
             authorities,
+            report: OnceLock::new(),
         })
     }
 
@@ -188,17 +192,21 @@ impl Credentials {
 
     /// Describes when the certificate and its authorities expire.
     pub(crate) fn report(&self) -> Result<CertificateReport, CredentialError> {
+        if let Some(known) = self.report.get() {
+            return Ok(*known);
+        }
         let above: Result<Vec<_>, _> = self.authorities().iter().map(end_ms).collect();
         let root_ms = self.summary()?.root_ms;
         let is_rotating = Summary::of(self.root())?.root_ms < root_ms;
-        Ok(CertificateReport {
+        let report = CertificateReport {
             rotation_started_ms: if is_rotating { root_ms } else { 0 },
             expires_ms: self.expires_ms()?,
             lifetime_ms: u64::try_from(self.lifetime()?.as_millis()).unwrap_or(u64::MAX),
             has_long_oids: !self.has_short_oids(),
             authority_expires_ms: above?.into_iter().min().unwrap_or(u64::MAX),
             ..Default::default()
-        })
+        };
+        Ok(*self.report.get_or_init(|| report))
     }
 
     /// Returns the certificate's validity period, without the allowance for clock skew.

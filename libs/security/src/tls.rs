@@ -151,7 +151,13 @@ pub fn client_config(live: &Arc<LiveCredentials>) -> Result<Tls<ClientConfig>, C
     reason = "docs/dependencies.md explains the choice of ring"
 )]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    let mut provider = rustls::crypto::ring::default_provider();
+    // AES-128 has 10 rounds instead of 14, and is as strong as the key exchange.
+    let is_slower = |it: &rustls::SupportedCipherSuite| {
+        it.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256
+    };
+    provider.cipher_suites.sort_by_key(is_slower);
+    Arc::new(provider)
 }
 
 #[cfg(test)]

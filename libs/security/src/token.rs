@@ -6,18 +6,21 @@
 //! A token names a user, a block, the access modes and an expiry time. The OM signs it with the current secret key.
 //! Datanodes have the same keys and verify tokens locally. The formats are Apache Ozone's.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 
 use ozone_common::ids::BlockId;
 use ozone_proto::hdds::block_token_secret_proto::AccessModeProto;
 use ozone_proto::hdds::{BlockTokenSecretProto, Pipeline, Uuid as UuidProto};
 use ozone_proto::namespace::Secret;
 use ozone_proto::virtual_block::VirtualBlock;
+use parking_lot::RwLock;
 use prost::Message;
 use uuid::Uuid;
 
-use crate::secret_keys::{KeyStore, SecretKey};
+use crate::secret_keys::{KeyStore, SecretKey, SecretKeys};
 
 pub use crate::envelope::Token;
 
@@ -230,15 +233,24 @@ impl BlockTokenSecret {
 }
 
 /// Verifies tokens against a datanode's keys.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct TokenVerifier {
     keys: KeyStore,
+    /// By their text. Each use checks the claims and the key again, so an entry grants no more than its token.
+    authentic: Arc<RwLock<HashMap<String, BlockTokenSecretProto>>>,
 }
+
+/// Bounds of the tokens whose signature a verifier remembers: their number, and the length of one.
+const MAX_AUTHENTIC: usize = 1024;
+const MAX_AUTHENTIC_BYTES: usize = 1024;
 
 impl TokenVerifier {
     /// Creates a verifier that follows updates to `keys`.
     pub fn new(keys: KeyStore) -> Self {
-        Self { keys }
+        Self {
+            keys,
+            authentic: Arc::default(),
+        }
     }
 
     /// Like [`Self::verify_token`], for the text encoding.
@@ -252,7 +264,20 @@ impl TokenVerifier {
         if token.is_empty() {
             return Err(TokenError::Missing { block });
         }
-        self.verify_token(&Token::decode_text(token)?, block, mode, now_ms)
+        let known = self.authentic.read().get(token).cloned();
+        if let Some(proto) = known {
+            trusted_key(&self.keys.keys(), &proto, now_ms)?;
+            return Self::check_claims(proto, block, mode, now_ms);
+        }
+        let proto = self.verify_signature(&Token::decode_text(token)?, now_ms)?;
+        if token.len() <= MAX_AUTHENTIC_BYTES {
+            let mut authentic = self.authentic.write();
+            if authentic.len() >= MAX_AUTHENTIC {
+                authentic.clear();
+            }
+            authentic.insert(token.to_owned(), proto.clone());
+        }
+        Self::check_claims(proto, block, mode, now_ms)
     }
 
     /// Like [`Self::verify_token`], for the protobuf encoding.
@@ -277,7 +302,15 @@ impl TokenVerifier {
         mode: AccessMode,
         now_ms: u64,
     ) -> Result<BlockTokenSecret, TokenError> {
-        let proto = self.verify_signature(token, now_ms)?;
+        Self::check_claims(self.verify_signature(token, now_ms)?, block, mode, now_ms)
+    }
+
+    fn check_claims(
+        proto: BlockTokenSecretProto,
+        block: BlockId,
+        mode: AccessMode,
+        now_ms: u64,
+    ) -> Result<BlockTokenSecret, TokenError> {
         let owner = proto.owner_id.clone();
         if proto.expiry_date <= now_ms {
             return Err(TokenError::Expired {
@@ -342,16 +375,23 @@ impl TokenVerifier {
         }
         let identifier = token.identifier.as_slice();
         let proto = BlockTokenSecretProto::decode(identifier).map_err(malformed)?;
-        let id = proto.secret_key_id.as_ref().map(uuid_from_proto);
-        let id = id.ok_or_else(|| malformed("no secret key id"))?;
-        let keys = self.keys.keys();
-        let key = keys.get(id).filter(|key| !key.is_expired(now_ms));
-        let key = key.ok_or(TokenError::UnknownKey(id))?;
-        if !key.verify(identifier, &token.password) {
+        if !trusted_key(&self.keys.keys(), &proto, now_ms)?.verify(identifier, &token.password) {
             return Err(TokenError::Forged);
         }
         Ok(proto)
     }
+}
+
+/// Returns the key that a token names. Fails if it has expired or was withdrawn.
+fn trusted_key<'a>(
+    keys: &'a SecretKeys,
+    proto: &BlockTokenSecretProto,
+    now_ms: u64,
+) -> Result<&'a SecretKey, TokenError> {
+    let id = proto.secret_key_id.as_ref().map(uuid_from_proto);
+    let id = id.ok_or_else(|| malformed("no secret key id"))?;
+    let key = keys.get(id).filter(|key| !key.is_expired(now_ms));
+    key.ok_or(TokenError::UnknownKey(id))
 }
 
 pub(crate) fn malformed(reason: impl ToString) -> TokenError {
@@ -385,7 +425,6 @@ mod tests {
     use ozone_common::rng::SeededRng;
 
     use super::*;
-    use crate::secret_keys::SecretKeys;
 
     const BLOCK: BlockId = BlockId::new(3, 77);
     const NOW: u64 = 1_000_000;
@@ -426,6 +465,56 @@ mod tests {
         assert_eq!(verify(&token).unwrap(), secret());
         let bytes = verifier().verify(&token.encode(), BLOCK, AccessMode::Write, NOW);
         assert_eq!(bytes.unwrap(), secret());
+    }
+
+    #[test]
+    fn a_remembered_token_grants_only_its_claims_and_ends_with_its_key() {
+        let keys = KeyStore::new(SecretKeys::new([key(1)]));
+        let (verifier, text) = (
+            TokenVerifier::new(keys.clone()),
+            secret().sign(&key(1)).encode_text(),
+        );
+        let check = |block, mode, now_ms| verifier.verify_text(&text, block, mode, now_ms);
+        for _ in 0..2 {
+            assert_eq!(check(BLOCK, AccessMode::Read, NOW), Ok(secret()));
+        }
+        assert_eq!(verifier.authentic.read().len(), 1);
+        let other = check(BlockId::new(3, 78), AccessMode::Read, NOW);
+        assert!(matches!(other, Err(TokenError::WrongBlock { .. })));
+        let deletion = check(BLOCK, AccessMode::Delete, NOW);
+        assert!(matches!(deletion, Err(TokenError::ModeNotAllowed { .. })));
+        let late = check(BLOCK, AccessMode::Read, NOW + 1000);
+        assert!(matches!(late, Err(TokenError::Expired { .. })));
+        keys.update(SecretKeys::new([key(2)]));
+        assert_eq!(
+            check(BLOCK, AccessMode::Read, NOW),
+            Err(TokenError::UnknownKey(key(1).id))
+        );
+    }
+
+    #[test]
+    fn a_verifier_remembers_no_forged_token_and_a_bounded_number_of_others() {
+        let verifier = verifier();
+        let check =
+            |token: Token| verifier.verify_text(&token.encode_text(), BLOCK, AccessMode::Read, NOW);
+        let forger = SecretKey {
+            id: key(1).id,
+            ..key(2)
+        };
+        for _ in 0..2 {
+            assert_eq!(check(secret().sign(&forger)), Err(TokenError::Forged));
+        }
+        for max_length in 0..=MAX_AUTHENTIC as u64 {
+            check(
+                BlockTokenSecret {
+                    max_length,
+                    ..secret()
+                }
+                .sign(&key(1)),
+            )
+            .unwrap();
+        }
+        assert!(verifier.authentic.read().len() <= MAX_AUTHENTIC);
     }
 
     #[test]
