@@ -293,7 +293,7 @@ fn start(
     op: &'static str,
     work: impl Future<Output = ()> + Send + Unpin + 'static,
 ) -> bool {
-    let mut work = Box::pin(request::begin_fast("mount", op, work));
+    let mut work = Box::pin(request::begin_boxed("mount", op, work));
     let _runtime = runtime.enter();
     if supervisor.failure().is_some() {
         drop(work);

@@ -1,4 +1,4 @@
-//! Request ids, which trace one operation from its frontend through all processes. Logs show them as the span field
+//! Request ids, which trace one operation from its frontend through all processes. Logs show them as the field
 //! `request_id`.
 //!
 //! A frontend starts an operation with [`begin`]. A sender puts [`current_context`] into its messages, and the receiving
@@ -10,11 +10,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 
-use tracing::level_filters::LevelFilter;
-use tracing::{Instrument, Span};
-
 use crate::preemption;
-use crate::telemetry::request_span;
 use crate::trace::{self, OpenSpan};
 
 /// Longer contexts from other processes are not traced, so that they take no memory.
@@ -64,13 +60,6 @@ impl Step {
         }
     }
 
-    fn log_span(&self) -> Span {
-        match &self.id {
-            Id::Own(_) => request_span(self.op, &self.request_id()),
-            Id::Received(id) => request_span(self.op, id),
-        }
-    }
-
     fn open(self, parent: &str) -> (Self, Option<Box<OpenSpan>>) {
         let open = || {
             OpenSpan::new(
@@ -106,25 +95,13 @@ pub fn begin_traced<F: Future>(
     within(Step::first(frontend, op, true), "", work)
 }
 
-/// Like [`begin`], for work that usually ends without waiting, and costs no more than a span. Unless debug logs are
-/// enabled, the span begins only at the first wait.
-pub fn begin_fast<F: Future + Unpin>(
+/// Like [`begin`], for work that is already boxed, and has the name `op`.
+pub fn begin_boxed<F: Future + Unpin>(
     frontend: &'static str,
     op: &'static str,
-    mut work: F,
+    work: F,
 ) -> impl Future<Output = F::Output> {
-    let step = Step::first(frontend, op, false);
-    let mut span = (LevelFilter::current() >= LevelFilter::DEBUG).then(|| step.log_span());
-    let traced = std::future::poll_fn(move |context| {
-        let entered = span.as_ref().map(Span::enter);
-        let polled = preemption::poll(op, Pin::new(&mut work), context);
-        drop(entered);
-        if polled.is_pending() && span.is_none() {
-            span = Some(CURRENT.with(|(step, _)| step.log_span()));
-        }
-        polled
-    });
-    CURRENT.scope(step.open(""), traced)
+    scope(Step::first(frontend, op, false), "", work)
 }
 
 /// Runs `work` under a [context](current_context) from another process, or under a new id if there is none.
@@ -165,6 +142,13 @@ pub fn current_id() -> Option<String> {
     CURRENT.try_with(|(step, _)| step.request_id()).ok()
 }
 
+/// Returns the operation and the request id of the current task.
+pub(crate) fn current() -> Option<(&'static str, String)> {
+    CURRENT
+        .try_with(|(step, _)| (step.op, step.request_id()))
+        .ok()
+}
+
 /// Returns the text that messages carry: the request id, and for a sampled request a colon and the current span.
 pub fn current_context() -> Option<String> {
     let context = |(step, _): &(Step, _)| match step.span {
@@ -182,10 +166,6 @@ pub fn current_service() -> Option<&'static str> {
 /// Attaches the current request id and span to `work`, which will run in another task.
 pub fn carry<F: Future>(work: F) -> impl Future<Output = F::Output> {
     let step = CURRENT.try_with(|(step, _)| step.clone()).ok();
-    let work = work.instrument(match (&step, Span::current()) {
-        (Some(step), span) if span.is_none() => step.log_span(),
-        (_, span) => span,
-    });
     async move {
         match step {
             Some(step) => CURRENT.scope((step, None), work).await,
@@ -199,11 +179,19 @@ fn within<F: Future>(
     parent: &str,
     work: F,
 ) -> impl Future<Output = F::Output> + use<F> {
-    let span = step.log_span();
     // Boxed, because the future can be kilobytes in size and each wrapper would move it.
-    let (op, mut work) = (step.op, Box::pin(work));
-    let work = std::future::poll_fn(move |context| preemption::poll(op, work.as_mut(), context));
-    CURRENT.scope(step.open(parent), work.instrument(span))
+    scope(step, parent, Box::pin(work))
+}
+
+fn scope<F: Future + Unpin>(
+    step: Step,
+    parent: &str,
+    mut work: F,
+) -> impl Future<Output = F::Output> + use<F> {
+    let op = step.op;
+    let work =
+        std::future::poll_fn(move |context| preemption::poll(op, Pin::new(&mut work), context));
+    CURRENT.scope(step.open(parent), work)
 }
 
 #[cfg(test)]

@@ -3,18 +3,23 @@
 //! Logs go through `tracing`, as text for people or as JSON lines for machines. Metrics go through
 //! the `metrics` macros to one recorder, which `/prom` prints (see [`crate::http`]).
 
+use std::fmt;
 use std::fs::OpenOptions;
 use std::path::PathBuf;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use tracing::{Event, Subscriber};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::registry::LookupSpan;
 
 use crate::metric::{COUNT_BOUNDS, LATENCY_BOUNDS, process_page};
 use crate::rotating_file::RotatingFile;
-use crate::supervisor;
+use crate::{request, supervisor};
 
 /// The size at which a log file is rotated, and the number of files that are kept.
 const LOG_FILE_BYTES: u64 = 16 << 20;
@@ -84,16 +89,57 @@ pub fn init_logging(options: &LogOptions) -> Result<(), TelemetryError> {
         .with_env_filter(filter(options)?)
         .with_writer(writer(options)?)
         .with_ansi(false);
-    let done = match options.format {
-        LogFormat::Text => builder.try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).try_init(),
+    let (format, text) = (options.format, tracing_subscriber::fmt::format());
+    let done = match format {
+        LogFormat::Text => builder
+            .event_format(WithRequest(text.with_ansi(false), format))
+            .try_init(),
+        LogFormat::Json => {
+            let json = text.json().flatten_event(true).with_current_span(false);
+            builder
+                .json()
+                .event_format(WithRequest(json, format))
+                .try_init()
+        }
     };
     done.map_err(|_| TelemetryError::AlreadySet { what: "logging" })
 }
 
-/// Returns a span that adds the request id to all log lines within it.
-pub fn request_span(name: &'static str, request_id: &str) -> tracing::Span {
-    tracing::info_span!("request", op = name, request_id)
+/// Adds the [request](crate::request) of the current task to each line. A span would cost each request that logs nothing.
+struct WithRequest<F>(F, LogFormat);
+
+impl<S, N, F> FormatEvent<S, N> for WithRequest<F>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+    F: FormatEvent<S, N>,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let Some((op, request_id)) = request::current() else {
+            return self.0.format_event(context, writer, event);
+        };
+        let mut line = String::new();
+        self.0
+            .format_event(context, Writer::new(&mut line), event)?;
+        let line = line.trim_end();
+        match self.1 {
+            LogFormat::Text => writeln!(writer, "{line} op={op:?} request_id={request_id:?}"),
+            LogFormat::Json => {
+                let span =
+                    serde_json::json!({"name": "request", "op": op, "request_id": request_id});
+                writeln!(
+                    writer,
+                    "{},\"span\":{span}}}",
+                    line.strip_suffix('}').unwrap_or(line)
+                )
+            }
+        }
+    }
 }
 
 /// Returns the handle to this process's metrics. The first call installs the recorder.
@@ -170,8 +216,8 @@ fn writer(options: &LogOptions) -> Result<BoxMakeWriter, TelemetryError> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn json_lines_in_a_file_carry_the_request_id() {
+    #[tokio::test]
+    async fn json_lines_in_a_file_carry_the_request_id() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("om.log");
         let options = LogOptions {
@@ -180,7 +226,10 @@ mod tests {
             level: None,
         };
         init_logging(&options).unwrap();
-        request_span("CreateKey", "r-17").in_scope(|| tracing::warn!("slow"));
+        request::proceed(("om", "CreateKey"), Some("r-17"), async {
+            tracing::warn!("slow")
+        })
+        .await;
         let text = std::fs::read_to_string(&path).unwrap();
         let line: serde_json::Value = serde_json::from_str(text.trim()).unwrap();
         assert_eq!(line["message"], "slow");

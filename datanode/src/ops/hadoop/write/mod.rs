@@ -14,7 +14,6 @@ use ozone_proto::hdds::datanode::{
     BlockData, ChunkInfo, PutBlockRequestProto, Result as Code, WriteChunkRequestProto,
     WriteChunkResponseProto,
 };
-use tracing::Instrument;
 
 use crate::error::{OpError, OpResult};
 use crate::ops::write_chunk::MAX_INLINE_VERIFY_BYTES;
@@ -72,10 +71,9 @@ pub(crate) async fn write_chunk(call: Call, request: WriteChunkRequestProto) -> 
         0
     };
     let write = move |turn| {
-        Box::pin(async move {
+        ozone_common::request::carry(Box::pin(async move {
             check_stored(&ops::write_chunk::run(&call, request, turn).await?, needed)
-        })
-        .in_current_span()
+        }))
     };
     let disk = dispatcher.disk_of(block_id.container_id);
     dispatcher
