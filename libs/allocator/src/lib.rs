@@ -20,10 +20,18 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// The smallest allocation in the shared arena, and the option that sets it. jemalloc ignores a threshold below four of its
 /// pages, which have 64 KiB on Arm.
+///
+/// By default, a thread also trims its cache after each 64 KiB that it allocates, which a single request does.
 const THRESHOLD: (usize, &CStr) = if cfg!(target_arch = "aarch64") {
-    (256 << 10, c"oversize_threshold:262144")
+    (
+        256 << 10,
+        c"tcache_gc_incr_bytes:16777216,oversize_threshold:262144",
+    )
 } else {
-    (128 << 10, c"oversize_threshold:131072")
+    (
+        128 << 10,
+        c"tcache_gc_incr_bytes:16777216,oversize_threshold:131072",
+    )
 };
 const POOLED_BYTES: usize = THRESHOLD.0;
 /// That arena returns its free pages gradually over this time.
