@@ -40,13 +40,13 @@ pub(super) enum Group {
     DiskCache,
     /// Write a large file, and read it through another mount.
     Stream,
-    /// Appends of 64 KiB, each with an fsync.
+    /// Appends of 4 KiB and of 64 KiB, each with an fsync.
     Appends,
     /// SQLite commits.
     Database,
     /// A large object through S3.
     Multipart,
-    /// Eight S3 clients put objects of 100 KB.
+    /// Eight S3 clients put objects of 100 KB, and put and get objects of 4 KiB.
     SmallPuts,
     /// More and more clients put and get separate keys over limited links.
     FullLinks,
@@ -74,6 +74,23 @@ impl fmt::Display for Group {
     }
 }
 
+/// An operation whose costs are counted.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Operation {
+    /// A random read of 4 KiB.
+    Read,
+    /// An append of 4 KiB with an fsync.
+    Fsync,
+    /// The same with 64 KiB.
+    LargeFsync,
+    /// An S3 PUT and a GET of 4 KiB.
+    Object,
+    /// The same with 100 KB.
+    LargeObject,
+    /// A MiB of a stream that is written, and of one that is read.
+    Stream,
+}
+
 /// Another storage system.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Peer {
@@ -89,6 +106,9 @@ pub(crate) struct DeployedArgs {
     /// Measure only these groups of rows
     #[arg(long, value_delimiter = ',')]
     rows: Vec<Group>,
+    /// Measure no rates, but count instructions, allocations, copied bytes and wake-ups (default: of all operations)
+    #[arg(long, value_delimiter = ',', num_args = 0..=1, conflicts_with = "rows")]
+    pub(super) counts: Option<Vec<Operation>>,
     /// Compare with these systems, or with none if there is no value (default: the installed ones)
     #[arg(long, value_delimiter = ',', num_args = 0..=1)]
     pub(super) peers: Option<Vec<Peer>>,
@@ -107,7 +127,7 @@ pub(crate) struct DeployedArgs {
     /// Size of the stream, of the multipart object and of the converted data in MiB
     #[arg(long, default_value_t = 256, default_value_if("quick", "true", "64"), value_parser = value_parser!(u32).range(1..))]
     pub(super) stream_mib: u32,
-    /// Number of SQLite commits, and of appends with an fsync
+    /// Number of SQLite commits, of appends with an fsync, and of counted operations
     #[arg(long, default_value_t = 150, default_value_if("quick", "true", "50"), value_parser = value_parser!(u32).range(1..=10_000))]
     pub(super) commits: u32,
     /// Number of lines in followed-log

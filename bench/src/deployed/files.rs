@@ -22,7 +22,6 @@ const FILES_PER_DIRECTORY: usize = 50;
 const READERS: usize = 8;
 /// The size of a record in the "hard" pattern of the IOR benchmark.
 const RECORD: usize = 47_008;
-const APPEND: usize = 64 << 10;
 /// Pages that are read from each MiB of a stream, on average.
 const RANDOM_READS_PER_MIB: usize = 4;
 
@@ -244,20 +243,24 @@ pub(super) fn read_strided(path: &Path, count: usize) -> Result<()> {
     verify_file(path, &records.concat())
 }
 
-/// Appends `count` records, each with an fsync.
-pub(super) fn append_durably(path: &Path, count: usize) -> Result<usize> {
-    let mut file = File::create(path).map_err(io_error("create", path))?;
+/// Appends `count` records of `bytes` to the open `path`, each with an fsync.
+pub(super) fn append_durably(
+    mut file: &File,
+    path: &Path,
+    bytes: usize,
+    count: usize,
+) -> Result<usize> {
     (0..count)
         .try_for_each(|n| {
-            file.write_all(noise(n, APPEND))
+            file.write_all(noise(n, bytes))
                 .and_then(|()| file.sync_all())
         })
         .map_err(io_error("append to", path))?;
     Ok(count)
 }
 
-pub(super) fn read_appends(path: &Path, count: usize) -> Result<()> {
-    let records = Vec::from_iter((0..count).map(|n| noise(n, APPEND)));
+pub(super) fn read_appends(path: &Path, bytes: usize, count: usize) -> Result<()> {
+    let records = Vec::from_iter((0..count).map(|n| noise(n, bytes)));
     verify_file(path, &records.concat())
 }
 
@@ -282,20 +285,36 @@ pub(super) fn write_stream(path: &Path, mib: usize, limit: Duration) -> Result<u
 
 /// Reads `mib` MiB, and stops early after `limit`.
 pub(super) fn read_stream(path: &Path, mib: usize, limit: Duration) -> Result<usize> {
-    read_pieces(path, MIB, count_within(mib, limit))
+    let file = File::open(path).map_err(io_error("open", path))?;
+    read_pieces(&file, path, MIB, count_within(mib, limit))
 }
 
 pub(super) fn read_random_pages(path: &Path, mib: usize) -> Result<usize> {
-    let pages = sample(
-        &mut content::seeded(3),
-        mib * MIB / PAGE,
-        mib * RANDOM_READS_PER_MIB,
-    );
-    read_pieces(path, PAGE, pages.into_iter())
+    let file = File::open(path).map_err(io_error("open", path))?;
+    let pages = random_pages(mib, mib * RANDOM_READS_PER_MIB);
+    read_pages(&file, path, pages.into_iter())
 }
 
-fn read_pieces(path: &Path, size: usize, pieces: impl Iterator<Item = usize>) -> Result<usize> {
-    let file = File::open(path).map_err(io_error("open", path))?;
+/// Returns the numbers of `count` different pages of a stream.
+pub(super) fn random_pages(mib: usize, count: usize) -> Vec<usize> {
+    sample(&mut content::seeded(3), mib * MIB / PAGE, count).into_vec()
+}
+
+/// Reads pages of the open stream `path`.
+pub(super) fn read_pages(
+    file: &File,
+    path: &Path,
+    pages: impl Iterator<Item = usize>,
+) -> Result<usize> {
+    read_pieces(file, path, PAGE, pages)
+}
+
+fn read_pieces(
+    file: &File,
+    path: &Path,
+    size: usize,
+    pieces: impl Iterator<Item = usize>,
+) -> Result<usize> {
     let (mut count, mut buffer) = (0, vec![0; size]);
     for offset in pieces.map(|piece| piece * size) {
         file.read_exact_at(&mut buffer, offset as u64)

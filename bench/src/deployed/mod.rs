@@ -3,6 +3,7 @@
 
 mod args;
 mod chart;
+mod counts;
 mod files;
 mod report;
 mod rows;
@@ -17,6 +18,7 @@ use std::time::Duration;
 pub(crate) use self::args::DeployedArgs;
 use self::args::Group;
 pub(crate) use self::chart::Chart;
+use self::counts::Counts;
 use self::report::Report;
 use self::rows::{Subject, Turn};
 pub(crate) use self::site::output;
@@ -44,6 +46,17 @@ pub(crate) fn run(dir: &Path, args: &RunArgs) -> Result<()> {
         .copied()
         .fold(selected.len() * GATEWAY, usize::max);
     let site = Site::new(hosts, Duration::from_micros(options.delay_us))?;
+    if options.counts.is_some() {
+        let mut counts = Counts::default();
+        for (kind, program) in selected
+            .iter()
+            .filter(|(kind, _)| !matches!(kind, Kind::Peer(_)))
+        {
+            site.as_client(|| counts.measure(*kind, program, &site, dir, options))?;
+        }
+        println!("{}", counts.table());
+        return Ok(());
+    }
     println!(
         "network      a round trip of {:.2} ms between clients and servers",
         site.round_trip_ms()?

@@ -48,6 +48,8 @@ impl Unit {
 pub(super) enum Goal {
     /// At least this multiple of the best peer.
     Peer(f64),
+    /// At least this multiple of one peer.
+    Of(Peer, f64),
     /// At least this multiple of an older build. docs/reference/performance.md says which one a row expects.
     Older(f64),
     /// At most this multiple of an older build's CPU time.
@@ -342,6 +344,10 @@ impl Report {
                 format!("{times} of {}", row.best_peer()?.name()),
                 row.peer_ratios(),
             ),
+            Goal::Of(peer, times) => (
+                format!("{times} of {}", Kind::Peer(peer).name()),
+                row.ratios(&row.rates(Kind::Peer(peer))),
+            ),
             Goal::Older(times) => (
                 format!("{times} of older"),
                 row.ratios(&row.rates(Kind::Older)),
@@ -385,9 +391,11 @@ impl Report {
         let least = values.iter().copied().reduce(f64::min)?;
         let most = values.iter().copied().reduce(f64::max)?;
         let met = match goal {
-            Goal::Peer(times) | Goal::Older(times) | Goal::Alone(times) | Goal::Peak(times, _) => {
-                median(&values) >= times
-            }
+            Goal::Peer(times)
+            | Goal::Of(_, times)
+            | Goal::Older(times)
+            | Goal::Alone(times)
+            | Goal::Peak(times, _) => median(&values) >= times,
             Goal::Rate(rate) => median(&values) >= rate,
             Goal::OlderCpu(limit) | Goal::LinkBytes(limit) => median(&values) <= limit,
             Goal::OmCalls(limit) => median(&values) < limit,

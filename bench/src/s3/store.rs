@@ -67,6 +67,11 @@ impl Store {
         Ok(store)
     }
 
+    /// Returns the same store and bucket, with another content of the small objects.
+    pub(crate) fn with_objects(&self, small: &[u8]) -> Result<Self> {
+        Self::open(self.name, self.bucket, self.s3.clone(), small, &[])
+    }
+
     fn in_bucket(
         name: &'static str,
         bucket: &'static str,
@@ -74,21 +79,27 @@ impl Store {
         small: &[u8],
         part: &[u8],
     ) -> Result<Self> {
+        let store = Self::open(name, bucket, s3, small, part)?;
+        store.call_once(request("PUT", bucket, &[]), &Content::empty())?;
+        Ok(store)
+    }
+
+    fn open(
+        name: &'static str,
+        bucket: &'static str,
+        s3: S3,
+        small: &[u8],
+        part: &[u8],
+    ) -> Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build();
-        let store = Self {
+        Ok(Self {
             name,
             bucket,
             s3,
             runtime: runtime.map_err(io_error("start threads for", bucket.as_ref()))?,
             small: Content::new(small.to_vec()),
             part: Content::new(part.to_vec()),
-        };
-        let create_bucket = request("PUT", bucket, &[]);
-        store.runtime.block_on(async {
-            let mut connection = Connection::open(&store.s3).await?;
-            connection.call(create_bucket, &Content::empty()).await
-        })?;
-        Ok(store)
+        })
     }
 
     /// Distributes the indexes `0..count` over `clients` concurrent connections.

@@ -19,8 +19,8 @@ use parking_lot::Mutex;
 pub(super) use self::disks::{Direction, Disks};
 pub(crate) use self::process::output;
 pub(super) use self::process::{Mount, Server};
-pub(super) use self::usage::Usage;
 use self::usage::{Processes, WakeUps};
+pub(super) use self::usage::{Usage, cpu_seconds, nanoseconds, wake_ups};
 use crate::error::{Result, io_error, system_error};
 use crate::measure::median;
 
@@ -144,6 +144,12 @@ impl Hosts<'_> {
         }
     }
 
+    /// Returns the role and the id of each server and mount that still runs.
+    pub(super) fn processes(&self) -> Vec<(&'static str, i32)> {
+        let processes = self.processes.lock();
+        Vec::from_iter(processes.with_roles().map(|(role, it)| (role, it.pid)))
+    }
+
     pub(super) fn wake_ups(&self) -> WakeUps {
         self.processes.lock().wake_ups()
     }
@@ -161,12 +167,17 @@ impl Hosts<'_> {
     }
 
     /// Starts a server on a host.
-    pub(super) fn start(&self, host: usize, role: &str, command: &Command) -> Result<Server> {
+    pub(super) fn start(
+        &self,
+        host: usize,
+        role: &'static str,
+        command: &Command,
+    ) -> Result<Server> {
         let log = self.dir.join(format!("{role}{host}.log"));
         let server = self
             .network
             .on(self.offset + host, || Server::start(command, log))?;
-        self.processes.lock().add_server(server.process()?);
+        self.processes.lock().add_server(role, server.process()?);
         Ok(server)
     }
 }

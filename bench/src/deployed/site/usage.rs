@@ -50,13 +50,14 @@ impl WakeUps {
 /// Children of the benchmark. A drop kills the servers.
 #[derive(Default)]
 pub(super) struct Processes {
-    servers: Vec<Process>,
+    /// Each with its role.
+    servers: Vec<(&'static str, Process)>,
     mounts: Vec<Process>,
 }
 
 impl Processes {
-    pub(super) fn add_server(&mut self, server: Process) {
-        self.servers.push(server);
+    pub(super) fn add_server(&mut self, role: &'static str, server: Process) {
+        self.servers.push((role, server));
     }
 
     pub(super) fn add_mount(&mut self, mount: Process) {
@@ -64,11 +65,14 @@ impl Processes {
         self.mounts.push(mount);
     }
 
+    pub(super) fn with_roles(&self) -> impl Iterator<Item = (&'static str, &Process)> {
+        let servers = self.servers.iter().map(|(role, server)| (*role, server));
+        let mounts = self.mounts.iter().map(|mount| ("mount", mount));
+        servers.chain(mounts).filter(|(_, it)| it.is_alive())
+    }
+
     fn running(&self) -> impl Iterator<Item = &Process> {
-        self.servers
-            .iter()
-            .chain(&self.mounts)
-            .filter(|it| it.is_alive())
+        self.with_roles().map(|(_, process)| process)
     }
 
     pub(super) fn cpu_seconds(&self) -> f64 {
@@ -81,16 +85,13 @@ impl Processes {
     }
 
     pub(super) fn wake_ups(&self) -> WakeUps {
-        let threads = self.running().flat_map(Process::tasks).flatten().flatten();
-        let counts =
-            threads.filter_map(|it| Some((it.tid, it.status().ok()?.voluntary_ctxt_switches?)));
-        WakeUps(counts.collect())
+        WakeUps(self.running().flat_map(wake_ups).collect())
     }
 }
 
 impl Drop for Processes {
     fn drop(&mut self) {
-        for server in self.servers.iter().filter(|it| it.is_alive()) {
+        for (_, server) in self.servers.iter().filter(|(_, it)| it.is_alive()) {
             let pid = Pid::from_raw(server.pid);
             if let Err(error) = kill(pid, Signal::SIGKILL).and_then(|()| waitpid(pid, None)) {
                 eprintln!("cannot stop process {pid}: {error}");
@@ -99,18 +100,29 @@ impl Drop for Processes {
     }
 }
 
+/// Returns the id of each thread of a process, and how often it has gone to sleep.
+pub(crate) fn wake_ups(process: &Process) -> impl Iterator<Item = (i32, u64)> + use<> {
+    let threads = process.tasks().into_iter().flatten().flatten();
+    threads.filter_map(|it| Some((it.tid, it.status().ok()?.voluntary_ctxt_switches?)))
+}
+
 /// Reads the CPU clock of a process. The ticks in `/proc` are too coarse for an idle one.
 #[allow(unsafe_code)]
-fn cpu_seconds(pid: i32) -> Option<f64> {
+pub(crate) fn cpu_seconds(pid: i32) -> Option<f64> {
     let mut clock = 0;
+    // SAFETY: the call writes one value of the type that its pointer has.
+    let is_known = unsafe { libc::clock_getcpuclockid(pid, &raw mut clock) } == 0;
+    Some(is_known.then(|| nanoseconds(clock))?? as f64 / 1e9)
+}
+
+/// Reads a clock of the kernel.
+#[allow(unsafe_code)]
+pub(crate) fn nanoseconds(clock: libc::clockid_t) -> Option<i64> {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
     };
-    // SAFETY: each call writes one value of the type that its pointer has.
-    let known = unsafe {
-        libc::clock_getcpuclockid(pid, &raw mut clock) == 0
-            && libc::clock_gettime(clock, &raw mut time) == 0
-    };
-    known.then_some(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
+    // SAFETY: the call writes one value of the type that its pointer has.
+    let is_known = unsafe { libc::clock_gettime(clock, &raw mut time) } == 0;
+    is_known.then_some(time.tv_sec * 1_000_000_000 + time.tv_nsec)
 }

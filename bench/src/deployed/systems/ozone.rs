@@ -54,7 +54,7 @@ pub(crate) struct Ozone<'a> {
 }
 
 impl<'a> Ozone<'a> {
-    pub(super) fn start(
+    pub(crate) fn start(
         program: &'a Path,
         hosts: Hosts<'a>,
         datanodes: Datanodes,
@@ -215,7 +215,7 @@ impl<'a> Ozone<'a> {
         self.hosts.run(host, &mut self.command(host, line))
     }
 
-    fn serve(&self, host: usize, role: &str) -> Result<Server> {
+    fn serve(&self, host: usize, role: &'static str) -> Result<Server> {
         self.hosts.start(host, role, &self.command(host, role))
     }
 

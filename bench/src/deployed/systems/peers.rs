@@ -19,7 +19,7 @@ impl<'a> MooseFs<'a> {
     const CLIENT_PORT: u16 = 9421;
 
     pub(super) fn start(program: &Path, hosts: Hosts<'a>) -> Result<Self> {
-        let serve = |host, role: &str, program: &Path, settings: String| {
+        let serve = |host, role: &'static str, program: &Path, settings: String| {
             let state = hosts.create_dir(&format!("{role}{host}"))?;
             let text = format!(
                 "WORKING_USER = root\nWORKING_GROUP = root\nDATA_PATH = {state}\n{settings}\n"
@@ -85,7 +85,7 @@ impl<'a> SeaweedFs<'a> {
     const S3_PORT: u16 = 8333;
 
     pub(super) fn start(program: &'a Path, hosts: Hosts<'a>) -> Result<Self> {
-        let serve = |host, role: &str, dir_option: &str, options: &[&str]| {
+        let serve = |host, role: &'static str, dir_option: &str, options: &[&str]| {
             let dir = hosts.create_dir(&format!("{role}{host}"))?;
             let mut command = Command::new(program);
             command.args([

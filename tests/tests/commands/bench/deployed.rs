@@ -33,6 +33,57 @@ fn assert_clean(dir: &Path) {
     assert_eq!(fs::read_dir(dir).unwrap().count(), 0);
 }
 
+/// The budgets are for the `dev` profile, and for the two roles that an operation reaches. They are a sixth above the
+/// counts. Copies and wake-ups include more background work on a slower machine, so theirs are a half above, and double.
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn common_operations_stay_within_their_budgets_of_instructions_allocations_copies_and_wake_ups() {
+    let dir = tempfile::tempdir().unwrap();
+    let output = bench(dir.path(), "--commits 100 --counts read,fsync,object")
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success(),
+        "{text}\n{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    let [mount, s3g, om, datanode] = [0, 1, 2, 3];
+    let count = |quantity: &str, operation: &str, roles: [usize; 2]| -> f64 {
+        let mut lines = text.lines().filter(|it| it.starts_with(quantity));
+        let cells = lines.find_map(|it| Some(it.split_once(operation)?.1));
+        let cells = Vec::from_iter(cells.unwrap().split_whitespace().skip(1));
+        let values = roles.into_iter().flat_map(|role| cells[role].split('+'));
+        values.map(|it| it.parse::<f64>().unwrap()).sum()
+    };
+    let quantities = [
+        "thousand instructions",
+        "allocations",
+        "KiB copied",
+        "wake-ups",
+    ];
+    for (operation, roles, budgets) in [
+        (
+            "random read of 4 KiB",
+            [mount, datanode],
+            [350, 167, 350, 16],
+        ),
+        ("fsync of 4 KiB", [mount, om], [2210, 1160, 2020, 88]),
+        ("PUT of 4 KiB", [s3g, om], [2970, 1610, 2300, 80]),
+        ("GET of 4 KiB", [s3g, om], [870, 480, 1050, 16]),
+    ] {
+        for (quantity, budget) in quantities.into_iter().zip(budgets.map(f64::from)) {
+            let found = count(quantity, operation, roles);
+            // A far lower count means that the measurement has failed, or that the budget must follow.
+            assert!(
+                (budget / 3.0..=budget).contains(&found),
+                "{operation}: {found} {quantity}\n{text}"
+            );
+        }
+    }
+    assert_clean(dir.path());
+}
+
 #[test]
 fn all_rows_are_measured_over_a_delayed_link() {
     let dir = tempfile::tempdir().unwrap();
@@ -59,7 +110,7 @@ fn all_rows_are_measured_over_a_delayed_link() {
         words.filter_map(|word| word.parse().ok()).collect()
     };
     assert!(figures(header, "network")[0] >= 0.4, "{text}");
-    assert_eq!(rates.lines().skip(1).count(), 51, "{text}");
+    assert_eq!(rates.lines().skip(1).count(), 54, "{text}");
     assert!(figures(rates, "idle: wake-ups a second")[0] > 0.0, "{text}");
     let [_, _, cpu, _, client_kib, all_kib] = figures(resources, "stream: write, MiB")[..] else {
         panic!("{text}");
