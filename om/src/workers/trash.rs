@@ -126,8 +126,8 @@ impl EmptyTrash {
         let response = self.runner.run(internal_request(body).into()).await;
         // A client may have emptied the trash concurrently.
         if response.status() != Status::Ok && response.status() != Status::KeyNotFound {
-            let message = response.message();
-            tracing::warn!(bucket = bucket_path, message, "cannot empty the trash");
+            let reason = response.message();
+            tracing::warn!(bucket = bucket_path, reason, "cannot empty the trash");
         }
     }
 }

@@ -132,8 +132,8 @@ async fn handle(
         audit::finish(line, response.status());
         let status = response.status().as_u16();
         match response.status() == http::StatusCode::INTERNAL_SERVER_ERROR {
-            true => tracing::warn!(%method, target, status, "S3"),
-            false => tracing::debug!(%method, target, status, "S3"),
+            true => tracing::warn!(%method, uri = target, status, "S3"),
+            false => tracing::debug!(%method, uri = target, status, "S3"),
         }
         response
     };

@@ -309,8 +309,8 @@ impl Heartbeats {
     /// Applies the result of a command. Returns whether the coordinator must run.
     fn apply_command_status(&self, id: DatanodeId, status: &CommandStatus) -> bool {
         if !status.success {
-            let (command, message) = (status.id, &status.message);
-            tracing::warn!(node = %id, command, message, "command failed");
+            let (command, reason) = (status.id, &status.message);
+            tracing::warn!(node = %id, command, reason, "command failed");
         }
         if !status.deleted_transactions.is_empty() {
             let done = status.deleted_transactions.iter();
