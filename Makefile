@@ -10,13 +10,15 @@ RELEASE := $(CARGO_TARGET_DIR)/release
 # `release` has no debug assertions, and runs faster.
 PROFILE ?= dev
 BIN := $(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)/ozone
+DIST_BIN := $(if $(filter no,$(PGO)),$(RELEASE),$(CARGO_TARGET_DIR)/pgo)/ozone
 ARM_BIN := $(CARGO_TARGET_DIR)/aarch64-unknown-linux-gnu/$(PROFILE:dev=debug)/ozone
 # Small incremental builds spend much time in the kernel, so more jobs than cores keep these busy.
 TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --jobs $(shell expr 2 \* $$(nproc)))
 # Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
-BUILD := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 cargo build
+BUILD_ENV := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1
+BUILD := $(BUILD_ENV) cargo build
 
-.PHONY: help setup tools long-tools build test-binaries up demo manual dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance conformance-tools posix-test hadoop-test container-test kubernetes-test csi-test aarch64 portability-test s3-clients site-test one simulate soak bench bench-scm
+.PHONY: help setup tools long-tools build test-binaries up demo manual dist-binary dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance conformance-tools posix-test hadoop-test container-test kubernetes-test csi-test aarch64 portability-test s3-clients site-test one simulate soak bench bench-scm
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
@@ -50,10 +52,12 @@ help:
 	@echo 'make docs    regenerate the references of metrics, commands and settings, and recon/openapi.json'
 	@echo 'make manual  build the manual in dist/manual'
 	@echo 'make dist    build a binary tarball and a Debian package in dist'
+	@echo '             PGO=no   compiles once instead of twice, and needs no FUSE, but small requests are slower'
 	@echo '             PORTABLE=no   accepts a binary that needs newer libraries than those of Enterprise Linux 9'
 	@echo 'make aarch64   cross-compile the binary for Arm   (PROFILE=$(PROFILE))'
-	@echo 'make bench   benchmark the mount, Raft, snapshots and S3   (ARGS="--quick --minio FILE --older OZONE")'
+	@echo 'make bench   benchmark the mount, Raft, snapshots and S3   (PGO=no ARGS="--quick --minio FILE --older OZONE")'
 	@echo '             as root, first a cluster on a network   (ARGS="--only deployed"; "scripts/setup.sh peers" adds its peers)'
+	@echo '             ARGS="--only deployed --counts"   instructions, allocations, copies and wake-ups of an operation'
 	@echo 'make bench-scm   measure SCM with simulated datanodes   (DATANODES=10,100,1000 CONTAINERS=40000)'
 
 setup:
@@ -84,11 +88,18 @@ manual:
 	@scripts/setup.sh manual
 	mdbook build docs
 
-dist: setup manual
+dist-binary: setup
+ifeq ($(PGO),no)
 	$(BUILD) --release -p ozone
+else
+	@scripts/setup.sh pgo
+	$(BUILD_ENV) scripts/pgo/build.sh "$(DIST_BIN)"
+endif
+
+dist: dist-binary manual
 	@scripts/setup.sh dist
-	@[ "$(PORTABLE)" = no ] || scripts/portability/symbols.sh "$(RELEASE)/ozone"
-	HTML_MANUAL=dist/manual scripts/dist.sh "$(RELEASE)/ozone" dist
+	@[ "$(PORTABLE)" = no ] || scripts/portability/symbols.sh "$(DIST_BIN)"
+	HTML_MANUAL=dist/manual scripts/dist.sh "$(DIST_BIN)" dist
 
 aarch64:
 	@scripts/setup.sh aarch64
@@ -244,10 +255,11 @@ soak: root tools test-binaries long-test upgrade-test erasure-test object-store-
 	for round in $$(seq $${REPEAT:-5}); do echo "soak: outages, round $$round"; \
 	  cargo test -p ozone-tests --test servers -- daemons:: full_disk:: reclaim:: --test-threads=1 || exit 1; done
 
-bench: setup
+# The rows beside the peers measure the binary of the packages.
+bench: $(if $(findstring --ozone,$(ARGS)),setup,dist-binary)
 	@[ "$$(id -u)" != 0 ] || scripts/setup.sh bench
 	$(BUILD) --release -p ozone -p ozone-bench
-	"$(RELEASE)/ozone-bench" $(ARGS)
+	"$(RELEASE)/ozone-bench" $(if $(findstring --ozone,$(ARGS)),,--ozone "$(DIST_BIN)") $(ARGS)
 
 bench-scm: setup
 	$(BUILD) --release -p ozone

@@ -2,6 +2,7 @@
 # Installs missing dependencies on Debian. Without an argument, it covers the build and `ozone up`. An argument adds:
 #
 #   dist         packaging tools
+#   pgo          the tools of profile-guided optimisation, and of its training
 #   manual       mdBook, without the tools of the build
 #   test         the tools of `make test`, from Debian, crates.io, PyPI and Maven Central
 #   long-test    also a browser, Node.js, MinIO and backup programs
@@ -223,7 +224,7 @@ if [[ $1 == bench || $1 == peers ]]; then
   install ceph-mon ceph-osd ceph-mds ceph-fuse
 fi
 if [[ $1 == bench ]]; then
-  install iproute2 rsync sqlite3
+  install iproute2 rsync sqlite3 valgrind
   install_java client
   exit 0
 fi
@@ -231,6 +232,12 @@ if [[ $1 == peers ]]; then
   install moosefs-master moosefs-chunkserver moosefs-client
   require_from_conda seaweedfs weed
   require_from_conda minio-server minio
+  exit 0
+fi
+if [[ $1 == pgo ]]; then
+  install curl python3
+  [[ -x $(rustc --print target-libdir)/../bin/llvm-profdata ]] || rustup --quiet component add llvm-tools ||
+    fail "the toolchain lacks llvm-profdata: install it, or run 'make dist PGO=no'"
   exit 0
 fi
 if [[ $1 == lint ]]; then
@@ -261,6 +268,8 @@ fi
 
 # Backups of snapshots, and the store of mirrors.
 install restic rsync
+# The budgets of instructions.
+install valgrind
 require_from_conda minio-server minio
 # The console's tests. Chromium draws no text without a font.
 install chromium fonts-dejavu-core
