@@ -62,15 +62,22 @@ rsync_verify() {
 }
 
 step_ccache() {
-  local hits
   on_both ccache_build
-  hits=$(ccache_count cache_hit)
-  on_both ccache_build
-  equal $(($(ccache_count cache_hit) - hits)) 20
-  equal "$(ccache_count 'cache_hit|^cache_miss')" 40
+  on_both ccache_rebuild
+  # ccache locks its shared statistics with symbolic links. An object store has none, so updates of both hosts can collide there.
+  if on_client $NEW ln -s cache link 2>/dev/null; then
+    equal "$(ccache_count 'cache_hit|^cache_miss')" 40
+  fi
 }
 
 ccache_count() { on_client $NEW ccache -d cache --print-stats | awk -v name="$1" '$1 ~ name { n += $2 } END { print n }'; }
+
+ccache_rebuild() {
+  CCACHE_STATSLOG=$(mktemp)
+  export CCACHE_STATSLOG
+  ccache_build
+  equal "$(grep -c cache_hit "$CCACHE_STATSLOG")" 10
+}
 
 ccache_build() {
   local n
