@@ -65,7 +65,7 @@ step_ccache() {
   on_both ccache_build
   on_both ccache_rebuild
   # ccache locks its shared statistics with symbolic links. An object store has none, so updates of both hosts can collide there.
-  if on_client $NEW ln -s cache link 2>/dev/null; then
+  if [[ $1 != obs ]]; then
     equal "$(ccache_count 'cache_hit|^cache_miss')" 40
   fi
 }
