@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # A cached `write` that extends a file unlocks its page before the request leaves. If a mapping's write-back of that page
 # starts then, it clears the bytes beyond the old size, and the server gets zeros in the place of the data. No call fails.
-# Seen on Linux 6.18. ext4 and direct FUSE handles keep the bytes.
+# Seen on Linux 6.18, where ext4 and direct FUSE handles keep the bytes. A run on Linux 7.3.0 saw no zeros. That does not
+# prove the race gone, so the script asserts the loss only on 6.18, and elsewhere prints its count.
 #
 # Expected: each request has the byte that the program has written.
 set -euo pipefail
@@ -37,5 +38,7 @@ def zeros(direct):
 cached, direct = zeros(False), zeros(True)
 print("Linux", os.uname().release, "\nexpected: no zeros in 3000 writes of b'x'")
 print(f"seen: {cached} through the page cache, and {direct} past it")
-assert cached > 0 and direct == 0
+assert direct == 0
+if os.uname().release.split(".")[:2] == ["6", "18"]:
+    assert cached > 0
 PYTHON

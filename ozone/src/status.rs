@@ -6,7 +6,7 @@ use clap::Args;
 use ozone_common::config::Config;
 use ozone_common::units::rounded_size;
 use ozone_proto::scm::ServiceState;
-use ozone_recon::cluster::{Observation, Service};
+use ozone_recon::cluster::{Domain, Observation, Service};
 use ozone_recon::doctor::Diagnosis;
 use ozone_recon::hosts;
 use serde_json::{Value, json};
@@ -15,6 +15,8 @@ use crate::{doctor, output};
 
 /// The findings, and the absent servers of one service, that the text names.
 const LISTED: usize = 4;
+/// The most rows of zones, racks and machines in the text.
+const TREE_ROWS: usize = 24;
 
 /// Arguments of `ozone status`.
 #[derive(Args)]
@@ -109,6 +111,42 @@ fn services(seen: &Observation) -> Vec<Servers> {
     found
 }
 
+/// Leaves out the lowest levels until the table fits.
+fn tree(mut domains: Vec<Domain>) -> Option<String> {
+    while domains.len() > TREE_ROWS
+        && let Some(lowest @ 1..) = domains.iter().map(|it| it.depth).max()
+    {
+        domains.retain(|it| it.depth < lowest);
+    }
+    let omitted = domains.split_off(domains.len().min(TREE_ROWS)).len();
+    let share = |used: u64, free: u64| match used.saturating_add(free) {
+        0 => "-".to_owned(),
+        size => format!(
+            "{:.0} % of {}",
+            100.0 * used as f64 / size as f64,
+            rounded_size(size)
+        ),
+    };
+    let row = |it: &Domain| {
+        [
+            format!("{}{} {}", "  ".repeat(it.depth), it.level, it.name),
+            it.datanodes.to_string(),
+            share(it.used - it.ssd_used, it.free - it.ssd_free),
+            share(it.ssd_used, it.ssd_free),
+        ]
+    };
+    let table = output::table(
+        ["PLACE", "DATANODES", "DISK", "SSD"],
+        0,
+        domains.iter().map(row),
+    );
+    match omitted {
+        _ if domains.is_empty() => None,
+        0 => Some(table),
+        more => Some(format!("{table}\n`ozone status --json` has {more} more.")),
+    }
+}
+
 fn text(seen: &Observation, diagnosis: &Diagnosis) -> String {
     let known = |value: Option<String>| value.unwrap_or_else(|| "unknown".to_owned());
     let storage = seen.storage();
@@ -132,6 +170,7 @@ fn text(seen: &Observation, diagnosis: &Diagnosis) -> String {
             known(seen.om().map(|om| om.mounts.len().to_string())),
         ),
     ];
+    parts.extend(tree(seen.topology()));
     if !diagnosis.findings.is_empty() {
         let mut lines =
             Vec::from_iter(diagnosis.findings.iter().take(LISTED).map(doctor::headline));
@@ -151,6 +190,7 @@ fn to_json(seen: &Observation, diagnosis: &Diagnosis) -> Value {
         "hosts": seen.scm().map(|_| hosts::list(seen).len()),
         "storage": seen.scm().map(|_| seen.storage()),
         "usableBytes": seen.usable_bytes(),
+        "topology": seen.topology(),
         "mounts": seen.om().map(|om| om.mounts.len()),
     })
 }

@@ -42,6 +42,20 @@ pub struct Space {
     pub reserved: u64,
 }
 
+/// Saturates.
+impl std::ops::Add for Space {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            capacity: self.capacity.saturating_add(other.capacity),
+            used: self.used.saturating_add(other.used),
+            remaining: self.remaining.saturating_add(other.remaining),
+            reserved: self.reserved.saturating_add(other.reserved),
+        }
+    }
+}
+
 impl Space {
     /// Returns the bytes that containers can fill. Utilization is their used share.
     pub fn attainable(self) -> u64 {

@@ -197,6 +197,9 @@ pub struct LifecycleOptions {
     pub expire_noncurrent: Option<u32>,
     pub keep_noncurrent: Option<u32>,
     pub transition_noncurrent: Option<u32>,
+    /// The transitions only move the data from SSD to DISK.
+    #[serde(default)]
+    pub keep_redundancy: bool,
     #[serde(default)]
     pub expire_markers: bool,
     pub abort_uploads: Option<u32>,

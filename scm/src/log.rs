@@ -75,7 +75,7 @@ impl Log {
     }
 
     /// Fails if the layout `version` is not finalized.
-    fn require_version(&self, version: u32) -> Result<(), ScmError> {
+    pub(crate) fn require_version(&self, version: u32) -> Result<(), ScmError> {
         let common = self.layout();
         match version <= common {
             true => Ok(()),

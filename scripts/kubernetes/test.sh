@@ -2,8 +2,8 @@
 # Follows docs/operations/kubernetes.md on a node in a sandbox: `scripts/kubernetes/test.sh BINARY [STEP...]`.
 # Needs root, and the tools of `scripts/setup.sh kubernetes`.
 #
-# The steps are: up image install s3 volumes outage lost_volume all_lost down. After a failure, the node stays until the next
-# `up` or `down`: repeat single steps, or look with `scripts/kubernetes/node.sh run kubectl get pods -A`.
+# The steps are: charts up image upgrade install s3 volumes outage lost_volume all_lost down. After a failure, the node stays until
+# the next `up` or `down`: repeat single steps, or look with `scripts/kubernetes/node.sh run kubectl get pods -A`.
 set -euo pipefail
 
 binary=$(realpath "${1:?usage: $0 BINARY [STEP...]}")
@@ -43,22 +43,84 @@ connect() {
   to_s3=(--cacert /run/ca.crt --resolve "ozone-s3.ozone.svc:9878:$(kube get service ozone-s3 -o 'jsonpath={.spec.clusterIP}')")
 }
 
-install() {
-  local pod
-  # The node has no storage class.
-  for pod in "${PODS[@]}"; do
-    command install -d -o 10001 -g 10001 "/var/lib/volumes/$pod"
-    kubectl apply -f - <<END
+# Creates the volume $1 for the claim $2. The node has no storage class.
+add_volume() {
+  command install -d -o 10001 -g 10001 "/var/lib/volumes/$1"
+  kubectl apply -f - <<END
 apiVersion: v1
 kind: PersistentVolume
-metadata: {name: $pod}
+metadata: {name: $1}
 spec:
   capacity: {storage: 100Gi}
   accessModes: [ReadWriteOnce]
-  hostPath: {path: /var/lib/volumes/$pod}
-  claimRef: {namespace: ozone, name: data-$pod}
+  hostPath: {path: /var/lib/volumes/$1}
+  claimRef: {namespace: ozone, name: $2}
 END
-  done
+}
+
+setting() {
+  on ozone-manager-0 ozone getconf confKey "$1"
+}
+
+# Waits for the only manager, and reads the object that release 0.5.0 has stored.
+keeps_data() {
+  kube rollout status statefulset/ozone-manager --timeout 15m
+  eventually has_content "${to_s3[@]}" $S3/work/file
+}
+
+# A release of the chart of 0.5.0 gets a zone and two disks. It has the current image: `make upgrade-test` runs the old binary.
+upgrade() {
+  local guide=$PWD/$GUIDE first=/var/lib/ozone/host/hdds site=/var/lib/volumes/old/conf/ozone-site.xml host
+  local disks='[SSD]/var/lib/ozone-disks/a/data,[DISK]/var/lib/ozone-disks/b/data' VALUES=/run/disks.yaml
+  local upgrade=(helm upgrade ozone deploy/helm/ozone -n ozone --reuse-values)
+  git archive 2538fa42 deploy/helm/ozone | tar -xC /run
+  add_volume old data-ozone-manager-0
+  # Kubernetes stores this size as 1536Mi.
+  helm install ozone /run/deploy/helm/ozone -n ozone --create-namespace --wait --timeout 15m \
+    --set image=$IMAGE,managers.replicas=1,managers.storage.size=1.5Gi,managers.resources.requests.cpu=200m,managers.resources.requests.memory=256Mi
+  (cd /run && follow "$guide" 'First steps' >/dev/null)
+  connect
+  content >/run/content
+  eventually signed "${to_s3[@]}" -T /run/content $S3/work/file
+
+  kubectl label node node topology.kubernetes.io/zone=east
+  "${upgrade[@]}"
+  keeps_data
+  equal "$(setting ozone.rack) $(setting ozone.machine)" '/east/default node'
+  if grep ozone.machine $site; then fail "release 0.5.0 could not read $site after a rollback"; fi
+  helm rollback ozone 1 -n ozone
+  keeps_data
+
+  echo 'managers: {disks: [{name: a, size: 10Gi, type: SSD}, {name: b, size: 20Gi}]}' >$VALUES
+  refuses --cascade=orphan "${upgrade[@]}" --values $VALUES
+  add_volume old-a disk-a-ozone-manager-0
+  add_volume old-b disk-b-ozone-manager-0
+  kubectl label node node topology.kubernetes.io/zone=west --overwrite
+  follow $GUIDE 'Change the claims'
+  keeps_data
+  equal "$(setting ozone.rack) $(setting hdds.datanode.dir)" "/west/default $first,$disks"
+  host=$(setting ozone.host.address)
+  eventually on ozone-manager-0 ozone admin datanode drain-disk "$host" $first --wait
+  kube rollout restart statefulset/ozone-manager
+  keeps_data
+  equal "$(setting hdds.datanode.dir)" "$disks"
+
+  # Without the StatefulSet, only the claims show that a disk is missing.
+  kube delete statefulset ozone-manager
+  upgrade+=(--set-json 'managers.disks=[{"name": "a", "size": "10Gi"}]' --dry-run=server)
+  refuses 'may hold data' "${upgrade[@]}"
+  kube annotate pvc disk-b-ozone-manager-0 ozone/drained=true
+  "${upgrade[@]}" >/dev/null
+
+  helm uninstall ozone -n ozone
+  kubectl delete namespace/ozone persistentvolume/old{,-a,-b}
+  kubectl label node node topology.kubernetes.io/zone-
+  rm -r /var/lib/volumes/old{,-a,-b}
+}
+
+install() {
+  local pod port
+  for pod in "${PODS[@]}"; do add_volume "$pod" "data-$pod"; done
   helm() {
     command helm "$@" --timeout 15m --set shareNodes=true,datanodes.replicas=1 \
       --set managers.resources.requests.cpu=200m,managers.resources.requests.memory=256Mi \
@@ -72,6 +134,10 @@ END
   repeat_job --no-hooks
   refuses 'cannot shrink' helm upgrade ozone deploy/helm/ozone -n ozone --reuse-values --set managers.replicas=1 --dry-run=server
   equal "$(on ozone-manager-0 id -u)" 10001
+  equal "$(kube logs ozone-datanode-0 -c zone)" 'the zone of the node node: none'
+  for port in $(kube get pod ozone-manager-0 -o json | jq '.spec.containers[0].ports[] | select(.name | endswith("-metrics")).containerPort'); do
+    curl -fsS -o /dev/null "http://$(kube get pod ozone-manager-0 -o 'jsonpath={.status.podIP}'):$port/prom"
+  done
   [[ $(kube logs ozone-manager-0) == *$'\nom: '* ]] || fail "the log of the pod lacks that of the OM"
 }
 
@@ -168,10 +234,11 @@ if [[ ${1:-} == --inside ]]; then
   "$2"
   exit
 fi
-(($#)) || set -- up image install s3 volumes outage lost_volume all_lost down
+(($#)) || set -- charts up image upgrade install s3 volumes outage lost_volume all_lost down
 for step in "$@"; do
   echo "kubernetes-test: $step ($SECONDS s)"
   case $step in
+    charts) scripts/kubernetes/charts.sh ;;
     up)
       $NODE down
       $NODE up
@@ -182,7 +249,7 @@ for step in "$@"; do
       $NODE load "$archive"
       ;;
     volumes) scripts/kubernetes/volumes.sh ;;
-    install | s3 | outage | lost_volume | all_lost) $NODE run scripts/kubernetes/test.sh "$binary" --inside "$step" ;;
+    upgrade | install | s3 | outage | lost_volume | all_lost) $NODE run scripts/kubernetes/test.sh "$binary" --inside "$step" ;;
     *) fail "unknown step $step" ;;
   esac
 done

@@ -3,10 +3,13 @@
 
 # shellcheck disable=SC2034 # The steps use them.
 readonly MANAGERS=(1 2 3) SERVERS=(1 2 3 4 5 6) EDGE=9
+# It joins in the step `larger_host`.
+readonly SPARE=10
 # The clients. The mount of OLD has only the FUSE features of Linux 5.14.
 readonly NEW=7 OLD=8
-# The size of each of a server's two disks. Their images are sparse.
-readonly DISK_GIB=([1]=30 30 30 20 60 120)
+# The size of each disk of a server. The spare host has four, and the others two. Their images are sparse.
+# Only the first zone has unequal hosts. Otherwise the disks of one large host limit all writers, whatever the balancer does.
+readonly DISK_GIB=([1]=30 60 120 20 60 120 [SPARE]=120)
 readonly NET=10.9.0 BUCKETS=/mnt/ozone/s3v MANUAL=/run/site/docs/operations
 readonly USERS=(ann bob)
 
@@ -77,16 +80,18 @@ install_system() {
   done
   {
     echo '127.0.0.1 localhost'
-    for host in $(seq $EDGE); do echo "$NET.$host host$host"; done
+    for host in $(seq $SPARE); do echo "$NET.$host host$host"; done
     echo "$NET.$EDGE $S3_NAME $CONSOLE_NAME"
   } >/etc/hosts
   # The network has no name server.
   printf '%s: files\n' passwd group shadow hosts services protocols >/etc/nsswitch.conf
-  for disk in ${DISK_GIB[$1]:+/srv/disk1 /srv/disk2}; do
+  for disk in $(disks_of "$1"); do
     mkdir "$disk"
     mkfs.ext4 -q -T largefile -O ^resize_inode -E lazy_itable_init,lazy_journal_init "$disk.img" "${DISK_GIB[$1]}G"
   done
 }
+
+disks_of() { [[ -z ${DISK_GIB[$1]:-} ]] || seq -f /srv/disk%g $(($1 == SPARE ? 4 : 2)); }
 
 first_steps() {
   local layout
@@ -95,8 +100,18 @@ first_steps() {
   for layout in fso obs; do
     on 1 ozone sh bucket create --layout $layout --user ann s3v/ann-$layout
   done
+  on 1 ozone sh bucket create --type EC --replication rs-3-2-1024k --user ann s3v/stripes
   eventually on 1 ozone doctor
 }
+
+# Prints the servers that have joined.
+servers() {
+  echo "${SERVERS[*]}"
+  [[ ! -e $SHARED/spare-joined ]] || echo $SPARE
+}
+
+# Records a measurement. The run prints it also if the step passes.
+figure() { echo "  $*" >>"$SHARED/figures"; }
 
 add_users() {
   local user

@@ -71,6 +71,17 @@ pub(crate) enum BucketCommand {
         #[arg(long)]
         wait: bool,
     },
+    /// Set the class of the disks of a bucket, and move its files in the background
+    SetStorageType {
+        #[command(flatten)]
+        target: Target,
+        /// The class
+        #[arg(ignore_case = true)]
+        storage_type: StorageType,
+        /// Print the progress until the existing files are moved
+        #[arg(long)]
+        wait: bool,
+    },
     /// Set the key that encrypts new files
     SetEncryptionKey {
         #[command(flatten)]
@@ -127,6 +138,14 @@ pub(crate) struct Create {
         value_parser = WithUsage(EnumValueParser::<Layout>::new())
     )]
     layout: Option<Layout>,
+    /// The class of the disks for its files
+    #[arg(
+        long,
+        ignore_case = true,
+        default_value = "DISK",
+        hide_default_value = true
+    )]
+    storage_type: StorageType,
     /// Encrypt the bucket at rest with this key (see `ozone admin encryption`)
     #[arg(short = 'k', long, value_name = "KEY")]
     bucketkey: Option<String>,
@@ -173,6 +192,13 @@ enum Layout {
     Legacy,
 }
 
+#[derive(Debug, Clone, Copy, ValueEnum)]
+#[value(rename_all = "UPPER")]
+pub(crate) enum StorageType {
+    Disk = StorageTypeProto::Disk as isize,
+    Ssd = StorageTypeProto::Ssd as isize,
+}
+
 impl From<Layout> for BucketLayoutProto {
     fn from(layout: Layout) -> Self {
         match layout {
@@ -198,6 +224,17 @@ impl BucketCommand {
                 replication,
                 wait,
             } => target.set_replication(&replication, wait, shell).await,
+            Self::SetStorageType {
+                target,
+                storage_type,
+                wait,
+            } => {
+                let args = BucketArgs {
+                    storage_type: Some(storage_type as i32),
+                    ..Default::default()
+                };
+                target.convert(args, wait, shell).await
+            }
             Self::SetEncryptionKey { target, key } => target.set_encryption_key(key, shell).await,
             Self::SetVersioning { target, state } => {
                 let enabled = state == "enabled";
@@ -226,7 +263,7 @@ impl Create {
             is_version_enabled: self.versioning,
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),
-            storage_type: StorageTypeProto::Disk.into(),
+            storage_type: self.storage_type as i32,
             // The backup tools of S3 remove their lock files, which takes delete markers.
             bucket_layout: self
                 .layout
@@ -329,6 +366,10 @@ impl Target {
             )),
             ..Default::default()
         };
+        self.convert(args, wait, shell).await
+    }
+
+    async fn convert(self, args: BucketArgs, wait: bool, shell: &Shell<'_>) -> Result<()> {
         self.change(args, shell).await?;
         if wait {
             let address = shell.address(&self.uri).await?;

@@ -37,6 +37,7 @@ pub(crate) enum LifecycleCommand {
 }
 
 #[derive(Debug, Clone, clap::Args)]
+#[command(group = clap::ArgGroup::new("transitions").multiple(true))]
 pub(crate) struct RuleOptions {
     /// The name of the rule
     #[arg(long)]
@@ -47,8 +48,8 @@ pub(crate) struct RuleOptions {
     /// Delete keys at this age
     #[arg(long, value_name = "DAYS")]
     expire: Option<u32>,
-    /// Convert keys to erasure coding at this age
-    #[arg(long, value_name = "DAYS")]
+    /// Convert keys to erasure coding on the storage type DISK at this age
+    #[arg(long, value_name = "DAYS", group = "transitions")]
     transition: Option<u32>,
     /// Delete versions this long after they were replaced
     #[arg(long, value_name = "DAYS")]
@@ -56,9 +57,12 @@ pub(crate) struct RuleOptions {
     /// Keep this many of those versions of each key
     #[arg(long, value_name = "N", requires = "expire_noncurrent")]
     keep_noncurrent: Option<u32>,
-    /// Convert versions to erasure coding this long after they were replaced
-    #[arg(long, value_name = "DAYS")]
+    /// Convert versions likewise, this long after they were replaced
+    #[arg(long, value_name = "DAYS", group = "transitions")]
     transition_noncurrent: Option<u32>,
+    /// Let these transitions only move the data from SSD to DISK
+    #[arg(long, requires = "transitions")]
+    keep_redundancy: bool,
     /// Remove the delete markers of keys without versions
     #[arg(long, conflicts_with = "expire")]
     expire_markers: bool,
@@ -102,6 +106,10 @@ impl From<RuleOptions> for LifecycleRule {
             days,
             ..Default::default()
         };
+        let transition = |days| Due {
+            keeps_redundancy: options.keep_redundancy,
+            ..after(days)
+        };
         let spared_versions = options.keep_noncurrent.unwrap_or(0);
         Self {
             id: options.id,
@@ -111,12 +119,12 @@ impl From<RuleOptions> for LifecycleRule {
                 ..Default::default()
             }),
             expiration: options.expire.map(after),
-            transition: options.transition.map(after),
+            transition: options.transition.map(transition),
             noncurrent_expiration: options.expire_noncurrent.map(|days| Due {
                 spared_versions,
                 ..after(days)
             }),
-            noncurrent_transition: options.transition_noncurrent.map(after),
+            noncurrent_transition: options.transition_noncurrent.map(transition),
             expires_lone_markers: options.expire_markers.then_some(true),
             upload_days: options.abort_uploads,
         }
@@ -129,6 +137,13 @@ fn view(rule: LifecycleRule) -> Value {
         (None, 0) => json!({ "days": due.days }),
         (None, keep) => json!({ "days": due.days, "keep": keep }),
     };
+    let transition = |it: Due| {
+        let mut view = due(it);
+        if it.keeps_redundancy {
+            view["keepRedundancy"] = true.into();
+        }
+        view
+    };
     let filter = rule.filter.unwrap_or_default();
     let mut view = json!({
         "id": rule.id,
@@ -138,9 +153,9 @@ fn view(rule: LifecycleRule) -> Value {
         "largerThan": filter.larger_than,
         "smallerThan": filter.smaller_than,
         "expire": rule.expiration.map(due),
-        "transition": rule.transition.map(due),
+        "transition": rule.transition.map(transition),
         "expireNoncurrent": rule.noncurrent_expiration.map(due),
-        "transitionNoncurrent": rule.noncurrent_transition.map(due),
+        "transitionNoncurrent": rule.noncurrent_transition.map(transition),
         "expireMarkers": rule.expires_lone_markers,
         "abortUploads": rule.upload_days.map(|days| json!({ "days": days })),
     });

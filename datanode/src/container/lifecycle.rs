@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use ozone_common::disk::create_dir_durably;
+use ozone_model::DiskClass;
 use ozone_proto::hdds::datanode::Result as Code;
 use parking_lot::Mutex;
 
@@ -82,6 +83,7 @@ impl Container {
             id: descriptor.id,
             dir,
             volume: volume.clone(),
+            class: DiskClass::of_pipeline_text(&descriptor.pipeline_id),
             occupant: Mutex::new(Some(volume.occupy())),
             layout: Box::new(layout),
             descriptor: Mutex::new(descriptor),

@@ -32,6 +32,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
+use ozone_model::DiskClass;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::{ContainerReplica, ReplicaState};
 use parking_lot::Mutex;
@@ -125,6 +126,7 @@ pub struct Container {
     id: i64,
     dir: PathBuf,
     volume: Arc<Volume>,
+    class: DiskClass,
     /// `None` once the files are gone: a request may hold the container for much longer.
     occupant: Mutex<Option<Occupant>>,
     layout: Box<dyn ContainerLayout>,
@@ -176,6 +178,11 @@ impl Container {
     /// Returns the id of the pipeline that writes or wrote the container.
     pub fn pipeline_id(&self) -> String {
         self.descriptor.lock().pipeline_id.clone()
+    }
+
+    /// Returns the class of the disks on which it belongs.
+    pub(crate) fn class(&self) -> DiskClass {
+        self.class
     }
 
     pub fn counters(&self) -> Counters {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ozone_blockio::BUSY_PERCENT;
+use ozone_model::DiskClass;
 use ozone_proto::space::Room;
 
 use super::{ContainerSet, NewContainer, State};
@@ -12,6 +13,8 @@ use crate::volume::{Volume, VolumeSet};
 impl ContainerSet {
     /// Picks the volume with the most free space per open container. Containers start empty, so free space alone would
     /// put all of them on one disk. An idle volume with half as much comes before a busy one. Blocking.
+    ///
+    /// The volumes of the other class count only if none of the container's has room.
     ///
     /// A conversion writes to all open units at once, so a unit first avoids the volumes that have another.
     ///
@@ -29,11 +32,15 @@ impl ContainerSet {
         let working = volumes
             .iter()
             .filter(|it| it.failure().is_none() && !it.is_stalled());
-        let roomy = Vec::from_iter(working.filter_map(|volume| {
+        let mut roomy = Vec::from_iter(working.filter_map(|volume| {
             let disk = volume.report(0);
             (Room::of(&disk) == Room::Ample && disk.remaining >= bytes)
                 .then_some((disk.remaining, volume))
         }));
+        let class = DiskClass::of_pipeline_text(&container.pipeline_id);
+        if roomy.iter().any(|(_, volume)| volume.class() == class) {
+            roomy.retain(|(_, volume)| volume.class() == class);
+        }
         let mut placed = self.placed.lock();
         let mut open = self.list();
         open.retain(|it| it.state() == State::Open && !placed.contains_key(&it.id));

@@ -71,6 +71,7 @@ pub(crate) enum Membership {
 
 /// All that the heartbeats may use.
 pub(crate) struct HeartbeatParts {
+    pub(crate) machine: String,
     pub(crate) storage: Arc<Storage>,
     pub(crate) pipelines: Arc<Pipelines>,
     pub(crate) tokens: Arc<Tokens>,
@@ -275,6 +276,7 @@ impl Endpoint {
         let request = RegisterRequest {
             witnessed: Some(parts.witness.newest()),
             datanode: Some(shared.details.clone()),
+            machine: parts.machine.clone(),
             cluster_id: cluster
                 .as_ref()
                 .map_or_else(String::new, |c| c.cluster_id.clone()),

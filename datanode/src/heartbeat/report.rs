@@ -180,7 +180,10 @@ async fn disks(storage: Arc<Storage>) -> Vec<StorageReport> {
         let Ok(volumes) = storage.volumes() else {
             return Ok(Vec::new());
         };
-        Ok(volumes.reports(|volume| volume.report(storage.containers().used_on(volume))))
+        Ok(volumes.reports(|volume| StorageReport {
+            spilled: storage.containers().spilled_on(volume),
+            ..volume.report(storage.containers().used_on(volume))
+        }))
     });
     // Fails only at shutdown, when no report is needed.
     reports.await.unwrap_or_default()

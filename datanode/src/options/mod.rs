@@ -13,7 +13,7 @@ use ozone_common::config::{Config, HostPort, check_listener, scm_addresses};
 use ozone_common::disk::{Disk, RealDisk};
 use ozone_common::net::{Net, TcpNet};
 use ozone_common::rng::{OsRng, Rng};
-use ozone_common::topology::{reader_rack, stated_rack};
+use ozone_common::topology::{machine, reader_rack, stated_rack};
 use ozone_security::networks::Networks;
 use ozone_security::settings::{SecuritySettings, local_hostname};
 
@@ -75,6 +75,8 @@ impl DatanodeOptions {
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) data_dirs: Vec<PathBuf>,
+    /// Those of `data_dirs` with the class SSD.
+    pub(crate) ssd_dirs: Vec<PathBuf>,
     pub(crate) id_dir: PathBuf,
     pub(crate) log_dir: PathBuf,
     pub(crate) security: SecuritySettings,
@@ -87,6 +89,7 @@ pub(crate) struct Settings {
     pub(crate) host_name: String,
     /// The advertised rack. Without one, SCM looks it up.
     pub(crate) rack: Option<String>,
+    pub(crate) machine: String,
     /// The rack near which this datanode reads for others.
     pub(crate) reader_rack: Option<String>,
     pub(crate) balance: Option<BalanceSettings>,
@@ -147,10 +150,16 @@ impl Settings {
             interval: config.get_duration("hdds.container.scrub.data.scan.interval")?,
             rate: rate.map(|_| size(rate_key)).transpose()?,
         };
-        let data_dirs = config.get_dirs("hdds.datanode.dir")?;
+        let disks = config.get_disks("hdds.datanode.dir")?;
+        let data_dirs = Vec::from_iter(disks.iter().map(|it| it.path.clone()));
         let all_but_one = data_dirs.len().saturating_sub(1) as u64;
         Ok(Self {
             data_dirs,
+            ssd_dirs: disks
+                .into_iter()
+                .filter(|it| it.is_ssd)
+                .map(|it| it.path)
+                .collect(),
             id_dir,
             log_dir,
             security,
@@ -160,6 +169,7 @@ impl Settings {
             http_address,
             host_name: host_name(config, &host)?,
             rack: stated_rack(config)?,
+            machine: machine(config)?,
             reader_rack: reader_rack(config, &local_hostname())?,
             balance: BalanceSettings::from_config(config)?,
             scm: match options.scm.is_empty() {

@@ -28,7 +28,13 @@ type Parts = mpsc::Sender<ImportContainerPart>;
 impl Replicator {
     /// Copies a closed container to the datanode whose peer service is at `address`. Both ends verify every chunk.
     /// The copy lacks the chunks that this replica is known to lack. New damage fails it, so that SCM chooses again.
-    pub(crate) async fn export_container(&self, id: i64, address: &str) -> OpResult<()> {
+    /// One that `yields` uses only the spare time of both disks.
+    pub(crate) async fn export_container(
+        &self,
+        id: i64,
+        address: &str,
+        yields: bool,
+    ) -> OpResult<()> {
         let container = self.storage.containers().get(id)?;
         let state = container.state();
         if !matches!(state, State::Closed | State::QuasiClosed) {
@@ -54,7 +60,7 @@ impl Replicator {
         if !kept.lengths.is_empty() {
             tracing::info!(container = id, "resuming an interrupted copy");
         }
-        let sending = self.send(&container, parts, &kept);
+        let sending = self.send(&container, parts, &kept, yields);
         let connection = self.peers.data_connection(address)?;
         let mut client = client_on(connection.channel());
         let importing =
@@ -82,6 +88,7 @@ impl Replicator {
         container: &Arc<Container>,
         parts: Parts,
         kept: &ListKeptResponse,
+        yields: bool,
     ) -> OpResult<()> {
         let (descriptor, counters) = (container.descriptor(), container.counters());
         let header = ImportHeader {
@@ -95,6 +102,7 @@ impl Replicator {
             block_count: counters.blocks,
             unit: container.replica_index(),
             scheme: descriptor.unit.map(|it| it.scheme.into()),
+            yields,
         };
         if !send_part(&parts, Part::Header(header)).await {
             return Ok(());
@@ -108,7 +116,10 @@ impl Replicator {
             };
             for (local, row) in page {
                 let kept = kept.lengths.get(&local).copied().unwrap_or(0);
-                if !self.send_block(container, &parts, local, row, kept).await? {
+                if !self
+                    .send_block(container, &parts, (local, row), kept, yields)
+                    .await?
+                {
                     return Ok(());
                 }
             }
@@ -124,9 +135,9 @@ impl Replicator {
         &self,
         container: &Arc<Container>,
         parts: &Parts,
-        local: i64,
-        row: BlockRow,
+        (local, row): (i64, BlockRow),
         kept: u64,
+        yields: bool,
     ) -> OpResult<bool> {
         let (chunks, stripes) = on_container(container, Lane::Read, move |c| {
             Ok((c.chunks(local)?, c.stripes(local)?))
@@ -160,7 +171,8 @@ impl Replicator {
                 }
                 verified
             });
-            if !send_part(parts, Part::Data(read.await?)).await {
+            let data = container.volume().spare_time().run(yields, read).await?;
+            if !send_part(parts, Part::Data(data)).await {
                 return Ok(false);
             }
         }

@@ -33,16 +33,16 @@ impl Replicator {
         let importing = run_blocking(move || containers.begin_import(id)).await?;
         let volume = match self.find_interrupted(id).await? {
             Some((volume, _)) if importing.may_use(&volume) => volume,
-            _ => importing.choose_volume(self.storage.volumes()?)?,
+            _ => importing.choose_volume(self.storage.volumes()?, &header)?,
         };
         if self.storage.containers().find(id).is_some() {
             let text = format!("container {id} has returned to this datanode with its disk");
             return Err(OpError::new(Code::ContainerExists, text));
         }
-        let begun = volume.clone();
+        let (begun, yields) = (volume.clone(), header.yields);
         let received = async {
             let incoming = run_blocking(move || ContainerImport::begin(begun, &header)).await?;
-            self.receive(&volume, incoming, parts).await
+            self.receive(&volume, incoming, parts, yields).await
         };
         let container = match received.await {
             Ok(container) => container,
@@ -99,14 +99,16 @@ impl Replicator {
         volume: &Arc<Volume>,
         mut incoming: ContainerImport,
         mut parts: Streaming<ImportContainerPart>,
+        yields: bool,
     ) -> OpResult<crate::container::Container> {
         while let Some(part) = next(&mut parts).await? {
             if let Part::Data(data) = &part {
                 self.bandwidth.acquire(data.len() as u64).await;
             }
-            incoming = store(volume, incoming, part).await?;
+            incoming = store(volume, incoming, part, yields).await?;
         }
-        volume.io().run(Lane::Sync, move || incoming.finish()).await
+        let finishing = volume.io().run(Lane::Sync, move || incoming.finish());
+        volume.spare_time().run(yields, finishing).await
     }
 }
 
@@ -123,6 +125,7 @@ pub(super) async fn store(
     volume: &Volume,
     mut incoming: ContainerImport,
     part: Part,
+    yields: bool,
 ) -> OpResult<ContainerImport> {
     let work = move || {
         match part {
@@ -133,5 +136,8 @@ pub(super) async fn store(
         }
         Ok(incoming)
     };
-    volume.io().run(Lane::Write, work).await
+    volume
+        .spare_time()
+        .run(yields, volume.io().run(Lane::Write, work))
+        .await
 }

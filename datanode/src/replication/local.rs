@@ -18,10 +18,11 @@ impl Replicator {
         &self,
         container: &Arc<Container>,
         volume: &Arc<Volume>,
+        yields: bool,
     ) -> OpResult<Container> {
         let (id, kept) = (container.id(), ListKeptResponse::default());
         let (parts, mut queue) = mpsc::channel(1);
-        let sending = self.send(container, parts, &kept);
+        let sending = self.send(container, parts, &kept, yields);
         let receiving = async move {
             let Some(Part::Header(header)) = queue.recv().await.and_then(|it| it.part) else {
                 return Err(OpError::internal("an export must start with a header"));
@@ -30,7 +31,7 @@ impl Replicator {
             let mut incoming =
                 run_blocking(move || ContainerImport::begin(target, &header)).await?;
             while let Some(part) = queue.recv().await.and_then(|it| it.part) {
-                incoming = store(volume, incoming, part).await?;
+                incoming = store(volume, incoming, part, yields).await?;
             }
             Ok(incoming)
         };

@@ -320,6 +320,7 @@ impl<'a> Assembly<'a> {
             self.clock.clone(),
         );
         HeartbeatParts {
+            machine: self.settings.machine.clone(),
             storage: self.storage.clone(),
             pipelines: self.pipelines.clone(),
             tokens: self.tokens.clone(),

@@ -29,6 +29,7 @@ impl Traffic {
 
     /// Counts one read or write on `volume`.
     pub(crate) fn count_on_disk(&self, volume: &Volume, bytes: Work) {
+        volume.spare_time().note_use();
         match bytes {
             Work::Request => {}
             Work::Read(bytes) => volume.io().metrics.read.increment(bytes),

@@ -8,6 +8,7 @@ mod mount;
 mod opener;
 mod records;
 mod set;
+mod spare_time;
 mod stall;
 mod sync_times;
 
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use ozone_common::disk::{Disk, OpenMode, create_dir_durably};
 use ozone_common::metric;
 use ozone_kv::BlockCache;
+use ozone_model::DiskClass;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::StorageReport;
 use parking_lot::Mutex;
@@ -32,6 +34,7 @@ pub(crate) use self::mount::Mount;
 pub(crate) use self::opener::VolumeOpener;
 use self::records::Adoption;
 pub(crate) use self::set::{Slot, VolumeSet};
+use self::spare_time::SpareTime;
 pub(crate) use self::stall::until_stalled;
 use self::stall::{StallLimit, Watchdog};
 use self::sync_times::SyncTimes;
@@ -78,6 +81,8 @@ pub struct Volume {
     creations: Arc<Watchdog>,
     sync_times: SyncTimes,
     reserve: Reserve,
+    class: DiskClass,
+    spare_time: SpareTime,
     /// Identifies the underlying filesystem across all hosts.
     filesystem: String,
     failure: Mutex<Option<String>>,
@@ -230,6 +235,8 @@ impl Volume {
             creations,
             sync_times: SyncTimes::new(settings.stall.clock.clone()),
             reserve: settings.reserve,
+            class: DiskClass::from_ssd(settings.ssd_dirs.contains(&dir)),
+            spare_time: SpareTime::default(),
             filesystem: filesystem_of(&**disk, &dir),
             failure: Mutex::new(None),
             failed: CancellationToken::new(),
@@ -264,6 +271,14 @@ impl Volume {
 
     pub fn io(&self) -> &IoLanes {
         &self.io
+    }
+
+    pub(crate) fn class(&self) -> DiskClass {
+        self.class
+    }
+
+    pub(crate) fn spare_time(&self) -> &SpareTime {
+        &self.spare_time
     }
 
     pub(crate) fn sync_times(&self) -> &SyncTimes {
@@ -410,6 +425,8 @@ impl Volume {
             drain: self.drain_report(),
             adopted_ms: self.adoption.at_ms,
             replaces: self.adoption.replaces.clone(),
+            ssd: self.class.is_ssd(),
+            spilled: 0,
         }
     }
 }
@@ -418,6 +435,7 @@ impl Volume {
 #[derive(Debug, Clone)]
 struct VolumeSettings {
     reserve: Reserve,
+    ssd_dirs: Vec<PathBuf>,
     stall: StallLimit,
     /// Shared by all databases.
     cache: BlockCache,
@@ -437,6 +455,7 @@ pub(crate) mod tests {
         };
         let settings = VolumeSettings {
             reserve: Reserve::Fixed(100),
+            ssd_dirs: Vec::new(),
             // Every running operation counts as stalled.
             stall: StallLimit {
                 clock: Arc::new(ozone_common::clock::SystemClock::new()),

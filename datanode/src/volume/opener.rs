@@ -90,6 +90,7 @@ impl VolumeOpener {
             rng: options.rng.clone(),
             settings: VolumeSettings {
                 reserve: settings.reserve,
+                ssd_dirs: settings.ssd_dirs.clone(),
                 stall: StallLimit {
                     clock: options.clock.clone(),
                     after: options.stall_after,

@@ -3,8 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ozone_model::DiskClass;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::StorageReport;
+use ozone_proto::space::Room;
 use parking_lot::Mutex;
 
 use super::Volume;
@@ -77,6 +79,23 @@ impl VolumeSet {
     /// resort.
     pub fn choose(&self, bytes: u64) -> OpResult<Arc<Volume>> {
         self.choose_among(bytes, |_| true)
+    }
+
+    /// Like [`Self::choose_among`]. A volume of another class is chosen only if none of `class` has room.
+    pub(crate) fn choose_for(
+        &self,
+        class: DiskClass,
+        bytes: u64,
+        eligible: impl Fn(&Volume) -> bool,
+    ) -> OpResult<Arc<Volume>> {
+        let is_own = |it: &Volume| {
+            eligible(it)
+                && it.class() == class
+                && !it.is_stalled()
+                && Room::of(&it.report(0)) != Room::Full
+        };
+        self.choose_among(bytes, is_own)
+            .or_else(|_| self.choose_among(bytes, &eligible))
     }
 
     /// Like [`Self::choose`], among the volumes that are `eligible`.

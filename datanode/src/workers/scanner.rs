@@ -52,13 +52,21 @@ impl Round {
         }
     }
 
+    fn needed_rate(&self, now: Instant) -> u64 {
+        let time_left = self.goal.saturating_sub(now - self.began);
+        (self.bytes_left as f64 / time_left.as_secs_f64()) as u64
+    }
+
+    /// Whether the round has time to leave the disk to others.
+    fn is_ahead(&self, now: Instant) -> bool {
+        self.configured_rate.is_none() && self.needed_rate(now) < MIN_RATE
+    }
+
     /// Counts a read, and returns the time of the next one. Spreads a delay over the rest of the round.
     fn record(&mut self, bytes: u64, started: Instant) -> Instant {
-        let time_left = self.goal.saturating_sub(started - self.began);
-        let needed = (self.bytes_left as f64 / time_left.as_secs_f64()) as u64;
         let rate = self
             .configured_rate
-            .unwrap_or(needed.clamp(MIN_RATE, MAX_RATE));
+            .unwrap_or(self.needed_rate(started).clamp(MIN_RATE, MAX_RATE));
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
         self.limit.set_rate(rate.max(1));
         self.limit.record(bytes, started)
@@ -171,8 +179,9 @@ impl Scanner {
 
     async fn scan(&mut self, container: &Arc<Container>) -> OpResult<()> {
         let (was_open, round) = (is_open(container), &mut self.round);
+        let yields = round.is_ahead(Instant::now());
         let pace = |bytes, started| round.record(bytes, started);
-        if verify(&self.storage, container, pace).await? && !was_open {
+        if verify(&self.storage, container, yields, pace).await? && !was_open {
             let now = self.clock.wall_ms();
             on_container(container, Lane::Sync, move |c| c.set_scanned(now)).await?;
         }
@@ -181,10 +190,12 @@ impl Scanner {
 }
 
 /// Reads all data of a replica, and returns whether it is intact. If so, erases the duplicates that it covers. `pace`
-/// takes the bytes and the start of a read, and returns the time of the next one. Cancel safe.
+/// takes the bytes and the start of a read, and returns the time of the next one. If it `yields`, it shares the spare time of
+/// the disk with moves. Cancel safe.
 pub(super) async fn verify(
     storage: &Storage,
     container: &Arc<Container>,
+    yields: bool,
     mut pace: impl FnMut(u64, Instant) -> Instant,
 ) -> OpResult<bool> {
     let (mut next, mut good) = (Some(0), true);
@@ -194,7 +205,12 @@ pub(super) async fn verify(
         for (local, _) in page {
             for chunk in on_container(container, Lane::Read, move |c| c.chunks(local)).await? {
                 let (bytes, started) = (chunk.live_len(), Instant::now());
-                if !storage.verify_chunk(container, local, chunk).await? {
+                let read = storage.verify_chunk(container, local, chunk);
+                let is_intact = match yields {
+                    true => container.volume().spare_time().run(true, read).await?,
+                    false => read.await?,
+                };
+                if !is_intact {
                     good = false;
                     break;
                 }
@@ -234,6 +250,12 @@ mod tests {
             let took = round(None, tib << 10);
             assert!(DAY * 4 < took && took < DAY * 7, "{tib} TiB: {took:?}");
         }
+    }
+
+    #[test]
+    fn a_round_yields_only_while_it_has_time() {
+        let round = Round::new(None, 1 << 40, DAY * 7);
+        assert!(round.is_ahead(round.began) && !round.is_ahead(round.began + DAY * 3));
     }
 
     #[test]

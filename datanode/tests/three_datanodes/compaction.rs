@@ -126,6 +126,7 @@ async fn repairs_and_imports_carry_the_holes_of_a_block() {
             .success
     );
     let copy = ReplicateContainer {
+        yields: false,
         container_id: 1,
         target: Some(fixture.scm.details(late)),
     };

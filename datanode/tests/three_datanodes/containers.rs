@@ -90,6 +90,7 @@ async fn a_closed_container_is_replicated_and_survives_a_restart() {
     let (mut fixture, source, blocks) = with_closed_container(&[]).await;
     let target = fixture.others(source)[0];
     let copy = ReplicateContainer {
+        yields: false,
         container_id: 1,
         target: Some(fixture.scm.details(target)),
     };
@@ -124,6 +125,7 @@ async fn damaged_data_is_not_copied() {
     let target = fixture.others(source)[0];
     damage(&fixture.file(source, 3).unwrap());
     let copy = ReplicateContainer {
+        yields: false,
         container_id: 1,
         target: Some(fixture.scm.details(target)),
     };

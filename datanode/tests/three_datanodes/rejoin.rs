@@ -159,6 +159,7 @@ async fn a_lagging_member_is_reported_and_its_replica_is_completed_or_replaced()
     });
     assert!(fixture.scm.execute(behind, delete).await.success);
     let copy = Body::ReplicateContainer(ReplicateContainer {
+        yields: false,
         container_id: 1,
         target: Some(fixture.scm.details(behind)),
     });

@@ -73,6 +73,7 @@ async fn trims_add_up_to_whole_stripes_across_a_restart_and_a_copy() {
     units.close(1).await;
     units.remove(2).await;
     let copy = ReplicateContainer {
+        yields: false,
         container_id: CONTAINER,
         target: Some(units.details(2)),
     };

@@ -12,16 +12,22 @@ createCluster: true
 managers:
   # 1 or 3.
   replicas: 3
-  # Kubernetes refuses a later change. Expand the claims themselves instead.
+  # The claim for metadata. Without disks, it holds the data too. For a later change of either, see "Change the claims".
   storage:
     size: 100Gi
     className: ""
+  # One claim for each disk of the datanode, such as {name: fast, size: 1Ti, className: local-ssd, type: SSD}.
+  disks: []
   resources:
     requests:
       cpu: "1"
       memory: 2Gi
   nodeSelector: {}
   tolerations: []
+  # Adds to the rule of shareNodes.
+  affinity: {}
+  # Replaces the preference for different zones. The default labelSelector selects the pods of this kind.
+  topologySpreadConstraints: []
 
 # Further pods that only store data.
 datanodes:
@@ -29,12 +35,18 @@ datanodes:
   storage:
     size: 100Gi
     className: ""
+  disks: []
   resources:
     requests:
       cpu: 500m
       memory: 1Gi
   nodeSelector: {}
   tolerations: []
+  affinity: {}
+  topologySpreadConstraints: []
+
+# Whether each pod reads the label topology.kubernetes.io/zone of its node. This needs a ClusterRole.
+readZones: true
 
 # Lets several pods run on one node. Its loss then takes several copies of the data.
 shareNodes: false
@@ -46,11 +58,33 @@ s3:
   service:
     type: ClusterIP
     annotations: {}
+  # The controller must use HTTPS to reach the pods. `hosts` has names, and `tls` has the form of an Ingress.
+  ingress:
+    enabled: false
+    className: ""
+    annotations: {}
+    hosts: []
+    tls: []
 
 console:
   service:
     type: ClusterIP
     annotations: {}
+  ingress:
+    enabled: false
+    className: ""
+    annotations: {}
+    hosts: []
+    tls: []
+
+# Needs the Prometheus operator.
+serviceMonitor:
+  enabled: false
+  labels: {}
+  # A Secret with a console key, as accessKey and secretKey. Without it, Prometheus gets no findings, and so no alerts.
+  consoleSecretName: ""
+  # With tls.secretName: how Prometheus verifies the console.
+  tlsConfig: {}
 
 # The certificate of S3 and the console.
 tls:
@@ -66,5 +100,10 @@ secretName: ""
 extraVolumes: []
 extraVolumeMounts: []
 
+extraEnv: []
+podLabels: {}
 podAnnotations: {}
+# Each key replaces a default, and null removes one: user, group and fsGroup 10001, runAsNonRoot, and the runtime's seccomp profile.
+# Keep the user of existing volumes.
+podSecurityContext: {}
 clusterDomain: cluster.local

@@ -22,7 +22,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// pages, which have 64 KiB on Arm.
 ///
 /// By default, a thread also trims its cache after each 64 KiB that it allocates, which a single request does.
-const THRESHOLD: (usize, &CStr) = if cfg!(target_arch = "aarch64") {
+const TUNING: (usize, &CStr) = if cfg!(target_arch = "aarch64") {
     (
         256 << 10,
         c"tcache_gc_incr_bytes:16777216,oversize_threshold:262144",
@@ -33,13 +33,13 @@ const THRESHOLD: (usize, &CStr) = if cfg!(target_arch = "aarch64") {
         c"tcache_gc_incr_bytes:16777216,oversize_threshold:131072",
     )
 };
-const POOLED_BYTES: usize = THRESHOLD.0;
+const POOLED_BYTES: usize = TUNING.0;
 /// That arena returns its free pages gradually over this time.
 const POOL_DECAY_MS: isize = 30_000;
 
 /// A C string, which jemalloc reads before the first allocation.
 #[unsafe(export_name = "malloc_conf")]
-static OPTIONS: &u8 = &THRESHOLD.1.to_bytes_with_nul()[0];
+static OPTIONS: &u8 = &TUNING.1.to_bytes_with_nul()[0];
 
 unsafe extern "C" {
     fn mallctl(

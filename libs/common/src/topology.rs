@@ -1,4 +1,4 @@
-//! Rack names, and Hadoop's mappings from hosts to racks (docs/operations/racks.md).
+//! The names of racks and machines, and Hadoop's mappings from hosts to racks (docs/operations/racks.md).
 
 use std::io::{self, Read};
 use std::net::ToSocketAddrs;
@@ -13,6 +13,8 @@ use crate::config::{Config, ConfigError};
 pub const DEFAULT_RACK: &str = "/default-rack";
 /// The key by which a host states its own rack.
 pub const RACK_KEY: &str = "ozone.rack";
+/// The key by which a host in a container names its machine.
+pub const MACHINE_KEY: &str = "ozone.machine";
 
 const MAPPING_KEY: &str = "net.topology.node.switch.mapping.impl";
 const TABLE_KEY: &str = "net.topology.table.file.name";
@@ -51,6 +53,25 @@ pub fn stated_rack(config: &Config) -> Result<Option<String>, ConfigError> {
     let text = config.get_str(RACK_KEY)?;
     let rack = (!text.is_empty()).then(|| parse_rack(text)).transpose();
     rack.map_err(|_| config.bad(RACK_KEY, text, RACK_FORM))
+}
+
+/// Returns a text that is equal for the servers of one machine: the value of [`MACHINE_KEY`], or else an id of the running
+/// kernel and the network namespace, which has a slash. Empty if neither is known. Blocking.
+pub fn machine(config: &Config) -> Result<String, ConfigError> {
+    let stated = config.get_str(MACHINE_KEY)?;
+    if stated.len() > MAX_RACK_BYTES || stated.contains(|c: char| c == '/' || c.is_control()) {
+        return Err(config.bad(MACHINE_KEY, stated, "a host name"));
+    }
+    // Host names and /etc/machine-id are often equal in cloned hosts, and one host can have several addresses.
+    let running = || {
+        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        let network = std::fs::read_link("/proc/thread-self/ns/net").ok()?;
+        Some(format!("{}/{}", boot.trim(), network.display()))
+    };
+    Ok(match stated {
+        "" => running().unwrap_or_default(),
+        name => name.to_owned(),
+    })
 }
 
 /// Returns the rack near which a client on `host` reads. A client works without the mapping, which may exist only on

@@ -22,4 +22,7 @@ pub use lock::LockRules;
 pub use native_acl::{CopiedBits, NativeAcl};
 pub use quota::{BucketQuota, ContentUsage};
 pub use range_set::RangeSet;
-pub use redundancy::{CellRange, Copies, Redundancy, Scheme, UnitIndex, UnsupportedRedundancy};
+pub use redundancy::{
+    CellRange, Copies, DiskClass, Redundancy, Scheme, StoragePolicy, UnitIndex,
+    UnsupportedRedundancy,
+};

@@ -99,7 +99,17 @@ pub(crate) async fn send(
     let response = channel.oneshot(request).await;
     let response = response.map_err(|error| Status::from_error(error.into()))?;
     check_status(response.headers())?;
-    Ok(response)
+    // From doc/http-grpc-status-mapping.md of gRPC. Only `Unavailable` is worth a retry.
+    let code = match response.status().as_u16() {
+        200 => return Ok(response),
+        404 => Code::Unimplemented,
+        429 | 502..=504 => Code::Unavailable,
+        _ => Code::Unknown,
+    };
+    Err(Status::new(
+        code,
+        format!("HTTP status {}", response.status()),
+    ))
 }
 
 /// An encoded response, which counts for its client until it has left the buffers of the connection.
@@ -156,6 +166,15 @@ fn check_status(headers: &HeaderMap) -> Result<(), Status> {
         .map_or(Ok(()), Err)
 }
 
+/// Appends the prefix of a message that has `head` bytes in `frame`, and `rest` bytes after it.
+pub(crate) fn begin_message(frame: &mut Vec<u8>, head: usize, rest: usize) -> Result<(), Status> {
+    check_length(head + rest)?;
+    frame.reserve(PREFIX_BYTES + head);
+    frame.put_u8(0);
+    frame.put_u32((head + rest) as u32);
+    Ok(())
+}
+
 pub(crate) fn check_length(length: usize) -> Result<(), Status> {
     if length > MAX_MESSAGE {
         let text = format!("a message has {length} bytes, the limit is {MAX_MESSAGE}");
@@ -178,11 +197,7 @@ fn encode<M: HasPayload>(mut message: M, frame: &mut Vec<u8>) -> Result<Option<B
             encode_varint(length as u64, &mut keys);
         }
     }
-    let head = message.encoded_len() + keys.len();
-    check_length(head + rest)?;
-    frame.reserve(PREFIX_BYTES + head);
-    frame.put_u8(0);
-    frame.put_u32((head + rest) as u32);
+    begin_message(frame, message.encoded_len() + keys.len(), rest)?;
     message.encode_raw(frame);
     frame.extend_from_slice(&keys);
     Ok(payload)

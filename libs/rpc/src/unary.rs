@@ -10,28 +10,25 @@ use std::future::ready;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use futures::future::BoxFuture;
+use http::HeaderMap;
 use http::header::{CONTENT_TYPE, TE};
-use http::{HeaderMap, StatusCode};
 use http_body_util::{BodyExt, Full};
 use prost::Message;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::server::NamedService;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 use tower::Service;
 
-use crate::messages::{GRPC, Incoming, PREFIX_BYTES, check_length, send};
+use crate::messages::{GRPC, Incoming, begin_message, send};
 
 /// Returns a message with gRPC's prefix. Fails if it exceeds [`MAX_MESSAGE`](crate::MAX_MESSAGE).
 pub fn encode(message: &impl Message) -> Result<Bytes, Status> {
-    let length = message.encoded_len();
-    check_length(length)?;
-    let mut frame = Vec::with_capacity(PREFIX_BYTES + length);
-    frame.put_u8(0);
-    frame.put_u32(length as u32);
+    let mut frame = Vec::new();
+    begin_message(&mut frame, message.encoded_len(), 0)?;
     message.encode_raw(&mut frame);
     Ok(frame.into())
 }
@@ -59,15 +56,6 @@ pub async fn call<M: Message + Default>(
     let (head, body) = send(channel, path, metadata.into_headers(), body)
         .await?
         .into_parts();
-    if head.status != StatusCode::OK {
-        // From doc/http-grpc-status-mapping.md of gRPC. Only the second kind is worth a retry.
-        let code = match head.status.as_u16() {
-            404 => Code::Unimplemented,
-            429 | 502..=504 => Code::Unavailable,
-            _ => Code::Unknown,
-        };
-        return Err(Status::new(code, format!("HTTP status {}", head.status)));
-    }
     let metadata = MetadataMap::from_headers(head.headers);
     Ok(Response::from_parts(
         metadata,
@@ -152,6 +140,8 @@ impl<M: Method> Service<http::Request<Body>> for Server<M> {
 
 #[cfg(test)]
 mod tests {
+    use tonic::Code;
+
     use tower::ServiceExt;
 
     use super::*;

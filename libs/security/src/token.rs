@@ -270,7 +270,9 @@ impl TokenVerifier {
             return Self::check_claims(proto, block, mode, now_ms);
         }
         let proto = self.verify_signature(&Token::decode_text(token)?, now_ms)?;
-        if token.len() <= MAX_AUTHENTIC_BYTES {
+        // An entry outlasts its token, and the key of a file must not.
+        let has_secret = proto.secret.is_some() || !proto.cipher_modes.is_empty();
+        if token.len() <= MAX_AUTHENTIC_BYTES && !has_secret {
             let mut authentic = self.authentic.write();
             if authentic.len() >= MAX_AUTHENTIC {
                 authentic.clear();

@@ -252,11 +252,8 @@ impl Leader {
         let bucket = self
             .read_cached(move |rows| namespace::bucket_by_id(rows, dir.volume(), dir.bucket()))
             .await?;
-        Ok(bucket.map(|bucket| {
-            bucket
-                .replication
-                .unwrap_or(self.default_replication.into())
-        }))
+        let default = Some(self.default_replication.into());
+        Ok(bucket.and_then(|it| crate::state::redundancy::of_new_file(&it, default)))
     }
 
     /// Begins an unlink by the session `by`, and returns the sessions for which the inode must be kept. Opens of the

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use ozone_kv::KeyCodec;
-use ozone_model::Redundancy;
 use ozone_proto::namespace::{ApplyLifecycleRequest, ApplyLifecycleResponse};
 use ozone_proto::om::Status;
 use ozone_tables::UploadKey;
@@ -18,7 +17,7 @@ use crate::ops::operation::{
     WriteOperation,
 };
 use crate::state::apply::Apply;
-use crate::state::lifecycle::{self, Action, Schedule, scan};
+use crate::state::lifecycle::{Action, Schedule, scan};
 use crate::state::namespace::{self, markers, versions};
 use crate::state::target::Target;
 use crate::state::{assignment, clock};
@@ -75,8 +74,9 @@ impl WriteOperation for ApplyLifecycleRequest {
             ));
         }
         let mut schedule = Schedule::of(apply, &bucket, self.day_ms)?;
-        if !self.may_transition || assignment::is_running(apply, root.bucket())? {
-            schedule.drop_transitions();
+        let is_assigning = assignment::is_running(apply, root.bucket())?;
+        if !self.may_transition || is_assigning {
+            schedule.drop_transitions(is_assigning);
         }
         apply.usage.is_exempt = true;
         let mut reply = ApplyLifecycleResponse::default();
@@ -92,13 +92,8 @@ impl WriteOperation for ApplyLifecycleRequest {
             let (key, holders) = (&candidate.key, candidate.holders.as_ref());
             match schedule.action(key, &found.row, rank, now) {
                 None => {}
-                Some(Action::Transition) => {
-                    extents += assignment::assign_one(
-                        apply,
-                        &root,
-                        found,
-                        Redundancy::ErasureCoded(lifecycle::SCHEME),
-                    )?;
+                Some(Action::Transition(to)) => {
+                    extents += assignment::assign_one(apply, &root, found, to)?;
                     reply.transitioned += 1;
                 }
                 Some(Action::Expire)

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use ozone_common::clock::Clock;
 use ozone_common::config::{Config, ConfigError};
 use ozone_common::ids::BlockId;
-use ozone_model::Redundancy;
+use ozone_model::StoragePolicy;
 use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::hdds::{
     self, ContainerBlockId, DatanodeDetailsProto, ExcludeListProto, Pipeline, PipelineId,
@@ -44,7 +44,7 @@ pub(crate) struct BlockPool {
 }
 
 struct Spare {
-    redundancy: Redundancy,
+    policy: StoragePolicy,
     expires: Duration,
     block: BlockLocation,
 }
@@ -67,12 +67,12 @@ impl BlockPool {
     pub(crate) async fn take(
         &self,
         scm: &Blocks,
-        redundancy: Redundancy,
+        policy: StoragePolicy,
         mut failed: ExcludeListProto,
     ) -> Result<KeyLocation> {
         let mut detours = 0;
         loop {
-            let block = self.next(scm, redundancy, &failed).await?;
+            let block = self.next(scm, policy, &failed).await?;
             let pipeline = block.pipeline.unwrap_or_default();
             if pipeline.staged_for.is_some() && exclude_silent(scm, &pipeline, &mut failed).await {
                 continue;
@@ -112,36 +112,36 @@ impl BlockPool {
     async fn next(
         &self,
         scm: &Blocks,
-        redundancy: Redundancy,
+        policy: StoragePolicy,
         failed: &ExcludeListProto,
     ) -> Result<BlockLocation> {
         let has_failed = *failed != ExcludeListProto::default();
         if has_failed {
-            self.spare.lock().retain(|it| it.redundancy != redundancy);
-        } else if let Some(block) = self.pop(redundancy) {
+            self.spare.lock().retain(|it| it.policy != policy);
+        } else if let Some(block) = self.pop(policy) {
             return Ok(block);
         }
         let count = if has_failed { 1 } else { BATCH };
         let sizes = (self.needed_bytes, self.block_bytes);
         let mut blocks = scm
-            .allocate(count, sizes, redundancy, false, Some(failed.clone()))
+            .allocate(count, sizes, policy, false, Some(failed.clone()))
             .await?;
         let block = blocks.pop().ok_or_else(no_block)?;
         let expires = self.clock.monotonic() + MAX_AGE;
         self.spare
             .lock()
             .extend(blocks.into_iter().map(|block| Spare {
-                redundancy,
+                policy,
                 expires,
                 block,
             }));
         Ok(block)
     }
 
-    fn pop(&self, redundancy: Redundancy) -> Option<BlockLocation> {
+    fn pop(&self, policy: StoragePolicy) -> Option<BlockLocation> {
         let (now, mut spare) = (self.clock.monotonic(), self.spare.lock());
         spare.retain(|it| now < it.expires);
-        let at = spare.iter().rposition(|it| it.redundancy == redundancy)?;
+        let at = spare.iter().rposition(|it| it.policy == policy)?;
         Some(spare.swap_remove(at).block)
     }
 }

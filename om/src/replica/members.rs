@@ -7,7 +7,7 @@ use tonic::metadata::AsciiMetadataValue;
 
 use crate::error::{OmError, Result};
 use crate::replica::Replica;
-use crate::store::layout_version::LayoutVersion;
+use crate::store::layout_version::{Feature, LayoutVersion};
 
 /// The value of [`ozone_rpc::MEMBERS_HEADER`].
 #[derive(Default)]
@@ -32,6 +32,16 @@ impl Replica {
     /// Returns the layout of new commands. After an upgrade it is the old one, until the finalization.
     pub(crate) fn common_layout(&self) -> LayoutVersion {
         LayoutVersion(self.group.common_layout()).min(LayoutVersion::CURRENT)
+    }
+
+    /// Refuses the use of classes while a member of the previous release would ignore it.
+    pub(crate) fn check_classes(&self) -> Result<()> {
+        match self.common_layout().has(Feature::DiskClasses) {
+            true => Ok(()),
+            false => Err(crate::error::refuse::invalid(
+                "storage types need a finalized upgrade: run `ozone admin upgrade finalize`",
+            )),
+        }
     }
 
     /// Refuses a new bucket that would inherit a scheme for which the cluster has too few datanodes.

@@ -187,11 +187,11 @@ impl LifecycleWorker {
         mut schedule: Schedule,
     ) -> Result<()> {
         let mut lack = Ok(());
-        if schedule.has_transitions() {
+        if schedule.stripes() {
             lack = self.runner.leader.blocks.check_datanodes(SCHEME).await;
         }
         if lack.is_err() {
-            schedule.drop_transitions();
+            schedule.drop_transitions(false);
         }
         let known = self.buckets.remove(&key.bucket);
         let known = known.filter(|it| *it.schedule == schedule);
@@ -213,7 +213,7 @@ impl LifecycleWorker {
             volume: bucket.volume.clone(),
             bucket: bucket.name.clone(),
             day_ms: self.day.as_millis() as u64,
-            may_transition: schedule.has_transitions(),
+            may_transition: schedule.stripes(),
             ..Default::default()
         };
         let (bucket, mut pages) = (Arc::new(bucket), 0..TURN_PAGES);

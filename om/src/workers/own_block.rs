@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_blockio::{Datanodes, write_block};
-use ozone_model::Redundancy;
+use ozone_model::StoragePolicy;
 use ozone_proto::namespace::{
     AllocateBlocksRequest, BlockLocation, BlockSource, CloseSessionRequest, OpenSessionRequest,
 };
@@ -47,10 +47,10 @@ pub(super) async fn write(
     runner: &Runner,
     datanodes: &Arc<Datanodes>,
     session: u64,
-    redundancy: Redundancy,
+    policy: StoragePolicy,
     data: Bytes,
 ) -> Result<BlockSource> {
-    let location = allocate(runner, datanodes, session, redundancy, data.len() as u64).await?;
+    let location = allocate(runner, datanodes, session, policy, data.len() as u64).await?;
     Ok(write_block(datanodes, &location, data).await?)
 }
 
@@ -59,15 +59,13 @@ pub(super) async fn allocate(
     runner: &Runner,
     datanodes: &Datanodes,
     session: u64,
-    redundancy: Redundancy,
+    policy: StoragePolicy,
     size: u64,
 ) -> Result<BlockLocation> {
     let (scm, excluded) = (&runner.leader.blocks, datanodes.exclude_list().list());
-    let mut blocks = scm
-        .allocate(1, (size, 0), redundancy, false, excluded)
-        .await?;
+    let mut blocks = scm.allocate(1, (size, 0), policy, false, excluded).await?;
     let block = blocks.pop().ok_or_else(unexpected)?;
-    open(runner, session, redundancy, false, &block).await?;
+    open(runner, session, policy, false, &block).await?;
     Ok(block)
 }
 
@@ -75,7 +73,7 @@ pub(super) async fn allocate(
 pub(super) async fn open(
     runner: &Runner,
     session: u64,
-    redundancy: Redundancy,
+    policy: StoragePolicy,
     striped: bool,
     block: &BlockLocation,
 ) -> Result<()> {
@@ -83,7 +81,7 @@ pub(super) async fn open(
         session,
         count: 1,
         striped,
-        replication: Some(redundancy.into()),
+        replication: Some(policy.into()),
         allocated: vec![block.clone()],
         ..Default::default()
     };

@@ -92,7 +92,7 @@ impl StallWatch {
         let (runner, datanodes) = (&*self.runner, &self.datanodes);
         let session = own_block::open_session(runner, "test write").await?;
         let data = Bytes::from_static(TEST_DATA);
-        let written = own_block::write(runner, datanodes, session, redundancy, data).await;
+        let written = own_block::write(runner, datanodes, session, redundancy.into(), data).await;
         own_block::close_session(runner, session).await?;
         written.map(drop)
     }

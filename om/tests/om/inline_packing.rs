@@ -337,7 +337,7 @@ fn a_new_file_keeps_the_default_replication_and_is_accounted_by_it() {
 
 /// Returns the batch's files that have this replication factor.
 fn found(batch: &Batch, kind: Redundancy) -> Vec<u64> {
-    let files = batch.groups.get(&kind).map(|group| &group.files);
+    let files = batch.groups.get(&kind.into()).map(|group| &group.files);
     let ids = files.into_iter().flatten().map(|file| file.object_id);
     ids.collect()
 }
@@ -357,7 +357,7 @@ fn an_unavailable_replication_does_not_block_other_files() {
         .map(|n| create(format!("three{n}"), Redundancy::THREE))
         .collect();
     let fine = create("one".to_owned(), Redundancy::ONE);
-    let three = Redundancy::THREE;
+    let three = Redundancy::THREE.into();
     let (store, mut blocked) = (om.state.store().unwrap(), Default::default());
     let scan = |after, blocked: &_| {
         let scan = QueueScan {
@@ -400,7 +400,7 @@ fn files_that_do_not_fit_go_into_the_next_block() {
         })
         .collect();
     let (store, blocked) = (om.state.store().unwrap(), Default::default());
-    let one = Redundancy::ONE;
+    let one = Redundancy::ONE.into();
     let scan = |after| {
         let scan = QueueScan {
             after,

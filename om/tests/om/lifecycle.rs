@@ -6,7 +6,7 @@ use ozone_om::tables;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
-use ozone_proto::om::{LeaderContext, OmRequest, Status};
+use ozone_proto::om::{BucketArgs, LeaderContext, OmRequest, SetBucketPropertyRequest, Status};
 use ozone_proto::settings::{Due, Lifecycle, LifecycleRule, Versioning};
 use ozone_proto::version;
 
@@ -156,6 +156,74 @@ fn the_transition_of_a_long_map_continues_in_later_commands() {
         ..Default::default()
     }));
     assert_eq!((pending(), om.keys(tables::ASSIGNMENT).len()), (5000, 0));
+}
+
+#[test]
+fn a_new_class_or_redundancy_of_a_bucket_does_not_undo_the_other_half_of_a_transition() {
+    let copies = BucketArgs {
+        default_replication_config: Some(ozone_proto::hdds::DefaultReplicationConfig {
+            r#type: ozone_proto::hdds::ReplicationType::Ratis.into(),
+            factor: Some(3),
+            ec_replication_config: None,
+        }),
+        ..Default::default()
+    };
+    let ssd = BucketArgs {
+        storage_type: Some(ozone_proto::om::StorageTypeProto::Ssd.into()),
+        ..Default::default()
+    };
+    for (first, second, expected) in [(&copies, &ssd, (3, true)), (&ssd, &copies, (0, false))] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut om = Om::open(dir.path());
+        let (root, session) = om.bucket();
+        let file = om.create(root, "key", InodeKind::File);
+        om.block(session, 1);
+        assert!(
+            om.commit(&file, session, vec![extent(0, 1 << 20, 1, 0)])
+                .success()
+        );
+        let change = |om: &mut Om, args: &BucketArgs| {
+            let bucket_args = Some(BucketArgs {
+                volume_name: "vol".into(),
+                bucket_name: "bucket".into(),
+                ..args.clone()
+            });
+            assert!(
+                om.call(Body::SetBucketPropertyRequest(SetBucketPropertyRequest {
+                    bucket_args
+                }))
+                .success()
+            );
+            for _ in 0..2 {
+                let mut step = AssignmentStep {
+                    bucket_id: root.bucket_id,
+                    ..Default::default()
+                };
+                let completes = assignment::scan(&*om.state.store().unwrap(), &root, &mut |it| {
+                    step.files.extend(it);
+                    Ok(())
+                });
+                step.completes = completes.unwrap().unwrap_or(0);
+                om.call(Body::SettleCompaction(SettleCompactionRequest {
+                    assignment: Some(step),
+                    ..Default::default()
+                }));
+            }
+        };
+        change(&mut om, first);
+        set_rule(
+            &mut om,
+            LifecycleRule {
+                transition: Some(Due::default()),
+                ..Default::default()
+            },
+        );
+        assert_eq!(carry_out(&mut om, id(&file), None).transitioned, 1);
+        change(&mut om, second);
+        let row = find(&om, &root, "key").1;
+        let replication = row.replication.unwrap();
+        assert_eq!((replication.data.min(3), replication.ssd), expected);
+    }
 }
 
 #[test]

@@ -60,8 +60,12 @@ fn print_state(name: &str, is_running: bool, admin: &Admin) -> Result<()> {
 pub(super) enum Command {
     /// Moves closed containers from full datanodes to empty ones, until all are within the threshold.
     Start(StartArgs),
-    /// Stops the balancer.
+    /// Stops the current run.
     Stop,
+    /// Stops the current run, and lets none start by itself until `resume`.
+    Pause,
+    /// Lets data spread by itself again.
+    Resume,
     /// Prints whether the balancer runs.
     Status {
         /// Also prints the progress of the current or last run.
@@ -126,17 +130,27 @@ fn parse_gigabytes(size: &str) -> Result<u64> {
 pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
     match command {
         Command::Start(args) => start(args, admin).await,
-        Command::Stop => {
-            call!(admin.stop_balancer(StopBalancerRequest {}))?;
-            admin.confirm("Container Balancer stopped.")
-        }
+        Command::Stop => stop(None, "stopped", admin).await,
+        Command::Pause => stop(Some(true), "paused", admin).await,
+        Command::Resume => stop(Some(false), "resumed", admin).await,
         Command::Status { verbose } => {
             let status = call!(admin.get_balancer(GetBalancerRequest {}))?;
             let mut lines = vec![state_line("ContainerBalancer", is_running(&status))];
+            if status.run.as_ref().is_some_and(|it| it.paused) {
+                lines.push(
+                    "Automatic runs are paused until `ozone admin containerbalancer resume`."
+                        .to_owned(),
+                );
+            }
             lines.extend(verbose.then(|| details(&status)).into_iter().flatten());
             admin.print(to_json(&status), lines)
         }
     }
+}
+
+async fn stop(pause: Option<bool>, done: &str, admin: &Admin) -> Result<()> {
+    call!(admin.stop_balancer(StopBalancerRequest { pause }))?;
+    admin.confirm(&format!("Container Balancer {done}."))
 }
 
 async fn start(args: StartArgs, admin: &Admin) -> Result<()> {
@@ -151,6 +165,7 @@ async fn start(args: StartArgs, admin: &Admin) -> Result<()> {
         move_timeout_ms: u64::from(args.move_timeout_minutes) * MINUTE_MS,
         included: args.include_datanodes,
         excluded: args.exclude_datanodes,
+        automatic: false,
     });
     let dry_run = args.dry_run;
     let status = call!(admin.start_balancer(StartBalancerRequest { config, dry_run }))?;
@@ -196,6 +211,9 @@ fn to_json(status: &BalancerStatus) -> Value {
     let time = |ms| (ms > 0).then_some(Instant(ms));
     json!({
         "running": is_running(status),
+        "automatic": run.config.as_ref().is_some_and(|it| it.automatic),
+        "paused": run.paused,
+        "remainingBytes": status.remaining_bytes,
         "startedAt": time(run.started_ms),
         "stoppedAt": time(run.stopped_ms),
         "stopReason": run.stop_reason,
@@ -208,16 +226,16 @@ fn to_json(status: &BalancerStatus) -> Value {
 }
 
 fn details(status: &BalancerStatus) -> Vec<String> {
-    let Some(run) = &status.run else {
+    let Some(run) = status.run.as_ref().filter(|it| it.started_ms > 0) else {
         return Vec::new();
     };
     let row = |key: &str, value: &dyn std::fmt::Display| format!("{key:<50} {value}");
     let mut lines = vec![
         format!("Started at: {}", Instant(run.started_ms)),
-        row(
-            "Threshold",
-            &run.config.as_ref().map_or(0.0, |config| config.threshold),
-        ),
+        match run.config.as_ref().filter(|it| !it.automatic) {
+            Some(config) => row("Threshold", &config.threshold),
+            None => row("Started by", &"a change of datanodes or disks"),
+        },
         row("Completed iterations", &run.iterations),
         row("Moved containers", &run.moved_containers),
         row("Moved data size", &size(run.moved_bytes)),
@@ -225,6 +243,10 @@ fn details(status: &BalancerStatus) -> Vec<String> {
     ];
     match is_running(status) {
         true => lines.extend([
+            row(
+                "Estimated data size left to move",
+                &size(status.remaining_bytes),
+            ),
             "Current iteration info:".to_owned(),
             row("Iteration number", &(run.iterations + 1)),
             row(

@@ -17,7 +17,7 @@ use super::target::{Admin, Target, call};
                   Exit code: 0 they may stop, 1 they must not, 3 the check itself has failed."
 )]
 pub(super) struct OkToStopArgs {
-    /// UUIDs, or hosts with an optional port.
+    /// UUIDs, hosts with an optional port, or zones and racks such as /hall1.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::cluster::{self, HOST_FILE, Values};
-use ozone_common::config::{Config, ConfigError, ConfigSources, HostPort, Source};
+use ozone_common::config::{Config, ConfigError, ConfigSources, DiskDir, HostPort, Source};
 use ozone_common::disk::kept_path;
 use ozone_common::topology::{RACK_KEY, parse_rack};
 use ozone_security::settings::JOIN_FILE;
@@ -58,10 +58,10 @@ pub(super) struct HostArgs {
     /// Directory for metadata, keys and backups. Default: /var/lib/ozone.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Directory on a data disk. Repeat it for each disk. Default: hdds in --dir.
+    /// Directory on a data disk, such as /srv/1 or '[SSD]/srv/2'. Repeat it for each disk. Default: hdds in --dir.
     #[arg(long = "disk", value_name = "DIR")]
-    disks: Vec<PathBuf>,
-    /// The rack of this host, such as /rack1. Data is spread over racks, and read from the nearest.
+    disks: Vec<DiskDir>,
+    /// The rack of this host, such as /rack1, or /hall2/rack1 with its zone. Data is spread over both, and read from the nearest.
     #[arg(long, value_parser = parse_rack)]
     rack: Option<String>,
 }
@@ -229,6 +229,11 @@ pub(super) fn dir_setting(path: &Path) -> Result<String> {
         path.as_os_str() != "DIR",
         "replace DIR with a directory on this host"
     );
+    ensure!(
+        !path.to_string_lossy().starts_with('['),
+        "{}: only a new disk takes a storage type: name the directory alone",
+        path.display()
+    );
     let full: PathBuf = absolute(path)?.components().collect();
     let text = full.display().to_string();
     ensure!(
@@ -236,6 +241,14 @@ pub(super) fn dir_setting(path: &Path) -> Result<String> {
         "{text}: a directory's name must have no comma: name each disk separately"
     );
     Ok(text)
+}
+
+/// Like [`dir_setting`], for a disk.
+pub(super) fn disk_setting(disk: &DiskDir) -> Result<DiskDir> {
+    Ok(DiskDir {
+        path: dir_setting(&disk.path)?.into(),
+        ..*disk
+    })
 }
 
 /// A configuration that is not written yet.
@@ -374,7 +387,11 @@ impl HostArgs {
     /// Returns the keys of the options that were given.
     fn settings(&self) -> Result<Settings> {
         let text = |path: &PathBuf| dir_setting(path);
-        let disks = self.disks.iter().map(text).collect::<Result<Vec<_>>>()?;
+        let disks = self
+            .disks
+            .iter()
+            .map(|it| Ok(disk_setting(it)?.to_string()));
+        let disks = disks.collect::<Result<Vec<_>>>()?;
         let all = [
             (ADDRESS_KEY, self.address.clone()),
             (RACK_KEY, self.rack.clone()),

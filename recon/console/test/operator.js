@@ -37,6 +37,7 @@ await runSteps({
   async 'Hosts has the services of a host, and its commands'(tab) {
     await goTo(tab, 'Cluster', 'Hosts');
     for (const text of [/^Up$/, /^scm$/, /^om$/, /^datanode$/]) await tab.see(text, tab.card('Hosts and services'));
+    await tab.see(/^machine$/, tab.card('Zones, racks and machines'));
     await tab.inspect('hosts');
     await tab.page
       .getByRole('button', { name: /^Commands for / })

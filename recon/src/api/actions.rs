@@ -113,9 +113,11 @@ async fn perform(call: &Call, action: Action) -> Result<Outcome> {
         )
         .await
         .map(drop)?,
-        Action::StopBalancer {} => within_deadline(scm()?.stop_balancer(StopBalancerRequest {}))
-            .await
-            .map(drop)?,
+        Action::StopBalancer {} => {
+            within_deadline(scm()?.stop_balancer(StopBalancerRequest::default()))
+                .await
+                .map(drop)?
+        }
         Action::Share {
             path,
             snapshot,

@@ -28,6 +28,7 @@ pub(super) async fn list(call: Call) -> Result<Hosts> {
     let seen = call.seen();
     Ok(Hosts {
         hosts: crate::hosts::list(&seen).into_iter().map(host).collect(),
+        topology: seen.topology(),
         is_complete: seen.scm().is_some(),
     })
 }

@@ -75,7 +75,7 @@ fn bucket_info(bucket: &BucketRow) -> BucketInfo {
         volume_name: bucket.volume.clone(),
         bucket_name: bucket.name.clone(),
         versioning: false,
-        storage_type: "DISK",
+        storage_type: if bucket.ssd { "SSD" } else { "DISK" },
         bucket_layout: BucketLayoutProto::try_from(bucket.layout.cast_signed())
             .ok()
             .map(|layout| layout.as_str_name()),

@@ -5,13 +5,15 @@ mod meter;
 mod probe;
 mod roster;
 mod tasks;
+mod topology;
 mod upgrade;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use ozone_model::Redundancy;
+use ozone_placement::Level;
 use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::hdds::NodeOperationalState;
 use ozone_proto::monitor::{InterfaceCount, LeaderReport, MountReport, ReplicaReport};
@@ -29,6 +31,7 @@ pub use self::load::{Load, SourceRate};
 pub use self::meter::{InterfaceRate, Meter, Rates};
 pub use self::probe::{Freshness, Probe};
 pub use self::tasks::Task;
+pub use self::topology::Domain;
 pub use self::upgrade::{ServerRelease, ServiceLayout, Upgrade, UpgradeState};
 
 /// The setting with the rules whose notices are muted.
@@ -302,16 +305,21 @@ impl Observation {
         self.datanodes().filter(|node| !node.may_be_off())
     }
 
-    /// Counts the running datanodes of each host. Omits loopback, where a cluster has one host by intent.
-    pub(crate) fn datanodes_by_host(&self) -> BTreeMap<&str, u64> {
-        let mut counts = BTreeMap::<&str, u64>::new();
+    /// Returns a host name and the number of running datanodes for each machine. Omits loopback, where a cluster has one
+    /// machine by intent.
+    pub(crate) fn datanodes_by_machine(&self) -> Vec<(String, u64)> {
         // A silent datanode may be the predecessor of the one that runs there now.
         let running = self.expected_datanodes().filter(|node| !node.is_silent());
-        for details in running.filter_map(|node| node.0.datanode.as_ref()) {
-            *counts.entry(&details.host_name).or_default() += 1;
-        }
-        counts.retain(|host, _| !is_local(host));
-        counts
+        let mut all = Vec::from_iter(
+            running
+                .filter_map(Datanode::location)
+                .filter(|it| !is_local(it.host())),
+        );
+        all.sort();
+        let machines = all.chunk_by(|a, b| a.place().shares(b.place(), Level::Machine));
+        machines
+            .map(|it| (it[0].name(Level::Machine).to_owned(), it.len() as u64))
+            .collect()
     }
 
     /// Returns why a datanode has not passed SCM's probe.
@@ -355,15 +363,7 @@ impl Observation {
     /// The bytes of files that still fit at the default replication, as `df` shows them. `None` without both leaders.
     pub fn usable_bytes(&self) -> Option<u64> {
         let redundancy = self.status().and(self.default_redundancy())?;
-        let leaving = [
-            NodeOperationalState::Decommissioning,
-            NodeOperationalState::Decommissioned,
-        ];
-        let staying = self
-            .datanodes()
-            .filter(|node| !node.is_dead() && !leaving.contains(&node.state()));
-        let free = Space::of(staying.flat_map(|node| &node.0.storage)).remaining;
-        Some(redundancy.usable_bytes(free))
+        Some(self.map().usable(redundancy.into()).available)
     }
 
     /// The containers in a lifecycle state or a health state, if there are any.

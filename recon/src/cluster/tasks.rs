@@ -94,6 +94,7 @@ fn tasks(seen: &Observation, scm: &ScmReport) -> Vec<Task> {
         .iter()
         .flat_map(|balancer| &balancer.moves)
         .filter(|planned| !planned.done);
+    let estimate = scm.balancer.as_ref().map_or(0, |it| it.remaining_bytes);
     let others = [
         task(
             "Copying containers",
@@ -102,7 +103,10 @@ fn tasks(seen: &Observation, scm: &ScmReport) -> Vec<Task> {
         ),
         task(
             "Balancing",
-            (moves.map(|planned| planned.bytes).sum(), "bytes"),
+            (
+                estimate.max(moves.map(|planned| planned.bytes).sum()),
+                "bytes",
+            ),
             halted,
         ),
         task(

@@ -2,11 +2,12 @@
 
 use std::fmt;
 
+use ozone_placement::{Level, Map, Place};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::rules::counted;
-use crate::cluster::{Observation, Service};
+use crate::cluster::{Member, Observation, Service};
 
 /// Numbers of servers that may fail, whichever they are. `None` if that is unknown.
 #[derive(Debug, Clone, Copy, Serialize, ToSchema)]
@@ -16,11 +17,38 @@ pub struct Tolerance {
     /// Without loss of the quorum.
     oms: Option<u64>,
     scms: Option<u64>,
+    zones: Domains,
+    racks: Domains,
+    machines: Domains,
+}
+
+/// The failure domains of one level.
+#[derive(Debug, Clone, Copy, Serialize, ToSchema)]
+pub(crate) struct Domains {
+    /// Those with a datanode.
+    count: u64,
+    /// How many may fail without loss of data.
+    data: Option<u64>,
+    /// How many may fail without loss of the quorum of the OMs or of the SCMs.
+    quorums: Option<u64>,
 }
 
 impl Tolerance {
     pub(super) fn of(seen: &Observation) -> Self {
+        let map = seen.map();
+        let [zones, racks, machines] = Level::ALL.map(|level| {
+            let [oms, scms] =
+                [Service::Om, Service::Scm].map(|it| spare_voter_domains(seen, it, level));
+            Domains {
+                count: map.domains(level).len() as u64,
+                data: spare_data_domains(seen, &map, level),
+                quorums: oms.zip(scms).map(|(a, b)| a.min(b)),
+            }
+        });
         Self {
+            zones,
+            racks,
+            machines,
             datanodes: spare_copies(seen),
             oms: spare_voters(seen, Service::Om),
             scms: spare_voters(seen, Service::Scm),
@@ -42,17 +70,56 @@ fn spare_copies(seen: &Observation) -> Option<u64> {
     Some(copies.saturating_sub(1).into())
 }
 
-fn spare_voters(seen: &Observation, service: Service) -> Option<u64> {
+/// A cluster without data is judged by the rule for new data.
+fn spare_data_domains(seen: &Observation, map: &Map, level: Level) -> Option<u64> {
+    let survey = seen.survey().filter(|survey| survey.unknown.is_none())?;
+    if survey.fewest_copies.is_some() {
+        return survey
+            .spare_domains
+            .get(level as usize)
+            .map(|it| u64::from(*it));
+    }
+    let redundancy = seen.default_redundancy()?;
+    let spare =
+        (redundancy.nodes() - redundancy.min_readable()) / map.rules().of(redundancy).limit(level);
+    Some(spare.min(map.domains(level).len().saturating_sub(1)) as u64)
+}
+
+/// Returns the voters that the leader names, each if it was asked.
+pub(super) fn voters(seen: &Observation, service: Service) -> Option<Vec<Option<&Member>>> {
     let members = &seen.leader(service)?.report.as_ref().ok()?.members;
     let voters = members
         .iter()
         .filter(|it| ["LEADER", "FOLLOWER"].contains(&&*it.role));
-    let current = voters.clone().filter(|voter| {
-        seen.members().any(|it| {
-            it.service == service && it.name == voter.name && it.follows() && !it.is_damaged()
-        })
-    });
-    Some(current.count().saturating_sub(voters.count() / 2 + 1) as u64)
+    let find = |name: &str| {
+        seen.members()
+            .find(|it| it.service == service && it.name == name)
+    };
+    Some(voters.map(|it| find(&it.name)).collect())
+}
+
+/// Returns the voters that count now, and the size of a quorum.
+fn current_voters(seen: &Observation, service: Service) -> Option<(Vec<&Member>, usize)> {
+    let all = voters(seen, service)?;
+    let current = all
+        .iter()
+        .flatten()
+        .filter(|it| it.follows() && !it.is_damaged());
+    Some((current.copied().collect(), all.len() / 2 + 1))
+}
+
+fn spare_voters(seen: &Observation, service: Service) -> Option<u64> {
+    let (current, quorum) = current_voters(seen, service)?;
+    Some(current.len().saturating_sub(quorum) as u64)
+}
+
+fn spare_voter_domains(seen: &Observation, service: Service, level: Level) -> Option<u64> {
+    let (current, quorum) = current_voters(seen, service)?;
+    let places: Vec<_> = current
+        .iter()
+        .map(|it| Some(seen.location_of(it)?.place()))
+        .collect::<Option<_>>()?;
+    Some(Place::spare_domains(&places, quorum, level) as u64)
 }
 
 impl fmt::Display for Tolerance {
@@ -76,6 +143,25 @@ impl fmt::Display for Tolerance {
             (None, Some(_)) => f.write_str(". No OM answers as the leader."),
             (Some(_), None) => f.write_str(". No SCM answers as the leader."),
             (None, None) => f.write_str(". No OM and no SCM answers as the leader."),
+        }?;
+        let known =
+            |count: Option<u64>| count.map_or("an unknown number".to_owned(), |it| it.to_string());
+        for (level, domains) in Level::ALL
+            .into_iter()
+            .zip([self.zones, self.racks, self.machines])
+        {
+            if domains.count > 1 {
+                let (data, quorums) = (known(domains.data), known(domains.quorums));
+                write!(
+                    f,
+                    "\nOf {} {level}s, the data survives the loss of {data}, and the service that of {quorums}.",
+                    domains.count
+                )?;
+            }
+        }
+        match self.machines.count {
+            1 => f.write_str("\nAll datanodes run on one machine, and nothing survives its loss."),
+            _ => Ok(()),
         }
     }
 }

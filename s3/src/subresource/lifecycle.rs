@@ -11,6 +11,9 @@ use crate::error::custom;
 use crate::gateway::{Gateway, HandlerResult};
 use crate::http::fields::{millis_of, timestamp};
 
+/// Extension: the target of a transition that keeps the redundancy.
+const DISK: &str = "DISK";
+
 type MinimumSize = TransitionDefaultMinimumObjectSize;
 
 impl Gateway {
@@ -121,16 +124,16 @@ fn parse_rule(rule: &LifecycleRule) -> S3Result<settings::LifecycleRule> {
         )?);
     }
     for it in rule.transitions.iter().flatten() {
-        check_class(it.storage_class.as_ref(), parsed.transition)?;
-        parsed.transition = Some(parse_due(it.days, it.date.as_ref(), None)?);
+        parsed.transition = Some(Due {
+            keeps_redundancy: is_to_disk(it.storage_class.as_ref(), parsed.transition)?,
+            ..parse_due(it.days, it.date.as_ref(), None)?
+        });
     }
     for it in rule.noncurrent_version_transitions.iter().flatten() {
-        check_class(it.storage_class.as_ref(), parsed.noncurrent_transition)?;
-        parsed.noncurrent_transition = Some(parse_due(
-            it.noncurrent_days,
-            None,
-            it.newer_noncurrent_versions,
-        )?);
+        parsed.noncurrent_transition = Some(Due {
+            keeps_redundancy: is_to_disk(it.storage_class.as_ref(), parsed.noncurrent_transition)?,
+            ..parse_due(it.noncurrent_days, None, it.newer_noncurrent_versions)?
+        });
     }
     if let Some(it) = &rule.abort_incomplete_multipart_upload {
         parsed.upload_days = Some(parse_due(it.days_after_initiation, None, None)?.days);
@@ -138,16 +141,15 @@ fn parse_rule(rule: &LifecycleRule) -> S3Result<settings::LifecycleRule> {
     Ok(parsed)
 }
 
-fn check_class(class: Option<&TransitionStorageClass>, earlier: Option<Due>) -> S3Result<()> {
-    if earlier.is_some()
-        || class.is_none_or(|it| it.as_str() != TransitionStorageClass::STANDARD_IA)
-    {
-        return Err(s3_error!(
+fn is_to_disk(class: Option<&TransitionStorageClass>, earlier: Option<Due>) -> S3Result<bool> {
+    match class.filter(|_| earlier.is_none()).map(|it| it.as_str()) {
+        Some(TransitionStorageClass::STANDARD_IA) => Ok(false),
+        Some(DISK) => Ok(true),
+        _ => Err(s3_error!(
             InvalidStorageClass,
-            "use a single transition, to STANDARD_IA, which is erasure coding"
-        ));
+            "use a single transition, to STANDARD_IA, which is erasure coding, or to DISK, which only leaves the SSDs"
+        )),
     }
-    Ok(())
 }
 
 fn parse_due(days: Option<i32>, date: Option<&Timestamp>, spared: Option<i32>) -> S3Result<Due> {
@@ -161,6 +163,7 @@ fn parse_due(days: Option<i32>, date: Option<&Timestamp>, spared: Option<i32>) -
         days: unsigned(days.unwrap_or(0))?,
         date_ms: date.map(millis_of),
         spared_versions: unsigned(spared.unwrap_or(0))?,
+        keeps_redundancy: false,
     })
 }
 
@@ -221,9 +224,12 @@ fn show_rule(rule: settings::LifecycleRule) -> LifecycleRule {
     let days = |due: Due| due.date_ms.is_none().then_some(due.days.cast_signed());
     let date = |due: Due| due.date_ms.map(timestamp);
     let spared = |due: Due| (due.spared_versions > 0).then_some(due.spared_versions.cast_signed());
-    let class = || {
+    let class = |due: Due| {
         Some(TransitionStorageClass::from_static(
-            TransitionStorageClass::STANDARD_IA,
+            match due.keeps_redundancy {
+                true => DISK,
+                false => TransitionStorageClass::STANDARD_IA,
+            },
         ))
     };
     let filter = rule.filter.unwrap_or_default();
@@ -249,7 +255,7 @@ fn show_rule(rule: settings::LifecycleRule) -> LifecycleRule {
             vec![Transition {
                 date: date(due),
                 days: days(due),
-                storage_class: class(),
+                storage_class: class(due),
             }]
         }),
         noncurrent_version_expiration: rule.noncurrent_expiration.map(|due| {
@@ -262,7 +268,7 @@ fn show_rule(rule: settings::LifecycleRule) -> LifecycleRule {
             vec![NoncurrentVersionTransition {
                 newer_noncurrent_versions: spared(due),
                 noncurrent_days: days(due),
-                storage_class: class(),
+                storage_class: class(due),
             }]
         }),
         abort_incomplete_multipart_upload: rule.upload_days.map(|days| {

@@ -152,6 +152,7 @@ impl Reporter {
                 ),
                 health: node.health.to_string(),
                 storage: node.storage,
+                machine: node.machine,
                 silent_ms: millis(self.clock.monotonic().saturating_sub(node.last_heartbeat)),
                 heard: node.heard,
                 clock_offset_ms: node.clock_offset_ms,
@@ -192,6 +193,8 @@ impl Reporter {
             server: Some(self.transport.report(self.clock.wall_ms())),
             cluster_id: self.identity.cluster_id.clone(),
             backups: Some(self.backups.report()),
+            rack: self.settings.rack.clone(),
+            machine: self.settings.machine.clone(),
             ..member
         });
         if self.log.serving_term().is_none() {

@@ -1,6 +1,9 @@
 //! Starting and stopping the balancer.
 
+use std::sync::atomic::Ordering;
+
 use ozone_common::ids::ContainerId;
+use ozone_placement::balance::Move;
 use ozone_proto::scm::{
     AdminDone, BalancerConfig, BalancerRun, BalancerStatus, ContainerMove, StartBalancerRequest,
 };
@@ -8,8 +11,7 @@ use ozone_proto::scm::{
 use super::Balancer;
 use crate::container::id_to_wire;
 use crate::error::ScmError;
-use crate::replication::Move;
-use crate::state::ops::{Command, SetBalancer};
+use crate::state::ops::{Command, MAP_LAYOUT, SetBalancer};
 use crate::work::Job;
 
 fn move_to_wire((id, planned, done): (ContainerId, Move, bool)) -> ContainerMove {
@@ -41,12 +43,13 @@ fn validate(config: &BalancerConfig) -> Result<(), ScmError> {
 }
 
 impl Balancer {
-    /// Starts a run. If one with the same configuration is in progress, the request may be a retry, and succeeds.
+    /// Starts a run, in the place of an automatic one. If one with the same configuration is in progress, the request may be a retry, and succeeds.
     pub(crate) async fn start_balancer(
         &self,
         request: StartBalancerRequest,
     ) -> Result<BalancerStatus, ScmError> {
         let mut config = request.config.unwrap_or_default();
+        config.automatic = false;
         validate(&config)?;
         for names in [&mut config.included, &mut config.excluded] {
             *names = self
@@ -59,22 +62,29 @@ impl Balancer {
         if request.dry_run {
             return self.dry_run(&config).await;
         }
-        let services = self.store.model().services().clone();
+        let _guard = self.changing.lock().await;
+        let (last, services) = (self.last_run(), self.store.model().services().clone());
         if services.replication_stopped {
             let remedy =
                 "the replication manager is stopped: run `ozone admin replicationmanager start`";
             return Err(ScmError::Refused(remedy.to_owned()));
         }
+        let replaced = services
+            .running_balancer()
+            .filter(|it| it.config.as_ref().is_some_and(|it| it.automatic));
         let run = BalancerRun {
             config: Some(config),
             started_ms: self.clock.wall_ms(),
+            // The automatic run goes on afterwards.
+            map_digest: replaced.map_or(last.map_digest, |_| 0),
+            paused: last.paused,
             ..BalancerRun::default()
         };
         if services
             .running_balancer()
             .is_none_or(|old| old.config != run.config)
         {
-            let (run, expected) = (Some(run), None);
+            let (run, expected) = (Some(run), replaced.map(|it| it.started_ms));
             self.log
                 .propose(Command::SetBalancer(SetBalancer { run, expected }))
                 .await?;
@@ -96,22 +106,46 @@ impl Balancer {
         Ok(BalancerStatus {
             run,
             moves: moves.collect(),
+            remaining_bytes: 0,
         })
     }
 
-    /// Copies in flight complete, and the replication worker deletes the surplus.
-    pub(crate) async fn stop_balancer(&self) -> Result<AdminDone, ScmError> {
-        let running = self.store.model().services().running_balancer().cloned();
-        if let Some(run) = running {
-            self.record_run(run, "An administrator stopped it.").await?;
-            self.work_queue.wake(Job::Balancer);
+    /// Copies in flight complete, and the replication worker deletes the surplus. See [`ozone_proto::scm::StopBalancerRequest`].
+    pub(crate) async fn stop_balancer(&self, pause: Option<bool>) -> Result<AdminDone, ScmError> {
+        let _guard = self.changing.lock().await;
+        let last = self.last_run();
+        let mut run = last.clone();
+        if let Some(paused) = pause {
+            self.log.require_version(MAP_LAYOUT)?;
+            // Without a digest, the next check starts a run.
+            (run.paused, run.map_digest) = (paused, 0);
         }
+        let expected = last.stop_reason.is_empty().then_some(last.started_ms);
+        if expected.is_some() && pause != Some(false) {
+            self.record_run(run, "An administrator stopped it.").await?;
+        } else if run != last {
+            let run = Some(run);
+            self.log
+                .propose(Command::SetBalancer(SetBalancer { run, expected }))
+                .await?;
+        }
+        self.work_queue.wake(Job::Balancer);
         Ok(AdminDone {})
     }
 
     pub(crate) fn balancer_status(&self) -> BalancerStatus {
-        let run = self.store.model().services().balancer.clone();
-        let moves = self.current_moves().into_iter().map(move_to_wire).collect();
-        BalancerStatus { run, moves }
+        let run = Some(self.last_run()).filter(|it| it.started_ms > 0 || it.paused);
+        let moves = Vec::from_iter(self.current_moves().into_iter().map(move_to_wire));
+        let open: u64 = moves.iter().filter(|it| !it.done).map(|it| it.bytes).sum();
+        let later = if moves.is_empty() {
+            0
+        } else {
+            self.later_bytes.load(Ordering::Relaxed)
+        };
+        BalancerStatus {
+            run,
+            moves,
+            remaining_bytes: open + later,
+        }
     }
 }

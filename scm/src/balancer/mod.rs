@@ -1,37 +1,50 @@
 //! The container balancer evens out the utilization of datanodes (docs/operations/datanodes.md).
 //!
-//! It only plans moves ([`plan`]) and waits for them. The replication worker executes them within its own limits, after
+//! It only plans moves ([`balance`]) and waits for them. The replication worker executes them within its own limits, after
 //! any repairs. A run is replicated, its moves are not: the next leader plans anew.
 
+mod automatic;
 mod control;
-mod plan;
 mod worker;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use ozone_common::clock::Clock;
 use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_kv::blocking;
+use ozone_model::DiskClass;
+use ozone_placement::balance::{self, Movable, Move, Participant};
+use ozone_placement::{Map, Rules};
 use ozone_proto::scm::{BalancerConfig, BalancerRun};
-use ozone_proto::space::Space;
 
 pub(crate) use self::worker::BalancerWorker;
 use crate::cluster::ClusterMap;
+use crate::container::LifeCycleState;
 use crate::container::replicas::Replicas;
 use crate::error::ScmError;
 use crate::log::Log;
-use crate::node::{NodeView, Nodes};
-use crate::replication::{Move, Moves, ReplicationView, is_movable};
+use crate::node::NodeView;
+use crate::replication::{Moves, ReplicationView, is_done, is_movable};
 use crate::state::machine::Store;
 use crate::state::ops::{Command, SetBalancer};
 use crate::work::WorkQueue;
 
+/// The containers of one datanode among which an iteration chooses.
+const SAMPLED_CONTAINERS: usize = 512;
+
 /// The moves of an iteration.
+#[derive(Default)]
 struct Plan {
+    /// An estimate of the bytes that later iterations will move.
+    later_bytes: u64,
     moves: BTreeMap<ContainerId, Move>,
     /// Whether all datanodes were within the threshold before.
     is_balanced: bool,
+    /// Whether a datanode that should give has a container that cannot move yet, for example during its repair.
+    awaits: bool,
 }
 
 impl Plan {
@@ -51,41 +64,50 @@ struct Reported {
     store: Arc<Store>,
     replicas: Arc<Replicas>,
     nodes: Vec<NodeView>,
+    rules: Rules,
+    /// Whether open containers count.
+    may_close: bool,
+    /// See [`Plan::awaits`].
+    awaits: Cell<bool>,
 }
 
 impl Reported {
-    fn inspect<T>(
-        &self,
-        id: ContainerId,
-        look: impl FnOnce(&ReplicationView<'_>) -> T,
-    ) -> Option<T> {
-        let container = self.store.model().container(id)?;
-        Some(look(&ReplicationView {
-            container: &container,
-            replicas: &self.replicas.of(&container),
-            nodes: &self.nodes,
-        }))
-    }
-}
-
-impl plan::Containers for Reported {
-    fn movable(&self, node: DatanodeId) -> Vec<(ContainerId, u64)> {
-        let size = |view: &ReplicationView<'_>| {
-            let own = view.replicas.iter().find(|it| it.node == node)?;
-            is_movable(view).then_some((view.container.id, own.used_bytes))
-        };
+    fn movable(&self, node: DatanodeId, class: Option<DiskClass>) -> Vec<Movable> {
         let held = self.replicas.containers_of(node).into_iter();
-        held.filter_map(|id| self.inspect(id, size)?).collect()
-    }
-
-    fn allows_move(&self, id: ContainerId, source: DatanodeId, target: DatanodeId) -> bool {
-        let allows = self.inspect(id, |view| {
-            view.replicas.iter().all(|it| it.node != target)
-                && view
-                    .placement()
-                    .allows_move(&view.safe_holders(), source, target)
+        let rows = held.filter_map(|id| self.store.model().container(id));
+        let rows = Vec::from_iter(rows.filter(|it| class.is_none_or(|class| it.class() == class)));
+        let sample = rows.iter().step_by(rows.len() / SAMPLED_CONTAINERS + 1);
+        let movable = sample.filter_map(|container| {
+            let replicas = &self.replicas.of(container);
+            let view = ReplicationView {
+                container,
+                replicas,
+                nodes: &self.nodes,
+                rules: self.rules,
+            };
+            let is_open = container.state == LifeCycleState::Open;
+            let holders = Vec::from_iter(replicas.iter().map(|it| it.node));
+            let counted = match is_open {
+                true if self.may_close && holders.len() == container.replication.nodes() => {
+                    holders.clone()
+                }
+                false if is_movable(&view) => view.safe_holders(),
+                _ => {
+                    self.awaits
+                        .set(self.awaits.get() || replicas.iter().any(|it| it.used_bytes > 0));
+                    return None;
+                }
+            };
+            Some(Movable {
+                id: container.id,
+                bytes: replicas.iter().find(|it| it.node == node)?.used_bytes,
+                is_open,
+                rule: self.rules.of(container.replication),
+                others: view.placement().places(&counted, Some(node)),
+                holders,
+            })
         });
-        allows == Some(true)
+        movable.collect()
     }
 }
 
@@ -94,20 +116,21 @@ pub(crate) struct Balancer {
     clock: Arc<dyn Clock>,
     store: Arc<Store>,
     log: Arc<Log>,
-    nodes: Arc<Nodes>,
     replicas: Arc<Replicas>,
     work_queue: Arc<WorkQueue>,
     cluster: Arc<ClusterMap>,
     moves: Arc<Moves>,
+    /// Of the last plan.
+    later_bytes: AtomicU64,
+    /// Held from the read of the stored run until its change.
+    changing: tokio::sync::Mutex<()>,
 }
 
 impl Balancer {
-    #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
         clock: &Arc<dyn Clock>,
         store: &Arc<Store>,
         log: &Arc<Log>,
-        nodes: &Arc<Nodes>,
         replicas: &Arc<Replicas>,
         work_queue: &Arc<WorkQueue>,
         cluster: &Arc<ClusterMap>,
@@ -117,53 +140,95 @@ impl Balancer {
             clock: clock.clone(),
             store: store.clone(),
             log: log.clone(),
-            nodes: nodes.clone(),
             replicas: replicas.clone(),
             work_queue: work_queue.clone(),
             cluster: cluster.clone(),
             moves: moves.clone(),
+            later_bytes: AtomicU64::new(0),
+            changing: tokio::sync::Mutex::default(),
         })
     }
 
+    /// Plans each class apart, if there are two. The limits of an iteration hold for both together.
     async fn plan_moves(&self, config: &BalancerConfig) -> Result<Plan, ScmError> {
-        let (nodes, config) = (self.balanced_nodes(config), config.clone());
+        let (map, mut config) = (self.cluster.map(), config.clone());
+        let classes = match map.has_classes() {
+            true => DiskClass::ALL.map(Some).to_vec(),
+            false => vec![None],
+        };
+        let pools = Vec::from_iter(
+            classes
+                .into_iter()
+                .map(|it| (it, self.participants(&map, it, &config))),
+        );
         let reported = Reported {
             store: self.store.clone(),
             replicas: self.replicas.clone(),
             nodes: self.cluster.node_views(),
+            rules: map.rules(),
+            may_close: config.automatic,
+            awaits: Cell::default(),
         };
-        let planning = blocking(move || Plan {
-            is_balanced: plan::is_balanced(&nodes, config.threshold),
-            moves: plan::plan(nodes, &config, &reported),
+        let planning = blocking(move || {
+            let is_balanced = pools
+                .iter()
+                .all(|(_, nodes)| balance::is_balanced(nodes, config.threshold));
+            let mut plan = Plan {
+                is_balanced,
+                ..Plan::default()
+            };
+            for (class, nodes) in pools {
+                let moves =
+                    balance::plan(nodes.clone(), &config, &|id| reported.movable(id, class));
+                plan.later_bytes += balance::later_bytes(&nodes, &moves);
+                config.max_bytes -= moves.values().map(|it| it.bytes).sum::<u64>();
+                plan.moves.extend(moves);
+            }
+            plan.awaits = reported.awaits.get();
+            plan
         });
         planning.await.map_err(|_| ScmError::ShuttingDown)
     }
 
-    /// Returns the datanodes that take part. Their usage comes from replicas, whose reports are newer
-    /// than those of disks.
-    fn balanced_nodes(&self, config: &BalancerConfig) -> Vec<plan::Node> {
-        let live = self.cluster.live_nodes();
+    /// Returns the datanodes that take part. Their usage comes from replicas, whose reports are newer than those of disks.
+    fn participants(
+        &self,
+        map: &Map,
+        class: Option<DiskClass>,
+        config: &BalancerConfig,
+    ) -> Vec<Participant> {
         let takes_part = |id: &DatanodeId| {
             let name = id.to_string();
-            live.binary_search(id).is_ok()
-                && (config.included.is_empty() || config.included.contains(&name))
+            (config.included.is_empty() || config.included.contains(&name))
                 && !config.excluded.contains(&name)
         };
-        let all = self
-            .nodes
-            .status()
+        let nodes = self
+            .cluster
+            .live_nodes()
             .into_iter()
-            .filter(|(id, _)| takes_part(id));
-        let nodes = all.map(|(id, status)| {
-            let capacity = Space::of(status.storage.iter()).attainable();
-            plan::Node {
-                id,
-                capacity,
-                used: self.replicas.bytes_on(id),
-                moved: 0,
+            .filter(takes_part)
+            .filter_map(|id| map.node(id));
+        let nodes = nodes.map(|node| {
+            let classes = DiskClass::ALL
+                .into_iter()
+                .filter(|it| class.is_none_or(|class| class == *it));
+            Participant {
+                id: node.id,
+                place: node.place,
+                used: classes
+                    .map(|it| self.replicas.bytes_on(node.id, it))
+                    .fold(0, u64::saturating_add),
+                size: node.space(class).attainable(),
+                free: if node.is_full(class) {
+                    0
+                } else {
+                    node.space(class).remaining
+                },
             }
         });
-        nodes.filter(|node| node.capacity > 0).collect()
+        nodes
+            .filter(|it| it.size > 0 || (class.is_some() && it.used > 0))
+            .collect()
     }
 
     /// Returns the moves of the current iteration, each with whether it is done.
@@ -178,7 +243,7 @@ impl Balancer {
             (
                 id,
                 planned,
-                replicas.is_empty() || planned.is_done(&replicas),
+                replicas.is_empty() || is_done(planned, &replicas),
             )
         };
         moves.into_iter().map(check).collect()

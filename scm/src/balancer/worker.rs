@@ -1,25 +1,30 @@
 //! The worker that runs the iterations of the balancer.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_macros::boxed_async;
+use ozone_placement::balance::Move;
 use ozone_proto::scm::BalancerRun;
 use tokio_util::sync::CancellationToken;
 
 use super::Balancer;
+use super::automatic::Pending;
 use crate::cluster::ClusterMap;
 use crate::error::ScmError;
 use crate::log::Log;
-use crate::replication::{Move, Moves};
+use crate::replication::Moves;
 use crate::safemode::SafeMode;
 use crate::state::machine::Store;
 use crate::work::{Job, WorkQueue};
 
 /// Interval between checks of an iteration's moves.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between comparisons of the map while no run is in progress.
+const MAP_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Begins each iteration of a run, and waits for its moves.
 pub(crate) struct BalancerWorker {
@@ -37,6 +42,8 @@ pub(crate) struct BalancerWorker {
     deadline: Option<Duration>,
     /// Monotonic time before which no iteration starts.
     not_before: Duration,
+    delay: Duration,
+    pending: Option<Pending>,
 }
 
 #[boxed_async]
@@ -56,13 +63,20 @@ impl Worker for BalancerWorker {
             (self.run, self.deadline, self.not_before) = (key, None, Duration::ZERO);
             self.moves.clear();
         }
-        let Some((_, run)) = current.filter(|_| !self.safemode.is_on()) else {
+        if self.log.serving_term().is_none() || self.safemode.is_on() {
             return Ok(Next::WhenWoken);
-        };
-        let next = match self.deadline {
+        }
+        let next = match (current, self.deadline) {
             _ if services.replication_stopped => Ok(Next::After(POLL_INTERVAL)),
-            Some(deadline) => self.await_moves(run, deadline).await,
-            None => self.begin_iteration(run).await,
+            (Some((_, run)), Some(deadline)) => self.await_moves(run, deadline).await,
+            (Some((_, run)), None) => self.begin_iteration(run).await,
+            (None, _) => {
+                let followed = self
+                    .balancer
+                    .follow_map(&mut self.pending, self.delay)
+                    .await;
+                followed.map(|()| Next::After(MAP_INTERVAL))
+            }
         };
         match next {
             Err(ScmError::NotLeader | ScmError::ShuttingDown | ScmError::Refused(_)) => {
@@ -84,6 +98,7 @@ impl BalancerWorker {
         safemode: &Arc<SafeMode>,
         moves: &Arc<Moves>,
         balancer: &Arc<Balancer>,
+        delay: Duration,
     ) -> Self {
         Self {
             clock: clock.clone(),
@@ -97,15 +112,28 @@ impl BalancerWorker {
             run: None,
             deadline: None,
             not_before: Duration::ZERO,
+            delay,
+            pending: None,
         }
     }
 
-    async fn begin_iteration(&mut self, run: BalancerRun) -> Result<Next, ScmError> {
+    async fn begin_iteration(&mut self, mut run: BalancerRun) -> Result<Next, ScmError> {
         let config = run.config.clone().unwrap_or_default();
+        if config.automatic && !self.balancer.is_calm() {
+            return Ok(Next::After(POLL_INTERVAL));
+        }
         let plan = self.balancer.plan_moves(&config).await?;
         let now = self.clock.monotonic();
         if plan.moves.is_empty() {
-            self.balancer.record_run(run, plan.stop_reason()).await?;
+            let reason = if config.automatic && plan.awaits {
+                run.map_digest = 0;
+                "The other containers cannot move yet. Another run starts when they can."
+            } else if config.automatic {
+                "The data is spread as evenly as its containers allow."
+            } else {
+                plan.stop_reason()
+            };
+            self.balancer.record_run(run, reason).await?;
         } else if config.iterations != 0 && run.iterations >= config.iterations {
             self.balancer
                 .record_run(run, "The number of iterations is reached.")
@@ -115,6 +143,18 @@ impl BalancerWorker {
         } else {
             self.deadline = Some(now + Duration::from_millis(config.move_timeout_ms));
             let ids: Vec<_> = plan.moves.keys().copied().collect();
+            for id in &ids {
+                let found = self.store.model().container(*id);
+                if found.is_some_and(|it| it.accepts_commits()) {
+                    self.work_queue.request_close(*id);
+                }
+            }
+            let later = if config.automatic {
+                plan.later_bytes
+            } else {
+                0
+            };
+            self.balancer.later_bytes.store(later, Ordering::Relaxed);
             self.moves.set(plan.moves);
             self.work_queue.checks().mark(&ids);
             self.work_queue.wake(Job::Replication);

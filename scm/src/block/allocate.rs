@@ -4,10 +4,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ozone_common::ids::{BlockId, ContainerId, LocalId, PipelineId};
-use ozone_model::Redundancy;
+use ozone_common::ids::{BlockId, ContainerId, DatanodeId, LocalId, PipelineId};
+use ozone_model::{DiskClass, Redundancy, StoragePolicy};
 use ozone_proto::hdds::block::Purpose;
-use ozone_proto::space::Room;
 
 use super::Allocator;
 use super::choose::{self, ExcludeList};
@@ -38,6 +37,7 @@ pub(crate) struct BlockRequest {
     pub(crate) size: u64,
     pub(crate) count: u64,
     pub(crate) replication: Redundancy,
+    pub(crate) class: DiskClass,
     /// The requesting service.
     pub(crate) owner: String,
     pub(crate) excluded: ExcludeList,
@@ -47,12 +47,17 @@ pub(crate) struct BlockRequest {
 }
 
 impl BlockRequest {
+    pub(super) fn policy(&self) -> StoragePolicy {
+        self.replication.on(self.class)
+    }
+
     /// Describes an administrator's request for a pipeline.
     pub(crate) fn without_blocks(replication: Redundancy, owner: &str) -> Self {
         Self {
             size: 0,
             count: 0,
             replication,
+            class: DiskClass::Disk,
             owner: owner.to_owned(),
             excluded: ExcludeList::default(),
             is_staged: false,
@@ -150,7 +155,7 @@ impl Allocator {
     ) -> Result<Vec<Arc<Pipeline>>, ScmError> {
         if request.is_staged || request.replication.scheme().is_some() {
             let whole = self.whole_pipelines(request).await?;
-            return Ok(choose::by_free_space(whole, |it| self.free_space(it)));
+            return Ok(self.schedule(whole));
         }
         let mut passes = self.work_queue.watch();
         let deadline = self.clock.monotonic() + PIPELINE_WAIT_TIMEOUT;
@@ -158,16 +163,28 @@ impl Allocator {
             passes.borrow_and_update();
             self.log.require_leader()?;
             if let Some(sample) = self.sample(request) {
-                return Ok(choose::by_free_space(sample, |it| self.free_space(it)));
+                return Ok(self.schedule(sample));
             }
             let allowed = choose::candidates(
-                self.store.open_pipelines(request.replication),
+                self.store.open_pipelines(request.policy()),
                 &request.excluded,
                 |id| self.cluster.is_silent(id),
-                |it| self.free_space(it) > 0,
+                |it| self.has_room(it),
             );
             if !allowed.is_empty() {
-                return Ok(choose::by_free_space(allowed, |it| self.free_space(it)));
+                return Ok(self.schedule(allowed));
+            }
+            if request.class.is_ssd() {
+                // The coordinator adds further pipelines of this class after the first. Without any, the OM moves the data later.
+                if let Ok(first) = self.whole_pipelines(request).await {
+                    return Ok(first);
+                }
+                let class = DiskClass::Disk;
+                return Box::pin(self.candidates(&BlockRequest {
+                    class,
+                    ..request.clone()
+                }))
+                .await;
             }
             let left = deadline.saturating_sub(self.clock.monotonic());
             let usable = self.cluster.live_nodes().len();
@@ -186,8 +203,7 @@ impl Allocator {
         let size = SAMPLED_PIPELINES.max(request.count as usize);
         let mut sample: Vec<_> = {
             let model = self.store.model();
-            let open =
-                Some(model.open_pipelines(request.replication)).filter(|it| it.len() > size)?;
+            let open = Some(model.open_pipelines(request.policy())).filter(|it| it.len() > size)?;
             // The ids are random, and so are the members of neighbours.
             let (before, after) = open.split_at(self.rng.u64() as usize % open.len());
             let ids = after.iter().chain(before).take(size);
@@ -196,7 +212,7 @@ impl Allocator {
         sample.retain(|it| {
             request.excluded.allows(it)
                 && it.is_whole(|id| self.cluster.is_silent(id))
-                && self.free_space(it) > 0
+                && self.has_room(it)
         });
         (sample.len() >= size / 4).then_some(sample)
     }
@@ -241,16 +257,29 @@ impl Allocator {
             .count()
     }
 
-    /// Returns the free bytes of the fullest member, or 0 if a member is full or has not registered.
-    fn free_space(&self, pipeline: &Pipeline) -> u64 {
-        let free = pipeline.members.iter().map(|id| {
-            let node = self
-                .nodes
-                .view(*id)
-                .filter(|_| self.nodes.room(*id) != Room::Full);
-            node.map_or(0, |node| node.remaining)
-        });
-        free.min().unwrap_or(0)
+    /// Whether all members have registered, and none is full.
+    fn has_room(&self, pipeline: &Pipeline) -> bool {
+        pipeline
+            .members
+            .iter()
+            .all(|id| self.nodes.free(*id, None) > 0)
+    }
+
+    /// Returns the turns of `pipelines`. Each member divides its free bytes among its pipelines, and the least part counts.
+    /// The disks of another class count only if no pipeline has room in its own.
+    fn schedule(&self, pipelines: Vec<Arc<Pipeline>>) -> Vec<Arc<Pipeline>> {
+        let model = self.store.model();
+        let free = |pipeline: &Pipeline, spills: bool| {
+            let part = |id: &DatanodeId| {
+                let free = self
+                    .nodes
+                    .free(*id, Some(pipeline.class()).filter(|_| !spills));
+                free.div_ceil(model.memberships(*id, pipeline.policy()).max(1))
+            };
+            pipeline.members.iter().map(part).min().unwrap_or(0)
+        };
+        let spills = pipelines.iter().all(|it| free(it, false) == 0);
+        choose::by_free_space(pipelines, |it| free(it, spills))
     }
 
     async fn local_ids(self: &Arc<Self>, count: u64) -> Result<std::ops::Range<u64>, ScmError> {

@@ -2,13 +2,13 @@
 //!
 //! Such a writer cannot wait until a failed datanode is silent. SCM opens a pipeline without the datanodes that it excludes.
 
-use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
-use ozone_model::Redundancy;
+use ozone_model::StoragePolicy;
+use ozone_placement::Placer;
 use ozone_proto::hdds::block::Purpose;
 use ozone_proto::space::Room;
 
@@ -17,12 +17,13 @@ use super::allocate::{BlockRequest, PIPELINE_WAIT_TIMEOUT};
 use crate::container::Container;
 use crate::error::ScmError;
 use crate::pipeline::{self, Pipeline, PipelineState};
-use crate::placement::Placement;
 use crate::state::ops::{AddPipeline, ClosePipeline, Command};
 use crate::state::rows::uuid_bytes;
 
 /// With this many pipelines of one redundancy for each datanode, a new one replaces the oldest.
 const MAX_PIPELINES_PER_NODE: usize = 2;
+/// A datanode that has its share of the open pipelines keeps this part of its claim, in case the rule needs it.
+const LEAST_CLAIM: f64 = 1e-4;
 /// Maximum number of pipelines that one request adds. A writer without any pipeline waits for their creation.
 const MAX_ADDED_PIPELINES: usize = 16;
 /// How long new striped pipelines avoid a datanode that has failed to create a unit.
@@ -93,11 +94,11 @@ impl Allocator {
         nodes
     }
 
-    fn alive_pipelines(&self, replication: Redundancy) -> Vec<Arc<Pipeline>> {
+    fn alive_pipelines(&self, policy: StoragePolicy) -> Vec<Arc<Pipeline>> {
         let model = self.store.model();
         model
             .pipelines()
-            .filter(|it| it.is_alive() && it.replication == replication)
+            .filter(|it| it.is_alive() && it.policy() == policy)
             .cloned()
             .collect()
     }
@@ -148,7 +149,7 @@ impl Allocator {
                 && !request.excluded.containers.contains(&container.id)
         };
         let available = self.available_nodes(request);
-        let mut pipelines = self.alive_pipelines(request.replication);
+        let mut pipelines = self.alive_pipelines(request.policy());
         pipelines.retain(|it| {
             it.state != PipelineState::PipelineDormant
                 && request.excluded.allows(it)
@@ -172,7 +173,7 @@ impl Allocator {
         let nodes = self.possible_members(request).len();
         let disks = nodes * self.nodes.fewest_disks(&open.members).max(1);
         let missing = striped_pipelines(nodes, disks, open.members.len())
-            .saturating_sub(self.alive_pipelines(open.replication).len());
+            .saturating_sub(self.alive_pipelines(open.policy()).len());
         if missing == 0 {
             return;
         }
@@ -196,7 +197,7 @@ impl Allocator {
         });
     }
 
-    /// Adds a pipeline on the available datanodes that have the fewest. Returns it, with its container if it is striped.
+    /// Adds a pipeline on available datanodes, in proportion to their shares. Returns it, with its container if it is striped.
     pub(crate) async fn add_pipeline_for(
         &self,
         request: &BlockRequest,
@@ -206,24 +207,23 @@ impl Allocator {
             self.epochs.skip_container_ids().await?;
             self.forget_use_of_closed_containers();
         }
-        let alive = self.alive_pipelines(replication);
+        let alive = self.alive_pipelines(request.policy());
         let mut load = HashMap::<DatanodeId, usize>::new();
         for member in alive.iter().flat_map(|it| &it.members) {
             *load.entry(*member).or_default() += 1;
         }
-        let mut available = self.possible_members(request);
-        available.sort_by_cached_key(|id| {
-            (
-                Reverse(self.nodes.room(*id)),
-                load.get(id).copied(),
-                self.rng.u64(),
-            )
-        });
-        let nodes = self.cluster.node_views();
-        let members = Placement::new(&nodes, replication).members(&available);
+        let (map, available) = (self.cluster.map(), self.possible_members(request));
+        let is_available = |id| available.binary_search(&id).is_ok();
+        let placer = Placer::with_room(&map, request.policy(), &is_available)
+            .or_else(|| Placer::new(&map, replication, None, &is_available));
+        let claim = |id, share: f64| {
+            let due = share * (alive.len() + 1) as f64 - load.get(&id).copied().unwrap_or(0) as f64;
+            due.max(share * LEAST_CLAIM)
+        };
+        let members = placer.and_then(|it| it.draw(&claim, &*self.rng));
         let members = members.ok_or_else(|| self.shortage(replication, available.len()))?;
         let at_ms = self.clock.wall_ms();
-        if alive.len() >= nodes.len() * MAX_PIPELINES_PER_NODE
+        if alive.len() >= map.nodes().len() * MAX_PIPELINES_PER_NODE
             && let Some(oldest) = alive.iter().min_by_key(|it| it.changed_ms)
         {
             let id = uuid_bytes(oldest.id);
@@ -231,7 +231,7 @@ impl Allocator {
                 .propose(Command::ClosePipeline(ClosePipeline { id, at_ms }))
                 .await?;
         }
-        let id = pipeline::id::generate(&*self.rng, replication);
+        let id = pipeline::id::generate(&*self.rng, request.policy());
         let leader = members.first().filter(|_| replication.scheme().is_none());
         let add = AddPipeline {
             id: uuid_bytes(id),

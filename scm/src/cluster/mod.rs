@@ -3,27 +3,31 @@
 mod planner;
 mod racks;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
 use ozone_common::ids::DatanodeId;
 use ozone_model::Redundancy;
+use ozone_placement::{Location, Map, Rules};
 use ozone_proto::hdds::{self, DatanodeDetailsProto};
 use ozone_proto::space::Room;
 
 pub(crate) use self::planner::PipelinePlanner;
 use crate::config::settings::Settings;
 use crate::error::ScmError;
+use crate::lock::Mutex;
 use crate::node::identity::is_replaced;
-use crate::node::{Health, NodeView, Nodes, OperationalState};
+use crate::node::{Health, NodeView, Nodes, OperationalState, is_decommission};
 use crate::pipeline::reports::PipelineReports;
 use crate::pipeline::{Pipeline, wire as pipeline_wire};
 use crate::state::machine::Store;
 
 /// A round of a worker visits all datanodes or pipelines. Each hundred datanodes add this much time between rounds.
 const ROUND_SPACING: Duration = Duration::from_millis(20);
+
+const ROUNDS_PER_MAP: u32 = 5;
 
 /// Answers which datanodes exist, where they are, and whether they may get work.
 pub(crate) struct ClusterMap {
@@ -32,6 +36,8 @@ pub(crate) struct ClusterMap {
     store: Arc<Store>,
     nodes: Arc<Nodes>,
     reports: Arc<PipelineReports>,
+    /// The last [`Self::map`], and the monotonic time until which it serves.
+    map: Mutex<(Arc<Map>, Duration)>,
 }
 
 impl ClusterMap {
@@ -48,6 +54,7 @@ impl ClusterMap {
             store: store.clone(),
             nodes: nodes.clone(),
             reports: reports.clone(),
+            map: Mutex::default(),
         })
     }
 
@@ -71,8 +78,40 @@ impl ClusterMap {
                 .datanode(view.id)
                 .map_or(view.state, |node| node.state());
         }
-        crate::placement::count_racks(&mut views);
         views
+    }
+
+    /// Returns the present map, and renews [`Self::rules`]. That visits all disks, so a large cluster reuses it for some rounds.
+    pub(crate) fn map(&self) -> Arc<Map> {
+        let (now, (last, until)) = (self.clock.monotonic(), self.map.lock().clone());
+        if now < until {
+            return last;
+        }
+        let (map, until) = (
+            Arc::new(self.map_without(&[])),
+            now + self.round_spacing() * ROUNDS_PER_MAP,
+        );
+        *self.map.lock() = (map.clone(), until);
+        map
+    }
+
+    /// Returns the map that would be left without these datanodes.
+    pub(crate) fn map_without(&self, ids: &[DatanodeId]) -> Map {
+        let mut leaving = HashSet::from_iter(ids.iter().copied());
+        let model = self.store.model();
+        leaving.extend(
+            model
+                .datanodes()
+                .filter(|it| is_decommission(it.state()))
+                .map(|it| it.id),
+        );
+        drop(model);
+        self.nodes.map(self.rules(), &leaving)
+    }
+
+    /// Returns the rules of placement as of the coordinator's last pass, or later.
+    pub(crate) fn rules(&self) -> Rules {
+        self.map.lock().0.rules()
     }
 
     /// Returns the datanodes that may receive new data.
@@ -92,10 +131,7 @@ impl ClusterMap {
     /// Returns the number of datanodes, running or not, that are not leaving the cluster.
     pub(crate) fn staying_datanodes(&self) -> usize {
         let nodes = self.node_views();
-        nodes
-            .iter()
-            .filter(|it| !crate::node::is_decommission(it.state))
-            .count()
+        nodes.iter().filter(|it| !is_decommission(it.state)).count()
     }
 
     pub(crate) fn silence_limit(&self) -> Duration {
@@ -175,11 +211,26 @@ impl ClusterMap {
         details
     }
 
-    /// Finds the datanode of each name. An address that a dead datanode also had means the live one.
+    /// Finds the datanode of each name, or all of a zone or rack. An address that a dead datanode also had means the live one.
     pub(crate) fn resolve_datanodes(&self, names: &[String]) -> Result<Vec<DatanodeId>, ScmError> {
         let all = self.nodes.status();
         let names: BTreeSet<_> = names.iter().collect();
+        let removed = self.removed_datanodes();
         let resolve = |name: &String| {
+            if name.starts_with('/') {
+                let within = all.iter().filter(|(id, node)| {
+                    !removed.contains(id)
+                        && !is_replaced(&node.details)
+                        && Location::of(&node.details, "").is_within(name)
+                });
+                return Some(Vec::from_iter(within.map(|it| it.0)))
+                    .filter(|it| !it.is_empty())
+                    .ok_or_else(|| {
+                        ScmError::NotFound(format!(
+                            "No datanode is in {name}: see `ozone admin printTopology`"
+                        ))
+                    });
+            }
             let mut found: Vec<_> = all
                 .iter()
                 .filter(|(_, node)| is_named(&node.details, name))
@@ -188,7 +239,7 @@ impl ClusterMap {
                 found.retain(|(_, node)| node.health != Health::Dead);
             }
             match found[..] {
-                [(id, _)] => Ok(*id),
+                [(id, _)] => Ok(vec![*id]),
                 [] => Err(ScmError::NotFound(format!(
                     "Host {name} is not running any datanodes registered with SCM: see `ozone admin datanode list`"
                 ))),
@@ -197,8 +248,8 @@ impl ClusterMap {
                 ))),
             }
         };
-        let ids: BTreeSet<_> = names.into_iter().map(resolve).collect::<Result<_, _>>()?;
-        Ok(ids.into_iter().collect())
+        let found: Vec<_> = names.into_iter().map(resolve).collect::<Result<_, _>>()?;
+        Ok(BTreeSet::from_iter(found.concat()).into_iter().collect())
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ozone_common::config::cluster::Values;
 use ozone_common::config::{Config, ConfigError};
-use ozone_common::topology::RackMapping;
+use ozone_common::topology::{RackMapping, machine, stated_rack};
 use ozone_model::Redundancy;
 use ozone_security::secret_keys::RotationPolicy;
 
@@ -32,6 +32,11 @@ pub(crate) struct Settings {
     /// New containers between two rotations of pipelines, or 0.
     pub(crate) rotation_containers: u64,
     pub(crate) rack_mapping: Option<RackMapping>,
+    /// Of this SCM. The rack is empty unless its host states one.
+    pub(crate) rack: String,
+    pub(crate) machine: String,
+    /// The time for which the map must stay the same before the balancer starts by itself.
+    pub(crate) balancer_delay: Duration,
     /// Assumed for an adopted container if nothing shows its replication.
     pub(crate) default_replication: Redundancy,
     pub(crate) min_replication: Redundancy,
@@ -75,6 +80,9 @@ impl Settings {
             container_size: config.get_size("ozone.scm.container.size")?,
             containers_per_disk: count("ozone.scm.pipeline.owner.container.count")?.max(1),
             rack_mapping: RackMapping::from_config(config)?,
+            rack: stated_rack(config)?.unwrap_or_default(),
+            machine: machine(config)?,
+            balancer_delay: config.get_duration("ozone.scm.balancer.delay")?,
             rotation_containers: count("ozone.scm.pipeline.rotation.containers")? as u64,
             pipelines: Limits {
                 three_per_node: count("ozone.scm.datanode.pipeline.limit")?,

@@ -12,7 +12,7 @@ pub(crate) mod table;
 pub(crate) mod transition;
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
-use ozone_model::Redundancy;
+use ozone_model::{DiskClass, Redundancy};
 use ozone_proto::hdds;
 pub(crate) use ozone_proto::hdds::LifeCycleState;
 
@@ -68,6 +68,10 @@ impl Container {
     /// Whether it accepts commits, and none is on record.
     pub(crate) fn awaits_first_commit(&self) -> bool {
         self.accepts_commits() && self.sequence_id == 0 && !(self.is_striped() && self.blocks > 0)
+    }
+
+    pub(crate) fn class(&self) -> DiskClass {
+        DiskClass::of_pipeline(self.pipeline.0)
     }
 
     pub(crate) fn is_striped(&self) -> bool {

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::num::Wrapping;
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
-use ozone_model::{Scheme, UnitIndex};
+use ozone_model::{DiskClass, Scheme, UnitIndex};
 use ozone_proto::scm::{ContainerReplica, ReplicaState};
 
 use super::id_map::IdSet;
@@ -43,6 +43,14 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    /// Returns its key in the sums of bytes.
+    fn account(&self) -> (DatanodeId, DiskClass) {
+        (
+            self.node,
+            DiskClass::of_pipeline(self.pipeline.unwrap_or_default().0),
+        )
+    }
+
     /// Whether it counts as a replica of `container`, whose id it has.
     pub(crate) fn belongs_to(&self, container: &Container) -> bool {
         container.may_be_on(self.node) && !self.is_foreign_to(container.pipeline)
@@ -82,7 +90,7 @@ struct Maps {
     /// In id order.
     by_node: HashMap<DatanodeId, Vec<ContainerId>>,
     /// The sum of `used_bytes`. It wraps, so that an absurd report leaves no trace.
-    bytes_by_node: HashMap<DatanodeId, Wrapping<u64>>,
+    bytes_by_node: HashMap<(DatanodeId, DiskClass), Wrapping<u64>>,
 }
 
 #[derive(Debug, Default)]
@@ -193,12 +201,12 @@ impl Replicas {
             .collect()
     }
 
-    /// Returns the bytes of block data in all replicas on a datanode.
-    pub(crate) fn bytes_on(&self, node: DatanodeId) -> u64 {
+    /// Returns the bytes of block data in the replicas of one class on a datanode.
+    pub(crate) fn bytes_on(&self, node: DatanodeId, class: DiskClass) -> u64 {
         self.maps
             .read()
             .bytes_by_node
-            .get(&node)
+            .get(&(node, class))
             .map_or(0, |sum| sum.0)
     }
 
@@ -230,7 +238,7 @@ impl Maps {
         match replicas.iter_mut().find(|old| old.node == replica.node) {
             Some(old) if *old == replica => return false,
             Some(old) => {
-                *self.bytes_by_node.entry(replica.node).or_default() -= old.used_bytes;
+                *self.bytes_by_node.entry(old.account()).or_default() -= old.used_bytes;
                 *old = replica;
             }
             None => {
@@ -239,7 +247,7 @@ impl Maps {
                 held.insert(held.partition_point(|other| *other < id), id);
             }
         }
-        *self.bytes_by_node.entry(replica.node).or_default() += replica.used_bytes;
+        *self.bytes_by_node.entry(replica.account()).or_default() += replica.used_bytes;
         self.by_container.set(id, &replicas);
         true
     }
@@ -247,7 +255,7 @@ impl Maps {
     fn take(&mut self, id: ContainerId, node: DatanodeId) -> Option<Replica> {
         let mut replicas = self.by_container.get(id);
         let replica = replicas.remove(replicas.iter().position(|it| it.node == node)?);
-        *self.bytes_by_node.entry(node).or_default() -= replica.used_bytes;
+        *self.bytes_by_node.entry(replica.account()).or_default() -= replica.used_bytes;
         self.by_container.set(id, &replicas);
         if let Some(held) = self.by_node.get_mut(&node)
             && let Ok(position) = held.binary_search(&id)
@@ -468,7 +476,7 @@ mod tests {
                 &[entry(id, ReplicaState::ReplicaClosed, bytes)],
                 complete,
             );
-            replicas.bytes_on(node)
+            replicas.bytes_on(node, DiskClass::Disk)
         };
         assert_eq!(
             [
@@ -480,6 +488,6 @@ mod tests {
             [5, 12, 10, 7]
         );
         replicas.drop_node(node);
-        assert_eq!(replicas.bytes_on(node), 0);
+        assert_eq!(replicas.bytes_on(node, DiskClass::Disk), 0);
     }
 }

@@ -24,6 +24,7 @@ use ozone_common::rng::Rng;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_macros::boxed_async;
 use ozone_model::Redundancy;
+use ozone_placement::Rules;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_security::secret_keys::{SecretKey, SecretKeys};
 use tokio_util::sync::CancellationToken;
@@ -71,7 +72,8 @@ pub(crate) struct Coordinator {
     /// The number of forced exits from safe mode when this SCM first caught up with the log. `None` before that.
     forced_exits: Option<u64>,
     lag: lag::LagTracker,
-    /// The minimum of the last pass.
+    /// The rules and the minimum of the last pass.
+    rules: Rules,
     min_replication: Redundancy,
     /// Containers that the next sweep checks again, in case their last action had no effect.
     unfinished: BTreeSet<ContainerId>,
@@ -147,6 +149,7 @@ impl Coordinator {
             term: None,
             forced_exits: None,
             lag: lag::LagTracker::default(),
+            rules: Rules::default(),
             min_replication: Redundancy::ONE,
             unfinished: BTreeSet::default(),
             next_pass: Duration::ZERO,
@@ -190,8 +193,15 @@ impl Coordinator {
                 self.next_pipeline_check =
                     now + self.cluster.round_spacing() * PASSES_PER_PIPELINE_CHECK;
                 self.record_datanodes().await?;
-                self.rotate_pipelines().await?;
-                changed = self.reconcile_pipelines(now).await?;
+                let map = self.cluster.map();
+                if std::mem::replace(&mut self.rules, map.rules()) != map.rules() {
+                    self.work_queue.request_replication_sweep();
+                }
+                let candidates = self
+                    .planner
+                    .pipeline_candidates(&map, |id| self.lag.lags(id));
+                self.rotate_pipelines(&candidates).await?;
+                changed = self.reconcile_pipelines(&map, &candidates, now).await?;
             }
             if sweep || changed {
                 let in_transition: Vec<ContainerId> = self.store.model().in_transition().collect();

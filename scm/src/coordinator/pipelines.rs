@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ozone_common::ids::{DatanodeId, PipelineId};
 use ozone_model::Redundancy;
+use ozone_placement::Map;
 use ozone_proto::scm::{self as wire, command::Body};
 
 use super::Coordinator;
@@ -15,7 +16,7 @@ use crate::container::replicas::Replica;
 use crate::error::ScmError;
 use crate::node::{CommandKey, Health, NodeCommand, is_maintenance};
 use crate::pipeline::Pipeline;
-use crate::pipeline::create::{Candidates, to_replace};
+use crate::pipeline::create::{Candidates, replacement};
 use crate::pipeline::reports::{CloseRequest, MemberReport};
 use crate::pipeline::transition::{Decision, MemberStatus, PipelineView, decide};
 use crate::state::ops::{ClosePipeline, Command, OpenPipeline, RemovePipeline};
@@ -31,36 +32,44 @@ const CLEAN_CLOSE_WAIT_MS: u64 = 5_000;
 
 impl Coordinator {
     /// Returns whether any pipeline changed.
-    pub(super) async fn reconcile_pipelines(&self, now: Duration) -> Result<bool, ScmError> {
-        let candidates = self.planner.pipeline_candidates(|id| self.lag.lags(id));
+    pub(super) async fn reconcile_pipelines(
+        &self,
+        map: &Arc<Map>,
+        candidates: &[Candidates],
+        now: Duration,
+    ) -> Result<bool, ScmError> {
         let mut changed = self.renew_pipelines(now).await?;
-        let transitions = self.pipeline_transitions(&candidates, now);
+        let transitions = self.pipeline_transitions(candidates, now);
         changed += self.propose_all(transitions).await?;
-        changed += self
-            .propose_all(self.make_room(&candidates).into_iter().collect())
-            .await?;
-        let planned = self
-            .planner
-            .plan_pipelines(&candidates, self.settings.pipelines);
-        let planned = planned.into_iter().map(Command::AddPipeline).collect();
-        changed += self.propose_all(planned).await?;
-        changed += self.propose_all(self.striped_transitions(now)).await?;
+        for candidates in candidates {
+            changed += self.propose_all(self.make_room(candidates)).await?;
+            let planned = self
+                .planner
+                .plan_pipelines(candidates, self.settings.pipelines);
+            let planned = planned.into_iter().map(Command::AddPipeline).collect();
+            changed += self.propose_all(planned).await?;
+        }
+        changed += self.propose_all(self.striped_transitions(map, now)).await?;
         Ok(changed > 0)
     }
 
-    /// Closes a pipeline if that is the only way to use an idle datanode.
-    fn make_room(&self, candidates: &Candidates) -> Option<Command> {
-        let pipelines = self.pipelines();
-        let alive = pipelines
-            .iter()
-            .map(AsRef::as_ref)
-            .filter(|it: &&Pipeline| it.is_alive());
-        let id = to_replace(candidates, alive, self.settings.pipelines)?;
-        tracing::info!(pipeline = %id, reason = "a datanode has no pipeline", "closing pipeline");
-        Some(Command::ClosePipeline(ClosePipeline {
+    /// Replaces a pipeline if that is the only way to give a datanode its share.
+    fn make_room(&self, candidates: &Candidates) -> Vec<Command> {
+        let alive = self.planner.alive_pipelines();
+        let Some((id, successors)) =
+            replacement(candidates, &alive, self.settings.pipelines, &*self.rng)
+        else {
+            return Vec::new();
+        };
+        tracing::info!(pipeline = %id, reason = "a datanode has too few pipelines", "closing pipeline");
+        let close = Command::ClosePipeline(ClosePipeline {
             id: uuid_bytes(id),
             at_ms: self.clock.wall_ms(),
-        }))
+        });
+        let added = successors
+            .iter()
+            .map(|it| Command::AddPipeline(self.planner.add_pipeline(it)));
+        added.chain([close]).collect()
     }
 
     pub(super) fn member_status(
@@ -99,16 +108,22 @@ impl Coordinator {
         self.store.model().raft_pipelines().cloned().collect()
     }
 
-    fn pipeline_transitions(&self, candidates: &Candidates, now: Duration) -> Vec<Command> {
+    fn pipeline_transitions(&self, candidates: &[Candidates], now: Duration) -> Vec<Command> {
         let (at_ms, busy) = (self.clock.wall_ms(), self.busy_pipelines());
         let usable = self.cluster.writable_nodes().len();
         let mut commands = Vec::new();
         for pipeline in self.pipelines() {
+            // The first pipeline of a class can be newer than the candidates.
+            let Some(candidates) = candidates.iter().find(|it| it.class() == pipeline.class())
+            else {
+                continue;
+            };
             let close_request = self.reports.close_request(&pipeline);
             let close_request = close_request.or_else(|| self.absent_member(&pipeline));
             let close_request =
                 close_request.or_else(|| self.unfit_member(&pipeline, candidates, now));
-            let close_request = close_request.or_else(|| self.crowded_rack(&pipeline, candidates));
+            let close_request =
+                close_request.or_else(|| self.crowded_domain(&pipeline, candidates));
             let decision = decide(&PipelineView {
                 pipeline: &pipeline,
                 members: &self.member_statuses(&pipeline, now),

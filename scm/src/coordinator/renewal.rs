@@ -34,13 +34,13 @@ impl Coordinator {
             let has_successor = |state: PipelineState| {
                 pipelines.iter().any(|other| {
                     other.state == state
-                        && other.replication == pipeline.replication
+                        && other.policy() == pipeline.policy()
                         && other.members.iter().all(|id| pipeline.members.contains(id))
                         && self.renewal_reason(other, &writable, now).is_none()
                 })
             };
             let is_succeeded = has_successor(PipelineState::PipelineOpen);
-            // A datanode has one single-node pipeline at a time. It opens the next one within the same heartbeat.
+            // A datanode has one single-node pipeline of a class at a time. It opens the next one within the same heartbeat.
             if is_succeeded || pipeline.replication == Redundancy::ONE {
                 tracing::info!(pipeline = %pipeline.id, reason, "closing pipeline");
                 closes.push(Command::ClosePipeline(ClosePipeline {
@@ -53,10 +53,7 @@ impl Coordinator {
                 let leader =
                     leaders.find(|id| writable.contains(*id) && !self.cluster.is_silent(**id));
                 successors.push(Command::AddPipeline(AddPipeline {
-                    id: uuid_bytes(crate::pipeline::id::generate(
-                        &*self.rng,
-                        pipeline.replication,
-                    )),
+                    id: uuid_bytes(crate::pipeline::id::generate(&*self.rng, pipeline.policy())),
                     factor: pipeline.replication.factor() as i32,
                     members: pipeline.members.iter().map(|id| uuid_bytes(*id)).collect(),
                     suggested_leader: leader.map(|id| uuid_bytes(*id)).unwrap_or_default(),

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use ozone_common::ids::DatanodeId;
 use ozone_model::Redundancy;
-use ozone_proto::space::Room;
 
 use super::Coordinator;
 use crate::node::Health;
@@ -31,7 +30,7 @@ impl Coordinator {
                 "has lost the pipeline"
             } else if !candidates.has_fit_pipeline() {
                 return None;
-            } else if nodes.room(member) == Room::Full {
+            } else if candidates.is_full(member) {
                 "is full"
             } else if self.lag.lags(member) {
                 "lags"
@@ -47,9 +46,9 @@ impl Coordinator {
         })
     }
 
-    /// Requests the replacement of a pipeline with too many members in one rack. A young one may avoid datanodes whose
+    /// Requests the replacement of a pipeline with too many members in one domain. A young one may avoid datanodes whose
     /// failure only a client has seen so far.
-    pub(super) fn crowded_rack(
+    pub(super) fn crowded_domain(
         &self,
         pipeline: &Pipeline,
         candidates: &Candidates,
@@ -59,7 +58,7 @@ impl Coordinator {
             && age > self.cluster.silence_limit()
             && candidates.can_improve(pipeline))
         .then(|| CloseRequest {
-            reason: "too many members share a rack".to_owned(),
+            reason: "too many members share a zone, a rack or a machine".to_owned(),
             can_wait: true,
         })
     }

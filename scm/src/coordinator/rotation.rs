@@ -5,12 +5,16 @@ use ozone_model::Redundancy;
 
 use super::Coordinator;
 use crate::error::ScmError;
+use crate::pipeline::create::Candidates;
 use crate::pipeline::rotation::rotate;
 use crate::state::ops::{ClosePipeline, Command, sequence};
 use crate::state::rows::uuid_bytes;
 
 impl Coordinator {
-    pub(super) async fn rotate_pipelines(&mut self) -> Result<(), ScmError> {
+    pub(super) async fn rotate_pipelines(
+        &mut self,
+        candidates: &[Candidates],
+    ) -> Result<(), ScmError> {
         {
             let (model, period) = (
                 self.store.model(),
@@ -24,12 +28,16 @@ impl Coordinator {
             }
             self.rotated_at = Some(next);
         }
-        let candidates = self.planner.pipeline_candidates(|id| self.lag.lags(id));
-        let mut open = self.pipelines();
-        open.retain(|it| it.is_open() && it.replication == Redundancy::THREE);
-        let at_ms = self.clock.wall_ms();
+        let (alive, at_ms) = (self.planner.alive_pipelines(), self.clock.wall_ms());
+        let rotations = candidates.iter().filter_map(|candidates| {
+            let mut open = alive.clone();
+            open.retain(|it| {
+                it.is_open() && it.policy() == Redundancy::THREE.on(candidates.class())
+            });
+            rotate(&open, candidates, &*self.rng)
+        });
         let mut commands = Vec::new();
-        for (old, new) in rotate(&open, &candidates, &*self.rng).into_iter().flatten() {
+        for (old, new) in rotations.flatten() {
             tracing::info!(pipeline = %old, reason = "its members get other partners", "closing pipeline");
             commands.push(Command::AddPipeline(self.planner.add_pipeline(&new)));
             commands.push(Command::ClosePipeline(ClosePipeline {

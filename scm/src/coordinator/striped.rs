@@ -1,8 +1,11 @@
 //! Striped pipelines. Each has one container, opens when all members report their unit, and ends with the container.
 
+use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::ids::DatanodeId;
+use ozone_placement::{Map, Placer};
 use ozone_proto::scm::{CreateUnit, command::Body};
 use ozone_proto::space::Room;
 
@@ -12,7 +15,6 @@ use crate::container::{Container, LifeCycleState, id_to_wire};
 use crate::node::{CommandKey, Health, NodeCommand, NodeView, OperationalState};
 use crate::pipeline::transition::Decision;
 use crate::pipeline::{Pipeline, PipelineState};
-use crate::placement::Placement;
 use crate::state::ops::{ClosePipeline, Command, OpenPipeline, RemovePipeline};
 use crate::state::rows::uuid_bytes;
 
@@ -24,7 +26,7 @@ const MISPLACED_GRACE_MS: u64 = 300_000;
 
 impl Coordinator {
     /// Queues the creation of units, and returns the changes of striped pipelines.
-    pub(super) fn striped_transitions(&self, now: Duration) -> Vec<Command> {
+    pub(super) fn striped_transitions(&self, map: &Arc<Map>, now: Duration) -> Vec<Command> {
         let striped: Vec<_> = {
             let model = self.store.model();
             model
@@ -37,9 +39,15 @@ impl Coordinator {
             return Vec::new();
         }
         let (nodes, at_ms) = (self.cluster.node_views(), self.clock.wall_ms());
+        let is_writable = |id| {
+            NodeView::find(&nodes, id).is_some_and(NodeView::is_writable)
+                && !self.cluster.is_silent(id)
+        };
+        let mut placers = HashMap::new();
         let commands = striped.iter().filter_map(|pipeline| {
+            let successors = placers.entry(pipeline.policy()).or_insert_with(|| Placer::with_room(map, pipeline.policy(), &is_writable));
             let id = uuid_bytes(pipeline.id);
-            match self.advance_striped(pipeline, &nodes, now) {
+            match self.advance_striped(pipeline, &nodes, successors.as_ref(), now) {
                 Decision::Keep => None,
                 Decision::Open => {
                     tracing::info!(pipeline = %pipeline.id, kind = %pipeline.replication, "opening pipeline");
@@ -55,7 +63,14 @@ impl Coordinator {
         commands.collect()
     }
 
-    fn advance_striped(&self, pipeline: &Pipeline, nodes: &[NodeView], now: Duration) -> Decision {
+    /// `successors` has the datanodes with room for a new pipeline, if they suffice.
+    fn advance_striped(
+        &self,
+        pipeline: &Pipeline,
+        nodes: &[NodeView],
+        successors: Option<&Placer>,
+        now: Duration,
+    ) -> Decision {
         if !pipeline.is_alive() {
             return Decision::Remove;
         }
@@ -81,7 +96,9 @@ impl Coordinator {
             } else if node.state != OperationalState::InService {
                 "leaves service"
             } else if node.registered
-                && self.nodes.room(node.id) == Room::Full
+                && successors.is_some_and(|it| it.is_full(node.id))
+                // A young pipeline may have spilled, because its writer cannot reach a datanode of its class.
+                && (age_ms >= MISPLACED_GRACE_MS || self.nodes.room(node.id) == Room::Full)
                 && self.cluster.has_room_for(nodes, pipeline.replication)
             {
                 // Without a successor, the pipeline stays open for compaction.
@@ -93,17 +110,12 @@ impl Coordinator {
             };
             return Decision::Close(format!("{} {fault}", node.id));
         }
-        let placement = Placement::new(nodes, pipeline.replication);
-        // While the other racks are full, a successor would be no better.
-        let with_room = nodes
-            .iter()
-            .filter(|it| it.is_writable() && self.nodes.room(it.id) != Room::Full);
         if age_ms >= MISPLACED_GRACE_MS
-            && placement
-                .correction(&pipeline.members, with_room, |_| ())
-                .is_some()
+            && successors.is_some_and(|it| !it.allows(&pipeline.members))
         {
-            return Decision::Close("too many members share a rack".to_owned());
+            return Decision::Close(
+                "too many members share a zone, a rack or a machine".to_owned(),
+            );
         }
         if !is_new {
             return Decision::Keep;

@@ -40,6 +40,8 @@ const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 const NEW_NODE_PERIOD: Duration = Duration::from_secs(15);
 /// So many containers stay in the CPU's cache while several steps read their rows.
 const REPORT_PAGE: usize = 512;
+/// The longest name of a machine that a datanode accepts.
+const MAX_MACHINE_CHARS: usize = 255;
 
 /// Applies the reports of datanodes to the soft state.
 pub(crate) struct Heartbeats {
@@ -182,6 +184,8 @@ impl Heartbeats {
         tracing::info!(datanode = %id, containers = request.containers.len(), "datanode registered");
         let registration = Registration {
             details,
+            // It appears in findings, and each report repeats it.
+            machine: request.machine.chars().take(MAX_MACHINE_CHARS).collect(),
             incarnation: request.incarnation,
             layout_version: request.layout_version,
             storage: request.storage,

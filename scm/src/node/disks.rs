@@ -1,5 +1,6 @@
 //! The disks of one datanode, as it has last reported them.
 
+use ozone_model::DiskClass;
 use ozone_proto::scm::StorageReport;
 use ozone_proto::space::{Room, Space};
 
@@ -8,6 +9,8 @@ pub(super) struct Disks {
     reports: Vec<StorageReport>,
     /// The sum of `reports`.
     space: Space,
+    /// By class, the free bytes of the disks that are not full.
+    free: [u64; 2],
     /// Whether SCM knows the replicas on all disks. One that is out of service may only be unmounted.
     is_complete: bool,
 }
@@ -16,6 +19,12 @@ impl Disks {
     /// Precedes the replicas of the same report, so that a failed disk counts before its replicas go.
     pub(super) fn set(&mut self, reports: Vec<StorageReport>) {
         self.space = Space::of(reports.iter());
+        let roomy = |ssd| {
+            reports
+                .iter()
+                .filter(move |it| it.ssd == ssd && Room::of(it) != Room::Full)
+        };
+        self.free = [false, true].map(|ssd| Space::of(roomy(ssd)).remaining);
         self.reports = reports;
         self.is_complete &= self.are_in_service();
     }
@@ -45,6 +54,11 @@ impl Disks {
     /// Returns the free bytes of all disks.
     pub(super) fn remaining(&self) -> u64 {
         self.space.remaining
+    }
+
+    /// Returns the free bytes of the disks of one class that are not full.
+    pub(super) fn free(&self, class: DiskClass) -> u64 {
+        self.free[class as usize]
     }
 
     /// Returns the number of disks that have not failed.

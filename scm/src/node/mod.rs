@@ -7,7 +7,6 @@ mod disks;
 pub(crate) mod health;
 pub(crate) mod identity;
 mod invitations;
-mod rack;
 pub(crate) mod registry;
 pub(crate) mod report_order;
 pub(crate) mod uptime;
@@ -17,6 +16,5 @@ pub(crate) use absence::{Absence, OperationalState, is_decommission, is_maintena
 pub(crate) use commands::{CommandKey, NodeCommand};
 pub(crate) use health::Health;
 pub(crate) use invitations::Invitations;
-pub(crate) use rack::Rack;
 pub(crate) use registry::{Nodes, Registration};
 pub(crate) use view::NodeView;

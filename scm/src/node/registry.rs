@@ -1,11 +1,13 @@
 //! The soft state of all datanodes: health, storage reports and command queues.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use ozone_common::ids::DatanodeId;
+use ozone_model::DiskClass;
+use ozone_placement::{Location, Map, Place, Rules};
 use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::monitor::DatanodeReport;
@@ -18,7 +20,7 @@ use super::health::HealthTimeouts;
 use super::identity::{Claim, Process, is_replaced, mark_replaced};
 use super::report_order::ReportSequence;
 use super::uptime::Uptime;
-use super::{CommandKey, Health, NodeCommand, NodeView, OperationalState, Rack};
+use super::{CommandKey, Health, NodeCommand, NodeView, OperationalState};
 use crate::lock::{Mutex, Rank, RwLock};
 
 /// Maximum number of commands per heartbeat response.
@@ -28,6 +30,7 @@ const COMMANDS_PER_HEARTBEAT: usize = 200;
 #[derive(Debug, Clone)]
 pub(crate) struct Registration {
     pub(crate) details: DatanodeDetailsProto,
+    pub(crate) machine: String,
     pub(crate) incarnation: u64,
     pub(crate) layout_version: u32,
     pub(crate) storage: Vec<StorageReport>,
@@ -37,6 +40,7 @@ pub(crate) struct Registration {
 #[derive(Debug, Clone)]
 pub(crate) struct NodeStatus {
     pub(crate) details: Arc<DatanodeDetailsProto>,
+    pub(crate) machine: String,
     pub(crate) health: Health,
     pub(crate) storage: Vec<StorageReport>,
     pub(crate) last_heartbeat: Duration,
@@ -49,6 +53,9 @@ pub(crate) struct NodeStatus {
 #[derive(Debug)]
 struct Node {
     details: Arc<DatanodeDetailsProto>,
+    /// Empty until it registers. It is not stored, because it changes with each boot.
+    machine: String,
+    place: Place,
     /// Monotonic time of the last heartbeat, or of the creation of this entry.
     last_heartbeat: Duration,
     /// Monotonic time of the registration, if there was one since SCM started.
@@ -168,6 +175,8 @@ impl Nodes {
         state.addresses_changed = true;
         let node = state.nodes.entry(id).or_insert_with(|| Node {
             details: Arc::new(details.clone()),
+            machine: String::new(),
+            place: Location::of(details, "").place(),
             last_heartbeat: now,
             registered: None,
             process: None,
@@ -231,6 +240,7 @@ impl Nodes {
     pub(crate) fn register(&self, id: DatanodeId, registration: Registration, now: Duration) {
         let Registration {
             details,
+            machine,
             incarnation,
             layout_version,
             storage,
@@ -241,7 +251,8 @@ impl Nodes {
         state.addresses_changed = true;
         if let Some(node) = state.nodes.get_mut(&id) {
             node.process = Some(Process::seen(node.process, incarnation, now));
-            node.details = Arc::new(details);
+            node.place = Location::of(&details, &machine).place();
+            (node.details, node.machine) = (Arc::new(details), machine);
             node.layout_version = layout_version;
             node.registered = Some(now);
             node.last_heartbeat = now;
@@ -479,6 +490,42 @@ impl Nodes {
         room.unwrap_or(Room::Low)
     }
 
+    /// Returns the free bytes of a datanode's disks that are not full, in one class or in all.
+    pub(crate) fn free(&self, id: DatanodeId, class: Option<DiskClass>) -> u64 {
+        let state = self.state.read();
+        let counted = DiskClass::ALL
+            .into_iter()
+            .filter(|it| class.is_none_or(|class| class == *it));
+        let free = counted.filter_map(|class| Some(state.nodes.get(&id)?.disks.free(class)));
+        free.fold(0, u64::saturating_add)
+    }
+
+    /// Returns the map of the datanodes that are not dead and not `leaving`.
+    pub(crate) fn map(&self, earlier: Rules, leaving: &HashSet<DatanodeId>) -> Map {
+        let state = self.state.read();
+        let staying = state
+            .nodes
+            .iter()
+            .filter(|(id, node)| node.health != Health::Dead && !leaving.contains(id));
+        let copies = Vec::from_iter(staying.map(|(id, node)| {
+            (
+                *id,
+                Location::of(&node.details, &node.machine),
+                node.disks.reports().to_vec(),
+            )
+        }));
+        // Heartbeats must not wait for the rules.
+        drop(state);
+        let datanodes = copies
+            .iter()
+            .map(|(id, location, disks)| ozone_placement::Datanode {
+                id: *id,
+                location: location.clone(),
+                disks,
+            });
+        Map::after(earlier, datanodes.collect())
+    }
+
     /// Returns the free bytes of a datanode's best disk, which limit the size of a new replica.
     pub(crate) fn largest_free(&self, id: DatanodeId) -> u64 {
         let state = self.state.read();
@@ -544,6 +591,7 @@ impl Nodes {
             .map(|(id, node)| {
                 let status = NodeStatus {
                     details: node.details.clone(),
+                    machine: node.machine.clone(),
                     health: node.health,
                     storage: node.disks.reports().to_vec(),
                     last_heartbeat: node.last_heartbeat,
@@ -565,7 +613,8 @@ fn view(id: DatanodeId, node: &Node) -> NodeView {
         health: node.health,
         registered: node.registered.is_some(),
         remaining: node.disks.remaining(),
-        rack: Rack::named(node.details.network_location()),
+        place: node.place,
+        has_room: DiskClass::ALL.map(|it| node.disks.free(it) > 0),
         state: if is_replaced(&node.details) {
             OperationalState::Decommissioned
         } else {
@@ -595,6 +644,7 @@ mod tests {
     fn register(nodes: &Nodes, n: u128, storage: Vec<StorageReport>, now: Duration) {
         let registration = Registration {
             details: details(n),
+            machine: String::new(),
             incarnation: 1,
             layout_version: 1,
             storage,

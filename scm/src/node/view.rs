@@ -1,8 +1,9 @@
 //! What decisions know of a datanode.
 
 use ozone_common::ids::DatanodeId;
+use ozone_placement::Place;
 
-use super::{Health, OperationalState, Rack, is_decommission};
+use super::{Health, OperationalState, is_decommission};
 
 /// A snapshot of a datanode's state, as input for decisions.
 #[derive(Debug, Clone, PartialEq)]
@@ -15,7 +16,9 @@ pub(crate) struct NodeView {
     pub(crate) remaining: u64,
     /// Replicated, so the registry knows it only for a replaced datanode: see [`crate::cluster::ClusterMap::node_views`].
     pub(crate) state: OperationalState,
-    pub(crate) rack: Rack,
+    pub(crate) place: Place,
+    /// By class, whether a disk is not full.
+    pub(crate) has_room: [bool; 2],
 }
 
 impl NodeView {

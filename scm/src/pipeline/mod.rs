@@ -12,7 +12,7 @@ pub(crate) mod transition;
 pub(crate) mod wire;
 
 use ozone_common::ids::{DatanodeId, PipelineId};
-use ozone_model::Redundancy;
+use ozone_model::{DiskClass, Redundancy, StoragePolicy};
 pub(crate) use ozone_proto::hdds::PipelineState;
 
 /// The replicated record of a pipeline.
@@ -31,6 +31,14 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
+    pub(crate) fn class(&self) -> DiskClass {
+        DiskClass::of_pipeline(self.id.0)
+    }
+
+    pub(crate) fn policy(&self) -> StoragePolicy {
+        self.replication.on(self.class())
+    }
+
     pub(crate) fn is_alive(&self) -> bool {
         self.state != PipelineState::PipelineClosed
     }

@@ -53,7 +53,7 @@ fn successor(
         && !candidates.can_improve(&new);
     let planned = NewPipeline {
         members: new.members,
-        replication: old.replication,
+        policy: old.policy(),
         leader: old.suggested_leader.map_or(joining, exchange),
     };
     is_allowed.then_some((old.id, planned))

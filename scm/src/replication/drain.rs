@@ -164,6 +164,7 @@ impl Drains {
                             container,
                             replicas,
                             nodes,
+                            rules: self.cluster.rules(),
                         };
                         drain.check(&view, is_changing(container.id));
                     }

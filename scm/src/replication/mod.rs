@@ -33,6 +33,7 @@ use std::collections::BTreeSet;
 
 use ozone_common::ids::DatanodeId;
 use ozone_model::Redundancy;
+use ozone_placement::{Level, Place, Rules};
 use ozone_proto::hdds::LifeCycleState;
 use ozone_proto::scm::ReplicaState;
 
@@ -43,7 +44,7 @@ use crate::placement::Placement;
 
 pub(crate) use changes::ReplicaChanges;
 pub(crate) use health::{detailed_health_of, health_of};
-pub(crate) use moves::{Move, Moves, is_movable};
+pub(crate) use moves::{Moves, is_done, is_movable};
 pub(crate) use settled::Triage;
 pub(crate) use task::ReplicationTask;
 pub(crate) use worker::Replicator;
@@ -62,6 +63,7 @@ pub(crate) struct ReplicationView<'a> {
     pub(crate) replicas: &'a [Replica],
     /// Sorted by id.
     pub(crate) nodes: &'a [NodeView],
+    pub(crate) rules: Rules,
 }
 
 impl ReplicationView<'_> {
@@ -70,7 +72,22 @@ impl ReplicationView<'_> {
     }
 
     pub(crate) fn placement(&self) -> Placement<'_> {
-        Placement::new(self.nodes, self.container.replication)
+        Placement::new(self.nodes, self.rules.of(self.container.replication))
+    }
+
+    /// Returns how many zones, racks and machines may fail if only the replicas on `holders` count.
+    pub(crate) fn spare_domains(&self, holders: &[DatanodeId]) -> [usize; 3] {
+        // During a move, a unit exists twice.
+        let mut units = BTreeSet::new();
+        let distinct = holders
+            .iter()
+            .filter(|id| self.unit_on(**id).is_none_or(|unit| units.insert(unit)));
+        let places = self
+            .placement()
+            .places(&Vec::from_iter(distinct.copied()), None);
+        Level::ALL.map(|level| {
+            Place::spare_domains(&places, self.container.replication.min_readable(), level)
+        })
     }
 
     /// Returns the datanodes of the safe replicas.
@@ -280,7 +297,7 @@ impl ReplicationView<'_> {
     ///
     /// 1. A stale, damaged or condemned replica.
     /// 2. A replica that missed deletion transactions while its datanode was dead. These are not resent.
-    /// 3. A replica in a rack that has too many.
+    /// 3. A replica in a domain that has too many.
     /// 4. The replica on the fullest datanode.
     fn delete(&self, wanted: usize) -> Option<ReplicationTask> {
         let safe: Vec<_> = self.safe().collect();
@@ -317,17 +334,11 @@ fn is_damaged(replica: &Replica) -> bool {
 /// Returns the next repair step, or `None` if the container is healthy, is not closed, or lacks a source or a target.
 /// `busy` returns the current load of a datanode.
 fn decide(
-    container: &Container,
-    replicas: &[Replica],
-    nodes: &[NodeView],
+    view: &ReplicationView<'_>,
     busy: impl Fn(DatanodeId) -> usize,
 ) -> Option<ReplicationTask> {
-    debug_assert!(nodes.is_sorted_by_key(|node| node.id));
-    let view = ReplicationView {
-        container,
-        replicas,
-        nodes,
-    };
+    debug_assert!(view.nodes.is_sorted_by_key(|node| node.id));
+    let container = view.container;
     let wanted = container.replication.nodes();
     let task = match container.state {
         LifeCycleState::Closed | LifeCycleState::QuasiClosed if view.awaits_reports() => None,

@@ -3,36 +3,39 @@
 use std::collections::BTreeMap;
 
 use ozone_common::ids::{ContainerId, DatanodeId};
+use ozone_placement::balance::Move;
 
 use super::{ReplicationTask, ReplicationView};
 use crate::container::LifeCycleState;
 use crate::container::replicas::Replica;
 use crate::lock::Mutex;
 
-/// The move of one replica.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Move {
-    pub(crate) source: DatanodeId,
-    pub(crate) target: DatanodeId,
-    pub(crate) bytes: u64,
+pub(crate) fn is_done(planned: Move, replicas: &[Replica]) -> bool {
+    holds(replicas, planned.target) && !holds(replicas, planned.source)
 }
 
-impl Move {
-    pub(crate) fn is_done(self, replicas: &[Replica]) -> bool {
-        holds(replicas, self.target) && !holds(replicas, self.source)
+/// Returns the next step, or `None` if the move is done or repairs come first.
+pub(super) fn next_step(
+    Move { source, target, .. }: Move,
+    view: &ReplicationView<'_>,
+) -> Option<ReplicationTask> {
+    let surplus = surplus(view).filter(|_| holds(view.replicas, source))?;
+    match holds(view.replicas, target) {
+        true => (surplus > 0 && view.unit_on(source) == view.unit_on(target))
+            .then_some(ReplicationTask::Delete { node: source })
+            .inspect(|task| view.assert_keeps_data(*task)),
+        false => (surplus == 0 && view.writable(target) && view.allows_move(source, target))
+            .then_some(ReplicationTask::Copy { source, target }),
     }
+}
 
-    /// Returns the next step, or `None` if the move is done or repairs come first.
-    pub(crate) fn next_task(self, view: &ReplicationView<'_>) -> Option<ReplicationTask> {
-        let Self { source, target, .. } = self;
-        let surplus = surplus(view).filter(|_| holds(view.replicas, source))?;
-        match holds(view.replicas, target) {
-            true => (surplus > 0 && view.unit_on(source) == view.unit_on(target))
-                .then_some(ReplicationTask::Delete { node: source })
-                .inspect(|task| view.assert_keeps_data(*task)),
-            false => (surplus == 0 && view.writable(target))
-                .then_some(ReplicationTask::Copy { source, target }),
-        }
+impl ReplicationView<'_> {
+    /// A repair may have changed the holders since the plan.
+    fn allows_move(&self, source: DatanodeId, target: DatanodeId) -> bool {
+        let (placement, holders) = (self.placement(), self.safe_holders());
+        let [from, to] = [source, target].map(|id| placement.place(id));
+        let rule = self.rules.of(self.container.replication);
+        rule.allows_move(&placement.places(&holders, Some(source)), from, to)
     }
 }
 

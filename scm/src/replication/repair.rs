@@ -11,11 +11,12 @@ use crate::node::{NodeView, OperationalState};
 /// Returns the number of tasks of a datanode, or [`FAILED`].
 pub(super) type Load<'a> = &'a dyn Fn(DatanodeId) -> usize;
 
-fn target_cost(node: &NodeView, load: Load<'_>) -> (usize, u64, DatanodeId) {
-    (load(node.id), u64::MAX - node.remaining, node.id)
-}
-
 impl ReplicationView<'_> {
+    fn target_cost(&self, node: &NodeView, load: Load<'_>) -> impl Ord + use<> {
+        let spills = !node.has_room[self.container.class() as usize];
+        (spills, load(node.id), u64::MAX - node.remaining, node.id)
+    }
+
     /// Returns the next step for a closed container. After [`Self::copy_incomplete`], in order of preference:
     ///
     /// 1. Complete a replica in place, unless it has missed deletions, which are not resent.
@@ -129,15 +130,17 @@ impl ReplicationView<'_> {
         free: impl Iterator<Item = &'n NodeView> + Clone,
         load: Load<'_>,
     ) -> Option<DatanodeId> {
-        let (placement, cost) = (self.placement(), |node: &NodeView| target_cost(node, load));
-        // Redundancy comes before racks.
+        let (placement, cost) = (self.placement(), |node: &NodeView| {
+            self.target_cost(node, load)
+        });
+        // Redundancy comes before domains.
         let working = free.clone().filter(|node| load(node.id) != FAILED);
         placement
             .target(holders, working, cost)
             .or_else(|| placement.target(holders, free, cost))
     }
 
-    /// Copies a misplaced replica to a better rack. One in the crowded rack then becomes the surplus.
+    /// Copies a misplaced replica to a better domain. One in the crowded domain then becomes the surplus.
     pub(super) fn correct_placement(&self, load: Load<'_>) -> Option<ReplicationTask> {
         let size = self
             .safe()
@@ -150,7 +153,9 @@ impl ReplicationView<'_> {
         });
         let (source, target) = self
             .placement()
-            .correction(&self.safe_holders(), free, |node| target_cost(node, load))?;
+            .correction(&self.safe_holders(), free, |node| {
+                self.target_cost(node, load)
+            })?;
         super::is_movable(self).then_some(ReplicationTask::Copy { source, target })
     }
 

@@ -34,9 +34,8 @@ impl ReplicationView<'_> {
             && health_of(self, newest) == "HEALTHY";
         is_settled.then(|| Class {
             redundancy: container.replication,
-            is_crowded: holders
-                .iter()
-                .any(|id| self.placement().crowding(&holders, *id) > 0),
+            is_crowded: self.placement().is_crowded(&holders),
+            spare_domains: self.spare_domains(&holders),
         })
     }
 }
@@ -63,10 +62,10 @@ impl Triage {
 
     /// Settles those of a page of containers that need no attention, and returns the rows of the others.
     pub(super) fn settle(&self, ids: &[ContainerId]) -> Vec<Arc<Container>> {
-        let nodes = &self.cluster.node_views();
+        let (nodes, rules) = (&self.cluster.node_views(), self.cluster.rules());
         let model = self.store.model();
         let mut index = self.store.settled();
-        index.follow(nodes, &self.replicas);
+        index.follow(nodes, rules, &self.replicas);
         let mut others = Vec::new();
         for &id in ids {
             if !index.unsettled().contains(id) {
@@ -84,6 +83,7 @@ impl Triage {
                 container: &row,
                 replicas: &replicas,
                 nodes,
+                rules,
             };
             if let Some(class) = view.class() {
                 index.settle(id, class);
@@ -98,7 +98,7 @@ impl Triage {
     pub(crate) fn unsettled(&self) -> IdSet {
         let nodes = self.cluster.node_views();
         let mut index = self.store.settled();
-        index.follow(&nodes, &self.replicas);
+        index.follow(&nodes, self.cluster.rules(), &self.replicas);
         index.unsettled().clone()
     }
 
@@ -112,7 +112,7 @@ impl Triage {
         let (mut selected, others) = {
             let nodes = self.cluster.node_views();
             let mut index = self.store.settled();
-            index.follow(&nodes, &self.replicas);
+            index.follow(&nodes, self.cluster.rules(), &self.replicas);
             index.select(&also, SAMPLE_SIZE)
         };
         while !selected.is_empty() {

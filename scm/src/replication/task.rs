@@ -5,7 +5,8 @@ use std::time::Duration;
 use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_model::UnitIndex;
 
-use super::is_damaged;
+use super::{ReplicationView, is_damaged};
+use crate::container::LifeCycleState;
 use crate::container::replicas::Replica;
 use crate::node::CommandKey;
 
@@ -57,6 +58,13 @@ impl ReplicationTask {
         }
     }
 
+    /// Whether it is a copy that only improves the place of a container.
+    pub(super) fn yields(self, view: &ReplicationView<'_>) -> bool {
+        matches!(self, Self::Copy { .. })
+            && view.container.state == LifeCycleState::Closed
+            && !view.is_under_replicated()
+    }
+
     /// Whether the reported replicas show that the task is complete.
     pub(super) fn is_done(self, replicas: &[Replica]) -> bool {
         let on = |id| replicas.iter().find(|replica| replica.node == id);
@@ -94,6 +102,8 @@ impl ReplicationTask {
 #[derive(Clone, Copy)]
 pub(super) struct InFlight {
     pub(super) task: ReplicationTask,
+    /// Whether it is a copy that repairs nothing.
+    pub(super) yields: bool,
     pub(super) started: Duration,
     /// When the task counts as lost unless reports show its effect.
     pub(super) deadline: Duration,

@@ -4,8 +4,7 @@ use ozone_common::ids::ContainerId;
 use ozone_model::Redundancy;
 
 use super::*;
-use crate::node::Rack;
-use crate::placement::tests::in_racks;
+use crate::placement::tests::{in_racks, views};
 use crate::testing::{node_id, pipeline_id};
 
 pub(super) fn closed() -> Container {
@@ -51,8 +50,31 @@ pub(super) fn node(id: u128, remaining: u64) -> NodeView {
         registered: true,
         remaining,
         state: OperationalState::InService,
-        rack: Rack::default(),
+        place: Place::default(),
+        has_room: [true, false],
     }
+}
+
+pub(super) fn view_of<'a>(
+    container: &'a Container,
+    replicas: &'a [Replica],
+    nodes: &'a [NodeView],
+) -> ReplicationView<'a> {
+    ReplicationView {
+        container,
+        replicas,
+        nodes,
+        rules: Rules::default(),
+    }
+}
+
+pub(super) fn decide(
+    container: &Container,
+    replicas: &[Replica],
+    nodes: &[NodeView],
+    busy: impl Fn(DatanodeId) -> usize,
+) -> Option<ReplicationTask> {
+    super::decide(&view_of(container, replicas, nodes), busy)
 }
 
 fn task(source: u128, target: u128) -> Option<ReplicationTask> {
@@ -66,11 +88,7 @@ fn task(source: u128, target: u128) -> Option<ReplicationTask> {
 fn a_repair_awaits_a_slot_only_while_all_its_sources_are_at_their_limit() {
     let replicas = [1, 2, 3].map(|n| replica(n, 7));
     let (container, nodes) = (closed(), [1, 2, 3].map(|n| node(n, 900)));
-    let view = |copies: usize| ReplicationView {
-        container: &container,
-        replicas: &replicas[..copies],
-        nodes: &nodes,
-    };
+    let view = |copies: usize| view_of(&container, &replicas[..copies], &nodes);
     assert!(view(2).awaits_slot(|id| id != node_id(3)));
     assert!(!view(2).awaits_slot(|id| id == node_id(1)));
     assert!(!view(3).awaits_slot(|_| true));
@@ -88,9 +106,18 @@ fn copy_goes_to_the_least_loaded_then_emptiest_datanode() {
 
 #[test]
 fn repairs_reach_a_second_rack_and_its_replica_is_never_the_surplus() {
-    let (replicas, mut nodes) = ([1, 2, 3, 5].map(|n| replica(n, 7)), in_racks("aaaab"));
+    let (map, container) = (in_racks("aaaab"), closed());
+    let (replicas, mut nodes) = ([1, 2, 3, 5].map(|n| replica(n, 7)), views(&map));
     nodes[4].remaining = 100;
-    let next = |replicas: &[Replica]| decide(&closed(), replicas, &nodes, |_| 0);
+    let next = |replicas: &[Replica]| {
+        super::decide(
+            &ReplicationView {
+                rules: map.rules(),
+                ..view_of(&container, replicas, &nodes)
+            },
+            |_| 0,
+        )
+    };
     assert_eq!(next(&replicas[..2]), task(1, 5));
     assert_eq!(next(&replicas[..3]), task(1, 5));
     assert_eq!(
@@ -404,17 +431,13 @@ fn the_only_replica_is_copied_before_a_maintenance() {
 
 #[test]
 fn a_move_deletes_its_source_only_while_all_other_replicas_are_safe() {
-    let planned = Move {
+    let planned = ozone_placement::balance::Move {
         source: node_id(2),
         target: node_id(4),
         bytes: 50,
     };
     let step = |replicas: &[Replica], nodes: &[NodeView]| {
-        planned.next_task(&ReplicationView {
-            container: &closed(),
-            replicas,
-            nodes,
-        })
+        moves::next_step(planned, &view_of(&closed(), replicas, nodes))
     };
     let mut nodes: Vec<_> = (1..=4).map(|n| node(n, 900)).collect();
     let replicas: Vec<_> = (1..=4).map(|n| replica(n, 7)).collect();
@@ -450,12 +473,7 @@ fn the_detailed_health_tells_whether_the_number_of_replicas_is_right() {
             ..replica(id, 7)
         };
         let (replicas, nodes) = (&(1..=count).map(in_state).collect::<Vec<_>>(), &nodes);
-        let view = ReplicationView {
-            container,
-            replicas,
-            nodes,
-        };
-        detailed_health_of(&view, 7)
+        detailed_health_of(&view_of(container, replicas, nodes), 7)
     };
     for (count, suffix) in [(2, "_UNDER_REPLICATED"), (3, ""), (4, "_OVER_REPLICATED")] {
         let damaged = health(
@@ -531,10 +549,7 @@ fn an_unusable_replica_of_a_stuck_container_makes_room_unless_it_is_ahead() {
 #[test]
 #[should_panic(expected = "must leave a quorum")]
 fn a_deletion_that_relies_on_a_stale_replica_panics() {
-    let view = ReplicationView {
-        container: &closed(),
-        replicas: &[replica(1, 7), replica(2, 7), replica(3, 6)],
-        nodes: &[],
-    };
-    view.assert_keeps_data(ReplicationTask::Delete { node: node_id(1) });
+    let replicas = [replica(1, 7), replica(2, 7), replica(3, 6)];
+    view_of(&closed(), &replicas, &[])
+        .assert_keeps_data(ReplicationTask::Delete { node: node_id(1) });
 }

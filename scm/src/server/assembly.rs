@@ -100,7 +100,7 @@ impl Base {
         let reports = Arc::default();
         let work_queue = WorkQueue::new(&clock, &workers);
         let cluster = ClusterMap::new(&settings, &clock, &store, &nodes, &reports);
-        let planner = PipelinePlanner::new(&clock, &rng, &store, &nodes, &cluster);
+        let planner = PipelinePlanner::new(&clock, &rng, &store, &cluster);
         Ok(Self {
             channels: Arc::new(Channels::new(net.clone(), transport.client.clone()).to(Role::Scm)),
             log: Arc::new(Log::new(group, identity.scm_id, clock.wall_ms())),
@@ -317,7 +317,6 @@ impl Storage {
             &base.clock,
             &base.store,
             &base.log,
-            &base.nodes,
             &base.replicas,
             &base.work_queue,
             &base.cluster,
@@ -409,6 +408,7 @@ impl Storage {
             &self.safemode,
             &self.moves,
             &self.balancer,
+            base.settings.balancer_delay,
         ));
     }
 }

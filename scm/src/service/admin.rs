@@ -426,8 +426,12 @@ impl ScmAdminService for AdminService {
         &self,
         request: Request<wire::StopBalancerRequest>,
     ) -> Result<Response<wire::AdminDone>, Status> {
-        self.change("STOP_BALANCER", &request, self.balancer.stop_balancer())
-            .await
+        self.change(
+            "STOP_BALANCER",
+            &request,
+            self.balancer.stop_balancer(request.get_ref().pause),
+        )
+        .await
     }
 
     async fn get_settings(

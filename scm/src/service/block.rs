@@ -7,7 +7,7 @@ use ozone_common::clock::Clock;
 use ozone_common::ids::ContainerId;
 use ozone_common::metric;
 use ozone_common::request::proceed;
-use ozone_model::{Redundancy, UnitIndex};
+use ozone_model::{DiskClass, Redundancy, UnitIndex};
 use ozone_proto::epoch::{WitnessOmRequest, WitnessOmResponse};
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::ScmBlockLocationProtocolService;
 use ozone_proto::hdds::block::{
@@ -39,7 +39,7 @@ use crate::node::{Invitations, NodeView, Nodes, is_decommission};
 use crate::pipeline::wire;
 use crate::safemode::SafeMode;
 use crate::state::machine::Store;
-use crate::state::ops::{Command, WitnessOm};
+use crate::state::ops::{Command, MAP_LAYOUT, WitnessOm};
 
 /// Containers in one page of a listing.
 const CONTAINER_PAGE: usize = 256;
@@ -224,6 +224,7 @@ impl BlockService {
             purpose: body.purpose(),
             count: u64::from(body.num_blocks),
             replication: replication.max(self.cluster.min_replication()),
+            class: DiskClass::from_ssd(body.ssd == Some(true) && self.log.layout() >= MAP_LAYOUT),
             owner: body.owner,
             excluded: excluded.unwrap_or_default(),
         };
@@ -372,6 +373,11 @@ impl BlockService {
         Ok(GetContainerLocationsResponse {
             locations,
             client_rack: None,
+            usable: if body.with_usable() {
+                self.cluster.map().all_usable()
+            } else {
+                Vec::new()
+            },
             awaiting_reports,
             datanodes: u32::try_from(self.cluster.staying_datanodes()).ok(),
             capacity: Some(space.capacity),
@@ -513,7 +519,7 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
-    use crate::node::{Health, OperationalState, Rack};
+    use crate::node::{Health, OperationalState};
     use crate::testing::node_id;
 
     #[test]
@@ -524,7 +530,8 @@ mod tests {
             registered: true,
             remaining: 0,
             state: OperationalState::InService,
-            rack: Rack::named(""),
+            place: Default::default(),
+            has_room: [false; 2],
         };
         let away = Cell::new(2);
         let locate = |absent: &[NodeView]| {

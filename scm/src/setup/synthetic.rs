@@ -1,5 +1,6 @@
 //! Fills the database of a stopped SCM with containers, for measurements with simulated datanodes.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -8,8 +9,9 @@ use ozone_common::config::Config;
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_common::rng::{Rng, SeededRng};
 use ozone_kv::{Batch, Db, DbOptions};
-use ozone_model::Redundancy;
-use ozone_proto::scm::ContainerReplica;
+use ozone_model::{DiskClass, Redundancy};
+use ozone_placement::{Datanode, Location, Map};
+use ozone_proto::scm::{ContainerReplica, StorageReport};
 
 use crate::config::members::Members;
 use crate::config::settings::Settings;
@@ -45,7 +47,19 @@ pub fn add_synthetic_containers(
     let mut open: Vec<_> = model.pipelines().cloned().collect();
     open.retain(|it| it.is_open() && it.replication == Redundancy::THREE);
     ensure!(!open.is_empty(), "no three-way pipeline is open");
-    let candidates = Candidates::new(model.datanodes().map(|it| it.id), |_| true);
+    let disks = [StorageReport {
+        capacity: 1 << 40,
+        remaining: 1 << 40,
+        ..StorageReport::default()
+    }];
+    let equal = model.datanodes().map(|it| Datanode {
+        id: it.id,
+        location: Location::of(&it.details, ""),
+        disks: &disks,
+    });
+    let map = Arc::new(Map::new(equal.collect()));
+    let all = model.datanodes().map(|it| it.id).collect();
+    let candidates = Candidates::new(&map, DiskClass::Disk, all, HashSet::new(), |_| false);
     let (rng, mut rotated, mut batch) = (SeededRng::new(1), open.clone(), Batch::new());
     let last = closed + open.len() as u64;
     for n in 1..=last {
@@ -84,7 +98,7 @@ pub fn add_synthetic_containers(
                     .find(|it| it.id == old)
                     .context("an unknown pipeline has rotated")?;
                 let slot: &mut Pipeline = Arc::make_mut(slot);
-                (slot.id, slot.members) = (id::generate(&rng, new.replication), new.members);
+                (slot.id, slot.members) = (id::generate(&rng, new.policy), new.members);
             }
         }
     }

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
-use ozone_model::Redundancy;
+use ozone_model::StoragePolicy;
 use ozone_proto::scm::DeletionSuspension;
 use ozone_security::secret_keys::SecretKey;
 
@@ -88,8 +88,9 @@ pub(crate) struct Model {
     settings: SettingsRow,
     /// Derived: ids of open containers by pipeline.
     open_containers: HashMap<PipelineId, BTreeSet<ContainerId>>,
-    /// Derived: ids of open pipelines by replication.
-    open_pipelines: BTreeMap<Redundancy, Vec<PipelineId>>,
+    /// Derived: ids of open pipelines by policy, and their number for each member.
+    open_pipelines: BTreeMap<StoragePolicy, Vec<PipelineId>>,
+    memberships: HashMap<(DatanodeId, StoragePolicy), u64>,
     /// Derived: the members of the pipelines that are not open yet.
     opening: BTreeSet<DatanodeId>,
     /// Derived: ids of closing, quasi-closed and deleting containers.
@@ -110,10 +111,15 @@ impl Model {
         self.pipelines().filter(|it| !it.is_striped())
     }
 
-    pub(crate) fn open_pipelines(&self, replication: Redundancy) -> &[PipelineId] {
+    pub(crate) fn open_pipelines(&self, policy: impl Into<StoragePolicy>) -> &[PipelineId] {
         self.open_pipelines
-            .get(&replication)
+            .get(&policy.into())
             .map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the number of open pipelines of one policy that a datanode belongs to.
+    pub(crate) fn memberships(&self, id: DatanodeId, policy: StoragePolicy) -> u64 {
+        self.memberships.get(&(id, policy)).copied().unwrap_or(0)
     }
 
     /// Whether the datanode belongs to a pipeline that is not open yet.
@@ -338,9 +344,16 @@ impl Model {
 
     fn index_open_pipelines(&mut self) {
         self.open_pipelines.clear();
+        self.memberships.clear();
         for pipeline in self.pipelines.values().filter(|p| p.is_open()) {
-            let open = self.open_pipelines.entry(pipeline.replication).or_default();
+            let open = self.open_pipelines.entry(pipeline.policy()).or_default();
             open.push(pipeline.id);
+            for member in &pipeline.members {
+                *self
+                    .memberships
+                    .entry((*member, pipeline.policy()))
+                    .or_default() += 1;
+            }
         }
         let opening = self.pipelines.values();
         let opening = opening.filter(|it| it.state == PipelineState::PipelineAllocated);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ozone_common::ids::ContainerId;
-use ozone_model::Redundancy;
+use ozone_model::StoragePolicy;
 use ozone_proto::scm as wire;
 
 use crate::container::Container;
@@ -43,9 +43,9 @@ impl Store {
         (keys.collect(), model.keys_version())
     }
 
-    pub(crate) fn open_pipelines(&self, replication: Redundancy) -> Vec<Arc<Pipeline>> {
+    pub(crate) fn open_pipelines(&self, policy: StoragePolicy) -> Vec<Arc<Pipeline>> {
         let model = self.model();
-        let open = model.open_pipelines(replication).iter();
+        let open = model.open_pipelines(policy).iter();
         open.filter_map(|id| model.pipeline(*id).cloned()).collect()
     }
 

@@ -5,18 +5,20 @@ use std::collections::BTreeMap;
 
 use ozone_common::ids::ContainerId;
 use ozone_model::Redundancy;
+use ozone_placement::Rules;
 
 use crate::container::id_map::IdSet;
 use crate::container::replicas::Replicas;
 use crate::node::NodeView;
-use crate::placement::rack_choices;
 
 /// All that distinguishes settled containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Class {
     pub(crate) redundancy: Redundancy,
-    /// Whether other racks could allow a better placement.
+    /// Whether further datanodes could allow a better placement.
     pub(crate) is_crowded: bool,
+    /// How many zones, racks and machines may fail.
+    pub(crate) spare_domains: [usize; 3],
 }
 
 /// Each id with a row or a replica is in exactly one of its sets.
@@ -26,6 +28,7 @@ pub(crate) struct SettledIndex {
     settled: BTreeMap<Class, IdSet>,
     /// The writable datanodes for which `settled` holds, in id order.
     writable: Vec<NodeView>,
+    rules: Rules,
 }
 
 impl SettledIndex {
@@ -54,23 +57,28 @@ impl SettledIndex {
     }
 
     /// Unsettles the containers that a change of the datanodes concerns.
-    pub(crate) fn follow(&mut self, nodes: &[NodeView], replicas: &Replicas) {
+    pub(crate) fn follow(&mut self, nodes: &[NodeView], rules: Rules, replicas: &Replicas) {
         let writable = nodes
             .iter()
             .filter(|it| it.is_writable())
             .cloned()
             .collect();
         let before = std::mem::replace(&mut self.writable, writable);
-        let mut has_changed = before.len() != self.writable.len();
+        let is_in = |nodes: &[NodeView], node: &NodeView| {
+            NodeView::find(nodes, node.id).is_some_and(|it| it.place == node.place)
+        };
         for old in &before {
-            if !NodeView::find(&self.writable, old.id).is_some_and(|new| new.rack.is(old.rack)) {
+            if !is_in(&self.writable, old) {
                 self.unsettle(replicas.containers_of(old.id));
-                has_changed = true;
             }
         }
+        let has_grown = self.writable.iter().any(|it| !is_in(&before, it));
+        let old_rules = std::mem::replace(&mut self.rules, rules);
         for (class, ids) in &mut self.settled {
-            let choices = |nodes: &[NodeView]| rack_choices(nodes, class.redundancy);
-            if has_changed && class.is_crowded && choices(&before) != choices(&self.writable) {
+            let is_stricter = rules
+                .of(class.redundancy)
+                .is_tighter_than(old_rules.of(class.redundancy));
+            if is_stricter || (class.is_crowded && has_grown) {
                 self.unsettled.extend(std::mem::take(ids).ids());
             }
         }

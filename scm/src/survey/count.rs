@@ -155,6 +155,11 @@ impl Count {
                 .unwrap_or(u32::MAX)
                 .min((confirmed + 1).saturating_sub(readable) as u32),
         );
+        let spare = view.spare_domains(&copies).map(|it| it as u32);
+        survey.spare_domains.resize(spare.len(), u32::MAX);
+        for (fewest, own) in survey.spare_domains.iter_mut().zip(spare) {
+            *fewest = own.min(*fewest);
+        }
         let wanted = container.replication.nodes();
         if confirmed >= wanted {
             return;
@@ -276,6 +281,7 @@ mod tests {
             container,
             replicas: &reports.of(container),
             nodes: &[],
+            rules: Default::default(),
         };
         let mut count = Count::new(0, vec![node_id(1)], &[]);
         count.add_container(&view, WATERMARK, &evidence);
@@ -290,6 +296,7 @@ mod tests {
     fn commits_after_the_watermark_do_not_matter() {
         let sound = Survey {
             fewest_copies: Some(3),
+            spare_domains: vec![0; 3],
             ..Survey::default()
         };
         assert_eq!(survey(&[replica(9, WATERMARK + 1)], passed()), sound);

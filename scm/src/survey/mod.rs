@@ -226,6 +226,7 @@ impl<'a> Run<'a> {
             container,
             replicas,
             nodes: &self.nodes,
+            rules: self.surveys.cluster.rules(),
         };
         let watermark = view.newest_commit().min(limit);
         if view.has_data() {

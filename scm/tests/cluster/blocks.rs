@@ -133,6 +133,7 @@ async fn containers_close_when_full_or_on_request_and_are_replaced() {
     heartbeat_until("closed container", &mut datanodes, closed).await;
     // Both open and closed containers have a location.
     let request = GetContainerLocationsRequest {
+        with_usable: None,
         container_i_ds: vec![first, third, 999],
         any_datanodes: None,
         client_ip: None,

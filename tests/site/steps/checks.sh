@@ -4,7 +4,7 @@
 # No step has set a key that the manual does not ask for.
 step_settings() {
   local host keys
-  for host in "${SERVERS[@]}" $NEW $OLD; do
+  for host in $(servers) $NEW $OLD; do
     on "$host" awk '/<name>/ { print; found = 1 } END { exit found }' /etc/ozone/ozone-site.xml
   done
   keys=$(on 1 ozone config get --json)
@@ -16,7 +16,7 @@ step_fsck() { on 1 ozone admin fsck --deep --settle 240s; }
 step_doctor() {
   local host
   eventually on 1 ozone doctor
-  for host in "${SERVERS[@]}"; do on "$host" has_no_panic; done
+  for host in $(servers); do on "$host" has_no_panic; done
 }
 
 # The supervisor restarts a server, and its clients retry. Libraries have absolute paths.

@@ -1,30 +1,62 @@
 # shellcheck shell=bash
-# The step `rack_loss`. Between these functions, one manager and three of the six datanodes lose their power, and return.
+# The step `zone_loss`. Between these functions, the third zone loses its power, and returns. It has both leaders and two datanodes.
 
 # SCM has noticed the silence after this time. A later write must not wait for a dead pipeline, which a client tries for 30 s.
 readonly DETECTION_SECONDS=25 STALL_SECONDS=25
+# The longest time between two writes of a writer.
+readonly PAUSE_SECONDS=30
 
-before_rack_loss() {
+before_zone_loss() {
   on_both at_gateway 1 write_everywhere before
+  on 1 lead_from 3
   eventually on 1 ozone doctor
+  on 1 ozone status --json | jq -e '.health.survives.zones == { count: 3, data: 1, quorums: 1 }'
+  start_writers 1 ann-fso stripes
+  writers_pass $((EPOCHSECONDS + 3))
+  has_striped $NEW
+  has_striped $OLD
 }
 
-during_rack_loss() {
+during_zone_loss() {
   # These writes may wait, but must not fail.
   on_both write_files at-once &
   local writers=$!
-  sleep $DETECTION_SECONDS
+  writers_pass $((EPOCHSECONDS + DETECTION_SECONDS))
   on_both at_gateway 1 write_everywhere during
   wait "$writers"
+  verify_writes
   on_both at_gateway 2 read_everywhere before
   on_both at_gateway 2 read_everywhere during
-  if has_prometheus; then eventually on $EDGE alerts_name_hosts 3 5 6; fi
+  if has_prometheus; then eventually on $EDGE alerts_name_hosts 3 6; fi
 }
 
-after_rack_loss() {
+after_zone_loss() {
+  local pauses writer seconds
+  writers_pass $((EPOCHSECONDS + 5))
+  stop_writers
+  pauses=$(on_both longest_pauses | sort)
+  while read -r writer seconds; do
+    figure "the longest pause of the writer $writer: $seconds s"
+  done <<<"$pauses"
+  awk "\$2 >= $PAUSE_SECONDS { exit 1 }" <<<"$pauses" || fail "a writer has paused for $PAUSE_SECONDS s or more"
   eventually on 3 ozone doctor
+  verify_writes
   on_both at_gateway 3 read_everywhere during
   on_both at_gateway 3 read_files at-once
+}
+
+# Makes the OM and the SCM of the host $1 the leaders.
+lead_from() {
+  ozone admin om transfer -n "om-${NET//./-}-$1"
+  ozone admin scm transfer -n "$(ozone admin scm roles --json | jq -r ".\"$NET.$1\".ID")"
+}
+
+# Fails unless the first file of the client $1 in the bucket `stripes` is striped. Staged copies would prove nothing about RS 3-2.
+has_striped() {
+  local key container
+  key=$(on_client "$1" written_keys | awk '/^stripes/ && !found++')
+  container=$(on 1 ozone sh key info "s3v/$key" | jq '.ozoneKeyLocations[0].containerID')
+  on 1 ozone admin container list --all --type EC | jq -e "any(.containerID == $container)" || fail "$key is not striped"
 }
 
 write_files() {

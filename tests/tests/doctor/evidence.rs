@@ -11,7 +11,7 @@ use ozone_tests::freeze::Frozen;
 use ozone_tests::power::PowerDisk;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, Daemons};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::fixture::{TIMEOUT, create_bucket, datanode, options, put, start, store_key};
 
@@ -34,8 +34,12 @@ fn until(cluster: &Daemons, line: &str, check: impl Fn(&Value) -> bool) {
 }
 
 fn await_tolerance(cluster: &Daemons, datanodes: u64, oms: u64) {
-    let expected = json!({ "datanodes": datanodes, "oms": oms, "scms": 0 });
-    until(cluster, "doctor", |it| it["survives"] == expected);
+    let expected = [("datanodes", datanodes), ("oms", oms), ("scms", 0)];
+    until(cluster, "doctor", |it| {
+        expected
+            .iter()
+            .all(|(name, count)| it["survives"][name] == *count)
+    });
 }
 
 fn has_healthy_pipeline(list: &Value) -> bool {

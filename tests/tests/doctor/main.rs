@@ -12,6 +12,7 @@ mod disks;
 mod encryption;
 mod evidence;
 mod fixture;
+mod map;
 mod mirrors;
 mod racks;
 mod services;

@@ -7,7 +7,7 @@ use crate::cost::Work;
 use crate::site::REPOSITORY;
 
 /// The steps that stop servers.
-const FAULTS: [&str; 1] = ["rack_loss"];
+const FAULTS: [&str; 1] = ["zone_loss"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -139,7 +139,7 @@ fn a_step_must_keep_its_budget_and_only_a_fault_may_reset_a_cache() {
         (work.requests, work.kib, work.resets) = (requests, kib, resets);
         budgets.check(step, &work).is_ok()
     };
-    assert!(fits("git:fso", (10, 20, 0)) && fits("rack_loss", (11, 21, 1)));
+    assert!(fits("git:fso", (10, 20, 0)) && fits("zone_loss", (11, 21, 1)));
     for work in [(11, 0, 0), (0, 21, 0), (0, 0, 1)] {
         assert!(!fits("git:fso", work));
     }

@@ -17,12 +17,14 @@ use tempfile::TempDir;
 pub(crate) const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 pub(crate) const MANAGERS: [usize; 3] = [1, 2, 3];
 const DATANODES: [usize; 3] = [4, 5, 6];
-/// The other servers are in the first rack, which has a quorum of managers.
-const SECOND_RACK: [usize; 3] = [3, 5, 6];
+/// Each zone has a manager and a datanode.
+const THIRD_ZONE: [usize; 2] = [3, 6];
 const OLD_CLIENT: usize = 8;
 pub(crate) const CLIENTS: [usize; 2] = [7, OLD_CLIENT];
 /// Runs the load balancer and Prometheus, and does not join.
 pub(crate) const EDGE: usize = 9;
+/// The last host. It joins in the step `larger_host`.
+const SPARE: usize = 10;
 
 /// Deadline: a function that runs for so many seconds hangs. `eventually` of the scripts gives up before that.
 const HANG_SECONDS: &str = "360";
@@ -45,8 +47,8 @@ fn with_kernel_of(client: usize, command: &str) -> String {
 }
 
 fn with_rack_of(server: usize, command: &str) -> String {
-    let rack = 1 + usize::from(SECOND_RACK.contains(&server));
-    format!("{command} --rack /rack{rack}")
+    let zone = (server - 1) % MANAGERS.len() + 1;
+    format!("{command} --rack /zone{zone}/rack1")
 }
 
 pub(crate) struct Site {
@@ -66,12 +68,12 @@ impl Site {
             "programs are missing: run scripts/setup.sh site-test"
         );
         let site = Self {
-            hosts: Hosts::with_software(EDGE, program, servers.as_deref()),
+            hosts: Hosts::with_software(SPARE, program, servers.as_deref()),
             shared: tempfile::tempdir().unwrap(),
             tools,
         };
         site.copy_scripts();
-        (1..=EDGE).for_each(|host| site.prepare(host));
+        (1..=SPARE).for_each(|host| site.prepare(host));
 
         let hosts = &site.hosts;
         hosts.run(1, &with_rack_of(1, &page("The first host")));
@@ -98,9 +100,10 @@ impl Site {
     pub(crate) fn run(&mut self, step: &str) -> Result<(), String> {
         self.copy_scripts();
         let outcome = match step.split_once(':').unwrap_or((step, "")) {
-            ("rack_loss", _) => self.lose_rack(),
+            ("zone_loss", _) => self.lose_zone(),
             (name, variant) => self.call(&["run_step", name, variant]),
         };
+        self.print_figures();
         // A program can leave its process group, or wait for its mount so that no signal ends it.
         if outcome.is_err() && self.call(&["clients_are_idle"]).is_err() {
             CLIENTS.into_iter().for_each(|host| self.hosts.crash(host));
@@ -116,14 +119,23 @@ impl Site {
         format!("A shell on host 7: bash {} on 7 bash", script.display())
     }
 
-    fn lose_rack(&mut self) -> Result<(), String> {
-        self.call(&["before_rack_loss"])?;
-        SECOND_RACK.into_iter().for_each(|it| self.hosts.crash(it));
-        let outcome = self.call(&["during_rack_loss"]);
-        for host in SECOND_RACK {
+    /// Prints the measurements that a step has recorded with `figure`.
+    fn print_figures(&self) {
+        let file = self.shared.path().join("figures");
+        if let Ok(figures) = fs::read_to_string(&file) {
+            print!("{figures}");
+            fs::remove_file(file).unwrap();
+        }
+    }
+
+    fn lose_zone(&mut self) -> Result<(), String> {
+        self.call(&["before_zone_loss"])?;
+        THIRD_ZONE.into_iter().for_each(|it| self.hosts.crash(it));
+        let outcome = self.call(&["during_zone_loss"]);
+        for host in THIRD_ZONE {
             self.boot(host, "ozone host start");
         }
-        outcome.and_then(|()| self.call(&["after_rack_loss"]))
+        outcome.and_then(|()| self.call(&["after_zone_loss"]))
     }
 
     fn boot(&mut self, host: usize, command: &str) {

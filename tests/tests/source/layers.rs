@@ -6,8 +6,18 @@ use std::process::Command;
 use serde_json::Value;
 
 const FOUNDATIONS: &[&str] = &[
-    "proto", "common", "kv", "rpc", "raft", "security", "tables", "model", "blockio", "hadoop",
+    "proto",
+    "common",
+    "kv",
+    "rpc",
+    "raft",
+    "security",
+    "tables",
+    "model",
+    "blockio",
+    "hadoop",
     "backup",
+    "placement",
 ];
 /// These serve only the build, so every crate may name them.
 const BUILD: &[&str] = &["workspace-hack", "macros"];
@@ -21,6 +31,7 @@ fn allowed(name: &str) -> Option<&'static [&'static str]> {
         "proto" => Some(&["cipher"]),
         "tables" => Some(&["proto", "common", "kv"]),
         "model" => Some(&["proto"]),
+        "placement" => Some(&["proto", "common", "model"]),
         "blockio" => Some(&["proto", "common", "rpc", "model"]),
         "hadoop" => Some(&["proto", "common", "rpc"]),
         "kv" => Some(&["common"]),
@@ -38,7 +49,15 @@ fn allowed(name: &str) -> Option<&'static [&'static str]> {
         "mirror" => Some(&["client", "common", "s3-client"]),
         // Reads the rows of the OM, but none of its code.
         "recon" => Some(&[
-            "client", "proto", "common", "kv", "rpc", "security", "tables", "model",
+            "client",
+            "proto",
+            "common",
+            "kv",
+            "rpc",
+            "security",
+            "tables",
+            "model",
+            "placement",
         ]),
         // Needs only the administrator's client of SCM.
         "fsck" => Some(&["client", "proto", "common", "model", "scm"]),

@@ -8,8 +8,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use dashmap::DashMap;
+use ozone_model::DiskClass;
 use ozone_proto::hdds::datanode::{DatanodeBlockId, Result as Code};
-use ozone_proto::scm::ContainerReplica;
+use ozone_proto::scm::{ContainerReplica, ImportHeader};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -251,6 +252,14 @@ impl ContainerSet {
         here.map(|container| container.counters().bytes).sum()
     }
 
+    /// Returns the bytes of the containers on `volume` that belong on the other class.
+    pub(crate) fn spilled_on(&self, volume: &Volume) -> u64 {
+        let spilled = self.all.iter().filter(|it| {
+            it.class() != volume.class() && it.volume.storage_id() == volume.storage_id()
+        });
+        spilled.map(|it| it.counters().bytes).sum()
+    }
+
     /// Returns the full container report for SCM.
     pub fn report_all(&self) -> Vec<ContainerReplica> {
         self.list()
@@ -314,9 +323,15 @@ impl ImportGuard {
     }
 
     /// Fails if no volume that the import may use has room.
-    pub(crate) fn choose_volume(&self, volumes: &VolumeSet) -> OpResult<Arc<Volume>> {
+    pub(crate) fn choose_volume(
+        &self,
+        volumes: &VolumeSet,
+        header: &ImportHeader,
+    ) -> OpResult<Arc<Volume>> {
         volumes
-            .choose_among(1, |it| self.may_use(it))
+            .choose_for(DiskClass::of_pipeline_text(&header.pipeline_id), 1, |it| {
+                self.may_use(it)
+            })
             .map_err(|mut error| {
                 if !self.unerased.is_empty() {
                     error.message +=

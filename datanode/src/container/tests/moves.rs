@@ -182,7 +182,7 @@ fn a_failed_erasure_keeps_an_import_only_off_its_own_volume() {
     let importing = set.begin_import(1).unwrap();
     let chosen = [&old, &new].map(|it| {
         importing
-            .choose_volume(it.volumes.as_ref().unwrap())
+            .choose_volume(it.volumes.as_ref().unwrap(), &ImportHeader::default())
             .is_ok()
     });
     assert_eq!(chosen, [false, true]);

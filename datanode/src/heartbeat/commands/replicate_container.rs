@@ -12,6 +12,6 @@ pub(super) async fn run(replicator: &Replicator, command: ReplicateContainer) ->
         .ok_or_else(|| OpError::malformed("no target"))?;
     let address = address(&target, PEER_PORT)?;
     replicator
-        .export_container(command.container_id, &address)
+        .export_container(command.container_id, &address, command.yields)
         .await
 }

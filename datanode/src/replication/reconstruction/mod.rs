@@ -95,7 +95,7 @@ impl Reconstructor {
         };
         let storage = self.storage.clone();
         run_blocking(move || {
-            let volume = importing.choose_volume(storage.volumes()?)?;
+            let volume = importing.choose_volume(storage.volumes()?, &header)?;
             // It may have returned with its disk.
             if storage.containers().find(id).is_some() {
                 return Ok(());

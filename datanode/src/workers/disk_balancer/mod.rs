@@ -1,4 +1,5 @@
-//! Moves containers between the disks of this datanode, to drain one or to balance them (docs/operations/racks.md).
+//! Moves containers between the disks of this datanode, to drain one, to balance those of a class, or to return a container to
+//! its class (docs/operations/racks.md).
 
 mod plan;
 
@@ -124,7 +125,7 @@ impl DiskBalancer {
     async fn evacuate(&self, id: i64, volume: &Volume) -> OpResult<()> {
         let set = self.storage.containers();
         if let Some(serving) = set.find(id).filter(|it| set.covers_duplicate(it)) {
-            verify(&self.storage, &serving, |_, started| started).await?;
+            verify(&self.storage, &serving, false, |_, started| started).await?;
         }
         let Some(replica) = set.replica_on(id, volume) else {
             return Ok(());
@@ -158,10 +159,14 @@ impl DiskBalancer {
             return blocked("has another unit or a damaged replica on each other disk");
         }
         drop(others);
-        let (storage, bytes) = (self.storage.clone(), replica.counters().bytes);
+        let (storage, bytes, class) = (
+            self.storage.clone(),
+            replica.counters().bytes,
+            replica.class(),
+        );
         let target = run_blocking(move || {
             let is_free = |it: &Volume| storage.containers().replica_on(id, it).is_none();
-            storage.volumes()?.choose_among(bytes, is_free)
+            storage.volumes()?.choose_for(class, bytes, is_free)
         });
         self.move_replica(replica, target.await?).await.map(drop)
     }
@@ -175,16 +180,16 @@ impl DiskBalancer {
                 .iter()
                 .map(|it| it.report(storage.containers().used_on(it)))
                 .collect();
-            let movable = |disk: usize| -> Vec<(i64, u64)> {
+            let movable = |disk: usize| -> Vec<plan::Movable> {
                 let all = storage
                     .containers()
                     .list_on(&volumes[disk])
                     .into_iter()
-                    .map(|it| it.report());
-                all.filter(|it| {
+                    .map(|it| (it.report(), it.class()));
+                all.filter(|(it, _)| {
                     it.state() == ReplicaState::ReplicaClosed && !failed.contains(&it.container_id)
                 })
-                .map(|it| (it.container_id, it.used_bytes))
+                .map(|(it, class)| (it.container_id, it.used_bytes, class))
                 .collect()
             };
             let next = plan::next_move(&disks, threshold, movable);
@@ -214,7 +219,11 @@ impl DiskBalancer {
         .await?;
         let copy = self
             .replicator
-            .copy_to_volume(moving.original(), &target)
+            .copy_to_volume(
+                moving.original(),
+                &target,
+                !moving.original().volume().is_draining(),
+            )
             .await?;
         let bytes = copy.counters().bytes;
         let moving = run_blocking(move || moving.switch_to(copy).map(|()| moving)).await?;

@@ -1,5 +1,6 @@
 //! Pure function from the utilization of disks to the next move.
 
+use ozone_model::DiskClass;
 use ozone_proto::scm::StorageReport;
 use ozone_proto::space::Room;
 
@@ -11,21 +12,51 @@ fn percent_with(disk: &StorageReport, added: u64) -> f64 {
     percent(disk.used + added, disk.used + disk.remaining)
 }
 
-/// Returns a container and the index of its new disk. `movable` lists the ids and sizes on a disk.
-///
-/// A move goes from above the average to below it, and one of its ends is more than `threshold` percentage points away.
-/// It leaves the target less utilized than the source was, so balancing ends.
+/// The id, the bytes and the class of a container.
+pub(super) type Movable = (i64, u64, DiskClass);
+
+/// Returns a container and the index of its new disk. `movable` lists the containers on a disk.
 pub(super) fn next_move(
     disks: &[StorageReport],
     threshold: f64,
-    movable: impl Fn(usize) -> Vec<(i64, u64)>,
+    movable: impl Fn(usize) -> Vec<Movable>,
+) -> Option<(i64, usize)> {
+    DiskClass::ALL.into_iter().find_map(|class| {
+        let (own, others): (Vec<_>, Vec<_>) = disks
+            .iter()
+            .enumerate()
+            .partition(|it| it.1.ssd == class.is_ssd());
+        let (to, best) = *own.iter().max_by_key(|it| it.1.remaining)?;
+        // With this room left, no write spills because of the return.
+        let fits = |bytes: u64| {
+            let remaining = best.remaining.saturating_sub(bytes.saturating_mul(2));
+            Room::of(&StorageReport {
+                remaining,
+                ..best.clone()
+            }) == Room::Ample
+        };
+        let mut spilled = others.iter().flat_map(|it| movable(it.0));
+        let returning = spilled
+            .find(|it| it.2 == class && fits(it.1))
+            .map(|it| (it.0, to));
+        returning.or_else(|| balancing_move(own, threshold, &movable))
+    })
+}
+
+/// Balances the disks of one class, which come with their indexes.
+///
+/// A move goes from above the average to below it, and one of its ends is more than `threshold` percentage points away.
+/// It leaves the target less utilized than the source was, so balancing ends.
+fn balancing_move(
+    mut order: Vec<(usize, &StorageReport)>,
+    threshold: f64,
+    movable: impl Fn(usize) -> Vec<Movable>,
 ) -> Option<(i64, usize)> {
     let average = percent(
-        disks.iter().map(|it| it.used).sum(),
-        disks.iter().map(|it| it.used + it.remaining).sum(),
+        order.iter().map(|it| it.1.used).sum(),
+        order.iter().map(|it| it.1.used + it.1.remaining).sum(),
     );
     let excess = |disk: &StorageReport| percent_with(disk, 0) - average;
-    let mut order: Vec<_> = disks.iter().enumerate().collect();
     order.sort_by(|a, b| excess(a.1).total_cmp(&excess(b.1)));
     let (targets, sources) = order.split_at(order.partition_point(|it| excess(it.1) <= 0.0));
     let mut pairs = sources
@@ -44,10 +75,8 @@ pub(super) fn next_move(
         let helps = |bytes: u64| {
             bytes > 0 && percent_with(target, bytes + bytes / 2) < percent_with(source, 0)
         };
-        let helpful = movable(from).into_iter().filter(|(_, bytes)| helps(*bytes));
-        helpful
-            .max_by_key(|(_, bytes)| *bytes)
-            .map(|(id, _)| (id, to))
+        let helpful = movable(from).into_iter().filter(|it| helps(it.1));
+        helpful.max_by_key(|it| it.1).map(|it| (it.0, to))
     })
 }
 
@@ -59,9 +88,11 @@ mod tests {
     fn moved(sizes: &[u64], capacity: u64, filesystem: &str) -> u64 {
         let mut places = vec![0; sizes.len()];
         for _ in 0..100 {
-            let on = |disk: usize| -> Vec<(i64, u64)> {
-                let all = (0..).zip(sizes.iter().copied());
-                all.filter(|(id, _): &(i64, u64)| places[*id as usize] == disk)
+            let on = |disk: usize| -> Vec<Movable> {
+                let all = (0..)
+                    .zip(sizes)
+                    .map(|(id, bytes)| (id, *bytes, DiskClass::Disk));
+                all.filter(|it: &Movable| places[it.0 as usize] == disk)
                     .collect()
             };
             let disks =
@@ -87,6 +118,25 @@ mod tests {
     fn containers_move_until_both_disks_are_within_the_threshold() {
         assert_eq!(moved(&[50; 16], 1000, "b"), 300);
         assert_eq!(moved(&[50; 16], 3000, "b"), 500);
+    }
+
+    #[test]
+    fn a_container_changes_its_class_of_disks_only_to_return_to_its_own() {
+        let next = |ssd_used: u64, class| {
+            let disks = [(800, false), (ssd_used, true)].map(|(used, ssd)| StorageReport {
+                capacity: 1000,
+                used,
+                remaining: 1000 - used,
+                ssd,
+                ..StorageReport::default()
+            });
+            next_move(&disks, 10.0, |disk| {
+                Vec::from_iter((disk == 0).then_some((7, 50, class)))
+            })
+        };
+        assert_eq!(next(0, DiskClass::Disk), None);
+        assert_eq!(next(0, DiskClass::Ssd), Some((7, 1)));
+        assert_eq!(next(850, DiskClass::Ssd), None);
     }
 
     #[test]

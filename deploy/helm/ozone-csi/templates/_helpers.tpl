@@ -22,6 +22,21 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
+{{/*
+The probes of a plugin. Takes its socket. The kubelet's own gRPC probe cannot reach a Unix socket, so curl sends the empty request of
+Identity/Probe, whose reply is five bytes too. That call does not ask the cluster, so an outage restarts no plugin.
+The image of release 0.5.0 has no curl.
+*/}}
+{{- define "csi.probes" -}}
+{{- $script := `command -v curl >/dev/null || exec test -S "$0"
+head -c 5 /dev/zero | curl -fsS --max-time 15 --noproxy '*' --unix-socket "$0" --http2-prior-knowledge -H 'content-type: application/grpc' -H 'te: trailers' --data-binary @- http://localhost/csi.v1.Identity/Probe | wc -c | grep -qx 5` }}
+{{- $exec := dict "command" (list "sh" "-c" $script .) | toJson -}}
+startupProbe: {exec: {{ $exec }}, timeoutSeconds: 20, periodSeconds: 2, failureThreshold: 300}
+readinessProbe: {exec: {{ $exec }}, timeoutSeconds: 20, periodSeconds: 30, failureThreshold: 3}
+# A restart of the node plugin stalls all volumes of its node, so a short overload must not cause one.
+livenessProbe: {exec: {{ $exec }}, timeoutSeconds: 20, periodSeconds: 30, failureThreshold: 6}
+{{- end }}
+
 {{/* The settings that both pods of a node share. */}}
 {{- define "csi.onEachNode" -}}
 automountServiceAccountToken: false

@@ -36,6 +36,7 @@ spec:
             {{- with .Values.cluster.volume }}
             - --volume={{ . }}
             {{- end }}
+          {{- include "csi.probes" "/csi/csi.sock" | nindent 10 }}
           resources: {{ toJson .Values.controller.resources }}
           {{- include "csi.unprivileged" . | nindent 10 }}
           volumeMounts:

@@ -31,6 +31,7 @@ spec:
             - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
             # With hostPID, the image's init is not process 1.
             - {name: TINI_SUBREAPER, value: "1"}
+          {{- include "csi.probes" (print $node.kubeletDir "/plugins/ozone.csi/csi.sock") | nindent 10 }}
           resources: {{ toJson $node.resources }}
           securityContext: {privileged: true}
           volumeMounts:

@@ -4,7 +4,7 @@ template:
     restartPolicy: OnFailure
     serviceAccountName: {{ .Release.Name }}-create
     enableServiceLinks: false
-    securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
+    securityContext: {{ include "ozone.podSecurityContext" . }}
     {{- with .Values.imagePullSecrets }}
     imagePullSecrets: {{ toJson . }}
     {{- end }}

@@ -10,6 +10,11 @@ spec:
   selector: {{- include "ozone.selector" . | nindent 4 }}
   ports:
     - {name: host, port: 9899}
+    # For Prometheus. A target port with a name selects only the pods that declare it.
+    - {name: console, port: 9888, targetPort: console}
+    {{- range include "ozone.metricsPorts" . | fromYaml }}
+    - {name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }}}
+    {{- end }}
 ---
 # The managers read both as files, and so admit new pods without a restart. Clients read `managers` too.
 apiVersion: v1

@@ -10,9 +10,16 @@
 {{- if lt (add .Values.managers.replicas .Values.datanodes.replicas) 3 }}
 {{- $settings = merge $settings (dict "ozone.server.default.replication" "ONE" "ozone.scm.min.replication" "ONE") }}
 {{- end }}
+{{- $readsZones := include "ozone.readsZones" . }}
 {{- range $kind := list "manager" "datanode" }}
 {{- $own := get $.Values (print $kind "s") }}
 {{- $isManager := eq $kind "manager" }}
+{{- include "ozone.checkClaims" (list $ $kind) }}
+{{- $disks := list }}
+{{- range $own.disks }}
+{{- /* The top of a volume may belong to root. */}}
+{{- $disks = append $disks (printf "[%s]/var/lib/ozone-disks/%s/data" (.type | default "DISK") .name) }}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -33,22 +40,16 @@ spec:
       labels:
         {{- include "ozone.selector" $ | nindent 8 }}
         app.kubernetes.io/component: {{ $kind }}
-      {{- with $.Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+        {{- with omit ($.Values.podLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      annotations: {{- merge (deepCopy ($.Values.podAnnotations | default dict)) (dict "kubectl.kubernetes.io/default-container" "ozone") | toYaml | nindent 8 }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       # A pod waits up to two minutes for its turn, and then stops its services.
       terminationGracePeriodSeconds: 240
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        # Each start would otherwise visit all blocks, and open the keys to the group.
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      securityContext: {{ include "ozone.podSecurityContext" $ }}
       {{- with $.Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -58,21 +59,34 @@ spec:
       {{- with $own.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- if not $.Values.shareNodes }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "ozone.selector" $ | nindent 18 }}
+      {{- include "ozone.placement" (list $ $kind) | nindent 6 }}
+      {{- if $readsZones }}
+      serviceAccountName: {{ $.Release.Name }}-hosts
+      # Kubernetes would add this alias itself. It would then outlast a rollback, and name a deleted account.
+      serviceAccount: {{ $.Release.Name }}-hosts
+      initContainers:
+        - name: zone
+          image: {{ $.Values.image | quote }}
+          imagePullPolicy: {{ $.Values.imagePullPolicy }}
+          {{- include "ozone.script" (list $ "zone.sh") | nindent 10 }}
+          env:
+            - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: ZONE_FILE, value: /var/lib/ozone/zone}
+          # These add nothing to the requests of the pod, and keep its class of service.
+          resources: {{- toYaml $own.resources | nindent 12 }}
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/ozone}
+            - {name: tmp, mountPath: /tmp}
+            # The servers get no token.
+            - {name: zone-token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
       {{- end }}
       containers:
         - name: ozone
           image: {{ required "set image: see docs/operations/kubernetes.md" $.Values.image | quote }}
           imagePullPolicy: {{ $.Values.imagePullPolicy }}
+          {{- include "ozone.script" (list $ "start.sh") | nindent 10 }}
           args:
-            - host
-            - run
             - --kind={{ $kind }}
             - --address=$(POD_NAME).{{ include "ozone.domain" $ }}
             - --dir=/var/lib/ozone/host
@@ -92,6 +106,19 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            {{- /* Release 0.5.0 refuses this key. --set would leave it on the volume, and so break a rollback. */}}
+            {{- if not (or (regexMatch ":v?0\\.5\\.[^/]*$" $.Values.image) (hasKey $settings "ozone.machine")) }}
+            - name: OZONE-SITE.XML_ozone.machine
+              valueFrom:
+                fieldRef: {fieldPath: spec.nodeName}
+            {{- end }}
+            {{- if $readsZones }}
+            - {name: ZONE_FILE, value: /var/lib/ozone/zone}
+            {{- end }}
+            {{- with $disks }}
+            - {name: DISKS, value: {{ join "," . | quote }}}
+            - {name: FIRST_DISK, value: /var/lib/ozone/host/hdds}
+            {{- end }}
             {{- include "ozone.secretVariable" (list $ "OZONE_DATANODE_SECRET" "datanode" false) | nindent 12 }}
             {{- if $isManager }}
             {{- include "ozone.secretVariable" (list $ "OZONE_MANAGER_SECRET" "manager" false) | nindent 12 }}
@@ -102,8 +129,16 @@ spec:
             {{- else }}
             {{- include "ozone.secretVariable" (list $ "OZONE_MANAGER_PUBLIC_KEY" "managerPublicKey" false) | nindent 12 }}
             {{- end }}
+            {{- with $.Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - {name: host, containerPort: 9899}
+            {{- range $service, $port := include "ozone.metricsPorts" $ | fromYaml }}
+            {{- if or $isManager (eq $service "datanode") }}
+            - {name: {{ $port.name }}, containerPort: {{ $port.port }}}
+            {{- end }}
+            {{- end }}
             {{- if $isManager }}
             - {name: s3, containerPort: 9878}
             - {name: console, containerPort: 9888}
@@ -133,6 +168,9 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/ozone}
+            {{- range $own.disks }}
+            - {name: disk-{{ .name }}, mountPath: /var/lib/ozone-disks/{{ .name }}}
+            {{- end }}
             - {name: tmp, mountPath: /tmp}
             {{- if $isManager }}
             - {name: hosts, mountPath: /etc/ozone-hosts}
@@ -143,6 +181,13 @@ spec:
             {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
+        {{- if $readsZones }}
+        - name: zone-token
+          projected:
+            sources:
+              - serviceAccountToken: {path: token}
+              - configMap: {name: kube-root-ca.crt}
+        {{- end }}
         {{- if $isManager }}
         - name: hosts
           configMap: {name: {{ $.Release.Name }}-hosts}
@@ -156,15 +201,5 @@ spec:
         {{- with $.Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-  volumeClaimTemplates:
-    - metadata:
-        name: data
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with $own.storage.className }}
-        storageClassName: {{ . | quote }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ $own.storage.size }}
+  volumeClaimTemplates: {{- include "ozone.claims" $own | trim | nindent 4 }}
 {{- end }}

@@ -1,12 +1,14 @@
 //! Spreads reads over the replicas of a block by their outstanding bytes (docs/adr/0073).
 //!
 //! The replicas take turns, so all clients find a range in the page cache of the same datanode. A turn goes to another
-//! replica while its own has a longer queue.
+//! replica while its own has a longer queue. A farther replica takes part only while all nearer ones are busy.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::location::{BlockRange, Member};
 
@@ -16,16 +18,25 @@ pub(crate) const TURN_BYTES: u64 = 4 << 20;
 const MIN_READ_BYTES: u64 = 128 << 10;
 /// A replica keeps its turn until its queue exceeds another by this many reads.
 const TOLERATED_READS: u64 = 4;
+/// Pacing: a replica with a queue is busy once a read takes this long. A farther one then answers sooner.
+pub(super) const BUSY_LATENCY: Duration = Duration::from_millis(100);
 /// The number of unfinished turns that a client remembers.
 const MAX_TURNS: usize = 128;
 
 /// The reads that one client has in flight.
 #[derive(Debug, Default)]
 pub(crate) struct ReadLoad {
-    /// By address. No value is zero.
-    bytes: Mutex<BTreeMap<Arc<str>, u64>>,
+    /// By address. No queue is empty.
+    queues: Mutex<BTreeMap<Arc<str>, Queue>>,
     /// Newest first.
     turns: Mutex<VecDeque<Turn>>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    bytes: u64,
+    /// Of the last read that has left it.
+    latency: Duration,
 }
 
 #[derive(Debug)]
@@ -41,10 +52,19 @@ pub(crate) struct Outstanding<'a> {
     load: &'a ReadLoad,
     address: &'a str,
     bytes: u64,
+    began: Instant,
 }
 
 impl ReadLoad {
-    /// Moves the replica that should serve `range` to the front of `members`, which are equally near.
+    /// Whether reads wait at `member`.
+    pub(crate) fn is_busy(&self, member: &Member) -> bool {
+        let queues = self.queues.lock();
+        queues
+            .get(&member.address)
+            .is_some_and(|it| it.latency >= BUSY_LATENCY)
+    }
+
+    /// Moves the replica that should serve `range` to the front of `members`, which are all near enough.
     pub(crate) fn choose(&self, range: &BlockRange, members: &mut [&Member]) {
         if members.len() < 2 {
             return;
@@ -76,9 +96,11 @@ impl ReadLoad {
     }
 
     fn least_loaded(&self, members: &[&Member], read_bytes: u64) -> usize {
-        let bytes = self.bytes.lock();
+        let queues = self.queues.lock();
         let cost = |index: &usize| {
-            let queued = bytes.get(&members[*index].address).copied().unwrap_or(0);
+            let queued = queues
+                .get(&members[*index].address)
+                .map_or(0, |it| it.bytes);
             queued + u64::from(*index > 0) * TOLERATED_READS * read_bytes
         };
         (0..members.len()).min_by_key(cost).unwrap_or(0)
@@ -86,26 +108,36 @@ impl ReadLoad {
 
     /// Returns the bytes that `member` is reading for this client.
     pub(crate) fn outstanding(&self, member: &Member) -> u64 {
-        self.bytes.lock().get(&member.address).copied().unwrap_or(0)
+        self.queues
+            .lock()
+            .get(&member.address)
+            .map_or(0, |it| it.bytes)
     }
 
     /// Counts a read of `bytes` from `member`.
     pub(crate) fn begin<'a>(&'a self, member: &'a Member, bytes: u64) -> Outstanding<'a> {
         let bytes = bytes.max(MIN_READ_BYTES);
-        *self.bytes.lock().entry(member.address.clone()).or_default() += bytes;
+        self.queues
+            .lock()
+            .entry(member.address.clone())
+            .or_default()
+            .bytes += bytes;
         Outstanding {
             load: self,
             address: &member.address,
             bytes,
+            began: Instant::now(),
         }
     }
 }
 
 impl Drop for Outstanding<'_> {
     fn drop(&mut self) {
-        let mut all = self.load.bytes.lock();
+        let mut all = self.load.queues.lock();
         match all.get_mut(self.address) {
-            Some(bytes) if *bytes > self.bytes => *bytes -= self.bytes,
+            Some(queue) if queue.bytes > self.bytes => {
+                (queue.bytes, queue.latency) = (queue.bytes - self.bytes, self.began.elapsed());
+            }
             _ => drop(all.remove(self.address)),
         }
     }

@@ -88,11 +88,9 @@ async fn fetch_part(
                 !file.belongs_to(member),
             )
         });
-    } else if let Some(nearest) = order
-        .chunk_by_mut(|a, b| datanodes.read_cost(a) == datanodes.read_cost(b))
-        .next()
-    {
-        datanodes.read_load.choose(range, nearest);
+    } else {
+        let near = datanodes.near_enough(&order);
+        datanodes.read_load.choose(range, &mut order[..near]);
     }
     let read_replica = |member| async move {
         let _outstanding = datanodes.read_load.begin(member, range.length);

@@ -25,7 +25,7 @@ const PROXY_PREFIXES: [&str; 2] = ["hadoop.proxyuser.", "httpfs.proxyuser."];
 /// name a program that root would run, or stand for an option of a command.
 #[rustfmt::skip]
 const OF_HOST: &[&str] = &[
-    "ozone.host.", "ozone.rack", "net.topology.", ".hostname", ".address", ".port", ".node.id", ".service.id", "ozone.scm.names",
+    "ozone.host.", "ozone.rack", "ozone.machine", "net.topology.", ".hostname", ".address", ".port", ".node.id", ".service.id", "ozone.scm.names",
     ".init.default.", "ozone.security.enabled", "hdds.grpc.tls.", "ozone.security.join.", "ozone.security.client.", "fs.defaultFS",
     "ozone.replication",
 ];

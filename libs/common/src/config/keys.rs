@@ -126,7 +126,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::dirs("hdds.scm.ca.location", "hdds.scm.metadata.dirs", "", "Base of scm/ca and scm/sub-ca: keys and certificates of the certificate authority."),
     KeySpec::dirs("ozone.scm.db.dirs", "hdds.scm.metadata.dirs", "", "The block-space database of the SCM."),
     KeySpec::dirs("ozone.scm.ratis.storage.dir", "hdds.scm.metadata.dirs", "scm-ha", "The Raft log of the SCM.").alias(&["ozone.scm.ha.ratis.storage.dir"]),
-    KeySpec::unset("hdds.datanode.dir", Kind::Dirs, "The disks of a datanode, one directory each; a [SSD] or [DISK] prefix is allowed."),
+    KeySpec::unset("hdds.datanode.dir", Kind::Dirs, "The disks of a datanode, one directory each; the prefix [SSD] or [DISK] gives its class, by default DISK."),
     KeySpec::dirs("hdds.datanode.id.dir", "ozone.metadata.dirs", "", "Where a datanode keeps its identity.").alias(&["ozone.scm.datanode.id.dir"]),
     KeySpec::dirs("hdds.container.ratis.datanode.storage.dir", "ozone.metadata.dirs", "datanode/ratis", "The Raft logs of a datanode's pipelines."),
 
@@ -229,7 +229,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.scm.stale.node.interval", "5m", Kind::Duration, "Time without heartbeats after which SCM replaces the pipelines of a datanode. New blocks avoid it much sooner.").above_zero(),
     KeySpec::new("ozone.scm.dead.node.interval", "10m", Kind::Duration, "Time without heartbeats after which a datanode's containers are re-replicated.").above_zero(),
     KeySpec::new("ozone.scm.heartbeat.thread.interval", "3s", Kind::Duration, "How often the SCM checks for missed heartbeats.").above_zero(),
-    KeySpec::new("ozone.scm.datanode.pipeline.limit", "2", Kind::Int, "Maximum number of three-way pipelines of one datanode."),
+    KeySpec::new("ozone.scm.datanode.pipeline.limit", "2", Kind::Int, "Three-way pipelines of an average datanode, for each class of disks in use."),
     KeySpec::new("ozone.scm.pipeline.owner.container.count", "3", Kind::Int, "Open containers per data disk. A pipeline gets its share by ozone.scm.datanode.pipeline.limit, rounded up.").above_zero(),
     KeySpec::new("ozone.scm.pipeline.rotation.containers", "512", Kind::Int, "Number of new containers in the cluster after which two pipelines exchange a member. 0: never."),
     KeySpec::new("ozone.scm.pipeline.creation.auto.factor.one", "true", Kind::Bool, "Whether single-node pipelines are created automatically."),
@@ -239,6 +239,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("hdds.scm.safemode.threshold.pct", "0.99", Kind::Fraction, "Share of containers with a reported replica before safe mode ends."),
     KeySpec::new("hdds.scm.replication.thread.interval", "300s", Kind::Duration, "How often the containers that are not closed and healthy are checked again.").above_zero(),
     KeySpec::new("hdds.scm.replication.event.timeout", "12m", Kind::Duration, "Timeout of a replication command, unless its datanode is still working on it.").above_zero(),
+    KeySpec::new("ozone.scm.balancer.delay", "30s", Kind::Duration, "Time after the last change of datanodes, disks or racks at which data begins to spread by itself."),
     KeySpec::new("hdds.scm.replication.datanode.replication.limit", "20", Kind::Int, "Maximum number of concurrent replication commands per datanode."),
 
     // Datanodes.
@@ -335,7 +336,8 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.s3g.volume.name", "s3v", Kind::Text, "The volume that holds the S3 buckets."),
 
     // Racks and disks.
-    KeySpec::new("ozone.rack", "", Kind::Text, "The rack of this host, such as /rack1. It takes precedence over a table or script."),
+    KeySpec::new("ozone.rack", "", Kind::Text, "The rack of this host, such as /rack1, or /hall2/rack1 with its zone. It takes precedence over a table or script."),
+    KeySpec::new("ozone.machine", "", Kind::Text, "The machine on which this container or virtual host runs. By default, servers share a machine if they share a kernel and a network namespace."),
     KeySpec::new("net.topology.node.switch.mapping.impl", "org.apache.hadoop.net.ScriptBasedMapping", Kind::Text, "The source of racks: this class or org.apache.hadoop.net.TableMapping."),
     KeySpec::new("net.topology.script.file.name", "", Kind::Text, "A program that prints the rack of the host in its argument."),
     KeySpec::new("net.topology.table.file.name", "", Kind::Text, "A file with a host and its rack on each line."),

@@ -6,6 +6,7 @@
 
 mod address;
 pub mod cluster;
+mod disk_dir;
 mod error;
 mod ha;
 pub mod ignored;
@@ -20,6 +21,7 @@ mod xml;
 use std::collections::BTreeMap;
 
 pub use address::{AddressError, HostPort, UnsafeListener, check_listener, listener_hint};
+pub use disk_dir::{DiskDir, UnknownStorageType};
 pub use error::{ConfigError, Source};
 pub use ha::{ServiceNode, om_nodes, own_node, scm_addresses, scm_nodes, source_of_route};
 pub use keys::{KEYS, KeySpec, Kind};
@@ -256,6 +258,12 @@ mod tests {
         let config = Config::from_pairs([("hdds.datanode.dir", "[SSD]/a, /b")]).unwrap();
         let want = [PathBuf::from("/a"), PathBuf::from("/b")];
         assert_eq!(config.get_dirs("hdds.datanode.dir").unwrap(), want);
+        let disks = config.get_disks("hdds.datanode.dir").unwrap();
+        assert_eq!(
+            Vec::from_iter(disks.iter().map(DiskDir::to_string)),
+            ["[SSD]/a", "/b"]
+        );
+        "[SDD]/a".parse::<DiskDir>().unwrap_err();
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::error::{ConfigError, Source};
 use super::keys::{self, KeySpec, Kind};
-use super::{Config, HostPort};
+use super::{Config, DiskDir, HostPort};
 use crate::units::{parse_duration, parse_size};
 
 const PERCENTAGE: &str = "a number above 0 and below 100";
@@ -142,6 +142,13 @@ impl Config {
         Ok(self.find_dirs(key)?.1)
     }
 
+    /// Returns the entries of a key without a fallback, with their storage types.
+    pub fn get_disks(&self, key: &str) -> Result<Vec<DiskDir>, ConfigError> {
+        self.find_dirs(key)?;
+        let entries = split(self.get(key).unwrap_or_default());
+        Ok(entries.filter_map(|it| it.parse().ok()).collect())
+    }
+
     /// Creates the directories of these keys, following fallbacks. An error names the key of the unusable directory.
     /// Blocks.
     pub fn create_dirs(&self, keys: &[impl AsRef<str>]) -> Result<(), ConfigError> {
@@ -164,8 +171,17 @@ impl Config {
         loop {
             tried.push(name.clone());
             if let Some(value) = self.get(&name).filter(|value| !value.trim().is_empty()) {
-                let dirs = parse_dirs(value)
-                    .ok_or_else(|| self.bad(&name, value, "absolute directories"))?;
+                let dirs = parse_dirs(value).ok_or_else(|| {
+                    self.bad(
+                        &name,
+                        value,
+                        if value.contains('[') {
+                            "absolute directories, after [SSD] or [DISK] or neither"
+                        } else {
+                            "absolute directories"
+                        },
+                    )
+                })?;
                 let place = |dir: PathBuf| below.iter().rev().fold(dir, |dir, sub| dir.join(sub));
                 return Ok((name, dirs.into_iter().map(place).collect()));
             }
@@ -223,12 +239,7 @@ fn parse_percentage(text: &str) -> Option<f64> {
 
 /// Parses a non-empty list of absolute paths.
 fn parse_dirs(text: &str) -> Option<Vec<PathBuf>> {
-    let dirs: Vec<PathBuf> = split(text)
-        .map(|part| match part.strip_prefix('[') {
-            Some(rest) => rest.split_once(']').map_or(part, |(_, path)| path),
-            None => part,
-        })
-        .map(|path| PathBuf::from(path.strip_prefix("file://").unwrap_or(path)))
-        .collect();
+    let dirs = split(text).map(|part| Some(part.parse::<DiskDir>().ok()?.path));
+    let dirs: Vec<PathBuf> = dirs.collect::<Option<_>>()?;
     (!dirs.is_empty() && dirs.iter().all(|dir| dir.is_absolute())).then_some(dirs)
 }

@@ -1,5 +1,6 @@
 //! How data survives the loss of a datanode. Messages and rows carry a type and a factor; code uses [`Redundancy`].
 
+mod policy;
 mod scheme;
 
 use std::fmt;
@@ -12,6 +13,7 @@ use ozone_proto::hdds::{
 use ozone_proto::namespace::Replication;
 use ozone_proto::om::KeyInfo;
 
+pub use policy::{DiskClass, StoragePolicy};
 pub use scheme::{CellRange, Scheme, UnitIndex};
 
 /// A supported way to store a block.
@@ -239,6 +241,7 @@ impl From<Redundancy> for Replication {
             data: scheme.map_or(0, |it| it.data() as u32),
             parity: scheme.map_or(0, |it| it.parity() as u32),
             cell: scheme.map_or(0, |it| it.cell() as u32),
+            ssd: false,
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Assigns a bucket's new redundancy to its files, which queues their data for [`conversion`].
+//! Assigns a bucket's new redundancy or class to its files, which queues their data for [`conversion`].
 //!
 //! The leader finds the files in one view of the database, so that no rename hides one. The assignment is complete once
 //! a view has none left.
 
 use std::collections::BTreeSet;
 
-use ozone_model::{ContentUsage, Redundancy};
+use ozone_model::{ContentUsage, Redundancy, StoragePolicy};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
     AssignmentRow, AssignmentStep, BucketRow, DirRef, InodeKind, InodeRef, InodeRow,
@@ -28,7 +28,7 @@ use crate::tables;
 pub const MAX_EXTENTS: usize = 4096;
 
 /// Begins to assign the redundancy of `bucket`, in place of any earlier one. Fails if the result may exceed its quota.
-pub fn begin(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
+pub fn change_redundancy(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
     let Some(to) = redundancy::named(bucket.replication) else {
         return Ok(());
     };
@@ -36,8 +36,51 @@ pub fn begin(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
     let change = RedundancyChange {
         to: Some(to.into()),
         next_id: first_unused_id(apply)?,
-        index: apply.index,
+        ..change_beside(apply, bucket, true)?
     };
+    begin(apply, bucket, change)
+}
+
+/// Begins to assign the class of `bucket`.
+pub fn change_class(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
+    let change = RedundancyChange {
+        ssd: bucket.ssd,
+        class_next_id: first_unused_id(apply)?,
+        ..change_beside(apply, bucket, false)?
+    };
+    begin(apply, bucket, change)
+}
+
+/// Returns the last change, with its class or else its redundancy as the earlier part.
+fn change_beside(rows: &impl Rows, bucket: &BucketRow, is_class: bool) -> Result<RedundancyChange> {
+    let row = conversion::of_bucket(rows, bucket.id())?;
+    let last = row.change.unwrap_or_default();
+    if 0 == if is_class {
+        last.class_next_id
+    } else {
+        last.next_id
+    } {
+        return Ok(last);
+    }
+    let was_assigned = last.earlier_is_assigned && last.earlier_is_class == is_class;
+    Ok(RedundancyChange {
+        earlier_index: index_of(&last, is_class),
+        earlier_is_class: is_class,
+        earlier_is_assigned: was_assigned || !row.conversion.is_some_and(|it| it.assigning),
+        ..last
+    })
+}
+
+/// Returns the log index at which the class, or else the redundancy, has changed.
+pub fn index_of(change: &RedundancyChange, is_class: bool) -> u64 {
+    match change.earlier_index != 0 && change.earlier_is_class == is_class {
+        true => change.earlier_index,
+        false => change.index,
+    }
+}
+
+fn begin(apply: &mut Apply<'_>, bucket: &BucketRow, mut change: RedundancyChange) -> Result<()> {
+    change.index = apply.index;
     let key = AssignmentKey::new(bucket.id());
     let row = AssignmentRow {
         version: ROW_VERSION,
@@ -87,14 +130,24 @@ pub fn forget(apply: &mut Apply<'_>, bucket: BucketId) {
     resurvey::forget(apply, bucket);
 }
 
-/// Returns the bucket's redundancy if it has changed since the `upload` began.
+/// Returns the replication for an `upload` if the bucket has changed since it began.
 pub fn changed_during(
     rows: &impl Rows,
     root: &DirRef,
     upload: &InodeRow,
 ) -> Result<Option<Replication>> {
-    let change = last_change(rows, root)?;
-    Ok(change.to.filter(|_| upload.object_id < change.next_id))
+    Ok(assigned(upload, &last_change(rows, root)?))
+}
+
+/// Returns the replication of a file after `change`, or `None` if the file is newer.
+fn assigned(row: &InodeRow, change: &RedundancyChange) -> Option<Replication> {
+    let to = change.to.filter(|_| row.object_id < change.next_id);
+    let ssd = (row.object_id < change.class_next_id).then_some(change.ssd);
+    let base = to.or(row.replication.filter(|_| ssd.is_some()))?;
+    Some(Replication {
+        ssd: ssd.unwrap_or(row.replication.is_some_and(|it| it.ssd)),
+        ..base
+    })
 }
 
 fn last_change(rows: &impl Rows, root: &DirRef) -> Result<RedundancyChange> {
@@ -103,17 +156,33 @@ fn last_change(rows: &impl Rows, root: &DirRef) -> Result<RedundancyChange> {
         .unwrap_or_default())
 }
 
-fn lacks(
+/// Returns the replication that a file has yet to get. A lock keeps only its redundancy.
+fn lacking(
     rows: &impl Rows,
     root: &DirRef,
     row: &InodeRow,
     change: &RedundancyChange,
-) -> Result<bool> {
-    Ok(namespace::kind(row) == InodeKind::File
-        && !row.is_delete_marker()
-        && row.object_id < change.next_id
-        && redundancy::named(row.replication) != redundancy::named(change.to)
-        && !is_forbidden(rows, root, row, change.to)?)
+) -> Result<Option<Replication>> {
+    let is_file = namespace::kind(row) == InodeKind::File && !row.is_delete_marker();
+    let differs =
+        |to: &Replication| redundancy::policy(Some(*to)) != redundancy::policy(row.replication);
+    // A lifecycle rule may have changed the file since it got the earlier part.
+    let mut change = *change;
+    match (change.earlier_is_assigned, change.earlier_is_class) {
+        (true, true) => change.class_next_id = 0,
+        (true, false) => change.next_id = 0,
+        (false, _) => {}
+    }
+    let Some(to) = assigned(row, &change).filter(|it| is_file && differs(it)) else {
+        return Ok(None);
+    };
+    Ok(match is_forbidden(rows, root, row, Some(to))? {
+        true => row
+            .replication
+            .map(|it| Replication { ssd: to.ssd, ..it })
+            .filter(differs),
+        false => Some(to),
+    })
 }
 
 /// Whether a lock forbids this redundancy: that of the file, or that of a version that reads its blocks.
@@ -141,7 +210,7 @@ pub fn scan(
         return Ok(Some(change.index));
     }
     let mut visit = |dir: DirRef, name: &[u8], row: &InodeRow| {
-        let file = lacks(rows, root, row, &change)?.then(|| InodeRef {
+        let file = lacking(rows, root, row, &change)?.map(|_| InodeRef {
             dir: Some(dir),
             name: name.to_vec().into(),
             object_id: row.object_id,
@@ -188,11 +257,13 @@ pub fn advance(apply: &mut Apply<'_>, step: &AssignmentStep) -> Result<usize> {
         }
         taken += 1;
         let found = match namespace::find(apply, file) {
-            Ok(found) if lacks(apply, &root, &found.row, &change)? => found,
+            Ok(found) => found,
             Err(fault) if !fault.is_refusal() => return Err(fault),
-            _ => continue,
+            Err(_) => continue,
         };
-        budget -= assign(apply, found, change.to, &mut cursor, budget)?;
+        if let Some(to) = lacking(apply, &root, &found.row, &change)? {
+            budget -= assign(apply, found, Some(to), &mut cursor, budget)?;
+        }
     }
     if cursor.object_id == 0 && step.completes == change.index {
         if conversion::progress(apply, root.bucket())?.is_some_and(|it| it.assigning) {
@@ -213,13 +284,13 @@ pub fn is_running(rows: &impl Rows, bucket: BucketId) -> Result<bool> {
     tables::ASSIGNMENT.contains(rows, &AssignmentKey::new(bucket))
 }
 
-/// Gives one file its own redundancy, and returns the number of extents that it has read. A longer map than
+/// Gives one file its own redundancy and class, and returns the number of extents that it has read. A longer map than
 /// [`MAX_EXTENTS`] takes the bucket's cursor, which must be free.
 pub fn assign_one(
     apply: &mut Apply<'_>,
     root: &DirRef,
     file: StoredInode,
-    to: Redundancy,
+    to: StoragePolicy,
 ) -> Result<usize> {
     let mut cursor = AssignmentRow {
         version: ROW_VERSION,

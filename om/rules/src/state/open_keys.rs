@@ -1,7 +1,7 @@
 //! Open keys, and the blocks that they hold for writers without a session (docs/adr/0033).
 
 use ozone_common::ids::BlockId;
-use ozone_model::Redundancy;
+use ozone_model::{DiskClass, Redundancy, StoragePolicy};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, Extent, OpenKeyRow};
 use ozone_proto::om::{KeyArgs, Status};
@@ -71,8 +71,12 @@ impl OpenedKey {
         WriteLease::find(rows, self.file())
     }
 
-    /// Gives the key a new block, and stores its row.
-    pub fn hold(&mut self, apply: &mut Apply<'_>, block: BlockId) -> Result<()> {
+    /// Gives the key a new block on disks of that class, and stores its row.
+    pub fn hold(
+        &mut self,
+        apply: &mut Apply<'_>,
+        (block, class): (BlockId, DiskClass),
+    ) -> Result<()> {
         let Some(writer) = &mut self.row.writer else {
             return Err(refuse::invalid(
                 "the key takes its blocks from a session: use AllocateBlocks",
@@ -92,12 +96,16 @@ impl OpenedKey {
         writer.blocks += 1;
         writer.renewed_ms = apply.time_ms();
         apply.put(tables::OPEN_KEY, &self.key, &self.row);
-        block_refs::open_block(apply, 0, block, Some(self.redundancy().staged()))
+        block_refs::open_block(apply, 0, block, Some(self.redundancy().staged().on(class)))
     }
 
     /// Returns the redundancy with which the key was opened.
     pub fn redundancy(&self) -> Redundancy {
-        Redundancy::of_row(self.row.inode.as_ref().and_then(|inode| inode.replication))
+        self.policy().redundancy
+    }
+
+    pub fn policy(&self) -> StoragePolicy {
+        StoragePolicy::of_row(self.row.inode.as_ref().and_then(|inode| inode.replication))
     }
 
     /// Refuses `content` unless it consists of the beginnings of the key's own blocks, in the order of allocation.

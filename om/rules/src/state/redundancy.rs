@@ -1,11 +1,11 @@
-//! The redundancy that a request asks for.
+//! The redundancy and the class of disks that a request asks for.
 
-use ozone_model::{Redundancy, Scheme};
+use ozone_model::{DiskClass, Redundancy, Scheme, StoragePolicy};
 use ozone_proto::hdds::{
     DefaultReplicationConfig, EcReplicationConfig, ReplicationFactor, ReplicationType,
 };
-use ozone_proto::namespace::Replication;
-use ozone_proto::om::KeyArgs;
+use ozone_proto::namespace::{BucketRow, Replication};
+use ozone_proto::om::{KeyArgs, StorageTypeProto};
 
 use crate::error::{Result, refuse};
 
@@ -69,4 +69,37 @@ pub fn named(replication: Option<Replication>) -> Option<Redundancy> {
     replication
         .is_some_and(|it| it.factor > 0 || it.data > 0)
         .then(|| Redundancy::of_row(replication))
+}
+
+/// Like [`named`], with the class.
+pub fn policy(replication: Option<Replication>) -> Option<StoragePolicy> {
+    named(replication).map(|_| StoragePolicy::of_row(replication))
+}
+
+/// Returns `replication` on the disks of the class of `bucket`.
+pub fn in_bucket(bucket: &BucketRow, replication: Replication) -> Replication {
+    Replication {
+        ssd: bucket.ssd,
+        ..replication
+    }
+}
+
+/// Returns the replication of a new file in `bucket` that asks for none. `default` is that of the cluster.
+pub fn of_new_file(bucket: &BucketRow, default: Option<Replication>) -> Option<Replication> {
+    bucket
+        .replication
+        .or(default)
+        .map(|it| in_bucket(bucket, it))
+}
+
+/// Returns the class for a storage type of Ozone's protocol. Refuses the types that have none.
+pub fn requested_class(storage_type: i32) -> Result<DiskClass> {
+    match StorageTypeProto::try_from(storage_type) {
+        Ok(StorageTypeProto::Ssd) => Ok(DiskClass::Ssd),
+        Ok(StorageTypeProto::Disk) | Err(_) => Ok(DiskClass::Disk),
+        Ok(other) => Err(refuse::invalid(format!(
+            "storage type {} is not supported: use SSD or DISK",
+            other.as_str_name()
+        ))),
+    }
 }

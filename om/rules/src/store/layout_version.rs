@@ -75,6 +75,8 @@ pub enum Feature {
     Runs,
     /// The snapshots of one command have one checkpoint, and a cluster may have more snapshots.
     SharedCheckpoints,
+    /// Buckets and files have a class of disks.
+    DiskClasses,
 }
 
 impl Feature {
@@ -100,6 +102,7 @@ impl Feature {
             | Self::UnknownHolders
             | Self::Runs
             | Self::SharedCheckpoints
+            | Self::DiskClasses
             | Self::ProvisionalMarkers => 18,
         })
     }

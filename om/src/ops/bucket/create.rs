@@ -21,7 +21,7 @@ use crate::ops::volume::create::container_inode;
 use crate::state::apply::Apply;
 use crate::state::limits;
 use crate::state::namespace::{self, ROW_VERSION, Slot};
-use crate::state::redundancy::RequestedRedundancy;
+use crate::state::redundancy::{RequestedRedundancy, requested_class};
 use crate::state::target::Target;
 use crate::state::usage::{limits as quotas, users};
 use crate::store::layout_version::Feature;
@@ -36,6 +36,7 @@ pub struct NewBucket {
     pub gdpr: bool,
     /// `None` selects the cluster's default.
     pub replication: Option<Replication>,
+    pub ssd: bool,
     /// -1 for no quota.
     pub quota_bytes: i64,
     /// -1 for no quota.
@@ -77,6 +78,9 @@ impl WriteOperation for CreateBucketRequest {
             && self.bucket_info.source_bucket().is_empty()
         {
             ctx.leader.check_default_scheme().await?;
+        }
+        if requested_class(self.bucket_info.storage_type)?.is_ssd() {
+            ctx.leader.check_classes()?;
         }
         if let Some(key) = self.bucket_info.beinfo.take() {
             self.bucket_info
@@ -135,6 +139,8 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
             .map(RequestedRedundancy::of_bucket)
             .map(RequestedRedundancy::to_row)
             .transpose()?,
+        ssd: apply.command.layout.has(Feature::DiskClasses)
+            && requested_class(info.storage_type).is_ok_and(|it| it.is_ssd()),
         quota_bytes: quota(info.quota_in_bytes),
         quota_namespace: quota(info.quota_in_namespace),
     };
@@ -184,6 +190,7 @@ pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Resul
         used_bytes: 0,
         used_namespace: 0,
         replication: new.replication,
+        ssd: new.ssd,
         accounting: Some(Accounting {
             counted: true,
             owners_counted: true,

@@ -17,8 +17,8 @@ use crate::ops::compaction::settle::adopt_if_sealed;
 use crate::ops::operation::{Operation, RowBound, Space, Targets, Verb, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::{block_refs, block_usage, conversion, move_journal, relocation};
-use crate::state::limits;
 use crate::state::namespace::locations;
+use crate::state::{limits, redundancy};
 
 impl Operation for RewriteExtentsRequest {
     type Reply = RewriteExtentsResponse;
@@ -48,7 +48,8 @@ impl WriteOperation for RewriteExtentsRequest {
             adopt_if_sealed(apply, source)?;
             block_usage::mark_moved(apply, source)?;
         }
-        let is_single = conversion::stored_as(apply, block)? == Some(Redundancy::ONE.into());
+        let is_single =
+            redundancy::named(conversion::stored_as(apply, block)?) == Some(Redundancy::ONE);
         move_journal::queue(apply, self, is_single);
         let file_of =
             |range: &MovedRange| FileId::new(BucketId(range.bucket_id), ObjectId(range.object_id));

@@ -25,6 +25,7 @@ use crate::state::apply::{Apply, without_location};
 use crate::state::arrival;
 use crate::state::encryption;
 use crate::state::namespace::{self, Level, ROW_VERSION, SETGID, bucket_layout, implied};
+use crate::state::redundancy;
 use crate::state::target::Target;
 use crate::state::usage;
 use crate::tables;
@@ -181,6 +182,7 @@ fn create_bucket(request: &CreateRequest, apply: &mut Apply<'_>, dir: &DirRef) -
         layout: BucketLayoutProto::FileSystemOptimized,
         gdpr: false,
         replication: None,
+        ssd: false,
         quota_bytes: -1,
         quota_namespace: -1,
     };
@@ -269,7 +271,7 @@ pub(crate) fn row_in_bucket(
         mode: request.mode,
         uid: request.uid,
         gid: request.gid,
-        replication: bucket.replication.or(apply.command.default_replication),
+        replication: redundancy::of_new_file(&bucket, apply.command.default_replication),
         owner: apply.command.caller.user.clone(),
     };
     let mut row = initial_row(apply, attributes, parent)?;

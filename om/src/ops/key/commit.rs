@@ -30,6 +30,7 @@ use crate::state::limits;
 use crate::state::namespace::{self, key_path, markers, versions};
 use crate::state::object_lock;
 use crate::state::open_keys::OpenedKey;
+use crate::state::redundancy;
 use crate::state::target::Target;
 use crate::tables;
 
@@ -388,7 +389,7 @@ fn create_directory(
         mode: 0o777,
         uid: args.uid.unwrap_or(apply.command.caller.uid),
         gid: args.gid.unwrap_or(apply.command.caller.gid),
-        replication: bucket.replication.or(apply.command.default_replication),
+        replication: redundancy::of_new_file(&bucket, apply.command.default_replication),
         owner: apply.command.caller.user.clone(),
     };
     let mut row = InodeRow {

@@ -128,8 +128,8 @@ pub(crate) fn replication_of(
 ) -> Result<Option<Replication>> {
     let requested = RequestedRedundancy::of_key(args).to_row()?;
     Ok(match redundancy::named(Some(requested)).is_some() {
-        true => Some(requested),
-        false => bucket.replication.or(apply.command.default_replication),
+        true => Some(redundancy::in_bucket(bucket, requested)),
+        false => redundancy::of_new_file(bucket, apply.command.default_replication),
     })
 }
 

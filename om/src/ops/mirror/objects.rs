@@ -23,6 +23,7 @@ use crate::state::content::packing_queue;
 use crate::state::namespace::{
     self, Slot, StoredInode, bucket_layout, drafts, prefixes, unlink, versions,
 };
+use crate::state::redundancy;
 use crate::state::{encryption, mirror, object_lock, usage};
 use crate::tables;
 
@@ -345,10 +346,7 @@ impl<'a> Objects<'a> {
             mode: 0,
             uid: 0,
             gid: 0,
-            replication: self
-                .bucket
-                .replication
-                .or(apply.command.default_replication),
+            replication: redundancy::of_new_file(self.bucket, apply.command.default_replication),
             owner: apply.command.caller.user.clone(),
         };
         let mut row = initial_row(apply, attributes, &InodeRow::default())?;

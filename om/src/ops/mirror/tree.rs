@@ -23,6 +23,7 @@ use crate::ops::inode::unlink::detach_directory;
 use crate::ops::inode::{link, rename};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, StoredInode, bucket_layout, unlink, versions};
+use crate::state::redundancy;
 use crate::state::{encryption, mirror};
 
 /// Staged entries that one command removes.
@@ -400,10 +401,7 @@ impl<'a> Tree<'a> {
             mode: 0,
             uid: 0,
             gid: 0,
-            replication: self
-                .bucket
-                .replication
-                .or(apply.command.default_replication),
+            replication: redundancy::of_new_file(self.bucket, apply.command.default_replication),
             owner: apply.command.caller.user.clone(),
         };
         initial_row(apply, attributes, &InodeRow::default())

@@ -1,4 +1,4 @@
-//! SetVolumeProperty, SetBucketProperty and SetDirectoryQuota: owners, quotas and the default replication.
+//! SetVolumeProperty, SetBucketProperty and SetDirectoryQuota: owners, quotas, the default replication and the class.
 //!
 //! A new quota recalls all buffered changes, and takes two commands. LimitBucket makes mounts stop buffering without a
 //! reservation. The request itself then sets the limits, so no acknowledged write is refused (docs/guide/quotas.md).
@@ -28,7 +28,7 @@ use crate::state::apply::Apply;
 use crate::state::assignment;
 use crate::state::limits;
 use crate::state::namespace::{self, implied, key_path};
-use crate::state::redundancy::RequestedRedundancy;
+use crate::state::redundancy::{RequestedRedundancy, requested_class};
 use crate::state::target::Target;
 use crate::state::usage::{boundaries, held, limits as quotas, scopes, users};
 use crate::store::rows::Rows;
@@ -164,6 +164,10 @@ impl WriteOperation for SetBucketPropertyRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let args = args_of(self);
         let wanted = requested(args.quota_in_bytes, args.quota_in_namespace);
+        if let Some(storage_type) = args.storage_type {
+            requested_class(storage_type)?;
+            ctx.leader.check_classes()?;
+        }
         // A request that will be refused must not slow down the bucket's mounts.
         let (volume, name) = (args.volume_name.clone(), args.bucket_name.clone());
         let (owner, is_admin) = (args.owner_name.clone(), ctx.is_admin());
@@ -206,7 +210,11 @@ impl WriteOperation for SetBucketPropertyRequest {
         held::recount(apply, &bucket)?;
         if let Some(config) = &args_of(self).default_replication_config {
             bucket.replication = Some(RequestedRedundancy::of_bucket(config).to_row()?);
-            assignment::begin(apply, &bucket)?;
+            assignment::change_redundancy(apply, &bucket)?;
+        }
+        if let Some(storage_type) = args.storage_type {
+            bucket.ssd = requested_class(storage_type)?.is_ssd();
+            assignment::change_class(apply, &bucket)?;
         }
         apply.put_bucket(&bucket);
         set_owner_uid(apply, namespace::bucket_inode(bucket.clone()))?;

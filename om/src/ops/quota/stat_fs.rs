@@ -1,6 +1,6 @@
 //! StatFs: the capacity and free space of the cluster, or of a quota.
 
-use ozone_model::Redundancy;
+use ozone_model::StoragePolicy;
 use ozone_proto::namespace::{DiskSpace, StatFsRequest, StatFsResponse, Urgency};
 use ozone_tables::SparseBlockKey;
 
@@ -29,14 +29,30 @@ impl Operation for StatFsRequest {
 }
 
 impl LeaderOperation for StatFsRequest {
-    /// Divides the raw space by the replication factor of the request's bucket.
+    /// Counts in bytes of files with the redundancy and the class of the request's bucket.
     async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
         let leader = ctx.leader;
-        let mut raw = leader.blocks.stat_fs().await?;
-        if self.out_of_space {
-            leader.space_pressure.raise_if_plausible(&raw, leader.now());
-        }
         let dir = *namespace::dir_of(self.dir.as_ref())?;
+        let (cluster, default) = (
+            leader.blocks.space().await?,
+            leader.default_replication.into(),
+        );
+        let replication = leader.bucket_replication(dir).await?;
+        let policy = replication.map_or(default, |it| StoragePolicy::of_row(Some(it)));
+        let (mut space, usable) = (cluster.usable(policy), |bytes| {
+            policy.redundancy.usable_bytes(bytes)
+        });
+        if self.out_of_space {
+            // Stranded space serves no writer.
+            let available = policy.redundancy.stored_bytes(space.with_spill);
+            leader.space_pressure.raise_if_plausible(
+                &StatFsResponse {
+                    available,
+                    ..cluster.raw
+                },
+                leader.now(),
+            );
+        }
         let (limits, garbage) = leader
             .read(move |rows| Ok((quotas::above(rows, &dir)?, block_usage::totals(rows)?)))
             .await?;
@@ -53,19 +69,14 @@ impl LeaderOperation for StatFsRequest {
         };
         let spaces =
             limits().filter_map(|(quota, used, free)| Some((free.space, quota.space?, used.space)));
-        let (tightest, disks_available) = (spaces.min(), raw.available);
-        if let Some((free, limit, used)) = tightest {
-            (raw.capacity, raw.used, raw.available) = (limit, used, raw.available.min(free));
+        if let Some((free, limit, used)) = spaces.min() {
+            (space.capacity, space.used) = (usable(limit), usable(used));
+            space.available = space.available.min(usable(free));
         }
         let names = limits()
             .filter_map(|(quota, used, free)| quota.names.map(|_| (free.names, used.names)));
         let names = names.min();
-        let replication = leader.bucket_replication(dir).await?;
-        let redundancy = replication.map_or(leader.default_replication, |it| {
-            Redundancy::of_row(Some(it))
-        });
-        let usable = |bytes| redundancy.usable_bytes(bytes);
-        let free = leader.default_replication.usable_bytes(disks_available);
+        let free = cluster.usable(default).with_spill;
         let is_last_resort = leader
             .space_pressure
             .is_last_resort(&garbage, free, leader.now())
@@ -75,13 +86,13 @@ impl LeaderOperation for StatFsRequest {
                 })
                 .await?;
         Ok(StatFsResponse {
-            capacity: usable(raw.capacity),
-            used: usable(raw.used),
-            available: usable(raw.available),
-            files: names.map_or(raw.files, |(_, used)| used),
+            capacity: space.capacity,
+            used: space.used,
+            available: space.available,
+            files: names.map_or(0, |(_, used)| used),
             files_free: names.map(|(free, _)| free),
             disks: Some(DiskSpace {
-                available: usable(disks_available),
+                available: space.with_spill,
                 reclaimable: leader.space_pressure.reclaimable(&garbage, is_last_resort),
             }),
             quota_available: room.map(usable),

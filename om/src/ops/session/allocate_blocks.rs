@@ -2,7 +2,7 @@
 //! if no file references them.
 
 use ozone_common::ids::BlockId;
-use ozone_model::Redundancy;
+use ozone_model::{Redundancy, StoragePolicy};
 use ozone_proto::namespace::{AllocateBlocksRequest, AllocateBlocksResponse};
 
 use crate::access::rights::{Access, Mounts, Right};
@@ -45,24 +45,25 @@ impl WriteOperation for AllocateBlocksRequest {
 /// Runs on the leader: allocates the blocks from SCM and stores them in the request.
 pub async fn prepare(request: &mut AllocateBlocksRequest, leader: &Leader) -> Result<()> {
     let count = request.count.clamp(1, MAX_BLOCKS);
-    let replication = match request.replication {
-        Some(replication) => replication,
-        None => {
-            let dir = *namespace::dir_of(request.bucket.as_ref())?;
-            let found = leader.bucket_replication(dir).await?;
-            found.ok_or_else(|| refuse::no_directory(dir.bucket_id))?
-        }
+    let of_bucket = match request.bucket {
+        Some(dir) => leader.bucket_replication(dir).await?,
+        None => None,
+    };
+    let Some(replication) = request.replication.or(of_bucket) else {
+        let dir = namespace::dir_of(request.bucket.as_ref())?;
+        return Err(refuse::no_directory(dir.bucket_id));
     };
     let redundancy =
         Redundancy::try_from(replication).map_err(|error| refuse::invalid(error.to_string()))?;
-    request.replication = Some(redundancy.into());
+    let policy = redundancy.on(StoragePolicy::of_row(of_bucket).class);
+    request.replication = Some(policy.into());
     let exclude = request.exclude.take();
     request.allocated = leader
         .blocks
         .allocate(
             count,
             (request.size, request.max_size),
-            redundancy,
+            policy,
             request.striped,
             exclude,
         )
@@ -79,9 +80,15 @@ pub fn apply(
         return Err(refuse::invalid("block allocation requires a session"));
     }
     // SCM may give more copies than requested, which no conversion could take away.
-    let requested = redundancy::named(request.replication)
+    let requested = redundancy::policy(request.replication)
         .map(|it| if request.striped { it } else { it.staged() });
     for block in &request.allocated {
+        // Without a pipeline of the requested class, a conversion moves the data later.
+        let class = block
+            .pipeline
+            .as_ref()
+            .map(|it| StoragePolicy::of_pipeline(it).class);
+        let requested = requested.map(|it| it.redundancy.on(class.unwrap_or(it.class)));
         block_refs::open_block(
             apply,
             request.session,

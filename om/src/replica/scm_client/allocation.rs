@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ozone_blockio::{Datanodes, copy_ranges};
-use ozone_model::Redundancy;
+use ozone_model::StoragePolicy;
 use ozone_proto::encryption::Suite;
 use ozone_proto::hdds::ExcludeListProto;
 use ozone_proto::hdds::block::scm_block_location_request::Body;
@@ -22,19 +22,12 @@ impl Blocks {
         &self,
         count: u32,
         sizes: (u64, u64),
-        redundancy: Redundancy,
+        policy: StoragePolicy,
         is_striped: bool,
         exclude: Option<ExcludeListProto>,
     ) -> Result<Vec<BlockLocation>> {
-        self.allocate_for(
-            Purpose::Growth,
-            count,
-            sizes,
-            redundancy,
-            is_striped,
-            exclude,
-        )
-        .await
+        self.allocate_for(Purpose::Growth, count, sizes, policy, is_striped, exclude)
+            .await
     }
 
     /// Like [`Self::allocate`]. A `purpose` that frees space can get stripes on full datanodes.
@@ -43,10 +36,11 @@ impl Blocks {
         purpose: Purpose,
         count: u32,
         (size, longest): (u64, u64),
-        redundancy: Redundancy,
+        policy: StoragePolicy,
         is_striped: bool,
         exclude: Option<ExcludeListProto>,
     ) -> Result<Vec<BlockLocation>> {
+        let redundancy = policy.redundancy;
         let replication = if is_striped {
             redundancy
         } else {
@@ -64,6 +58,7 @@ impl Blocks {
             client: None,
             staged: is_staged.then_some(true),
             purpose: Some(purpose.into()),
+            ssd: policy.class.is_ssd().then_some(true),
         };
         let reply = self
             .send(

@@ -226,8 +226,7 @@ impl Blocks {
         self.query_locations(GetContainerLocationsRequest {
             container_i_ds,
             any_datanodes,
-            client_ip: None,
-            list_from: None,
+            ..Default::default()
         })
         .await
     }

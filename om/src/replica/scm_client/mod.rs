@@ -18,13 +18,13 @@ use ozone_proto::hdds::block::Type;
 use ozone_proto::hdds::block::scm_block_location_request::Body;
 use ozone_proto::hdds::block::scm_block_location_response::Body as Reply;
 use ozone_proto::hdds::{DatanodeDetailsProto, Pipeline};
-use ozone_proto::namespace::StatFsResponse;
 use ozone_rpc::channel::Channels;
 use ozone_rpc::failover::Failover;
 use ozone_security::signer::scm_policy;
 use parking_lot::Mutex;
 
 use self::locations::RACK_CACHE_BYTES;
+use self::space::ClusterSpace;
 use crate::error::{OmError, Result};
 use crate::replica::block_tokens::Tokens;
 use crate::replica::cluster_id::Cluster;
@@ -39,7 +39,7 @@ pub struct Blocks {
     cluster: Option<Arc<Cluster>>,
     locations: Mutex<HashMap<u64, (Duration, Pipeline)>>,
     datanodes: Mutex<(Duration, Arc<[DatanodeDetailsProto]>)>,
-    space: Mutex<Option<(Duration, StatFsResponse)>>,
+    space: Mutex<Option<(Duration, Arc<ClusterSpace>)>>,
     /// By the IP address of a client.
     racks: Cache<String, (Duration, Option<String>)>,
     /// When SCM has last told the number of datanodes, and that number.

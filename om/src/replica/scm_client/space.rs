@@ -1,8 +1,10 @@
 //! The disk space of the cluster, and the number of its datanodes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_model::Scheme;
+use ozone_model::{Scheme, StoragePolicy};
+use ozone_proto::hdds::block::{GetContainerLocationsRequest, UsableSpace};
 use ozone_proto::namespace::StatFsResponse;
 
 use super::Blocks;
@@ -10,6 +12,35 @@ use crate::error::{Result, refuse};
 
 /// How long the totals for statfs and the number of datanodes are cached.
 const SPACE_TTL: Duration = Duration::from_secs(1);
+
+/// The disks of all datanodes.
+pub(crate) struct ClusterSpace {
+    /// In bytes of disks.
+    pub(crate) raw: StatFsResponse,
+    usable: Vec<UsableSpace>,
+}
+
+impl ClusterSpace {
+    /// Returns the space for the files of `policy`. An SCM of release 0.5.0 knows only the sums.
+    pub(crate) fn usable(&self, StoragePolicy { redundancy, class }: StoragePolicy) -> UsableSpace {
+        let wanted = (
+            redundancy.nodes() as u32,
+            redundancy.min_readable() as u32,
+            class.is_ssd(),
+        );
+        let found = self
+            .usable
+            .iter()
+            .find(|it| (it.copies, it.readable, it.ssd) == wanted);
+        found.copied().unwrap_or_else(|| UsableSpace {
+            capacity: redundancy.usable_bytes(self.raw.capacity),
+            used: redundancy.usable_bytes(self.raw.used),
+            available: redundancy.usable_bytes(self.raw.available),
+            with_spill: redundancy.usable_bytes(self.raw.available),
+            ..Default::default()
+        })
+    }
+}
 
 impl Blocks {
     /// Refuses a scheme that needs more datanodes than the cluster has.
@@ -35,21 +66,34 @@ impl Blocks {
 
     /// Returns the raw disk space of the cluster, in bytes.
     pub async fn stat_fs(&self) -> Result<StatFsResponse> {
+        Ok(self.space().await?.raw)
+    }
+
+    /// Returns the space as SCM has last told it.
+    pub(crate) async fn space(&self) -> Result<Arc<ClusterSpace>> {
         let now = self.clock.monotonic();
         if let Some((at, space)) = self.space.lock().as_ref()
             && now.saturating_sub(*at) < SPACE_TTL
         {
-            return Ok(*space);
+            return Ok(space.clone());
         }
-        let found = self.locations_of(Vec::new(), None).await?;
-        let space = StatFsResponse {
+        let request = GetContainerLocationsRequest {
+            with_usable: Some(true),
+            ..Default::default()
+        };
+        let found = self.query_locations(request).await?;
+        let raw = StatFsResponse {
             capacity: found.capacity(),
             used: found.used(),
             available: found.remaining(),
             ..Default::default()
         };
         *self.cluster_size.lock() = (now, found.datanodes() as usize);
-        *self.space.lock() = Some((now, space));
+        let space = Arc::new(ClusterSpace {
+            raw,
+            usable: found.usable,
+        });
+        *self.space.lock() = Some((now, space.clone()));
         Ok(space)
     }
 }

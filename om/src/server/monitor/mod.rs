@@ -14,6 +14,7 @@ use futures::future::OptionFuture;
 use ozone_backup::{Admission, Backups};
 use ozone_common::audit::{AuditLog, Event, Pending};
 use ozone_common::sampler::Sampler;
+use ozone_common::topology;
 use ozone_common::version_file::VersionFile;
 use ozone_proto::backup::CreateRequest;
 use ozone_proto::monitor::load_row::Source;
@@ -65,6 +66,8 @@ pub(crate) struct MonitorService {
     transport: Transport,
     cluster_id: String,
     simple_networks: Networks,
+    rack: String,
+    machine: String,
     directories: Directories,
     /// The parts of the leader's report. Both read the database, and the second scans tables.
     clients: Sampler<LeaderReport>,
@@ -225,6 +228,10 @@ impl MonitorService {
         };
         Ok(Self {
             simple_networks,
+            rack: topology::stated_rack(&options.config)
+                .map_err(crate::server::start)?
+                .unwrap_or_default(),
+            machine: topology::machine(&options.config).map_err(crate::server::start)?,
             replica: replica.clone(),
             serving: serving.clone(),
             activity,
@@ -304,6 +311,8 @@ impl MonitorService {
             server: Some(self.transport.report(self.replica.clock.wall_ms())),
             cluster_id: self.cluster_id.clone(),
             simple_networks: self.simple_networks.to_string(),
+            rack: self.rack.clone(),
+            machine: self.machine.clone(),
             backups: Some(self.backups.report()),
             unavailable_keys: self.replica.keyring.unavailable(),
             locally_wrapped_keys: self.replica.keyring.locally_wrapped(),

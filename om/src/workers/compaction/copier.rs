@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ozone_blockio::Datanodes;
 use ozone_common::{metric, supervisor};
-use ozone_model::Redundancy;
+use ozone_model::StoragePolicy;
 use ozone_proto::hdds::block::Purpose;
 use ozone_proto::namespace::{BlockLocation, BlockSource, ReleaseBlocksRequest, Urgency};
 use ozone_proto::om::om_request::Body;
@@ -14,7 +14,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::load::{self, Load};
-use crate::error::{OmError, Result};
+use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::Proposer;
 use crate::request::runner::Runner;
 use crate::state::compaction::plan::NewBlock;
@@ -33,7 +33,9 @@ const ATTEMPTS: u32 = 3;
 /// The order for one copy.
 pub(super) struct Job {
     pub(super) block: NewBlock,
-    pub(super) redundancy: Redundancy,
+    pub(super) policy: StoragePolicy,
+    /// Whether some of its bytes have another policy now.
+    pub(super) converts: bool,
     /// The log index at which its pieces were read.
     pub(super) read_at: u64,
     pub(super) urgency: Urgency,
@@ -44,7 +46,7 @@ pub(super) struct Job {
 #[derive(Default)]
 pub(super) struct Offers {
     blocks: Vec<BlockLocation>,
-    redundancy: Option<Redundancy>,
+    policy: Option<StoragePolicy>,
     /// The bytes for which each block has room.
     length: u64,
 }
@@ -155,7 +157,7 @@ impl Copier {
         let per_member = job
             .block
             .length
-            .div_ceil(job.redundancy.min_readable() as u64);
+            .div_ceil(job.policy.redundancy.min_readable() as u64);
         let cost = Duration::from_secs_f64(per_member as f64 / self.rate as f64);
         let is_paced = job.urgency != Urgency::Requested && !self.is_space_short();
         let (cost, now) = (is_paced.then_some(cost), self.runner.leader.now());
@@ -172,7 +174,7 @@ impl Copier {
     /// Takes one of `offers`, or asks SCM for blocks until one of them can take the job.
     async fn find_target(self: &Arc<Self>, job: &Job, offers: &mut Offers) -> Result<Target> {
         let (leader, length) = (&self.runner.leader, job.block.length);
-        if offers.redundancy == Some(job.redundancy)
+        if offers.policy == Some(job.policy)
             && length <= offers.length
             && let Some(target) = self.choose(job, offers)
         {
@@ -189,7 +191,7 @@ impl Copier {
                     job.purpose,
                     count,
                     (length, 0),
-                    job.redundancy,
+                    job.policy,
                     true,
                     excluded,
                 )
@@ -200,7 +202,7 @@ impl Copier {
             if offered.is_err() && may_insist {
                 if self.is_space_short() {
                     offered = allocate(None).await;
-                } else if job.redundancy.scheme().is_some() {
+                } else if job.policy.redundancy.scheme().is_some() {
                     let first = allocate(None).await.unwrap_or_default().into_iter().next();
                     if let Some(block) = first
                         && self.datanodes.all_respond(&block).await
@@ -210,9 +212,19 @@ impl Copier {
                 }
             }
             let blocks = offered?;
+            // A copy into the other class would be queued again at once.
+            let mut pipelines = blocks.iter().flat_map(|it| &it.pipeline);
+            if job.converts
+                && pipelines.any(|it| StoragePolicy::of_pipeline(it).class != job.policy.class)
+            {
+                return Err(refuse::invalid(format!(
+                    "SCM has no pipeline of the class {} yet",
+                    job.policy.class
+                )));
+            }
             *offers = Offers {
                 blocks,
-                redundancy: Some(job.redundancy),
+                policy: Some(job.policy),
                 length,
             };
             if let Some(target) = self.choose(job, offers) {
@@ -247,7 +259,7 @@ impl Copier {
         // Each attempt draws its own secrets, so that no nonce repeats.
         let (mut block, length) = (job.block.clone(), job.block.length);
         let reencryptions = block.draw_secrets(&*leader.rng);
-        own_block::open(runner, session, job.redundancy, true, &target.block).await?;
+        own_block::open(runner, session, job.policy, true, &target.block).await?;
         let copy = leader
             .blocks
             .copy(

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use ozone_common::ids::BlockId;
 use ozone_common::{metric, supervisor};
-use ozone_model::{Redundancy, Scheme};
+use ozone_model::{DiskClass, Redundancy, Scheme, StoragePolicy};
 use ozone_proto::hdds::block::Purpose;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
@@ -308,12 +308,14 @@ impl Rewriter {
     async fn plan(&self, batch: &mut Batch, completes_stripes: bool) -> Result<Vec<Job>> {
         let leader = &self.runner.leader;
         let (mut jobs, mut turns) = (Vec::new(), BTreeMap::<_, usize>::new());
-        for (redundancy, mut pieces) in self.by_redundancy(batch.pieces.clone()).await? {
+        for (policy, mut pieces) in self.by_policy(batch.pieces.clone()).await? {
+            let redundancy = policy.redundancy;
             if let Some(scheme) = redundancy.scheme().filter(|_| completes_stripes) {
                 pieces = self
-                    .with_partial_stripes(pieces, scheme, &mut batch.claim)
+                    .with_partial_stripes(pieces, (scheme, policy.class), &mut batch.claim)
                     .await?;
             }
+            let converts = pieces.iter().any(|it| it.wanted.is_some());
             let needed = pieces.iter().filter_map(Piece::named_key).collect();
             let keys = plan::Keys {
                 available: leader.available_keys(&needed).await,
@@ -326,7 +328,8 @@ impl Rewriter {
                 *turn += 1;
                 let job = Job {
                     block,
-                    redundancy,
+                    policy,
+                    converts,
                     read_at: batch.read_at,
                     urgency: batch.urgency,
                     purpose: batch.purpose,
@@ -345,11 +348,11 @@ impl Rewriter {
     async fn with_partial_stripes(
         &self,
         pieces: Vec<Piece>,
-        scheme: Scheme,
+        (scheme, class): (Scheme, DiskClass),
         claim: &mut Claim,
     ) -> Result<Vec<Piece>> {
-        let stripe_of =
-            |it: &Piece| Subject::PartialStripe(it.file.bucket, Redundancy::ErasureCoded(scheme));
+        let policy = Redundancy::ErasureCoded(scheme).on(class);
+        let stripe_of = |it: &Piece| Subject::PartialStripe(it.file.bucket, policy.redundancy);
         let stripes = Vec::from_iter(BTreeSet::from_iter(pieces.iter().map(stripe_of)));
         let bytes = plan::live_bytes(&pieces);
         let is_large = bytes >= MANY_STRIPES * scheme.stripe_bytes() * stripes.len() as u64;
@@ -365,7 +368,7 @@ impl Rewriter {
         let state = leader.state.clone();
         let pieces = leader
             .read(move |store| {
-                unconverted::with_partial_stripes(&store.view(), &state.checkpoints, pieces, scheme)
+                unconverted::with_partial_stripes(&store.view(), &state.checkpoints, pieces, policy)
             })
             .await?;
         claim.add(BTreeSet::from_iter(
@@ -374,8 +377,8 @@ impl Rewriter {
         Ok(pieces)
     }
 
-    /// Groups the pieces by the redundancy of their copies. Unless they await conversion, it is that of their containers.
-    async fn by_redundancy(&self, pieces: Vec<Piece>) -> Result<BTreeMap<Redundancy, Vec<Piece>>> {
+    /// Groups the pieces by the policy of their copies. Unless they await conversion, it is that of their containers.
+    async fn by_policy(&self, pieces: Vec<Piece>) -> Result<BTreeMap<StoragePolicy, Vec<Piece>>> {
         let mut containers: BTreeMap<_, Vec<Piece>> = BTreeMap::new();
         let mut groups: BTreeMap<_, Vec<Piece>> = BTreeMap::new();
         for piece in pieces {
@@ -392,7 +395,7 @@ impl Rewriter {
             let pipeline = pipeline
                 .ok_or_else(|| OmError::Scm(format!("container {container} has no replica")))?;
             groups
-                .entry(Redundancy::of_pipeline(&pipeline))
+                .entry(StoragePolicy::of_pipeline(&pipeline))
                 .or_default()
                 .extend(pieces);
         }

@@ -159,7 +159,9 @@ impl Estimate {
             BTreeMap::<_, u64>::new(),
         );
         for piece in &verdict.pieces {
-            *copies.entry(piece.wanted.unwrap_or(has)).or_default() += piece.length;
+            *copies
+                .entry(piece.wanted.map_or(has, |it| it.redundancy))
+                .or_default() += piece.length;
         }
         let size =
             |(to, bytes): (Redundancy, u64)| to.stored_bytes(bytes.min(verdict.survey.needed));

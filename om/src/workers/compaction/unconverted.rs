@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ozone_common::ids::BlockId;
 use ozone_kv::Keys;
-use ozone_model::{Redundancy, Scheme};
+use ozone_model::{Redundancy, StoragePolicy};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{BlockRefRow, BlockSource, ConversionAttempt, Urgency};
 use ozone_tables::{BlockRefKey, UnconvertedDueKey, UnconvertedKey};
@@ -179,7 +179,7 @@ pub fn with_partial_stripes(
     rows: &impl Rows,
     checkpoints: &Checkpoints,
     mut pieces: Vec<Piece>,
-    scheme: Scheme,
+    policy: StoragePolicy,
 ) -> Result<Vec<Piece>> {
     for bucket in buckets_of(&pieces) {
         for source in conversion::of_bucket(rows, bucket)?.partial_stripes {
@@ -188,7 +188,7 @@ pub fn with_partial_stripes(
                 Referrers::new(),
             );
             if block_usage::find(rows, block)?
-                .is_some_and(|row| block_usage::scheme(&row) == Some(scheme))
+                .is_some_and(|row| redundancy::policy(row.replication) == Some(policy))
                 && tables::BLOCK_REF
                     .scan_keys(rows, &BlockRefKey::of_block(block), MAX_REFERENCES + 1)?
                     .len()

@@ -366,8 +366,12 @@ impl Compactor {
     async fn is_last_resort(&self) -> Result<bool> {
         let leader = &self.runner.leader;
         let totals = leader.read_cached(|rows| block_usage::totals(rows)).await?;
-        let available = leader.blocks.stat_fs().await?.available;
-        let free = leader.default_replication.usable_bytes(available);
+        let free = leader
+            .blocks
+            .space()
+            .await?
+            .usable(leader.default_replication.into())
+            .with_spill;
         Ok(leader
             .space_pressure
             .is_last_resort(&totals, free, leader.now()))

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ozone_common::rng::Rng;
-use ozone_model::Redundancy;
+use ozone_model::StoragePolicy;
 use ozone_proto::encryption::{Framing, Suite, WrappingKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
@@ -37,9 +37,9 @@ pub struct QueueScan<'a> {
     /// Maximum number of entries to scan.
     pub limit: usize,
     /// Replication of files that have none set.
-    pub default: Redundancy,
+    pub default: StoragePolicy,
     /// Replications that are currently unavailable.
-    pub blocked: &'a BTreeSet<Redundancy>,
+    pub blocked: &'a BTreeSet<StoragePolicy>,
 }
 
 /// The content of one block.
@@ -57,7 +57,7 @@ pub struct BlockContent {
 #[derive(Default)]
 pub struct Batch {
     /// By replication.
-    pub groups: BTreeMap<Redundancy, BlockContent>,
+    pub groups: BTreeMap<StoragePolicy, BlockContent>,
     /// Queued files that were deleted or have no inline data left.
     pub gone: Vec<PackedFile>,
     /// Number of files skipped because their replication is unavailable or unsupported.
@@ -107,7 +107,7 @@ impl Batch {
         };
         let kind = row
             .replication
-            .map_or(scan.default, |own| Redundancy::of_row(Some(own)));
+            .map_or(scan.default, |own| StoragePolicy::of_row(Some(own)));
         if scan.blocked.contains(&kind) {
             self.skipped += 1;
             return Ok(());

@@ -12,7 +12,7 @@ use ozone_common::backoff::Backoff;
 use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_macros::boxed_async;
-use ozone_model::Redundancy;
+use ozone_model::StoragePolicy;
 use ozone_proto::namespace::PackInlineRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -57,7 +57,7 @@ struct Pass {
     /// Time spent scanning the queue.
     scan_time: Duration,
     /// Unavailable replications. Preserved across passes.
-    blocked: BTreeMap<Redundancy, Outage>,
+    blocked: BTreeMap<StoragePolicy, Outage>,
 }
 
 /// The backoff of an unavailable replication.
@@ -67,12 +67,12 @@ struct Outage {
 }
 
 impl Pass {
-    fn blocked(&self, now: Duration) -> BTreeSet<Redundancy> {
+    fn blocked(&self, now: Duration) -> BTreeSet<StoragePolicy> {
         let blocked = self.blocked.iter().filter(|(_, kind)| now < kind.until);
         blocked.map(|(kind, _)| *kind).collect()
     }
 
-    fn failed(&mut self, kind: Redundancy, now: Duration) {
+    fn failed(&mut self, kind: StoragePolicy, now: Duration) {
         let outage = self.blocked.entry(kind).or_insert_with(|| Outage {
             until: now,
             backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
@@ -154,7 +154,7 @@ impl InlinePacker {
         let after = self.pass.after.clone();
         let now_ms = i64::try_from(leader.clock.wall_ms()).unwrap_or(i64::MAX);
         let now_ms = now_ms.max(leader.pack_until_ms.load(Ordering::Relaxed));
-        let default = leader.default_replication;
+        let default = leader.default_replication.into();
         let batch = leader.read(move |store| {
             let scan = QueueScan {
                 after,
@@ -171,7 +171,7 @@ impl InlinePacker {
         Ok(batch)
     }
 
-    async fn pack(&self, replication: Redundancy, group: BlockContent) -> Result<()> {
+    async fn pack(&self, replication: StoragePolicy, group: BlockContent) -> Result<()> {
         let session = own_block::open_session(&self.runner, "inline packing").await?;
         let packed = self.pack_in_session(session, replication, group).await;
         if packed.is_err() {
@@ -183,7 +183,7 @@ impl InlinePacker {
     async fn pack_in_session(
         &self,
         session: u64,
-        replication: Redundancy,
+        replication: StoragePolicy,
         mut group: BlockContent,
     ) -> Result<()> {
         let keys = self.runner.leader.available_keys(&group.key_ids()).await;
@@ -224,7 +224,7 @@ mod tests {
     use ozone_proto::ids::{BucketId, ObjectId};
     use ozone_tables::FileId;
 
-    const THREE: Redundancy = Redundancy::THREE;
+    const THREE: StoragePolicy = ozone_model::Redundancy::THREE.on(ozone_model::DiskClass::Disk);
 
     fn key(due_ms: u64) -> PackingDueKey {
         PackingDueKey::new(due_ms, FileId::new(BucketId(1), ObjectId(2)))

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use ozone_blockio::{BlockError, BlockRange, BlockReader, ContainerReplica, LocatedBlock};
 use ozone_common::ids::BlockId;
-use ozone_model::Redundancy;
+use ozone_model::{Redundancy, StoragePolicy};
 use ozone_proto::fsck::{BlockCheck, BlockState, JOURNAL_BIT};
 use ozone_proto::hdds::Pipeline;
 use ozone_proto::hdds::block::GetContainerLocationsRequest;
@@ -151,7 +151,7 @@ impl<'a> Inspector<'a> {
         let mut found = BTreeMap::new();
         for block in blocks {
             if let Some(pipeline) = self.locate(block).await? {
-                let mut holdings = Holdings::new(Redundancy::of_pipeline(&pipeline));
+                let mut holdings = Holdings::new(StoragePolicy::of_pipeline(&pipeline));
                 for (unit, state) in self.states(block, &pipeline).await? {
                     holdings.add(unit, &state);
                 }

@@ -219,7 +219,7 @@ impl Journal {
             Purpose::Rewrite,
             1,
             (length, 0),
-            redundancy,
+            redundancy.into(),
             false,
             excluded,
         );

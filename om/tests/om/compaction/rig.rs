@@ -295,15 +295,21 @@ impl Rig {
         for piece in pieces {
             let redundancy = piece
                 .wanted
+                .map(|it| it.redundancy)
                 .unwrap_or(self.redundancies[&piece.block.local.0]);
             groups.entry(redundancy).or_default().push(piece);
         }
         let mut commands = Vec::new();
         for (redundancy, mut pieces) in groups {
-            if let Some(scheme) = redundancy.scheme() {
+            if redundancy.scheme().is_some() {
                 let checkpoints = &self.om.state.checkpoints;
-                pieces = unconverted::with_partial_stripes(&*store, checkpoints, pieces, scheme)
-                    .unwrap();
+                pieces = unconverted::with_partial_stripes(
+                    &*store,
+                    checkpoints,
+                    pieces,
+                    redundancy.into(),
+                )
+                .unwrap();
             }
             commands.extend(self.copy_to_new_blocks(pieces, redundancy, read_at));
         }

@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Subcommand;
-use ozone_common::config::Config;
+use ozone_common::config::{Config, DiskDir};
 use serde_json::json;
 
 use self::health::Health;
 use super::account::{Account, Tier};
 use super::service::Service;
-use super::site::{DISKS_KEY, Host, dir_setting, load};
+use super::site::{DISKS_KEY, Host, dir_setting, disk_setting, load};
 use super::{control, files, fleet, preflight, settings, systemd};
 use crate::output;
 
@@ -28,8 +28,8 @@ const REFUSAL_LIMIT: Duration = Duration::from_secs(30);
 pub(crate) enum DiskCommand {
     /// Adds a disk to the datanode of this host, and restarts the datanode.
     Add {
-        /// An empty directory on the mounted disk.
-        dir: PathBuf,
+        /// An empty directory on the mounted disk, such as /srv/3 or '[SSD]/srv/3'.
+        dir: String,
         /// Restarts the datanode although clients must wait for its data meanwhile.
         #[arg(long)]
         force: bool,
@@ -41,8 +41,8 @@ pub(crate) enum DiskCommand {
     Replace {
         /// The directory of the old disk.
         old: PathBuf,
-        /// The directory of the new disk, which takes a restart. Default: the new disk is mounted at OLD.
-        new: Option<PathBuf>,
+        /// The directory of the new disk, as for `add`, which takes a restart. Default: the new disk is mounted at OLD.
+        new: Option<String>,
         /// Restarts the datanode although clients must wait for its data meanwhile.
         #[arg(long)]
         force: bool,
@@ -50,6 +50,15 @@ pub(crate) enum DiskCommand {
         #[arg(long)]
         json: bool,
     },
+}
+
+/// A disk that is `listed` keeps its class, unless `text` names one.
+fn parse_disk(text: &str, listed: &[DiskDir]) -> Result<DiskDir> {
+    let disk = disk_setting(&text.parse()?)?;
+    let kept = listed
+        .iter()
+        .find(|it| it.path == disk.path && !text.starts_with('['));
+    Ok(kept.cloned().unwrap_or(disk))
 }
 
 /// `ozone disk`. Blocks.
@@ -62,13 +71,19 @@ pub(crate) fn run(command: &DiskCommand, config: Config) -> Result<()> {
     let _lock = host.lock()?;
     // Another command may have changed the disks before this one had the lock.
     let host = Host::of(load(&host.site_file())?)?;
-    let full = |dir: &Path| dir_setting(dir).map(PathBuf::from);
-    let (old, new) = match command {
-        DiskCommand::Add { dir, .. } => (None, full(dir)?),
+    let (old, named) = match command {
+        DiskCommand::Add { dir, .. } => (None, Some(dir)),
         DiskCommand::Replace { old, new, .. } => {
-            (Some(full(old)?), full(new.as_ref().unwrap_or(old))?)
+            (Some(PathBuf::from(dir_setting(old)?)), new.as_ref())
         }
     };
+    let listed = host.config.get_disks(DISKS_KEY)?;
+    let named = named.map(|it| parse_disk(it, &listed)).transpose()?;
+    let new = named
+        .as_ref()
+        .map(|it| it.path.clone())
+        .or(old.clone())
+        .unwrap_or_default();
     let disks = host.disks()?;
     if let Some(old) = &old {
         ensure!(
@@ -86,7 +101,10 @@ pub(crate) fn run(command: &DiskCommand, config: Config) -> Result<()> {
         output::either(*json, value, text)
     };
     let leaving = old.as_deref().filter(|old| *old != new.as_path());
-    if leaving.is_none() && disks.contains(&new) {
+    let changed = named.filter(|it| leaving.is_some() || !listed.contains(it));
+    if let Some(disk) = changed {
+        change_list(&host, leaving, &disk, *force)?;
+    } else {
         let health = Health::of(&host);
         if is_in_service(&new, &health) {
             return print(
@@ -99,8 +117,6 @@ pub(crate) fn run(command: &DiskCommand, config: Config) -> Result<()> {
             );
         }
         admit_in_place(&host, &new, &health)?;
-    } else {
-        change_list(&host, leaving, &new, *force)?;
     }
     let mut text = format!("{} is in service.", new.display());
     if old.is_some() {
@@ -121,22 +137,25 @@ fn admit_in_place(host: &Host, dir: &Path, health: &Health) -> Result<()> {
     await_service(host, dir)
 }
 
-/// Restarts the datanode with `new`, and without `old`.
-fn change_list(host: &Host, old: Option<&Path>, new: &Path, force: bool) -> Result<()> {
+/// Restarts the datanode with `disk`, which may only change its class, and without `old`.
+fn change_list(host: &Host, old: Option<&Path>, disk: &DiskDir, force: bool) -> Result<()> {
     let (before, health) = (load(&host.host_file())?, Health::of(host));
-    let mut disks = before.get_dirs(DISKS_KEY)?;
+    let (mut disks, new) = (before.get_disks(DISKS_KEY)?, disk.path.as_path());
     check_not_overridden(host, &disks)?;
     let working = old.filter(|old| !health.failed.contains_key(*old));
     let check_old = || working.map_or(Ok(()), |old| check_drained(host, old, new));
     check_old()?;
     settings::check_all(host, DATANODE)?;
-    let is_added = !disks.iter().any(|it| it == new);
-    if is_added {
+    let listed = disks.iter().position(|it| it.path == new);
+    let is_added = listed.is_none();
+    if let Some(at) = listed {
+        disks[at] = disk.clone();
+    } else {
         check_place(host, new, &health)?;
-        disks.push(new.to_owned());
+        disks.push(disk.clone());
     }
-    disks.retain(|it| Some(it.as_path()) != old);
-    let names = Vec::from_iter(disks.iter().map(|it| it.display().to_string()));
+    disks.retain(|it| Some(it.path.as_path()) != old);
+    let names = Vec::from_iter(disks.iter().map(DiskDir::to_string));
     let after = before.with([(DISKS_KEY, names.join(","))])?;
     prepare(host, new, &health)?;
     if !force {
@@ -174,9 +193,9 @@ fn start_with(host: &Host, generated: &Config) -> Result<Host> {
     Ok(host)
 }
 
-fn check_not_overridden(host: &Host, generated: &[PathBuf]) -> Result<()> {
+fn check_not_overridden(host: &Host, generated: &[DiskDir]) -> Result<()> {
     ensure!(
-        host.disks()? == generated,
+        host.config.get_disks(DISKS_KEY)? == generated,
         "{} overrides {DISKS_KEY}: move its value to {}, and repeat this command",
         host.site_file().display(),
         host.host_file().display()

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use ozone_common::config::{Config, HostPort, source_of_route};
+use ozone_common::config::{Config, HostPort, Source, source_of_route};
 use ozone_common::http::TLS_KEY;
+use ozone_common::topology::MACHINE_KEY;
 
 use super::secret::{Kind, Secrets};
 use super::until;
@@ -179,7 +180,7 @@ impl Declaration {
         if self.args.managers.is_empty() {
             defaults.extend(DEFAULTS_ALONE);
         }
-        let sets = site::declare(given, &defaults)?;
+        let sets = site::declare(&without_inherited_machine(given)?, &defaults)?;
         let roles = self.kind().roles().iter();
         let services = roles.filter_map(Service::of_role).collect();
         let plan = Plan::new(&self.args.host, &sets, services, false, || {
@@ -205,6 +206,19 @@ impl Declaration {
     }
 }
 
+/// Keeps a [`MACHINE_KEY`] from the environment out of the site file: the services inherit the variable. Release 0.5.0
+/// cannot read a file with that key, so the pods would not start after a rollback.
+fn without_inherited_machine(given: &Config) -> Result<Config> {
+    if !matches!(given.source(MACHINE_KEY), Source::Environment) {
+        return Ok(given.clone());
+    }
+    let others = given.iter().filter(|(key, _)| {
+        let is_own = matches!(given.source(key), Source::Environment | Source::CommandLine);
+        is_own && *key != MACHINE_KEY
+    });
+    Ok(Config::from_pairs(others)?)
+}
+
 /// Returns the names in the `file` of `option`, between commas or white space.
 fn read_hosts(file: &Path, option: &str) -> Result<Vec<String>> {
     let text = std::fs::read_to_string(file)
@@ -226,4 +240,28 @@ fn check_no_other_layout(plan: &Plan) -> Result<()> {
         volume.display()
     );
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_common::config::ConfigSources;
+
+    use super::*;
+
+    #[test]
+    fn only_a_machine_from_the_environment_stays_out_of_the_site_file() {
+        let sources = ConfigSources {
+            env: vec![(format!("OZONE-SITE.XML_{MACHINE_KEY}"), "node1".to_owned())],
+            sets: vec!["ozone.rack=/east/default".to_owned()],
+            skips_package: true,
+            ..ConfigSources::default()
+        };
+        let stored = without_inherited_machine(&Config::load(&sources).unwrap()).unwrap();
+        assert!(!stored.is_set(MACHINE_KEY));
+        assert_eq!(stored.get("ozone.rack"), Some("/east/default"));
+
+        let given = Config::from_pairs([(MACHINE_KEY, "node1")]).unwrap();
+        let stored = without_inherited_machine(&given).unwrap();
+        assert_eq!(stored.get(MACHINE_KEY), Some("node1"));
+    }
 }

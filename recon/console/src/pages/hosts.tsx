@@ -1,12 +1,13 @@
-// The hosts and their services. Their changes need root, so the page gives only the commands.
+// The hosts, their services and their places. Their changes need root, so the page gives only the commands.
 
 import { usePoll } from '../api.ts';
-import { shell } from '../format.ts';
+import { number, shell, size } from '../format.ts';
 import type { Schema } from '../types.ts';
 import { show } from '../ui/dialogs.tsx';
-import { Badge, Button, Card, type Column, Loaded, PageHead, Table, TitledCommand } from '../ui/parts.tsx';
+import { Badge, Button, Card, type Column, Loaded, Meter, PageHead, Table, TitledCommand } from '../ui/parts.tsx';
 
 type Host = Schema<'Host'>;
+type Domain = Schema<'Domain'>;
 
 const STATES: Record<string, [label: string, tone: string]> = {
   UP: ['Up', 'healthy'],
@@ -61,6 +62,34 @@ const HOSTS: Column<Host>[] = [
   ],
 ];
 
+function fill(used: number, free: number) {
+  if (used + free === 0) return '–';
+  return (
+    <div class="limit">
+      {size(used)} of {size(used + free)}
+      <Meter value={used} most={used + free} warns />
+    </div>
+  );
+}
+
+const place = ({ level, name, depth }: Domain) => (
+  <span style={{ paddingLeft: `${depth * 1.25}rem` }}>
+    <span class="muted">{level}</span> <strong>{name}</strong>
+  </span>
+);
+
+function Topology({ domains }: { domains: Domain[] }) {
+  const columns: Column<Domain>[] = [
+    ['Place', place],
+    ['Datanodes', (it) => number(it.datanodes)],
+    ['Disk', (it) => fill(it.used - it.ssdUsed, it.free - it.ssdFree)],
+  ];
+  if (domains.some((it) => it.ssdUsed + it.ssdFree > 0)) columns.push(['SSD', (it) => fill(it.ssdUsed, it.ssdFree)]);
+  // Two machines can have one host name, so the position is the key.
+  const rows = domains.map((it, at) => ({ ...it, key: String(at) }));
+  return <Table<(typeof rows)[number]> columns={columns} rows={rows} rowKey={(it) => it.key} empty="No datanode is known." />;
+}
+
 export function Hosts() {
   const list = usePoll('hosts');
   return (
@@ -72,6 +101,11 @@ export function Hosts() {
           {({ hosts }) => <Table columns={HOSTS} rows={hosts} rowKey={(host) => host.address} empty="No host answers." />}
         </Loaded>
       </Card>
+      {list.data?.isComplete && (
+        <Card title="Zones, racks and machines" note="Sizes count all copies.">
+          <Topology domains={list.data.topology} />
+        </Card>
+      )}
     </>
   );
 }

@@ -35,6 +35,12 @@ fn describe_rule(rule: settings::LifecycleRule) -> LifecycleRule {
             expire_noncurrent: days(rule.noncurrent_expiration),
             keep_noncurrent: spared(rule.noncurrent_expiration),
             transition_noncurrent: days(rule.noncurrent_transition),
+            keep_redundancy: [rule.transition, rule.noncurrent_transition]
+                .into_iter()
+                .flatten()
+                .map(|it| it.keeps_redundancy)
+                .min()
+                == Some(true),
             expire_markers: rule.expires_lone_markers == Some(true),
             abort_uploads: rule.upload_days,
         },
@@ -56,6 +62,10 @@ fn parse_rule(options: LifecycleOptions) -> Result<settings::LifecycleRule> {
         days,
         ..Due::default()
     };
+    let transition = |days| Due {
+        keeps_redundancy: options.keep_redundancy,
+        ..after(days)
+    };
     let spared_versions = options.keep_noncurrent.unwrap_or(0);
     Ok(settings::LifecycleRule {
         id: options.id,
@@ -65,12 +75,12 @@ fn parse_rule(options: LifecycleOptions) -> Result<settings::LifecycleRule> {
             ..LifecycleFilter::default()
         }),
         expiration: options.expire.map(after),
-        transition: options.transition.map(after),
+        transition: options.transition.map(transition),
         noncurrent_expiration: options.expire_noncurrent.map(|days| Due {
             spared_versions,
             ..after(days)
         }),
-        noncurrent_transition: options.transition_noncurrent.map(after),
+        noncurrent_transition: options.transition_noncurrent.map(transition),
         expires_lone_markers: options.expire_markers.then_some(true),
         upload_days: options.abort_uploads,
     })

@@ -3,6 +3,8 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::cluster::Domain;
+
 /// A service on a host.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct HostService {
@@ -29,6 +31,8 @@ pub(crate) struct Host {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Hosts {
     pub(crate) hosts: Vec<Host>,
+    /// Each zone, rack and machine with datanodes, followed by those in it. A single zone or rack is left out.
+    pub(crate) topology: Vec<Domain>,
     /// False while no SCM leads. The list then has only OMs and SCMs.
     pub(crate) is_complete: bool,
 }

@@ -5,7 +5,7 @@ use crate::doctor::Finding;
 use crate::doctor::Severity::Warning;
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
-    let hosts = seen.datanodes_by_host().len();
+    let hosts = seen.datanodes_by_machine().len();
     let finding = |service: Service| {
         let members = seen.leader(service)?.report.as_ref().ok()?.members.len();
         (hosts >= 3 && members < 3).then(|| {

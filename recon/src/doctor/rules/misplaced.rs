@@ -1,4 +1,4 @@
-//! Containers depend on one rack more than the racks require.
+//! Containers depend on one zone, rack or machine more than the map requires.
 
 use super::containers;
 use crate::cluster::Observation;
@@ -7,9 +7,9 @@ use crate::doctor::Severity::Warning;
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let finding = seen.containers("MIS_REPLICATED").map(|sample| {
-        Finding::new(Warning, format!("one rack holds too much of {}", containers(sample)))
-            .cause("the racks have changed, or other racks were down or full")
-            .effect("this data is unreadable while that rack is down. SCM moves it as soon as another rack has room")
+        Finding::new(Warning, format!("one zone, rack or machine holds too much of {}", containers(sample)))
+            .cause("hosts or their racks have changed, or others were down or full")
+            .effect("this data survives fewer failures than it could. SCM moves it as soon as another place has room")
             .command("ozone admin printTopology --order")
     });
     finding.into_iter().collect()

@@ -4,6 +4,7 @@ mod abandoned_drafts;
 mod backup_incomplete;
 mod backup_missing;
 mod certificate_expiry;
+mod class_full;
 mod clock_in_doubt;
 mod clock_skew;
 mod containers_damaged;
@@ -23,6 +24,7 @@ mod disk_nearly_full;
 mod disk_replaced;
 mod disk_slow;
 mod disk_stalled;
+mod domain_loss;
 mod drain_blocked;
 mod few_members;
 mod files_unreadable;
@@ -49,6 +51,7 @@ mod old_authority;
 mod old_mount;
 mod old_server;
 mod pipeline_lagging;
+mod quorum_domain;
 mod quota;
 mod rack_unknown;
 mod repair_space;
@@ -66,6 +69,7 @@ mod simple_authentication;
 mod single_copy;
 mod snapshot_space;
 mod stale_uploads;
+mod stranded_space;
 mod unconverted;
 mod under_replicated;
 mod upgrade_pending;
@@ -122,6 +126,8 @@ pub(super) const ALL: &[Rule] = rules![
     disk_nearly_full,
     disk_filling,
     repair_space,
+    stranded_space,
+    class_full,
     deletion_suspended,
     safe_mode,
     no_pipeline,
@@ -140,6 +146,8 @@ pub(super) const ALL: &[Rule] = rules![
     shared_host,
     rack_unknown,
     misplaced,
+    domain_loss,
+    quorum_domain,
     few_members,
     backup_missing,
     backup_incomplete,

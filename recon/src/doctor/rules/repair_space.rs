@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ozone_placement::{Level, Place};
 use ozone_proto::hdds::NodeOperationalState::InService;
 use ozone_proto::scm::StorageReport;
 use ozone_proto::space::Space;
@@ -16,21 +17,33 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
 }
 
 /// On loopback, each datanode stands for a host.
-fn host_of(node: Datanode<'_>) -> String {
-    match &node.0.datanode {
-        Some(it) if !is_local(&it.host_name) => format!("the host {}", it.host_name),
-        _ => node.to_string(),
-    }
+fn host_of(node: Datanode<'_>, machines: &[(Place, &str)]) -> String {
+    let own = node
+        .location()
+        .filter(|it| !is_local(it.host()))
+        .map(|it| it.place());
+    let first = own.and_then(|own| machines.iter().find(|it| it.0.shares(own, Level::Machine)));
+    first.map_or_else(|| node.to_string(), |it| format!("the host {}", it.1))
 }
 
 fn finding(seen: &Observation) -> Option<Finding> {
     let mut hosts = BTreeMap::<String, Vec<&StorageReport>>::new();
-    for (node, disk) in seen
-        .disks()
-        .filter(|(node, disk)| node.state() == InService && !disk.failed)
+    let map = seen.map();
+    let machines = Vec::from_iter(
+        map.domains(Level::Machine)
+            .map(|it| (it[0].place, it[0].location.name(Level::Machine))),
+    );
+    for node in seen
+        .datanodes()
+        .filter(|it| it.state() == InService && !it.is_silent())
     {
-        hosts.entry(host_of(node)).or_default().push(disk);
+        let working = node.0.storage.iter().filter(|it| !it.failed);
+        hosts
+            .entry(host_of(node, &machines))
+            .or_default()
+            .extend(working);
     }
+    hosts.retain(|_, disks| !disks.is_empty());
     // With one copy, or without a spare host, no space would allow a repair.
     if !(2..hosts.len()).contains(&seen.default_redundancy()?.nodes()) {
         return None;

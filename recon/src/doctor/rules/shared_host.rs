@@ -1,21 +1,31 @@
-//! Several datanodes run on one host, as while a cluster from `ozone up` grows.
+//! Copies share a machine, because there are too few others, as while a cluster from `ozone up` grows.
+
+use ozone_model::Redundancy;
+use ozone_placement::Level;
 
 use crate::cluster::Observation;
 use crate::doctor::Finding;
 use crate::doctor::Severity::Warning;
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
-    let mut counts = seen.datanodes_by_host();
-    counts.retain(|_, count| *count > 1);
+    let mut counts = seen.datanodes_by_machine();
+    counts.retain(|(_, count)| *count > 1);
+    if counts.is_empty()
+        || seen
+            .map()
+            .rules()
+            .of(Redundancy::THREE)
+            .limit(Level::Machine)
+            == 1
+    {
+        return Vec::new();
+    }
     let finding = |(host, count)| {
         Finding::new(Warning, format!("{count} datanodes share the host {host}"))
             .about(host)
-            .cause("SCM counts their copies as independent, and may keep several or all copies of a file there")
-            .effect(
-                "the loss of this host can lose data or stop writes. Decommission all of them but one; \
-                 a cluster from `ozone up` does so itself once it has three hosts",
-            )
-            .command("ozone admin datanode list")
+            .cause("the other machines are too few or too small to take all but one copy")
+            .effect("the loss of this host can lose data or stop writes. Add hosts until there are three of similar size")
+            .command("ozone status")
     };
     counts.into_iter().map(finding).collect()
 }

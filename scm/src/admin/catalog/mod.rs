@@ -107,6 +107,7 @@ impl Catalog {
             container,
             replicas,
             nodes,
+            rules: self.cluster.rules(),
         };
         let watermark = self.surveys.watermark(&view);
         info.health_state = Some(detailed_health_of(&view, watermark).to_owned());
@@ -173,6 +174,7 @@ impl Catalog {
             container,
             replicas,
             nodes,
+            rules: self.cluster.rules(),
         };
         wire::GetContainerResponse {
             container: Some(self.container_to_wire(container, nodes)),
@@ -197,6 +199,7 @@ impl Catalog {
                     container,
                     replicas,
                     nodes,
+                    rules: self.cluster.rules(),
                 };
                 let health = classify(&view, self.surveys.watermark(&view));
                 let is_closed = matches!(
@@ -281,6 +284,7 @@ impl Catalog {
                     container,
                     replicas,
                     nodes,
+                    rules: self.cluster.rules(),
                 };
                 let health = health_of(&view, self.surveys.watermark(&view));
                 if request.health.is_empty() || request.health.iter().any(|wanted| wanted == health)

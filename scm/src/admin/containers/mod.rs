@@ -109,7 +109,7 @@ impl ContainerAdmin {
         }
         let pipeline = self
             .store
-            .open_pipelines(replication)
+            .open_pipelines(replication.into())
             .pop()
             .ok_or_else(|| {
                 ScmError::Refused(format!(
@@ -142,7 +142,9 @@ impl ContainerAdmin {
         let mut possible = self
             .planner
             .plan_pipelines(
-                &self.planner.pipeline_candidates(|_| false),
+                &self
+                    .planner
+                    .pipeline_candidates(&self.planner.map(), |_| false)[0],
                 Limits {
                     ones: true,
                     ..self.settings.pipelines

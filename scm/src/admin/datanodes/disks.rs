@@ -17,6 +17,11 @@ impl DatanodeAdmin {
     /// Sends the command unless the disk's last report shows its effect, and returns that report.
     pub(crate) fn drain_disk(&self, request: &DrainDiskRequest) -> Result<StorageReport, ScmError> {
         let (name, cancel) = (&request.datanode, request.cancel);
+        if name.starts_with('/') {
+            return Err(ScmError::Refused(format!(
+                "{name} is a rack: name one datanode"
+            )));
+        }
         let ids = self.cluster.resolve_datanodes(std::slice::from_ref(name))?;
         let found = self.nodes.status().into_iter().find(|(id, node)| {
             ids.contains(id)

@@ -2,15 +2,18 @@
 
 mod disks;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use ozone_common::clock::Clock;
 use ozone_common::ids::DatanodeId;
+use ozone_common::units::rounded_size;
+use ozone_placement::Node;
 use ozone_proto::scm::{DrainProgressResponse, SetOperationalStateRequest};
 
 use crate::cluster::ClusterMap;
-use crate::container::LifeCycleState;
 use crate::container::replicas::Replicas;
+use crate::container::{Container, LifeCycleState};
 use crate::error::ScmError;
 use crate::log::Log;
 use crate::node::{Absence, NodeView, Nodes, OperationalState, is_maintenance};
@@ -73,6 +76,9 @@ impl DatanodeAdmin {
         if !request.force && !leaving.is_empty() {
             self.check_enough_remain(leaving, &nodes, request.state())
                 .await?;
+            if !is_maintenance(request.state()) {
+                self.check_space_remains(leaving, &nodes).await?;
+            }
         }
         let datanodes = self.drains.drain_progress(leaving, &nodes, |_| false).await;
         if !request.dry_run {
@@ -150,6 +156,56 @@ impl DatanodeAdmin {
                  Add datanodes, or use --force to start now and finish once they are there"
             ))),
             _ => Ok(()),
+        }
+    }
+
+    /// Fails if the datanodes that stay cannot take the replicas of those that leave. None can take one that it has already.
+    async fn check_space_remains(
+        &self,
+        leaving: &[DatanodeId],
+        nodes: &[NodeView],
+    ) -> Result<(), ScmError> {
+        let map = self.cluster.map_without(leaving);
+        let draining = nodes
+            .iter()
+            .filter(|it| it.state == OperationalState::Decommissioning);
+        let draining = Vec::from_iter(draining.map(|it| it.id));
+        let (mut needed, mut all, mut held) = (0, 0, HashMap::<DatanodeId, u64>::new());
+        let visit = |container: &Container| {
+            let replicas = self.replicas.of(container);
+            let Some(bytes) = replicas
+                .iter()
+                .find(|it| draining.contains(&it.node))
+                .map(|it| it.used_bytes)
+            else {
+                return;
+            };
+            let staying = replicas.iter().filter(|it| map.node(it.node).is_some());
+            let lacking = container
+                .replication
+                .nodes()
+                .saturating_sub(staying.clone().count());
+            if lacking > 0 {
+                (needed, all) = (needed + bytes * lacking as u64, all + bytes);
+                staying.for_each(|it| *held.entry(it.node).or_default() += bytes);
+            }
+        };
+        self.triage
+            .for_each_notable(self.replicas.held_by(&draining), visit)
+            .await;
+        let takes = |it: &Node| {
+            it.space(None)
+                .remaining
+                .min(all - held.get(&it.id).copied().unwrap_or(0))
+        };
+        let room = map.nodes().iter().map(takes).fold(0, u64::saturating_add);
+        match needed > room {
+            true => Err(ScmError::Refused(format!(
+                "Insufficient space: the other datanodes can take {} of {}. Add disks, or use --force to start now and finish once they are there",
+                rounded_size(room),
+                rounded_size(needed)
+            ))),
+            false => Ok(()),
         }
     }
 

@@ -6,8 +6,8 @@ use ozone_proto::scm::ReplicaState;
 use super::*;
 use crate::container::Container;
 use crate::node::{Health, NodeView, OperationalState};
-use crate::replication::tests::{closed, node, replica};
-use crate::replication::{decide, health_of, is_movable};
+use crate::replication::tests::{closed, decide, node, replica, view_of};
+use crate::replication::{health_of, is_movable};
 use crate::testing::node_id;
 
 /// An RS 3-2 container that datanodes 1 to 5 have written.
@@ -48,11 +48,7 @@ impl Case {
     }
 
     fn view(&self) -> ReplicationView<'_> {
-        ReplicationView {
-            container: &self.container,
-            replicas: &self.replicas,
-            nodes: &self.nodes,
-        }
+        view_of(&self.container, &self.replicas, &self.nodes)
     }
 
     fn task(&self, failed: &[u128]) -> Option<ReplicationTask> {

@@ -14,13 +14,19 @@ use crate::replication::task::InFlight;
 use crate::replication::{ReplicationTask, has_rows, is_damaged};
 
 impl Replicator {
-    pub(super) fn command(&self, task: ReplicationTask, container: &Container) -> Body {
+    pub(super) fn command(
+        &self,
+        task: ReplicationTask,
+        yields: bool,
+        container: &Container,
+    ) -> Body {
         let container_id = id_to_wire(container.id);
         match task {
             ReplicationTask::Copy { target, .. } => {
                 Body::ReplicateContainer(wire::ReplicateContainer {
                     container_id,
                     target: self.cluster.details(target),
+                    yields,
                 })
             }
             ReplicationTask::Reconcile { node } => {

@@ -58,6 +58,12 @@ struct Tasks {
     postponed: IdSet,
     /// Postponed containers, of which each retry takes a page.
     retrying: IdSet,
+    /// Containers whose move waits for quieter datanodes, and those of them that the ends of tasks retry, a page at a time.
+    /// There can be millions, so they must not delay `postponed`.
+    yielding: IdSet,
+    resuming: IdSet,
+    /// Whether a task has ended since that retry.
+    has_freed: bool,
     /// Monotonic time before which reports are only collected.
     next_round: Duration,
     /// The datanodes that a check has passed over because they were silent.
@@ -135,6 +141,8 @@ impl Worker for Replicator {
             Ok(false)
                 if self.tasks.postponed.is_empty()
                     && self.tasks.retrying.is_empty()
+                    && self.tasks.yielding.is_empty()
+                    && self.tasks.resuming.is_empty()
                     && self.tasks.in_flight.is_empty()
                     && self.tasks.silent.is_empty() =>
             {
@@ -186,6 +194,8 @@ impl Replicator {
     }
 
     fn begin_term(&mut self) {
+        // No replica may be deleted by the rules of an earlier term.
+        self.cluster.map();
         // The first sweep covers all earlier changes.
         self.work_queue.checks().take();
         for node in self.nodes.views() {
@@ -211,6 +221,12 @@ impl Replicator {
             self.record_end(end, now);
         }
         changed.extend(self.drop_lost_tasks(now));
+        if std::mem::take(&mut self.tasks.has_freed) || self.tasks.last_retry == now {
+            if self.tasks.resuming.is_empty() {
+                self.tasks.resuming = std::mem::take(&mut self.tasks.yielding);
+            }
+            changed.extend(self.tasks.resuming.take(CONTAINER_PAGE));
+        }
         let timeout = self.settings.replication_timeout;
         self.tasks
             .failed
@@ -283,17 +299,24 @@ impl Replicator {
         }
         for container in &rows {
             let (id, replicas) = (container.id, &self.replicas.of(container));
-            match self.tasks.in_flight.get(&id) {
-                Some(running) if !running.task.is_done(replicas) => continue,
-                // The same command may be needed again when another datanode is lost.
-                Some(_) => self.end_task(id, now),
-                None => {}
-            }
             let view = ReplicationView {
                 container,
                 replicas,
                 nodes,
+                rules: self.cluster.rules(),
             };
+            match self.tasks.in_flight.get(&id) {
+                // A repair does not wait for a move, which may take long.
+                Some(running)
+                    if !(running.task.is_done(replicas)
+                        || running.yields && view.is_under_replicated()) =>
+                {
+                    continue;
+                }
+                // The same command may be needed again when another datanode is lost.
+                Some(_) => self.end_task(id, now),
+                None => {}
+            }
             if !container.accepts_commits() && !view.awaits_reports() {
                 self.tasks.backlog.push(Ticket {
                     spare: view.spare(),
@@ -315,6 +338,7 @@ impl Replicator {
     }
 
     fn release(&mut self, task: ReplicationTask) {
+        self.tasks.has_freed = true;
         for node in task.involved() {
             self.tasks.load.entry(node).and_modify(|count| *count -= 1);
             self.tasks.backlog.free(node);

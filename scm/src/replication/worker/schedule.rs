@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ozone_common::ids::{ContainerId, DatanodeId};
+use ozone_placement::balance::Move;
 use ozone_proto::scm::ReplicaState;
 
 use super::{Replicator, repairs_of};
@@ -12,8 +13,9 @@ use crate::container::{Container, LifeCycleState};
 use crate::error::ScmError;
 use crate::node::NodeCommand;
 use crate::replication::backlog::Ticket;
+use crate::replication::moves::next_step;
 use crate::replication::task::InFlight;
-use crate::replication::{FAILED, Move, ReplicationTask, ReplicationView, decide};
+use crate::replication::{FAILED, ReplicationTask, ReplicationView, decide};
 use crate::state::CONTAINER_PAGE;
 use crate::state::ops::add_copies::{AddCopies, Copy};
 use crate::state::ops::{Command, CondemnReplica};
@@ -21,6 +23,8 @@ use crate::state::rows::uuid_bytes;
 
 /// How long followers get to close and complete their replicas after the first member has closed.
 const CLOSE_GRACE_MS: u64 = 3_000;
+/// A copy that repairs nothing starts only while less than this fraction (1/n) of the slots of its datanodes is taken.
+const YIELDING_SHARE: usize = 4;
 
 impl Replicator {
     /// Gives tasks to the next page of the backlog.
@@ -43,6 +47,7 @@ impl Replicator {
                 container: &container,
                 replicas,
                 nodes,
+                rules: self.cluster.rules(),
             };
             let spare = view.spare();
             if spare > ticket.spare {
@@ -58,6 +63,7 @@ impl Replicator {
                 id,
                 InFlight {
                     task,
+                    yields: task.yields(&view),
                     started: now,
                     deadline,
                 },
@@ -124,14 +130,24 @@ impl Replicator {
             false if resuming == Some(node) => 0,
             false => busy(node) + 1,
         };
-        let task = planned.and_then(|planned| planned.next_task(view));
-        let Some(task) = task.or_else(|| decide(container, replicas, view.nodes, load)) else {
+        let task = planned.and_then(|planned| next_step(planned, view));
+        let Some(task) = task.or_else(|| decide(view, load)) else {
             self.tasks
                 .postponed
                 .extend(view.awaits_space().then_some(id));
             return None;
         };
         if matches!(task, ReplicationTask::Delete { .. }) && self.epochs.is_deletion_suspended() {
+            None
+        } else if task.yields(view) && planned.is_none() && self.is_balancer_paused() {
+            self.tasks.postponed.insert(id, ());
+            None
+        } else if task.yields(view)
+            && task
+                .involved()
+                .any(|it| busy(it) * YIELDING_SHARE >= self.settings.replication_limit.max(1))
+        {
+            self.tasks.yielding.insert(id, ());
             None
         } else if is_at_limit(task.receiver()) {
             self.tasks.backlog.wait_for(task.receiver(), ticket);
@@ -142,6 +158,15 @@ impl Replicator {
         } else {
             Some(task)
         }
+    }
+
+    fn is_balancer_paused(&self) -> bool {
+        let model = self.store.model();
+        model
+            .services()
+            .balancer
+            .as_ref()
+            .is_some_and(|it| it.paused)
     }
 
     fn continues_from_earlier_term(&mut self, container: &Container) -> bool {
@@ -222,7 +247,8 @@ impl Replicator {
         let Some(container) = self.store.model().container(id) else {
             return;
         };
-        let body = self.command(task, &container);
+        let yields = self.tasks.in_flight.get(&id).is_some_and(|it| it.yields);
+        let body = self.command(task, yields, &container);
         let command = NodeCommand {
             key: task.key(id),
             body,

@@ -75,10 +75,12 @@ impl Op for AddPipeline {
         }
         // Two successive leaders may both propose a single-node pipeline for the same datanode.
         let alone = pipeline.replication == Redundancy::ONE;
-        let duplicate = view
-            .model
-            .pipelines()
-            .find(|other| alone && other.is_alive() && other.members == pipeline.members);
+        let duplicate = view.model.pipelines().find(|other| {
+            alone
+                && other.is_alive()
+                && other.members == pipeline.members
+                && other.class() == pipeline.class()
+        });
         match duplicate {
             Some(duplicate) => Err(Refusal::bad_state(
                 "pipeline",

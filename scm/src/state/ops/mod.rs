@@ -73,6 +73,8 @@ use crate::state::model::{Change, QueueError, View};
 
 /// Newest version of commands that this software applies. A newer entry stops the state machine.
 pub(crate) const COMMAND_VERSION: u32 = 10;
+/// The first layout with pipelines of the class SSD, and with automatic runs of the balancer.
+pub(crate) const MAP_LAYOUT: u32 = 10;
 /// The version of release 0.5.0, which every supported member can apply. Its own entries may carry lower numbers, but
 /// no rule of the state machine depends on them.
 pub(crate) const FIRST_VERSION: u32 = 9;

@@ -84,6 +84,7 @@ impl FakeDatanode {
 
     pub(crate) fn registration(&self) -> RegisterRequest {
         RegisterRequest {
+            machine: String::new(),
             datanode: Some(DatanodeDetailsProto {
                 uuid: Some(self.uuid.to_string()),
                 ip_address: "127.0.0.1".to_owned(),

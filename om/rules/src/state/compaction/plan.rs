@@ -8,7 +8,7 @@ use std::ops::Range;
 use ozone_blockio::{MAX_COPY_BYTES, MAX_COPY_RANGES, MAX_COPY_SOURCES};
 use ozone_common::ids::BlockId;
 use ozone_common::rng::Rng;
-use ozone_model::{Redundancy, Scheme};
+use ozone_model::{Scheme, StoragePolicy};
 use ozone_proto::encryption::{Framing, Suite, WINDOW, WINDOW_CONTENT, WrappingKey};
 use ozone_proto::hdds::datanode::Reencryption;
 use ozone_proto::ids::BucketId;
@@ -39,8 +39,8 @@ pub struct Piece {
     is_live: bool,
     /// The block that has the bytes now.
     pub block: BlockId,
-    /// The redundancy of the copy, if it is not that of the block.
-    pub wanted: Option<Redundancy>,
+    /// How the copy is stored, if that differs from the block.
+    pub wanted: Option<StoragePolicy>,
     file_offset: u64,
     offset: u64,
     pub length: u64,
@@ -59,7 +59,7 @@ impl Piece {
             owner: file.bucket,
             is_live: true,
             block: BlockId::new(source.container, source.local),
-            wanted: redundancy::named(reference.wanted),
+            wanted: redundancy::policy(reference.wanted),
             file_offset: extent.file_offset,
             offset: source.offset,
             length: extent.length,

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ozone_common::ids::BlockId;
-use ozone_model::Redundancy;
+use ozone_model::{DiskClass, Redundancy, StoragePolicy};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{BlockRefRow, BlockRow, Extent, InodeRow, SnapshotReference};
 use ozone_tables::{BlockRefKey, FileId, NewestFirst, SnapshotBlockKey, SnapshotIndexKey};
 
 use super::plan::Piece;
 use crate::error::Result;
+use crate::state::assignment::index_of;
 use crate::state::content::conversion;
 use crate::state::redundancy;
 use crate::store::rows::Rows;
@@ -42,7 +43,7 @@ struct FileUse {
     is_live: bool,
     has_relocations: bool,
     /// The redundancy for its bytes in all snapshots, if it is not that of the block.
-    wanted: Option<Redundancy>,
+    wanted: Option<StoragePolicy>,
     /// The snapshots in which the file is known to have no extent in the block.
     unread_by: BTreeSet<u64>,
 }
@@ -59,11 +60,11 @@ impl SnapshotUse {
         let file = self.files.entry(key.file).or_default();
         // A move serves the file and its snapshots together, so the live file decides for all.
         if key.birth.is_none() {
-            (file.is_live, file.wanted) = (true, redundancy::named(reference.wanted));
+            (file.is_live, file.wanted) = (true, redundancy::policy(reference.wanted));
         } else if !file.is_live && file.wanted.is_none() && !deciding.is_empty() {
             file.wanted = wanted_by_snapshots(rows, block, key.file, &reference)?;
         }
-        file.wanted.take_if(|it| *it == Redundancy::ONE);
+        file.wanted.take_if(|it| it.redundancy == Redundancy::ONE);
         file.has_relocations |= reference.snapshot != 0;
         if !deciding.is_empty() {
             self.has_former_files |= !file.is_live;
@@ -81,7 +82,8 @@ impl SnapshotUse {
     pub(super) fn add_row(&mut self, block: &BlockRow, file: FileId, row: &InodeRow) {
         let file = self.files.entry(file).or_default();
         if is_single_copy(block) && !file.is_live && file.wanted.is_none() {
-            file.wanted = redundancy::named(row.replication).filter(|it| *it != Redundancy::ONE);
+            file.wanted =
+                redundancy::policy(row.replication).filter(|it| it.redundancy != Redundancy::ONE);
         }
     }
 
@@ -161,19 +163,28 @@ fn wanted_by_snapshots(
     block: &BlockRow,
     file: FileId,
     reference: &BlockRefRow,
-) -> Result<Option<Redundancy>> {
+) -> Result<Option<StoragePolicy>> {
     let bucket = conversion::of_bucket(rows, file.bucket)?;
     // Live copies of these bytes may not be queued yet. The end of the assignment queues the block again.
     if bucket.conversion.is_some_and(|it| it.assigning) {
         return Ok(None);
     }
-    let has = redundancy::named(block.replication);
-    let is_striped = has.is_some_and(|it| it.scheme().is_some());
+    let has = redundancy::policy(block.replication);
+    let is_striped = has.is_some_and(|it| it.redundancy.scheme().is_some());
     // Stripes of a file that has outlived the change may be the work of a lifecycle rule.
-    let change = bucket
+    let change = bucket.change.filter(|it| {
+        file.object.0 < it.next_id && (reference.death <= index_of(it, false) || !is_striped)
+    });
+    let own = redundancy::policy(reference.wanted).or(has);
+    let redundancy = change.map_or(own.map(|it| it.redundancy), |it| redundancy::named(it.to));
+    // Likewise for the class of a file that has outlived the change.
+    let moved = bucket
         .change
-        .filter(|it| file.object.0 < it.next_id && (reference.death <= it.index || !is_striped));
-    let needs = redundancy::named(change.map_or(reference.wanted, |it| it.to));
+        .filter(|it| file.object.0 < it.class_next_id && reference.death <= index_of(it, true));
+    let class = moved.map_or(own.map(|it| it.class), |it| {
+        Some(DiskClass::from_ssd(it.ssd))
+    });
+    let needs = redundancy.map(|it| it.on(class.unwrap_or_default()));
     Ok(needs.filter(|_| needs != has))
 }
 

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ozone_common::ids::{BlockId, SessionId};
-use ozone_model::Redundancy;
+use ozone_model::StoragePolicy;
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
@@ -444,7 +444,7 @@ pub fn open_block(
     apply: &mut Apply<'_>,
     session: u64,
     block: BlockId,
-    redundancy: Option<Redundancy>,
+    policy: Option<StoragePolicy>,
 ) -> Result<()> {
     let row = OpenBlockRow {
         version: ROW_VERSION,
@@ -461,7 +461,7 @@ pub fn open_block(
         &OpenBlockKey::new(SessionId(session), block),
         &row,
     );
-    block_usage::open(apply, block, redundancy)
+    block_usage::open(apply, block, policy)
 }
 
 /// Ends the session's hold on the block, to which it has written `length` bytes. Frees the block if it is unreferenced.

@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use ozone_common::ids::BlockId;
 use ozone_kv::Keys;
-use ozone_model::RangeSet;
+use ozone_model::{RangeSet, StoragePolicy};
 use ozone_model::{Redundancy, Scheme};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
@@ -197,12 +197,12 @@ pub(super) fn may_have_blocks(totals: &GarbageTotals) -> bool {
 pub(super) fn open(
     apply: &mut Apply<'_>,
     block: BlockId,
-    redundancy: Option<Redundancy>,
+    policy: Option<StoragePolicy>,
 ) -> Result<()> {
     let old = find(apply, block)?;
     let born = old.map_or(apply.index, |it| it.born);
     let old = old.unwrap_or_default();
-    let replication = redundancy.map(Into::into);
+    let replication = policy.map(Into::into);
     replace(
         apply,
         block,
@@ -220,14 +220,14 @@ pub(super) fn open(
 
 /// Opens the destination of a move that a restore has lost. Any backup may need it. Its trims are void: none has gone to
 /// SCM in this epoch, and the leader has checked the ranges on the datanodes.
-pub(super) fn reopen(apply: &mut Apply<'_>, block: BlockId, redundancy: Redundancy) -> Result<()> {
+pub(super) fn reopen(apply: &mut Apply<'_>, block: BlockId, policy: StoragePolicy) -> Result<()> {
     let old = find(apply, block)?.unwrap_or_default();
     apply.delete(tables::TRIMMED, &TrimmedKey::new(block));
     let row = BlockRow {
         version: ROW_VERSION,
         open: true,
         shared: true,
-        replication: Some(redundancy.into()),
+        replication: Some(policy.into()),
         epoch: apply.index,
         born: LOST_BIRTH,
         trimmed: 0,

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use ozone_common::ids::BlockId;
-use ozone_model::Redundancy;
+use ozone_model::{Redundancy, StoragePolicy};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
     BlockRefRow, BlockSource, Conversion, ConversionAttempt, ConversionRow, PendingConversion,
@@ -63,23 +63,33 @@ pub fn stored_as(rows: &impl Rows, block: BlockId) -> Result<Option<Replication>
     Ok(block_usage::find(rows, block)?.and_then(|row| row.replication))
 }
 
-/// Returns the redundancy to which a file with `replication` must convert its bytes in `block`, if any.
+/// Returns the redundancy and the class to which a file with `replication` must convert its bytes in `block`, if any.
 pub fn wanted(
     apply: &Apply<'_>,
     bucket: BucketId,
     block: BlockId,
     replication: Option<Replication>,
 ) -> Result<Option<Replication>> {
-    let has = redundancy::named(stored_as(apply, block)?);
-    let Some(needs) = redundancy::named(replication).filter(|needs| has != Some(*needs)) else {
+    let stored = stored_as(apply, block)?;
+    let (has, class) = (
+        redundancy::named(stored),
+        StoragePolicy::of_row(stored).class,
+    );
+    let Some(needs) = redundancy::policy(replication) else {
         return Ok(None);
     };
     // Only a change of the bucket lowers a number of copies: a new default of the cluster must not drop any.
-    let is_due = needs.scheme().is_some()
-        || has.is_some_and(|it| it.scheme().is_some())
-        || is_single_copy(has)
-        || of_bucket(apply, bucket)?.change.is_some();
-    Ok(is_due.then(|| needs.into()))
+    let is_due = has != Some(needs.redundancy)
+        && (needs.redundancy.scheme().is_some()
+            || has.is_some_and(|it| it.scheme().is_some())
+            || is_single_copy(has)
+            || of_bucket(apply, bucket)?
+                .change
+                .is_some_and(|it| it.to.is_some()));
+    let moved = || has.unwrap_or(needs.redundancy).on(needs.class).into();
+    Ok(is_due
+        .then(|| needs.into())
+        .or_else(|| (class != needs.class).then(moved)))
 }
 
 /// Whether any conversion of a block that `has` this redundancy is a repair.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ozone_common::ids::BlockId;
 use ozone_kv::{KeyCodec, Keys};
-use ozone_model::Redundancy;
+use ozone_model::StoragePolicy;
 use ozone_proto::fsck::JOURNAL_BIT;
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
@@ -232,7 +232,7 @@ fn redirect(apply: &mut Apply<'_>, followed: &FollowedMove) -> Result<()> {
         limits::check_block_range(range.old_offset.max(range.new_offset), range.length)?;
         sources.insert(BlockId::new(range.container, range.local));
     }
-    block_usage::reopen(apply, block, Redundancy::of_row(followed.replication))?;
+    block_usage::reopen(apply, block, StoragePolicy::of_row(followed.replication))?;
     block_usage::fill(apply, block, followed.length)?;
     for source in sources {
         block_usage::mark_moved(apply, source)?;

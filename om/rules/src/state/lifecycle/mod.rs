@@ -5,7 +5,7 @@ pub mod scan;
 mod tests;
 pub mod walk;
 
-use ozone_model::{Redundancy, Scheme};
+use ozone_model::{DiskClass, Redundancy, Scheme, StoragePolicy};
 use ozone_proto::namespace::{BucketRow, DirRef, InodeKind, InodeRow, Moment, MultipartRow};
 use ozone_proto::settings::{Due, Expiry, LifecycleFilter, LifecycleRule, Setting, SettingKind};
 use ozone_tables::BucketSettingKey;
@@ -58,7 +58,7 @@ impl Rank {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     Expire,
-    Transition,
+    Transition(StoragePolicy),
 }
 
 /// The enabled rules of a bucket.
@@ -134,15 +134,20 @@ impl Schedule {
         })
     }
 
-    pub fn has_transitions(&self) -> bool {
+    /// Whether any transition leads to erasure coding.
+    pub fn stripes(&self) -> bool {
         self.rules
             .iter()
-            .any(|rule| rule.transition.or(rule.noncurrent_transition).is_some())
+            .flat_map(transitions)
+            .any(|it| !it.keeps_redundancy)
     }
 
-    pub fn drop_transitions(&mut self) {
+    /// Drops the transitions to erasure coding, or with `all` every one.
+    pub fn drop_transitions(&mut self, all: bool) {
         for rule in &mut self.rules {
-            (rule.transition, rule.noncurrent_transition) = (None, None);
+            for due in [&mut rule.transition, &mut rule.noncurrent_transition] {
+                due.take_if(|it| all || !it.keeps_redundancy);
+            }
         }
     }
 
@@ -178,9 +183,8 @@ impl Schedule {
         };
         let may_expire =
             (rank.is_current() && self.keeps_versions) || !row.object_lock().is_active(now);
-        let has_copies =
-            !row.is_delete_marker() && Redundancy::of_row(row.replication).scheme().is_none();
-        let mut action = None;
+        let has = StoragePolicy::of_row(row.replication);
+        let mut to = has;
         for rule in self.matching(key, row) {
             let (expires, transition) = match rank {
                 Rank::Current { .. } => (is_due(rule.expiration), rule.transition),
@@ -197,12 +201,16 @@ impl Schedule {
                 .filter
                 .as_ref()
                 .is_some_and(|it| it.larger_than.or(it.smaller_than).is_some());
-            if has_copies && is_due(transition) && (names_size || row.size >= MIN_TRANSITION_BYTES)
-            {
-                action = Some(Action::Transition);
+            if is_due(transition) && (names_size || row.size >= MIN_TRANSITION_BYTES) {
+                to.class = DiskClass::Disk;
+                if transition.is_some_and(|it| !it.keeps_redundancy)
+                    && has.redundancy.scheme().is_none()
+                {
+                    to.redundancy = Redundancy::ErasureCoded(SCHEME);
+                }
             }
         }
-        action
+        (to != has && !row.is_delete_marker()).then_some(Action::Transition(to))
     }
 
     /// Returns the next time after `now` at which the age of a version can change its [`action`](Self::action), or
@@ -292,6 +300,13 @@ pub fn actions_on_keys(rule: &LifecycleRule) -> impl Iterator<Item = Due> + use<
     ]
     .into_iter()
     .flatten()
+}
+
+/// Returns the transitions of a rule.
+pub fn transitions(rule: &LifecycleRule) -> impl Iterator<Item = Due> + use<> {
+    rule.transition
+        .into_iter()
+        .chain(rule.noncurrent_transition)
 }
 
 /// Takes times with the ids of their rules.

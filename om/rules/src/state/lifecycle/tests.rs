@@ -44,7 +44,10 @@ fn actions_are_due_at_the_midnight_after_their_age_and_expiry_goes_first() {
         )
     };
     assert_eq!(at(1 << 20, 12 * DAY_MS - 1), None);
-    assert_eq!(at(1 << 20, 12 * DAY_MS), Some(Action::Transition));
+    assert_eq!(
+        at(1 << 20, 12 * DAY_MS),
+        Some(Action::Transition(Redundancy::ErasureCoded(SCHEME).into()))
+    );
     assert_eq!(at(MIN_TRANSITION_BYTES - 1, 14 * DAY_MS - 1), None);
     assert_eq!(at(1 << 20, 14 * DAY_MS), Some(Action::Expire));
 }

@@ -138,7 +138,12 @@ pub fn bucket(row: BucketRow) -> BucketInfo {
         bucket_name: row.name,
         is_version_enabled: row.versioning.is_some_and(|it| it.enabled),
         metadata: Vec::from_iter(BucketId(inode.object_id).is_gdpr().then(gdpr_flag)),
-        storage_type: StorageTypeProto::Disk.into(),
+        storage_type: if row.ssd {
+            StorageTypeProto::Ssd
+        } else {
+            StorageTypeProto::Disk
+        }
+        .into(),
         creation_time: Some(ms(inode.btime_ns)),
         object_id: Some(inode.object_id),
         update_id: Some(inode.update_id),

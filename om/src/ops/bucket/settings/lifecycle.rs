@@ -10,7 +10,7 @@ use crate::error::{Result, refuse};
 use crate::ops::operation::Prepare;
 use crate::state::apply::Apply;
 use crate::state::clock;
-use crate::state::lifecycle::{DAY_MS, SCHEME, actions_on_keys};
+use crate::state::lifecycle::{DAY_MS, SCHEME, actions_on_keys, transitions};
 
 const MAX_RULES: usize = 1000;
 const MAX_ID_CHARACTERS: usize = 255;
@@ -47,8 +47,17 @@ impl Rules for Lifecycle {
         if self
             .rules
             .iter()
-            .any(|rule| rule.enabled && rule.transition.or(rule.noncurrent_transition).is_some())
+            .flat_map(transitions)
+            .any(|it| it.keeps_redundancy)
         {
+            ctx.leader.check_classes()?;
+        }
+        let mut enabled = self
+            .rules
+            .iter()
+            .filter(|it| it.enabled)
+            .flat_map(transitions);
+        if enabled.any(|it| !it.keeps_redundancy) {
             Box::pin(ctx.leader.blocks.check_datanodes(SCHEME)).await?;
         }
         Ok(())

@@ -31,10 +31,9 @@ impl Operation for AllocateBlockRequest {
 impl WriteOperation for AllocateBlockRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let (leader, args, client) = (ctx.leader, self.key_args.clone(), self.client_id);
-        let opened = leader.read_cached(move |rows| {
-            OpenedKey::find(rows, &args, client).map(|it| it.redundancy())
-        });
-        let redundancy = Box::pin(opened).await?;
+        let opened = leader
+            .read_cached(move |rows| OpenedKey::find(rows, &args, client).map(|it| it.policy()));
+        let policy = Box::pin(opened).await?;
         let failed = self
             .exclude_list
             .take()
@@ -43,7 +42,7 @@ impl WriteOperation for AllocateBlockRequest {
         self.exclude_list = failed.as_ref().map(|_| ExcludeListProto::default());
         let block = leader
             .block_pool
-            .take(&leader.blocks, redundancy, failed.unwrap_or_default());
+            .take(&leader.blocks, policy, failed.unwrap_or_default());
         self.key_location = Some(Box::pin(block).await?);
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! CreateKey for a file: creates its parents at once, and gives it a first block.
 
-use ozone_model::Redundancy;
+use ozone_model::{DiskClass, Redundancy};
 use ozone_proto::hdds::ExcludeListProto;
 use ozone_proto::namespace::{CreateRequest, DirRef, FileWriter, InodeKind, Wrapping};
 use ozone_proto::om::{CreateKeyResponse, FileOptions, KeyArgs, Status};
@@ -43,9 +43,11 @@ pub(crate) async fn prepare(args: &mut KeyArgs, leader: &Leader) -> Result<()> {
     args.set_type(redundancy.kind());
     args.set_factor(redundancy.factor());
     args.ec_replication_config = redundancy.ec_config();
-    let block = leader
-        .block_pool
-        .take(&leader.blocks, redundancy, ExcludeListProto::default());
+    let block = leader.block_pool.take(
+        &leader.blocks,
+        redundancy.on(DiskClass::from_ssd(bucket.ssd)),
+        ExcludeListProto::default(),
+    );
     args.key_locations = vec![block.await?];
     Ok(())
 }

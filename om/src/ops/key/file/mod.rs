@@ -7,6 +7,7 @@ mod hsync;
 
 use ozone_common::ids::BlockId;
 use ozone_model::ContentUsage;
+use ozone_model::{DiskClass, StoragePolicy};
 use ozone_proto::namespace::{Amount, DirRef};
 use ozone_proto::om::KeyLocation;
 
@@ -17,14 +18,16 @@ use crate::state::open_keys::OpenedKey;
 use crate::state::usage::limits as quotas;
 
 /// Returns the id of the block that the leader has added to a request.
-pub(crate) fn allocated(location: Option<&KeyLocation>) -> Result<BlockId> {
-    let id = &location
-        .ok_or_else(refuse::not_applicable)?
-        .block_id
-        .container_block_id;
-    Ok(BlockId::new(
-        id.container_id.cast_unsigned(),
-        id.local_id.cast_unsigned(),
+pub(crate) fn allocated(location: Option<&KeyLocation>) -> Result<(BlockId, DiskClass)> {
+    let location = location.ok_or_else(refuse::not_applicable)?;
+    let id = &location.block_id.container_block_id;
+    let class = location
+        .pipeline
+        .as_ref()
+        .map(|it| StoragePolicy::of_pipeline(it).class);
+    Ok((
+        BlockId::new(id.container_id.cast_unsigned(), id.local_id.cast_unsigned()),
+        class.unwrap_or_default(),
     ))
 }
 

@@ -98,7 +98,7 @@ async fn complete_token(
     client: u64,
     location: Option<&mut KeyLocation>,
 ) -> Result<()> {
-    let (replica, block) = (call.replica(), allocated(location.as_deref())?);
+    let (replica, block) = (call.replica(), allocated(location.as_deref())?.0);
     let found = replica.read_cached(move |rows| {
         let opened = OpenedKey::find(rows, &name, client)?;
         Ok((opened.root, hadoop_secret(&opened.row, block)))

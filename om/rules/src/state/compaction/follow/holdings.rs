@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use ozone_model::{RangeSet, Redundancy};
+use ozone_model::{RangeSet, Redundancy, StoragePolicy};
 use ozone_proto::encryption::WINDOW;
 use ozone_proto::fsck::BlockState;
 use ozone_proto::namespace::Extent;
@@ -12,7 +12,7 @@ use crate::state::content::extents;
 
 /// The answers of the datanodes about one block.
 pub struct Holdings {
-    redundancy: Redundancy,
+    policy: StoragePolicy,
     /// For each datanode: its unit or 0, and the ranges of the block for which it is of no use.
     lacking: Vec<(i32, RangeSet)>,
 }
@@ -27,20 +27,20 @@ pub(super) struct Safety {
 }
 
 impl Holdings {
-    pub fn new(redundancy: Redundancy) -> Self {
+    pub fn new(policy: impl Into<StoragePolicy>) -> Self {
         Self {
-            redundancy,
+            policy: policy.into(),
             lacking: Vec::new(),
         }
     }
 
-    pub(super) fn redundancy(&self) -> Redundancy {
-        self.redundancy
+    pub(super) fn policy(&self) -> StoragePolicy {
+        self.policy
     }
 
     /// Adds the answer of a datanode. The offsets of a unit stand for whole stripes.
     pub fn add(&mut self, unit: i32, state: &BlockState) {
-        let scheme = self.redundancy.scheme();
+        let scheme = self.policy.redundancy.scheme();
         let (cell, stripe) = scheme.map_or((1, 1), |it| (it.cell(), it.stripe_bytes()));
         let mut lacking = RangeSet::default();
         let mut lack = |from: u64, to: u64| {
@@ -62,11 +62,11 @@ impl Holdings {
     pub(super) fn safety(&self, range: &Range<u64>) -> Option<Safety> {
         let good = self.lacking.iter().filter(|(_, it)| !it.overlaps(range));
         let safety = Safety {
-            is_redundant: self.redundancy != Redundancy::ONE,
+            is_redundant: self.policy.redundancy != Redundancy::ONE,
             is_whole: good.clone().count() == self.lacking.len(),
         };
         let units = BTreeSet::from_iter(good.map(|(unit, _)| *unit));
-        (units.len() >= self.redundancy.min_readable()).then_some(safety)
+        (units.len() >= self.policy.redundancy.min_readable()).then_some(safety)
     }
 
     /// Returns the offsets in the file between which the safety of `extent` is constant.

@@ -289,7 +289,7 @@ impl Traces {
             commands.extend(ranges.chunks(MAX_STEP).map(|ranges| FollowedMove {
                 target: Some(target),
                 length,
-                replication: Some(holdings[&block].redundancy().into()),
+                replication: Some(holdings[&block].policy().into()),
                 ranges: ranges.to_vec(),
                 part: self.part.clone().into(),
             }));

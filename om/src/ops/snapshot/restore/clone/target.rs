@@ -26,6 +26,7 @@ pub(super) fn create(
             .map_err(|_| refuse::not_supported())?,
         gdpr: false,
         replication: source.replication,
+        ssd: source.ssd,
         quota_bytes: quota(request.quota_bytes, source.quota_bytes),
         quota_namespace: quota(request.quota_namespace, source.quota_namespace),
     };

@@ -10,6 +10,8 @@ import { type Bucket, countField } from './actions.tsx';
 type Rule = Schema<'LifecycleRule'>;
 type Options = Schema<'LifecycleOptions'>;
 
+const hasTransition = (values: Values) => Boolean(values.transition || values.transitionNoncurrent);
+
 function optionsOf(values: Values, old?: Options): Options {
   const count = (name: keyof Options) => (values[name] ? Number(values[name]) : null);
   return {
@@ -20,6 +22,7 @@ function optionsOf(values: Values, old?: Options): Options {
     expireNoncurrent: count('expireNoncurrent'),
     keepNoncurrent: count('keepNoncurrent'),
     transitionNoncurrent: count('transitionNoncurrent'),
+    keepRedundancy: hasTransition(values) && Boolean(values.keepRedundancy),
     abortUploads: count('abortUploads'),
     expireMarkers: Boolean(values.expireMarkers),
   };
@@ -29,16 +32,23 @@ function editRule(path: string, { lifecycle, isObjectStore }: Bucket, old?: Opti
   const when = () => isObjectStore;
   ask({
     title: old ? `Change the rule ${old.id}` : 'Add a lifecycle rule',
-    text: 'The rule also applies to the existing files. Ages are in days.',
+    text: 'The rule also applies to the existing files. Ages are in days. A conversion erasure-codes the data, and moves it off SSDs.',
     fields: [
       { name: 'rule', label: 'Name', half: true, when: () => !old },
       { name: 'prefix', label: 'Prefix', value: old?.prefix ?? '', optional: true, half: !old, hint: 'Empty for all files.' },
       countField('expire', 'Delete files after', old?.expire),
-      countField('transition', 'Erasure-code files after', old?.transition),
+      countField('transition', 'Convert files after', old?.transition),
       { ...countField('expireNoncurrent', 'Delete old versions after', old?.expireNoncurrent), when },
-      { ...countField('transitionNoncurrent', 'Erasure-code old versions after', old?.transitionNoncurrent), when },
+      { ...countField('transitionNoncurrent', 'Convert old versions after', old?.transitionNoncurrent), when },
       { ...countField('keepNoncurrent', 'Old versions to keep', old?.keepNoncurrent), when },
       countField('abortUploads', 'Abort uploads after', old?.abortUploads),
+      {
+        name: 'keepRedundancy',
+        label: 'Keep the redundancy: only move from SSD to DISK',
+        type: 'checkbox',
+        value: old?.keepRedundancy ? 'on' : '',
+        when: hasTransition,
+      },
       {
         name: 'expireMarkers',
         label: 'Remove delete markers without versions',
@@ -83,12 +93,13 @@ const scope = ({ options: { prefix }, tags, largerThan, smallerThan }: Rule) =>
 function effects({ options, expireAt, transitionAt, keepUnconverted }: Rule) {
   const after = (effect: string, days?: number | null, spared?: number | null) =>
     days != null && `${effect} after ${counted(days, 'day')}${spared ? `, except the newest ${spared}` : ''}`;
+  const converts = (subject: string) => (options.keepRedundancy ? `Moves ${subject} from SSD to DISK` : `Erasure-codes ${subject}`);
   return [
-    after('Erasure-codes files', options.transition),
-    transitionAt != null && `Erasure-codes files from ${moment(transitionAt)}`,
+    after(converts('files'), options.transition),
+    transitionAt != null && `${converts('files')} from ${moment(transitionAt)}`,
     after('Deletes files', options.expire),
     expireAt != null && `Deletes files from ${moment(expireAt)}`,
-    after('Erasure-codes old versions', options.transitionNoncurrent, keepUnconverted),
+    after(converts('old versions'), options.transitionNoncurrent, keepUnconverted),
     after('Deletes old versions', options.expireNoncurrent, options.keepNoncurrent),
     options.expireMarkers && 'Removes delete markers without versions',
     after('Aborts uploads', options.abortUploads),
