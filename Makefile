@@ -32,7 +32,7 @@ help:
 	@echo 'make csi-test   run csi-sanity against the CSI driver; needs root and Go'
 	@echo 'make portability-test   run on an old x86-64 and on Arm, in QEMU; needs root   (STEPS="el9 arm arm_kernel" OPTIMIZE=no)'
 	@echo 'make s3-clients   run only the S3 clients   (CLIENTS="mc rclone s5cmd s3fs dvc opentofu pgbackrest mount")'
-	@echo 'make site-test   install the package on nine hosts, and run real programs there; needs root   (STEPS="git sqlite:obs" BINARY= KEEP_SITE=)'
+	@echo 'make site-test   install the package on ten hosts, and run real programs there; needs root   (STEPS="git sqlite:obs" BINARY= KEEP_SITE=)'
 	@echo 'make upgrade-test   upgrade a cluster from the previous release, and go back; needs root   (OLD_BINARY=)'
 	@echo 'make erasure-test   run the POSIX, S3, crash and ageing tests and the drill on RS 3-2 with seven datanodes; needs root'
 	@echo 'make object-store-test   run the tests of the mount in object stores; needs root'

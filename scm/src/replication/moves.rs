@@ -29,6 +29,14 @@ pub(super) fn next_step(
     }
 }
 
+/// Whether a repair has left the container with other holders, among which the move has no step.
+pub(super) fn is_obsolete(planned: Move, view: &ReplicationView<'_>) -> bool {
+    is_movable(view)
+        && view.writable(planned.target)
+        && !is_done(planned, view.replicas)
+        && next_step(planned, view).is_none()
+}
+
 impl ReplicationView<'_> {
     /// A repair may have changed the holders since the plan.
     fn allows_move(&self, source: DatanodeId, target: DatanodeId) -> bool {
@@ -54,6 +62,10 @@ impl Moves {
 
     pub(crate) fn set(&self, moves: BTreeMap<ContainerId, Move>) {
         *self.0.lock() = moves;
+    }
+
+    pub(super) fn remove(&self, id: ContainerId) {
+        self.0.lock().remove(&id);
     }
 
     pub(crate) fn clear(&self) {

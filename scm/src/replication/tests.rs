@@ -445,6 +445,16 @@ fn a_move_deletes_its_source_only_while_all_other_replicas_are_safe() {
     assert_eq!(step(&replicas[..3], &nodes), task(2, 4));
     assert_eq!(step(&replicas, &nodes), deletion(2));
     assert_eq!(step(&replicas[1..], &nodes), None);
+    let is_obsolete = |holders: [u128; 3]| {
+        moves::is_obsolete(
+            planned,
+            &view_of(&closed(), &holders.map(|n| replica(n, 7)), &nodes),
+        )
+    };
+    assert_eq!(
+        [[1, 2, 3], [1, 3, 4], [1, 2, 4]].map(is_obsolete),
+        [false, false, true]
+    );
     nodes[3].health = Health::Stale;
     assert_eq!(step(&replicas, &nodes), None);
     nodes[3] = with_state(OperationalState::Decommissioning, node(4, 900));

@@ -49,9 +49,10 @@ write_old_files() {
 
 # Runs the manual's command, with the address and the token in the text $1.
 join_first_zone() {
-  local command
+  local command invitation
   command=$(block "$MANUAL/installation.md" 'Each further server' sh)
-  eval "${command/ADDRESS TOKEN/$(awk '$1 $2 == "ozonejoin" { print $3, $4; exit }' <<<"$1")} --disk /srv/disk3 --disk /srv/disk4 --rack /zone1/rack1"
+  invitation=$(awk '$1 $2 == "ozonejoin" { print $3, $4; exit }' <<<"$1")
+  eval "${command/ADDRESS TOKEN/$invitation} --disk /srv/disk3 --disk /srv/disk4 --rack /zone1/rack1"
 }
 
 balancer_is() { ozone admin containerbalancer status --json | jq -e "$1"; }
@@ -65,7 +66,8 @@ has_its_share() {
   local host
   for host in "${FIRST_ZONE[@]}"; do echo "$(stored_mib "$host") $((DISK_GIB[host] * $(disks_of "$host" | wc -l)))"; done |
     awk -v least=$FILL '{ stored += $1; size += $2; own = $1; own_size = $2 }
-      END { due = stored * own_size / size; printf "  the new host has %d MiB, %.2f of its share\n", own, own / due; exit own < least * due }'
+      END { due = stored * own_size / size; printf "  the new host has %d MiB, %.2f of its share\n", own, own / due
+        exit own < least * due }'
 }
 
 keeps_rate() {

@@ -22,7 +22,10 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         (spilled > 0 && is_asked).then(|| {
             Finding::new(Notice, format!("{} of the class {class} are on {other}", size(spilled)))
                 .about(class)
-                .cause(format!("the class {class} was full, or too few hosts or zones have it"))
+                .cause(match seen.disks().any(|(_, disk)| disk.ssd == class.is_ssd()) {
+                    true => format!("the class {class} was full, too few hosts or zones have it, or a disk has got another class"),
+                    false => format!("no disk has the class {class}"),
+                })
                 .effect("this data is as safe as before. It returns by itself when its class has room")
                 .command(format!("ozone disk add '{prefix}DIR'   # on the hosts that `ozone status` shows without room"))
         })

@@ -13,7 +13,7 @@ use crate::container::{Container, LifeCycleState};
 use crate::error::ScmError;
 use crate::node::NodeCommand;
 use crate::replication::backlog::Ticket;
-use crate::replication::moves::next_step;
+use crate::replication::moves::{is_obsolete, next_step};
 use crate::replication::task::InFlight;
 use crate::replication::{FAILED, ReplicationTask, ReplicationView, decide};
 use crate::state::CONTAINER_PAGE;
@@ -54,7 +54,10 @@ impl Replicator {
                 self.tasks.backlog.push(Ticket { spare, id });
                 continue;
             }
-            let planned = self.moves.get(id);
+            let mut planned = self.moves.get(id);
+            if planned.take_if(|it| is_obsolete(*it, &view)).is_some() {
+                self.moves.remove(id);
+            }
             let Some(task) = self.next_task(&view, planned, ticket, now) else {
                 continue;
             };
