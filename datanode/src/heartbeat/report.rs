@@ -8,16 +8,17 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ozone_common::clock::Clock;
+use ozone_model::DiskClass;
 use ozone_proto::monitor::{DatanodeReport, Timing};
 use ozone_proto::scm::{ContainerReplica, StorageReport};
 use ozone_proto::space::Room;
 use ozone_security::tls::Transport;
 
-use crate::container::State;
+use crate::container::{Container, State};
 use crate::storage::Storage;
 use crate::storage_dirs::{LAYOUT_VERSION, MAX_SCM_LAYOUT};
 use crate::trigger::Trigger;
-use crate::volume::run_blocking;
+use crate::volume::{Volume, run_blocking};
 
 /// How long a heartbeat waits for disk usage.
 const STORAGE_REPORT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -210,7 +211,7 @@ pub(super) fn changed_containers(storage: &Storage, seen: u64) -> (u64, Vec<Cont
 }
 
 /// Returns the open containers that are full, that only a close lets SCM repair, or whose disk is draining, or
-/// full while another has room.
+/// full while another has room. Also those that have spilled, once their class has room.
 pub(super) fn full_containers(storage: &Storage, disks: &[StorageReport]) -> Vec<i64> {
     let has_room = disks.iter().any(|disk| Room::of(disk) == Room::Ample);
     let must_leave = |volume: &str| {
@@ -219,10 +220,26 @@ pub(super) fn full_containers(storage: &Storage, disks: &[StorageReport]) -> Vec
                 && (disk.drain.is_some() || (has_room && Room::of(disk) == Room::Full))
         })
     };
+    let takes = |class: DiskClass| {
+        let is_ample = |id: &str| {
+            disks
+                .iter()
+                .any(|it| it.storage_uuid == id && Room::of(it) == Room::Ample)
+        };
+        let is_fit =
+            |it: &Volume| it.class() == class && !it.is_stalled() && is_ample(it.storage_id());
+        storage
+            .volumes()
+            .is_ok_and(|all| all.iter().any(|it| is_fit(&it)))
+    };
+    let may_return = |c: &Container| c.class() != c.volume().class() && takes(c.class());
     let all = storage.containers().list();
     let full = all.iter().filter(|c| {
         c.state() == State::Open
-            && (c.is_full() || c.may_need_reconstruction() || must_leave(c.volume().storage_id()))
+            && (c.is_full()
+                || c.may_need_reconstruction()
+                || must_leave(c.volume().storage_id())
+                || may_return(c))
     });
     full.map(|container| container.id()).collect()
 }

@@ -57,7 +57,7 @@ join_first_zone() {
 
 balancer_is() { ozone admin containerbalancer status --json | jq -e "$1"; }
 
-stored_mib() { disks_of "$1" | on "$1" xargs du -smc | awk 'END { print $1 }'; }
+stored_mib() { disks_of "$1" | { on "$1" xargs du -smc 2>/dev/null || true; } | awk 'END { print $1 }'; }
 
 stores_more_than() { (($(stored_mib $SPARE) > $1)); }
 
@@ -90,7 +90,8 @@ client_rates() {
 
 drop_cached_data() {
   if ((HOST == OLD)); then set -- "$OLD_DATA"; else set -- /srv/disk?; fi
-  find "$@" -ignore_readdir_race -type f -size +1M -exec dd if={} iflag=nocache count=0 status=none \;
+  # Containers vanish from the disks as they move.
+  find "$@" -type f -size +1M -exec dd if={} iflag=nocache count=0 status=none \; 2>/dev/null || ((HOST != OLD))
 }
 
 # Reads with four streams for the measured time, and prints the MiB of each second.

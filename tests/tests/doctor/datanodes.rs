@@ -99,6 +99,7 @@ fn a_sole_om_or_scm_is_a_warning_once_datanodes_run_on_three_hosts() {
             "hdds.datanode.hostname",
             &format!("host{node}.localhost"),
         );
+        cluster.set_datanode_property(node, "ozone.machine", &format!("host{node}"));
         cluster.stop(Daemon::Datanode(node));
         cluster.start_one(Daemon::Datanode(node));
     }

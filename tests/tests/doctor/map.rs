@@ -16,7 +16,8 @@ fn small_containers(datanodes: usize) -> Daemons {
     let mut options = impatient(datanodes);
     options.properties.extend([
         ("ozone.scm.block.size", "4MB"),
-        ("ozone.scm.container.size", "12MB"),
+        // A conversion writes blocks of 16 MiB.
+        ("ozone.scm.container.size", "17MB"),
         ("ozone.scm.balancer.delay", "1s"),
         ("ozone.block.deleting.service.interval", "1s"),
         ("hdds.datanode.disk.balancer.service.interval", "1s"),
@@ -105,7 +106,7 @@ fn a_small_host_strands_space_and_a_new_host_takes_its_data_unless_that_is_pause
 
 #[test]
 fn data_spills_from_a_full_class_and_returns_once_a_rule_has_moved_cold_data() {
-    let [fast, slow] = [100, 800].map(|size| [(); 3].map(|()| PowerDisk::sized(size * MIB)));
+    let [fast, slow] = [120, 800].map(|size| [(); 3].map(|()| PowerDisk::sized(size * MIB)));
     let mut cluster = small_containers(3);
     for (n, (fast, slow)) in (1..).zip(fast.iter().zip(&slow)) {
         let dirs = format!(
@@ -126,8 +127,8 @@ fn data_spills_from_a_full_class_and_returns_once_a_rule_has_moved_cold_data() {
     put(&cluster, "bucket", 0..2);
     await_used(&slow, |it| it == 8);
     await_used(&fast, |it| it == 0);
-    put(&cluster, "cold", 0..12);
-    await_used(&fast, |it| it == 48);
+    put(&cluster, "cold", 0..16);
+    await_used(&fast, |it| it == 64);
 
     put(&cluster, "hot", 0..10);
     let doctor = cluster.doctor();
@@ -136,13 +137,13 @@ fn data_spills_from_a_full_class_and_returns_once_a_rule_has_moved_cold_data() {
         &cluster,
         "sh bucket lifecycle set vol/cold --id cold --transition 1 --keep-redundancy",
     );
-    await_used(&slow, |it| it >= 56);
+    await_used(&slow, |it| it >= 72);
     doctor.clears("class_full");
     await_used(&fast, |it| it == 40);
 
     run(&cluster, "sh bucket set-storage-type vol/bucket SSD --wait");
     await_used(&fast, |it| it == 48);
-    for (bucket, keys) in [("bucket", 2), ("cold", 12), ("hot", 10)] {
+    for (bucket, keys) in [("bucket", 2), ("cold", 16), ("hot", 10)] {
         assert_keys(&cluster, bucket, 0..keys);
     }
 }
