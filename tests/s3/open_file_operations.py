@@ -79,6 +79,7 @@ def is_converted(file):
 
 RULE = "sh bucket lifecycle set {b} --id rule"
 job("job redundancy-assignment; job compaction", "sh bucket set-replication-config -t EC -r rs-3-2-1024k {b}", is_converted)
+job("sh bucket set-storage-type", "sh bucket set-storage-type {b} SSD", is_converted)
 job("job lifecycle", RULE + " --transition 1", lambda it: keys(it)["synced/file"]["StorageClass"] != "STANDARD" and is_converted(it))
 job("job lifecycle", RULE + " --expire 1", lambda it: "synced/file" not in keys(it), REMOVES)
 job("job lifecycle", RULE + " --expire-noncurrent 1", lambda it: all(v["IsLatest"] for v in it.s3.list_object_versions(Bucket=it.bucket)["Versions"]))

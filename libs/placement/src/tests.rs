@@ -64,7 +64,8 @@ impl Cluster {
         });
     }
 
-    /// Has up to `most` datanodes in uneven domains. Their sizes differ by a factor of up to 8.
+    /// Has up to `most` datanodes in uneven domains. Their sizes differ by a factor of up to 8. A map takes
+    /// time by the square of its datanodes, so large ones are rare.
     fn random(most: u64, rng: &dyn Rng) -> Self {
         let wide =
             |data, parity| Redundancy::ErasureCoded(Scheme::new(data, parity, 1 << 20).unwrap());
@@ -76,8 +77,8 @@ impl Cluster {
             wide(10, 4),
         ][rng.below(5) as usize];
         let least = redundancy.nodes() as f64;
-        let count =
-            (least * (most as f64 / least).powf(rng.below(101) as f64 / 100.0)).round() as u64;
+        let count = (least * (most as f64 / least).powf((rng.below(101) as f64 / 100.0).powi(4)))
+            .round() as u64;
         let (zones, racks, crowded) = (
             1 + rng.below(4),
             1 + rng.below(1 + count / 8),
@@ -91,7 +92,11 @@ impl Cluster {
             } else {
                 String::new()
             };
-            cluster.add(&rack, &machine, 40 << rng.below(4));
+            cluster.add(
+                &rack,
+                &machine,
+                if count > 100 { 10 } else { 40 } << rng.below(4),
+            );
         }
         cluster
     }
