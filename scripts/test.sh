@@ -37,9 +37,7 @@ check_list() {
   local program name status=0
   nextest list --ignore-default-filter --run-ignored all --message-format oneline >"$work/names" || return 1
   while read -r program name; do
-    program=${program#!}
-    # The unit tests of a crate are listed under its name with hyphens.
-    grep -q -e "::$program $name" -e "^${program//_/-} $name" "$work/names" || { echo "no test matches: $program $name" >&2; status=1; }
+    grep -q "::${program#!} $name" "$work/names" || { echo "no test matches: $program $name" >&2; status=1; }
   done < <(grep '^[!a-z]' .config/long-tests.txt)
   return $status
 }

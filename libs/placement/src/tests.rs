@@ -350,6 +350,7 @@ fn small_random_maps_fill_as_announced_and_move_little() {
 }
 
 #[test]
+#[ignore = "long: make soak"]
 fn large_random_maps_fill_as_announced_and_move_little() {
     (0..1000).for_each(|seed| check_random_map(seed, 1000));
 }
