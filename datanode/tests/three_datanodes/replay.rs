@@ -115,11 +115,15 @@ async fn the_last_member_leaves_without_waiting_for_a_leader() {
         .scm
         .send_pipeline(&fixture.pipeline, &fixture.members);
     fixture.scm.leader(&fixture.pipeline, &others).await;
+    // Both replay before either leaves, because the other would have no leader then.
     for member in others {
         until("log replay", async || {
-            close(&fixture, member).await.success.then_some(())
+            (refusal(&fixture, member, (1, 9)).await == Code::NoSuchBlock).then_some(())
         })
         .await;
+    }
+    for member in others {
+        assert!(close(&fixture, member).await.success);
     }
     restart(&mut fixture, late).await;
     fixture

@@ -224,25 +224,24 @@ fn a_checkpoint_is_complete_hard_linked_and_immutable() {
 fn a_database_within_a_low_limit_of_files_opens_each_only_once() {
     let dir = tempfile::tempdir().unwrap();
     let (live, copy) = (dir.path().join("live"), dir.path().join("copy"));
-    let db = Db::open(&live, &[NAMES.spec()], DbOptions::default()).unwrap();
-    let names = Vec::from_iter((10..50).map(|n| n.to_string()));
-    for name in &names {
-        set_name(&db, name);
-        db.flush().unwrap();
-    }
+    // Files of different tables are never merged.
+    let tables = (0..40).map(|n| Table::<u64, u64>::new(n.to_string().leak()));
+    let tables = Vec::from_iter(tables);
+    let specs = Vec::from_iter(tables.iter().map(|it| it.spec()));
+    let db = Db::open(&live, &specs, DbOptions::default()).unwrap();
+    let mut batch = Batch::new();
+    tables.iter().for_each(|it| it.put(&mut batch, &1, &1));
+    db.write(&batch, false).unwrap();
+    db.flush().unwrap();
     db.checkpoint(&copy).unwrap();
     let options = DbOptions {
         max_open_files: 64,
         ..DbOptions::default()
     };
-    let old = Db::open_read_only(&copy, &[NAMES.spec()], options).unwrap();
-    let has_all = || {
-        names
-            .iter()
-            .all(|it| NAMES.contains(&old, it.as_str()).unwrap())
-    };
+    let old = Db::open_read_only(&copy, &specs, options).unwrap();
+    let has_all = || tables.iter().all(|it| it.contains(&old, &1).unwrap());
     assert!(has_all());
-    assert!(fs::read_dir(&copy).unwrap().count() > names.len());
+    assert!(fs::read_dir(&copy).unwrap().count() > tables.len());
     fs::remove_dir_all(&copy).unwrap();
     assert!(has_all());
 }
