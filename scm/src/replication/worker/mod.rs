@@ -58,8 +58,8 @@ struct Tasks {
     postponed: IdSet,
     /// Postponed containers, of which each retry takes a page.
     retrying: IdSet,
-    /// Containers whose move waits for quieter datanodes, and those of them that the ends of tasks retry, a page at a time.
-    /// There can be millions, so they must not delay `postponed`.
+    /// Containers whose move waits for quieter datanodes or for the end of a pause, and those of them that are retried, a page
+    /// at a time. There can be millions, so they must not delay `postponed`.
     yielding: IdSet,
     resuming: IdSet,
     /// Whether a task has ended since that retry.

@@ -140,16 +140,11 @@ impl Replicator {
                 .extend(view.awaits_space().then_some(id));
             return None;
         };
+        let is_paused = planned.is_none() && self.is_balancer_paused();
+        let is_in_use = |it| busy(it) * YIELDING_SHARE >= self.settings.replication_limit.max(1);
         if matches!(task, ReplicationTask::Delete { .. }) && self.epochs.is_deletion_suspended() {
             None
-        } else if task.yields(view) && planned.is_none() && self.is_balancer_paused() {
-            self.tasks.postponed.insert(id, ());
-            None
-        } else if task.yields(view)
-            && task
-                .involved()
-                .any(|it| busy(it) * YIELDING_SHARE >= self.settings.replication_limit.max(1))
-        {
+        } else if task.yields(view) && (is_paused || task.involved().any(is_in_use)) {
             self.tasks.yielding.insert(id, ());
             None
         } else if is_at_limit(task.receiver()) {
