@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use ozone_model::{ContentUsage, Redundancy, StoragePolicy};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
-    AssignmentRow, AssignmentStep, BucketRow, DirRef, InodeKind, InodeRef, InodeRow,
-    RedundancyChange, Replication,
+    AssignmentRow, AssignmentStep, BucketRow, ClassChange, ConversionRow, DirRef, InodeKind,
+    InodeRef, InodeRow, RedundancyChange, Replication,
 };
 use ozone_proto::om::Status;
 use ozone_tables::{AssignmentKey, BucketIdKey, ConversionKey, FileId};
@@ -36,51 +36,87 @@ pub fn change_redundancy(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()
     let change = RedundancyChange {
         to: Some(to.into()),
         next_id: first_unused_id(apply)?,
-        ..change_beside(apply, bucket, true)?
+        index: apply.index,
+        is_assigned: false,
     };
-    begin(apply, bucket, change)
+    begin(apply, bucket, |row, was_idle| {
+        row.change = Some(change);
+        if let Some(other) = &mut row.class_change {
+            other.is_assigned |= was_idle;
+        }
+    })
 }
 
 /// Begins to assign the class of `bucket`.
 pub fn change_class(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
-    let change = RedundancyChange {
+    let change = ClassChange {
         ssd: bucket.ssd,
-        class_next_id: first_unused_id(apply)?,
-        ..change_beside(apply, bucket, false)?
+        next_id: first_unused_id(apply)?,
+        index: apply.index,
+        is_assigned: false,
     };
-    begin(apply, bucket, change)
-}
-
-/// Returns the last change, with its class or else its redundancy as the earlier part.
-fn change_beside(rows: &impl Rows, bucket: &BucketRow, is_class: bool) -> Result<RedundancyChange> {
-    let row = conversion::of_bucket(rows, bucket.id())?;
-    let last = row.change.unwrap_or_default();
-    if 0 == if is_class {
-        last.class_next_id
-    } else {
-        last.next_id
-    } {
-        return Ok(last);
-    }
-    let was_assigned = last.earlier_is_assigned && last.earlier_is_class == is_class;
-    Ok(RedundancyChange {
-        earlier_index: index_of(&last, is_class),
-        earlier_is_class: is_class,
-        earlier_is_assigned: was_assigned || !row.conversion.is_some_and(|it| it.assigning),
-        ..last
+    begin(apply, bucket, |row, was_idle| {
+        row.class_change = Some(change);
+        if let Some(other) = &mut row.change {
+            other.is_assigned |= was_idle;
+        }
     })
 }
 
-/// Returns the log index at which the class, or else the redundancy, has changed.
-pub fn index_of(change: &RedundancyChange, is_class: bool) -> u64 {
-    match change.earlier_index != 0 && change.earlier_is_class == is_class {
-        true => change.earlier_index,
-        false => change.index,
+/// The last changes of a bucket. One that has never happened applies to no file.
+#[derive(Clone, Copy)]
+struct Changes {
+    redundancy: RedundancyChange,
+    class: ClassChange,
+}
+
+impl Changes {
+    fn of(rows: &impl Rows, root: &DirRef) -> Result<Self> {
+        let row = conversion::of_bucket(rows, root.bucket())?;
+        Ok(Self {
+            redundancy: row.change.unwrap_or_default(),
+            class: row.class_change.unwrap_or_default(),
+        })
+    }
+
+    /// Returns the log index of the later one.
+    fn index(&self) -> u64 {
+        self.redundancy.index.max(self.class.index)
+    }
+
+    /// Leaves out a change that all files have got. A lifecycle rule may have changed a file since.
+    fn pending(self) -> Self {
+        Self {
+            redundancy: Some(self.redundancy)
+                .filter(|it| !it.is_assigned)
+                .unwrap_or_default(),
+            class: Some(self.class)
+                .filter(|it| !it.is_assigned)
+                .unwrap_or_default(),
+        }
+    }
+
+    /// Returns the replication of a file after the changes, or `None` if the file is newer.
+    fn assigned(&self, row: &InodeRow) -> Option<Replication> {
+        let to = self
+            .redundancy
+            .to
+            .filter(|_| row.object_id < self.redundancy.next_id);
+        let ssd = (row.object_id < self.class.next_id).then_some(self.class.ssd);
+        let base = to.or(row.replication.filter(|_| ssd.is_some()))?;
+        Some(Replication {
+            ssd: ssd.unwrap_or(row.replication.is_some_and(|it| it.ssd)),
+            ..base
+        })
     }
 }
 
-fn begin(apply: &mut Apply<'_>, bucket: &BucketRow, mut change: RedundancyChange) -> Result<()> {
-    change.index = apply.index;
+/// `record` stores the change. It learns whether all earlier assignments had ended.
+fn begin(
+    apply: &mut Apply<'_>,
+    bucket: &BucketRow,
+    record: impl FnOnce(&mut ConversionRow, bool),
+) -> Result<()> {
     let key = AssignmentKey::new(bucket.id());
     let row = AssignmentRow {
         version: ROW_VERSION,
@@ -89,7 +125,8 @@ fn begin(apply: &mut Apply<'_>, bucket: &BucketRow, mut change: RedundancyChange
     };
     apply.put(tables::ASSIGNMENT, &key, &row);
     conversion::update(apply, bucket.id(), |row| {
-        row.change = Some(change);
+        let was_idle = !row.conversion.as_ref().is_some_and(|it| it.assigning);
+        record(row, was_idle);
         let conversion = row.conversion.get_or_insert_default();
         conversion.assigning = true;
         conversion.older_bytes = conversion
@@ -136,24 +173,7 @@ pub fn changed_during(
     root: &DirRef,
     upload: &InodeRow,
 ) -> Result<Option<Replication>> {
-    Ok(assigned(upload, &last_change(rows, root)?))
-}
-
-/// Returns the replication of a file after `change`, or `None` if the file is newer.
-fn assigned(row: &InodeRow, change: &RedundancyChange) -> Option<Replication> {
-    let to = change.to.filter(|_| row.object_id < change.next_id);
-    let ssd = (row.object_id < change.class_next_id).then_some(change.ssd);
-    let base = to.or(row.replication.filter(|_| ssd.is_some()))?;
-    Some(Replication {
-        ssd: ssd.unwrap_or(row.replication.is_some_and(|it| it.ssd)),
-        ..base
-    })
-}
-
-fn last_change(rows: &impl Rows, root: &DirRef) -> Result<RedundancyChange> {
-    Ok(conversion::of_bucket(rows, root.bucket())?
-        .change
-        .unwrap_or_default())
+    Ok(Changes::of(rows, root)?.assigned(upload))
 }
 
 /// Returns the replication that a file has yet to get. A lock keeps only its redundancy.
@@ -161,19 +181,16 @@ fn lacking(
     rows: &impl Rows,
     root: &DirRef,
     row: &InodeRow,
-    change: &RedundancyChange,
+    changes: &Changes,
 ) -> Result<Option<Replication>> {
     let is_file = namespace::kind(row) == InodeKind::File && !row.is_delete_marker();
     let differs =
         |to: &Replication| redundancy::policy(Some(*to)) != redundancy::policy(row.replication);
-    // A lifecycle rule may have changed the file since it got the earlier part.
-    let mut change = *change;
-    match (change.earlier_is_assigned, change.earlier_is_class) {
-        (true, true) => change.class_next_id = 0,
-        (true, false) => change.next_id = 0,
-        (false, _) => {}
-    }
-    let Some(to) = assigned(row, &change).filter(|it| is_file && differs(it)) else {
+    let Some(to) = changes
+        .pending()
+        .assigned(row)
+        .filter(|it| is_file && differs(it))
+    else {
         return Ok(None);
     };
     Ok(match is_forbidden(rows, root, row, Some(to))? {
@@ -204,13 +221,13 @@ pub fn scan(
     root: &DirRef,
     report: &mut dyn FnMut(Option<InodeRef>) -> Result<()>,
 ) -> Result<Option<u64>> {
-    let (change, mut is_complete) = (last_change(rows, root)?, true);
+    let (changes, mut is_complete) = (Changes::of(rows, root)?, true);
     if !conversion::progress(rows, root.bucket())?.is_some_and(|it| it.assigning) {
         // Only the rest of a file of `assign_one` is left.
-        return Ok(Some(change.index));
+        return Ok(Some(changes.index()));
     }
     let mut visit = |dir: DirRef, name: &[u8], row: &InodeRow| {
-        let file = lacking(rows, root, row, &change)?.map(|_| InodeRef {
+        let file = lacking(rows, root, row, &changes)?.map(|_| InodeRef {
             dir: Some(dir),
             name: name.to_vec().into(),
             object_id: row.object_id,
@@ -232,7 +249,7 @@ pub fn scan(
     tables::ORPHAN.for_each(rows, bucket.inodes(), |_, orphan| {
         visit(*root, b"", &orphan.inode.unwrap_or_default())
     })?;
-    Ok(is_complete.then_some(change.index))
+    Ok(is_complete.then_some(changes.index()))
 }
 
 /// Assigns the redundancy to the first files of the step, and returns their number.
@@ -242,7 +259,7 @@ pub fn advance(apply: &mut Apply<'_>, step: &AssignmentStep) -> Result<usize> {
         return Ok(step.files.len());
     };
     let root = cursor.root.unwrap_or_default();
-    let (change, mut budget, mut taken) = (last_change(apply, &root)?, MAX_EXTENTS, 0);
+    let (changes, mut budget, mut taken) = (Changes::of(apply, &root)?, MAX_EXTENTS, 0);
     apply.usage.is_exempt = true;
     let unfinished = std::mem::take(&mut cursor.object_id);
     if unfinished != 0
@@ -261,11 +278,11 @@ pub fn advance(apply: &mut Apply<'_>, step: &AssignmentStep) -> Result<usize> {
             Err(fault) if !fault.is_refusal() => return Err(fault),
             Err(_) => continue,
         };
-        if let Some(to) = lacking(apply, &root, &found.row, &change)? {
+        if let Some(to) = lacking(apply, &root, &found.row, &changes)? {
             budget -= assign(apply, found, Some(to), &mut cursor, budget)?;
         }
     }
-    if cursor.object_id == 0 && step.completes == change.index {
+    if cursor.object_id == 0 && step.completes == changes.index() {
         if conversion::progress(apply, root.bucket())?.is_some_and(|it| it.assigning) {
             resurvey::begin(apply, root.bucket())?;
         }

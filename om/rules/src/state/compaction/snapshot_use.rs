@@ -10,7 +10,6 @@ use ozone_tables::{BlockRefKey, FileId, NewestFirst, SnapshotBlockKey, SnapshotI
 
 use super::plan::Piece;
 use crate::error::Result;
-use crate::state::assignment::index_of;
 use crate::state::content::conversion;
 use crate::state::redundancy;
 use crate::store::rows::Rows;
@@ -172,15 +171,15 @@ fn wanted_by_snapshots(
     let has = redundancy::policy(block.replication);
     let is_striped = has.is_some_and(|it| it.redundancy.scheme().is_some());
     // Stripes of a file that has outlived the change may be the work of a lifecycle rule.
-    let change = bucket.change.filter(|it| {
-        file.object.0 < it.next_id && (reference.death <= index_of(it, false) || !is_striped)
-    });
+    let change = bucket
+        .change
+        .filter(|it| file.object.0 < it.next_id && (reference.death <= it.index || !is_striped));
     let own = redundancy::policy(reference.wanted).or(has);
     let redundancy = change.map_or(own.map(|it| it.redundancy), |it| redundancy::named(it.to));
     // Likewise for the class of a file that has outlived the change.
     let moved = bucket
-        .change
-        .filter(|it| file.object.0 < it.class_next_id && reference.death <= index_of(it, true));
+        .class_change
+        .filter(|it| file.object.0 < it.next_id && reference.death <= it.index);
     let class = moved.map_or(own.map(|it| it.class), |it| {
         Some(DiskClass::from_ssd(it.ssd))
     });

@@ -50,12 +50,18 @@ pub(crate) fn update(
     row.version = ROW_VERSION;
     row.conversion
         .take_if(|it| it.pending.is_empty() && !it.assigning);
-    if row.conversion.is_none() && row.change.is_none() && row.partial_stripes.is_empty() {
+    if row.conversion.is_none() && changed_at(&row) == 0 && row.partial_stripes.is_empty() {
         apply.delete(tables::CONVERSION, &key);
     } else {
         apply.put(tables::CONVERSION, &key, &row);
     }
     Ok(())
+}
+
+/// Returns the log index of the last change of the bucket's redundancy or class, or 0.
+fn changed_at(row: &ConversionRow) -> u64 {
+    let class = row.class_change.map_or(0, |it| it.index);
+    row.change.map_or(0, |it| it.index).max(class)
 }
 
 /// Returns the recorded redundancy of a block.
@@ -83,9 +89,7 @@ pub fn wanted(
         && (needs.redundancy.scheme().is_some()
             || has.is_some_and(|it| it.scheme().is_some())
             || is_single_copy(has)
-            || of_bucket(apply, bucket)?
-                .change
-                .is_some_and(|it| it.to.is_some()));
+            || of_bucket(apply, bucket)?.change.is_some());
     let moved = || has.unwrap_or(needs.redundancy).on(needs.class).into();
     Ok(is_due
         .then(|| needs.into())
@@ -115,13 +119,14 @@ pub(super) fn count(
     let shifted = |sum: u64| sum.saturating_add(after).saturating_sub(before);
     let from = stored_as(apply, block)?;
     update(apply, bucket, |row| {
+        let is_older = new.birth < changed_at(row);
         let conversion = row.conversion.get_or_insert_default();
         let sum = pending_bytes(conversion, from, old.wanted);
         *sum = sum.saturating_sub(before);
         let sum = pending_bytes(conversion, from, new.wanted);
         *sum = sum.saturating_add(after);
         conversion.pending.retain(|it| it.bytes > 0);
-        if row.change.is_some_and(|change| new.birth < change.index) {
+        if is_older {
             conversion.older_bytes = shifted(conversion.older_bytes);
         }
     })?;
