@@ -28,7 +28,9 @@ use bytes::Bytes;
 use ozone_proto::namespace::DirRef;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
-use ozone_proto::om::{InfoBucketRequest, ServiceInfo, ServiceListRequest};
+use ozone_proto::om::{
+    InfoBucketRequest, ServiceInfo, ServiceListRequest, ServiceListResponse, Status,
+};
 use ozone_proto::settings::{Encryption, TypedSetting};
 
 use crate::data::Data;
@@ -48,6 +50,9 @@ pub use snapshots::{BucketName, DiffPage, NewSnapshot, SnapshotPair};
 pub use upload::Upload;
 pub use users::certificates_by_user;
 pub use versions::VersionsRequest;
+
+/// The layout of the OMs of release 0.5.0.
+const LAYOUT_OF_0_5: u32 = 17;
 
 /// The object interface for one caller. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -181,16 +186,27 @@ impl Objects {
 
     /// Lists the servers of the cluster. Refuses OMs from before release 0.4.0, which would ignore keys, locks and holds.
     pub async fn service_list(&self) -> Result<Vec<ServiceInfo>> {
-        let response = call!(
-            self,
-            ServiceListRequest,
-            ServiceListResponse,
-            ServiceListRequest::default()
-        )?;
+        let response = self.services().await?;
         if !response.encrypts() {
             return Err(ClientError::outdated_oms());
         }
         Ok(response.service_info)
+    }
+
+    async fn services(&self) -> Result<ServiceListResponse> {
+        let request = ServiceListRequest::default();
+        call!(self, ServiceListRequest, ServiceListResponse, request)
+    }
+
+    /// Refuses `features`, a plural, until the upgrade from release 0.5.0 is finalized. A leader of that release would drop the
+    /// fields that it does not know, and carry out the rest of the request.
+    pub async fn check_finalized(&self, features: &str) -> Result<()> {
+        if self.services().await?.layout_version() > LAYOUT_OF_0_5 {
+            return Ok(());
+        }
+        let text =
+            format!("{features} need a finalized upgrade: run `ozone admin upgrade finalize`");
+        Err(ClientError::om(Status::InvalidRequest, text))
     }
 
     /// Returns the root directory of a bucket.

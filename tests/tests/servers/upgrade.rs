@@ -245,6 +245,18 @@ fn assert_protected_objects(cluster: &Daemons, s3: &S3) {
     assert_eq!(other.call("GET", "/flat/private/file", b"").status, 403);
 }
 
+/// A leader of the previous release would convert the files of that rule to stripes.
+fn assert_classes_are_refused(cluster: &Daemons) {
+    for command in [
+        "create --storage-type SSD s3v/fast",
+        "set-storage-type s3v/bucket SSD",
+        "lifecycle set s3v/bucket --id cold --transition 1 --keep-redundancy",
+    ] {
+        let words = Vec::from_iter(["sh", "bucket"].into_iter().chain(command.split(' ')));
+        assert_fails(cluster, &words, "need a finalized upgrade");
+    }
+}
+
 /// Kills and restarts the servers of one host.
 fn restart_host(cluster: &mut Scms, n: usize, load: &Load) {
     cluster.kill9(n);
@@ -282,6 +294,9 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
             }
             restart_host(&mut cluster, n, &load);
         }
+        cluster.daemons.set_binary(None);
+        assert_classes_are_refused(&cluster.daemons);
+        cluster.daemons.set_binary(binary.cloned());
         write!(open_log().unwrap(), "{snapshot} ").unwrap();
         cluster.daemons.stop(Daemon::Mount);
         cluster.daemons.start_one(Daemon::Mount);

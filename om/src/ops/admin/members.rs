@@ -42,6 +42,7 @@ impl LeaderOperation for ServiceListRequest {
                 .filter_map(|it| service_info(&ctx.leader.group, it))
                 .collect(),
             encrypts: Some(true),
+            layout_version: Some(ctx.leader.common_layout().0),
             ..Default::default()
         })
     }
