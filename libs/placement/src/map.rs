@@ -52,6 +52,12 @@ impl Node {
         class.map_or(self.space[0] + self.space[1], |it| self.space[it as usize])
     }
 
+    /// Returns the sum of [`Self::space`].
+    pub fn total(nodes: &[Self], class: Option<DiskClass>) -> Space {
+        let spaces = nodes.iter().map(|it| it.space(class));
+        spaces.fold(Space::default(), |sum, it| sum + it)
+    }
+
     /// Returns the room on its best disk of one class, or of all.
     pub fn room(&self, class: Option<DiskClass>) -> Room {
         class.map_or(self.room[0].max(self.room[1]), |it| self.room[it as usize])
@@ -258,10 +264,7 @@ impl Map {
     fn usable_on(&self, shape: (usize, usize), class: Option<DiskClass>) -> Usable {
         let (rule, readable) = self.effective(shape);
         let class = self.counted_class(rule, class);
-        let total = self
-            .nodes
-            .iter()
-            .fold(Space::default(), |sum, it| sum + it.space(class));
+        let total = Node::total(&self.nodes, class);
         let x = self
             .tree
             .storable(rule, &self.each(|it| it.space(class).remaining));

@@ -10,10 +10,10 @@ mod upgrade;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ozone_model::Redundancy;
-use ozone_placement::Level;
+use ozone_placement::{Level, Map};
 use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::hdds::NodeOperationalState;
 use ozone_proto::monitor::{InterfaceCount, LeaderReport, MountReport, ReplicaReport};
@@ -141,6 +141,8 @@ pub struct Scms {
     pub muted_rules: BTreeSet<String>,
     /// Whether the asking host is one of `ozone init` or `ozone join`. It is known without a leader too.
     pub is_installed: bool,
+    /// Built from `leader` at the first use.
+    map: OnceLock<Map>,
 }
 
 /// Cheap to clone.

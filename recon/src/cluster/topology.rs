@@ -3,7 +3,6 @@
 use ozone_model::DiskClass;
 use ozone_placement::{Level, Location, Map, Node};
 use ozone_proto::hdds::NodeOperationalState::{Decommissioned, Decommissioning};
-use ozone_proto::space::Space;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -34,7 +33,11 @@ impl Datanode<'_> {
 
 impl Observation {
     /// Returns the map of the datanodes that are neither dead nor leaving.
-    pub(crate) fn map(&self) -> Map {
+    pub(crate) fn map(&self) -> &Map {
+        self.scms.map.get_or_init(|| self.build_map())
+    }
+
+    fn build_map(&self) -> Map {
         let staying = self
             .datanodes()
             .filter(|it| !it.is_dead() && ![Decommissioning, Decommissioned].contains(&it.state()));
@@ -98,11 +101,7 @@ impl Observation {
 }
 
 fn domain(level: Level, depth: usize, nodes: &[Node]) -> Domain {
-    let [all, ssd] = [None, Some(DiskClass::Ssd)].map(|class| {
-        nodes
-            .iter()
-            .fold(Space::default(), |sum, it| sum + it.space(class))
-    });
+    let [all, ssd] = [None, Some(DiskClass::Ssd)].map(|class| Node::total(nodes, class));
     Domain {
         level: level.to_string(),
         name: ozone_common::names::printable(nodes[0].location.name(level)),

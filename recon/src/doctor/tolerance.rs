@@ -41,7 +41,7 @@ impl Tolerance {
                 [Service::Om, Service::Scm].map(|it| spare_voter_domains(seen, it, level));
             Domains {
                 count: map.domains(level).len() as u64,
-                data: spare_data_domains(seen, &map, level),
+                data: spare_data_domains(seen, map, level),
                 quorums: oms.zip(scms).map(|(a, b)| a.min(b)),
             }
         });

@@ -143,6 +143,8 @@ fn data_spills_from_a_full_class_and_returns_once_a_rule_has_moved_cold_data() {
 
     run(&cluster, "sh bucket set-storage-type vol/bucket SSD --wait");
     await_used(&fast, |it| it == 48);
+    let info = run(&cluster, "sh key info vol/bucket/0");
+    assert!(info.contains(r#""storageType" : "SSD""#), "{info}");
     for (bucket, keys) in [("bucket", 2), ("cold", 16), ("hot", 10)] {
         assert_keys(&cluster, bucket, 0..keys);
     }

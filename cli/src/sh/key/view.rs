@@ -37,6 +37,9 @@ pub(super) struct KeyDetails {
     key: KeyView,
     ozone_key_locations: Vec<LocationView>,
     generation: u64,
+    /// Only `SSD`, so that other keys look as in Apache Ozone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    storage_type: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     object_lock: Option<LockView>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -91,6 +94,8 @@ impl From<KeyInfo> for KeyDetails {
         Self {
             ozone_key_locations: latest.map_or_else(Vec::new, |l| locations(&l.key_locations)),
             generation: info.update_id(),
+            storage_type: (info.inode.as_ref())
+                .and_then(|it| it.row.as_ref()?.replication?.ssd.then_some("SSD")),
             object_lock: info
                 .inode
                 .as_ref()

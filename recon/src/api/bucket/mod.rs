@@ -10,7 +10,7 @@ use ozone_client::{ClientError, Objects};
 use ozone_common::units::{format_duration, parse_duration_with_unit};
 use ozone_model::Redundancy;
 use ozone_proto::bucket::gdpr_flag;
-use ozone_proto::om::{BucketArgs, BucketLayoutProto};
+use ozone_proto::om::{BucketArgs, BucketLayoutProto, StorageTypeProto};
 use ozone_proto::settings::{
     self, BucketSetting, Encryption, Lifecycle, ObjectLock, RetentionMode, SnapshotSchedule,
     TypedSetting, Versioning,
@@ -63,6 +63,7 @@ pub(super) async fn show(call: Call) -> Result<BucketSettings> {
         link: is_link.then(|| format!("/{}/{}", info.source_volume(), info.source_bucket())),
         is_object_store: info.bucket_layout() == BucketLayoutProto::ObjectStore,
         redundancy: redundancy.map(|it| Redundancy::of_default(it).name()),
+        is_ssd: info.storage_type() == StorageTypeProto::Ssd,
         converting: conversion.map(|it| it.pending.iter().map(|part| part.bytes).sum()),
         encryption_key: Encryption::find(&info.settings).map(|it| it.key_name.clone()),
         is_gdpr: info.metadata.contains(&gdpr_flag()),

@@ -14,6 +14,8 @@ pub(crate) struct BucketSettings {
     pub(crate) is_object_store: bool,
     /// Null for the default of the cluster.
     pub(crate) redundancy: Option<String>,
+    /// Whether its storage type is SSD.
+    pub(crate) is_ssd: bool,
     /// The bytes that await conversion, as far as the OM has found them.
     pub(crate) converting: Option<u64>,
     pub(crate) encryption_key: Option<String>,

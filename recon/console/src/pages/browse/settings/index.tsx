@@ -110,6 +110,7 @@ export function Settings({ path, bucket }: Props) {
       ),
       !bucket.link && editRedundancy,
     ],
+    ['Storage type', bucket.isSsd ? 'SSD' : 'DISK'],
     [
       'Encryption',
       listed(encryptionKey && `With the key ${encryptionKey}`, isGdpr && 'GDPR: a secret for each file') || 'Off',
