@@ -154,7 +154,8 @@ s3() {
     https://ozone-console.ozone.svc:9888/api/v1/hosts)
   refuses 401 "${console[@]}"
   eventually "${console[@]}" -u "$(sed -n 's/^awsAccessKey=//p' /run/console-key):$(sed -n 's/^awsSecret=//p' /run/console-key)"
-  eventually on ozone-manager-2 ozone doctor
+  # All pods are on one node, which is the only problem.
+  eventually refuses 'One problem needs attention. 4 datanodes share the host' on ozone-manager-2 ozone doctor
 }
 
 # The last manager has no quorum. It must be unready, and still pass the probe that would restart it.
