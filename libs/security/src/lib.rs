@@ -12,7 +12,7 @@
 //! - [`kerberos`]: the GSS-API exchange; [`login`]: a client certificate for a Kerberos ticket.
 //! - For Hadoop clients: [`sasl`] mechanisms, [`delegation`] tokens, [`proxy_users`] and listed [`networks`].
 //! - [`https`]: TLS for the gateways and the console.
-//! - [`kms`]: the client of a Hadoop KMS.
+//! - [`kms`]: the client of a Hadoop KMS; [`oidc`]: tokens of OpenID Connect; [`web_client`]: HTTP for both.
 //! - [`settings`]: the security configuration.
 
 pub mod ca;
@@ -33,6 +33,7 @@ pub mod kms;
 pub mod live;
 pub mod login;
 pub mod networks;
+pub mod oidc;
 pub mod oids;
 pub mod origin;
 pub mod proxy_users;
@@ -45,7 +46,7 @@ pub mod summary;
 pub mod tls;
 pub mod token;
 pub mod trust;
-mod web_client;
+pub mod web_client;
 
 /// Returns the SHA-256 digest of `bytes`.
 pub fn digest(bytes: &[u8]) -> Vec<u8> {

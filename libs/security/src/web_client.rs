@@ -1,10 +1,13 @@
 //! HTTP and HTTPS requests to services outside the cluster.
 
+use std::error::Error;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::Full;
+use http::{Request, StatusCode};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -20,21 +23,54 @@ const SYSTEM_ROOTS: [&str; 3] = [
     "/etc/ssl/ca-bundle.pem",
 ];
 
+/// Maximum size of a reply to [`fetch`].
+const MAX_REPLY_BYTES: usize = 1 << 20;
+
 /// A pool of connections.
-pub(crate) type WebClient = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
+pub type WebClient = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
+
+/// Returns the status and the body of the reply. Follows no redirect. The error lists all causes.
+pub async fn fetch(
+    client: &WebClient,
+    request: Request<Bytes>,
+    deadline: Duration,
+) -> io::Result<(StatusCode, Bytes)> {
+    let exchange = async {
+        let (head, body) = client.request(request.map(Full::new)).await?.into_parts();
+        let body = Limited::new(body, MAX_REPLY_BYTES).collect().await?;
+        Ok::<_, Box<dyn Error + Send + Sync>>((head.status, body.to_bytes()))
+    };
+    let outcome = tokio::time::timeout(deadline, exchange).await?;
+    outcome.map_err(|error| {
+        let first: &(dyn Error + 'static) = &*error;
+        let causes = std::iter::successors(Some(first), |&it| it.source());
+        io::Error::other(Vec::from_iter(causes.map(ToString::to_string)).join(": "))
+    })
+}
 
 /// Creates a client that trusts the PEM file `authorities`, or else the system's. Blocking.
-pub(crate) fn new(authorities: Option<&Path>) -> io::Result<WebClient> {
+pub fn new(authorities: Option<&Path>) -> io::Result<WebClient> {
     let system = SYSTEM_ROOTS
         .into_iter()
         .map(Path::new)
         .find(|path| path.exists());
+    let read = |path: &Path| {
+        std::fs::read(path)
+            .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))
+    };
+    trusting(
+        &authorities
+            .or(system)
+            .map(read)
+            .transpose()?
+            .unwrap_or_default(),
+    )
+}
+
+/// Creates a client that trusts the certificates in `pem`.
+pub(crate) fn trusting(pem: &[u8]) -> io::Result<WebClient> {
     let mut roots = RootCertStore::empty();
-    if let Some(path) = authorities.or(system) {
-        let pem = std::fs::read(path)
-            .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).map_while(Result::ok));
-    }
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).map_while(Result::ok));
     let tls = ClientConfig::builder_with_provider(crate::tls::provider())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?

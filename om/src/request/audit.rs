@@ -2,6 +2,7 @@
 
 use ozone_common::audit::{AuditLog, Event, Pending, shortened};
 use ozone_proto::om::om_request::Body;
+use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use serde_json::json;
 
@@ -73,7 +74,13 @@ impl Entry {
 
     /// Writes the lines, and returns `response`.
     pub(crate) fn finish(self, response: OmResponse) -> OmResponse {
-        for line in self.0 {
+        for mut line in self.0 {
+            if let Some(Reply::SignIn(key)) = &response.body {
+                let identity = json!({
+                    "issuer": key.issuer, "subject": key.subject, "user": key.user, "accessId": key.access_id,
+                });
+                line.note("signedIn", identity);
+            }
             let status = response.status();
             line.finish(
                 (status != Status::Ok)

@@ -38,7 +38,7 @@ export async function eventually(check) {
 
 async function serveBundle(page) {
   await page.route(
-    (url) => !url.pathname.startsWith('/api/'),
+    (url) => url.origin === CONSOLE_URL && !/^\/(api|sign-in)\//.test(url.pathname),
     async (route) => {
       const name = new URL(route.request().url()).pathname.slice(1) || 'index.html';
       const policy = (await route.fetch()).headers()['content-security-policy'];
@@ -156,14 +156,17 @@ class Tab {
   }
 }
 
-/** Runs the steps, each a function of the tab, in order. Also fails on a script error, or a request to another host. */
-export async function runSteps(steps) {
+/** Runs the steps, each a function of the tab, in order. Also fails on a script error, or a request to a host beside `others`. */
+export async function runSteps(steps, others = []) {
   const browser = await chromium.launch({ executablePath: findChromium(), args: FLAGS, timeout: HANG_MS });
   const [page, faults] = [await browser.newPage({ viewport: DESKTOP, locale: 'en-GB' }), []];
   page.setDefaultTimeout(HANG_MS);
   page.on('pageerror', (error) => faults.push(error.stack));
   page.on('console', (message) => message.text().includes('Content Security Policy') && faults.push(message.text()));
-  page.on('request', (request) => request.url().startsWith(`${CONSOLE_URL}/`) || faults.push(`a request to ${request.url()}`));
+  page.on(
+    'request',
+    (request) => [CONSOLE_URL, ...others].includes(new URL(request.url()).origin) || faults.push(`a request to ${request.url()}`),
+  );
   if (BUNDLE) await serveBundle(page);
   try {
     for (const [name, step] of Object.entries(steps)) {

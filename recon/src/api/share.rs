@@ -17,7 +17,7 @@ use crate::web::{App, SharedFile, Visitor};
 /// As for a presigned URL.
 const MAX_SECONDS: u64 = 7 * 24 * 3600;
 
-/// Fails unless the visitor can read the file now.
+/// Fails unless the visitor can read the file now. The link ends no later than the key that signs it.
 pub(super) async fn create(
     call: &Call,
     path: String,
@@ -34,7 +34,7 @@ pub(super) async fn create(
     let file = SharedFile {
         path,
         snapshot,
-        expires_ms: call.app.recon.now_ms() + seconds * 1000,
+        expires_ms: (call.app.recon.now_ms() + seconds * 1000).min(call.visitor.expires_ms()),
     };
     Ok(ShareLink {
         token: file.token(&call.visitor)?,

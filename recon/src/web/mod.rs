@@ -2,6 +2,7 @@
 
 mod cookie;
 mod key_cache;
+mod oidc;
 mod prometheus;
 mod session;
 mod share;
@@ -93,7 +94,7 @@ fn api_routes() -> Vec<Route<Arc<App>>> {
         .replies::<serde_json::Value>();
     let mut routes = api::routes();
     routes.extend(session::routes());
-    routes.push(description);
+    routes.extend([oidc::route(), description]);
     routes
 }
 
@@ -115,6 +116,8 @@ pub(crate) fn router(app: App, monitoring: Router) -> Router {
         )
     };
     let routes = router
+        .route("/sign-in/{issuer}", get(oidc::begin))
+        .route("/sign-in/{issuer}/callback", get(oidc::finish))
         .route("/prom", get(prometheus::scrape))
         .route("/prom/targets", get(prometheus::discover))
         .nest(openapi::ROOT, openapi::router(api_routes()))

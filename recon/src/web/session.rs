@@ -135,7 +135,9 @@ pub(super) async fn verify_by(
         return Ok(None);
     };
     // A temporary key is valid only with its token, and within its policy.
-    if !fits(&secret) || found.expires_ms.is_some() || found.policy.is_some() {
+    let expires_ms = found.expires_ms.map(i64::unsigned_abs);
+    let has_expired = expires_ms.is_some_and(|it| it <= app.recon.now_ms());
+    if !fits(&secret) || has_expired || found.session_token.is_some() || found.policy.is_some() {
         return Ok(None);
     }
     let key = Key {
@@ -158,10 +160,12 @@ pub(super) async fn verify_by(
         signed_out,
         is_limited: is_limited(app, access_key),
         key: Some(key),
+        expires_ms,
+        signing_key: found.signing_key,
     }))
 }
 
-fn has_leader(app: &App) -> bool {
+pub(super) fn has_leader(app: &App) -> bool {
     app.recon.seen().leader(Service::Om).is_some()
 }
 
@@ -193,6 +197,8 @@ async fn verify_or_use_cache(app: &App, proof: Proof<'_>) -> Result<Option<User>
         signed_out,
         is_limited: is_limited(app, proof.access_key()),
         key: None,
+        expires_ms: None,
+        signing_key: None,
     }))
 }
 
@@ -264,7 +270,7 @@ fn cookie_of(headers: &HeaderMap) -> Option<String> {
 
 /// The sessions that this process has verified.
 pub(crate) struct Sessions {
-    lifetime: Duration,
+    pub(super) lifetime: Duration,
     open: Mutex<HashMap<SessionId, Session>>,
 }
 
@@ -450,8 +456,18 @@ async fn sign_in(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<(CookieJar, Json<SessionInfo>)> {
-    let key: Key = parse_body(&body)?;
-    let user = require(&app, Proof::Secret(&key)).await?;
+    let (cookies, visitor) = open(&app, &headers, parse_body(&body)?).await?;
+    Ok((cookies, Json(visitor.session())))
+}
+
+pub(super) fn is_encrypted(app: &App, headers: &HeaderMap) -> bool {
+    let scheme = headers.get("x-forwarded-proto");
+    app.has_tls || scheme.is_some_and(|scheme| scheme == "https")
+}
+
+/// Begins the session of a browser, and returns its cookie.
+pub(super) async fn open(app: &App, headers: &HeaderMap, key: Key) -> Result<(CookieJar, Visitor)> {
+    let user = require(app, Proof::Secret(&key)).await?;
     let text = match user.signed_out {
         Some(_) => cookie::issue(&key, app.recon.now_ms())?,
         // Other Recons could not learn of the sign-out, so they must not accept the session.
@@ -460,18 +476,14 @@ async fn sign_in(
     let id = SessionId::Browser(text.clone());
     let visitor = Visitor {
         token: Some(cookie::csrf_token(&text)?),
-        ..app.sessions.begin(&app, id, user, Some(key))
+        ..app.sessions.begin(app, id, user, Some(key))
     };
-    let is_encrypted = app.has_tls
-        || headers
-            .get("x-forwarded-proto")
-            .is_some_and(|scheme| scheme == "https");
     let cookie = Cookie::build((SESSION_COOKIE, text))
         .path("/")
         .http_only(true)
         .same_site(SameSite::Strict)
-        .secure(is_encrypted);
-    Ok((CookieJar::new().add(cookie), Json(visitor.session())))
+        .secure(is_encrypted(app, headers));
+    Ok((CookieJar::new().add(cookie), visitor))
 }
 
 async fn sign_out(

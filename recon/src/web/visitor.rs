@@ -43,6 +43,10 @@ pub(super) struct User {
     pub(super) caller: Caller,
     /// `None` if no OM confirms the key now.
     pub(super) key: Option<Key>,
+    /// The end of the key, in ms since the epoch.
+    pub(super) expires_ms: Option<u64>,
+    /// Lets the OM refuse the key as soon as it is revoked.
+    pub(super) signing_key: Option<axum::body::Bytes>,
     pub(super) standing: StandingResponse,
     /// The ended sessions of the key. `None` until the OM records them, which needs a finalized upgrade.
     pub(super) signed_out: Option<Vec<u64>>,
@@ -100,6 +104,12 @@ impl Visitor {
 
     pub(crate) fn name(&self) -> Option<&str> {
         self.user.as_ref().map(|user| &*user.caller.user)
+    }
+
+    /// Returns the end of the visitor's key, in ms since the epoch.
+    pub(crate) fn expires_ms(&self) -> u64 {
+        let own = self.user.as_ref().and_then(|user| user.expires_ms);
+        own.unwrap_or(u64::MAX)
     }
 
     pub(crate) fn is_administrator(&self) -> bool {
@@ -207,6 +217,7 @@ impl Visitor {
         caller.remote = Some(address);
         let claims = Claims {
             facts: Some(RequestFacts::of_transport(self.origin.is_secure).to_bytes()),
+            signing_key: user.signing_key.clone(),
             ..Claims::default()
         };
         Ok(own.with_claims(&caller, claims))

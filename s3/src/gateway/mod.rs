@@ -6,6 +6,7 @@ mod settings;
 
 use ozone_client::Objects;
 use ozone_client::wire::om::BucketLayoutProto;
+use ozone_common::admission::Admission;
 use ozone_common::gateway::Memory;
 use s3s::{S3Request, S3Response, S3Result};
 
@@ -23,6 +24,8 @@ pub(crate) struct Gateway {
     /// The memory limit that all requests share.
     pub(crate) memory: Memory,
     pub(crate) deletions: Deletions,
+    /// The turns of the tokens that wait for the OM, by the address of their senders.
+    pub(crate) exchanges: Admission,
 }
 
 pub(crate) type HandlerResult<T> = S3Result<S3Response<T>>;

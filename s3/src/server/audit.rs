@@ -3,12 +3,13 @@
 
 use std::net::IpAddr;
 
-use http::StatusCode;
+use http::Response;
 use http::request::Parts;
 use ozone_common::audit::{AuditLog, Event, Pending, shortened};
 use serde_json::json;
 
 use crate::http::uri::{parameters, unescape};
+use crate::sts::web_identity::Reason;
 
 /// The audit log, and the address of one connection.
 #[derive(Clone)]
@@ -62,10 +63,13 @@ impl Audit {
     }
 }
 
-pub(crate) fn finish(line: Option<Pending>, status: StatusCode) {
+pub(crate) fn finish<B>(line: Option<Pending>, response: &Response<B>) {
     if let Some(line) = line {
-        line.finish(
-            (status.is_client_error() || status.is_server_error()).then(|| status.to_string()),
-        );
+        let status = response.status();
+        let failure = || match response.extensions().get() {
+            Some(Reason(reason)) => format!("{status}: {}", shortened(reason)),
+            None => status.to_string(),
+        };
+        line.finish((status.is_client_error() || status.is_server_error()).then(failure));
     }
 }

@@ -26,7 +26,8 @@ use crate::server::access_check::AccessCheck;
 use crate::server::observe::{Counted, Observer};
 use crate::server::preflight;
 use crate::server::raw_headers::{self, FirstPass};
-use crate::server::route::CustomRoute;
+use crate::server::route::{CustomRoute, STS};
+use crate::sts::web_identity;
 
 pub(super) struct Dispatcher {
     service: S3Service,
@@ -55,6 +56,11 @@ impl Dispatcher {
         request: Parts,
         body: Counted<RequestBody>,
     ) -> S3Result<Response<Body>> {
+        if web_identity::is_match(&request) {
+            Observer::name(&request.extensions, STS);
+            let body = Body::http_body_unsync(body);
+            return Ok(Box::pin(self.gateway.web_identity(&request, body)).await);
+        }
         let granted = self.gateway.cors_headers(&request).await?;
         let response = if request.method == Method::OPTIONS {
             Observer::name(&request.extensions, "Options");

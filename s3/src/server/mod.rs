@@ -20,6 +20,7 @@ use hyper::body::{Body as _, Incoming};
 use ozone_client::Client;
 use ozone_client::authentication::{Origin, Proxies};
 use ozone_client::wire::om::BucketLayoutProto;
+use ozone_common::admission::Admission;
 use ozone_common::audit::AuditLog;
 use ozone_common::config::Config;
 use ozone_common::gateway::{
@@ -40,6 +41,7 @@ use crate::server::audit::Audit;
 use crate::server::charge::Charge;
 use crate::server::dispatch::Dispatcher;
 use crate::server::observe::{Counted, Observer};
+use crate::sts::web_identity;
 
 const ADDRESS_KEY: &str = "ozone.s3g.http-address";
 
@@ -69,6 +71,7 @@ pub fn start<'a>(
             layout,
             memory: memory.clone(),
             deletions: Deletions::default(),
+            exchanges: Admission::new("gateway_tokens", web_identity::EXCHANGES),
         };
         let domains = Domains::new(&config.get_list("ozone.s3g.domain.name")?);
         let service = Arc::new(Dispatcher::new(gateway, domains));
@@ -129,7 +132,7 @@ async fn handle(
                 .insert(http::header::CONNECTION, close);
         }
         add_common_headers(&mut response);
-        audit::finish(line, response.status());
+        audit::finish(line, &response);
         let status = response.status().as_u16();
         match response.status() == http::StatusCode::INTERNAL_SERVER_ERROR {
             true => tracing::warn!(%method, uri = target, status, "S3"),

@@ -27,7 +27,7 @@ const SUBRESOURCES: [&str; 6] = [
 ];
 
 /// These names stand for several operations each.
-const STS: &str = "Sts";
+pub(super) const STS: &str = "Sts";
 const UNCONFIGURED: &str = "Unconfigured";
 
 fn operation_of(method: &Method, uri: &Uri) -> &'static str {

@@ -10,6 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use ozone_tests::cluster::binary;
 use ozone_tests::{Cluster, ClusterOptions};
 use tempfile::TempDir;
 
@@ -127,17 +128,22 @@ fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) -> Cluster {
     if script == "operator.js" {
         // Causes a notice.
         cluster.succeed(&["admin", "encryption", "create", "secret"]);
-    } else if let Some(user) = user {
+    } else if let Some(user) = user.filter(|_| script != "issuer.js") {
         lose_files_of(&cluster, user);
         hide_file_from(&cluster, user);
     }
     let [access_key, secret] = cluster.create_key(user.unwrap_or("root"));
+    let site = cluster.dir().join("conf/ozone-site.xml");
     let printed = output(
         Command::new("node")
             .arg(copy.path().join("test").join(script))
             .env(
                 "CONSOLE_URL",
                 format!("http://127.0.0.1:{}", cluster.recon_port()),
+            )
+            .env(
+                "OZONE",
+                serde_json::json!([binary(), "--conf", site]).to_string(),
             )
             .env("ACCESS_KEY", access_key)
             .env("SECRET", secret)
@@ -184,6 +190,11 @@ fn with_security_a_guest_sees_only_the_sign_in_and_a_user_no_cluster_pages() {
 #[test]
 fn an_administrator_sees_hosts_and_load_and_changes_users_settings_and_muting() {
     run_in_browser("operator.js", 1, Some("root"));
+}
+
+#[test]
+fn people_sign_in_at_a_real_issuer_by_the_code_flow() {
+    run_in_browser("issuer.js", 1, Some("root"));
 }
 
 #[test]

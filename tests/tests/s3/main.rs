@@ -22,6 +22,7 @@ mod open_files;
 mod read_ahead;
 mod refusals;
 mod retries;
+mod sign_in;
 mod signatures;
 mod snapshots;
 mod versions;

@@ -4,6 +4,7 @@ import type { ComponentChildren, TargetedEvent } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { session, signIn } from '../api.ts';
 import { createStore } from '../store.ts';
+import { Issuers } from './issuers.tsx';
 import { notify } from './notices.tsx';
 import { Button, Command, Failure, IconButton, type Option, type Parent } from './parts.tsx';
 
@@ -145,9 +146,12 @@ export function Form({ text, fields = [], command, confirm, danger, run, onClose
 export const SIGN_IN = {
   title: 'Sign in',
   text: (
-    <p>
-      Use a console key. <code>ozone s3 createkey --console</code> makes one.
-    </p>
+    <>
+      <Issuers />
+      <p>
+        Use a console key. <code>ozone s3 createkey --console</code> makes one.
+      </p>
+    </>
   ),
   fields: [
     { name: 'accessKey', label: 'Access key', autocomplete: 'username' },

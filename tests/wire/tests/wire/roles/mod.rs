@@ -4,6 +4,7 @@ mod decommission;
 mod join_tokens;
 mod requests;
 mod secrets;
+mod sign_in;
 mod subtree;
 
 use ozone_security::settings::CLIENT_FILE;

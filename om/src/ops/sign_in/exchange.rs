@@ -1,0 +1,337 @@
+//! SignIn: exchanges a token, or the code of a browser, for a temporary key.
+
+use ozone_common::audit::shortened;
+use ozone_model::KeyKind;
+use ozone_proto::namespace::{IssuerLink, S3SecretRow};
+use ozone_proto::om::Status;
+use ozone_proto::om::om_request::Body;
+use ozone_proto::sign_in::sign_in_request::Proof;
+use ozone_proto::sign_in::{
+    AuthorizationCode, Issuer, IssuerRow, RecordSignInRequest, SignInRequest, SignInResponse,
+};
+use ozone_security::digest;
+use ozone_security::oidc::calls;
+use ozone_security::oidc::token::{self, TokenError};
+use prost::Message;
+use serde_json::Value;
+
+use super::issuers::find;
+use super::mapping::{self, Mapped};
+use super::published;
+use super::record::{denied, is_owner, linked, user_of};
+use crate::access::rights::Access;
+use crate::access::{disabled, identities, issuers, policy};
+use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
+use crate::ops::credentials::s3_secret::{self, random_hex};
+use crate::ops::identity::check_unused;
+use crate::ops::operation::{
+    LeaderOperation, Operation, Rights, RowBound, Serve, Services, Targets, Verb,
+};
+use crate::ops::rights::check_access::revoke_all_guards;
+use crate::state::limits;
+
+/// The expiry of a key is rounded down by at most so many seconds, and by a tenth of its lifetime.
+const MAX_ROUNDING_SECONDS: u32 = 60;
+
+/// A token that has passed all checks.
+struct Verified {
+    /// The name of its issuer.
+    name: String,
+    issuer: Issuer,
+    claims: Value,
+}
+
+impl Verified {
+    fn subject(&self) -> &str {
+        self.claims["sub"].as_str().unwrap_or_default()
+    }
+}
+
+fn invalid(reason: impl ToString) -> OmError {
+    OmError::refused(Status::InvalidToken, reason.to_string())
+}
+
+async fn read_issuer(ctx: &Serve<'_>, name: &str) -> Result<IssuerRow> {
+    let name = name.to_owned();
+    ctx.leader.read(move |store| find(store, &name)).await
+}
+
+/// Calls the issuer only for a key that is not stored.
+async fn verify(
+    ctx: &Serve<'_>,
+    token: &str,
+    (name, row): (String, IssuerRow),
+    audiences: &[String],
+) -> Result<Verified> {
+    let issuer = row.issuer.clone().unwrap_or_default();
+    let check = |row: IssuerRow| {
+        token::verify(
+            token,
+            &row.published.unwrap_or_default().keys,
+            &issuer.url,
+            audiences,
+        )
+    };
+    let mut verdict = check(row);
+    if let Err(error @ TokenError::UnknownKey(_)) = &verdict {
+        if let Some(failure) = published::refresh(&name, ctx.leader, ctx.proposer).await? {
+            tracing::warn!(issuer = name, failure, "cannot fetch the keys of an issuer");
+            return Err(invalid(format!(
+                "issuer '{name}': {error}, and does not answer now"
+            )));
+        }
+        verdict = check(read_issuer(ctx, &name).await?);
+    }
+    let claims = verdict.map_err(|error| invalid(format!("issuer '{name}': {error}")))?;
+    Ok(Verified {
+        name,
+        issuer,
+        claims,
+    })
+}
+
+async fn verify_token(ctx: &Serve<'_>, token: &str) -> Result<Verified> {
+    let url = token::claimed_issuer(token).map_err(invalid)?;
+    let all = ctx.leader.read(issuers::all).await?;
+    let found = all.into_iter().find_map(|(name, row)| {
+        let audiences = row
+            .issuer
+            .as_ref()
+            .filter(|it| it.url == url)?
+            .audiences
+            .clone();
+        Some(((name, row), audiences))
+    });
+    let (issuer, audiences) = found.ok_or_else(|| {
+        invalid(format!(
+            "the token has the unknown issuer {:?}: see `ozone issuer list`",
+            shortened(&url)
+        ))
+    })?;
+    if audiences.is_empty() {
+        return Err(invalid(format!(
+            "the issuer '{}' has no audience for programs",
+            issuer.0
+        )));
+    }
+    verify(ctx, token, issuer, &audiences).await
+}
+
+async fn verify_code(ctx: &Serve<'_>, code: &AuthorizationCode) -> Result<Verified> {
+    let (name, row) = (code.issuer.clone(), read_issuer(ctx, &code.issuer).await?);
+    let mut issuer = row.issuer.clone().unwrap_or_default();
+    if issuer.client_id.is_empty() {
+        return Err(invalid(format!(
+            "the issuer '{name}' has no client id for the console"
+        )));
+    }
+    ctx.leader
+        .secrets
+        .decrypt(&mut issuer.client_secret)
+        .await?;
+    let endpoint = row.published.as_ref().map_or("", |it| &it.token_endpoint);
+    let token = calls::redeem(&issuer, endpoint, code).await;
+    let token = token.map_err(|error| {
+        invalid(format!(
+            "issuer '{name}' has not accepted the code: {error}"
+        ))
+    })?;
+    let verified = verify(
+        ctx,
+        &token,
+        (name, row),
+        std::slice::from_ref(&issuer.client_id),
+    )
+    .await?;
+    let claims = &verified.claims;
+    if claims["nonce"] != code.nonce || claims.get("azp").is_some_and(|it| *it != issuer.client_id)
+    {
+        return Err(invalid("the token belongs to another sign-in: try again"));
+    }
+    Ok(verified)
+}
+
+impl Operation for SignInRequest {
+    type Reply = SignInResponse;
+    const VERB: Verb = Verb::leader(Access::AllSecrets, RowBound::Limited);
+
+    fn rights(&self) -> Rights<'_> {
+        Rights {
+            // A gateway must not obtain a console key.
+            services: match self.proof {
+                Some(Proof::Code(_)) => Services::Recon,
+                _ => Services::Gateway,
+            },
+            ..Self::VERB.rights()
+        }
+    }
+
+    fn targets(&self, _targets: &mut Targets<'_>) {}
+}
+
+impl LeaderOperation for SignInRequest {
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        limits::check_label(&self.role)?;
+        let (verified, kind) = match &self.proof {
+            Some(Proof::Token(token)) => (
+                Box::pin(verify_token(ctx, token.trim())).await?,
+                KeyKind::Temporary,
+            ),
+            Some(Proof::Code(code)) if self.role.is_empty() && self.document.is_none() => {
+                (Box::pin(verify_code(ctx, code)).await?, KeyKind::Console)
+            }
+            _ => {
+                return Err(refuse::invalid(
+                    "a sign-in needs a token, or a code without a role and a policy",
+                ));
+            }
+        };
+        let issued = Box::pin(issue(self, &verified, kind, ctx)).await;
+        issued.map_err(|error| match error.status() {
+            Status::PermissionDenied => denied(format!(
+                "subject {:?} of issuer '{}' is refused: {}",
+                verified.subject(),
+                verified.name,
+                error.message()
+            )),
+            _ => error,
+        })
+    }
+}
+
+/// Returns the key without its secrets.
+fn wanted_key(
+    request: &SignInRequest,
+    verified: &Verified,
+    mapped: &Mapped,
+    now_ms: u64,
+) -> Result<S3SecretRow> {
+    let seconds = request.seconds.min(verified.issuer.max_key_seconds);
+    let step = u64::from((seconds / 10).clamp(1, MAX_ROUNDING_SECONDS));
+    let expires = (now_ms / 1000 + u64::from(seconds)) / step * step;
+    let parse = |document: &String| policy::document::parse(document, None);
+    Ok(S3SecretRow {
+        user: mapped.user.clone(),
+        creator: format!("{} at {}", verified.subject(), verified.name),
+        expires_ms: (expires * 1000).cast_signed(),
+        policy: request.document.as_ref().map(parse).transpose()?,
+        rules: mapped.admitting.clone(),
+        ..Default::default()
+    })
+}
+
+/// Equal requests share a key until their rounded expiry changes, so a client that asks in a loop fills neither the log
+/// nor the table. `ended_ms` keeps it apart from the keys that ended when the user was disabled.
+fn access_id(kind: KeyKind, key: &S3SecretRow, ended_ms: i64) -> String {
+    let hash = digest(&[&ended_ms.to_be_bytes()[..], &key.encode_to_vec()].concat());
+    format!(
+        "{}{}",
+        kind.prefix(),
+        hex::encode_upper(&hash[..KeyKind::ID_BYTES])
+    )
+}
+
+async fn identify(verified: &Verified, role: &str, leader: &Leader) -> Result<Mapped> {
+    let mut rules = leader.read(issuers::rules).await?;
+    rules.retain(|it| it.issuer == verified.name);
+    let naming = (&*verified.name, &*verified.issuer.user_claim);
+    let mut mapped = mapping::map(&verified.claims, naming, &rules, role).map_err(denied)?;
+    if mapped.is_claimed {
+        let (url, subject) = (verified.issuer.url.clone(), verified.subject().to_owned());
+        let known = leader.read(move |store| user_of(store, &url, &subject));
+        mapped.user = known.await?.unwrap_or(mapped.user);
+    }
+    Ok(mapped)
+}
+
+async fn issue(
+    request: &SignInRequest,
+    verified: &Verified,
+    kind: KeyKind,
+    ctx: &Serve<'_>,
+) -> Result<SignInResponse> {
+    let leader = ctx.leader;
+    let mapped = identify(verified, &request.role, leader).await?;
+    let mut record = RecordSignInRequest {
+        user: mapped.user.clone(),
+        link: request.role.is_empty().then(|| IssuerLink {
+            url: verified.issuer.url.clone(),
+            subject: String::from(if mapped.is_claimed {
+                verified.subject()
+            } else {
+                ""
+            }),
+            rules: mapped.groups.clone(),
+        }),
+        ..Default::default()
+    };
+    let own = record.clone();
+    let read = leader.read(move |store| {
+        let rows = store.view();
+        disabled::check(&rows, &own.user)?;
+        Ok((
+            identities::user(&rows, &own.user)?,
+            linked(&rows, &own)?.is_some(),
+        ))
+    });
+    let (user, changes_user) = read.await?;
+    let is_own = user
+        .as_ref()
+        .zip(record.link.as_ref())
+        .is_some_and(|(user, link)| is_owner(user, link));
+    let store = async |record: RecordSignInRequest| {
+        ctx.proposer
+            .propose_checked(Body::RecordSignIn(record))
+            .await?;
+        // Mounts know only the users that have existed before.
+        if changes_user && user.is_some() {
+            revoke_all_guards(leader).await;
+        }
+        Ok::<_, OmError>(())
+    };
+    if mapped.admitting.is_empty() {
+        // The user's other keys lose the groups too.
+        if is_own && changes_user {
+            store(record).await?;
+        }
+        return Err(denied(
+            "no rule gives it a user or a group: see `ozone issuer map`",
+        ));
+    }
+    if mapped.is_claimed && user.is_none() {
+        let unused = check_unused(&mapped.user, leader, ctx.proposer).await;
+        unused.map_err(|error| match error.status() {
+            Status::InvalidRequest => denied(error.message()),
+            _ => error,
+        })?;
+    }
+    let mut key = wanted_key(request, verified, &mapped, leader.clock.wall_ms())?;
+    let id = access_id(kind, &key, user.as_ref().map_or(0, |it| it.ended_ms));
+    let stored = || {
+        let id = id.clone();
+        leader.read(move |store| s3_secret::find(store, &id))
+    };
+    if changes_user || stored().await?.is_none() {
+        key.secret = random_hex::<32>(&*leader.rng);
+        leader.encrypt_secret(&mut key.secret).await?;
+        if kind == KeyKind::Temporary {
+            key.session_token = random_hex::<32>(&*leader.rng);
+        }
+        (record.access_id, record.key) = (id.clone(), Some(Box::new(key)));
+        store(record).await?;
+    }
+    let mut key = stored()
+        .await?
+        .ok_or_else(|| denied("its key was just deleted"))?;
+    leader.secrets.decrypt(&mut key.secret).await?;
+    Ok(SignInResponse {
+        access_id: id,
+        secret: key.secret,
+        session_token: key.session_token,
+        expires_ms: key.expires_ms,
+        user: key.user,
+        issuer: verified.name.clone(),
+        subject: verified.subject().to_owned(),
+    })
+}

@@ -1,0 +1,171 @@
+//! Maps the claims of a verified token to a user or a role, by the rules of its issuer.
+
+use ozone_proto::sign_in::{ClaimCondition, Rule, RuleKind};
+use serde_json::Value;
+
+/// Maximum length of the part of a user's name that a claim gives.
+const MAX_NAME_BYTES: usize = 128;
+
+/// The identity of a token.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Mapped {
+    /// A user or a role.
+    pub(super) user: String,
+    /// Whether a claim has given the name, so that the user must be new or belong to the token's subject.
+    pub(super) is_claimed: bool,
+    /// The rules that admit the token. Without any, it is refused.
+    pub(super) admitting: Vec<u64>,
+    /// The rules that give groups.
+    pub(super) groups: Vec<u64>,
+}
+
+/// Returns a claim by its name, or by a JSON pointer. Anyone can enter an address of mail that is not verified.
+fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
+    let is_unverified = |it: &Value| *it != true && *it != "true";
+    match name {
+        "email" | "/email" if claims.get("email_verified").is_some_and(is_unverified) => None,
+        _ if name.starts_with('/') => claims.pointer(name),
+        _ => claims.get(name),
+    }
+}
+
+/// `*` matches any text.
+fn matches(pattern: &str, text: &str) -> bool {
+    let Some((first, rest)) = pattern.split_once('*') else {
+        return pattern == text;
+    };
+    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let inner = text
+        .strip_prefix(first)
+        .and_then(|it| it.strip_suffix(last));
+    let skip = |inner| {
+        middle
+            .split('*')
+            .try_fold(inner, |rest: &str, part| Some(rest.split_once(part)?.1))
+    };
+    inner.and_then(skip).is_some()
+}
+
+/// A list meets a condition if one of its items does.
+fn meets(claims: &Value, condition: &ClaimCondition) -> bool {
+    let fits = |value: &Value| match value {
+        Value::String(text) => matches(&condition.pattern, text),
+        Value::Bool(_) | Value::Number(_) => matches(&condition.pattern, &value.to_string()),
+        _ => false,
+    };
+    match claim(claims, &condition.claim) {
+        Some(Value::Array(items)) => items.iter().any(fits),
+        found => found.is_some_and(fits),
+    }
+}
+
+/// `rules` are those of the issuer `issuer`. An empty `role` asks for the token's own user. The error is a reason.
+pub(super) fn map(
+    claims: &Value,
+    (issuer, user_claim): (&str, &str),
+    rules: &[Rule],
+    role: &str,
+) -> Result<Mapped, String> {
+    let met = |kind| {
+        let is_met = move |rule: &&Rule| {
+            rule.kind() == kind && rule.conditions.iter().all(|it| meets(claims, it))
+        };
+        Vec::from_iter(rules.iter().filter(is_met))
+    };
+    let ids = |rules: &[&Rule]| Vec::from_iter(rules.iter().map(|it| it.id));
+    if !role.is_empty() {
+        let mut roles = met(RuleKind::Role);
+        roles.retain(|it| it.name == role);
+        return match roles.is_empty() {
+            true => Err(format!(
+                "no rule gives it the role '{role}': see `ozone issuer map`"
+            )),
+            false => Ok(Mapped {
+                user: role.to_owned(),
+                admitting: ids(&roles),
+                ..Default::default()
+            }),
+        };
+    }
+    let (users, groups) = (met(RuleKind::User), ids(&met(RuleKind::Group)));
+    if let Some(first) = users.first() {
+        return match users.iter().find(|it| it.name != first.name) {
+            Some(other) => Err(format!(
+                "the rules {} and {} give it different users: remove one",
+                first.id, other.id
+            )),
+            None => Ok(Mapped {
+                user: first.name.clone(),
+                is_claimed: false,
+                admitting: ids(&users),
+                groups,
+            }),
+        };
+    }
+    if user_claim.is_empty() {
+        return Err(
+            "no rule gives it a user, and the issuer has no --user-claim: ask for a role"
+                .to_owned(),
+        );
+    }
+    let is_plain = |it: u8| it.is_ascii_alphanumeric() || b"._-+@".contains(&it);
+    let name = claim(claims, user_claim).and_then(Value::as_str);
+    let name =
+        name.filter(|it| (1..=MAX_NAME_BYTES).contains(&it.len()) && it.bytes().all(is_plain));
+    let name = name.ok_or_else(|| {
+        format!("its claim {user_claim} is missing, unverified, or no name of up to {MAX_NAME_BYTES} letters, digits and ._-+@")
+    })?;
+    Ok(Mapped {
+        user: format!("{name}@{issuer}"),
+        is_claimed: true,
+        admitting: groups.clone(),
+        groups,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_star_matches_any_text_and_the_rest_matches_exactly() {
+        for (pattern, text, expected) in [
+            ("a", "a", true),
+            ("a", "ab", false),
+            ("*", "", true),
+            ("*@example.org", "ann@example.org", true),
+            ("*@example.org", "ann@example.org.evil", false),
+            ("ab*ba", "aba", false),
+            ("a*b*c*d", "a-b-c-d", true),
+            ("a*b*c*d", "a-c-b-d", false),
+        ] {
+            assert_eq!(matches(pattern, text), expected, "{pattern} {text}");
+        }
+    }
+
+    #[test]
+    fn a_condition_reads_lists_and_nested_claims_but_no_unverified_address() {
+        let claims = json!({
+            "groups": ["a", "b"], "kubernetes.io": {"namespace": "n"}, "staff": true,
+            "email": "ann@example.org", "email_verified": false,
+        });
+        for (claim, pattern, expected) in [
+            ("groups", "b", true),
+            ("groups", "c", false),
+            ("/kubernetes.io/namespace", "n", true),
+            ("kubernetes.io", "*", false),
+            ("staff", "true", true),
+            ("absent", "*", false),
+            ("email", "*", false),
+            ("/email", "*", false),
+        ] {
+            let condition = ClaimCondition {
+                claim: claim.into(),
+                pattern: pattern.into(),
+            };
+            assert_eq!(meets(&claims, &condition), expected, "{claim}");
+        }
+    }
+}

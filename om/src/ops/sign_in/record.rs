@@ -1,0 +1,122 @@
+//! RecordSignIn: stores the user, the groups and the key of a token that the leader has verified.
+
+use ozone_proto::namespace::{IssuerLink, UserRow};
+use ozone_proto::om::Status;
+use ozone_proto::sign_in::{RecordSignInRequest, RecordSignInResponse};
+use ozone_security::digest;
+use ozone_tables::{SubjectKey, UserKey};
+
+use crate::access::rights::Access;
+use crate::access::{disabled, identities, issuers};
+use crate::error::{OmError, Result};
+use crate::ops::credentials::{s3_keys, s3_secret};
+use crate::ops::operation::{Operation, Plan, RowBound, Space, Targets, Verb, WriteOperation};
+use crate::state::apply::Apply;
+use crate::state::namespace::ROW_VERSION;
+use crate::store::layout_version::Feature;
+use crate::store::rows::Rows;
+use crate::tables;
+
+pub(super) fn denied(reason: impl Into<String>) -> OmError {
+    OmError::refused(Status::PermissionDenied, reason)
+}
+
+fn subject_key(url: &str, subject: &str) -> SubjectKey {
+    SubjectKey::new(digest(format!("{url}\0{subject}").as_bytes()))
+}
+
+/// Returns the user that a claim has created for a subject. It keeps that user, so a new name does not evade a block.
+pub(super) fn user_of(rows: &impl Rows, url: &str, subject: &str) -> Result<Option<String>> {
+    let found = tables::SUBJECT.get(rows, &subject_key(url, subject))?;
+    Ok(found.map(|key| key.name()))
+}
+
+/// Adds the user of a claim.
+fn add_user(apply: &mut Apply<'_>, name: &str, link: &IssuerLink) -> Result<UserRow> {
+    if user_of(apply, &link.url, &link.subject)?.is_some() {
+        return Err(denied("it has just signed in with another name: try again"));
+    }
+    let key = subject_key(&link.url, &link.subject);
+    apply.put(tables::SUBJECT, &key, &UserKey::new(name));
+    identities::add_user(apply, name)
+}
+
+/// Whether the subject of `link` has created the user.
+pub(super) fn is_owner(user: &UserRow, link: &IssuerLink) -> bool {
+    user.links
+        .iter()
+        .any(|it| it.url == link.url && it.subject == link.subject)
+}
+
+/// Returns the user's row with the link of the request, or `None` if it needs no change. Refuses a user that the token
+/// may not have.
+pub(super) fn linked(rows: &impl Rows, request: &RecordSignInRequest) -> Result<Option<UserRow>> {
+    let name = &request.user;
+    let found = identities::user(rows, name)?;
+    let Some(link) = &request.link else {
+        return Ok(None);
+    };
+    let is_claimed = !link.subject.is_empty();
+    if is_claimed
+        && identities::is_taken(rows, name)?
+        && !found.as_ref().is_some_and(|it| is_owner(it, link))
+    {
+        return Err(denied(format!(
+            "the user '{name}' exists, and is not that of this subject: only a rule of `ozone issuer map --user` can give it"
+        )));
+    }
+    let mut user = found.unwrap_or(UserRow {
+        version: ROW_VERSION,
+        ..Default::default()
+    });
+    match user.links.iter_mut().find(|it| it.url == link.url) {
+        Some(old) if old.rules == link.rules => return Ok(None),
+        Some(old) => old.rules.clone_from(&link.rules),
+        None if !is_claimed && link.rules.is_empty() => return Ok(None),
+        None => user.links.push(link.clone()),
+    }
+    Ok(Some(user))
+}
+
+impl Operation for RecordSignInRequest {
+    type Reply = RecordSignInResponse;
+    const VERB: Verb = Verb {
+        since_layout: Feature::Issuers.layout(),
+        ..Verb::write(Access::Internal, RowBound::Limited, Space::ByMessage)
+    };
+
+    fn targets(&self, _targets: &mut Targets<'_>) {}
+
+    fn plan(&self) -> Plan {
+        Plan {
+            space: Space::takes_if(self.key.is_some()),
+            ..Self::VERB.plan()
+        }
+    }
+}
+
+impl WriteOperation for RecordSignInRequest {
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        disabled::check(apply, &self.user)?;
+        if let Some(mut user) = linked(apply, self)? {
+            if let Some(link) = self.link.as_ref().filter(|it| !it.subject.is_empty())
+                && !identities::is_taken(apply, &self.user)?
+            {
+                user = UserRow {
+                    links: user.links,
+                    ..add_user(apply, &self.user, link)?
+                };
+            }
+            identities::put_user(apply, &self.user, &user)?;
+        }
+        if let Some(key) = &self.key {
+            if issuers::has_lost_rules(apply, key)? {
+                return Err(denied("its rule was just removed"));
+            }
+            if s3_secret::find(apply, &self.access_id)?.is_none() {
+                s3_keys::store_temporary(apply, &self.access_id, (**key).clone())?;
+            }
+        }
+        Ok(RecordSignInResponse {})
+    }
+}

@@ -1,0 +1,100 @@
+//! The exchange of tokens for keys. The steps are in `tests/s3/sign_in.py` and `sign_in_programs.py`.
+
+use std::path::Path;
+
+use ozone_tests::cluster::binary;
+use ozone_tests::credentials::self_signed;
+use ozone_tests::s3::Gateway;
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
+
+fn options() -> DaemonOptions {
+    DaemonOptions {
+        properties: vec![
+            ("ozone.acl.enabled", "true"),
+            ("ozone.audit.dir", "{dir}/audit"),
+            ("ozone.audit.format", "JSON"),
+        ],
+        ..DaemonOptions::single_replica()
+    }
+}
+
+fn start() -> (Daemons, Gateway) {
+    let cluster = Daemons::with_oms(options(), 1);
+    let gateway = Gateway::start(&cluster, "root");
+    (cluster, gateway)
+}
+
+fn run(cluster: &Daemons, gateway: &Gateway, script: &str, arguments: &[&str]) {
+    let paths = [binary(), cluster.site_file(), cluster.dir().to_owned()];
+    let paths = paths.each_ref().map(|it| it.to_str().unwrap());
+    gateway
+        .s3
+        .script_with(script, &[&paths, arguments].concat());
+}
+
+fn run_alone(step: &str) {
+    let (cluster, gateway) = start();
+    run(&cluster, &gateway, "sign_in.py", &[step]);
+}
+
+#[test]
+fn a_token_with_a_wrong_issuer_audience_algorithm_signature_or_date_is_refused_and_audited() {
+    run_alone("tokens");
+}
+
+#[test]
+fn a_form_a_query_the_container_endpoint_and_the_forwarder_give_a_role_until_it_ends() {
+    run_alone("roles");
+}
+
+#[test]
+fn a_team_gets_a_bucket_by_its_claims_and_no_claim_takes_an_existing_user() {
+    run_alone("people");
+}
+
+#[test]
+fn unsafe_settings_are_refused_and_new_keys_of_an_issuer_are_followed() {
+    run_alone("settings");
+}
+
+#[test]
+fn keys_work_and_are_issued_after_a_failover_while_the_issuer_is_down() {
+    let mut cluster = Daemons::with_oms(options(), 3);
+    run(
+        &cluster,
+        &Gateway::start(&cluster, "root"),
+        "sign_in.py",
+        &["before_outage"],
+    );
+    let leader = Daemon::OmNode(cluster.om_leader());
+    cluster.kill9(leader);
+    run(
+        &cluster,
+        &Gateway::start(&cluster, "root"),
+        "sign_in.py",
+        &["during_outage"],
+    );
+    cluster.start_one(leader);
+    cluster.assert_equal_oms();
+}
+
+#[test]
+fn programs_exchange_the_tokens_of_kubernetes_across_a_refresh() {
+    let (cluster, plain) = start();
+    let [certificate, key] = self_signed(cluster.dir(), "gateway");
+    let set =
+        |kind: &str, file: &Path| format!("--set=ozone.web.tls.{kind}.file={}", file.display());
+    let tls = [set("certificate", &certificate), set("key", &key)];
+    let secure = Gateway::start_with(
+        &cluster,
+        "root",
+        &["--set=ozone.web.tls.enabled=true", &tls[0], &tls[1]],
+    );
+    let url = format!("https://{}", secure.s3.endpoint);
+    run(
+        &cluster,
+        &plain,
+        "sign_in_programs.py",
+        &[&url, certificate.to_str().unwrap()],
+    );
+}
