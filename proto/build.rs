@@ -16,8 +16,10 @@ const FILES: &[&str] = &[
     "encryption.proto",
     "epoch.proto",
     "fsck.proto",
+    "identity.proto",
     "namespace.proto",
     "restore.proto",
+    "sign_in.proto",
     "OmClientProtocol.proto",
     "DatanodeClientProtocol.proto",
     "ScmServerProtocol.proto",
@@ -72,6 +74,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .codec_path("crate::codec::ReservingCodec")
         // Every request is as large as the largest body.
         .boxed(".hadoop.ozone.CopyKeyPageRequest.page")
+        .boxed(".ozone.sign_in.ChangeIssuerRequest.change.set")
+        .boxed(".ozone.sign_in.RecordSignInRequest.key")
         .boxed(".hadoop.ozone.KeyArgs.checksum")
         .boxed(".hadoop.ozone.KeyArgs.copyOf")
         .boxed(".ozone.namespace.InodeRow.checksum")

@@ -9,9 +9,11 @@ mod daemon;
 mod deaths;
 mod doctor;
 mod error;
+mod forwarder;
 mod generate_docs;
 mod help;
 mod host;
+mod issuer;
 mod mirror;
 mod monitoring;
 mod mount;
@@ -20,6 +22,7 @@ mod mount_limits;
 mod notices;
 mod otlp;
 mod output;
+mod people;
 mod profile;
 mod program;
 mod rebuild;
@@ -28,7 +31,6 @@ mod signals;
 mod status;
 mod top;
 mod up;
-mod user;
 mod version;
 mod warmup;
 
@@ -103,9 +105,23 @@ enum Command {
     /// Adds and replaces the data disks of this host.
     #[command(subcommand)]
     Disk(host::disk::DiskCommand),
-    /// Adds, lists and disables users.
+    /// Adds, lists, disables and removes users, and explains their rights.
     #[command(subcommand)]
-    User(user::UserCommand),
+    User(people::user::UserCommand),
+    /// Adds groups, and changes their members.
+    #[command(subcommand)]
+    Group(people::group::GroupCommand),
+    /// Adds the roles that programs get by signing in.
+    #[command(subcommand)]
+    Role(people::role::RoleCommand),
+    /// Stores named policies, and attaches them to users, groups and roles.
+    #[command(subcommand)]
+    Policy(people::policy::PolicyCommand),
+    /// Trusts issuers of OpenID Connect, and maps their claims to users, groups and roles.
+    #[command(subcommand)]
+    Issuer(issuer::IssuerCommand),
+    /// Lets the S3 clients on this host exchange their tokens for keys by plain HTTP.
+    Forwarder(forwarder::ForwarderArgs),
     /// Mounts a cluster as a POSIX filesystem.
     Mount(mount::MountArgs),
     /// Fails the pending FUSE requests of a killed mount process, so that it can exit, and then closes its sessions.
@@ -536,7 +552,12 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
         Command::Doctor(doctor) => return Ok(doctor::run(&doctor, config).await),
         Command::Mirror(command) => return mirror::run(command, &config).await,
         Command::Top(top) => top::run(&top, config).await,
-        Command::User(command) => Box::pin(user::run(command, config)).await,
+        Command::User(command) => Box::pin(people::user::run(command, config)).await,
+        Command::Group(command) => Box::pin(people::group::run(command, config)).await,
+        Command::Role(command) => Box::pin(people::role::run(command, config)).await,
+        Command::Policy(command) => Box::pin(people::policy::run(command, config)).await,
+        Command::Issuer(command) => Box::pin(issuer::run(command, config)).await,
+        Command::Forwarder(args) => Box::pin(forwarder::run(args)).await,
         Command::Warmup(warmup) => warmup::run(warmup).await,
         Command::Profile(profile) => profile::run(&profile).await,
         Command::Repair(repair) => return Ok(ozone_cli::run_repair(repair, &config).await),

@@ -39,6 +39,9 @@ mod generated {
         pub mod fsck {
             tonic::include_proto!("ozone.fsck");
         }
+        pub mod identity {
+            tonic::include_proto!("ozone.identity");
+        }
         pub mod local {
             tonic::include_proto!("ozone.local");
         }
@@ -50,6 +53,9 @@ mod generated {
         }
         pub mod restore {
             tonic::include_proto!("ozone.restore");
+        }
+        pub mod sign_in {
+            tonic::include_proto!("ozone.sign_in");
         }
         pub mod scm {
             tonic::include_proto!("ozone.scm");
@@ -73,7 +79,9 @@ pub mod encryption;
 pub mod facts;
 mod framing;
 pub mod fsck;
+mod identities;
 pub mod ids;
+mod issuer_rule;
 mod key_info;
 pub mod latency;
 mod object_lock;
@@ -95,6 +103,8 @@ pub use generated::hadoop::ozone as om;
 pub use generated::ozone::backup;
 /// The history of the OM's state.
 pub use generated::ozone::epoch;
+/// Groups, named policies and administrators.
+pub use generated::ozone::identity;
 /// The short-circuit protocol between a client and a datanode on the same host.
 pub use generated::ozone::local;
 /// The reports of servers, and the OM's change feed.
@@ -103,7 +113,12 @@ pub use generated::ozone::monitor;
 pub use generated::ozone::namespace;
 /// The internal protocols of SCM and datanodes.
 pub use generated::ozone::scm;
+/// Issuers of OpenID Connect, and the exchange of their tokens.
+pub use generated::ozone::sign_in;
 pub use request_shape::RequestShape;
+
+/// The role with which a program asks for a key of its token's own user.
+pub const OWN_ROLE: &str = "self";
 
 /// Version of the protocol between clients and the OM. An OM serves newer clients too, except for unknown requests.
 pub const CLIENT_VERSION: u32 = 9;

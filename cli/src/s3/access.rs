@@ -25,19 +25,28 @@ pub(crate) enum AccessCommand {
     CreateKey {
         #[command(flatten)]
         user: User,
-        /// Make the key temporary, as AssumeRole does, for at most 12h
+        /// Let the key expire. For up to 12h and without --name or --id, it has a session token and is not listed
         #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit)]
         valid: Option<Duration>,
         /// Narrow the key's rights by the session policy in this JSON file
         #[arg(long, value_name = "FILE")]
         policy: Option<PathBuf>,
+        /// Name the purpose of the key
+        #[arg(long)]
+        name: Option<String>,
+        /// Choose the access id; only for administrators
+        #[arg(long, conflicts_with = "console")]
+        id: Option<String>,
+        /// Take the secret from this file instead of generating it
+        #[arg(long, value_name = "FILE")]
+        secret_file: Option<PathBuf>,
         /// Make a key for the console instead of S3; gateways cannot read it
         #[arg(long, conflicts_with_all = ["valid", "policy"])]
         console: bool,
         #[command(flatten)]
         output: OutputFormat,
     },
-    /// List the permanent keys of a user
+    /// List the keys of a user with their scopes and last uses, except those with a session token
     #[command(name = "listkeys", visible_alias = "list-keys")]
     ListKeys {
         #[command(flatten)]
@@ -101,6 +110,48 @@ struct KeyView {
     access_id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     creation_time: Option<Instant>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    creator: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expiration_time: Option<Instant>,
+    /// Precise to an hour.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_use_time: Option<Instant>,
+    /// Without one, the key has all rights of its user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policy: Option<serde_json::Value>,
+}
+
+impl From<S3Key> for KeyView {
+    fn from(key: S3Key) -> Self {
+        let time = |ms: Option<i64>| ms.map(|ms| Instant(ms.unsigned_abs()));
+        Self {
+            creation_time: time(key.created_ms),
+            expiration_time: time(key.expires_ms),
+            last_use_time: time(key.last_used_ms),
+            policy: key
+                .scope
+                .map(|it| serde_json::from_str(&it).unwrap_or_else(|_| it.into())),
+            access_id: key.access_id,
+            name: key.name,
+            creator: key.creator,
+        }
+    }
+}
+
+/// The longest life of a key with a session token.
+const MAX_SESSION: Duration = Duration::from_secs(12 * 3600);
+
+async fn read_secret(file: PathBuf) -> Result<String> {
+    let text = tokio::fs::read_to_string(&file).await.map_err(|error| {
+        CliError::Argument(format!(
+            "cannot read the secret in {}: {error}",
+            file.display()
+        ))
+    })?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 impl Bucket {
@@ -198,13 +249,23 @@ impl AccessCommand {
                 user,
                 valid,
                 policy,
+                name,
+                id,
+                secret_file,
                 console,
                 output,
             } => {
+                let is_listed = name.is_some() || id.is_some() || secret_file.is_some();
+                let session = valid.filter(|it| *it <= MAX_SESSION && !is_listed);
                 let request = CreateS3KeyRequest {
                     user: user.name(client),
-                    lifetime_seconds: valid
-                        .map(|valid| u32::try_from(valid.as_secs()).unwrap_or(u32::MAX)),
+                    lifetime_seconds: session.and_then(|it| u32::try_from(it.as_secs()).ok()),
+                    valid_seconds: valid.filter(|_| session.is_none()).map(|it| it.as_secs()),
+                    name,
+                    given_id: id,
+                    given_secret: futures::future::OptionFuture::from(secret_file.map(read_secret))
+                        .await
+                        .transpose()?,
                     document: futures::future::OptionFuture::from(policy.map(read_policy))
                         .await
                         .transpose()?,
@@ -220,13 +281,9 @@ impl AccessCommand {
                     .await
             }
             Self::ListKeys { user, format } => {
-                let view = |key: S3Key| KeyView {
-                    creation_time: key.created_ms.map(|ms| Instant(ms.unsigned_abs())),
-                    access_id: key.access_id,
-                };
                 let keys = objects.list_s3_keys(&user.name(client)).await?;
                 format
-                    .print(&keys.into_iter().map(view).collect::<Vec<_>>())
+                    .print(&keys.into_iter().map(KeyView::from).collect::<Vec<_>>())
                     .await
             }
             Self::DeleteKey { user, access_id } => Ok(objects

@@ -5,6 +5,7 @@ mod changes;
 mod data_copy;
 
 mod encryption;
+mod identities;
 mod keys;
 mod mirror;
 mod multipart;
@@ -16,6 +17,7 @@ mod restore;
 mod rights;
 mod s3;
 mod settings;
+mod sign_in;
 mod snapshot_holds;
 mod snapshots;
 mod unpublished;

@@ -193,6 +193,10 @@ impl Objects {
 
     /// Creates a further or a temporary S3 key, and returns it with its secret.
     pub async fn create_s3_key(&self, request: CreateS3KeyRequest) -> Result<S3Key> {
+        if request.has_details() {
+            self.check_finalized("keys with a name, a given id or a long life")
+                .await?;
+        }
         Ok(call!(self, CreateS3Key, CreateS3Key, request)?.key)
     }
 
@@ -200,8 +204,21 @@ impl Objects {
     pub async fn list_s3_keys(&self, user: &str) -> Result<Vec<S3Key>> {
         let request = ListS3KeysRequest {
             user: user.to_owned(),
+            made_for_others: None,
         };
         Ok(call!(self, ListS3Keys, ListS3Keys, request)?.keys)
+    }
+
+    /// Lists up to 500 of the keys that a user has made for other users.
+    pub async fn keys_made_for_others(&self, user: &str) -> Result<Vec<S3Key>> {
+        let request = ListS3KeysRequest {
+            user: user.to_owned(),
+            made_for_others: Some(true),
+        };
+        let mut keys = call!(self, ListS3Keys, ListS3Keys, request)?.keys;
+        // Release 0.5.0 replies with the user's own keys.
+        keys.retain(|it| it.creator() == user);
+        Ok(keys)
     }
 
     /// Deletes an S3 key of a user, and with it the temporary keys that it has obtained.

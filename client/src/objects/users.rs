@@ -39,6 +39,7 @@ fn refusal(message: String) -> ClientError {
 fn check_enabled(user: &UserSummary) -> Result<()> {
     let name = &user.name;
     match user.row.disabled_ms {
+        0 if user.row.is_role => Err(refusal(format!("{name} is a role: choose another name"))),
         0 => Ok(()),
         _ => Err(refusal(format!(
             "{name} is disabled: run `ozone user enable {name}` first"

@@ -64,6 +64,8 @@ pub struct Claims {
     pub keys: Option<Box<CallerKeys>>,
     /// The policy of the caller's S3 key, as the OM has returned it.
     pub session_policy: Option<Bytes>,
+    /// The caller's key, as the OM has returned it. The OM refuses the request once that key is revoked.
+    pub signing_key: Option<Bytes>,
     /// The action in policies, in lower case, of an S3 operation that shares its OM request with others.
     pub s3_action: Option<&'static str>,
     /// The S3 request names a version of its key.
@@ -446,6 +448,8 @@ impl OmClient {
             kernel_checked: self.claims.kernel_checked.then_some(true),
             anonymous: self.claims.anonymous.then_some(true),
             session_policy: self.claims.session_policy.clone(),
+            signing_key: self.claims.signing_key.clone(),
+            attached_policies: None,
             s3_action: self.claims.s3_action.map(str::to_owned),
             s3_versioned: self.claims.s3_versioned.then_some(true),
             unprivileged: self.claims.unprivileged.then_some(true),

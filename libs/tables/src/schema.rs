@@ -5,6 +5,7 @@ use ozone_kv::{KeyCodec, Raw, Table, TableSpec};
 use ozone_proto::encryption::NamedKey;
 use ozone_proto::epoch::{EpochRow, TenuresRow};
 use ozone_proto::fsck::LostFilesRow;
+use ozone_proto::identity::{GroupRow, IdentitiesRow, PolicyRow};
 use ozone_proto::namespace::{
     AssignmentRow, BackfillRow, BlockRefRow, BlockRow, BucketLocksRow, BucketRow, BucketRules,
     ClockRow, ConversionRow, DelegationToken, DeletedRow, DraftRow, ExtentSegment, FileLocksRow,
@@ -16,6 +17,7 @@ use ozone_proto::namespace::{
 };
 use ozone_proto::restore::{Departure, RestoreJob};
 use ozone_proto::settings::BucketSetting;
+use ozone_proto::sign_in::{IssuerRow, Rule};
 
 use crate::keys::binary::*;
 use crate::keys::decimal::*;
@@ -58,8 +60,20 @@ pub const NAMED_KEY: Table<NamedKeyId, NamedKey> = Table::new(META.name);
 pub const TOKEN: Table<TokenKey, DelegationToken> = Table::new(META.name);
 /// The records of users.
 pub const USER: Table<UserKey, UserRow> = Table::new(META.name);
+/// The groups that an administrator has added.
+pub const GROUP: Table<GroupKey, GroupRow> = Table::new(META.name);
+/// The named policies.
+pub const POLICY: Table<PolicyKey, PolicyRow> = Table::new(META.name);
+/// The administrators, and the last changes of anyone's rights.
+pub const IDENTITIES: Table<IdentitiesKey, IdentitiesRow> = Table::new(META.name);
 /// The uids for which an OM has found an account.
 pub const ACCOUNT: Table<AccountKey, ()> = Table::new(META.name);
+/// The issuers of OpenID Connect.
+pub const ISSUER: Table<IssuerKey, IssuerRow> = Table::new(META.name);
+/// The user that a claim has created for each subject.
+pub const SUBJECT: Table<SubjectKey, UserKey> = Table::new(META.name);
+/// The rules of all issuers.
+pub const ISSUER_RULE: Table<IssuerRuleKey, Rule> = Table::new(META.name);
 /// The further S3 keys of each user.
 pub const S3_USER: Table<S3UserKey, AccessId> = Table::new(META.name);
 /// Temporary S3 keys, in the order of their expiry.
@@ -100,7 +114,7 @@ pub const INODE: Table<InodeKey, InodeRow> = Table::new("inodeTable");
 pub const LINK: Table<LinkKey, ()> = Table::new("linkTable");
 /// The object ids of the versions and delete markers in [`INODE`].
 pub const VERSION: Table<VersionKey, Counter> = Table::new(LINK.name());
-/// The same for those with the version id `null`.
+/// The same for those whose id shows no time: `null`, and the ids of imported versions.
 pub const NULL_VERSION: Table<NullVersionKey, Counter> = Table::new(LINK.name());
 /// Unlinked files that sessions have open.
 pub const ORPHAN: Table<InodeKey, OrphanRow> = Table::new("orphanTable");

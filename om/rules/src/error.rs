@@ -44,9 +44,9 @@ pub enum OmError {
     /// Admission has turned the request away before it had an effect.
     #[error(transparent)]
     Busy(#[from] ozone_common::admission::Busy),
-    /// The user database of this host has failed.
-    #[error("the OM {0}")]
-    UserDatabase(#[from] ozone_common::caller::LookupError),
+    /// The user database of an OM's host has failed.
+    #[error("{0}")]
+    UserDatabase(String),
     /// A request to SCM failed.
     #[error("SCM: {0}")]
     Scm(String),
@@ -67,6 +67,12 @@ impl From<KvError> for OmError {
             KvError::NotInMemory => Self::NotInMemory,
             error => Self::Storage(error.to_string()),
         }
+    }
+}
+
+impl From<ozone_common::caller::LookupError> for OmError {
+    fn from(error: ozone_common::caller::LookupError) -> Self {
+        Self::UserDatabase(format!("the OM {error}"))
     }
 }
 

@@ -1,9 +1,11 @@
 //! The leader's soft state: grants, lock waits and open files.
 
 pub(crate) mod comparisons;
+mod discoveries;
 mod evictions;
 mod expiry;
 pub mod grants;
+mod identity_checks;
 mod lease_clock;
 mod lifecycle_status;
 pub(crate) mod locks;
@@ -33,9 +35,11 @@ use tokio::sync::Notify;
 
 use crate::error::Result;
 use crate::leader::comparisons::Comparisons;
+use crate::leader::discoveries::Discoveries;
 use crate::leader::evictions::Evictions;
 use crate::leader::expiry::ExpiryClock;
 use crate::leader::grants::Grants;
+use crate::leader::identity_checks::IdentityChecks;
 use crate::leader::lifecycle_status::LifecycleStatus;
 use crate::leader::locks::Locks;
 use crate::leader::open_files::OpenFiles;
@@ -80,7 +84,9 @@ pub struct Leader {
     pub locks: Locks,
     pub(crate) write_lease_buckets: WriteLeaseBuckets,
     pub(crate) comparisons: Comparisons,
+    pub(crate) discoveries: Discoveries,
     pub(crate) waits: Waits,
+    pub(crate) identities: IdentityChecks,
     pub(crate) lifecycle: LifecycleStatus,
     pub(crate) schedules: ScheduleStatus,
     /// The ids of buckets in which mounts get no quota reserved, because a command is about to change their limits or scopes.
@@ -144,7 +150,9 @@ impl Leader {
             locks: Locks::default(),
             write_lease_buckets,
             comparisons: Comparisons::default(),
+            discoveries: Discoveries::default(),
             waits: Waits::default(),
+            identities: IdentityChecks::default(),
             lifecycle: LifecycleStatus::default(),
             schedules: ScheduleStatus::new(replica.now()),
             reservation_pauses: Pending::default(),

@@ -12,6 +12,7 @@ pub mod credentials;
 pub(crate) mod draft;
 pub(crate) mod encryption;
 pub(crate) mod epoch;
+pub(crate) mod identity;
 pub mod inode;
 pub mod key;
 mod lifecycle;
@@ -22,6 +23,7 @@ pub(crate) mod operation;
 pub mod quota;
 pub mod rights;
 pub mod session;
+pub(crate) mod sign_in;
 pub mod snapshot;
 pub(crate) mod special;
 #[cfg(test)]
@@ -61,6 +63,7 @@ registry! {
         BeginEpoch => BeginEpoch,
         CancelDelegationToken => CancelDelegationToken,
         CancelRestore => CancelRestore,
+        ChangeIssuer => ChangeIssuer,
         CloneBucket => CloneBucket,
         CloseSession => CloseSession,
         Commit => Commit,
@@ -87,6 +90,7 @@ registry! {
         DeleteSnapshotRequest => DeleteSnapshotResponse,
         DeleteVolumeRequest => DeleteVolumeResponse,
         DropOrphans => CloseSession,
+        EditIdentity => EditIdentity,
         EncryptS3Secrets => EncryptS3Secrets,
         PackInline => PackInline,
         GetDelegationToken => GetDelegationToken,
@@ -101,8 +105,11 @@ registry! {
         PutKey => PutKey,
         PutObjectTaggingRequest => PutObjectTaggingResponse,
         Receive => Receive,
+        RecordSignIn => RecordSignIn,
+        StorePublished => StorePublished,
         UpdateSession => UpdateSession,
         ReclaimSnapshot => ReclaimSnapshot,
+        RecordIdentity => RecordIdentity,
         RecordLostFiles => RecordLostFiles,
         ReleaseBlocks => ReleaseBlocks,
         ReleaseSnapshot => ReleaseSnapshot,
@@ -158,6 +165,8 @@ registry! {
         InfoBucketRequest => InfoBucketResponse,
         InfoVolumeRequest => InfoVolumeResponse,
         ListBucketsRequest => ListBucketsResponse,
+        ListIssuers => ListIssuers,
+        ListIdentities => ListIdentities,
         ListKeysRequest => ListKeysResponse,
         ListMultiPartUploadPartsRequest => ListMultiPartUploadPartsResponse,
         ListMultipartUploadsRequest => ListMultipartUploadsResponse,
@@ -184,6 +193,7 @@ registry! {
         DelegateRange => DelegateRange,
         DeleteLeakedBlocks => DeleteLeakedBlocks,
         EvictClient => EvictClient,
+        ExplainAccess => ExplainAccess,
         Fsck => Fsck,
         KeepAlive => KeepAlive,
         ListChanges => ListChanges,
@@ -204,9 +214,11 @@ registry! {
         ReportDeath => ReportDeath,
         ReturnDelegation => ReturnDelegation,
         ServiceListRequest => ServiceListResponse,
+        SignIn => SignIn,
         SnapshotDiffRequest => SnapshotDiffResponse,
         StatFs => StatFs,
         SubmitSnapshotDiffRequest => SubmitSnapshotDiffResponse,
+        SyncIdentities => SyncIdentities,
         TransferLeadership => TransferLeadership,
         VerifyDelegationToken => VerifyDelegationToken,
     }

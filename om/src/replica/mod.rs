@@ -5,6 +5,7 @@ pub(crate) mod block_pool;
 pub mod block_tokens;
 pub mod cluster_id;
 pub mod diff_jobs;
+pub(crate) mod identities;
 pub(crate) mod keyring;
 pub(crate) mod members;
 pub mod scm_client;
@@ -29,8 +30,9 @@ use ozone_proto::epoch::Position;
 use ozone_proto::om::BucketLayoutProto;
 use ozone_proto::virtual_block::MapPage;
 use ozone_raft::Group;
+use ozone_rpc::channel::Channels;
 
-use crate::access::admins::Admins;
+use crate::access::admins::AdminConfig;
 use crate::access::users::Users;
 use crate::error::{OmError, Result};
 use crate::replica::block_pool::BlockPool;
@@ -64,10 +66,12 @@ pub struct Replica {
     pub diffs: Jobs,
     pub clock: Arc<dyn Clock>,
     pub rng: Arc<dyn Rng>,
-    pub admins: Admins,
+    pub admins: Arc<AdminConfig>,
     pub(crate) secrets: Secrets,
     pub(crate) keyring: Keyring,
-    pub users: Users,
+    pub users: Arc<Users>,
+    /// The connections to the other OMs.
+    pub(crate) peers: Arc<Channels>,
     pub(crate) token_periods: Periods,
     /// The connections through which the leader measures the tails of files under hsync.
     pub(crate) datanodes: Arc<Datanodes>,

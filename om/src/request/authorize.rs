@@ -2,15 +2,17 @@
 //! [`crate::access`] checks all others.
 
 use ozone_model::KeyKind;
+use ozone_proto::identity::SigningKey;
 use ozone_proto::om::{OmRequest, Status};
 use ozone_security::identity::SUPERUSER;
+use prost::Message;
 
 use crate::access::admins::ADMINS_KEY;
 use crate::access::disabled;
 use crate::access::rights::Access;
-use crate::error::{OmError, Result};
+use crate::error::{OmError, Result, refuse};
 use crate::ops;
-use crate::ops::credentials::accounts;
+use crate::ops::credentials::{accounts, s3_secret};
 use crate::ops::operation::Kind;
 use crate::replica::Replica;
 use crate::request::call::Call;
@@ -29,6 +31,11 @@ pub(crate) async fn authorize(call: &Call<'_>, replica: &Replica) -> Result<()> 
     }
     let groups = context.map_or(&[][..], |context| &context.groups);
     let access = ops::rights_of(call.body).access;
+    let is_admin = async || {
+        Ok::<_, OmError>(
+            user == SUPERUSER || replica.administrators().await?.is_admin_with(user, groups),
+        )
+    };
     match access {
         Access::Right(_) => Ok(()),
         _ if context.is_some_and(|context| context.anonymous()) => {
@@ -36,7 +43,7 @@ pub(crate) async fn authorize(call: &Call<'_>, replica: &Replica) -> Result<()> 
         }
         Access::Authenticated | Access::OwnCredentials => Ok(()),
         Access::Internal | Access::ByMessage => Err(internal_only()),
-        _ if replica.admins.is_admin_with(user, groups) => Ok(()),
+        _ if Box::pin(is_admin()).await? => Ok(()),
         Access::BucketOwner {
             volume,
             bucket,
@@ -45,12 +52,33 @@ pub(crate) async fn authorize(call: &Call<'_>, replica: &Replica) -> Result<()> 
         Access::VolumeOwner { volume, action } => {
             check_volume_owner(user, volume, action, replica).await
         }
-        Access::SecretOwner(owner) => check_secret(user, owner, replica).await,
+        Access::SecretOwner(owner) => Box::pin(check_secret(user, owner, replica)).await,
         Access::Admin | Access::AllSecrets => {
             let message = format!("user '{user}' is not an administrator: see {ADMINS_KEY}");
             Err(OmError::refused(Status::PermissionDenied, message))
         }
     }
+}
+
+/// Refuses a request whose key was revoked. Returns the id of the key if its use should be recorded.
+pub(crate) async fn check_key(call: &Call<'_>, replica: &Replica) -> Result<Option<String>> {
+    let Some(encoded) = call
+        .request
+        .context
+        .as_ref()
+        .and_then(|it| it.signing_key.as_deref())
+    else {
+        return Ok(None);
+    };
+    let key =
+        SigningKey::decode(encoded).map_err(|_| refuse::invalid("the signing key is malformed"))?;
+    let now_ms = replica.clock.wall_ms().cast_signed();
+    let due = replica.read_cached(move |rows| {
+        Ok(s3_secret::check_signing_key(rows, &key, now_ms)?.then(|| key.access_id.clone()))
+    });
+    Ok(Box::pin(due)
+        .await?
+        .filter(|_| replica.records_identities()))
 }
 
 /// Refuses a disabled user with `PERMISSION_DENIED`.
@@ -87,7 +115,7 @@ pub(crate) fn internal_only() -> OmError {
 
 /// Refuses `user`, which is no cluster administrator, the keys of `owner` unless it may manage them.
 async fn check_secret(user: &str, owner: &str, replica: &Replica) -> Result<()> {
-    let admins = &replica.admins;
+    let admins = replica.administrators().await?;
     let message = if KeyKind::of(owner).is_some() {
         format!("'{owner}' is a key, not a user: use `ozone s3 deletekey`")
     } else if owner == user {
@@ -99,7 +127,7 @@ async fn check_secret(user: &str, owner: &str, replica: &Replica) -> Result<()> 
         )
     } else {
         limits::check_label(owner)?;
-        if !admins.is_privileged(owner, replica.users.find(owner).await?.as_deref()) {
+        if !admins.is_privileged(&replica.person(owner).await?) {
             return Ok(());
         }
         format!(

@@ -9,11 +9,12 @@ use std::time::Duration;
 use ozone_common::metric;
 use ozone_common::supervisor;
 use ozone_proto::om::ozone_manager_peer_service_client::OzoneManagerPeerServiceClient;
-use ozone_proto::om::{OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse};
+use ozone_proto::om::{OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse, Standing};
 use ozone_raft::RaftError;
 use ozone_rpc::channel::Channels;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::access::identities;
 use crate::error::Result;
 use crate::leader::grants::LEASE_DURATION;
 use crate::replica::Replica;
@@ -49,7 +50,14 @@ impl Follower {
         Self { replica, waiting }
     }
 
-    pub(crate) async fn execute(&self, request: &OmRequest) -> Result<OmResponse> {
+    /// Returns the last change of the identities that this member has applied.
+    pub(crate) async fn last_change(&self) -> Result<u64> {
+        let row = self.replica.read_cached(|rows| identities::summary(rows));
+        Ok(row.await?.changed)
+    }
+
+    /// `identities` is the [last change](Self::last_change) before the request was authenticated.
+    pub(crate) async fn execute(&self, request: &OmRequest, identities: u64) -> Result<OmResponse> {
         let call = &Call::plan(request)?;
         let (replica, body) = (&*self.replica, call.body);
         let is_allowed = request
@@ -71,6 +79,12 @@ impl Follower {
             () = replica.group.wait_applied(index) => {}
             () = replica.clock.sleep(LAG_LIMIT) => return Err(RaftError::Timeout(LAG_LIMIT).into()),
         }
+        // The leader also records the use of a key.
+        if self.last_change().await? != identities
+            || authorize::check_key(call, replica).await?.is_some()
+        {
+            return Err(replica.not_leader());
+        }
         authorize::authorize(call, replica).await?;
         let reply = match read::snapshot_of(body, &RequestTargets::of(body)) {
             Some(snapshot) => Box::pin(read::read_snapshot(replica, call, snapshot)).await,
@@ -90,6 +104,11 @@ impl Follower {
 
     async fn read_index(&self, request: &OmRequest) -> Option<u64> {
         let read = OmRequest {
+            // The account of a caller whose rights are checked may need a renewal.
+            user_info: request.user_info.clone().filter(|_| {
+                let standing = request.leader_context.and_then(|it| it.standing);
+                request.leader_context.is_some() && standing != Some(Standing::Anonymous.into())
+            }),
             context: request.context.clone(),
             body: request.body.clone(),
             ..Default::default()

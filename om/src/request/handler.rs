@@ -18,7 +18,7 @@ use crate::replica::admission::{Pools, Ticket};
 use crate::request::activity::Activity;
 use crate::request::audit::Entry;
 use crate::request::authorize::check_enabled;
-use crate::request::callers::authenticate;
+use crate::request::callers::{Recorded, authenticate};
 use crate::request::cost;
 use crate::request::follower::Follower;
 use crate::request::peer::Peer;
@@ -93,15 +93,12 @@ impl Handler {
             .as_ref()
             .map(|log| Entry::new(log, &request, peer))
             .unwrap_or_default();
-        let checked = authenticate(
-            peer,
-            &self.replica.admins,
-            &self.replica.users,
-            &mut request,
-        );
-        if let Err(error) = checked.await {
-            return Ok(entry.finish(build_response(&request, Err(error))));
-        }
+        // A tenure begins with all earlier commands applied, so the identities are current from here on.
+        let runner = self.serving.runner_soon(&self.replica).await;
+        let identities = match self.identify(peer, &mut request, runner.as_deref()).await {
+            Ok(identities) => identities,
+            Err(error) => return Ok(entry.finish(build_response(&request, Err(error)))),
+        };
         self.activity.attribute(&request, peer);
         let ticket = match self.admit(&request).await {
             Ok(ticket) => ticket.keeping(charge),
@@ -111,7 +108,6 @@ impl Handler {
             // The check of a read needs it too.
             decided.time_ns = Some(self.replica.clock.wall_ns());
         }
-        let runner = self.serving.runner_soon(&self.replica).await;
         if let Peer::Hadoop {
             real_user: Some(proxy),
             ..
@@ -137,7 +133,7 @@ impl Handler {
                 &self.replica,
                 &self.activity,
                 &request,
-                self.follower.execute(&request),
+                self.follower.execute(&request, identities),
             ));
             let response = ticket.scope(response).await;
             // The read has waited for the leader's position. Only the leader may call a client diverged.
@@ -162,6 +158,33 @@ impl Handler {
         }
         let response = run_until_interrupted(&runner, request, entry, ticket).await?;
         Ok(self.with_position(response, seen))
+    }
+
+    /// Authenticates a request. On a follower, returns the last change of the identities that the result rests on.
+    async fn identify(
+        &self,
+        peer: &Peer,
+        request: &mut OmRequest,
+        runner: Option<&Runner>,
+    ) -> crate::error::Result<u64> {
+        let directory = Recorded(&self.replica, runner);
+        let Some(runner) = runner else {
+            // The rows of a follower may be old, so only the leader refuses.
+            let checked = async {
+                let changed = self.follower.last_change().await?;
+                authenticate(peer, &directory, request)
+                    .await
+                    .map(|()| changed)
+            };
+            return Box::pin(checked)
+                .await
+                .map_err(|_| self.replica.not_leader());
+        };
+        tokio::select! {
+            biased;
+            checked = authenticate(peer, &directory, request) => checked.map(|()| 0),
+            () = runner.leader.tenure.interrupted() => Err(self.replica.not_leader()),
+        }
     }
 
     /// Charges an authenticated request to its user.

@@ -8,6 +8,7 @@ use ozone_common::version_file::VersionFile;
 use ozone_common::worker::Workers;
 use ozone_proto::backup::Losses;
 
+use crate::access::identities;
 use crate::error::Result;
 use crate::replica::{Replica, keyring};
 use crate::server::start;
@@ -39,6 +40,12 @@ pub(super) fn schedule(
             let unrecorded = state
                 .store()
                 .and_then(|store| move_journal::last_unrecorded(&store.view()));
+            let identities = state
+                .store()
+                .and_then(|store| identities::summary(&store.view()));
+            // A backup from before a revocation is as outdated as one with other keys.
+            let revoked = identities.ok().map(|it| it.revoked).filter(|it| *it != 0);
+            let keys = keys.into_iter().flatten().map(|it| it.wrapped);
             let position = state.position();
             State {
                 epoch: position.epoch,
@@ -48,7 +55,7 @@ pub(super) fn schedule(
                     moved: unrecorded.unwrap_or(0),
                     epoch: position.epoch,
                 },
-                wrapped_keys: keys.into_iter().flatten().map(|it| it.wrapped).collect(),
+                wrapped_keys: keys.chain(revoked.map(|it| it.to_string())).collect(),
             }
         }),
     };

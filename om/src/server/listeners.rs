@@ -19,7 +19,6 @@ use tonic::service::interceptor::InterceptedService;
 
 use crate::error::{OmError, Result};
 use crate::replica::Replica;
-use crate::request::serving::Serving;
 use crate::server::monitor::MonitorService;
 use crate::server::transport::grpc::{OmService, PeerService};
 use crate::server::transport::hadoop::{HadoopService, MapService};
@@ -72,13 +71,12 @@ pub(crate) fn serve_clients(
 pub(crate) async fn serve_raft(
     context: (&OmOptions, &Transport),
     own: &ServiceNode,
-    (host, serving): (&Arc<RaftHost>, &Serving),
+    (host, peers): (&Arc<RaftHost>, PeerService),
     guard: Guard,
 ) -> Result<ServerHandle> {
     let listener = listen(context, "ozone.om.ratis.port", own.ratis.clone()).await?;
     let raft = InterceptedService::new(host.service(), guard.clone());
-    let peers =
-        OzoneManagerPeerServiceServer::with_interceptor(PeerService(serving.clone()), guard);
+    let peers = OzoneManagerPeerServiceServer::with_interceptor(peers, guard);
     Ok(listener.serve(Routes::new(raft).add_service(peers)))
 }
 

@@ -41,7 +41,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::access::admins::Admins;
+use crate::access::admins::AdminConfig;
 use crate::access::users::Users;
 use crate::error::{OmError, Result};
 use crate::replica::Replica;
@@ -49,6 +49,7 @@ use crate::replica::block_pool::BlockPool;
 use crate::replica::block_tokens::{KeyRefresh, KeySource, Tokens};
 use crate::replica::cluster_id::{self, Cluster, ClusterWatch};
 use crate::replica::diff_jobs::Jobs;
+use crate::replica::identities::Host;
 use crate::replica::keyring::{KeyCheck, Keyring};
 use crate::replica::scm_client::{Blocks, BlocksOptions};
 use crate::replica::secrets::{KeyExchange, Secrets};
@@ -68,6 +69,7 @@ use crate::server::settings::{
     default_bucket_layout, default_replication, namespace_cache, number, snapshot_settings,
 };
 use crate::server::tenures::Tenures;
+use crate::server::transport::grpc::PeerService;
 use crate::server::transport::grpc::{InProcessService, OmService};
 use crate::server::transport::hadoop::{HadoopService, MapService, Methods};
 use crate::state::snapshots::diff::store::ReportStore;
@@ -313,7 +315,12 @@ impl OmServer {
             connect_scm(&options, (&dirs, &version), &channels, scm_security).await?;
         let guard = Guard::new(&version.cluster_id, &[Role::Om]);
         let (context, serving) = ((&options, &transport), Serving::default());
-        let raft = serve_raft(context, &nodes.own, (&host, &serving), guard).await?;
+        let own_host = Host {
+            admins: Arc::new(AdminConfig::from_config(&options.config)),
+            users: Arc::new(Users::new(options.clock.clone())),
+        };
+        let peers = PeerService(serving.clone(), own_host.clone());
+        let raft = serve_raft(context, &nodes.own, (&host, peers), guard).await?;
         let listener = listen(context, "ozone.om.address", nodes.own.address.clone()).await?;
         let port = listener.address().port();
         let audit = AuditLog::open(&options.config, ("om", "OMAudit"), port).await;
@@ -329,7 +336,13 @@ impl OmServer {
         let is_alone = nodes.is_single() && group.members().len() == 1;
         let stores = (state, reports, secrets);
         let member = (group, nodes.own.address.with_port(port).to_string());
-        let replica = Arc::new(replica(&options, stores, member, blocks, &channels)?);
+        let replica = Arc::new(replica(
+            &options,
+            stores,
+            member,
+            (blocks, own_host),
+            &channels,
+        )?);
         let http = serve_http(&options, &nodes.own, &replica).await?;
         let (workers, metrics) = start_workers(&options, &dirs, &replica, tokens)?;
         let backups = backups::schedule(&options.config, &version, &replica, &workers)?;
@@ -468,7 +481,7 @@ fn replica(
     options: &OmOptions,
     (state, reports, secrets): (Arc<OmState>, ReportStore, Secrets),
     (group, address): (Arc<Group>, String),
-    blocks: Blocks,
+    (blocks, host): (Blocks, Host),
     channels: &Arc<Channels>,
 ) -> Result<Replica> {
     Ok(Replica {
@@ -492,11 +505,11 @@ fn replica(
         diffs: Jobs::new(reports),
         clock: options.clock.clone(),
         rng: options.rng.clone(),
-        admins: Admins::from_config(&options.config),
+        admins: host.admins,
         secrets,
         keyring: Keyring::from_config(&options.config)?,
-        users: Users::new(options.clock.clone()),
-
+        users: host.users,
+        peers: Arc::new(channels.to(Role::Om)),
         token_periods: Periods::from_config(&options.config).map_err(start)?,
     })
 }

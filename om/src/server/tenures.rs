@@ -26,7 +26,9 @@ use crate::workers::assignment::Assigner;
 use crate::workers::clock::ClockTicker;
 use crate::workers::compaction::worker::{Compactor, Settings};
 use crate::workers::drafts::{DraftCleanup, DraftExpiry};
+use crate::workers::identities::IdentityWatch;
 use crate::workers::inline_packing::worker::InlinePacker;
+use crate::workers::issuer_keys::IssuerKeys;
 use crate::workers::lifecycle::LifecycleWorker;
 use crate::workers::missing_copies::MissingCopySearch;
 use crate::workers::moves::follower::MoveFollower;
@@ -200,6 +202,8 @@ impl Tenures {
             duration("ozone.om.lease.hard.limit")?,
         ));
         workers.spawn(EncryptSecrets(runner.clone()));
+        workers.spawn(IdentityWatch(runner.clone()));
+        workers.spawn(IssuerKeys(runner.clone()));
         workers.spawn(PrefixIndexer::new(runner.clone()));
         workers.spawn(Recount(runner.clone()));
         workers.spawn(Restorer(runner.clone()));

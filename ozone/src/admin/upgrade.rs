@@ -2,15 +2,13 @@
 
 use anyhow::{Result, bail};
 use clap::Subcommand;
-use ozone_client::{Client, ClientConfig};
 use ozone_common::config::Config;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::{om, scm};
 use ozone_recon::cluster::{Upgrade, UpgradeState};
 
 use super::target::{Admin, call};
-use crate::daemon::blocking;
-use crate::{doctor, output};
+use crate::{doctor, output, people};
 
 #[derive(Subcommand)]
 pub(super) enum Command {
@@ -21,6 +19,9 @@ pub(super) enum Command {
         /// Only checks the servers, and prints what would happen.
         #[arg(long)]
         dry_run: bool,
+        /// Goes on although the managers differ in accounts, groups or administrators. The answer of most of them then counts.
+        #[arg(long)]
+        accept_differences: bool,
     },
 }
 
@@ -30,7 +31,10 @@ pub(super) async fn run(command: Command, admin: &Admin, config: Config) -> Resu
     let upgrade = Upgrade::of(&seen);
     match command {
         Command::Status => admin.print(serde_json::to_value(&upgrade)?, lines(&upgrade)),
-        Command::Finalize { dry_run } => finalize(&upgrade, admin, config, dry_run).await,
+        Command::Finalize {
+            dry_run,
+            accept_differences,
+        } => finalize(&upgrade, admin, config, (dry_run, accept_differences)).await,
     }
 }
 
@@ -55,7 +59,12 @@ fn lines(upgrade: &Upgrade) -> Vec<String> {
     servers.chain(layouts).chain([advice.to_owned()]).collect()
 }
 
-async fn finalize(upgrade: &Upgrade, admin: &Admin, config: Config, dry_run: bool) -> Result<()> {
+async fn finalize(
+    upgrade: &Upgrade,
+    admin: &Admin,
+    config: Config,
+    (dry_run, accepts_differences): (bool, bool),
+) -> Result<()> {
     match upgrade.state {
         UpgradeState::Finalized => return admin.confirm("The cluster is already finalized."),
         UpgradeState::InProgress => bail!("cannot finalize: {}", upgrade.obstacles.join("; ")),
@@ -68,18 +77,30 @@ async fn finalize(upgrade: &Upgrade, admin: &Admin, config: Config, dry_run: boo
             it.service, it.finalized, it.supported
         )
     });
-    let plan = format!(
+    let mut plan = format!(
         "Finalization raises {}. Older releases then no longer start.",
         steps.collect::<Vec<_>>().join(" and ")
     );
+    let client = people::connect(&config).await?;
+    let differences = people::user::sync(Vec::new(), client.objects(), &config)
+        .await?
+        .differences;
+    if !differences.is_empty() {
+        let list = format!(
+            "The managers differ, and after the finalization the answer of most of them counts:\n{}",
+            differences.join("\n")
+        );
+        if !dry_run && !accepts_differences {
+            bail!("nothing was changed. {list}\nMake them equal, or add --accept-differences");
+        }
+        plan = format!("{plan}\n{list}");
+    }
     if dry_run {
         return admin.confirm(&plan);
     }
     if !admin.json {
         output::line(plan)?;
     }
-    let config = blocking(move || ClientConfig::from_config(&config)).await??;
-    let client = Client::connect(config).await?;
     // The new features of the OM rely on those of SCM and the datanodes.
     call!(admin.finalize_layout(scm::FinalizeLayoutRequest {}))?;
     let request = Body::FinalizeLayout(om::FinalizeLayoutRequest {});

@@ -17,6 +17,16 @@ async function expectRefusal(tab, opener, confirm, fields = {}) {
   await tab.submit('Cancel');
 }
 
+/** Opens a page, waits until the console knows the visitor's rights, and expects none of `buttons`. */
+async function expectNoOffer(tab, page, buttons) {
+  await tab.open('people');
+  const rights = tab.page.waitForResponse((reply) => reply.url().includes('people/rights'));
+  await tab.open(page);
+  assert.equal((await rights).status(), 200);
+  await tab.page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
+  for (const name of buttons) assert.equal(await tab.button(name).count(), 0, name);
+}
+
 await runSteps({
   async 'nothing is shown before the sign-in'(tab) {
     await tab.open('cluster');
@@ -53,12 +63,8 @@ await runSteps({
     await tab.open('browse');
   },
 
-  async 'a change without the right shows the refusal'(tab) {
-    await tab.button('New volume').click();
-    await tab.dialog.getByLabel('Name').fill('mine');
-    await tab.page.keyboard.press('Enter');
-    await tab.see(/permission|denied|administrator/i, tab.dialog.getByRole('alert'));
-    await tab.submit('Cancel');
+  async 'a user is not offered a new volume'(tab) {
+    await expectNoOffer(tab, 'browse', ['New volume']);
   },
 
   async 'a user restores its own file in the bucket of another, but not the bucket'(tab) {
@@ -68,33 +74,27 @@ await runSteps({
       await tab.submit('Restore');
       assert.equal(await readFile(inMount('shared', bucket, `${bucket}.txt`), 'utf8'), 'mine');
     }
-    await tab.button('Restore this bucket').click();
-    await tab.see('Only bucket owners', tab.dialog.getByRole('alert'));
-    await tab.submit('Done');
+    await expectNoOffer(tab, 'browse?path=/shared/gdpr&snapshot=monday', ['Restore this bucket', 'Delete snapshot']);
   },
 
   async 'a user sees the settings of the bucket of another, and changes none'(tab) {
-    await tab.open('browse?path=/shared/readable&view=settings');
+    const settings = ['redundancy', 'encryption', 'versioning', 'object lock', 'snapshot schedule', 'policy'];
+    await expectNoOffer(tab, 'browse?path=/shared/readable&view=settings', [...settings.map((it) => `Change the ${it}`), 'Add a rule']);
     await tab.see('Object store', tab.card('Settings'));
     await tab.see('You may not see the rules', tab.card('Lifecycle'));
-    await expectRefusal(tab, 'Change the redundancy', 'Save', { Redundancy: 'One copy' });
-    await expectRefusal(tab, 'Change the encryption', 'Encrypt new files');
-    await expectRefusal(tab, 'Change the versioning', 'Enable');
-    await expectRefusal(tab, 'Change the object lock', 'Enable for good');
-    await expectRefusal(tab, 'Change the snapshot schedule', 'Save', { 'Daily snapshots': '1' });
-    await expectRefusal(tab, 'Add a rule', 'Save', { Name: 'all', 'Delete files after': '1' });
-    await tab.button('Change the policy').click();
-    await tab.see(/permission|denied|owner/i, tab.page.locator('.notices'));
+    await tab.see('Only the owner', tab.card('Who may use it'));
     await tab.inspect('bucket-settings-refused');
-    await tab.open('browse?path=/shared');
-    await expectRefusal(tab, 'New bucket', 'Create', { Name: 'mine', Versioning: true });
+    const { status } = await tab.request('actions', { action: 'createSnapshot', path: '/shared/readable', name: 'mine' });
+    assert.equal(status, 403);
+    await expectNoOffer(tab, 'browse?path=/shared', ['New bucket']);
   },
 
   async 'a user neither shares nor deletes the file of another'(tab) {
-    await tab.open('browse?path=/shared/readable');
+    await expectNoOffer(tab, 'browse?path=/shared/readable', ['Upload', 'Delete private.txt', 'Rename private.txt']);
     await expectRefusal(tab, 'Share private.txt', 'Create link');
     await tab.page.getByLabel('Select this page').check();
-    await expectRefusal(tab, 'Delete 1 item', 'Delete for good');
+    await tab.button('Download 1 file').waitFor();
+    assert.equal(await tab.button('Delete 1 item').count(), 0);
     assert.equal(await readFile(inMount('shared/readable/private.txt'), 'utf8'), 'private');
   },
 

@@ -2,15 +2,27 @@
 
 use std::collections::BTreeMap;
 
-use ozone_client::objects::Page;
+use ozone_client::objects::{AclTarget, Page};
 use ozone_common::caller::{Caller, group_name, groups_of, user_id};
-use ozone_proto::namespace::{Quota, Usage};
+use ozone_proto::identity::ExplainAccessRequest;
+use ozone_proto::namespace::{AclType, KeyRef, Quota, Usage};
 use ozone_proto::om::BucketInfo;
+use ozone_proto::om::ozone_obj::ObjectType;
 
 use super::browse::is_denial;
-use super::replies::people::{AccessKey, Limits, Owner, People, Policy, User};
+use super::replies::people::{AccessKey, Grantee, Limits, Owner, People, Policy, User};
 use super::{Call, PAGE, Result, accounting, key_name};
 
+/// The actions on a bucket that the console offers only to visitors that may take them.
+const ON_BUCKET: [&str; 5] = [
+    "PutBucketPolicy",
+    "PutBucketVersioning",
+    "PutBucketObjectLockConfiguration",
+    "PutLifecycleConfiguration",
+    "PutEncryptionConfiguration",
+];
+/// Stands for a name that does not exist yet.
+const NEW_NAME: &str = "a-new-name";
 /// Each volume costs a request.
 const LISTED_VOLUMES: u32 = 100;
 
@@ -75,6 +87,11 @@ pub(super) async fn keys(call: Call) -> Result<Vec<AccessKey>> {
         .map(|key| AccessKey {
             access_key: key.access_id.clone(),
             created: key.created_ms,
+            name: key.name.clone(),
+            creator: key.creator.clone(),
+            expires: key.expires_ms,
+            last_used: key.last_used_ms,
+            policy: key.scope.clone(),
         })
         .collect())
 }
@@ -157,4 +174,93 @@ pub(super) async fn policy(call: Call) -> Result<Policy> {
         document: found.document().to_owned(),
         is_public: found.is_public(),
     })
+}
+
+/// The actions that the visitor may take at `path`, by their names in S3. `entry` is one name there.
+pub(super) async fn rights(call: Call) -> Result<Vec<String>> {
+    let (name, entry) = (key_name(call.text("path")), call.text("entry"));
+    let inside = |leaf: &str| {
+        format!("{}/{leaf}", name.key.trim_end_matches('/'))
+            .trim_start_matches('/')
+            .to_owned()
+    };
+    let questions: Vec<(&str, String, &[&str])> = match (name.volume, name.bucket) {
+        ("", _) => {
+            let may_create = call.visitor.name().is_none() || call.visitor.reads_all();
+            return Ok(Vec::from_iter(
+                may_create.then(|| "CreateVolume".to_owned()),
+            ));
+        }
+        (_, "") => vec![(NEW_NAME, String::new(), &["CreateBucket"])],
+        (_, bucket) => vec![
+            (bucket, String::new(), &ON_BUCKET),
+            (bucket, inside(NEW_NAME), &["PutObject"]),
+            (
+                bucket,
+                inside(entry),
+                if entry.is_empty() {
+                    &[]
+                } else {
+                    &["DeleteObject"]
+                },
+            ),
+        ],
+    };
+    let (client, mut allowed) = (call.client().await?, Vec::new());
+    for (bucket, key, actions) in questions.into_iter().filter(|it| !it.2.is_empty()) {
+        let request = ExplainAccessRequest {
+            user: client.objects().user().to_owned(),
+            target: Some(KeyRef {
+                volume: name.volume.to_owned(),
+                bucket: bucket.to_owned(),
+                key,
+            }),
+            actions: actions.iter().map(|it| (*it).to_owned()).collect(),
+            ..Default::default()
+        };
+        let verdicts = client.objects().explain_access(request).await?.verdicts;
+        allowed.extend(
+            verdicts
+                .into_iter()
+                .filter(|it| it.allowed)
+                .map(|it| it.action),
+        );
+    }
+    Ok(allowed)
+}
+
+/// The owner of a bucket, the entries of its ACL, and the holders of the named policies about it.
+pub(super) async fn grantees(call: Call) -> Result<Vec<Grantee>> {
+    let (name, client) = (key_name(call.text("path")), call.client().await?);
+    let policies = client
+        .objects()
+        .policies_about(name.volume, name.bucket)
+        .await?;
+    let kind = ObjectType::Bucket;
+    let (entries, owner) = client.objects().acl(AclTarget { kind, name }).await?;
+    let mut all = vec![Grantee {
+        name: format!("user {owner}"),
+        rule: "Owns the bucket".to_owned(),
+    }];
+    for entry in entries {
+        let name = match entry.r#type() {
+            AclType::User if entry.name == owner => continue,
+            AclType::User => format!("user {}", entry.name),
+            AclType::Group => format!("group {}", entry.name),
+            AclType::World => "all users".to_owned(),
+            AclType::Anonymous => "everyone".to_owned(),
+            AclType::ClientIp | AclType::Unknown => format!("network {}", entry.name),
+        };
+        all.push(Grantee {
+            name,
+            rule: format!("ACL {entry:#}"),
+        });
+    }
+    for policy in policies {
+        all.extend(policy.holders.iter().map(|holder| Grantee {
+            name: holder.to_string(),
+            rule: format!("Policy {}", policy.name),
+        }));
+    }
+    Ok(all)
 }

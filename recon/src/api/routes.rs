@@ -236,6 +236,13 @@ fn of_users() -> Vec<Route> {
             .about("The permanent S3 keys of a user")
             .with::<String>("user", "The owner of the keys"),
         for_users("/people/buckets", people::buckets).about("The quotas of volumes and buckets"),
+        for_users("/people/rights", people::rights)
+            .about("The actions that the visitor may take in a directory")
+            .with::<String>("path", PATH)
+            .with::<String>("entry", "One entry of the directory, to tell whether entries may be deleted"),
+        for_users("/people/grantees", people::grantees)
+            .about("The users, groups and roles that the rules of a bucket name")
+            .with::<String>("path", "`/VOLUME/BUCKET`"),
         for_users("/people/policy", people::policy)
             .about("The policy of a bucket")
             .with::<String>("path", "`/VOLUME/BUCKET`"),

@@ -58,6 +58,7 @@ pub(super) async fn change(
     value: Option<String>,
 ) -> Result<()> {
     call.visitor.check_administrator()?;
+    let names_administrators = key.contains("administrators");
     let (set, unset) = match value {
         Some(value) => (vec![Setting { key, value }], Vec::new()),
         None => (Vec::new(), vec![key]),
@@ -69,5 +70,15 @@ pub(super) async fn change(
         user: call.visitor.name().unwrap_or_default().to_owned(),
     };
     within_deadline(call.scm()?.change_settings(request)).await?;
+    if names_administrators {
+        // In Recon's own name, because the visitor may have removed itself.
+        call.app
+            .recon
+            .client()
+            .await?
+            .objects()
+            .sync_identities(&[])
+            .await?;
+    }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Authentication: looks up secrets, and gives handlers a client that acts as the signing user.
 //!
-//! An access id is a user name, or that of a further key of a user. Its secret comes from the OM and is cached for [`SECRET_TTL`], which bounds how long a
-//! revoked secret still works. If the lookup fails, the request is rejected.
+//! An access id is a user name, or that of a further key of a user. Its secret comes from the OM and is cached for [`SECRET_TTL`].
+//! Each request names its key, so the OM refuses a revoked one at once. If the lookup fails, the request is rejected.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -87,6 +87,7 @@ impl Users {
                 let user = self.find(&signed.access_key).await?;
                 check_session(&user.key, &request.headers)?;
                 claims.session_policy.clone_from(&user.key.policy);
+                claims.signing_key.clone_from(&user.key.signing_key);
                 user.caller.clone()
             }
             None => {
@@ -188,21 +189,22 @@ fn check_customer_keys(origin: Origin, headers: &HeaderMap) -> S3Result<()> {
     Ok(())
 }
 
-/// Refuses a temporary key that has expired, or that comes without its session token.
+/// Refuses a key that has expired, or a temporary one that comes without its session token.
 fn check_session(key: &LookupS3SecretResponse, headers: &HeaderMap) -> S3Result<()> {
-    let Some(token) = &key.session_token else {
-        return Ok(());
-    };
-    if headers
-        .get("x-amz-security-token")
-        .is_none_or(|sent| sent != token)
+    if let Some(token) = &key.session_token
+        && headers
+            .get("x-amz-security-token")
+            .is_none_or(|sent| sent != token)
     {
         return Err(s3_error!(
             InvalidToken,
             "The provided token is malformed or otherwise invalid"
         ));
     }
-    match SystemTime::now() < UNIX_EPOCH + Duration::from_millis(key.expires_ms().unsigned_abs()) {
+    let end = key
+        .expires_ms
+        .map(|it| UNIX_EPOCH + Duration::from_millis(it.unsigned_abs()));
+    match end.is_none_or(|end| SystemTime::now() < end) {
         true => Ok(()),
         false => Err(s3_error!(ExpiredToken, "The provided token has expired")),
     }

@@ -67,6 +67,18 @@ impl SettingsAdmin {
         current(&self.settings, &self.store)
     }
 
+    /// Returns whether `user` is an administrator now, so that a change needs no restart.
+    pub(crate) fn is_administrator(&self, user: &str) -> bool {
+        let stored = || {
+            let values = current(&self.settings, &self.store)?.values;
+            let mut values = values.into_iter();
+            values.find(|it| it.key == crate::config::settings::ADMINISTRATORS_KEY)
+        };
+        let list = self.settings.administrators.clone();
+        let list = list.or_else(|| Some(stored()?.value)).unwrap_or_default();
+        user == "root" || (!user.is_empty() && list.split(',').any(|name| name.trim() == user))
+    }
+
     /// Returns the settings with their history.
     pub(crate) async fn describe(&self) -> Result<ClusterSettings, ScmError> {
         let found = self.values().await;

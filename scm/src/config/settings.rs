@@ -56,8 +56,8 @@ pub(crate) struct Settings {
     pub(crate) replication_limit: usize,
     /// Rotation and expiry of signing keys.
     pub(crate) keys: RotationPolicy,
-    /// Users that may run mutating admin commands.
-    pub(crate) administrators: Vec<String>,
+    /// The value of [`ADMINISTRATORS_KEY`], if this host overrides that of the cluster.
+    pub(crate) administrators: Option<String>,
     /// This host's copy of the cluster's settings. `None` if the host was configured by hand.
     pub(crate) cluster_copy: Option<Values>,
 }
@@ -113,22 +113,14 @@ impl Settings {
                 rotate_after: config.get_duration("hdds.secret.key.rotate.duration")?,
                 expire_after: config.get_duration("hdds.secret.key.expiry.duration")?,
             },
-            administrators: administrators(config),
+            administrators: config.own_value(ADMINISTRATORS_KEY).map(str::to_owned),
             cluster_copy: config.cluster_copy().map(|_| config.cluster_values()),
         })
     }
 }
 
-/// Returns `root` and the users in `ozone.administrators`.
-fn administrators(config: &Config) -> Vec<String> {
-    let listed = config.get("ozone.administrators").into_iter();
-    let names = listed.flat_map(|list| list.split(',')).map(str::trim);
-    let names = names.filter(|name| !name.is_empty());
-    std::iter::once("root")
-        .chain(names)
-        .map(str::to_owned)
-        .collect()
-}
+/// Lists the users besides root that may run mutating admin commands.
+pub(crate) const ADMINISTRATORS_KEY: &str = "ozone.administrators";
 
 /// Converts a setting or an age to milliseconds.
 pub(crate) fn millis(duration: Duration) -> u64 {

@@ -173,7 +173,6 @@ fn admin_service(
     );
     AdminService::new(
         &base.identity,
-        &base.settings,
         &base.log,
         &ca.records,
         &ca.revocations,

@@ -27,7 +27,6 @@ use crate::admin::{
 };
 use crate::authority::{CertificateRecords, Revocations, RootRotation};
 use crate::balancer::Balancer;
-use crate::config::settings::Settings;
 use crate::config::storage_dirs::Identity;
 use crate::deleted_blocks::Deletions;
 use crate::error::ScmError;
@@ -39,7 +38,6 @@ use crate::survey::Surveys;
 /// Authorizes and audits the calls of administrators.
 pub(crate) struct AdminService {
     identity: Arc<Identity>,
-    settings: Arc<Settings>,
     log: Arc<Log>,
     records: Arc<CertificateRecords>,
     revocations: Arc<Revocations>,
@@ -488,7 +486,6 @@ impl AdminService {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
         identity: &Arc<Identity>,
-        settings: &Arc<Settings>,
         log: &Arc<Log>,
         records: &Arc<CertificateRecords>,
         revocations: &Arc<Revocations>,
@@ -508,7 +505,6 @@ impl AdminService {
     ) -> Self {
         Self {
             identity: identity.clone(),
-            settings: settings.clone(),
             log: log.clone(),
             records: records.clone(),
             revocations: revocations.clone(),
@@ -535,9 +531,8 @@ impl AdminService {
     /// Authorizes a call for which clients must be administrators.
     fn admit_administrator<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let caller = require(request, &self.identity, ROLES)?;
-        let administrators = &self.settings.administrators;
         match caller {
-            Some(caller) if caller.role == Role::Client && !administrators.contains(&caller.id) => {
+            Some(caller) if caller.role == Role::Client && !self.cluster_settings.is_administrator(&caller.id) => {
                 Err(Status::permission_denied(format!(
                     "{caller} is not an administrator (ozone.administrators)"
                 )))

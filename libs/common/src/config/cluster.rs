@@ -42,12 +42,11 @@ const CRITICAL: &[&str] = &[
 const ALL: &[&str] = &["scm", "datanode", "om", "s3g", "recon", "httpfs", "mount"];
 const MANAGERS: &[&str] = &["scm", "om"];
 
-/// The beginning of a key, and the processes that read it. The first match applies.
+/// The beginning of a key, and the processes that read it at their start. The first match applies.
 #[rustfmt::skip]
 const READERS: &[(&str, &[&str])] = &[
     ("ozone.acl.", &["om"]),
-    ("ozone.administrators.", &["om"]),
-    ("ozone.administrators", MANAGERS),
+    ("ozone.administrators", &[]),
     ("ozone.audit.", &["scm", "om", "s3g", "recon", "httpfs"]),
     ("ozone.backup.", MANAGERS),
     ("ozone.block.", MANAGERS),
@@ -61,8 +60,9 @@ const READERS: &[(&str, &[&str])] = &[
     ("ozone.metadata.", MANAGERS),
     ("ozone.om.enable.ofs.", &["httpfs"]),
     ("ozone.om.", &["om"]),
-    ("ozone.readonly.", &["om"]),
+    ("ozone.readonly.", &[]),
     ("ozone.recon.", &["recon"]),
+    ("ozone.s3.administrators", &[]),
     ("ozone.s3.", &["om"]),
     ("ozone.s3g.trusted.", &["s3g", "recon"]),
     ("ozone.s3g.volume.", &["s3g", "recon"]),
@@ -318,6 +318,15 @@ impl Config {
     pub fn cluster_copy(&self) -> Option<PathBuf> {
         let members = self.get(MEMBERS_KEY).filter(|it| !it.is_empty())?;
         Some(Path::new(members).with_file_name(COPY_FILE))
+    }
+
+    /// Returns the value of a cluster-wide key if this host sets it itself.
+    pub fn own_value(&self, key: &str) -> Option<&str> {
+        let is_own = !matches!(
+            self.source(key),
+            Source::Default | Source::Cluster | Source::Setup
+        );
+        is_own.then(|| self.get(key).unwrap_or_default())
     }
 
     /// Returns the values that come from the cluster.

@@ -71,6 +71,12 @@ named_keys! {
     struct S3UserKey tag(b"#S3KEY/");
     /// `#USER/<user>`
     struct UserKey tag(b"#USER/");
+    /// `#GROUP/<group>`
+    struct GroupKey tag(b"#GROUP/");
+    /// `#POLICY/<policy>`
+    struct PolicyKey tag(b"#POLICY/");
+    /// `#ISSUER/<name>`
+    struct IssuerKey tag(b"#ISSUER/");
     /// `#ACCOUNT/<uid>`
     struct AccountKey tag(b"#ACCOUNT/");
     /// `#OWNER/`, bucket id (8 bytes, big endian), user, 0xff, gid (4 bytes, big endian). No UTF-8 text has 0xff.
@@ -211,6 +217,18 @@ impl S3UserKey {
     }
 }
 
+impl IssuerKey {
+    /// The issuer `name`.
+    pub fn new(name: &str) -> Self {
+        Self([Self::TAG, name.as_bytes()].concat())
+    }
+
+    /// The name of the issuer.
+    pub fn name(&self) -> String {
+        String::from_utf8_lossy(after_slashes(&self.0, 1)).into_owned()
+    }
+}
+
 impl AccountKey {
     /// The account with `uid`.
     pub fn new(uid: u32) -> Self {
@@ -218,17 +236,24 @@ impl AccountKey {
     }
 }
 
-impl UserKey {
-    /// The user `name`.
-    pub fn new(name: &str) -> Self {
-        Self([Self::TAG, name.as_bytes()].concat())
-    }
+/// Gives the keys that consist of a tag and a name their methods.
+macro_rules! keys_of_names {
+    ($($key:ty),*) => {$(
+        impl $key {
+            /// The row of `name`.
+            pub fn new(name: &str) -> Self {
+                Self([Self::TAG, name.as_bytes()].concat())
+            }
 
-    /// The name of the user.
-    pub fn name(&self) -> String {
-        String::from_utf8_lossy(after_slashes(&self.0, 1)).into_owned()
-    }
+            /// The name in the key.
+            pub fn name(&self) -> String {
+                String::from_utf8_lossy(after_slashes(&self.0, 1)).into_owned()
+            }
+        }
+    )*};
 }
+
+keys_of_names!(UserKey, GroupKey, PolicyKey);
 
 impl OwnerKey {
     /// A pair of user and group in a bucket.
@@ -267,6 +292,7 @@ macro_rules! single_keys {
 
 single_keys! {
     RootKey = "#ROOT";
+    IdentitiesKey = "#IDENTITIES";
     NextIdKey = "#NEXTOBJECTID";
     LastSnapshotKey = "#LASTSNAPSHOT";
     SnapshotCountKey = "#SNAPSHOTS";

@@ -145,13 +145,16 @@ impl Principal {
     }
 
     /// Returns whether the bucket's policy allows the request, or the rule that forbids it.
-    fn by_policies(
+    pub(super) fn by_policies(
         &self,
         right: Right,
         action: Option<&str>,
         place: &Place,
     ) -> Result<bool, String> {
-        if self.session_policy.is_none() && place.rules.policy.is_none() {
+        if self.session_policy.is_none()
+            && place.rules.policy.is_none()
+            && self.attached.policies.is_empty()
+        {
             return Ok(false);
         }
         let mut allows = self.by_statements(right, action, place, &place.key)?;
@@ -184,6 +187,7 @@ impl Principal {
             tags: Some(place.tags()),
             ..self.question(action, resource)
         };
+        self.check_attached(place, &question(&inside))?;
         if self.standing != Standing::Exempt || self.session_policy.is_some() {
             self.check_escape(right, place, &question(&inside))?;
         }

@@ -7,7 +7,7 @@ use ozone_model::hadoop::trash::TRASH;
 use ozone_proto::namespace::{DirRef, Guard, GuardedCall, Guards};
 
 use super::controls::Controls;
-use super::{policy, rules};
+use super::policy;
 use crate::error::{Result, refuse};
 use crate::state::namespace;
 use crate::state::principal::Principal;
@@ -20,14 +20,15 @@ impl Principal {
         use GuardedCall::{Delete, List, Move, Read, SetMode, Write};
         let bucket = namespace::bucket_by_id(rows, dir.volume(), dir.bucket())?
             .ok_or_else(|| refuse::no_directory(dir.bucket_id))?;
+        let stored = self.policy_in(rows, &bucket)?;
         let for_guests: &[GuardedCall] = match () {
             () if Controls::of(&bucket).overrides_modes() => &[Read, List, Write, Delete, Move],
 
-            () if bucket.has_rules => &[Move],
+            () if bucket.has_rules || stored.is_some() => &[Move],
             () => &[],
         };
         let mut found: BTreeSet<_> = for_guests.iter().map(|call| (*call, "", true)).collect();
-        let stored = rules::of(rows, &bucket)?.policy.unwrap_or_default();
+        let stored = stored.unwrap_or_default();
         let actions = [
             (Read, "getobject"),
             (List, "listbucket"),

@@ -7,11 +7,15 @@
 pub mod actions;
 pub mod admins;
 mod any_user;
+mod attached;
 pub mod controls;
 mod decision;
 pub mod disabled;
+mod explanation;
 mod guards;
 mod guessed_ids;
+pub mod identities;
+pub mod issuers;
 mod moves;
 pub mod new_objects;
 pub mod notices;
@@ -30,6 +34,7 @@ use ozone_proto::namespace::{BucketRow, DirRef, InodeRow};
 use ozone_proto::om::Status;
 
 pub use self::actions::{READ_TAGS, WRITE_TAGS};
+pub use self::attached::is_about;
 use self::controls::Controls;
 use self::decision::Ground;
 use self::place::{BUCKET, Place};
@@ -181,8 +186,9 @@ impl Principal {
         row: &InodeRow,
         rows: &impl Rows,
     ) -> Result<()> {
-        self.decide(right, None, &Place::of_draft(rows, root, key, row)?)
-            .map(drop)
+        let mut place = Place::of_draft(rows, root, key, row)?;
+        self.attach_to(&mut place, false);
+        self.decide(right, None, &place).map(drop)
     }
 
     /// Returns whether the caller may do anything in the bucket, now and after its mount has buffered the change.
@@ -203,8 +209,8 @@ impl Principal {
         bucket: &BucketRow,
         actions: &[&str],
     ) -> Result<()> {
-        let stored = rules::of(rows, bucket)?
-            .policy
+        let stored = self
+            .policy_in(rows, bucket)?
             .filter(|_| self.is_bound_by_acls());
         let is_denied = stored.is_some_and(|stored| {
             actions

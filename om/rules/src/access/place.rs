@@ -83,7 +83,7 @@ impl Place {
     ) -> Result<Option<Self>> {
         let session = principal.session;
         let mut place = match target {
-            Target::Session(_) | Target::Secret(_) => return Ok(None),
+            Target::Session(_) | Target::Secret(_) | Target::Identity(..) => return Ok(None),
             Target::Volume(name) => Self::volume_named(rows, name)?,
             Target::BucketList(list) => {
                 Self::of_volume(namespace::volume(rows, &list.volume_name)?)
@@ -170,20 +170,25 @@ impl Place {
             place.add_markers(rows, &root)?;
         }
         place.label = principal.label(target);
-        place.close_outdated(right);
+        let is_closed = place.close_outdated(right);
         place.close_stage(right);
-        Ok(Some(place.without_suspended_grants()))
+        let mut place = place.without_suspended_grants();
+        principal.attach_to(&mut place, is_closed);
+        Ok(Some(place))
     }
 
     /// Lets no policy or prefix open a file or a directory that a mirror has closed because of its old content.
-    fn close_outdated(&mut self, right: Right) {
+    /// Returns whether it has.
+    fn close_outdated(&mut self, right: Right) -> bool {
         let mut path = self.above.iter().chain(&self.target).skip(BUCKET + 1);
-        if right == Right::Read && path.any(InodeRow::is_closed) {
+        let is_closed = right == Right::Read && path.any(InodeRow::is_closed);
+        if is_closed {
             self.rules.prefixes.clear();
             if let Some(policy) = &mut self.rules.policy {
                 policy.statements.retain(|it| it.deny);
             }
         }
+        is_closed
     }
 
     /// Denies all access inside the stage of a mirror: the rules for the real path of an entry do not match there.

@@ -1,4 +1,4 @@
-//! The user database of the OM's host, behind a cache. It alone decides about the ids and groups of a checked caller.
+//! The user database of the OM's host, behind a cache. It is a source of the recorded accounts.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -9,7 +9,7 @@ use ozone_common::caller::{
     Caller, LookupError, MISSING_TTL, find_group_id, find_group_name, find_user_name,
 };
 use ozone_common::clock::Clock;
-use ozone_proto::namespace::AclType;
+use ozone_proto::namespace::{Account, AccountGroup, AclType};
 use ozone_proto::om::OzoneAclInfo;
 use parking_lot::Mutex;
 
@@ -27,8 +27,7 @@ type Cache<K, V> = Mutex<HashMap<K, (Duration, Option<V>)>>;
 
 pub struct Users {
     clock: Arc<dyn Clock>,
-    by_name: Cache<String, Arc<Caller>>,
-    by_uid: Cache<u32, Arc<Caller>>,
+    by_name: Cache<String, Account>,
     group_ids: Cache<String, u32>,
     user_names: Cache<u32, String>,
     group_names: Cache<u32, String>,
@@ -39,7 +38,6 @@ impl Users {
         Self {
             clock,
             by_name: Mutex::default(),
-            by_uid: Mutex::default(),
             group_ids: Mutex::default(),
             user_names: Mutex::default(),
             group_names: Mutex::default(),
@@ -47,15 +45,27 @@ impl Users {
     }
 
     /// Returns a user with all groups, or `None` if this host does not know the name.
-    pub async fn find(&self, user: &str) -> Result<Option<Arc<Caller>>> {
+    pub async fn find(&self, user: &str) -> Result<Option<Account>> {
         self.cached(&self.by_name, user.to_owned(), |user| look_up(user))
             .await
     }
 
-    /// Like [`Self::find`], by uid.
-    pub async fn find_by_uid(&self, uid: u32) -> Result<Option<Arc<Caller>>> {
-        let account = |uid: &u32| find_user_name(*uid)?.map_or(Ok(None), |name| look_up(&name));
-        self.cached(&self.by_uid, uid, account).await
+    /// Like [`Self::find`], without the cache.
+    pub async fn find_now(&self, user: &str) -> Result<Option<Account>> {
+        self.by_name.lock().remove(user);
+        self.find(user).await
+    }
+
+    pub async fn name_of(&self, uid: u32) -> Result<Option<String>> {
+        self.cached(&self.user_names, uid, |uid| find_user_name(*uid))
+            .await
+    }
+
+    pub async fn group_id(&self, group: &str) -> Result<Option<u32>> {
+        self.cached(&self.group_ids, group.to_owned(), |name| {
+            find_group_id(name)
+        })
+        .await
     }
 
     /// Replaces the ids in entries from a client with those of their names.
@@ -63,10 +73,7 @@ impl Users {
         for entry in entries {
             entry.id = match AclType::try_from(entry.r#type) {
                 Ok(AclType::User) => self.find(&entry.name).await?.map(|user| user.uid),
-                Ok(AclType::Group) => {
-                    let id = |name: &String| find_group_id(name);
-                    self.cached(&self.group_ids, entry.name.clone(), id).await?
-                }
+                Ok(AclType::Group) => self.group_id(&entry.name).await?,
                 _ => None,
             };
         }
@@ -77,10 +84,7 @@ impl Users {
     pub async fn add_names(&self, entries: &mut [OzoneAclInfo]) -> Result<()> {
         for entry in entries.iter_mut().filter(|entry| entry.name.is_empty()) {
             let name = match entry.r#type == i32::from(AclType::User) {
-                true => {
-                    self.cached(&self.user_names, entry.id(), |uid| find_user_name(*uid))
-                        .await?
-                }
+                true => self.name_of(entry.id()).await?,
                 false => {
                     self.cached(&self.group_names, entry.id(), |gid| find_group_name(*gid))
                         .await?
@@ -120,7 +124,7 @@ impl Users {
     }
 }
 
-fn look_up(user: &str) -> Result<Option<Arc<Caller>>, LookupError> {
+fn look_up(user: &str) -> Result<Option<Account>, LookupError> {
     // A mount gives this name to a uid without an account.
     if user.parse::<u32>().is_ok() {
         return Ok(None);
@@ -130,5 +134,17 @@ fn look_up(user: &str) -> Result<Option<Arc<Caller>>, LookupError> {
         Err(_) if matches!(user, "root" | SQUASHED) => Some(Caller::try_named(user)?),
         found => found?,
     };
-    Ok(account.map(Arc::new))
+    Ok(account.map(|it| {
+        let groups = it.gids.into_iter().zip(it.groups);
+        let mut groups = Vec::from_iter(groups.map(|(gid, name)| AccountGroup { gid, name }));
+        // Hosts may list the same groups in different orders. The primary group stays first.
+        groups.sort_by_key(|group| (group.gid != it.gid, group.gid));
+        groups.dedup();
+        Account {
+            uid: it.uid,
+            gid: it.gid,
+            groups,
+            is_lost: false,
+        }
+    }))
 }

@@ -1,6 +1,7 @@
 //! The identity against which [`crate::access`] checks rights.
 
 use ozone_model::native_acl::{Identity, UNMAPPED};
+use ozone_proto::identity::AttachedPolicies;
 use ozone_proto::namespace::{Policy, RequestFacts};
 use ozone_proto::om::{OmRequest, Standing};
 use prost::Message;
@@ -20,6 +21,8 @@ pub struct Principal {
     /// Whether the request is from a host that squashes root, for a file that any of its users may have open.
     pub(crate) is_for_any_user: bool,
     pub session_policy: Option<Policy>,
+    /// The named policies of the caller and of its groups.
+    pub(crate) attached: AttachedPolicies,
     /// The action that a gateway names in place of the request's own.
     pub s3_action: Option<String>,
     /// Whether the request to the gateway names a version.
@@ -57,6 +60,13 @@ impl Principal {
             is_for_any_user: decided.for_any_user(),
             subtree: context.subtree.clone(),
             session_policy: context.session_policy.as_ref().map(decode),
+            // A request for all users of a mount follows no single user's policies. The guards have applied them.
+            attached: context
+                .attached_policies
+                .as_deref()
+                .filter(|_| !decided.for_any_user())
+                .and_then(|it| AttachedPolicies::decode(it).ok())
+                .unwrap_or_default(),
             s3_action: context.s3_action.clone(),
             is_versioned: context.s3_versioned(),
             facts: context

@@ -38,6 +38,8 @@ pub enum Target<'a> {
     Blocks(Option<&'a DirRef>),
     /// The S3 secret of this access id.
     Secret(&'a str),
+    /// The kind and the name of a user, a group, a role or a named policy.
+    Identity(&'static str, &'a str),
 }
 
 impl<'a> Target<'a> {
@@ -71,6 +73,7 @@ impl fmt::Display for Target<'_> {
             Self::Inode(inode) => write!(f, "#{}", inode.map_or(0, |inode| inode.object_id)),
             Self::ObjectId(object) => write!(f, "#{object}"),
             Self::Secret(owner) => write!(f, "secret of {owner}"),
+            Self::Identity(kind, name) => write!(f, "{kind} {name}"),
             Self::Blocks(dir) => write!(f, "#{}", id(dir)),
         }
     }

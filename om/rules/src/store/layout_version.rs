@@ -43,6 +43,8 @@ pub enum Feature {
     PreviousDataVersions,
     /// The row of a key lists the console sessions that have signed out.
     SignOuts,
+    /// Issuers of OpenID Connect, their rules, and the keys that their tokens obtain.
+    Issuers,
     /// Abandoned drafts are kept.
     KeptDrafts,
     /// Each directory of an object store has a row, and each key and draft has a location.
@@ -67,6 +69,8 @@ pub enum Feature {
     ProvisionalMarkers,
     /// The refusal of a request by id, which the retry cache stores, has no path. A change needs the name of a hidden file.
     RefusalsWithoutPaths,
+    /// Imports run in passes, and their versions and ETags stay those of the source.
+    Imports,
     /// SetUser records the uids that have an account.
     RecordedAccounts,
     /// An orphan has one holder in the place of many sessions that may have it open.
@@ -77,6 +81,8 @@ pub enum Feature {
     SharedCheckpoints,
     /// Buckets and files have a class of disks.
     DiskClasses,
+    /// Accounts, groups, roles, named policies and administrators are rows, and keys have details.
+    Identities,
 }
 
 impl Feature {
@@ -89,6 +95,7 @@ impl Feature {
             | Self::GroupBits
             | Self::PreviousDataVersions
             | Self::SignOuts
+            | Self::Issuers
             | Self::KeptDrafts
             | Self::PrefixIndex
             | Self::FileLockDelegations
@@ -98,11 +105,13 @@ impl Feature {
             | Self::KeptDates
             | Self::UploadedTimes
             | Self::RefusalsWithoutPaths
+            | Self::Imports
             | Self::RecordedAccounts
             | Self::UnknownHolders
             | Self::Runs
             | Self::SharedCheckpoints
             | Self::DiskClasses
+            | Self::Identities
             | Self::ProvisionalMarkers => 18,
         })
     }

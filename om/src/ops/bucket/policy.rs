@@ -101,10 +101,9 @@ async fn check_denial(users: &[String], replica: &Replica) -> Result<()> {
             "a Deny would not be enforced: set {ACL_KEY} to true on the OMs"
         ));
     }
+    let admins = replica.administrators().await?;
     for user in users {
-        let account = replica.users.find(user).await?;
-        let groups = account.as_ref().map_or(&[][..], |it| &it.groups);
-        if replica.admins.is_admin_with(user, groups) {
+        if admins.is_admin_with(user, &replica.person(user).await?.groups) {
             return refuse(format!(
                 "a Deny does not bind the administrator {user}: give it a key with a session policy"
             ));

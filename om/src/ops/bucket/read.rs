@@ -88,14 +88,26 @@ impl ReadOperation for ListBucketsRequest {
     async fn complete(
         &self,
         reply: &mut Self::Reply,
-        _: &Replica,
+        replica: &Replica,
         principal: Option<&Principal>,
     ) -> Result<()> {
-        if let Some(caller) = principal.filter(|it| it.standing == Standing::Ordinary) {
-            for bucket in &mut reply.bucket_info {
-                bucket.is_foreign = Some(bucket.owner() != caller.identity.user);
+        let Some(caller) = principal
+            .filter(|it| it.standing == Standing::Ordinary)
+            .cloned()
+        else {
+            return Ok(());
+        };
+        let mut buckets = std::mem::take(&mut reply.bucket_info);
+        let marked = replica.read(move |store| {
+            let rows = store.view();
+            for it in &mut buckets {
+                let is_usable = it.owner() == caller.identity.user
+                    || caller.is_guest_of(&rows, &it.volume_name, &it.bucket_name)?;
+                it.is_foreign = Some(!is_usable);
             }
-        }
+            Ok(buckets)
+        });
+        reply.bucket_info = marked.await?;
         Ok(())
     }
 }

@@ -25,7 +25,9 @@ async fn is_recorded(uid: u32, replica: &Replica) -> Result<bool> {
 
 /// Records the account of `user`, if it has one.
 pub(crate) async fn record(user: &str, replica: &Replica, proposer: &dyn Proposer) -> Result<()> {
-    if replica.admins.is_admin(user) || !replica.common_layout().has(Feature::RecordedAccounts) {
+    if !replica.common_layout().has(Feature::RecordedAccounts)
+        || replica.administrators().await?.is_admin(user)
+    {
         return Ok(());
     }
     let Some(account) = replica.users.find(user).await? else {

@@ -6,4 +6,4 @@ mod s3_encrypt;
 pub(crate) mod s3_keys;
 pub mod s3_secret;
 mod sign_out;
-mod users;
+pub(crate) mod users;

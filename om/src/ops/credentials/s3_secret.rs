@@ -2,7 +2,8 @@
 //! all replicas agree.
 
 use ozone_model::KeyKind;
-use ozone_proto::namespace::S3SecretRow;
+use ozone_proto::identity::SigningKey;
+use ozone_proto::namespace::{S3SecretRow, UserRow};
 use ozone_proto::om::{
     GetS3SecretRequest, GetS3SecretResponse, LookupS3SecretRequest, LookupS3SecretResponse,
     RevokeS3SecretRequest, RevokeS3SecretResponse, S3Secret, SetS3SecretRequest,
@@ -10,8 +11,10 @@ use ozone_proto::om::{
 };
 use ozone_security::data_keys::is_encrypted;
 use ozone_tables::AccessId;
+use prost::Message;
 
-use crate::access::disabled::is_disabled;
+use crate::access::identities;
+use crate::access::issuers;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{
@@ -31,6 +34,8 @@ use crate::tables;
 const MIN_SECRET_LEN: usize = 8;
 /// Maximum length of an access id or a secret in bytes.
 const MAX_LEN: usize = 1024;
+/// Pacing: the precision of the last use of a key, in milliseconds. Each record is a command.
+const USE_PRECISION_MS: i64 = 3_600_000;
 
 impl Operation for GetS3SecretRequest {
     type Reply = GetS3SecretResponse;
@@ -84,9 +89,19 @@ impl Operation for SetS3SecretRequest {
 
 impl WriteOperation for SetS3SecretRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        check_secret(&self.secret_key)?;
-        if is_encrypted(&self.secret_key) {
-            return Err(refuse::invalid("a secret cannot begin with a NUL"));
+        check_given_secret(&self.secret_key)?;
+        let id = self.access_id.clone();
+        // The same secret keeps its ciphertext, and so its serial number, which gateways have cached.
+        if let Some(S3SecretRow { secret, .. }) =
+            ctx.leader.read_cached(move |rows| find(rows, &id)).await?
+        {
+            let mut clear = secret.clone();
+            let is_known =
+                is_encrypted(&secret) && ctx.leader.secrets.decrypt(&mut clear).await.is_ok();
+            if is_known && clear == self.secret_key {
+                self.secret_key = secret;
+                return Ok(());
+            }
         }
         ctx.leader.encrypt_secret(&mut self.secret_key).await
     }
@@ -156,7 +171,12 @@ impl ReadOperation for LookupS3SecretRequest {
             replica.secrets.decrypt(secret).await?;
         }
         reply.records_sign_outs = Some(replica.common_layout().has(Feature::SignOuts));
-        if parents.first() != parents.last() {
+        // Gateways of release 0.5.0 check the expiry only of a key with a session token.
+        let has_expired = reply.session_token.is_none()
+            && reply
+                .expires_ms
+                .is_some_and(|it| it.cast_unsigned() <= replica.clock.wall_ms());
+        if has_expired || parents.first() != parents.last() {
             *reply = LookupS3SecretResponse::default();
         }
         Ok(())
@@ -164,7 +184,7 @@ impl ReadOperation for LookupS3SecretRequest {
 }
 
 /// Returns `N` random bytes in hexadecimal.
-pub(super) fn random_hex<const N: usize>(rng: &dyn ozone_common::rng::Rng) -> String {
+pub(crate) fn random_hex<const N: usize>(rng: &dyn ozone_common::rng::Rng) -> String {
     let mut bytes = [0; N];
     rng.fill(&mut bytes);
     hex::encode(bytes)
@@ -207,6 +227,15 @@ pub fn set(request: &SetS3SecretRequest, apply: &mut Apply<'_>) -> Result<SetS3S
     })
 }
 
+/// Refuses a secret that a client has chosen.
+pub(super) fn check_given_secret(secret: &str) -> Result<()> {
+    check_secret(secret)?;
+    match is_encrypted(secret) {
+        true => Err(refuse::invalid("a secret cannot begin with a NUL")),
+        false => Ok(()),
+    }
+}
+
 fn check_secret(secret: &str) -> Result<()> {
     if secret.is_empty() {
         return Err(refuse::invalid("secretKey cannot be null or empty."));
@@ -224,10 +253,9 @@ pub fn revoke(
     apply: &mut Apply<'_>,
 ) -> Result<RevokeS3SecretResponse> {
     let id = &request.kerberos_id;
-    if find(apply, id)?.is_none() {
-        return Err(not_found(id));
-    }
+    check_not_given(id, &find(apply, id)?.ok_or_else(|| not_found(id))?)?;
     apply.delete(tables::S3_SECRET, &AccessId::new(id));
+    identities::mark_revoked(apply)?;
     Ok(RevokeS3SecretResponse {})
 }
 
@@ -242,9 +270,15 @@ pub fn lookup(request: &LookupS3SecretRequest, rows: &impl Rows) -> Result<Looku
     } else {
         &row.user
     };
-    if is_disabled(rows, user)? {
+    let owner = identities::user(rows, user)?.unwrap_or_default();
+    if owner.disabled_ms != 0 || has_ended(&request.access_id, &row, &owner) {
         return Ok(LookupS3SecretResponse::default());
     }
+    let signing_key = SigningKey {
+        access_id: request.access_id.clone(),
+        serial: row.serial,
+        expires_ms: row.expires_ms,
+    };
     let parent = find(rows, &row.parent)?;
     Ok(LookupS3SecretResponse {
         parent_secrets: parent
@@ -253,20 +287,47 @@ pub fn lookup(request: &LookupS3SecretRequest, rows: &impl Rows) -> Result<Looku
         secret_key: Some(row.secret),
         signed_out: row.signed_out,
         records_sign_outs: None,
+        signing_key: Some(signing_key.encode_to_vec().into()),
         user: Some(row.user).filter(|user| !user.is_empty()),
         expires_ms: Some(row.expires_ms).filter(|ms| *ms != 0),
         session_token: Some(row.session_token).filter(|token| !token.is_empty()),
-        policy: row
-            .policy
-            .map(|policy| prost::Message::encode_to_vec(&policy).into()),
+        policy: row.policy.map(|policy| policy.encode_to_vec().into()),
     })
 }
 
+/// Whether the key belongs to a session. Such a key is in no list of its user.
+pub(super) fn is_temporary(id: &str, key: &S3SecretRow) -> bool {
+    !key.session_token.is_empty()
+        || (key.expires_ms != 0 && KeyKind::of(id) == Some(KeyKind::Console))
+}
+
+/// A temporary key does not return with its disabled user, because it is in no list from which it could be deleted.
+fn has_ended(id: &str, key: &S3SecretRow, owner: &UserRow) -> bool {
+    is_temporary(id, key) && owner.ended_ms != 0 && key.created_ms <= owner.ended_ms
+}
+
+/// Refuses a key that was revoked after a gateway had cached it. Returns whether its use should be recorded.
+pub(crate) fn check_signing_key(rows: &impl Rows, key: &SigningKey, now_ms: i64) -> Result<bool> {
+    let id = &key.access_id;
+    match find(rows, id)? {
+        Some(row) if row.serial == key.serial && has_valid_parent(rows, &row)? => {
+            Ok(!is_temporary(id, &row)
+                && now_ms.saturating_sub(row.last_used_ms) >= USE_PRECISION_MS)
+        }
+        // A transfer may outlast its key, whose row is then removed.
+        None if key.expires_ms != 0 && key.expires_ms < now_ms => Ok(false),
+        _ => {
+            let message = format!("the key {id} was revoked, or has a new secret");
+            Err(OmError::refused(Status::PermissionDenied, message))
+        }
+    }
+}
+
 /// A temporary key needs the key that has obtained it, with the same secret and user. Earlier releases issued keys of
-/// `ann` to `ann@example.org`.
+/// `ann` to `ann@example.org`. The key of a token needs a rule that has admitted it instead.
 fn has_valid_parent(rows: &impl Rows, key: &S3SecretRow) -> Result<bool> {
     if key.parent.is_empty() {
-        return Ok(true);
+        return Ok(!issuers::has_lost_rules(rows, key)?);
     }
     Ok(find(rows, &key.parent)?.is_some_and(|parent| {
         let user = if parent.user.is_empty() {
@@ -280,23 +341,67 @@ fn has_valid_parent(rows: &impl Rows, key: &S3SecretRow) -> Result<bool> {
     }))
 }
 
-pub(super) fn find(rows: &impl Rows, id: &str) -> Result<Option<S3SecretRow>> {
+pub(crate) fn find(rows: &impl Rows, id: &str) -> Result<Option<S3SecretRow>> {
     tables::S3_SECRET.get(rows, &AccessId::new(id))
 }
 
+pub(crate) fn is_key_of(id: &str, key: &S3SecretRow, user: &str) -> bool {
+    key.user == user || (key.user.is_empty() && id == user)
+}
+
+/// Returns the key whose id is the name of its user.
+pub(super) fn first_key(rows: &impl Rows, user: &str) -> Result<Option<S3SecretRow>> {
+    Ok(find(rows, user)?.filter(|it| is_key_of(user, it, user)))
+}
+
+/// A given id may look like a user's name. That user must not reach the key of another.
+fn check_not_given(id: &str, key: &S3SecretRow) -> Result<()> {
+    match KeyKind::of(id).is_some() || is_key_of(id, key, id) {
+        true => Ok(()),
+        false => Err(refuse::invalid(format!(
+            "'{id}' is a key, not a user: use `ozone s3 deletekey`"
+        ))),
+    }
+}
+
+/// Refuses a lasting key for a role or for a removed user.
+pub(super) fn check_may_have_keys(rows: &impl Rows, user: &str) -> Result<()> {
+    match identities::user(rows, user)? {
+        Some(row) if row.is_role => Err(refuse::invalid(format!(
+            "'{user}' is a role, which has only the keys that an issuer gives it"
+        ))),
+        Some(row) if row.is_removed => Err(refuse::invalid(format!(
+            "'{user}' was removed: run `ozone user enable {user}` first"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 fn store(apply: &mut Apply<'_>, id: &str, secret: &str) -> Result<()> {
-    let row = S3SecretRow {
+    check_may_have_keys(apply, id)?;
+    let old = find(apply, id)?;
+    old.iter().try_for_each(|it| check_not_given(id, it))?;
+    let mut row = S3SecretRow {
         version: ROW_VERSION,
         secret: secret.to_owned(),
         // The secret may be the same as before.
-        signed_out: find(apply, id)?.unwrap_or_default().signed_out,
+        signed_out: old.iter().flat_map(|it| it.signed_out.clone()).collect(),
         ..Default::default()
     };
+    if apply.command.layout.has(Feature::Identities) {
+        match old {
+            Some(old) if old.secret == secret && old.user.is_empty() => return Ok(()),
+            Some(_) => identities::mark_revoked(apply)?,
+            None => {}
+        }
+        (row.created_ms, row.serial) = (apply.time_ms(), apply.command.index);
+        row.creator.clone_from(&apply.command.caller.user);
+    }
     apply.put(tables::S3_SECRET, &AccessId::new(id), &row);
     Ok(())
 }
 
-pub(super) fn check_id(id: &str) -> Result<()> {
+pub(crate) fn check_id(id: &str) -> Result<()> {
     let fits = !id.is_empty() && id.len() <= MAX_LEN;
     if fits && !id.contains(|c: char| c.is_control() || c == '/' || c == ' ') {
         return Ok(());
@@ -304,7 +409,7 @@ pub(super) fn check_id(id: &str) -> Result<()> {
     Err(refuse::invalid(format!("{id:?} is not a valid access id")))
 }
 
-pub(super) fn not_found(id: &str) -> OmError {
+pub(crate) fn not_found(id: &str) -> OmError {
     OmError::refused(
         Status::S3SecretNotFound,
         format!("Secret for '{id}' doesn't exist"),

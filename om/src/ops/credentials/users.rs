@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ozone_common::caller::{Caller, NOBODY};
+use ozone_common::caller::NOBODY;
 use ozone_kv::Keys;
 use ozone_model::KeyKind;
 use ozone_proto::namespace::UserRow;
@@ -13,17 +13,18 @@ use ozone_tables::UserKey;
 
 use super::accounts;
 use super::s3_keys::access_ids;
-use super::s3_secret::{check_id, find};
+use super::s3_secret::{check_id, first_key, is_temporary};
 use crate::access::admins::ADMINS_KEY;
+use crate::access::identities;
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    Operation, Plan, Prepare, ReadOperation, RowBound, Services, Space, Targets, Verb,
+    Operation, Plan, Prepare, Proposer, ReadOperation, RowBound, Services, Space, Targets, Verb,
     WriteOperation,
 };
-use crate::ops::quota;
 use crate::ops::rights::check_access::revoke_all_guards;
+use crate::ops::{identity, quota};
 use crate::replica::Replica;
 use crate::state::apply::Apply;
 use crate::state::limits;
@@ -31,13 +32,14 @@ use crate::state::namespace::ROW_VERSION;
 use crate::state::principal::Principal;
 use crate::state::target::Target;
 use crate::state::usage;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
 /// Maximum number of users in one reply.
 const MAX_PAGE: usize = 1000;
 
-fn check_name(user: &str) -> Result<()> {
+pub(crate) fn check_name(user: &str) -> Result<()> {
     limits::check_label(user)?;
     if check_id(user).is_err() || KeyKind::of(user).is_some() {
         return Err(refuse::invalid(format!(
@@ -47,9 +49,31 @@ fn check_name(user: &str) -> Result<()> {
     Ok(())
 }
 
-fn is_administrator(replica: &Replica, user: &str, account: Option<&Caller>) -> bool {
-    let groups = account.map_or(&[][..], |it| &it.groups);
-    replica.admins.is_admin_with(user, groups)
+/// Refuses to disable or remove a user that would keep its rights. Returns the uid of its account.
+pub(crate) async fn check_may_disable(
+    user: &str,
+    leader: &Leader,
+    proposer: &dyn Proposer,
+) -> Result<Option<u32>> {
+    let person = identity::renewed_person(user, leader, proposer).await?;
+    let uid = person.account.map(|it| it.uid);
+    if uid.is_some_and(|it| [0, NOBODY].contains(&it)) {
+        return Err(refuse::invalid(format!(
+            "mounts act as '{user}' for all their users: delete its keys and revoke its certificates instead"
+        )));
+    }
+    // SCM would still obey a disabled administrator.
+    if leader
+        .administrators()
+        .await?
+        .is_admin_with(user, &person.groups)
+    {
+        return Err(refuse::invalid(format!(
+            "'{user}' is an administrator: first remove it from {ADMINS_KEY} and {ADMINS_KEY}.groups. The user \
+             that runs the OM always stays one"
+        )));
+    }
+    Ok(uid)
 }
 
 impl Operation for SetUserRequest {
@@ -90,27 +114,16 @@ impl WriteOperation for SetUserRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         Box::pin(quota::user::prepare(self, ctx)).await?;
         self.uid = None;
-        if !self.disabled() {
-            return Ok(());
+        if self.disabled() {
+            self.uid = Box::pin(check_may_disable(&self.user, ctx.leader, ctx.proposer)).await?;
+        } else {
+            Box::pin(identity::renewed_person(
+                &self.user,
+                ctx.leader,
+                ctx.proposer,
+            ))
+            .await?;
         }
-        let user = &self.user;
-        let account = ctx.leader.users.find(user).await?;
-        if account
-            .as_ref()
-            .is_some_and(|it| [0, NOBODY].contains(&it.uid))
-        {
-            return Err(refuse::invalid(format!(
-                "mounts act as '{user}' for all their users: delete its keys and revoke its certificates instead"
-            )));
-        }
-        // SCM would still obey a disabled administrator.
-        if is_administrator(ctx.leader, user, account.as_deref()) {
-            return Err(refuse::invalid(format!(
-                "'{user}' is an administrator: first remove it from {ADMINS_KEY} and {ADMINS_KEY}.groups. The user \
-                 that runs the OM always stays one"
-            )));
-        }
-        self.uid = account.map(|it| it.uid);
         Ok(())
     }
 
@@ -127,6 +140,16 @@ impl WriteOperation for SetUserRequest {
             Some(true) if row.disabled_ms == 0 => row.disabled_ms = now,
             Some(false) => row.disabled_ms = 0,
             _ => {}
+        }
+        if self.disabled.is_some() && apply.command.layout.has(Feature::Identities) {
+            if self.disabled() {
+                row.ended_ms = now;
+                identities::mark_revoked(apply)?;
+            } else {
+                row.is_removed = false;
+                row.account.take_if(|it| it.is_lost);
+                identities::mark_changed(apply)?;
+            }
         }
         if let Some(bucket) = &self.bucket {
             row.bucket.clone_from(bucket);
@@ -188,15 +211,24 @@ impl ReadOperation for ListUsersRequest {
         }
         if !self.only_included() {
             let recorded = Keys::<UserKey>::all().after_name(self.start().as_bytes());
-            for key in tables::USER.scan_keys(rows, &recorded, limit + 1)? {
-                add(key.name());
-            }
+            tables::USER.for_each(rows, recorded, |key, row| {
+                // Each account that makes a request gets a row.
+                let is_bare = row.account.as_ref().is_some_and(|it| !it.is_lost)
+                    && UserRow {
+                        version: 0,
+                        account: None,
+                        ..row.clone()
+                    } == UserRow::default();
+                if !is_bare && !row.is_removed {
+                    add(key.name());
+                }
+                Ok(())
+            })?;
             // No table has the keys in the order of their users' names.
             tables::S3_SECRET.for_each(rows, Keys::all(), |id, row| {
-                match (row.expires_ms, row.user.is_empty()) {
-                    (0, true) => add(id.to_string()),
-                    (0, false) => add(row.user),
-                    _ => {}
+                let id = id.to_string();
+                if !is_temporary(&id, &row) {
+                    add(if row.user.is_empty() { id } else { row.user });
                 }
                 Ok(())
             })?;
@@ -218,13 +250,11 @@ impl ReadOperation for ListUsersRequest {
         replica: &Replica,
         _: Option<&Principal>,
     ) -> Result<()> {
+        let admins = replica.administrators().await?;
         for user in &mut reply.users {
-            let account = replica.users.find(&user.name).await?;
-            user.administrator = is_administrator(replica, &user.name, account.as_deref());
-            if let Some(account) = account {
-                user.uid = Some(account.uid);
-                user.groups.clone_from(&account.groups);
-            }
+            let person = replica.person(&user.name).await?;
+            user.administrator = admins.is_admin_with(&user.name, &person.groups);
+            (user.uid, user.groups) = (person.account.map(|it| it.uid), person.groups);
         }
         Ok(())
     }
@@ -235,7 +265,7 @@ fn summary(rows: &impl Rows, name: String) -> Result<UserSummary> {
         row: tables::USER
             .get(rows, &UserKey::new(&name))?
             .unwrap_or_default(),
-        s3_keys: u32::from(find(rows, &name)?.is_some()),
+        s3_keys: u32::from(first_key(rows, &name)?.is_some()),
         name,
         ..Default::default()
     };
@@ -270,6 +300,7 @@ mod tests {
             let row = S3SecretRow {
                 user: user.to_owned(),
                 expires_ms,
+                session_token: if expires_ms == 0 { "" } else { "token" }.to_owned(),
                 ..Default::default()
             };
             rows.0

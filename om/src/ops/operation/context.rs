@@ -143,19 +143,13 @@ impl<'a> Prepare<'a> {
     }
 
     /// Whether the caller is an administrator of the cluster.
-    pub(crate) fn is_admin(&self) -> bool {
-        let caller = self
-            .request
-            .user_info
-            .as_ref()
-            .zip(self.request.context.as_ref());
-        caller.is_some_and(|(user, context)| {
-            !context.anonymous()
-                && self
-                    .leader
-                    .admins
-                    .is_admin_with(user.user_name(), &context.groups)
-        })
+    pub(crate) async fn is_admin(&self) -> Result<bool> {
+        let admins = self.leader.administrators().await?;
+        let caller = self.request.user_info.as_ref();
+        let caller = caller.zip(self.request.context.as_ref());
+        Ok(caller.is_some_and(|(user, context)| {
+            !context.anonymous() && admins.is_admin_with(user.user_name(), &context.groups)
+        }))
     }
 
     /// Records that the caller's session has the inode open, unless the session has ended.

@@ -170,7 +170,7 @@ impl WriteOperation for SetBucketPropertyRequest {
         }
         // A request that will be refused must not slow down the bucket's mounts.
         let (volume, name) = (args.volume_name.clone(), args.bucket_name.clone());
-        let (owner, is_admin) = (args.owner_name.clone(), ctx.is_admin());
+        let (owner, is_admin) = (args.owner_name.clone(), ctx.is_admin().await?);
         let check = move |rows: &crate::store::Store| {
             let bucket = not_a_link(rows, &volume, &name)?;
             quotas::changed("bucket", bucket.quota(), bucket.usage(), wanted)?;

@@ -22,9 +22,9 @@ use crate::state::target::Target;
 const LONGEST: Duration = Duration::from_secs(36_525 * 86_400);
 
 /// Refuses a dated hold that is longer than the caller may place.
-pub(crate) fn check_length(length: Duration, ctx: &Prepare<'_>) -> Result<()> {
+pub(crate) async fn check_length(length: Duration, ctx: &Prepare<'_>) -> Result<()> {
     let limit = ctx.leader.snapshots.max_hold;
-    if length > limit && !ctx.is_admin() {
+    if length > limit && !ctx.is_admin().await? {
         let message = format!(
             "ozone.om.snapshot.hold.max limits a dated hold to {}: shorten it, or ask an administrator",
             format_duration(limit)
@@ -61,7 +61,7 @@ impl Operation for HoldSnapshotRequest {
 impl WriteOperation for HoldSnapshotRequest {
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         let length_ms = self.until_ms().saturating_sub(ctx.leader.clock.wall_ms());
-        check_length(Duration::from_millis(length_ms), ctx)
+        check_length(Duration::from_millis(length_ms), ctx).await
     }
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {

@@ -8,8 +8,8 @@ use ozone_proto::hdds::block::{
     GetScmInfoRequestProto, GetScmInfoResponseProto, ScmBlockLocationRequest,
     ScmBlockLocationResponse, Status, Type, UserInfo,
 };
-use ozone_proto::scm::GetMembersRequest;
 use ozone_proto::scm::discovery_service_client::DiscoveryServiceClient;
+use ozone_proto::scm::{ClusterSettings, GetMembersRequest, GetMembersResponse};
 use ozone_rpc::channel::ChannelError;
 use ozone_rpc::failover::{Classify, FailoverError, Verdict};
 use ozone_rpc::trust::describe;
@@ -173,16 +173,26 @@ impl Blocks {
 
     /// Returns the wall time of SCM's leader.
     pub(crate) async fn scm_time_ms(&self) -> Result<u64> {
-        let time = self
-            .failover
-            .call(|address: String| self.time_of(address))
-            .await;
-        time.map_err(|error| OmError::Scm(error.to_string()))
+        Ok(self.discover().await?.now_ms)
     }
 
-    async fn time_of(&self, address: String) -> Result<u64, ScmError> {
+    /// Returns the settings of the cluster.
+    pub(crate) async fn cluster_settings(&self) -> Result<Option<ClusterSettings>> {
+        self.check_cluster().await?;
+        Ok(self.discover().await?.settings)
+    }
+
+    async fn discover(&self) -> Result<GetMembersResponse> {
+        let reply = self
+            .failover
+            .call(|address: String| self.discover_at(address))
+            .await;
+        reply.map_err(|error| OmError::Scm(error.to_string()))
+    }
+
+    async fn discover_at(&self, address: String) -> Result<GetMembersResponse, ScmError> {
         let mut client = DiscoveryServiceClient::new(self.channels.get(&address)?);
         let response = client.get_members(GetMembersRequest::default()).await?;
-        Ok(response.into_inner().now_ms)
+        Ok(response.into_inner())
     }
 }

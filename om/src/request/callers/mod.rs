@@ -1,19 +1,20 @@
-//! Authentication of requests. The connection's certificate names the user, and the OM's user database supplies the ids
+//! Authentication of requests. The connection's certificate names the user, and the recorded identities supply the ids
 //! and groups. Only a trusted connection may act for other users, as a gateway and a multi-user mount must: one with
 //! their role or root's certificate, or any while security is off, which all come from this host.
 
+mod directory;
 mod mounts;
 
-use ozone_common::caller::{Caller, NOBODY};
-use ozone_model::native_acl::UNMAPPED;
-use ozone_proto::namespace::RequestFacts;
+use ozone_common::caller::NOBODY;
+use ozone_model::native_acl::{MISSING_RIGHT, UNMAPPED};
+use ozone_proto::namespace::{Account, RequestFacts};
 use ozone_proto::om::{CallContext, LeaderContext, OmRequest, Standing, Status};
 use ozone_security::identity::{Role, SUPERUSER};
 use prost::Message;
 
-use crate::access::admins::Admins;
+pub(crate) use self::directory::{Directory, Recorded};
+use crate::access::identities::Person;
 use crate::access::privileged_attributes;
-use crate::access::users::Users;
 use crate::error::{OmError, Result, refuse};
 use crate::ops;
 use crate::request::peer::{Peer, Proof, Trust};
@@ -21,35 +22,35 @@ use crate::state::message::unmarked_copy_source;
 
 /// The user of unsigned requests, in the log and as the owner of their keys. No user may have it.
 const ANONYMOUS: &str = "(anonymous)";
+/// Maximum size of the policies of one caller. Each of its commands carries them.
+const MAX_POLICY_BYTES: usize = 64 << 10;
 
 /// Checks the claimed user against the certificate, replaces the request's ids with verified ones, and records how rights
 /// apply to it. Fails with `PERMISSION_DENIED` on a mismatch.
 pub(crate) async fn authenticate(
     peer: &Peer,
-    admins: &Admins,
-    users: &Users,
+    directory: &dyn Directory,
     request: &mut OmRequest,
 ) -> Result<()> {
     match peer.service().filter(|it| it.role == Role::Mount) {
-        Some(host) => mounts::authenticate(peer, host, admins, users, request).await,
+        Some(host) => mounts::authenticate(peer, host, directory, request).await,
         None => {
             check_role(peer, request)?;
-            settle_caller(peer, admins, users, request).await
+            settle_caller(peer, directory, request).await
         }
     }
 }
 
 async fn settle_caller(
     peer: &Peer,
-    admins: &Admins,
-    users: &Users,
+    directory: &dyn Directory,
     request: &mut OmRequest,
 ) -> Result<()> {
     let is_relayed = request
         .user_info
         .as_ref()
         .is_some_and(|it| it.remote_address.is_some());
-    identify(peer, admins, users, request).await?;
+    identify(peer, directory, request).await?;
     settle_facts(peer, is_relayed, request);
     request.context.get_or_insert_default().subtree = None;
     Ok(())
@@ -107,12 +108,7 @@ fn excluded(role: Role) -> OmError {
     OmError::refused(Status::PermissionDenied, message)
 }
 
-async fn identify(
-    peer: &Peer,
-    admins: &Admins,
-    users: &Users,
-    request: &mut OmRequest,
-) -> Result<()> {
+async fn identify(peer: &Peer, directory: &dyn Directory, request: &mut OmRequest) -> Result<()> {
     // Only the leader may set these fields.
     request.leader_context = None;
     check_client(request)?;
@@ -123,7 +119,9 @@ async fn identify(
         request.context.get_or_insert_default(),
         request.user_info.get_or_insert_default(),
     );
+    context.attached_policies = None;
     if !is_trusted {
+        context.signing_key = None;
         (
             context.kernel_checked,
             context.anonymous,
@@ -147,48 +145,57 @@ async fn identify(
     {
         // The kernel gives this uid the files of its user, so that user's restrictions must bind it too. It never becomes an
         // administrator: a container may have the uid of the OM's own account.
-        match Box::pin(users.find_by_uid(uid)).await? {
-            Some(it) if !admins.is_privileged(&it.user, Some(&*it)) => {
-                claims.user_name = Some(it.user.clone())
-            }
-            Some(it) if admins.is_admin_with(&it.user, &it.groups) => {}
+        let (admins, name) = (
+            directory.administrators().await?,
+            directory.name_of(uid).await?,
+        );
+        let person = match name {
+            Some(name) => Some(directory.person(&name).await?),
+            None => None,
+        };
+        match person.filter(|it| it.account.as_ref().is_some_and(|it| it.uid == uid)) {
+            Some(it) if !admins.is_privileged(&it) => claims.user_name = Some(it.name),
+            Some(it) if admins.is_admin_with(&it.name, &it.groups) => {}
             _ => context.unnamed_uid = Some(uid),
         }
     }
     let is_narrowed = context.anonymous() || context.session_policy.is_some();
     let checks_privileges = is_trusted && !context.unprivileged();
-    if checks_privileges
-        && !is_narrowed
-        && (context.kernel_checked()
-            || !admins.enforces_acls
-            || admins.is_admin(claims.user_name()))
-    {
+    let may_skip = checks_privileges && !is_narrowed;
+    let user = claims.user_name();
+    if may_skip && (context.kernel_checked() || !directory.enforces_acls() || user == SUPERUSER) {
         return Ok(());
     }
-    let known = users.find(claims.user_name()).await?;
-    context.groups = known
-        .as_ref()
-        .map(|user| user.groups.clone())
-        .unwrap_or_default();
-    let is_admin = admins.is_admin_with(claims.user_name(), &context.groups);
-    let standing = match () {
-        () if context.anonymous() => Standing::Anonymous,
-        () if is_admin || !admins.enforces_acls => Standing::Exempt,
-        () if admins.is_reader(claims.user_name(), &context.groups) => Standing::Reader,
-        () => Standing::Ordinary,
+    let admins = directory.administrators().await?;
+    if may_skip && admins.is_admin(user) {
+        return Ok(());
+    }
+    let person = match context.anonymous() {
+        true => Person::new(user, None),
+        false => directory.person(user).await?,
     };
-    match known {
-        Some(user) => set_ids(context, &user),
+    let is_admin = admins.is_admin_with(user, &person.groups);
+    let standing = match context.anonymous() {
+        true => Standing::Anonymous,
+        false => admins.standing_of(&person, directory.enforces_acls()),
+    };
+    person.check_account(standing)?;
+    if person.is_role && !(is_trusted && is_gateway) {
+        let message = format!(
+            "'{user}' is a role, and has no{MISSING_RIGHT}the cluster without a key of an issuer: give the account another name"
+        );
+        return Err(OmError::refused(Status::PermissionDenied, message));
+    }
+    if standing != Standing::Exempt {
+        context.attached_policies = encoded_policies(&person)?;
+    }
+    context.groups = person.groups;
+    match &person.account {
+        Some(account) => set_ids(context, account),
         // An unknown administrator keeps the claimed ids, because administrators may assign any owner anyway.
         None if is_admin => {}
-        None => set_unknown(
-            context,
-            if standing == Standing::Exempt {
-                NOBODY
-            } else {
-                UNMAPPED
-            },
-        ),
+        None if standing == Standing::Exempt => set_unknown(context, NOBODY),
+        None => set_unknown(context, UNMAPPED),
     }
     let is_checked = standing != Standing::Exempt || is_narrowed;
     if claims.remote_address.is_none() && is_checked {
@@ -207,13 +214,27 @@ async fn identify(
     }
 }
 
-fn set_ids(context: &mut CallContext, user: &Caller) {
-    context.uid = Some(user.uid);
-    // Keep the client's choice of primary group if the user is a member of it.
-    if !context.gid.is_some_and(|gid| user.gids.contains(&gid)) {
-        context.gid = Some(user.gid);
+fn encoded_policies(person: &Person) -> Result<Option<bytes::Bytes>> {
+    match person.attached.encoded_len() {
+        0 => Ok(None),
+        1..=MAX_POLICY_BYTES => Ok(Some(person.attached.encode_to_vec().into())),
+        _ => {
+            let message = format!(
+                "user '{}' has no{MISSING_RIGHT}the cluster while its policies take over {MAX_POLICY_BYTES} bytes: detach some",
+                person.name
+            );
+            Err(OmError::refused(Status::PermissionDenied, message))
+        }
     }
-    context.gids.clone_from(&user.gids);
+}
+
+fn set_ids(context: &mut CallContext, account: &Account) {
+    context.uid = Some(account.uid);
+    context.gids = account.groups.iter().map(|it| it.gid).collect();
+    // Keep the client's choice of primary group if the user is a member of it.
+    if !context.gid.is_some_and(|gid| context.gids.contains(&gid)) {
+        context.gid = Some(account.gid);
+    }
 }
 
 fn set_unknown(context: &mut CallContext, id: u32) {

@@ -5,10 +5,10 @@ use ozone_proto::version;
 use ozone_security::identity::{Role, Subject};
 use ozone_security::subtree::MountLimits;
 
-use super::{excluded, settle_caller};
-use crate::access::admins::{ACL_KEY, Admins};
+use super::{Directory, excluded, settle_caller};
+use crate::access::admins::ACL_KEY;
 use crate::access::rights::Mounts;
-use crate::access::users::{SQUASHED, Users};
+use crate::access::users::SQUASHED;
 use crate::error::{OmError, Result};
 use crate::ops;
 use crate::request::peer::Peer;
@@ -21,8 +21,7 @@ fn denied(message: impl Into<String>) -> OmError {
 pub(super) async fn authenticate(
     peer: &Peer,
     host: &Subject,
-    admins: &Admins,
-    users: &Users,
+    directory: &dyn Directory,
     request: &mut OmRequest,
 ) -> Result<()> {
     let limits = host.limits().map_err(|error| denied(error.to_string()))?;
@@ -35,12 +34,12 @@ pub(super) async fn authenticate(
     let is_for_any_user = context.kernel_checked();
     if limits.squash_root {
         context.kernel_checked = None;
-        let account = users.find(claims.user_name()).await?;
-        if admins.is_privileged(claims.user_name(), account.as_deref()) {
+        let person = directory.person(claims.user_name()).await?;
+        if directory.administrators().await?.is_privileged(&person) {
             claims.user_name = Some(SQUASHED.to_owned());
         }
     }
-    settle_caller(peer, admins, users, request).await?;
+    settle_caller(peer, directory, request).await?;
     if limits.squash_root {
         let decided = request.leader_context.get_or_insert_default();
         if decided.standing != Some(Standing::Ordinary.into()) {

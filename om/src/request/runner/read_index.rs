@@ -8,6 +8,7 @@ use ozone_proto::om::{OmRequest, ReadIndexRequest, ReadIndexResponse};
 use super::Runner;
 use crate::error::{Result, refuse};
 use crate::leader::grants::Scope;
+use crate::ops::identity;
 use crate::request::call::Call;
 use crate::request::read;
 use crate::request::targets::{RequestTargets, footprint};
@@ -42,6 +43,15 @@ impl Runner {
         let body = call.body;
         if !body.is_follower_read() {
             return Err(refuse::not_supported());
+        }
+        if read
+            .user_info
+            .as_ref()
+            .is_some_and(|it| !identity::is_account_current(it.user_name(), &self.leader))
+        {
+            return Err(refuse::invalid(
+                "the leader must renew the caller's account",
+            ));
         }
         let targets = RequestTargets::of(body);
         self.check_sessions(call, &targets)?;

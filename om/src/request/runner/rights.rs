@@ -7,11 +7,12 @@ use ozone_proto::namespace::{AclEntry, AclType};
 use ozone_proto::om::{OmRequest, OzoneAclInfo};
 
 use super::Runner;
-use crate::access::new_objects;
+use crate::access::rights::Access;
+use crate::access::{identities, new_objects};
 use crate::error::{Result, refuse};
-use crate::ops;
-use crate::ops::credentials::{accounts, s3_keys};
+use crate::ops::credentials::accounts;
 use crate::ops::operation::Kind;
+use crate::ops::{self, identity};
 use crate::request::call::Call;
 use crate::request::targets::RequestTargets;
 use crate::request::{authorize, checks};
@@ -49,12 +50,34 @@ pub(super) fn needs_early_check(call: &Call<'_>) -> bool {
 impl Runner {
     /// Makes the checks that need no target's row. The rights on targets are checked in the view of a read, or in apply.
     pub(super) async fn authorize(&self, call: &Call<'_>, targets: &RequestTargets) -> Result<()> {
+        let access = ops::rights_of(call.body).access;
+        if !matches!(access, Access::Right(_) | Access::Authenticated) {
+            Box::pin(self.renew_privileges(access, call)).await?;
+        }
         authorize::authorize(call, &self.leader).await?;
+        if let Some(key) = authorize::check_key(call, &self.leader).await? {
+            Box::pin(identity::record_use(key, self)).await;
+        }
         if is_from_hadoop_client(call.request) {
             Box::pin(checks::check_hadoop_client(call.body, &self.leader)).await?;
         }
         if call.verb.kind == Kind::Write && targets.snapshot.is_some() {
             return Err(snapshots::reads::read_only());
+        }
+        Ok(())
+    }
+
+    /// Renews the rows by which a request of administrators is decided.
+    async fn renew_privileges(&self, access: Access<'_>, call: &Call<'_>) -> Result<()> {
+        let user = authorize::user_of(call.request);
+        if user == ozone_security::identity::SUPERUSER {
+            return Ok(());
+        }
+        let admins = identity::current_administrators(&self.leader, self).await?;
+        if let Access::SecretOwner(owner) = access
+            && admins.is_s3_admin(user)
+        {
+            identity::current_person(owner, &self.leader, self).await?;
         }
         Ok(())
     }
@@ -124,10 +147,10 @@ impl Runner {
             {
                 continue;
             }
-            let has_key = self
+            let is_known = self
                 .leader
-                .read(move |rows| s3_keys::has_key(rows, &entry.name));
-            if !Box::pin(has_key).await? {
+                .read(move |rows| identities::is_taken(rows, &entry.name));
+            if !Box::pin(is_known).await? {
                 let name = &info.name;
                 return Err(refuse::invalid(format!(
                     "the grantee {name:?} is unknown: create its S3 key first"
@@ -155,7 +178,9 @@ impl Runner {
         let uid = match Some(owner) == caller {
             true => context.uid,
             false => {
-                let owner = users.find(owner).await?;
+                let owner = Box::pin(identity::current_person(owner, &self.leader, self))
+                    .await?
+                    .account;
                 // The creator's group gets no rights on another user's volume or bucket.
                 context.gid = Some(owner.as_ref().map_or(UNMAPPED, |owner| owner.gid));
                 owner.map(|owner| owner.uid)

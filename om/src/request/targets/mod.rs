@@ -65,6 +65,7 @@ impl RequestTargets {
             | Target::BucketMetadata(..)
             | Target::Upload(..)
             | Target::Secret(_)
+            | Target::Identity(..)
             | Target::ObjectId(_) => {}
         }
     }

@@ -38,6 +38,7 @@ use tonic::{Request, Response, Status};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::ops::admin::clients::mount_reports;
+use crate::ops::identity;
 use crate::replica::Replica;
 use crate::request::activity::Activity;
 use crate::request::authorize::check_enabled;
@@ -283,15 +284,33 @@ impl MonitorService {
         }
     }
 
+    /// Only the leader renews a recorded account. So a follower leaves out the groups that its own host no longer confirms.
+    async fn groups_of(&self, user: &str) -> Result<Vec<String>> {
+        if let Some(runner) = self.serving.runner() {
+            return Ok(identity::current_person(user, &runner.leader, &*runner)
+                .await?
+                .groups);
+        }
+        let mut person = self.replica.person(user).await?;
+        let own = self.replica.users.find(user).await?.unwrap_or_default();
+        for group in person.account.iter().flat_map(|it| &it.groups) {
+            if !own.groups.contains(group) {
+                person.groups.retain(|it| *it != group.name);
+            }
+        }
+        Ok(person.groups)
+    }
+
     async fn standing(&self, user: &str) -> Result<StandingResponse, Status> {
         limits::check_label(user).map_err(|error| Status::invalid_argument(error.message()))?;
-        let (admins, known) = (
-            &self.replica.admins,
-            self.replica.users.find(user).await.map_err(unavailable)?,
-        );
-        let groups = known.as_ref().map_or(&[][..], |known| &known.groups);
-        let administrator = admins.is_admin_with(user, groups);
-        let reads_all = administrator || !admins.enforces_acls || admins.is_reader(user, groups);
+        let admins = self.replica.administrators().await.map_err(unavailable)?;
+        let groups = match admins.is_admin(user) {
+            true => Vec::new(),
+            false => self.groups_of(user).await.map_err(unavailable)?,
+        };
+        let administrator = admins.is_admin_with(user, &groups);
+        let reads_all =
+            administrator || !self.replica.admins.enforces_acls || admins.is_reader(user, &groups);
         Ok(StandingResponse {
             administrator,
             reads_all,

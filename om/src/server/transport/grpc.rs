@@ -1,8 +1,9 @@
-//! The gRPC services: `submitRequest` for clients, and `readIndex` for other OMs.
+//! The gRPC services: `submitRequest` for clients, and `readIndex` and `hostView` for other OMs.
 
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use ozone_proto::identity::{HostView, HostViewRequest};
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerService;
 use ozone_proto::om::ozone_manager_service_server::{OzoneManagerService, SERVICE_NAME};
 use ozone_proto::om::{self, OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse};
@@ -17,6 +18,7 @@ use tonic::{Request, Response, Status};
 use crate::ops;
 use crate::ops::operation::Kind;
 use crate::replica::Replica;
+use crate::replica::identities::Host;
 use crate::replica::members::ClientAddresses;
 use crate::request::checks::check_release;
 use crate::request::handler::Handler;
@@ -160,10 +162,17 @@ fn peer_of<T>(guard: &Guard, request: &Request<T>) -> Result<Peer, Status> {
 }
 
 /// The gRPC service for other OMs.
-pub(crate) struct PeerService(pub(crate) Serving);
+pub(crate) struct PeerService(pub(crate) Serving, pub(crate) Host);
 
 #[ozone_macros::boxed_async]
 impl OzoneManagerPeerService for PeerService {
+    async fn host_view(
+        &self,
+        request: Request<HostViewRequest>,
+    ) -> Result<Response<HostView>, Status> {
+        Ok(Response::new(self.1.view(&request.get_ref().users).await))
+    }
+
     async fn read_index(
         &self,
         request: Request<ReadIndexRequest>,

@@ -90,6 +90,12 @@ pub(super) fn run(args: &RestoreArgs, config: Config) -> Result<()> {
             kept_path(dir, now_ms).display()
         ))?;
     }
+    if matches!(args.service, Service::Om) {
+        output::line(
+            "Users that were disabled after this backup, and revoked keys and rights, work again.\n\
+             Check them with `ozone user list`, `ozone group list`, `ozone policy list` and the audit log.",
+        )?;
+    }
     if args.dry_run {
         return output::line("Dry run: nothing was changed.");
     }

@@ -1,6 +1,7 @@
 //! `ozone config`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
@@ -9,6 +10,8 @@ use ozone_client::{Client, ClientConfig};
 use ozone_common::config::Config;
 use ozone_common::config::cluster::{self, Values};
 use ozone_common::config::public::Endpoint;
+use ozone_om::access::admins::LIST_KEYS;
+use ozone_proto::om::Status;
 use ozone_proto::scm::{ChangeSettingsRequest, ClusterSettings, Setting};
 use ozone_recon::cluster::Freshness;
 use ozone_recon::settings::{Reason, differences, unreported};
@@ -81,7 +84,47 @@ pub(crate) fn run(args: &ConfigArgs, config: &Config) -> Result<()> {
         ConfigCommand::Diff => stored().and_then(|_| diff(config))?,
         ConfigCommand::History { key } => history(&stored()?, key.as_deref().map(cluster::name_of)),
     };
-    output::either(args.json, value, text)
+    let mut changed = value["changed"].as_array().into_iter().flatten();
+    let names_administrators = changed.any(|key| LIST_KEYS.iter().any(|it| key == it));
+    output::either(args.json, value, text)?;
+    if names_administrators {
+        let is_forced = matches!(
+            args.command,
+            ConfigCommand::Set { force: true, .. } | ConfigCommand::Unset { force: true, .. }
+        );
+        match tell_oms(config, is_forced) {
+            Err(error) if is_forced => eprintln!("ozone: warning: {error:#}"),
+            told => told?,
+        }
+    }
+    Ok(())
+}
+
+/// Returns once the OMs obey the stored administrators. With `may_be_down`, waits only briefly.
+fn tell_oms(config: &Config, may_be_down: bool) -> Result<()> {
+    let client_config = ClientConfig::from_config(config)?;
+    let sync = async {
+        let client = Client::connect(client_config).await?;
+        client.objects().sync_identities(&[]).await
+    };
+    let limit = Duration::from_secs(if may_be_down { 5 } else { 120 });
+    let unconfirmed =
+        "the change is stored, but the OMs have not confirmed it: run `ozone user sync`";
+    let reply =
+        match block_on(async { tokio::time::timeout(limit, sync).await }).context(unconfirmed)? {
+            // The OMs have already noticed that the caller has removed itself.
+            Err(error) if error.om_status() == Some(Status::PermissionDenied) => return Ok(()),
+            reply => reply.context(unconfirmed)?,
+        };
+    for line in reply.differences {
+        eprintln!("ozone: warning: {line}");
+    }
+    if !reply.is_recorded {
+        eprintln!(
+            "ozone: warning: until the upgrade is finalized, this needs `ozone host restart --all om`"
+        );
+    }
+    Ok(())
 }
 
 fn parse(pairs: &[String]) -> Result<Values> {

@@ -158,7 +158,24 @@ function Keys({ users }: { users: Schema<'User'>[] }) {
   const keys = usePoll(user && 'people/keys', { user }, 10_000);
   const columns: Column<Reply<'people/keys'>[number]>[] = [
     ['Access key', (key) => <code>{key.accessKey}</code>],
-    ['Created', (key) => moment(key.created)],
+    ['Name', (key) => key.name ?? '–'],
+    [
+      'Scope',
+      ({ accessKey, policy }) =>
+        policy ? (
+          <Button
+            kind="small"
+            onClick={() => show({ title: `Policy of ${accessKey}`, text: <Command text={policy} label="Copy the policy" /> })}
+          >
+            Narrowed by a policy
+          </Button>
+        ) : (
+          'All rights of the user'
+        ),
+    ],
+    ['Created', (key) => moment(key.created) + (key.creator ? ` by ${key.creator}` : ''), 'minor'],
+    ['Expires', (key) => (key.expires ? moment(key.expires) : 'Never'), 'minor'],
+    ['Last used', (key) => moment(key.lastUsed), 'minor'],
     [
       'Actions',
       ({ accessKey }) => (

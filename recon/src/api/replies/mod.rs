@@ -54,6 +54,20 @@ pub(crate) struct SessionInfo {
     pub(crate) token: Option<String>,
 }
 
+/// The issuers of OpenID Connect at which the console is registered.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct IssuerChoices {
+    pub(crate) issuers: Vec<IssuerChoice>,
+}
+
+/// An issuer of OpenID Connect.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct IssuerChoice {
+    pub(crate) name: String,
+    /// The page at which a browser begins its sign-in.
+    pub(crate) url: String,
+}
+
 /// The body of a refusal or a failure.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Failure {

@@ -34,6 +34,20 @@ pub(crate) struct People {
 pub(crate) struct AccessKey {
     pub(crate) access_key: String,
     pub(crate) created: Option<i64>,
+    pub(crate) name: Option<String>,
+    pub(crate) creator: Option<String>,
+    pub(crate) expires: Option<i64>,
+    /// Precise to an hour.
+    pub(crate) last_used: Option<i64>,
+    /// The policy that narrows the rights of the key's user.
+    pub(crate) policy: Option<String>,
+}
+
+/// A user, a group or a role that a rule of a bucket names.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Grantee {
+    pub(crate) name: String,
+    pub(crate) rule: String,
 }
 
 /// The quotas of a volume or a bucket, and their use.

@@ -31,11 +31,19 @@ type Parsed<T> = Result<T, String>;
 
 /// Parses the policy of `bucket`, or without one a session policy. Fails with `MALFORMED_POLICY`.
 pub fn parse(document: &str, bucket: Option<&str>) -> Result<Policy> {
-    policy(document, bucket).map_err(|reason| OmError::refused(Status::MalformedPolicy, reason))
+    policy(document, bucket, MAX_BYTES[usize::from(bucket.is_none())]).map_err(malformed)
 }
 
-fn policy(document: &str, bucket: Option<&str>) -> Parsed<Policy> {
-    let limit = MAX_BYTES[usize::from(bucket.is_none())];
+/// Parses a named policy. It has the form of a session policy, and the size of a bucket's.
+pub fn parse_named(document: &str) -> Result<Policy> {
+    policy(document, None, MAX_BYTES[0]).map_err(malformed)
+}
+
+fn malformed(reason: String) -> OmError {
+    OmError::refused(Status::MalformedPolicy, reason)
+}
+
+fn policy(document: &str, bucket: Option<&str>, limit: usize) -> Parsed<Policy> {
     if document.len() > limit {
         return Err(format!(
             "the policy has {} bytes: the limit is {limit}",
@@ -155,7 +163,7 @@ fn statement(value: &Value, number: usize, bucket: Option<&str>) -> Parsed<State
     let (users, except_users) = match bucket {
         Some(_) => principals(fields, deny)?,
         None if fields.keys().any(|it| it.ends_with("Principal")) => {
-            return Err("a session policy has no Principal".to_owned());
+            return Err("only the policy of a bucket has a Principal".to_owned());
         }
         None => (vec![EVERYONE.to_owned()], false),
     };
@@ -210,13 +218,14 @@ fn principals(fields: &Map<String, Value>, deny: bool) -> Parsed<(Vec<String>, b
     Ok((users, except))
 }
 
-/// Takes a name, the ARN of a user in any account, or that of an account with a user's name. Patterns, account numbers,
-/// roles and paths would match no user.
+/// Takes a name, the ARN of a user or a role in any account, or that of an account with a user's name. Patterns, account
+/// numbers and paths would match no user.
 fn user(text: &str) -> Parsed<String> {
     let is_number = |text: &str| text.bytes().all(|it| it.is_ascii_digit());
     let name = match text.strip_prefix("arn:aws:iam::") {
         Some(arn) => arn
             .split_once(":user/")
+            .or(arn.split_once(":role/"))
             .map(|(_, name)| name)
             .or(arn.strip_suffix(":root").filter(|it| !is_number(it)))
             .filter(|name| !name.contains('/')),

@@ -92,6 +92,21 @@ pub(super) fn evaluate<'p>(policy: &'p Policy, question: &Question<'_>) -> Effec
     effect
 }
 
+/// Returns a statement whose resources name buckets in the form of one of `bucket`, or `None` if it is not about that bucket.
+pub(super) fn within_bucket(
+    statement: &Statement,
+    bucket: &str,
+    caller: &Identity,
+) -> Option<Statement> {
+    let patterns = statement.resources.iter();
+    let mut resources = Vec::from_iter(patterns.flat_map(|it| pattern::after(it, bucket, caller)));
+    resources.retain(|it| it.is_empty() || it.starts_with(['/', '*', '?']));
+    (statement.except_resources || !resources.is_empty()).then(|| Statement {
+        resources,
+        ..statement.clone()
+    })
+}
+
 /// Returns the name of a statement that may deny the caller something below the directory in `question`.
 pub(super) fn denial_below<'p>(policy: &'p Policy, question: &Question<'_>) -> Option<&'p str> {
     let directory = format!("{}/", question.resource.trim_end_matches('/'));

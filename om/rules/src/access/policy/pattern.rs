@@ -1,6 +1,7 @@
 //! The wildcards and variables in the texts of a policy.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use ozone_model::native_acl::Identity;
 
@@ -102,6 +103,54 @@ pub(super) fn matches(pattern: &str, text: &str, caller: &Identity) -> bool {
     }
 }
 
+/// One character of a pattern whose variables are inserted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Token {
+    Star,
+    Any,
+    Literal(char),
+}
+
+/// Returns patterns of which one matches a text exactly if `pattern` matches `start` followed by that text.
+pub(super) fn after(pattern: &str, start: &str, caller: &Identity) -> Vec<String> {
+    let Some(segments) = segments(pattern, true, caller) else {
+        return Vec::new();
+    };
+    let mut tokens = Vec::new();
+    for (at, segment) in segments.iter().enumerate() {
+        tokens.extend((at > 0 && tokens.last() != Some(&Token::Star)).then_some(Token::Star));
+        for (at, part) in segment.0.iter().enumerate() {
+            tokens.extend((at > 0).then_some(Token::Any));
+            tokens.extend(part.chars().map(Token::Literal));
+        }
+    }
+    let mut positions = BTreeSet::from([0]);
+    for next in start.chars() {
+        let accepts = |at: usize| {
+            [Token::Any, Token::Literal(next)]
+                .iter()
+                .any(|it| tokens.get(at) == Some(it))
+        };
+        let mut reached = BTreeSet::new();
+        for mut at in positions {
+            if tokens.get(at) == Some(&Token::Star) {
+                reached.insert(at);
+                at += 1;
+            }
+            reached.extend(accepts(at).then_some(at + 1));
+        }
+        positions = reached;
+    }
+    let text = |token: &Token| match token {
+        Token::Star => "*".to_owned(),
+        Token::Any => "?".to_owned(),
+        Token::Literal(special @ ('*' | '?' | '$')) => format!("${{{special}}}"),
+        Token::Literal(other) => other.to_string(),
+    };
+    let rest = |at: usize| tokens[at..].iter().map(text).collect();
+    positions.into_iter().map(rest).collect()
+}
+
 /// Returns whether the text has neither wildcards nor variables.
 pub(super) fn is_fixed(text: &str) -> bool {
     !text.contains(['*', '?']) && !text.contains("${")
@@ -118,5 +167,43 @@ pub(super) fn parse(text: &str) -> Result<String, String> {
         None => Err(format!(
             "{text:?} has an unknown variable: use one about the caller, such as ${{aws:username}}"
         )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns all sequences of up to `length` pieces.
+    fn texts(pieces: &[&str], length: usize) -> Vec<String> {
+        let mut all = vec![String::new()];
+        for _ in 0..length {
+            let longer = all
+                .iter()
+                .flat_map(|it| pieces.iter().map(move |piece| format!("{it}{piece}")));
+            all = longer.chain([String::new()]).collect();
+        }
+        all
+    }
+
+    #[test]
+    fn the_rest_of_a_pattern_matches_like_the_whole() {
+        let caller = Identity {
+            user: "a*".to_owned(),
+            ..Identity::default()
+        };
+        let ends = texts(&["a", "/", "*"], 2);
+        for pattern in texts(&["a", "/", "*", "?", "${aws:username}"], 4) {
+            for start in ["a", "aa", "b"] {
+                let rests = after(&pattern, start, &caller);
+                for end in &ends {
+                    assert_eq!(
+                        rests.iter().any(|it| matches(it, end, &caller)),
+                        matches(&pattern, &format!("{start}{end}"), &caller),
+                        "{pattern} for {start} and {end}: {rests:?}"
+                    );
+                }
+            }
+        }
     }
 }

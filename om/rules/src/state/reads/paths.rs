@@ -27,7 +27,7 @@ impl Place {
             ))
         };
         match target {
-            Target::Session(_) | Target::Secret(_) => None,
+            Target::Session(_) | Target::Secret(_) | Target::Identity(..) => None,
             Target::Entry(dir, name) | Target::EntryInBucket(dir, name) => entry(dir, name),
             Target::Inode(inode) => entry(inode?.dir.as_ref(), &inode?.name),
             Target::Listing(page) => entry(page.dir.as_ref(), b""),

@@ -32,10 +32,10 @@ impl Rules for SnapshotSchedule {
                 "the hold would end before the next snapshot: make it longer than the shortest period",
             ));
         }
-        hold::check_length(Duration::from_millis(self.hold_ms), ctx)?;
+        hold::check_length(Duration::from_millis(self.hold_ms), ctx).await?;
         let counts = schedule::tiers(self).map(|tier| u64::from(tier.count));
         let kept = counts.sum::<u64>() + self.hold_ms / shortest_ms;
-        if kept > MAX_KEPT && !ctx.is_admin() {
+        if kept > MAX_KEPT && !ctx.is_admin().await? {
             let message = format!(
                 "this schedule keeps or holds up to {kept} snapshots: reduce that to {MAX_KEPT}, or ask an administrator"
             );

@@ -11,6 +11,7 @@ import { create } from './actions.ts';
 import { Listing } from './listing.tsx';
 import { Place } from './place.ts';
 import { Preview } from './preview.tsx';
+import { useRights } from './rights.ts';
 import { createBucket } from './settings/actions.tsx';
 import { Settings, Traits } from './settings/index.tsx';
 import { Timeline } from './timeline.tsx';
@@ -47,6 +48,7 @@ function Trail({ place: { parts, snapshot }, children }: Parent & { place: Place
 
 function Tools({ place, isObjectStore }: { place: Place; isObjectStore?: boolean }) {
   const picker = useRef<HTMLInputElement>(null);
+  const mayAdd = useRights(place.path)({ volume: 'CreateVolume', bucket: 'CreateBucket', directory: 'PutObject' }[place.childKind]);
   const chosen = ({ currentTarget: target }: TargetedEvent<HTMLInputElement>) => {
     enqueue(
       place,
@@ -62,7 +64,7 @@ function Tools({ place, isObjectStore }: { place: Place; isObjectStore?: boolean
           Bucket settings
         </a>
       )}
-      {!isObjectStore && (
+      {mayAdd && !isObjectStore && (
         <Button
           icon="plus"
           kind={place.isInBucket ? '' : 'primary'}
@@ -71,7 +73,7 @@ function Tools({ place, isObjectStore }: { place: Place; isObjectStore?: boolean
           New {place.childKind}
         </Button>
       )}
-      {place.isInBucket && (
+      {mayAdd && place.isInBucket && (
         <>
           <Button icon="upload" kind="primary" onClick={() => picker.current?.click()}>
             Upload

@@ -1,4 +1,4 @@
-import { type Poll, address, usePoll } from '../../api.ts';
+import { type Poll, address, session, usePoll } from '../../api.ts';
 import { moment, size } from '../../format.ts';
 import { amend } from '../../route.ts';
 import type { Reply, Schema } from '../../types.ts';
@@ -7,6 +7,7 @@ import { Badge, Button, type Column, IconButton, Table } from '../../ui/parts.ts
 import { deleteForGood, hide, rename, trash } from './actions.ts';
 import type { Place, Position } from './place.ts';
 import { restore, restoreFromTrash } from './restore.tsx';
+import { useRights } from './rights.ts';
 import { useSelection } from './selection.tsx';
 import { share } from './share.tsx';
 
@@ -36,7 +37,14 @@ function Name({ place, entry, position, fate }: Row & { position: Position }) {
   );
 }
 
-function Actions({ place, entry, fate, isObjectStore, hasVersions }: Row & { isObjectStore?: boolean; hasVersions: boolean }) {
+function Actions({
+  place,
+  entry,
+  fate,
+  isObjectStore,
+  hasVersions,
+  mayChange,
+}: Row & { isObjectStore?: boolean; hasVersions: boolean; mayChange: boolean }) {
   const { name, isDirectory } = entry;
   // A directory of an object store is only a common prefix of keys.
   const isChangeable = !place.snapshot && !(isObjectStore && isDirectory);
@@ -53,8 +61,10 @@ function Actions({ place, entry, fate, isObjectStore, hasVersions }: Row & { isO
       )}
       {!isDirectory && <IconButton icon="download" label={`Download ${name}`} href={download} download={name} />}
       {!isDirectory && <IconButton icon="share" label={`Share ${name}`} onClick={() => share(place, name)} />}
-      {isChangeable && place.isInBucket && <IconButton icon="rename" label={`Rename ${name}`} onClick={() => rename(place, name)} />}
-      {isChangeable && (
+      {mayChange && isChangeable && place.isInBucket && (
+        <IconButton icon="rename" label={`Rename ${name}`} onClick={() => rename(place, name)} />
+      )}
+      {mayChange && isChangeable && (
         <IconButton
           icon="trash"
           label={`Delete ${name}`}
@@ -74,7 +84,9 @@ function emptyText(place: Place, { prefix }: Position) {
 /** `tiles` have the sizes of the largest directories. */
 export function Listing({ place, page, position, tiles = [] }: ListingProps) {
   const { entries, next, isObjectStore, hasVersions } = page;
-  const { checkbox, bar } = useSelection(place, page);
+  const [may, user] = [useRights(place.path, entries.find((it) => !it.isDirectory)?.name), session.use()?.user];
+  const mayChange = (entry: Entry) => !place.isInBucket || entry.owner === user || may('PutObject') || may('DeleteObject');
+  const { checkbox, bar } = useSelection(place, page, mayChange);
   const now = usePoll(place.snapshot && 'browse', { path: place.path, ...position }, 5000);
   const sizeOf = (entry: Entry) => entry.size ?? tiles.find((tile) => tile.isDirectory && tile.name === entry.name)?.size;
   const columns: Column<Entry>[] = [
@@ -84,7 +96,16 @@ export function Listing({ place, page, position, tiles = [] }: ListingProps) {
     ['Modified', (entry) => moment(entry.modified), 'minor'],
     [
       'Actions',
-      (entry) => <Actions place={place} entry={entry} fate={fateOf(entry, now)} isObjectStore={isObjectStore} hasVersions={hasVersions} />,
+      (entry) => (
+        <Actions
+          place={place}
+          entry={entry}
+          fate={fateOf(entry, now)}
+          isObjectStore={isObjectStore}
+          hasVersions={hasVersions}
+          mayChange={mayChange(entry)}
+        />
+      ),
       'actions',
     ],
   ];

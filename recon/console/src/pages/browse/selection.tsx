@@ -68,7 +68,7 @@ function remove(place: Place, { isObjectStore, hasVersions }: Reply<'browse'>, n
 }
 
 /** Returns the checkbox of each entry, and the bar with the actions on the selected ones. */
-export function useSelection(place: Place, page: Reply<'browse'>) {
+export function useSelection(place: Place, page: Reply<'browse'>, mayChange: (entry: Entry) => boolean) {
   const [names, setNames] = useState<string[]>([]);
   const drop = (name: string) => setNames((old) => old.filter((it) => it !== name));
   // A directory can only move to the trash.
@@ -93,7 +93,7 @@ export function useSelection(place: Place, page: Reply<'browse'>) {
           Download {counted(files.length, 'file')}
         </Button>
       )}
-      {chosen.length > 0 && !place.snapshot && (
+      {chosen.length > 0 && chosen.every(mayChange) && !place.snapshot && (
         <Button
           kind="small"
           icon="trash"

@@ -9,6 +9,7 @@ import { Badge, Button, Card, type Column, Loaded, Table } from '../../ui/parts.
 import { deleteSnapshot, takeSnapshot } from './actions.ts';
 import type { Place } from './place.ts';
 import { restore } from './restore.tsx';
+import { useRights } from './rights.ts';
 
 /** With more stops, only the first and the last have a label. */
 const LABELLED_STOPS = 6;
@@ -81,6 +82,7 @@ function Changes({ bucket, from, to }: { bucket: string; from: string; to: strin
 /** `snapshots` are sorted by age. `compare` names the one to compare the place's snapshot with. */
 export function Timeline({ place, snapshots, compare }: { place: Place; snapshots: Schema<'Snapshot'>[]; compare?: string }) {
   const shown = snapshots.find((it) => it.name === place.snapshot);
+  const isOwner = useRights(place.bucket)('PutBucketPolicy');
   const others = snapshots.filter((it) => it !== shown);
   const pair = shown && snapshots.filter((it) => it === shown || it.name === compare);
   const description = shown ? `${shown.name}, ${moment(shown.created)}` : 'Now';
@@ -95,17 +97,23 @@ export function Timeline({ place, snapshots, compare }: { place: Place; snapshot
           ))}
         </select>
       </label>
-      <Button kind="small" icon="restore" onClick={() => restore(place)}>
-        Restore this {place.path === place.bucket ? 'bucket' : 'directory'}
-      </Button>
-      <Button kind="small" onClick={() => deleteSnapshot(place)}>
-        Delete snapshot
-      </Button>
+      {isOwner && (
+        <>
+          <Button kind="small" icon="restore" onClick={() => restore(place)}>
+            Restore this {place.path === place.bucket ? 'bucket' : 'directory'}
+          </Button>
+          <Button kind="small" onClick={() => deleteSnapshot(place)}>
+            Delete snapshot
+          </Button>
+        </>
+      )}
     </>
   ) : (
-    <Button kind="small" icon="camera" onClick={() => takeSnapshot(place)}>
-      Take a snapshot
-    </Button>
+    isOwner && (
+      <Button kind="small" icon="camera" onClick={() => takeSnapshot(place)}>
+        Take a snapshot
+      </Button>
+    )
   );
   const hint = snapshots.length ? 'Move the slider to see the past.' : 'Take a snapshot, and you can return to this moment later.';
   return (

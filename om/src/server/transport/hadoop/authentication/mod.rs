@@ -149,8 +149,7 @@ impl Authenticator {
         };
         let real_user = real_user.filter(|real| *real != user);
         if let Some(real) = real_user.as_ref().filter(|_| self.methods.is_secure) {
-            let account = self.replica.users.find(&user).await.map_err(failed)?;
-            let groups = account.as_ref().map_or(&[][..], |account| &account.groups);
+            let groups = &self.replica.person(&user).await.map_err(failed)?.groups;
             self.methods
                 .proxy_users
                 .check(real, address, &user, groups)

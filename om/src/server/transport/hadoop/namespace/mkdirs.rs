@@ -46,7 +46,7 @@ async fn create_missing(call: &Call<'_>, args: &KeyArgs, first_step: usize) -> R
             }
         }
     };
-    let user = call.replica().users.find(call.user()).await?;
+    let user = call.replica().person(call.user()).await?.account;
     let (uid, gid) = user.map_or((NOBODY, NOBODY), |user| (user.uid, user.gid));
     // Steps count from the end of the path, because a retry finds fewer directories missing.
     for (height, (name, mode)) in missing.into_iter().enumerate().rev() {

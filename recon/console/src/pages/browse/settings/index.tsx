@@ -4,6 +4,7 @@ import { usePoll } from '../../../api.ts';
 import { counted, moment, sentence, shell, size, words } from '../../../format.ts';
 import { link } from '../../../route.ts';
 import { Badge, Button, Card, type Column, Command, Empty, Figures, Table } from '../../../ui/parts.tsx';
+import { useRights } from '../rights.ts';
 import {
   type Bucket,
   DEFAULT,
@@ -69,6 +70,26 @@ function usePolicyText(path: string) {
   return data.document ? (data.isPublic ? 'Public' : 'Set, and not public') : 'None';
 }
 
+function Grantees({ path }: { path: string }) {
+  const { data, error } = usePoll('people/grantees', { path }, 10_000);
+  return (
+    <Card title="Who may use it" note="Administrators and the owner of the volume may too, and the bucket's own policy can name more">
+      {error && <Empty>{error.status === 403 ? 'Only the owner of the bucket sees this.' : sentence(error.message)}</Empty>}
+      {!error && data && (
+        <Table
+          compact
+          columns={[
+            ['Who', ({ name }) => <strong>{name}</strong>],
+            ['By', ({ rule }) => rule],
+          ]}
+          rows={data}
+          rowKey={({ name, rule }) => `${name} ${rule}`}
+        />
+      )}
+    </Card>
+  );
+}
+
 function Mirrors({ path, bucket: { incomingMirror: incoming, outgoingMirrors: outgoing } }: Props) {
   return (
     <Card title="Mirror" note={incoming ? `The target of ${incoming.source}` : undefined}>
@@ -99,6 +120,8 @@ function Mirrors({ path, bucket: { incomingMirror: incoming, outgoingMirrors: ou
 
 export function Settings({ path, bucket }: Props) {
   const { isObjectStore, redundancy, converting, encryptionKey, isGdpr, versioning } = bucket;
+  const may = useRights(path);
+  const isOwner = may('PutBucketPolicy');
   const unversioned = isObjectStore ? 'Off' : 'Only for object stores: use snapshots';
   const rows: Row[] = [
     ['Layout', isObjectStore ? 'Object store' : 'File system'],
@@ -108,18 +131,22 @@ export function Settings({ path, bucket }: Props) {
         redundancy ? redundancyName(redundancy) : DEFAULT,
         converting != null && `converting ${converting ? size(converting) : 'its files'}`,
       ),
-      !bucket.link && editRedundancy,
+      isOwner && !bucket.link && editRedundancy,
     ],
     ['Storage type', bucket.isSsd ? 'SSD' : 'DISK'],
     [
       'Encryption',
       listed(encryptionKey && `With the key ${encryptionKey}`, isGdpr && 'GDPR: a secret for each file') || 'Off',
-      editEncryption,
+      may('PutEncryptionConfiguration') && editEncryption,
     ],
-    ['Versioning', versioning == null ? unversioned : versioning ? 'Enabled' : 'Suspended', isObjectStore && editVersioning],
-    ['Object lock', lockText(bucket), editLock],
-    ['Policy', usePolicyText(path), editPolicy],
-    ['Snapshot schedule', scheduleText(bucket), editSchedule],
+    [
+      'Versioning',
+      versioning == null ? unversioned : versioning ? 'Enabled' : 'Suspended',
+      isObjectStore && may('PutBucketVersioning') && editVersioning,
+    ],
+    ['Object lock', lockText(bucket), may('PutBucketObjectLockConfiguration') && editLock],
+    ['Policy', usePolicyText(path), isOwner && editPolicy],
+    ['Snapshot schedule', scheduleText(bucket), isOwner && editSchedule],
   ];
   const columns: Column<Row>[] = [
     ['Setting', ([name]) => <strong>{name}</strong>, 'term'],
@@ -149,7 +176,8 @@ export function Settings({ path, bucket }: Props) {
         )}
         <Table compact columns={columns} rows={rows} rowKey={([name]) => name} />
       </Card>
-      <Lifecycle path={path} bucket={bucket} />
+      <Grantees path={bucket.link || path} />
+      <Lifecycle path={path} bucket={bucket} mayChange={may('PutLifecycleConfiguration')} />
       {!bucket.link && <Mirrors path={path} bucket={bucket} />}
     </>
   );

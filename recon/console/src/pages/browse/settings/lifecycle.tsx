@@ -106,7 +106,7 @@ function effects({ options, expireAt, transitionAt, keepUnconverted }: Rule) {
   ].filter(Boolean);
 }
 
-export function Lifecycle({ path, bucket }: { path: string; bucket: Bucket }) {
+export function Lifecycle({ path, bucket, mayChange }: { mayChange: boolean; path: string; bucket: Bucket }) {
   const columns: Column<Rule>[] = [
     [
       'Rule',
@@ -129,14 +129,15 @@ export function Lifecycle({ path, bucket }: { path: string; bucket: Bucket }) {
     ],
     [
       'Actions',
-      (rule) => (
-        <div class="buttons">
-          {fitsForm(rule) && (
-            <IconButton icon="rename" label={`Change the rule ${rule.options.id}`} onClick={() => editRule(path, bucket, rule.options)} />
-          )}
-          <IconButton icon="trash" label={`Delete the rule ${rule.options.id}`} onClick={() => deleteRule(path, rule.options.id)} />
-        </div>
-      ),
+      (rule) =>
+        mayChange && (
+          <div class="buttons">
+            {fitsForm(rule) && (
+              <IconButton icon="rename" label={`Change the rule ${rule.options.id}`} onClick={() => editRule(path, bucket, rule.options)} />
+            )}
+            <IconButton icon="trash" label={`Delete the rule ${rule.options.id}`} onClick={() => deleteRule(path, rule.options.id)} />
+          </div>
+        ),
       'actions',
     ],
   ];
@@ -146,9 +147,11 @@ export function Lifecycle({ path, bucket }: { path: string; bucket: Bucket }) {
     <Card
       title="Lifecycle"
       tools={
-        <Button kind="small" icon="plus" onClick={() => editRule(path, bucket)}>
-          Add a rule
-        </Button>
+        mayChange && (
+          <Button kind="small" icon="plus" onClick={() => editRule(path, bucket)}>
+            Add a rule
+          </Button>
+        )
       }
     >
       <Table

@@ -1,4 +1,4 @@
-//! `ozone user`: adds, lists and disables the users of a cluster (docs/operations/users.md).
+//! `ozone user`: adds, lists, disables and removes the users of a cluster, and explains their rights.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,11 +8,14 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use nix::unistd::{AccessFlags, access};
 use ozone_cli::json::Instant;
+use ozone_client::Objects;
 use ozone_client::objects::certificates_by_user;
-use ozone_client::{Client, ClientConfig, Objects};
 use ozone_common::config::Config;
 use ozone_common::config::public::Endpoint;
 use ozone_common::units::{parse_size, rounded_size};
+use ozone_proto::identity::holder::Kind;
+use ozone_proto::identity::{ExplainAccessRequest, Holder, SyncIdentitiesResponse};
+use ozone_proto::namespace::KeyRef;
 use ozone_proto::om::{S3Key, SetUserRequest, UserSummary};
 use ozone_proto::scm::ListCertificatesRequest;
 use ozone_scm::{AdminClient, CertificateFor, ScmOptions};
@@ -21,6 +24,7 @@ use ozone_security::identity::Role;
 use ozone_security::settings::{CLIENT_FILE, tls_enabled};
 use serde_json::{Value, json};
 
+use super::{S3_VOLUME_KEY, connect, listed};
 use crate::daemon::blocking;
 use crate::output;
 
@@ -34,17 +38,57 @@ pub(crate) enum UserCommand {
     /// Lists the users that have keys or certificates, or were added or disabled.
     List(ListArgs),
     /// Refuses a user on all interfaces. Its data, keys and certificates stay.
-    Disable(Named),
+    Disable(Leaver),
     /// Admits a disabled user again, with the same keys and certificates.
     Enable(Named),
+    /// Disables a user, deletes its keys, and takes away its groups and policies. Its data stays.
+    Remove(Leaver),
+    /// Tells why a user or a role may or may not do something.
+    Explain(ExplainArgs),
+    /// Reads accounts and administrators from the managers now, and lists where they differ.
+    Sync(SyncArgs),
     /// Shows or changes the quota for all buckets that a user owns.
     Quota(QuotaArgs),
+    /// Adds the users, groups, keys and policies that MinIO has exported. Names those that it refuses.
+    Import(super::import::ImportArgs),
 }
 
 #[derive(Args)]
 pub(crate) struct Named {
     /// User name. For mounts, it must be that of the user's account.
     name: String,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct Leaver {
+    #[command(flatten)]
+    user: Named,
+    /// Also deletes the keys that the user has made for other users. Without this, they are listed.
+    #[arg(long)]
+    revoke_made_keys: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct ExplainArgs {
+    #[command(flatten)]
+    user: Named,
+    /// s3://BUCKET/KEY or /VOLUME/BUCKET/KEY. The key may be missing, or a prefix.
+    path: String,
+    /// An action such as s3:GetObject. Default: the usual ones for the path.
+    #[arg(long = "action", value_name = "ACTION")]
+    actions: Vec<String>,
+    /// Also applies the policy of this key of the user.
+    #[arg(long, value_name = "ACCESS_ID")]
+    key: Option<String>,
+}
+
+#[derive(Args)]
+pub(crate) struct SyncArgs {
+    /// Default: all users of `ozone user list`.
+    names: Vec<String>,
     /// Prints JSON.
     #[arg(long)]
     json: bool,
@@ -111,16 +155,166 @@ fn parse_limit(text: &str, value: Option<u64>) -> Option<i64> {
 }
 
 pub(crate) async fn run(command: UserCommand, config: Config) -> Result<()> {
-    let own = config.clone();
-    let client = Client::connect(blocking(move || ClientConfig::from_config(&own)).await??).await?;
+    let client = connect(&config).await?;
     let objects = client.objects();
     match command {
         UserCommand::Add(args) => Box::pin(add(&args, objects, &config)).await,
         UserCommand::List(args) => list(args, objects, &config).await,
+        UserCommand::Import(args) => {
+            let volume = config.get_str(S3_VOLUME_KEY)?;
+            let now_ms = client.config().clock.wall_ms().cast_signed();
+            Box::pin(super::import::run(&args, objects, volume, now_ms)).await
+        }
         UserCommand::Quota(args) => quota(&args, objects).await,
-        UserCommand::Disable(user) => set_disabled(&user, true, objects).await,
-        UserCommand::Enable(user) => set_disabled(&user, false, objects).await,
+        UserCommand::Disable(args) => {
+            let name = &args.user.name;
+            set_disabled(name, true, objects).await?;
+            let text =
+                format!("Disabled {name}. The data stays. To undo this: ozone user enable {name}");
+            review_made_keys(&args, ("disable", text), objects).await
+        }
+        UserCommand::Enable(Named { name, json }) => {
+            set_disabled(&name, false, objects).await?;
+            output::either(
+                json,
+                json!({ "name": name, "disabled": false }),
+                format!("Enabled {name}."),
+            )
+        }
+        UserCommand::Remove(args) => {
+            let name = &args.user.name;
+            // A user that has only a certificate has no record yet.
+            if certificates(&config).await?.contains_key(name) {
+                set_disabled(name, true, objects).await?;
+            }
+            objects
+                .remove_identity(Holder::new(Kind::User, name))
+                .await?;
+            let text = format!("Removed {name}. The data stays, and the name stays disabled.");
+            review_made_keys(&args, ("remove", text), objects).await
+        }
+        UserCommand::Explain(args) => explain(args, objects, &config).await,
+        UserCommand::Sync(args) => {
+            let found = sync(args.names, objects, &config).await?;
+            let mut lines = found.differences.clone();
+            lines.push(match (lines.is_empty(), found.is_recorded) {
+                (true, _) => "The managers agree.",
+                (false, true) => "The answer of most managers counts.",
+                (false, false) => "Until the upgrade is finalized, the leader's answer counts. Then that of most managers does.",
+            }.to_owned());
+            output::either(
+                args.json,
+                json!({ "differences": found.differences }),
+                lines.join("\n"),
+            )
+        }
     }
+}
+
+/// Compares the hosts of the OMs for `names`, or for all listed users.
+pub(crate) async fn sync(
+    mut names: Vec<String>,
+    objects: &Objects,
+    config: &Config,
+) -> Result<SyncIdentitiesResponse> {
+    if names.is_empty() {
+        let (all, _) = pages(
+            String::new(),
+            u32::MAX,
+            &certificates(config).await?,
+            objects,
+        )
+        .await?;
+        names.extend(all.into_iter().map(|it| it.name));
+    }
+    Ok(objects.sync_identities(&names).await?)
+}
+
+async fn explain(args: ExplainArgs, objects: &Objects, config: &Config) -> Result<()> {
+    let path = match args.path.strip_prefix("s3://") {
+        Some(path) => format!("{}/{path}", config.get_str(S3_VOLUME_KEY)?),
+        None => args.path.trim_start_matches('/').to_owned(),
+    };
+    let mut parts = path.splitn(3, '/').map(str::to_owned);
+    let [volume, bucket, key] = [(); 3].map(|()| parts.next().unwrap_or_default());
+    ensure!(
+        !bucket.is_empty(),
+        "{} names no bucket: use s3://BUCKET/KEY or /VOLUME/BUCKET/KEY",
+        args.path
+    );
+    let usual: &[&str] = match () {
+        () if key.is_empty() => &["s3:ListBucket", "s3:PutBucketPolicy", "s3:DeleteBucket"],
+        () if key.ends_with('/') => &["s3:ListBucket"],
+        () => &["s3:GetObject", "s3:PutObject", "s3:DeleteObject"],
+    };
+    let request = ExplainAccessRequest {
+        user: args.user.name,
+        access_id: args.key.unwrap_or_default(),
+        target: Some(KeyRef {
+            volume,
+            bucket,
+            key,
+        }),
+        actions: match args.actions.is_empty() {
+            true => usual.iter().map(|it| (*it).to_owned()).collect(),
+            false => args.actions,
+        },
+    };
+    let reply = objects.explain_access(request).await?;
+    let mut lines = vec![
+        format!("Groups: {}", listed(&reply.groups)),
+        format!("Policies: {}", listed(&reply.policies)),
+    ];
+    let mut verdicts = Vec::new();
+    for it in &reply.verdicts {
+        lines.push(format!(
+            "{} is {}: {}",
+            it.action,
+            if it.allowed { "allowed" } else { "refused" },
+            it.reason
+        ));
+        verdicts.push(json!({ "action": it.action, "allowed": it.allowed, "reason": it.reason }));
+    }
+    let value = json!({ "groups": reply.groups, "policies": reply.policies, "verdicts": verdicts });
+    output::either(args.user.json, value, lines.join("\n"))
+}
+
+/// Prints `text`, and lists or deletes the keys whose secrets a user that has left may know.
+async fn review_made_keys(
+    args: &Leaver,
+    (verb, mut text): (&str, String),
+    objects: &Objects,
+) -> Result<()> {
+    let (name, mut keys) = (&args.user.name, Vec::new());
+    loop {
+        let page = objects.keys_made_for_others(name).await?;
+        keys.extend_from_slice(&page);
+        if page.is_empty() || !args.revoke_made_keys {
+            break;
+        }
+        for key in &page {
+            objects.delete_s3_key(key.user(), &key.access_id).await?;
+        }
+    }
+    if !keys.is_empty() {
+        let rows = keys
+            .iter()
+            .map(|it| [it.access_id.as_str(), it.user(), it.name()].map(str::to_owned));
+        let table = output::table(["KEY", "USER", "NAME"], 0, rows);
+        text += &match args.revoke_made_keys {
+            true => format!("\nDeleted the keys that {name} has made for others:\n{table}"),
+            false => format!(
+                "\n{name} has made these keys for others, and may know their secrets:\n{table}\n\
+                 To delete them all: ozone user {verb} {name} --revoke-made-keys"
+            ),
+        };
+    }
+    let keys = Vec::from_iter(
+        keys.iter()
+            .map(|it| json!({ "accessId": it.access_id, "user": it.user, "name": it.name })),
+    );
+    let value = json!({ "name": name, "disabled": true, "madeKeys": keys, "madeKeysRevoked": args.revoke_made_keys });
+    output::either(args.user.json, value, text)
 }
 
 /// Returns the number of valid certificates of each user.
@@ -130,18 +324,16 @@ async fn certificates(config: &Config) -> Result<BTreeMap<String, u32>> {
     }
     let options = ScmOptions::new(config.clone());
     let client = blocking(move || AdminClient::new(&options, None, DEADLINE)).await??;
-    let listed = client.call(|mut scm| async move {
+    let found = client.call(|mut scm| async move {
         scm.list_certificates(ListCertificatesRequest::default())
             .await
     });
-    let list = listed
-        .await
-        .context("cannot list the certificates at SCM")?;
+    let list = found.await.context("cannot list the certificates at SCM")?;
     Ok(certificates_by_user(list))
 }
 
 async fn add(args: &AddArgs, objects: &Objects, config: &Config) -> Result<()> {
-    let (name, volume) = (&args.user.name, config.get_str("ozone.s3g.volume.name")?);
+    let (name, volume) = (&args.user.name, config.get_str(S3_VOLUME_KEY)?);
     let user = objects
         .prepare_user(name, volume, args.bucket.as_deref())
         .await?;
@@ -195,7 +387,7 @@ async fn add(args: &AddArgs, objects: &Objects, config: &Config) -> Result<()> {
     if user.uid.is_none() {
         eprintln!(
             "ozone: warning: the OM's host has no account {name}. For mounts, create it with the same uid on all \
-             managers and clients, and repeat this command after a minute"
+             managers and clients, and repeat this command"
         );
     }
     Ok(())
@@ -241,15 +433,16 @@ async fn issue(args: &AddArgs, user: &UserSummary, config: &Config) -> Result<Op
     Ok(Some(file))
 }
 
-async fn list(args: ListArgs, objects: &Objects, config: &Config) -> Result<()> {
-    let certificates = certificates(config).await?;
-    let (mut start, mut left) = (
-        args.start.unwrap_or_default(),
-        args.limit.unwrap_or(u32::MAX),
-    );
+/// Returns up to `left` users and roles after `start`, and whether more follow.
+pub(super) async fn pages(
+    mut start: String,
+    mut left: u32,
+    certificates: &BTreeMap<String, u32>,
+    objects: &Objects,
+) -> Result<(Vec<UserSummary>, bool)> {
     let (mut users, mut more) = (Vec::new(), true);
     while more && left > 0 {
-        let page = objects.list_users(&start, left, &certificates).await?;
+        let page = objects.list_users(&start, left, certificates).await?;
         more = page.more();
         for user in page.users {
             start.clone_from(&user.name);
@@ -257,6 +450,16 @@ async fn list(args: ListArgs, objects: &Objects, config: &Config) -> Result<()> 
             users.push(user);
         }
     }
+    Ok((users, more))
+}
+
+async fn list(args: ListArgs, objects: &Objects, config: &Config) -> Result<()> {
+    let certificates = certificates(config).await?;
+    let (start, limit) = (
+        args.start.unwrap_or_default(),
+        args.limit.unwrap_or(u32::MAX),
+    );
+    let (users, more) = pages(start, limit, &certificates, objects).await?;
     let count = |user: &UserSummary| certificates.get(&user.name).copied().unwrap_or(0);
     let header = [
         "NAME",
@@ -271,12 +474,14 @@ async fn list(args: ListArgs, objects: &Objects, config: &Config) -> Result<()> 
     if more {
         text.push_str("\nMore users follow: continue with --start and the last name.");
     }
-    let listed = Vec::from_iter(users.iter().map(|it| json_of(it, count(it))));
-    output::either(args.json, json!({ "users": listed, "more": more }), text)
+    let all = Vec::from_iter(users.iter().map(|it| json_of(it, count(it))));
+    output::either(args.json, json!({ "users": all, "more": more }), text)
 }
 
 fn row(user: &UserSummary, certificates: u32) -> [String; 7] {
     let state = match (user.row.disabled_ms, user.administrator) {
+        _ if user.row.is_removed => "removed",
+        (0, false) if user.row.is_role => "role",
         (0, false) => "enabled",
         (0, true) => "administrator",
         _ => "disabled",
@@ -302,6 +507,7 @@ fn json_of(user: &UserSummary, certificates: u32) -> Value {
     json!({
         "name": user.name, "disabled": user.row.disabled_ms != 0, "administrator": user.administrator, "uid": user.uid,
         "s3Keys": user.s3_keys, "consoleKeys": user.console_keys, "certificates": certificates, "bucket": bucket_of(user),
+        "role": user.row.is_role, "removed": user.row.is_removed, "groups": user.groups, "policies": user.row.policies,
         "quota": user.row.quota.map(|_| quota_json(user)),
         "addedAt": time(user.row.added_ms), "disabledAt": time(user.row.disabled_ms),
     })
@@ -366,23 +572,13 @@ fn warn_if_unknown(user: &UserSummary) {
     }
 }
 
-async fn set_disabled(args: &Named, disabled: bool, objects: &Objects) -> Result<()> {
-    let name = &args.name;
+async fn set_disabled(name: &str, disabled: bool, objects: &Objects) -> Result<()> {
     let request = SetUserRequest {
-        user: name.clone(),
+        user: name.to_owned(),
         disabled: Some(disabled),
         ..Default::default()
     };
     objects.set_user(request).await?;
-    let user = objects.info_user(name).await?;
-    warn_if_unknown(&user);
-    let text = match disabled {
-        true => format!("Disabled {name}. The data stays. To undo this: ozone user enable {name}"),
-        false => format!("Enabled {name}."),
-    };
-    output::either(
-        args.json,
-        json!({ "name": name, "disabled": disabled }),
-        text,
-    )
+    warn_if_unknown(&objects.info_user(name).await?);
+    Ok(())
 }

@@ -1,0 +1,152 @@
+//! The rows of users, roles, groups and named policies, and their sum for one user (docs/adr/0113).
+
+use std::collections::BTreeSet;
+
+use ozone_model::native_acl::MISSING_RIGHT;
+use ozone_proto::identity::{AttachedPolicies, AttachedPolicy, GroupRow, IdentitiesRow, PolicyRow};
+use ozone_proto::namespace::{Account, UserRow};
+use ozone_proto::om::{Standing, Status};
+use ozone_tables::{AccessId, GroupKey, IdentitiesKey, PolicyKey, S3UserKey, UserKey};
+
+use crate::error::{OmError, Result, refuse};
+use crate::state::apply::Apply;
+use crate::state::namespace::ROW_VERSION;
+use crate::store::layout_version::Feature;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// A user or a role, with all that decides about its rights.
+#[derive(Debug, Default)]
+pub struct Person {
+    pub name: String,
+    pub account: Option<Account>,
+    /// The names of the groups from all sources.
+    pub groups: Vec<String>,
+    pub attached: AttachedPolicies,
+    pub is_role: bool,
+    /// The hosts no longer have its account, so its groups are unknown.
+    pub has_lost_account: bool,
+}
+
+impl Person {
+    /// Returns a user that has no more than its account.
+    pub fn new(name: &str, account: Option<Account>) -> Self {
+        let groups = account.iter().flat_map(|it| &it.groups);
+        Self {
+            name: name.to_owned(),
+            groups: groups.map(|it| it.name.clone()).collect(),
+            account,
+            ..Self::default()
+        }
+    }
+
+    /// Refuses a user whose groups are unknown, because a `Deny` or a mode may exclude one of them.
+    pub fn check_account(&self, standing: Standing) -> Result<()> {
+        if !self.has_lost_account || standing == Standing::Exempt {
+            return Ok(());
+        }
+        let user = &self.name;
+        let message = format!(
+            "user '{user}' has lost its account, and has no{MISSING_RIGHT}the cluster: check `getent passwd {user}` on the \
+             managers, or run `ozone user enable {user}` if the user needs no account"
+        );
+        Err(OmError::refused(Status::PermissionDenied, message))
+    }
+
+    /// `unrecorded` counts if no account is recorded.
+    pub fn read(rows: &impl Rows, name: &str, unrecorded: Option<&Account>) -> Result<Self> {
+        let row = user(rows, name)?.unwrap_or_default();
+        let account = row.account.as_ref().or(unrecorded).filter(|_| !row.is_role);
+        let mut person = Self::new(name, account.filter(|it| !it.is_lost).cloned());
+        person.is_role = row.is_role;
+        person.has_lost_account = account.is_some_and(|it| it.is_lost);
+        let groups = &mut person.groups;
+        groups.extend(row.groups.iter().cloned());
+        groups.extend(super::issuers::claimed_groups(rows, &row)?);
+        let mut seen = BTreeSet::new();
+        groups.retain(|it| seen.insert(it.clone()));
+        if summary(rows)?.policies == 0 {
+            return Ok(person);
+        }
+        let mut names = BTreeSet::from_iter(row.policies);
+        for name in &person.groups {
+            names.extend(group(rows, name)?.unwrap_or_default().policies);
+        }
+        for name in names {
+            let attached = policy(rows, &name)?.map(|row| AttachedPolicy {
+                name,
+                volume: row.volume,
+                policy: row.policy,
+            });
+            person.attached.policies.extend(attached);
+        }
+        Ok(person)
+    }
+}
+
+pub fn summary(rows: &impl Rows) -> Result<IdentitiesRow> {
+    let row = tables::IDENTITIES.get(rows, &IdentitiesKey)?;
+    Ok(row.unwrap_or_default())
+}
+
+/// Returns the row of a user or a role.
+pub fn user(rows: &impl Rows, name: &str) -> Result<Option<UserRow>> {
+    tables::USER.get(rows, &UserKey::new(name))
+}
+
+pub fn group(rows: &impl Rows, name: &str) -> Result<Option<GroupRow>> {
+    tables::GROUP.get(rows, &GroupKey::new(name))
+}
+
+pub fn policy(rows: &impl Rows, name: &str) -> Result<Option<PolicyRow>> {
+    tables::POLICY.get(rows, &PolicyKey::new(name))
+}
+
+/// Returns whether a user, a role or a key has this name.
+pub fn is_taken(rows: &impl Rows, name: &str) -> Result<bool> {
+    let keys = S3UserKey::of_user(name);
+    Ok(user(rows, name)?.is_some()
+        || tables::S3_SECRET.contains(rows, &AccessId::new(name))?
+        || !tables::S3_USER.scan_keys(rows, &keys, 1)?.is_empty())
+}
+
+/// Stores a new user. Refuses a name that is taken.
+pub fn add_user(apply: &mut Apply<'_>, name: &str) -> Result<UserRow> {
+    if is_taken(apply, name)? {
+        return Err(refuse::invalid(format!(
+            "a user, a role or a key named '{name}' already exists: choose another name"
+        )));
+    }
+    let row = UserRow {
+        version: ROW_VERSION,
+        added_ms: apply.time_ms().max(1),
+        ..Default::default()
+    };
+    put_user(apply, name, &row)?;
+    Ok(row)
+}
+
+pub fn put_user(apply: &mut Apply<'_>, name: &str, row: &UserRow) -> Result<()> {
+    apply.put(tables::USER, &UserKey::new(name), row);
+    mark_changed(apply)
+}
+
+/// Changes the summary, and lets followers notice that rights have changed.
+pub fn update_summary(apply: &mut Apply<'_>, edit: impl FnOnce(&mut IdentitiesRow)) -> Result<()> {
+    if apply.command.layout.has(Feature::Identities) {
+        let mut row = summary(apply)?;
+        (row.version, row.changed) = (ROW_VERSION, apply.command.index);
+        edit(&mut row);
+        apply.put(tables::IDENTITIES, &IdentitiesKey, &row);
+    }
+    Ok(())
+}
+
+pub fn mark_changed(apply: &mut Apply<'_>) -> Result<()> {
+    update_summary(apply, |_| {})
+}
+
+/// Like [`mark_changed`], for a change that a restore should not undo. The OM then replaces its newest backup.
+pub fn mark_revoked(apply: &mut Apply<'_>) -> Result<()> {
+    update_summary(apply, |row| row.revoked = row.changed)
+}

@@ -1,0 +1,14 @@
+//! Operations on the record of rights: groups, roles, named policies, accounts and administrators (docs/adr/0113).
+
+mod edit;
+mod explain;
+mod list;
+mod record;
+mod sync;
+mod votes;
+
+pub(crate) use self::edit::check_unused;
+pub(crate) use self::sync::{
+    current_administrators, current_person, is_account_current, record_use, renew_administrators,
+    renewed_person,
+};

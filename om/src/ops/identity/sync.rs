@@ -1,0 +1,318 @@
+//! SyncIdentities, and the renewal of the recorded accounts and administrators from the hosts of the OMs.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ozone_common::caller::MISSING_TTL;
+use ozone_proto::identity::host_view::Found;
+use ozone_proto::identity::record_identity_request::{Fact, OfUser};
+use ozone_proto::identity::{
+    Administrators, HostView, RecordIdentityRequest, SyncIdentitiesRequest, SyncIdentitiesResponse,
+};
+use ozone_proto::om::om_request::Body;
+use ozone_proto::scm::Setting;
+
+use super::votes;
+use crate::access::admins::{Admins, LIST_KEYS, only_lists};
+use crate::access::identities::{self, Person};
+use crate::access::rights::Access;
+use crate::error::{OmError, Result, refuse};
+use crate::leader::Leader;
+use crate::ops::operation::{
+    LeaderOperation, Operation, Proposer, RowBound, Serve, Services, Targets, Verb,
+};
+use crate::ops::rights::check_access::revoke_all_guards;
+use crate::replica::identities::Views;
+use crate::state::limits;
+use crate::state::message::internal_request;
+
+/// Pacing: a host's user database announces no change.
+const ACCOUNT_TTL: Duration = Duration::from_secs(60);
+/// Deadline for SCM's settings.
+const SCM_DEADLINE: Duration = Duration::from_secs(3);
+/// Maximum number of users in one request.
+const MAX_USERS: usize = 100;
+
+async fn record(fact: Fact, proposer: &dyn Proposer) -> Result<()> {
+    let body = Body::RecordIdentity(RecordIdentityRequest { fact: Some(fact) });
+    proposer
+        .propose_without_revocation(internal_request(body))
+        .await
+}
+
+/// Records that a key is in use. The request goes on without that.
+pub(crate) async fn record_use(access_id: String, proposer: &dyn Proposer) {
+    if let Err(error) = record(Fact::UsedKey(access_id), proposer).await {
+        tracing::debug!(%error, "cannot record the use of a key: its next request retries");
+    }
+}
+
+/// Whether a follower may rely on the recorded account of `user`.
+pub(crate) fn is_account_current(user: &str, leader: &Leader) -> bool {
+    let age = leader.identities.age(user, leader.now());
+    !leader.records_identities() || age.is_some_and(|it| it < ACCOUNT_TTL)
+}
+
+/// Describes a user as every leader would. Renews its account if that is due.
+pub(crate) async fn current_person(
+    user: &str,
+    leader: &Leader,
+    proposer: &dyn Proposer,
+) -> Result<Person> {
+    if !leader.records_identities() {
+        return leader.person(user).await;
+    }
+    if let Some(age) = leader
+        .identities
+        .age(user, leader.now())
+        .filter(|it| *it < ACCOUNT_TTL)
+    {
+        let person = leader.recorded_person(user).await?;
+        // A new account counts soon.
+        if person.account.is_some()
+            || person.is_role
+            || age < MISSING_TTL
+            || leader.users.find(user).await?.is_none()
+        {
+            return Ok(person);
+        }
+    }
+    Box::pin(renewed_person(user, leader, proposer)).await
+}
+
+/// Like [`current_person`], but asks the hosts now.
+pub(crate) async fn renewed_person(
+    user: &str,
+    leader: &Leader,
+    proposer: &dyn Proposer,
+) -> Result<Person> {
+    if !leader.records_identities() {
+        return leader.person(user).await;
+    }
+    limits::check_label(user)?;
+    let views = leader.host_views(&[user.to_owned()], false).await;
+    if record_account((user, 0), &views, leader, proposer).await? {
+        leader.identities.guards_outdated.notify_one();
+    }
+    leader.recorded_person(user).await
+}
+
+/// Records the account at the position `at` of the views. Returns whether the guards of mounts may be outdated.
+async fn record_account(
+    (user, at): (&str, usize),
+    views: &Views,
+    leader: &Leader,
+    proposer: &dyn Proposer,
+) -> Result<bool> {
+    let answers = views
+        .answers
+        .iter()
+        .filter_map(|(_, view)| view.accounts.get(at));
+    let (found, failed): (Vec<&Found>, Vec<&Found>) = answers.partition(|it| it.failure.is_empty());
+    if found.len() < views.majority {
+        return Err(match failed.first() {
+            Some(failed) => OmError::UserDatabase(failed.failure.clone()),
+            None => OmError::NotLeader { leader: None },
+        });
+    }
+    let name = user.to_owned();
+    let read = leader
+        .read_cached(move |rows| Ok((identities::user(rows, &name)?, identities::summary(rows)?)));
+    let (row, summary) = read.await?;
+    let row = row.unwrap_or_default();
+    let found = Vec::from_iter(found.iter().map(|it| it.account.as_ref()));
+    let account = votes::account(&found, row.account.as_ref(), views.majority);
+    let has_changed = !row.is_role && account != row.account;
+    let matters = has_changed && (row.account.is_some() || summary.policies > 0);
+    if has_changed {
+        let fact = OfUser {
+            user: user.to_owned(),
+            before: row.account,
+            account,
+        };
+        record(Fact::Account(fact), proposer).await?;
+    }
+    leader.identities.note(user, leader.now());
+    Ok(matters)
+}
+
+/// Returns the administrators. The OMs may have restarted with others, so each tenure first renews them.
+pub(crate) async fn current_administrators(
+    leader: &Leader,
+    proposer: &dyn Proposer,
+) -> Result<Admins> {
+    let first = &leader.identities.first_renewal;
+    if !first.initialized() && leader.records_identities() {
+        let renew = || async {
+            if let Err(error) = renew_administrators(leader, proposer).await {
+                tracing::debug!(%error, "cannot renew the administrators: the recorded ones stay");
+            }
+        };
+        Box::pin(first.get_or_init(renew)).await;
+    }
+    leader.administrators().await
+}
+
+/// Records the administrators of most OMs. While SCM is away, its last known settings count.
+pub(crate) async fn renew_administrators(leader: &Leader, proposer: &dyn Proposer) -> Result<()> {
+    if !leader.records_identities() {
+        return Ok(());
+    }
+    let _turn = leader.identities.renewal.lock().await;
+    let cluster = cluster_lists(leader).await.ok();
+    let views = leader.host_views(&[], false).await;
+    if record_administrators(cluster, &views, leader, proposer).await? {
+        leader.identities.guards_outdated.notify_one();
+    }
+    Ok(())
+}
+
+async fn cluster_lists(leader: &Leader) -> Result<Vec<Setting>> {
+    if leader.admins.cluster.is_none() {
+        return Ok(Vec::new());
+    }
+    let settings = tokio::select! {
+        biased;
+        settings = leader.blocks.cluster_settings() => settings?,
+        () = leader.clock.sleep(SCM_DEADLINE) => None,
+    };
+    let settings = settings
+        .ok_or_else(|| OmError::Scm("SCM has not sent the cluster's settings".to_owned()))?;
+    Ok(only_lists(settings.values))
+}
+
+fn admins_of(view: &HostView, cluster: &[Setting]) -> Admins {
+    Admins::of_host(&view.overrides, cluster, &view.process_user)
+}
+
+/// Returns whether recorded administrators were replaced by others.
+async fn record_administrators(
+    cluster: Option<Vec<Setting>>,
+    views: &Views,
+    leader: &Leader,
+    proposer: &dyn Proposer,
+) -> Result<bool> {
+    if views.answers.len() < views.majority {
+        return Err(OmError::NotLeader { leader: None });
+    }
+    let before = leader
+        .read_cached(|rows| identities::summary(rows))
+        .await?
+        .administrators;
+    let last_known = || {
+        before
+            .as_ref()
+            .map(|it| it.cluster.clone())
+            .or_else(|| leader.admins.cluster.clone())
+    };
+    let cluster = cluster.or_else(last_known).unwrap_or_default();
+    let recorded = Admins(
+        before
+            .as_ref()
+            .map(|it| it.lists.clone())
+            .unwrap_or_default(),
+    );
+    let all = Vec::from_iter(
+        views
+            .answers
+            .iter()
+            .map(|(_, view)| admins_of(view, &cluster)),
+    );
+    let lists = votes::administrators(&all, &recorded, views.majority);
+    let are_others = before.is_some() && lists != recorded.0;
+    let after = Administrators { lists, cluster };
+    if before.as_ref() != Some(&after) {
+        record(Fact::Administrators(after), proposer).await?;
+    }
+    Ok(are_others)
+}
+
+impl Operation for SyncIdentitiesRequest {
+    type Reply = SyncIdentitiesResponse;
+    const VERB: Verb = Verb {
+        services: Services::Recon,
+        ..Verb::leader(Access::Admin, RowBound::Limited)
+    };
+
+    fn targets(&self, _targets: &mut Targets<'_>) {}
+}
+
+impl LeaderOperation for SyncIdentitiesRequest {
+    async fn serve(&self, ctx: &Serve<'_>) -> Result<Self::Reply> {
+        if self.users.len() > MAX_USERS {
+            return Err(refuse::invalid(format!(
+                "name at most {MAX_USERS} users at once"
+            )));
+        }
+        self.users
+            .iter()
+            .try_for_each(|it| limits::check_label(it))?;
+        let leader: &Leader = ctx.leader;
+        let turn = leader.identities.renewal.lock().await;
+        let cluster = Box::pin(cluster_lists(leader)).await?;
+        let views = Box::pin(leader.host_views(&self.users, true)).await;
+        let differences = differences(&self.users, &cluster, &views);
+        let is_recorded = leader.records_identities();
+        if is_recorded {
+            Box::pin(record_administrators(
+                Some(cluster),
+                &views,
+                leader,
+                ctx.proposer,
+            ))
+            .await?;
+            drop(turn);
+            for (at, user) in self.users.iter().enumerate() {
+                Box::pin(record_account((user, at), &views, leader, ctx.proposer)).await?;
+            }
+            // Also if nothing was new: an earlier renewal may not have reached the mounts yet.
+            revoke_all_guards(leader).await;
+        }
+        Ok(SyncIdentitiesResponse {
+            differences,
+            is_recorded,
+        })
+    }
+}
+
+fn differences(users: &[String], cluster: &[Setting], views: &Views) -> Vec<String> {
+    let silent = views.silent.iter();
+    let mut lines = Vec::from_iter(
+        silent.map(|om| format!("{om} has not answered, so its host was not compared")),
+    );
+    let mut compare = |subject: &str, answer: &dyn Fn(&HostView) -> String| {
+        let answers = views
+            .answers
+            .iter()
+            .map(|(om, view)| (om.as_str(), answer(view)));
+        lines.extend(votes::difference(subject, answers.collect()));
+    };
+    for key in LIST_KEYS {
+        compare(key, &|view| {
+            let admins = admins_of(view, cluster);
+            format!(
+                "[{}]",
+                Vec::from_iter(BTreeSet::from_iter(admins.names(key))).join(", ")
+            )
+        });
+    }
+    for (at, user) in users.iter().enumerate() {
+        compare(
+            &format!("user {user}"),
+            &|view| match view.accounts.get(at) {
+                Some(Found {
+                    account: Some(it), ..
+                }) => {
+                    let groups = it
+                        .groups
+                        .iter()
+                        .map(|it| format!("{} ({})", it.name, it.gid));
+                    format!("uid {} in [{}]", it.uid, Vec::from_iter(groups).join(", "))
+                }
+                Some(found) if !found.failure.is_empty() => "a failed lookup".to_owned(),
+                _ => "no account".to_owned(),
+            },
+        );
+    }
+    lines
+}

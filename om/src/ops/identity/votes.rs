@@ -1,0 +1,139 @@
+//! Finds what most OMs say. Where no majority is for or against something, the recorded state stays.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ozone_proto::namespace::{Account, AccountGroup};
+use ozone_proto::scm::Setting;
+
+use crate::access::admins::{Admins, LIST_KEYS};
+
+/// Returns the items that a majority of `votes` has, and those of `recorded` that no majority lacks.
+fn agreed<T: Ord + Clone>(
+    votes: &[BTreeSet<T>],
+    recorded: &BTreeSet<T>,
+    majority: usize,
+) -> BTreeSet<T> {
+    let mut all = BTreeSet::from_iter(votes.iter().flatten().chain(recorded).cloned());
+    all.retain(|item| {
+        let yes = votes.iter().filter(|it| it.contains(item)).count();
+        yes >= majority || (recorded.contains(item) && votes.len() - yes < majority)
+    });
+    all
+}
+
+pub(super) fn administrators(votes: &[Admins], recorded: &Admins, majority: usize) -> Vec<Setting> {
+    let mut lists = BTreeMap::new();
+    for key in LIST_KEYS {
+        let names = |admins: &Admins| BTreeSet::from_iter(admins.names(key).map(str::to_owned));
+        let names = agreed(
+            &Vec::from_iter(votes.iter().map(names)),
+            &names(recorded),
+            majority,
+        );
+        if !names.is_empty() {
+            lists.insert(key.to_owned(), Vec::from_iter(names).join(","));
+        }
+    }
+    Setting::list(lists)
+}
+
+pub(super) fn account(
+    votes: &[Option<&Account>],
+    recorded: Option<&Account>,
+    majority: usize,
+) -> Option<Account> {
+    let ids = |account: Option<&Account>| account.map(|it| (it.uid, it.gid));
+    let has_majority = |wanted: &Option<(u32, u32)>| {
+        votes.iter().filter(|it| ids(**it) == *wanted).count() >= majority
+    };
+    let (uid, gid) = match votes.iter().map(|it| ids(*it)).find(has_majority) {
+        Some(Some(ids)) => ids,
+        Some(None) => {
+            return recorded.map(|it| Account {
+                is_lost: true,
+                ..it.clone()
+            });
+        }
+        None if recorded.is_none_or(|it| it.is_lost) => return recorded.cloned(),
+        None => ids(recorded)?,
+    };
+    let groups_of = |account: Option<&Account>| {
+        let groups = account.into_iter().flat_map(|it| &it.groups);
+        BTreeSet::from_iter(groups.map(|it| (it.gid != gid, it.gid, it.name.clone())))
+    };
+    let votes = Vec::from_iter(votes.iter().map(|it| groups_of(*it)));
+    let groups = agreed(&votes, &groups_of(recorded), majority).into_iter();
+    Some(Account {
+        uid,
+        gid,
+        groups: groups
+            .map(|(_, gid, name)| AccountGroup { gid, name })
+            .collect(),
+        is_lost: false,
+    })
+}
+
+/// Returns one sentence if the OMs give different answers about `subject`.
+pub(super) fn difference(subject: &str, answers: Vec<(&str, String)>) -> Option<String> {
+    let mut by_answer = BTreeMap::<String, Vec<&str>>::new();
+    for (om, answer) in answers {
+        by_answer.entry(answer).or_default().push(om);
+    }
+    let parts = by_answer
+        .iter()
+        .map(|(answer, oms)| format!("{answer} at {}", oms.join(", ")));
+    (by_answer.len() > 1).then(|| format!("{subject}: {}", Vec::from_iter(parts).join("; ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member_of(gids: &[u32]) -> Account {
+        let group = |gid: &u32| AccountGroup {
+            gid: *gid,
+            name: format!("g{gid}"),
+        };
+        Account {
+            uid: 7,
+            gid: 1,
+            groups: gids.iter().map(group).collect(),
+            is_lost: false,
+        }
+    }
+
+    #[test]
+    fn a_membership_changes_once_most_hosts_say_so() {
+        let (inside, outside) = (member_of(&[1, 2]), member_of(&[1]));
+        let (i, o) = (Some(&inside), Some(&outside));
+        for (votes, recorded, expected) in [
+            (&[i, o, o][..], i, o),
+            (&[o, i, i], o, i),
+            (&[i, i, o], None, i),
+            (&[i, o], i, i),
+            (&[i, o], o, o),
+            (&[i, o], None, o),
+            (&[i, None, o], None, o),
+            (&[i, None, None], None, None),
+            (&[i, None], i, i),
+        ] {
+            assert_eq!(
+                account(votes, recorded, 2).as_ref(),
+                expected,
+                "{votes:?} after {recorded:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_account_is_lost_until_most_hosts_have_it_again() {
+        let known = member_of(&[1, 2]);
+        let lost = account(&[None, None, Some(&known)], Some(&known), 2);
+        assert!(lost.as_ref().is_some_and(|it| it.is_lost));
+        assert_eq!(account(&[None, Some(&known)], lost.as_ref(), 2), lost);
+        assert_eq!(
+            account(&[Some(&known), Some(&known)], lost.as_ref(), 2),
+            Some(known)
+        );
+    }
+}
