@@ -90,7 +90,7 @@ class Issuer:
     def token(self, key=None, alg="RS256", kid=None, **claims):
         """A claim with the value `None` is left out."""
         key = key or self.keys[0]
-        claims = {"iss": self.url, "aud": AUDIENCE, "sub": "job", "exp": int(time.time()) + 3600} | claims
+        claims = {"iss": self.url, "aud": AUDIENCE, "sub": "job", "iat": int(time.time()), "exp": int(time.time()) + 3600} | claims
         claims = {name: value for name, value in claims.items() if value is not None}
         text = f"{b64({'alg': alg, 'kid': kid or key.name})}.{b64(claims)}"
         return f"{text}.{b64(key.sign(alg, text.encode()))}"
@@ -210,10 +210,10 @@ def roles():
     issuer, number = with_role()
     ozone("role add auditor --bucket books")
     token = issuer.token()
-    sts = boto3.client("sts", endpoint_url=ENDPOINT)
+    sts, began = boto3.client("sts", endpoint_url=ENDPOINT), time.time()
     reply = sts.assume_role_with_web_identity(RoleArn="arn:aws:iam::1:role/loader", RoleSessionName="run", WebIdentityToken=token)
     assert reply["SubjectFromWebIdentityToken"] == "job"
-    assert 3400 < reply["Credentials"]["Expiration"].timestamp() - time.time() <= 3600
+    assert began + 3600 <= reply["Credentials"]["Expiration"].timestamp() <= time.time() + 3661
     keys = [[reply["Credentials"][it] for it in ("AccessKeyId", "SecretAccessKey", "SessionToken")]]
     keys.append(key_of(send("POST", "/?" + urlencode(fields(token, "loader", DurationSeconds=7200)))))
     with forwarder(ENDPOINT) as local:
@@ -262,8 +262,8 @@ def people():
     ozone("group add team --bucket data")
     number = rule("corp groups=analysts --group team")
 
-    def token(name, groups=("staff", "analysts"), sub=None):
-        return issuer.token(sub=sub or f"id-{name}", preferred_username=name, groups=groups)
+    def token(name, groups=("staff", "analysts"), sub=None, **claims):
+        return issuer.token(sub=sub or f"id-{name}", preferred_username=name, groups=groups, **claims)
 
     team = [sign_in(token(f"person{n}"), "self") for n in range(20)]
     for n, s3 in enumerate(team):
@@ -291,14 +291,37 @@ def people():
     # The issuer has taken the group away.
     assert_refused(exchange(token("person1", ["staff"]), "self"), "AccessDenied", "no rule gives it a user or a group")
     assert is_denied(team[1])
+    assert_refused(exchange(token("person1", iat=int(time.time()) - 600), "self"), "AccessDenied", "by its newest token")
+    assert is_denied(team[1])
+    assert_refused(exchange(token("person4", None), "self"), "AccessDenied", "no rule gives it a user or a group")
+
+    ozone("user add service --bucket services --no-certificate")
+    shared = rule("corp sub=x* --user service")
+    write(sign_in(token("xa", [], "xa"), "self"), "services")
+    assert_refused(exchange(token("xb", sub="xb"), "self"), "AccessDenied", "would get its groups")
+    ozone(f"issuer unmap corp {shared}")
+    single = rule("corp sub=xb --user service")
+    write(sign_in(token("xb", sub="xb"), "self"))
+    assert "service" in ozone("group show team")
+    ozone(f"issuer unmap corp {single}")
+    assert "service" not in ozone("group show team")
+
+    ozone("role add loader --bucket loads")
+    rule("corp groups=analysts --role loader")
+    as_role = sign_in(token("person2"))
+    write(as_role, "loads")
     ozone("user disable person2@corp")
-    assert is_denied(team[2])
+    assert is_denied(team[2]) and is_denied(as_role, "loads")
+    assert_refused(exchange(token("person2")), "AccessDenied", "disabled")
     assert_refused(exchange(token("person2"), "self"), "AccessDenied", "disabled")
     assert_refused(exchange(token("renamed", sub="id-person2"), "self"), "AccessDenied", "disabled")
     assert "assumed-role/person5@corp/" in exchange(token("person6", sub="id-person5"), "self").text
     ozone("user remove person3@corp")
     assert is_denied(team[3])
     assert_refused(exchange(token("person3"), "self"), "AccessDenied", "person3@corp")
+    ozone("user enable person3@corp")
+    write(sign_in(token("person3"), "self"))
+    assert is_denied(team[3])
 
     write(team[4])
     fails("group remove team", f"ozone issuer unmap corp {number}")
@@ -366,7 +389,7 @@ def during_outage():
     url, key = json.loads((DIR / "before.json").read_text())
     issuer = Issuer(url)
     write(s3_with(key))
-    assert_refused(exchange(issuer.token(Key("third"))), "InvalidIdentityToken", "does not answer now")
+    assert_refused(exchange(issuer.token(Key("third"))), "IDPCommunicationError", "does not answer now")
     write(sign_in(issuer.token(Key("second"), sub="job2")))
 
 

@@ -18,10 +18,10 @@ pub(crate) struct Discovery {
 pub(crate) struct Discoveries(Mutex<HashMap<String, Arc<tokio::sync::Mutex<Discovery>>>>);
 
 impl Discoveries {
-    /// Waits for the end of a running discovery, and keeps others from beginning.
-    pub(crate) async fn lock(&self, issuer: &str) -> tokio::sync::OwnedMutexGuard<Discovery> {
+    /// Keeps other discoveries from beginning. Returns `None` while one runs.
+    pub(crate) fn try_lock(&self, issuer: &str) -> Option<tokio::sync::OwnedMutexGuard<Discovery>> {
         let last = self.0.lock().entry(issuer.to_owned()).or_default().clone();
-        last.lock_owned().await
+        last.try_lock_owned().ok()
     }
 
     /// Forgets the issuers that fail `exists`.

@@ -38,13 +38,7 @@ async fn refresh_all(runner: &Runner) -> Result<()> {
         .discoveries
         .retain(|name| all.iter().any(|(it, _)| it == name));
     for (issuer, _) in &all {
-        if let Some(failure) = published::refresh(issuer, leader, runner).await? {
-            tracing::warn!(
-                issuer,
-                failure,
-                "cannot fetch the keys of an issuer: the stored ones stay valid"
-            );
-        }
+        published::refresh(issuer, leader, runner).await?;
     }
     Ok(())
 }

@@ -80,6 +80,7 @@ await runSteps(
       const { body } = await tab.request('actions', { action: 'share', path: '/s3v/shared/note.txt', snapshot: '', seconds: 86400 });
       assert(body.expires <= Date.now() + 12 * 3600_000, JSON.stringify(body));
       assert.equal((await tab.request('users')).status, 403);
+      assert.match((await tab.request('actions', { action: 'createKey', user: 'ann@corp' })).body.message, /no lasting key/);
     },
 
     async 'a sign-out ends the cookie'(tab) {

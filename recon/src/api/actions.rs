@@ -80,6 +80,9 @@ async fn perform(call: &Call, action: Action) -> Result<Outcome> {
     if matches!(action, Action::CreateKey { .. } | Action::DeleteKey { .. }) {
         call.visitor.check_console_key()?;
     }
+    if matches!(action, Action::CreateKey { .. } | Action::AddUser { .. }) {
+        call.visitor.check_may_make_keys()?;
+    }
     match action {
         Action::Decommission { datanode } => set_state(datanode, Decommissioning, None).await?,
         Action::Maintain { datanode, hours } => {

@@ -25,6 +25,7 @@ use ozone_common::http::Peer;
 use ozone_security::origin::Proxies;
 
 pub(crate) use self::key_cache::KeyCache;
+pub(crate) use self::oidc::Flows;
 pub(crate) use self::session::Sessions;
 pub(crate) use self::share::SharedFile;
 pub(crate) use self::sign_outs::SignOuts;
@@ -82,6 +83,7 @@ pub(crate) struct App {
     pub(crate) proxies: Proxies,
     pub(crate) keys: Arc<KeyCache>,
     pub(crate) sessions: Sessions,
+    pub(crate) flows: Flows,
     pub(crate) sign_outs: Arc<SignOuts>,
     pub(crate) shares: api::RecentShares,
     pub(crate) audit: Option<AuditLog>,

@@ -4,13 +4,16 @@
 //! redeems the code, and returns a temporary console key. The session is then like that of any other key.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use axum::Extension;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum_extra::extract::cookie::{Cookie, CookieJar, SameSite};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ozone_common::admission::{Admission, Limits};
 use ozone_common::audit::{Event, shortened};
 use ozone_common::http::query;
 use ozone_proto::sign_in::sign_in_request::Proof;
@@ -21,7 +24,7 @@ use uuid::Uuid;
 
 use super::App;
 use super::session::{self, Key};
-use super::visitor::{equal, sign, unauthorized};
+use super::visitor::{Visitor, equal, sign, unauthorized};
 use crate::api::openapi::{Route, Verb};
 use crate::api::replies::{IssuerChoice, IssuerChoices, Json};
 use crate::api::{ApiError, Result};
@@ -30,12 +33,42 @@ const FLOW_COOKIE: &str = "ozone-sign-in";
 const STATE: &str = "ozone sign-in state 1\n";
 const NONCE: &str = "ozone sign-in nonce 1\n";
 /// Deadline: the form for keys must not wait long for an OM that hangs.
-const LIST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Pacing: anyone can ask for the issuers.
+const LIST_INTERVAL: Duration = Duration::from_secs(1);
+/// Anyone can send a code, which the OM passes on to the issuer.
+const CODES: Limits = Limits {
+    capacity: 4,
+    queue: 256,
+    wait: Duration::from_secs(30),
+};
+
+/// Bounds the work that guests cause at the OM.
+pub(crate) struct Flows {
+    listed: tokio::sync::Mutex<Option<(Instant, Vec<ListedIssuer>)>>,
+    codes: Admission,
+}
+
+impl Default for Flows {
+    fn default() -> Self {
+        Self {
+            listed: Default::default(),
+            codes: Admission::new("console_codes", CODES),
+        }
+    }
+}
 
 /// Returns the issuers at which the console is registered.
 async fn issuers(app: &App) -> Result<Vec<ListedIssuer>> {
-    let list =
-        async { Ok::<_, ApiError>(app.recon.client().await?.objects().list_issuers().await?) };
+    let list = async {
+        let mut last = app.flows.listed.lock().await;
+        if let Some((_, all)) = last.as_ref().filter(|(at, _)| at.elapsed() < LIST_INTERVAL) {
+            return Ok::<_, ApiError>(all.clone());
+        }
+        let all = app.recon.client().await?.objects().list_issuers().await?;
+        Ok(last.insert((Instant::now(), all)).1.clone())
+    };
     let listed = tokio::time::timeout(LIST_TIMEOUT, list).await;
     let mut all = listed.map_err(|_| ApiError::unavailable("no OM answers: try again"))??;
     all.retain(|it| {
@@ -144,18 +177,28 @@ async fn authorization_url(
 pub(super) async fn finish(
     State(app): State<Arc<App>>,
     Path(name): Path<String>,
+    Extension(visitor): Extension<Visitor>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Response {
     let event = Event {
         user: shortened(&format!("issuer {name}")),
-        ip: None,
+        ip: visitor.origin.address,
         op: "SIGN_IN_AT_ISSUER".to_owned(),
         params: json!({}),
         failure: None,
     };
     let line = app.audit.as_ref().map(|log| log.begin(event));
-    let outcome = redeem(&app, &name, &uri, &headers).await;
+    let sender = visitor.origin.address.map(|it| it.to_string());
+    let outcome = match app
+        .flows
+        .codes
+        .acquire(&sender.unwrap_or_default(), 1)
+        .await
+    {
+        Ok(_turn) => redeem(&app, &name, &uri, &headers).await,
+        Err(_) => Err(ApiError::unavailable("too many sign-ins wait: try again")),
+    };
     if let Some(line) = line {
         line.finish(outcome.as_ref().err().map(ToString::to_string));
     }

@@ -112,6 +112,16 @@ impl Visitor {
         own.unwrap_or(u64::MAX)
     }
 
+    /// Refuses a session that expires, because a key that it made would outlast it and the rules that have admitted it.
+    pub(crate) fn check_may_make_keys(&self) -> Result<()> {
+        (self.expires_ms() == u64::MAX).then_some(()).ok_or_else(|| {
+            ApiError::new(
+                StatusCode::FORBIDDEN,
+                "a session that expires makes no lasting key: exchange a token, or ask for one of `ozone s3 createkey`",
+            )
+        })
+    }
+
     pub(crate) fn is_administrator(&self) -> bool {
         self.user
             .as_ref()

@@ -152,6 +152,11 @@ fn sts_error(error: ClientError) -> S3Error {
     match error.om_status() {
         Some(Status::MalformedPolicy) => refusal("MalformedPolicyDocument", error.to_string()),
         Some(Status::InvalidToken) => refusal("InvalidIdentityToken", error.to_string()),
+        Some(Status::IssuerUnavailable) => custom(
+            "IDPCommunicationError",
+            StatusCode::SERVICE_UNAVAILABLE,
+            error.to_string(),
+        ),
         _ => to_s3_error(error),
     }
 }

@@ -75,8 +75,8 @@ async fn call(client: &WebClient, request: Builder, url: &str, body: Bytes) -> i
     Err(failure(&format!("{status} {code}").trim_end()))
 }
 
-/// Fetches the issuer's endpoints and keys. Also returns the number of the keys.
-pub async fn discover(issuer: &Issuer) -> io::Result<(Published, usize)> {
+/// Fetches the issuer's endpoints and keys.
+pub async fn discover(issuer: &Issuer) -> io::Result<Published> {
     let (client, path) = (connect(issuer).await?, issuer.token_file.clone());
     let bearer = match path.is_empty() {
         true => None,
@@ -96,20 +96,26 @@ pub async fn discover(issuer: &Issuer) -> io::Result<(Published, usize)> {
             shortened(&text("issuer"))
         )));
     }
+    let is_plain = |url: &str| url.to_ascii_lowercase().starts_with("http:");
+    if !is_plain(&issuer.url) && (is_plain(&text("jwks_uri")) || is_plain(&text("token_endpoint")))
+    {
+        return Err(io::Error::other(format!(
+            "{url} names an endpoint without HTTPS"
+        )));
+    }
     let set = call(&client, get(), &text("jwks_uri"), Bytes::new()).await?;
-    let (keys, count) = token::public_keys(&set).map_err(io::Error::other)?;
+    let keys = token::public_keys(&set).map_err(io::Error::other)?;
     let endpoint = |name: &str| match issuer.client_id.is_empty() {
         true => Ok(String::new()),
         false => check_url(&text(name))
             .map(|()| text(name))
             .map_err(|error| io::Error::other(format!("the console needs its {name}: {error}"))),
     };
-    let published = Published {
+    Ok(Published {
         keys,
         authorization_endpoint: endpoint("authorization_endpoint")?,
         token_endpoint: endpoint("token_endpoint")?,
-    };
-    Ok((published, count))
+    })
 }
 
 /// Exchanges a code for its ID token, which the caller must verify. `issuer` has its client secret in the clear.

@@ -66,8 +66,8 @@ pub fn claimed_issuer(token: &str) -> Result<String, TokenError> {
     issuer.ok_or_else(|| malformed("it lacks the claim iss"))
 }
 
-/// Reduces a JSON Web Key Set to its public keys for signatures, in a stable form. Returns it with the number of its keys.
-pub fn public_keys(set: &Value) -> Result<(String, usize), String> {
+/// Reduces a JSON Web Key Set to its public keys for signatures, in a stable form. Refuses a set without any.
+pub fn public_keys(set: &Value) -> Result<String, String> {
     let listed = set["keys"].as_array();
     let listed = listed.ok_or("expected a JSON Web Key Set, with the list \"keys\"")?;
     let public_part = |key: &Value| {
@@ -84,11 +84,13 @@ pub fn public_keys(set: &Value) -> Result<(String, usize), String> {
         })
     };
     let mut keys = Vec::from_iter(listed.iter().map(public_part).filter(is_usable));
-    if keys.len() > MAX_KEYS {
-        return Err(format!("the set has over {MAX_KEYS} keys"));
+    if !(1..=MAX_KEYS).contains(&keys.len()) {
+        return Err(format!(
+            "expected 1 to {MAX_KEYS} public keys for signatures by RSA, P-256, P-384 or Ed25519"
+        ));
     }
     keys.sort_by_cached_key(Value::to_string);
-    Ok((json!({ "keys": keys }).to_string(), keys.len()))
+    Ok(json!({ "keys": keys }).to_string())
 }
 
 /// Returns the claims of a token of `issuer` for one of `audiences`. They include a text `sub`. `keys` comes from

@@ -5,7 +5,7 @@
 use ozone_kv::Keys;
 use ozone_proto::namespace::{S3SecretRow, UserRow};
 use ozone_proto::sign_in::{IssuerRow, Rule, RuleKind};
-use ozone_tables::IssuerRuleKey;
+use ozone_tables::{IssuerRuleKey, SubjectKey};
 
 use crate::error::{Result, refuse};
 use crate::store::rows::Rows;
@@ -33,21 +33,50 @@ pub fn rules(rows: &impl Rows) -> Result<Vec<Rule>> {
 /// Returns the groups that the user's last sign-in at each issuer has given it.
 pub fn claimed_groups(rows: &impl Rows, user: &UserRow) -> Result<Vec<String>> {
     let mut groups = Vec::new();
-    for id in user.links.iter().flat_map(|link| &link.rules) {
-        let rule = tables::ISSUER_RULE.get(rows, &IssuerRuleKey::new(*id))?;
-        groups.extend(rule.map(|it| it.name));
+    let find = |id| tables::ISSUER_RULE.get(rows, &IssuerRuleKey::new(id));
+    for link in &user.links {
+        if link.user_rule == 0 || find(link.user_rule)?.is_some() {
+            for id in &link.rules {
+                groups.extend(find(*id)?.map(|it| it.name));
+            }
+        }
     }
     Ok(groups)
 }
 
-/// Whether a token has obtained the key, and all rules that admitted it are removed.
-pub fn has_lost_rules(rows: &impl Rows, key: &S3SecretRow) -> Result<bool> {
+/// Returns the users as which the token of a key can act, with their rows. A role must not serve a disabled person.
+pub fn token_users(rows: &impl Rows, key: &S3SecretRow) -> Result<Vec<(String, UserRow)>> {
+    let claimed = tables::SUBJECT.get(rows, &SubjectKey::new(key.subject.to_vec()))?;
+    let mut users = Vec::new();
+    for name in key
+        .token_users
+        .iter()
+        .cloned()
+        .chain(claimed.map(|it| it.name()))
+    {
+        let row = super::identities::user(rows, &name)?;
+        users.extend(row.map(|row| (name, row)));
+    }
+    Ok(users)
+}
+
+/// Whether a token has obtained the key, and has since lost its rules or a user.
+pub fn has_ended(rows: &impl Rows, key: &S3SecretRow) -> Result<bool> {
+    if key.rules.is_empty() {
+        return Ok(false);
+    }
+    let ends =
+        |(_, user): &(String, UserRow)| user.disabled_ms != 0 || key.created_ms <= user.ended_ms;
+    Ok(has_lost_rules(rows, key)? || token_users(rows, key)?.iter().any(ends))
+}
+
+fn has_lost_rules(rows: &impl Rows, key: &S3SecretRow) -> Result<bool> {
     for id in &key.rules {
         if tables::ISSUER_RULE.contains(rows, &IssuerRuleKey::new(*id))? {
             return Ok(false);
         }
     }
-    Ok(!key.rules.is_empty())
+    Ok(true)
 }
 
 /// Refuses the removal of an identity that a rule names, because the rule would apply to the next one with that name.

@@ -2,7 +2,7 @@
 
 use ozone_common::audit::shortened;
 use ozone_model::KeyKind;
-use ozone_proto::namespace::{IssuerLink, S3SecretRow};
+use ozone_proto::namespace::{IssuerLink, S3SecretRow, UserRow};
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::sign_in::sign_in_request::Proof;
@@ -18,7 +18,7 @@ use serde_json::Value;
 use super::issuers::find;
 use super::mapping::{self, Mapped};
 use super::published;
-use super::record::{denied, is_owner, linked, user_of};
+use super::record::{denied, linked, subject_key, user_of};
 use crate::access::rights::Access;
 use crate::access::{disabled, identities, issuers, policy};
 use crate::error::{OmError, Result, refuse};
@@ -31,7 +31,7 @@ use crate::ops::operation::{
 use crate::ops::rights::check_access::revoke_all_guards;
 use crate::state::limits;
 
-/// The expiry of a key is rounded down by at most so many seconds, and by a tenth of its lifetime.
+/// The expiry of a key is rounded by at most so many seconds, and by a tenth of its lifetime.
 const MAX_ROUNDING_SECONDS: u32 = 60;
 
 /// A token that has passed all checks.
@@ -74,14 +74,14 @@ async fn verify(
         )
     };
     let mut verdict = check(row);
-    if let Err(error @ TokenError::UnknownKey(_)) = &verdict {
-        if let Some(failure) = published::refresh(&name, ctx.leader, ctx.proposer).await? {
-            tracing::warn!(issuer = name, failure, "cannot fetch the keys of an issuer");
-            return Err(invalid(format!(
-                "issuer '{name}': {error}, and does not answer now"
-            )));
-        }
+    // An issuer may replace a key under the same id.
+    if let Err(error @ (TokenError::UnknownKey(_) | TokenError::Signature)) = verdict.clone() {
+        let failure = published::refresh(&name, ctx.leader, ctx.proposer).await?;
         verdict = check(read_issuer(ctx, &name).await?);
+        if failure.is_some() && matches!(verdict, Err(TokenError::UnknownKey(_))) {
+            let message = format!("issuer '{name}': {error}, and does not answer now");
+            return Err(OmError::refused(Status::IssuerUnavailable, message));
+        }
     }
     let claims = verdict.map_err(|error| invalid(format!("issuer '{name}': {error}")))?;
     Ok(Verified {
@@ -207,9 +207,10 @@ fn wanted_key(
     mapped: &Mapped,
     now_ms: u64,
 ) -> Result<S3SecretRow> {
-    let seconds = request.seconds.min(verified.issuer.max_key_seconds);
-    let step = u64::from((seconds / 10).clamp(1, MAX_ROUNDING_SECONDS));
-    let expires = (now_ms / 1000 + u64::from(seconds)) / step * step;
+    let (now, most) = (now_ms / 1000, verified.issuer.max_key_seconds);
+    let step = u64::from((request.seconds.min(most) / 10).clamp(1, MAX_ROUNDING_SECONDS));
+    let wanted = (now + 1 + u64::from(request.seconds)).next_multiple_of(step);
+    let expires = wanted.min((now + u64::from(most)) / step * step);
     let parse = |document: &String| policy::document::parse(document, None);
     Ok(S3SecretRow {
         user: mapped.user.clone(),
@@ -217,6 +218,10 @@ fn wanted_key(
         expires_ms: (expires * 1000).cast_signed(),
         policy: request.document.as_ref().map(parse).transpose()?,
         rules: mapped.admitting.clone(),
+        subject: subject_key(&verified.issuer.url, verified.subject())
+            .digest
+            .into(),
+        token_users: mapped.token_users.clone(),
         ..Default::default()
     })
 }
@@ -245,6 +250,22 @@ async fn identify(verified: &Verified, role: &str, leader: &Leader) -> Result<Ma
     Ok(mapped)
 }
 
+/// Returns the link that the token gives its user.
+fn link_of(verified: &Verified, mapped: &Mapped) -> Result<IssuerLink> {
+    let issued = verified.claims["iat"].as_f64();
+    let mut link = IssuerLink {
+        url: verified.issuer.url.clone(),
+        rules: mapped.groups.clone(),
+        issued: issued.ok_or_else(|| denied("its token lacks the claim iat"))? as u64,
+        ..Default::default()
+    };
+    match mapped.is_claimed {
+        true => link.subject = verified.subject().to_owned(),
+        false => link.user_rule = mapped.admitting.first().copied().unwrap_or_default(),
+    }
+    Ok(link)
+}
+
 async fn issue(
     request: &SignInRequest,
     verified: &Verified,
@@ -253,50 +274,55 @@ async fn issue(
 ) -> Result<SignInResponse> {
     let leader = ctx.leader;
     let mapped = identify(verified, &request.role, leader).await?;
+    let mut key = wanted_key(request, verified, &mapped, leader.clock.wall_ms())?;
     let mut record = RecordSignInRequest {
         user: mapped.user.clone(),
-        link: request.role.is_empty().then(|| IssuerLink {
-            url: verified.issuer.url.clone(),
-            subject: String::from(if mapped.is_claimed {
-                verified.subject()
-            } else {
-                ""
-            }),
-            rules: mapped.groups.clone(),
-        }),
+        link: request
+            .role
+            .is_empty()
+            .then(|| link_of(verified, &mapped))
+            .transpose()?,
         ..Default::default()
     };
-    let own = record.clone();
+    let (own, wanted) = (record.clone(), key.clone());
     let read = leader.read(move |store| {
         let rows = store.view();
         disabled::check(&rows, &own.user)?;
-        Ok((
-            identities::user(&rows, &own.user)?,
-            linked(&rows, &own)?.is_some(),
-        ))
+        let user = identities::user(&rows, &own.user)?;
+        let mut ended_ms = user.as_ref().map_or(0, |it| it.ended_ms);
+        for (name, row) in issuers::token_users(&rows, &wanted)? {
+            disabled::check(&rows, &name)?;
+            ended_ms = ended_ms.max(row.ended_ms);
+        }
+        Ok((user, linked(&rows, &own)?, ended_ms))
     });
-    let (user, changes_user) = read.await?;
-    let is_own = user
-        .as_ref()
-        .zip(record.link.as_ref())
-        .is_some_and(|(user, link)| is_owner(user, link));
+    let (user, changed, ended_ms) = read.await?;
+    let groups_of = |user: Option<&UserRow>| {
+        let link = user?
+            .links
+            .iter()
+            .find(|it| it.url == verified.issuer.url)?;
+        Some(link.rules.clone())
+    };
+    let before = groups_of(user.as_ref()).unwrap_or_default();
+    let after = groups_of(changed.as_ref()).unwrap_or_else(|| before.clone());
     let store = async |record: RecordSignInRequest| {
         ctx.proposer
             .propose_checked(Body::RecordSignIn(record))
             .await?;
         // Mounts know only the users that have existed before.
-        if changes_user && user.is_some() {
+        if before != after && user.is_some() {
             revoke_all_guards(leader).await;
         }
         Ok::<_, OmError>(())
     };
-    if mapped.admitting.is_empty() {
+    if mapped.is_claimed && !mapped.admitting.iter().any(|it| after.contains(it)) {
         // The user's other keys lose the groups too.
-        if is_own && changes_user {
+        if user.is_some() && changed.is_some() && !mapped.omits_groups {
             store(record).await?;
         }
         return Err(denied(
-            "no rule gives it a user or a group: see `ozone issuer map`",
+            "no rule gives it a user or a group, by its newest token: see `ozone issuer map`",
         ));
     }
     if mapped.is_claimed && user.is_none() {
@@ -306,13 +332,17 @@ async fn issue(
             _ => error,
         })?;
     }
-    let mut key = wanted_key(request, verified, &mapped, leader.clock.wall_ms())?;
-    let id = access_id(kind, &key, user.as_ref().map_or(0, |it| it.ended_ms));
+    let id = access_id(kind, &key, ended_ms);
     let stored = || {
         let id = id.clone();
         leader.read(move |store| s3_secret::find(store, &id))
     };
-    if changes_user || stored().await?.is_none() {
+    if changed.is_some() || stored().await?.is_none() {
+        if key.policy.is_some() && !leader.narrowed_keys.admit(&key.subject, leader.now()) {
+            return Err(denied(
+                "it has had too many keys with a policy in this hour: reuse them",
+            ));
+        }
         key.secret = random_hex::<32>(&*leader.rng);
         leader.encrypt_secret(&mut key.secret).await?;
         if kind == KeyKind::Temporary {

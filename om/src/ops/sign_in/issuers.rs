@@ -104,27 +104,17 @@ fn check_rule(rule: &Rule) -> Result<()> {
 
 /// Returns the keys and the endpoints with which an issuer begins.
 async fn first_published(issuer: &Issuer, given: Option<&Published>) -> Result<Published> {
-    let (published, count) = if issuer.has_fixed_keys {
-        let set = serde_json::from_str(given.map_or("", |it| &it.keys)).unwrap_or_default();
-        let (keys, count) = token::public_keys(&set).map_err(refuse::invalid)?;
-        (
-            Published {
-                keys,
-                ..Default::default()
-            },
-            count,
-        )
-    } else {
+    if !issuer.has_fixed_keys {
         let found = calls::discover(issuer).await;
-        found.map_err(|error| {
+        return found.map_err(|error| {
             refuse::invalid(format!("the OM cannot discover the issuer: {error}"))
-        })?
-    };
-    require(
-        count > 0,
-        "the issuer has no public key for signatures by RSA, P-256, P-384 or Ed25519",
-    )?;
-    Ok(published)
+        });
+    }
+    let set = serde_json::from_str(given.map_or("", |it| &it.keys)).unwrap_or_default();
+    Ok(Published {
+        keys: token::public_keys(&set).map_err(refuse::invalid)?,
+        ..Default::default()
+    })
 }
 
 impl Operation for ChangeIssuerRequest {

@@ -17,13 +17,17 @@ pub(super) struct Mapped {
     pub(super) admitting: Vec<u64>,
     /// The rules that give groups.
     pub(super) groups: Vec<u64>,
+    /// The users that rules give the token, also if it asks for a role.
+    pub(super) token_users: Vec<String>,
+    /// The token has no claim that a rule for a group tests, as if its client had not asked for them.
+    pub(super) omits_groups: bool,
 }
 
 /// Returns a claim by its name, or by a JSON pointer. Anyone can enter an address of mail that is not verified.
 fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
-    let is_unverified = |it: &Value| *it != true && *it != "true";
+    let verified = &claims["email_verified"];
     match name {
-        "email" | "/email" if claims.get("email_verified").is_some_and(is_unverified) => None,
+        "email" | "/email" if *verified != true && *verified != "true" => None,
         _ if name.starts_with('/') => claims.pointer(name),
         _ => claims.get(name),
     }
@@ -59,6 +63,15 @@ fn meets(claims: &Value, condition: &ClaimCondition) -> bool {
     }
 }
 
+/// Whether the rules can give `user` to several subjects.
+fn is_shared(user: &str, rules: &[Rule]) -> bool {
+    let is_exact = |it: &ClaimCondition| it.claim == "sub" && !it.pattern.contains('*');
+    let naming = rules
+        .iter()
+        .filter(|it| it.kind() == RuleKind::User && it.name == user);
+    !matches!(Vec::from_iter(naming)[..], [only] if only.conditions.iter().any(is_exact))
+}
+
 /// `rules` are those of the issuer `issuer`. An empty `role` asks for the token's own user. The error is a reason.
 pub(super) fn map(
     claims: &Value,
@@ -73,6 +86,8 @@ pub(super) fn map(
         Vec::from_iter(rules.iter().filter(is_met))
     };
     let ids = |rules: &[&Rule]| Vec::from_iter(rules.iter().map(|it| it.id));
+    let users = met(RuleKind::User);
+    let token_users = Vec::from_iter(users.iter().map(|it| it.name.clone()));
     if !role.is_empty() {
         let mut roles = met(RuleKind::Role);
         roles.retain(|it| it.name == role);
@@ -83,22 +98,28 @@ pub(super) fn map(
             false => Ok(Mapped {
                 user: role.to_owned(),
                 admitting: ids(&roles),
+                token_users,
                 ..Default::default()
             }),
         };
     }
-    let (users, groups) = (met(RuleKind::User), ids(&met(RuleKind::Group)));
+    let groups = ids(&met(RuleKind::Group));
     if let Some(first) = users.first() {
         return match users.iter().find(|it| it.name != first.name) {
             Some(other) => Err(format!(
                 "the rules {} and {} give it different users: remove one",
                 first.id, other.id
             )),
+            None if !groups.is_empty() && is_shared(&first.name, rules) => Err(format!(
+                "other subjects can act as '{}', and would get its groups: name that user in one rule, for one sub",
+                first.name
+            )),
             None => Ok(Mapped {
                 user: first.name.clone(),
-                is_claimed: false,
                 admitting: ids(&users),
                 groups,
+                token_users,
+                ..Default::default()
             }),
         };
     }
@@ -115,7 +136,11 @@ pub(super) fn map(
     let name = name.ok_or_else(|| {
         format!("its claim {user_claim} is missing, unverified, or no name of up to {MAX_NAME_BYTES} letters, digits and ._-+@")
     })?;
+    let of_groups = rules.iter().filter(|it| it.kind() == RuleKind::Group);
+    let mut tested = of_groups.flat_map(|it| &it.conditions);
     Ok(Mapped {
+        omits_groups: tested.all(|it| claim(claims, &it.claim).is_none()),
+        token_users,
         user: format!("{name}@{issuer}"),
         is_claimed: true,
         admitting: groups.clone(),
@@ -149,7 +174,7 @@ mod tests {
     fn a_condition_reads_lists_and_nested_claims_but_no_unverified_address() {
         let claims = json!({
             "groups": ["a", "b"], "kubernetes.io": {"namespace": "n"}, "staff": true,
-            "email": "ann@example.org", "email_verified": false,
+            "email": "ann@example.org",
         });
         for (claim, pattern, expected) in [
             ("groups", "b", true),

@@ -27,7 +27,10 @@ pub(crate) async fn refresh(
     leader: &Leader,
     proposer: &dyn Proposer,
 ) -> Result<Option<String>> {
-    let mut last = leader.discoveries.lock(name).await;
+    // Forged tokens would otherwise hold all turns of a gateway while the issuer hangs.
+    let Some(mut last) = leader.discoveries.try_lock(name) else {
+        return Ok(Some("an earlier call still runs".to_owned()));
+    };
     if last.ended.is_some_and(|ended| leader.now() < ended + PAUSE) {
         return Ok(last.failure.clone());
     }
@@ -39,7 +42,14 @@ pub(crate) async fn refresh(
     let found = calls::discover(issuer).await;
     last.ended = Some(leader.now());
     last.failure = found.as_ref().err().map(ToString::to_string);
-    if let Ok((published, _)) = found
+    if let Some(failure) = &last.failure {
+        tracing::warn!(
+            issuer = name,
+            failure,
+            "cannot fetch the keys of an issuer: the stored ones stay valid"
+        );
+    }
+    if let Ok(published) = found
         && row.published.as_ref() != Some(&published)
     {
         let request = StorePublishedRequest {

@@ -1,6 +1,6 @@
 //! RecordSignIn: stores the user, the groups and the key of a token that the leader has verified.
 
-use ozone_proto::namespace::{IssuerLink, UserRow};
+use ozone_proto::namespace::{IssuerLink, S3SecretRow, UserRow};
 use ozone_proto::om::Status;
 use ozone_proto::sign_in::{RecordSignInRequest, RecordSignInResponse};
 use ozone_security::digest;
@@ -21,7 +21,7 @@ pub(super) fn denied(reason: impl Into<String>) -> OmError {
     OmError::refused(Status::PermissionDenied, reason)
 }
 
-fn subject_key(url: &str, subject: &str) -> SubjectKey {
+pub(super) fn subject_key(url: &str, subject: &str) -> SubjectKey {
     SubjectKey::new(digest(format!("{url}\0{subject}").as_bytes()))
 }
 
@@ -41,13 +41,6 @@ fn add_user(apply: &mut Apply<'_>, name: &str, link: &IssuerLink) -> Result<User
     identities::add_user(apply, name)
 }
 
-/// Whether the subject of `link` has created the user.
-pub(super) fn is_owner(user: &UserRow, link: &IssuerLink) -> bool {
-    user.links
-        .iter()
-        .any(|it| it.url == link.url && it.subject == link.subject)
-}
-
 /// Returns the user's row with the link of the request, or `None` if it needs no change. Refuses a user that the token
 /// may not have.
 pub(super) fn linked(rows: &impl Rows, request: &RecordSignInRequest) -> Result<Option<UserRow>> {
@@ -59,7 +52,7 @@ pub(super) fn linked(rows: &impl Rows, request: &RecordSignInRequest) -> Result<
     let is_claimed = !link.subject.is_empty();
     if is_claimed
         && identities::is_taken(rows, name)?
-        && !found.as_ref().is_some_and(|it| is_owner(it, link))
+        && user_of(rows, &link.url, &link.subject)?.as_ref() != Some(name)
     {
         return Err(denied(format!(
             "the user '{name}' exists, and is not that of this subject: only a rule of `ozone issuer map --user` can give it"
@@ -70,9 +63,9 @@ pub(super) fn linked(rows: &impl Rows, request: &RecordSignInRequest) -> Result<
         ..Default::default()
     });
     match user.links.iter_mut().find(|it| it.url == link.url) {
-        Some(old) if old.rules == link.rules => return Ok(None),
-        Some(old) => old.rules.clone_from(&link.rules),
-        None if !is_claimed && link.rules.is_empty() => return Ok(None),
+        // An older token must not bring back a group that the issuer has withdrawn.
+        Some(old) if old.issued > link.issued || old == link => return Ok(None),
+        Some(old) => old.clone_from(link),
         None => user.links.push(link.clone()),
     }
     Ok(Some(user))
@@ -110,11 +103,15 @@ impl WriteOperation for RecordSignInRequest {
             identities::put_user(apply, &self.user, &user)?;
         }
         if let Some(key) = &self.key {
-            if issuers::has_lost_rules(apply, key)? {
-                return Err(denied("its rule was just removed"));
+            let key = S3SecretRow {
+                created_ms: apply.time_ms(),
+                ..(**key).clone()
+            };
+            if issuers::has_ended(apply, &key)? {
+                return Err(denied("it has just lost its rule or its user"));
             }
             if s3_secret::find(apply, &self.access_id)?.is_none() {
-                s3_keys::store_temporary(apply, &self.access_id, (**key).clone())?;
+                s3_keys::store_temporary(apply, &self.access_id, key)?;
             }
         }
         Ok(RecordSignInResponse {})
