@@ -5,7 +5,7 @@
 #   pgo          the tools of profile-guided optimisation, and of its training
 #   manual       mdBook, without the tools of the build
 #   test         the tools of `make test`, from Debian, crates.io, PyPI and Maven Central
-#   long-test    also a browser, Node.js, MinIO and backup programs
+#   long-test    also a browser, Node.js, MinIO, backup programs and Kubernetes' API server
 #   lint         ShellCheck
 #   deny         cargo-deny
 #   conformance  the outside suites
@@ -89,6 +89,25 @@ install_boto3() {
   echo "installing: boto3 in $prefix"
   python3 -m pip install --quiet --disable-pip-version-check --no-warn-conflicts --upgrade --target "$prefix" \
     boto3==1.43.11 botocore==1.43.11
+}
+
+# An issuer of tokens, and the programs that exchange them. tests/tests/s3/sign_in.rs runs them.
+install_sign_in_tools() {
+  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/sign-in
+  install_environment sign-in bin/kube-apiserver kubernetes-server=1.34 etcd rclone=1.73
+  [[ ! -d $prefix/python/obstore ]] || return 0
+  echo "installing: pyarrow and obstore in $prefix"
+  python3 -m pip install --quiet --disable-pip-version-check --no-warn-conflicts --upgrade --target "$prefix/python" \
+    boto3==1.43.11 botocore==1.43.11 pyarrow==27.0.0 obstore==0.12.1
+}
+
+# The applications that tests/s3/moving_in.py moves from MinIO.
+install_moved_applications() {
+  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/moving-in
+  [[ ! -d $prefix/deltalake ]] || return 0
+  echo "installing: Delta Lake and DVC in $prefix"
+  python3 -m pip install --quiet --disable-pip-version-check --no-warn-conflicts --upgrade --target "$prefix" \
+    deltalake==1.8.0 pyarrow==27.0.0 dvc==3.68.0 dvc-s3==3.3.0
 }
 
 # Playwright needs Node.js 20, and Debian 12 has 18. scripts/test.sh puts a copy from conda-forge first on its PATH.
@@ -271,6 +290,9 @@ install restic rsync
 # The budgets of instructions.
 install valgrind
 require_from_conda minio-server minio
+require_from_conda minio-client mc
+install_moved_applications
+install_sign_in_tools
 # The console's tests. Chromium draws no text without a font.
 install chromium fonts-dejavu-core
 install_node

@@ -52,7 +52,9 @@ pub fn of_status(status: Status) -> i32 {
         S::NotADirectory => libc::ENOTDIR,
         S::IsADirectory | S::NotAFile => libc::EISDIR,
         S::Stale => libc::ESTALE,
-        S::AccessDenied | S::InvalidAuthMethod | S::InvalidToken => libc::EACCES,
+        S::AccessDenied | S::InvalidAuthMethod | S::InvalidToken | S::IssuerUnavailable => {
+            libc::EACCES
+        }
         S::PermissionDenied | S::CannotCreateDirectoryAtRoot => libc::EPERM,
         S::CrossDevice => libc::EXDEV,
         S::NoSpace => libc::ENOSPC,

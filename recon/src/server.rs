@@ -114,6 +114,7 @@ impl ReconServer {
                 proxies: Proxies::from_config(&config)?,
                 keys: keys.clone(),
                 sign_outs: sign_outs.clone(),
+                flows: Default::default(),
                 shares: Default::default(),
                 sessions: Sessions::new(config.get_duration("ozone.recon.session.lifetime")?),
                 audit: AuditLog::open(&config, ("recon", "ReconAudit"), address.port()).await?,

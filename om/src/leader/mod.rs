@@ -9,6 +9,7 @@ mod identity_checks;
 mod lease_clock;
 mod lifecycle_status;
 pub(crate) mod locks;
+mod narrowed_keys;
 pub mod open_files;
 pub mod pending;
 mod schedule_status;
@@ -42,6 +43,7 @@ use crate::leader::grants::Grants;
 use crate::leader::identity_checks::IdentityChecks;
 use crate::leader::lifecycle_status::LifecycleStatus;
 use crate::leader::locks::Locks;
+use crate::leader::narrowed_keys::NarrowedKeys;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::pending::{EntryName, Pending, PendingGuard};
 use crate::leader::schedule_status::ScheduleStatus;
@@ -85,6 +87,7 @@ pub struct Leader {
     pub(crate) write_lease_buckets: WriteLeaseBuckets,
     pub(crate) comparisons: Comparisons,
     pub(crate) discoveries: Discoveries,
+    pub(crate) narrowed_keys: NarrowedKeys,
     pub(crate) waits: Waits,
     pub(crate) identities: IdentityChecks,
     pub(crate) lifecycle: LifecycleStatus,
@@ -151,6 +154,7 @@ impl Leader {
             write_lease_buckets,
             comparisons: Comparisons::default(),
             discoveries: Discoveries::default(),
+            narrowed_keys: NarrowedKeys::default(),
             waits: Waits::default(),
             identities: IdentityChecks::default(),
             lifecycle: LifecycleStatus::default(),

@@ -24,7 +24,7 @@ binary_keys! {
 
     /// A noncurrent version or a delete marker.
     struct VersionKey { space: VersionSpace<0xfe>, name: SortedName, time_ms: NewestFirst }
-    /// A key whose null version is such an entry.
+    /// A key whose null version is such an entry, or the address of such an entry with a foreign id.
     struct NullVersionKey { space: VersionSpace<0xff>, name: Vec<u8> }
     /// A file of an object store that has lent or borrowed a map.
     struct LoanKey { space: VersionSpace<0xfd>, object: ObjectId }
@@ -178,6 +178,12 @@ binary_keys! {
 
     /// A delegation token. Ids sort by the hour of their creation.
     struct TokenKey tag(b"#TOKEN/") { id: u64 }
+
+    /// A subject of an issuer, by the digest of both.
+    struct SubjectKey tag(b"#SUBJECT/") { digest: Vec<u8> }
+
+    /// A rule of an issuer.
+    struct IssuerRuleKey tag(b"#ISSUERRULE/") { id: u64 }
 
     /// A temporary S3 key.
     struct S3ExpiryKey tag(b"#S3EXPIRY/") { expires_ms: u64, access_id: Vec<u8> }

@@ -54,8 +54,14 @@ fn named_keys_keep_their_bytes() {
     pin(PartKey::new("u", 258), b"u/\0\0\x01\x02");
     pin(AccessId::new("ann"), "ann");
     pin(S3UserKey::new("ann", "id"), "#S3KEY/ann/id");
+    pin(SubjectKey::new(b"digest".into()), "#SUBJECT/digest");
+    pin(IssuerKey::new("corp"), "#ISSUER/corp");
+    pin(IssuerRuleKey::new(7), b"#ISSUERRULE/\0\0\0\0\0\0\0\x07");
     pin(AccountKey::new(7), "#ACCOUNT/7");
     pin(UserKey::new("ann"), "#USER/ann");
+    pin(GroupKey::new("team"), "#GROUP/team");
+    pin(PolicyKey::new("read"), "#POLICY/read");
+    assert_eq!(IdentitiesKey.encode(), b"#IDENTITIES");
     pin(
         OwnerKey::new(B, "ann", 7),
         b"#OWNER/\0\0\0\0\0\0\0\x14ann\xff\0\0\0\x07",

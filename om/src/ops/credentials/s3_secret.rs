@@ -309,8 +309,13 @@ fn has_ended(id: &str, key: &S3SecretRow, owner: &UserRow) -> bool {
 /// Refuses a key that was revoked after a gateway had cached it. Returns whether its use should be recorded.
 pub(crate) fn check_signing_key(rows: &impl Rows, key: &SigningKey, now_ms: i64) -> Result<bool> {
     let id = &key.access_id;
+    let is_valid = |row: &S3SecretRow| -> Result<bool> {
+        let owner = is_temporary(id, row).then(|| identities::user(rows, &row.user));
+        let owner = owner.transpose()?.flatten().unwrap_or_default();
+        Ok(row.serial == key.serial && !has_ended(id, row, &owner) && has_valid_parent(rows, row)?)
+    };
     match find(rows, id)? {
-        Some(row) if row.serial == key.serial && has_valid_parent(rows, &row)? => {
+        Some(row) if is_valid(&row)? => {
             Ok(!is_temporary(id, &row)
                 && now_ms.saturating_sub(row.last_used_ms) >= USE_PRECISION_MS)
         }
@@ -327,7 +332,7 @@ pub(crate) fn check_signing_key(rows: &impl Rows, key: &SigningKey, now_ms: i64)
 /// `ann` to `ann@example.org`. The key of a token needs a rule that has admitted it instead.
 fn has_valid_parent(rows: &impl Rows, key: &S3SecretRow) -> Result<bool> {
     if key.parent.is_empty() {
-        return Ok(!issuers::has_lost_rules(rows, key)?);
+        return Ok(!issuers::has_ended(rows, key)?);
     }
     Ok(find(rows, &key.parent)?.is_some_and(|parent| {
         let user = if parent.user.is_empty() {

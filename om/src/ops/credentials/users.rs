@@ -17,7 +17,7 @@ use super::s3_secret::{check_id, first_key, is_temporary};
 use crate::access::admins::ADMINS_KEY;
 use crate::access::identities;
 use crate::access::rights::Access;
-use crate::error::{Result, refuse};
+use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
     Operation, Plan, Prepare, Proposer, ReadOperation, RowBound, Services, Space, Targets, Verb,
@@ -55,7 +55,22 @@ pub(crate) async fn check_may_disable(
     leader: &Leader,
     proposer: &dyn Proposer,
 ) -> Result<Option<u32>> {
-    let person = identity::renewed_person(user, leader, proposer).await?;
+    let person = match identity::renewed_person(user, leader, proposer).await {
+        // Access must be revocable while the hosts differ.
+        Err(OmError::UserDatabase(_)) => leader.person(user).await?,
+        person => person?,
+    };
+    // The groups of its tokens end with the same command.
+    let name = user.to_owned();
+    let row = leader.read(move |store| identities::user(store, &name));
+    let mut groups = row.await?.unwrap_or_default().groups;
+    groups.extend(
+        person
+            .account
+            .iter()
+            .flat_map(|it| &it.groups)
+            .map(|it| it.name.clone()),
+    );
     let uid = person.account.map(|it| it.uid);
     if uid.is_some_and(|it| [0, NOBODY].contains(&it)) {
         return Err(refuse::invalid(format!(
@@ -63,11 +78,7 @@ pub(crate) async fn check_may_disable(
         )));
     }
     // SCM would still obey a disabled administrator.
-    if leader
-        .administrators()
-        .await?
-        .is_admin_with(user, &person.groups)
-    {
+    if leader.administrators().await?.is_admin_with(user, &groups) {
         return Err(refuse::invalid(format!(
             "'{user}' is an administrator: first remove it from {ADMINS_KEY} and {ADMINS_KEY}.groups. The user \
              that runs the OM always stays one"
@@ -136,6 +147,7 @@ impl WriteOperation for SetUserRequest {
         let mut row = tables::USER
             .get(apply, &key)?
             .unwrap_or_else(|| empty.clone());
+        let was_disabled = row.disabled_ms != 0;
         match self.disabled {
             Some(true) if row.disabled_ms == 0 => row.disabled_ms = now,
             Some(false) => row.disabled_ms = 0,
@@ -144,10 +156,12 @@ impl WriteOperation for SetUserRequest {
         if self.disabled.is_some() && apply.command.layout.has(Feature::Identities) {
             if self.disabled() {
                 row.ended_ms = now;
+                row.links.iter_mut().for_each(|it| it.rules.clear());
                 identities::mark_revoked(apply)?;
             } else {
                 row.is_removed = false;
-                row.account.take_if(|it| it.is_lost);
+                // The return of a disabled user during an outage must not make it a stranger.
+                row.account.take_if(|it| it.is_lost && !was_disabled);
                 identities::mark_changed(apply)?;
             }
         }
