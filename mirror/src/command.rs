@@ -17,7 +17,7 @@ use crate::meter::{Meter, Render, print};
 use crate::protection::Protection;
 use crate::receiver::{Fence, Origin, Receiver};
 use crate::resync::RoundOptions;
-use crate::store::StoreOptions;
+use crate::store::{ImportOptions, StoreOptions};
 use crate::target::{Target, catch_up};
 use crate::verify::{self, Findings};
 use crate::{recovery, store};
@@ -61,8 +61,13 @@ pub enum MirrorCommand {
         #[command(flatten)]
         options: StoreOptions,
     },
-    /// Copies the current objects of an S3 store into a new bucket. Refuses to drop a protection without --waive.
-    Import(Ends),
+    /// Makes a bucket equal to one in an S3 store, compares both, and opens it for writes. Passes with --interim may precede that.
+    Import {
+        #[command(flatten)]
+        ends: Ends,
+        #[command(flatten)]
+        options: ImportOptions,
+    },
     /// Makes a target writable, in the state of its last complete round.
     Failover {
         /// The bucket that has received the mirror.
@@ -137,7 +142,7 @@ pub async fn run<E: From<MirrorError>>(
         MirrorCommand::Run { ends, .. }
         | MirrorCommand::Restore { ends, .. }
         | MirrorCommand::Verify { ends, .. }
-        | MirrorCommand::Import(ends)
+        | MirrorCommand::Import { ends, .. }
         | MirrorCommand::Failback { ends, .. } => ends.waive.clone(),
         MirrorCommand::Failover { .. } | MirrorCommand::Status { .. } => Vec::new(),
     };
@@ -220,14 +225,19 @@ async fn dispatch<E: From<MirrorError>>(
             repair,
             options,
         } => Box::pin(verify(ends, repair.then_some(*options), render, &mut open)).await?,
-        MirrorCommand::Restore { ends, .. } | MirrorCommand::Import(ends) => {
+        MirrorCommand::Import { ends, options } => {
+            let to = open(&ends.to, ends.to_conf.as_deref()).await?;
+            let meter = Meter::new(ends.bandwidth);
+            let missing = take_over(|| store::import(&ends.from, &to, options, &meter)).await?;
+            meter.report_pass(!options.interim, render)?;
+            missing
+        }
+        MirrorCommand::Restore { ends, .. } => {
             let (to, meter) = (
                 open(&ends.to, ends.to_conf.as_deref()).await?,
                 Meter::new(ends.bandwidth),
             );
-            let mut round = if matches!(command, MirrorCommand::Import(_)) {
-                take_over(|| store::import(&ends.from, &to, &meter)).await?
-            } else if is_store(&ends.from) {
+            let mut round = if is_store(&ends.from) {
                 take_over(|| store::restore(&ends.from, earlier_round, &to, &meter)).await?
             } else {
                 let target = open(&ends.from, ends.from_conf.as_deref()).await?;

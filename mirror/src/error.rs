@@ -18,6 +18,9 @@ pub enum MirrorError {
     /// An object of a store is missing, or fails its checksum.
     #[error("{0}")]
     Damaged(String),
+    /// An import leaves an object to its next pass, and has counted it.
+    #[error("the object has changed since its listing")]
+    Postponed,
     /// The source has lost the named snapshot during its round.
     #[error(
         "the snapshot {0} of this round is gone, probably because another `ozone mirror` has taken over: see `ozone mirror status`"
@@ -82,8 +85,10 @@ impl MirrorError {
 
     /// Whether other files can succeed after the transfer of one has failed in this way.
     pub(crate) fn concerns_one_file(&self) -> bool {
-        matches!(self, Self::Unreadable(_) | Self::Damaged(_))
-            || self.om_status() == Some(Status::QuotaExceeded)
+        matches!(
+            self,
+            Self::Unreadable(_) | Self::Damaged(_) | Self::Postponed
+        ) || self.om_status() == Some(Status::QuotaExceeded)
     }
 
     /// Whether an entry of the round's snapshot may be the cause, so that a newer snapshot can succeed.

@@ -17,21 +17,33 @@ const MAX_WAITING_BYTES: usize = 256 << 20;
 const ENTRY_OVERHEAD: usize = 150;
 
 /// The entries of one path at the source and at the target.
-pub(crate) type Pair = [Option<TreeEntry>; 2];
+pub(crate) type Pair<T = TreeEntry> = [Option<T>; 2];
 
-pub(crate) type Listing<'a> = BoxStream<'a, Result<TreeEntry>>;
+pub(crate) type Listing<'a, T = TreeEntry> = BoxStream<'a, Result<T>>;
+
+/// An entry of a listing.
+pub(crate) trait Named: Message + Default + 'static {
+    /// Returns the name that its partner has too.
+    fn path(&self) -> Vec<u8>;
+}
+
+impl Named for TreeEntry {
+    fn path(&self) -> Vec<u8> {
+        self.path.to_vec()
+    }
+}
 
 /// Returns each path once, in no particular order. Each call of `list` must give the same listings.
-pub(crate) fn join<'a>(
-    list: impl Fn() -> [Listing<'a>; 2] + Send + 'a,
-) -> BoxStream<'a, Result<Pair>> {
+pub(crate) fn join<'a, T: Named>(
+    list: impl Fn() -> [Listing<'a, T>; 2] + Send + 'a,
+) -> BoxStream<'a, Result<Pair<T>>> {
     join_within(MAX_WAITING_BYTES, list)
 }
 
-fn join_within<'a>(
+fn join_within<'a, T: Named>(
     max_bytes: usize,
-    list: impl Fn() -> [Listing<'a>; 2] + Send + 'a,
-) -> BoxStream<'a, Result<Pair>> {
+    list: impl Fn() -> [Listing<'a, T>; 2] + Send + 'a,
+) -> BoxStream<'a, Result<Pair<T>>> {
     let join = Join {
         listings: list().map(Some),
         list: Box::new(list),
@@ -73,10 +85,10 @@ struct Waiting {
     bytes: usize,
 }
 
-struct Join<'a> {
-    list: Box<dyn Fn() -> [Listing<'a>; 2] + Send + 'a>,
+struct Join<'a, T> {
+    list: Box<dyn Fn() -> [Listing<'a, T>; 2] + Send + 'a>,
     /// `None` after the last entry.
-    listings: [Option<Listing<'a>>; 2],
+    listings: [Option<Listing<'a, T>>; 2],
     /// The number of entries that this pass has read.
     listed: [u64; 2],
     /// The entries that the other side has not listed yet, by path.
@@ -87,8 +99,8 @@ struct Join<'a> {
     deferred: Vec<Pass>,
 }
 
-impl Join<'_> {
-    async fn step(mut self) -> Result<Option<(Pair, Self)>> {
+impl<T: Named> Join<'_, T> {
+    async fn step(mut self) -> Result<Option<(Pair<T>, Self)>> {
         loop {
             // Both sides list their names in the same order, so the one with fewer waiting entries is behind.
             let side = match &self.listings {
@@ -107,7 +119,7 @@ impl Join<'_> {
             }
             let side = usize::from(self.waiting[0].is_empty());
             if let Some((_, single)) = self.waiting[side].pop_first() {
-                let entry = TreeEntry::decode(&single.encoded[..])?;
+                let entry = T::decode(&single.encoded[..])?;
                 return Ok(Some((by_side(side, Some(entry), None), self)));
             }
             let Some(pass) = self.deferred.pop() else {
@@ -123,18 +135,18 @@ impl Join<'_> {
     }
 
     /// Returns the pair that the entry completes.
-    fn add(&mut self, side: usize, entry: TreeEntry) -> Result<Option<Pair>> {
+    fn add(&mut self, side: usize, entry: T) -> Result<Option<Pair<T>>> {
         self.listed[side] += 1;
-        let position = self.listed[side];
-        if !self.pass.covers(&entry.path) {
+        let (position, path) = (self.listed[side], entry.path());
+        if !self.pass.covers(&path) {
             return Ok(None);
         }
-        if let Some(other) = self.waiting[1 - side].remove(&entry.path[..]) {
+        if let Some(other) = self.waiting[1 - side].remove(&path) {
             self.bytes -= other.bytes;
             if self.pass.repeats(by_side(side, position, other.position)) {
                 return Ok(None);
             }
-            let other = TreeEntry::decode(&other.encoded[..])?;
+            let other = T::decode(&other.encoded[..])?;
             return Ok(Some(by_side(side, Some(entry), Some(other))));
         }
         // No further entry waits in this pass, so it defers no path that it has returned alone.
@@ -142,9 +154,9 @@ impl Join<'_> {
             return Ok(Some(by_side(side, Some(entry), None)));
         }
         let encoded = entry.encode_to_vec();
-        let bytes = entry.path.len() + encoded.len() + ENTRY_OVERHEAD;
+        let bytes = path.len() + encoded.len() + ENTRY_OVERHEAD;
         self.waiting[side].insert(
-            entry.path.to_vec(),
+            path,
             Waiting {
                 position,
                 encoded,

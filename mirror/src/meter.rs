@@ -33,6 +33,8 @@ struct Counts {
     entries: u64,
     removed: u64,
     skipped: u64,
+    postponed: u64,
+    unverified: u64,
     bytes: u64,
     expected_bytes: u64,
     logged: Duration,
@@ -80,6 +82,20 @@ impl Meter {
         self.counts.lock().skipped
     }
 
+    /// Counts an object that has changed while an import has read it.
+    pub(crate) fn count_postponed(&self) {
+        self.counts.lock().postponed += 1;
+    }
+
+    pub(crate) fn postponed(&self) -> u64 {
+        self.counts.lock().postponed
+    }
+
+    /// Counts an object whose content an import reads without a digest.
+    pub(crate) fn count_unverified(&self) {
+        self.counts.lock().unverified += 1;
+    }
+
     /// Announces content that is yet to pass.
     pub(crate) fn announce(&self, bytes: u64) {
         self.update(|counts| counts.expected_bytes = counts.expected_bytes.saturating_add(bytes));
@@ -95,6 +111,25 @@ impl Meter {
             counts.logged = now;
             eprintln!("ozone: {}", counts.describe(now));
         }
+    }
+
+    /// Prints the figures of a pass of an import.
+    pub(crate) fn report_pass(&self, is_open: bool, render: Render) -> Result<()> {
+        self.bar.finish_and_clear();
+        let counts = self.counts.lock();
+        print(
+            render,
+            &json!({
+                "entries": counts.entries,
+                "removed": counts.removed,
+                "bytes": counts.bytes,
+                "unverified": counts.unverified,
+                "postponed": counts.postponed,
+                "skipped": counts.skipped,
+                "writable": is_open,
+                "seconds": self.began.elapsed().as_millis() as f64 / 1000.0,
+            }),
+        )
     }
 
     /// Prints the figures of the complete round.

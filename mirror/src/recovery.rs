@@ -146,6 +146,11 @@ pub(crate) async fn fail_over(target: &Bucket, force: bool) -> Result<()> {
 async fn open(target: &Bucket, force: bool) -> Result<()> {
     let mut fence = Fence::read(target).await?;
     if !force && fence.phase() != Some(MirrorPhase::FailedOver) {
+        if fence.existing()?.is_import {
+            return Err(MirrorError::Refused(format!(
+                "{target} receives an import: run its last pass, or accept its partial content with --force"
+            )));
+        }
         fence.check_whole()?;
     }
     match fence.existing()?.phase() {
@@ -168,6 +173,11 @@ pub(crate) async fn fail_back(
     let discards_changes = options.discards_changes;
     let (mut standby, mut primary) = (Fence::read(target).await?, Fence::read(source).await?);
     let (before, origin) = (standby.existing()?, Origin::of(target).await?);
+    if before.is_import {
+        return Err(MirrorError::Refused(format!(
+            "{target} is an import, which has no way back: mirror it into a new bucket"
+        )));
+    }
     let has_begun = primary
         .state
         .as_ref()

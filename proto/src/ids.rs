@@ -149,6 +149,18 @@ impl InodeRow {
         }
     }
 
+    /// Returns the hash of the ETag that the source of an import has shown for this file, or 0.
+    pub fn public_etag(&self) -> u64 {
+        self.receipt.as_ref().map_or(0, |it| it.public_etag)
+    }
+
+    /// Returns the result of [`public_etag`](Self::public_etag) for `etag`. Rows store this hash, which is FNV-1a.
+    pub fn hash_of_etag(etag: &str) -> u64 {
+        etag.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+        })
+    }
+
     /// Returns the id that stays the same when a key is overwritten or a file is restored.
     pub fn first_id(&self) -> u64 {
         match self.first_object_id {

@@ -1,6 +1,7 @@
 //! The ids of versions, and the addresses by which requests name them (docs/adr/0050).
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use crate::namespace::InodeRow;
@@ -9,6 +10,8 @@ use crate::namespace::InodeRow;
 pub const MARKER_IN_REFUSAL: &str = ": it has the delete marker ";
 /// No key has this character.
 const SEPARATOR: char = '\0';
+/// The ids of Ceph have 31 characters, those of Amazon 32, and those of MinIO 36.
+const FOREIGN_LENGTHS: RangeInclusive<usize> = 31..=36;
 
 /// Identifies a version or a delete marker of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +25,8 @@ pub enum VersionId {
         /// The object id, which is never reused.
         object_id: u64,
     },
+    /// An imported entry, whose id does not have the form of ours. The text is padded with NUL.
+    Foreign([u8; *FOREIGN_LENGTHS.end()]),
 }
 
 /// The text is no [`VersionId`].
@@ -30,7 +35,9 @@ pub struct InvalidVersionId;
 
 impl fmt::Display for InvalidVersionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Invalid version id specified: expected null or 32 hexadecimal digits")
+        f.write_str(
+            "Invalid version id specified: expected null, 32 hexadecimal digits, or an imported id",
+        )
     }
 }
 
@@ -41,6 +48,9 @@ impl fmt::Display for VersionId {
         match self {
             Self::Null => f.write_str("null"),
             Self::Unique { time_ms, object_id } => write!(f, "{time_ms:016x}{object_id:016x}"),
+            Self::Foreign(text) => {
+                f.write_str(String::from_utf8_lossy(text).trim_end_matches('\0'))
+            }
         }
     }
 }
@@ -52,6 +62,9 @@ impl FromStr for VersionId {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if text == "null" {
             return Ok(Self::Null);
+        }
+        if !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return Self::foreign(text);
         }
         if text.len() != 32
             || !text
@@ -65,6 +78,18 @@ impl FromStr for VersionId {
             time_ms: number(&text[..16])?,
             object_id: number(&text[16..])?,
         })
+    }
+}
+
+impl VersionId {
+    fn foreign(text: &str) -> Result<Self, InvalidVersionId> {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+        if !FOREIGN_LENGTHS.contains(&text.len()) || !text.bytes().all(is_allowed) {
+            return Err(InvalidVersionId);
+        }
+        let mut padded = [0; *FOREIGN_LENGTHS.end()];
+        padded[..text.len()].copy_from_slice(text.as_bytes());
+        Ok(Self::Foreign(padded))
     }
 }
 
@@ -95,6 +120,9 @@ pub fn describe(name: &str) -> String {
 impl InodeRow {
     /// Returns the id of this version of its key.
     pub fn version_id(&self) -> VersionId {
+        if let Some(id) = self.foreign_id() {
+            return id;
+        }
         match &self.object_version {
             Some(version) if !version.is_null => VersionId::Unique {
                 time_ms: version.time_ms,
@@ -102,6 +130,11 @@ impl InodeRow {
             },
             _ => VersionId::Null,
         }
+    }
+
+    /// Returns the id that the source of an import has given this entry. It shows no position, even if it looks like ours.
+    pub fn foreign_id(&self) -> Option<VersionId> {
+        self.object_version.as_ref()?.foreign_id.parse().ok()
     }
 
     /// Returns the time that orders the entries of a key, in ms since the epoch. A key from before versioning has its
@@ -156,6 +189,19 @@ mod tests {
             assert_eq!(split(&name), ("a/", Some(id)));
             for other in [name.to_uppercase(), address(&name, id), format!("{name}0")] {
                 assert_eq!(split(&other), (other.as_str(), None));
+            }
+        }
+    }
+
+    #[test]
+    fn the_ids_of_other_stores_keep_their_spelling() {
+        for text in [
+            "4bf6a9b4-ae8b-4a89-a3b9-6832986e36e4",
+            "3HL4kqtJlcpXroDTDmJ.rmSpXd3dIb_Y",
+        ] {
+            assert_eq!(text.parse::<VersionId>().unwrap().to_string(), text);
+            for other in [&text[..20], &text.repeat(2), &text.replace('4', "/")] {
+                assert_eq!(other.parse::<VersionId>(), Err(InvalidVersionId));
             }
         }
     }

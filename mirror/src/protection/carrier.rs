@@ -92,18 +92,7 @@ impl Carrier {
             let reason = "its default retention cannot cover files that change at the source";
             refusals.push((Protection::Locks, reason.to_owned()));
         }
-        if refusals.is_empty() {
-            return Ok(());
-        }
-        let (names, reasons): (Vec<_>, Vec<_>) = refusals
-            .iter()
-            .map(|(name, reason)| (name.to_string(), format!("{name} ({reason})")))
-            .unzip();
-        Err(MirrorError::Refused(format!(
-            "{bucket} cannot hold these protections: {}. Remove the cause, or go without them with --waive {}",
-            reasons.join(", "),
-            names.join(",")
-        )))
+        refuse_any(bucket, &refusals)
     }
 
     /// May follow a round that has skipped no file, and whose snapshot is newer than the first reading.
@@ -117,6 +106,12 @@ impl Carrier {
             }
         }
         Ok(())
+    }
+
+    /// Like [`relax`](Self::relax), but refuses a target that then differs from its source.
+    pub(crate) async fn relax_fully(&self, fence: &mut Fence<'_>) -> Result<()> {
+        let refusals = self.carry(fence, Step::Relax).await?;
+        refuse_any(fence.bucket, &refusals)
     }
 
     async fn carry(&self, fence: &mut Fence<'_>, step: Step) -> Result<Refusals> {
@@ -186,6 +181,21 @@ impl Carrier {
         refusals.extend(failed);
         Ok(refusals)
     }
+}
+
+fn refuse_any(bucket: &Bucket, refusals: &Refusals) -> Result<()> {
+    if refusals.is_empty() {
+        return Ok(());
+    }
+    let (names, reasons): (Vec<_>, Vec<_>) = refusals
+        .iter()
+        .map(|(name, reason)| (name.to_string(), format!("{name} ({reason})")))
+        .unzip();
+    Err(MirrorError::Refused(format!(
+        "{bucket} cannot hold these protections: {}. Remove the cause, or go without them with --waive {}",
+        reasons.join(", "),
+        names.join(",")
+    )))
 }
 
 /// Returns `new` with the digests of `old` whose items the target still has.

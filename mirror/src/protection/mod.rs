@@ -2,6 +2,7 @@
 
 mod carrier;
 mod merge;
+mod minio;
 mod policy;
 mod volume;
 
@@ -16,6 +17,7 @@ use prost::Message;
 
 pub(crate) use self::carrier::Carrier;
 use self::merge::digest;
+pub use self::minio::{sorted_policy, translate_minio_policy};
 use self::volume::VolumeAccess;
 use crate::bucket::Bucket;
 use crate::error::{MirrorError, Result};
@@ -37,6 +39,20 @@ pub enum Protection {
     Locks,
     /// The check that the target's volume admits no further users, and that it and the bucket have no other owners.
     Volume,
+    /// Of an import: the lifecycle rules.
+    Lifecycle,
+    /// Of an import: the CORS rules.
+    Cors,
+    /// Of an import: the settings without a counterpart, such as notifications, quotas and the ACLs of objects.
+    Settings,
+    /// Of an import: the unfinished multipart uploads.
+    Uploads,
+    /// Of an import: the objects that it names as skipped.
+    Objects,
+    /// Of an import: the keys and versions that MinIO does not list.
+    HiddenKeys,
+    /// Of an import: the checksums, and the comparison of content with them or with ETags.
+    Digests,
 }
 
 /// Object lock follows versioning, which it needs.
@@ -84,6 +100,29 @@ impl Protections {
         Self {
             settings,
             ..Self::default()
+        }
+    }
+
+    /// Takes the policy of another store, or returns why it cannot travel.
+    pub(crate) fn add_foreign_policy(
+        &mut self,
+        document: &str,
+        is_minio: bool,
+    ) -> Result<(), String> {
+        let mut parsed = serde_json::from_str(document).map_err(|it| it.to_string())?;
+        if is_minio {
+            translate_minio_policy(&mut parsed)?;
+        }
+        let document = &sorted_policy(&parsed).to_string();
+        (self.denials, self.grants) = policy::split(document).map_err(|it| it.to_string())?;
+        match self
+            .denials
+            .iter()
+            .chain(&self.grants)
+            .all(|it| policy::is_for_everyone(it))
+        {
+            true => Ok(()),
+            false => Err("it names users, whose names may belong to others here".to_owned()),
         }
     }
 

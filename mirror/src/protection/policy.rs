@@ -39,8 +39,22 @@ pub(super) fn join(denials: &[String], grants: &[String], bucket: &str) -> Resul
     })
 }
 
+/// Whether a statement treats all users alike.
+pub(super) fn is_for_everyone(statement: &str) -> bool {
+    let Ok(mut parsed) = serde_json::from_str::<Value>(statement) else {
+        return false;
+    };
+    let is_anyone = [json!("*"), json!({"AWS": "*"}), json!({"AWS": ["*"]})]
+        .contains(&parsed["Principal"].take());
+    let text = parsed.to_string().to_ascii_lowercase();
+    is_anyone
+        && !["aws:user", "aws:principal"]
+            .iter()
+            .any(|it| text.contains(it))
+}
+
 /// A field has one value or a list.
-fn members<'a>(object: &'a mut Value, field: &str) -> &'a mut [Value] {
+pub(super) fn members<'a>(object: &'a mut Value, field: &str) -> &'a mut [Value] {
     match object.get_mut(field) {
         Some(Value::Array(all)) => all,
         Some(one) => std::slice::from_mut(one),

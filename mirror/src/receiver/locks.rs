@@ -12,7 +12,7 @@ use crate::source::Round;
 pub(super) fn identity(row: &InodeRow) -> InodeRow {
     let version = row.object_version.as_deref().map(|it| ObjectVersion {
         key: Bytes::new(),
-        ..*it
+        ..it.clone()
     });
     InodeRow {
         object_id: row.public_id(),

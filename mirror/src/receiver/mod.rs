@@ -2,6 +2,7 @@
 
 mod changes;
 mod locks;
+mod passes;
 mod resync;
 mod state;
 mod versions;
@@ -22,6 +23,7 @@ use ozone_client::wire::settings::{ObjectLock, TypedSetting, Versioning};
 use ozone_macros::boxed_async;
 
 use self::changes::Plan;
+pub(crate) use self::passes::Removal;
 pub(crate) use self::state::Fence;
 use self::writer::{Torn, Writer};
 use crate::bucket::{Bucket, hold_of, if_found};

@@ -272,6 +272,13 @@ impl Writer {
 
     /// Returns the files that need data.
     async fn place(&self, batch: Vec<Entry>) -> Result<Vec<(Entry, IncompleteFile)>> {
+        if batch.iter().any(|it| it.row.foreign_id().is_some()) {
+            // An older layout would give them other ids.
+            self.client
+                .objects()
+                .check_finalized("imported versions")
+                .await?;
+        }
         let placed = Vec::from_iter(batch.iter().map(|entry| self.placed(entry)));
         let reply = self
             .call(ReceiveRequest {
@@ -349,7 +356,9 @@ impl Writer {
         if !self.skips || !error.concerns_one_file() {
             return Err(error);
         }
-        self.meter.skip(&transfer.path, error);
+        if !matches!(error, MirrorError::Postponed) {
+            self.meter.skip(&transfer.path, error);
+        }
         self.open(Vec::from_iter(transfer.closing)).await?;
         if !transfer.has_begun {
             return Ok(());

@@ -6,9 +6,7 @@ mod format;
 mod head;
 mod history;
 mod import;
-mod import_checks;
 mod index;
-mod objects;
 mod packs;
 mod restore;
 mod resync;
@@ -16,6 +14,7 @@ mod sender;
 mod survey;
 mod target;
 
+pub use self::import::ImportOptions;
 pub(crate) use self::import::import;
 pub(crate) use self::restore::restore;
 pub(crate) use self::survey::verify;

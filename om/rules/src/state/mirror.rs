@@ -24,6 +24,11 @@ pub fn is_fenced(bucket: &BucketRow) -> bool {
     fence(bucket.mirror.as_deref()).is_some()
 }
 
+/// Whether the bucket receives, or has received, the passes of an import.
+pub fn is_import(bucket: &BucketRow) -> bool {
+    bucket.mirror.as_ref().is_some_and(|it| it.is_import)
+}
+
 /// Also true for a bucket that is no target.
 pub fn is_between_rounds(bucket: &BucketRow) -> bool {
     bucket.mirror.as_ref().is_none_or(|it| it.pending.is_none())
@@ -103,10 +108,15 @@ fn check(state: Option<&MirrorState>) -> Result<()> {
     let Some(state) = fence(state) else {
         return Ok(());
     };
-    let message = format!(
-        "the bucket is a read-only mirror of {}: write there, or run `ozone mirror failover`",
-        state.source_name
-    );
+    let source = &state.source_name;
+    let message = match state.is_import {
+        true => format!(
+            "the bucket is a read-only import of {source}: write there, or run `ozone mirror import` without --interim"
+        ),
+        false => format!(
+            "the bucket is a read-only mirror of {source}: write there, or run `ozone mirror failover`"
+        ),
+    };
     Err(OmError::refused(Status::ReadOnly, message))
 }
 

@@ -12,6 +12,7 @@ use crate::state::content::file_map::{self, Change};
 use crate::state::content::{etag, extents, packing_queue};
 use crate::state::limits;
 use crate::state::namespace::{self, StoredInode, locations, unlink};
+use crate::store::layout_version::Feature;
 
 /// Adds data to a file that is incomplete in the round that `began`.
 pub(super) fn write(
@@ -123,6 +124,12 @@ pub(super) fn with_attributes(apply: &Apply<'_>, row: InodeRow, source: &InodeRo
         preallocated: source.preallocated.min(limits::MAX_FILE),
         ..row
     };
+    if apply.command.layout.has(Feature::Imports)
+        && etag::is_secret(row.encryption.as_deref())
+        && let Some(receipt) = &mut row.receipt
+    {
+        receipt.public_etag = source.public_etag();
+    }
     row.set_closed(source.is_closed());
     etag::bind(&mut row);
     row

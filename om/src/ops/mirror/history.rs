@@ -48,6 +48,12 @@ pub(super) fn set_damaged(row: &mut InodeRow, is_damaged: bool) {
     row.receipt = (is_damaged || receipt.is_closed).then(|| Box::new(receipt));
 }
 
+/// Returns the id of an imported version. An import also names its null versions in this way, since only their id finds them.
+fn foreign_id(apply: &Apply<'_>, source: &InodeRow) -> Option<VersionId> {
+    let is_known = apply.command.layout.has(Feature::Imports);
+    source.foreign_id().filter(|_| is_known)
+}
+
 /// Returns the entry of `key` that is the version `source`.
 pub(super) fn find(
     apply: &Apply<'_>,
@@ -55,6 +61,9 @@ pub(super) fn find(
     key: &[u8],
     source: &InodeRow,
 ) -> Result<Option<StoredInode>> {
+    if let Some(id) = foreign_id(apply, source) {
+        return versions::find(apply, root, key, id);
+    }
     // A null version has this id too, if the target has had another.
     let id = VersionId::Unique {
         time_ms: source.version_time_ms(),
@@ -87,13 +96,14 @@ pub(super) fn label(row: &mut InodeRow, source: &InodeRow, time_ms: u64, is_null
     }));
 }
 
-/// Adds `row` as the version `source` of `key`.
+/// Adds `row` as the version `source` of `key`. With `keeps_time`, even a current version goes below newer entries.
 pub(super) fn add(
     apply: &mut Apply<'_>,
     root: &DirRef,
     key: &[u8],
     mut row: InodeRow,
     source: &InodeRow,
+    keeps_time: bool,
 ) -> Result<()> {
     let provisional = uncover(apply, root, key)?;
     // A damaged or hidden copy gives way, unless it is locked.
@@ -117,9 +127,15 @@ pub(super) fn add(
     label(
         &mut row,
         source,
-        free_time(apply, root, key, source)?,
+        free_time(apply, root, key, source, keeps_time)?,
         is_null,
     );
+    // A locked copy may have kept the id.
+    if let Some(id) = foreign_id(apply, source).filter(|it| *it != VersionId::Null)
+        && versions::find(apply, root, key, id)?.is_none()
+    {
+        row.object_version.get_or_insert_default().foreign_id = id.to_string();
+    }
     let id = row.object_id;
     versions::merge(apply, root, key, row)?;
     if source.noncurrent_key().is_some()
@@ -238,7 +254,13 @@ fn provisional_marker(apply: &Apply<'_>, root: &DirRef, key: &[u8]) -> Result<Op
     }))
 }
 
-fn free_time(apply: &Apply<'_>, root: &DirRef, key: &[u8], source: &InodeRow) -> Result<u64> {
+fn free_time(
+    apply: &Apply<'_>,
+    root: &DirRef,
+    key: &[u8],
+    source: &InodeRow,
+    keeps_time: bool,
+) -> Result<u64> {
     let (wanted, newest) = (
         source.version_time_ms(),
         versions::newest_time(apply, root, key)?,
@@ -246,7 +268,7 @@ fn free_time(apply: &Apply<'_>, root: &DirRef, key: &[u8], source: &InodeRow) ->
     if wanted > i64::MAX.cast_unsigned() {
         return Err(refuse::invalid("the time of a version is out of range"));
     }
-    if source.noncurrent_key().is_none() {
+    if source.noncurrent_key().is_none() && !(keeps_time && newest > Some(wanted)) {
         return Ok(wanted.max(newest.map_or(0, |it| it.saturating_add(1))));
     }
     for time_ms in (0..=wanted).rev().take(MAX_SHIFT_MS) {

@@ -10,7 +10,7 @@ use ozone_proto::settings::RetentionMode;
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::namespace::StoredInode;
-use crate::state::object_lock;
+use crate::state::{mirror, object_lock};
 
 /// Whether the operator has given the target a default retention that the source lacks.
 pub(super) fn has_own_retention(bucket: &BucketRow) -> bool {
@@ -48,7 +48,8 @@ pub(super) fn set(
     source: &InodeRow,
 ) -> Result<()> {
     let StoredInode { slot, mut row } = found;
-    if (row.size, row.mtime_ns) != (source.size, source.mtime_ns) {
+    // An import names a version only by its id.
+    if !mirror::is_import(bucket) && (row.size, row.mtime_ns) != (source.size, source.mtime_ns) {
         return Ok(());
     }
     if source.object_lock() != InodeLock::default() {

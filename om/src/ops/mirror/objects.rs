@@ -228,6 +228,14 @@ impl<'a> Objects<'a> {
     ) -> Result<Option<StoredInode>> {
         if self.is_version(source) {
             let found = history::find(apply, &self.root, key, source)?;
+            if mirror::is_import(self.bucket) {
+                // A store can replace a null version. A locked one would stay beside its replacement.
+                return Ok(found.filter(|StoredInode { row, .. }| {
+                    let received = row.receipt.as_ref().map(|it| it.data_version);
+                    received == Some(source.data_version)
+                        || row.object_lock().is_active(apply.command.now())
+                }));
+            }
             if source.noncurrent_key().is_some()
                 || found
                     .as_ref()
@@ -298,11 +306,15 @@ impl<'a> Objects<'a> {
             row = with_attributes(apply, row, source);
         }
         if old.object_lock().is_active(apply.command.now()) {
-            (row.mtime_ns, row.metadata) = (old.mtime_ns, old.metadata);
-            (row.checksum, row.uploaded) = (old.checksum, old.uploaded);
+            (row.mtime_ns, row.metadata) = (old.mtime_ns, old.metadata.clone());
+            (row.checksum, row.uploaded) = (old.checksum.clone(), old.uploaded.clone());
             (row.etag_data_version, row.etag_size) = (old.etag_data_version, old.etag_size);
         }
         locks::follow(apply, self.bucket, &mut row, source);
+        // Each pass of an import places all objects.
+        if mirror::is_import(self.bucket) && row == old {
+            return Ok(());
+        }
         apply.account_content(&self.root, &slot, before, &row)?;
         apply.store(&slot, &row)
     }
@@ -324,6 +336,7 @@ impl<'a> Objects<'a> {
                 is_new,
                 is_complete,
                 is_closed: true,
+                public_etag: 0,
             }))
         };
         if self.bucket.versioning.is_none()
@@ -431,7 +444,14 @@ impl<'a> Objects<'a> {
         locks::follow(apply, self.bucket, &mut row, source);
         packing_queue::update_location(apply, root, key, &row)?;
         if self.is_version(source) {
-            return history::add(apply, root, key, row, source);
+            return history::add(
+                apply,
+                root,
+                key,
+                row,
+                source,
+                mirror::is_import(self.bucket),
+            );
         }
         self.install(apply, key, row)
     }

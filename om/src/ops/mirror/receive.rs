@@ -1,5 +1,7 @@
 //! Receive: one batch of a round. It assigns any owner and mode, so it is for administrators.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use ozone_proto::namespace::{IncompleteFile, MirrorPhase, ReceiveRequest, ReceiveResponse};
 use prost::Message;
@@ -9,8 +11,9 @@ use super::tree::Tree;
 use super::{content, history, locks};
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
+use crate::ops::encryption;
 use crate::ops::operation::{
-    Inputs, LeaseEffects, Operation, Plan, RowBound, Space, Targets, Verb, WriteOperation,
+    Inputs, LeaseEffects, Operation, Plan, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::namespace;
@@ -79,6 +82,27 @@ impl WriteOperation for ReceiveRequest {
             return Err(refuse::invalid(format!(
                 "the limit of an entry's attributes is {MAX_ROW_BYTES} bytes"
             )));
+        }
+        Ok(())
+    }
+
+    /// An import cannot know the name of the default key, and may be the first user of a key.
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let mut names = BTreeSet::new();
+        for row in self.placed.iter_mut().flat_map(|it| &mut it.row) {
+            if row.public_etag() != 0
+                && let Some(wanted) = &mut row.encryption
+            {
+                wanted.key_name = ctx
+                    .leader
+                    .keyring
+                    .name_or_default(&wanted.key_name)
+                    .to_owned();
+                names.insert(wanted.key_name.clone());
+            }
+        }
+        for name in names {
+            encryption::provide(&name, ctx.leader, ctx.proposer).await?;
         }
         Ok(())
     }

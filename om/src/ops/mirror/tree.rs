@@ -341,11 +341,12 @@ impl<'a> Tree<'a> {
             is_new,
             is_complete: is_new && source.size == 0,
             is_closed: false,
+            public_etag: 0,
         }
     }
 
-    /// False for a file that a mirror in the other direction has omitted, and for an object that has changed during an
-    /// import.
+    /// False for a file that a mirror in the other direction has omitted, and for an object that has changed since a pass
+    /// of an import.
     fn can_become(&self, row: &InodeRow, source: &InodeRow) -> bool {
         row.kind == source.kind
             && !row.encryption.as_ref().is_some_and(|it| it.is_customer())

@@ -14,6 +14,7 @@ use crate::ops::snapshot::restore::job;
 use crate::state::apply::Apply;
 use crate::state::target::Target;
 use crate::state::{mirror, namespace, snapshots};
+use crate::store::layout_version::Feature;
 
 /// Most changes in a bucket rewrite its row.
 const MAX_STATE_BYTES: usize = 4096;
@@ -32,6 +33,10 @@ impl Operation for UpdateMirrorRequest {
     fn plan(&self) -> Plan {
         Plan {
             space: Space::takes_if(self.snapshot.is_some()),
+            since_layout: match self.state.as_ref().is_some_and(|it| it.is_import) {
+                true => Feature::Imports.layout(),
+                false => Self::VERB.since_layout,
+            },
             ..Self::VERB.plan()
         }
     }

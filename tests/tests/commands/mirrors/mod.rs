@@ -1,6 +1,7 @@
 //! `ozone mirror` between buckets, and with S3 stores.
 
 mod damage;
+mod imports;
 mod late_requests;
 mod objects;
 mod omissions;

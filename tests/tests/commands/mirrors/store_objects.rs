@@ -41,7 +41,7 @@ fn objects_keep_their_attributes_through_an_import_and_a_mirror() {
             .s3
             .call_with_headers(("PUT", "/backup/plain/note", &[]), &headers, b"text");
 
-    let import = "import s3://backup/plain s3v/imported";
+    let import = "import s3://backup/plain s3v/imported --waive hidden-keys";
     interrupt(
         &site,
         import,
@@ -152,20 +152,24 @@ fn an_import_copies_or_names_every_key_of_every_page() {
             "{key}"
         );
     }
-    assert_refused(host, "import s3://odd s3v/flat", "cannot import \"x/../c\"");
+    assert_refused(host, "import s3://odd s3v/flat", "\"x/../c\" is skipped");
     for key in keys {
         assert_eq!(get(s3, &format!("/flat/{key}")), key.as_bytes());
     }
     let tree = cluster.bucket("vol", "tree");
-    assert_refused(host, "import s3://odd vol/tree", "except for the 5 objects");
+    assert_refused(host, "import s3://odd vol/tree", "lacks the 5 entries");
     for key in ["c", "c-d/e/f", "c-d/g"] {
         assert_eq!(fs::read_to_string(tree.join(key)).unwrap(), key);
     }
+    mirror(host, "import s3://odd vol/tree --waive objects");
     assert_refused(host, "run vol/tree s3://odd", "has other data");
     mirror(host, "run vol/tree s3://odd/mirror");
     mirror(host, "restore s3://odd/mirror vol/copy");
     assert_equal(&tree, &tree.with_file_name("copy"), "through the gateway");
 
     script(&cluster.bucket("s3v", "many"), "seq 1010 | xargs touch");
-    assert_eq!(mirror(host, "import s3://many vol/many")["entries"], 1010);
+    let import = "import s3://many vol/many";
+    assert_refused(host, import, "cannot carry its ACL");
+    let figures = mirror(host, &format!("{import} --waive settings"));
+    assert_eq!(figures["entries"], 1010);
 }

@@ -61,14 +61,18 @@ fn derived(row: &InodeRow, parts: u64) -> String {
 }
 
 /// Whether the digests of a file with this encryption are secret.
-pub(crate) fn is_secret(encryption: Option<&FileEncryption>) -> bool {
+pub fn is_secret(encryption: Option<&FileEncryption>) -> bool {
     encryption.is_some_and(|it| it.kind() != KeyKind::Default)
 }
 
 /// Returns the ETag that replaces a secret digest. Clients take the number of parts from its end.
 pub fn opaque(row: &InodeRow) -> Option<String> {
     is_secret(row.encryption.as_deref()).then(|| {
-        let parts = of(row)
+        let stored = of(row);
+        if row.public_etag() == InodeRow::hash_of_etag(&stored) {
+            return stored;
+        }
+        let parts = stored
             .rsplit_once('-')
             .and_then(|(_, parts)| parts.parse().ok());
         derived(row, parts.unwrap_or(0))

@@ -151,13 +151,13 @@ impl PageBuilder<'_> {
             && self.from == successor(after)
         {
             self.from = after.to_vec();
-            before_ms = match id
+            let id = id
                 .parse::<VersionId>()
-                .map_err(|error| refuse::invalid(error.to_string()))?
-            {
-                VersionId::Unique { time_ms, .. } => time_ms,
-                null => versions::find(&self.rows, root, after, null)?
-                    .map_or(u64::MAX, |it| it.row.version_time_ms()),
+                .map_err(|error| refuse::invalid(error.to_string()))?;
+            before_ms = match (versions::find(&self.rows, root, after, id)?, id) {
+                (Some(found), _) => found.row.version_time_ms(),
+                (None, VersionId::Unique { time_ms, .. }) => time_ms,
+                (None, _) => u64::MAX,
             };
         }
         let mut entries = versions::Entries::new(self.rows, root, self.prefix)?;

@@ -9,7 +9,7 @@ use ozone_model::ContentUsage;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, ObjectVersion, OpenHolders};
 use ozone_proto::settings::Versioning;
-use ozone_proto::version::VersionId;
+use ozone_proto::version::{self, VersionId};
 use ozone_tables::{BucketVersioning, Counter, FileId, InodeKey, NullVersionKey, VersionKey};
 
 pub use self::entries::{Entries, Entry};
@@ -54,25 +54,37 @@ pub fn find(
     if current.is_some() || !dir.is_object_store() {
         return Ok(current);
     }
-    let object = match id {
-        VersionId::Unique { time_ms, .. } => {
-            tables::VERSION.get(rows, &VersionKey::of(dir.bucket(), name, time_ms))?
-        }
-        VersionId::Null => {
-            tables::NULL_VERSION.get(rows, &NullVersionKey::of(dir.bucket(), name))?
-        }
+    let entry = |object: Option<Counter>| -> Result<Option<StoredInode>> {
+        let Some(Counter(object)) = object else {
+            return Ok(None);
+        };
+        let key = InodeKey::of(dir, ObjectId(object));
+        Ok(tables::INODE
+            .get(rows, &key)?
+            .filter(|row| row.version_id() == id && row.noncurrent_key() == Some(name))
+            .map(|row| StoredInode {
+                slot: Slot::Version(key),
+                row,
+            }))
     };
-    let Some(Counter(object)) = object else {
-        return Ok(None);
-    };
-    let key = InodeKey::of(dir, ObjectId(object));
-    Ok(tables::INODE
-        .get(rows, &key)?
-        .filter(|row| row.version_id() == id && row.noncurrent_key() == Some(name))
-        .map(|row| StoredInode {
-            slot: Slot::Version(key),
-            row,
-        }))
+    if let VersionId::Unique { time_ms, .. } = id
+        && let Some(found) =
+            entry(tables::VERSION.get(rows, &VersionKey::of(dir.bucket(), name, time_ms))?)?
+    {
+        return Ok(Some(found));
+    }
+    entry(tables::NULL_VERSION.get(rows, &key_by_id(dir, name, id))?)
+}
+
+/// Returns the key that indexes an entry whose id shows no time.
+fn key_by_id(root: &DirRef, name: &[u8], id: VersionId) -> NullVersionKey {
+    match id {
+        VersionId::Null => NullVersionKey::of(root.bucket(), name),
+        _ => NullVersionKey::of(
+            root.bucket(),
+            &[name, version::address("", id).as_bytes()].concat(),
+        ),
+    }
 }
 
 /// Returns the row that a value of the index names. Only a trial apply can miss it.
@@ -350,10 +362,10 @@ fn insert(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], row: &mut InodeRow)
         &VersionKey::of(root.bucket(), name, time_ms),
         &object,
     );
-    if is_null {
+    if is_null || row.foreign_id().is_some() {
         apply.put(
             tables::NULL_VERSION,
-            &NullVersionKey::of(root.bucket(), name),
+            &key_by_id(root, name, row.version_id()),
             &object,
         );
     }
@@ -367,10 +379,10 @@ fn take(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], row: &mut InodeRow) {
         tables::VERSION,
         &VersionKey::of(root.bucket(), name, row.version_time_ms()),
     );
-    if row.version_id() == VersionId::Null {
+    if row.version_id() == VersionId::Null || row.foreign_id().is_some() {
         apply.delete(
             tables::NULL_VERSION,
-            &NullVersionKey::of(root.bucket(), name),
+            &key_by_id(root, name, row.version_id()),
         );
     }
     row.object_version.get_or_insert_default().key.clear();

@@ -1,0 +1,121 @@
+//! Rewrites a policy of MinIO so that it means the same here.
+//!
+//! Suppose that a policy denies `s3:GetObject` on `payroll`. MinIO then refuses its versions too, but S3 checks only
+//! `s3:GetObjectVersion` for a request with a version id.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::policy::members;
+
+/// Each action with the one for versions that it includes in MinIO.
+const TWINS: [(&str, &str); 7] = [
+    ("s3:GetObject", "s3:GetObjectVersion"),
+    ("s3:ListBucket", "s3:ListBucketVersions"),
+    ("s3:DeleteObject", "s3:DeleteObjectVersion"),
+    ("s3:GetObjectTagging", "s3:GetObjectVersionTagging"),
+    ("s3:PutObjectTagging", "s3:PutObjectVersionTagging"),
+    ("s3:DeleteObjectTagging", "s3:DeleteObjectVersionTagging"),
+    ("s3:GetObjectAttributes", "s3:GetObjectVersionAttributes"),
+];
+/// A grant gets only so many of the twins, which read.
+const GRANTED_TWINS: usize = 2;
+
+/// Adds the actions for versions, or returns why the policy cannot travel.
+pub fn translate_minio_policy(document: &mut Value) -> Result<(), String> {
+    for statement in members(document, "Statement") {
+        let denies = statement["Effect"] == "Deny";
+        for (field, restricts) in [("Action", denies), ("NotAction", !denies)] {
+            let mut actions = members(statement, field).to_vec();
+            let count = actions.len();
+            for (at, (plain, twin)) in TWINS.into_iter().enumerate() {
+                let names = |action| {
+                    actions
+                        .iter()
+                        .filter_map(Value::as_str)
+                        .any(|it| matches(it, action))
+                };
+                match (names(plain), names(twin)) {
+                    (true, false) if restricts || at < GRANTED_TWINS => actions.push(twin.into()),
+                    (false, true) if denies && !restricts => {
+                        return Err(format!(
+                            "a Deny spares {twin} but not {plain}, which includes it in MinIO"
+                        ));
+                    }
+                    _ => {}
+                }
+            }
+            if actions.len() > count {
+                statement[field] = actions.into();
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Sorts all lists and fields, which MinIO exports in another order each time.
+pub fn sorted_policy(value: &Value) -> Value {
+    match value {
+        Value::Array(items) => {
+            let mut items = Vec::from_iter(items.iter().map(sorted_policy));
+            items.sort_by_cached_key(Value::to_string);
+            items.into()
+        }
+        Value::Object(fields) => {
+            let fields = BTreeMap::from_iter(fields);
+            Value::from_iter(
+                fields
+                    .into_iter()
+                    .map(|(name, it)| (name, sorted_policy(it))),
+            )
+        }
+        other => other.clone(),
+    }
+}
+
+/// Whether a pattern with `*` and `?` covers the action.
+fn matches(pattern: &str, action: &str) -> bool {
+    // Whether the pattern so far covers each prefix of the action.
+    let mut covers = Vec::from_iter((0..=action.len()).map(|at| at == 0));
+    for symbol in pattern.bytes() {
+        let mut next = vec![symbol == b'*' && covers[0]];
+        for (at, byte) in action.bytes().enumerate() {
+            next.push(match symbol {
+                b'*' => next[at] || covers[at + 1],
+                _ => covers[at] && (symbol == b'?' || symbol.eq_ignore_ascii_case(&byte)),
+            });
+        }
+        covers = next;
+    }
+    covers[action.len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_restriction_reaches_all_versions_and_a_grant_only_reads_them() {
+        let both = json!([
+            "s3:*Object",
+            "s3:GetObjectVersion",
+            "s3:DeleteObjectVersion"
+        ]);
+        let reads = json!(["s3:*Object", "s3:GetObjectVersion"]);
+        for (effect, field, expected) in [
+            ("Deny", "Action", &both),
+            ("Allow", "NotAction", &both),
+            ("Allow", "Action", &reads),
+        ] {
+            let mut policy = json!({"Statement": {"Effect": effect, field: "s3:*Object"}});
+            translate_minio_policy(&mut policy).unwrap();
+            assert_eq!(&policy["Statement"][field], expected);
+        }
+        let mut policy =
+            json!({"Statement": {"Effect": "Deny", "NotAction": "s3:GetObjectVersion"}});
+        assert!(translate_minio_policy(&mut policy).is_err());
+    }
+}

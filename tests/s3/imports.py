@@ -1,0 +1,150 @@
+"""Imports from the cluster's own gateway, through a proxy that watches and disturbs them."""
+
+import datetime
+import json
+import os
+
+from common import refused
+from importing import LAST, MIB, SCENARIO, Proxy, Source, assert_equal, keys, new, ozone, read, state, upload
+
+proxy = Proxy(os.environ["S3_ENDPOINT"])
+source = Source(proxy.url)
+CUSTOMER = dict(SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32)
+
+
+def put(bucket, key, body=b"text", **options):
+    return new.put_object(Bucket=bucket, Key=key, Body=body, **options).get("VersionId")
+
+
+def once(method, path, action):
+    """Runs `action` just before the store gets the next such request."""
+    def before(*request):
+        if request[0] == method and request[1].startswith(path):
+            proxy.before = lambda *_: None
+            action()
+    proxy.before = before
+
+
+def passes():
+    ozone("sh", "bucket", "create", "--layout", "fso", "s3v/tree")
+    for old, target in ("old", "flat"), ("older", "tree"):
+        ozone("sh", "bucket", "create", "--layout", "obs", f"s3v/{old}")
+        for key in "same", "replaced", "tagged", "gone/deep/file", "dir/file", "vanishes", "file":
+            put(old, key)
+        put(old, "dir/", b"")
+        once("GET", f"/{old}/vanishes", lambda: new.delete_object(Bucket=old, Key="vanishes"))
+        assert source.run(old, target)["postponed"] == 1
+        assert keys(new, target) == keys(new, old)
+        assert new.list_objects_v2(Bucket=target)["KeyCount"] == 7
+        refused(403, "AccessDenied", new.put_object, Bucket=target, Key="early", Body=b"")
+
+        for key in "gone/deep/file", "dir/", "file":
+            new.delete_object(Bucket=old, Key=key)
+        put(old, "replaced", b"TEXT")
+        put(old, "file/now", b"a directory")
+        new.put_object_tagging(Bucket=old, Key="tagged", Tagging={"TagSet": [{"Key": "team", "Value": "red"}]})
+        assert source.run(old, target)["bytes"] == len(b"TEXT" + b"a directory")
+        assert_equal(new, old, target)
+        proxy.requests.clear()
+        assert source.run(old, target)["bytes"] == 0
+        assert not [it for it in proxy.requests if it[2] or it[0] not in ("GET", "HEAD")]
+
+        once("HEAD", f"/{old}/tagged", lambda: put(old, "late"))
+        source.fail(old, target, LAST, naming=['"late" is missing', "stays read-only"])
+        assert source.run(old, target, LAST)["writable"]
+        assert_equal(new, old, target)
+        for key in keys(new, target):
+            new.delete_object(Bucket=target, Key=key)
+        source.fail(old, target, naming=["has had its last pass"])
+
+
+def protections():
+    new.create_bucket(Bucket="old", ObjectLockEnabledForBucket=True)
+    later = lambda days: datetime.datetime.now(datetime.timezone.utc).replace(microsecond=0) + datetime.timedelta(days)
+    ids = [put("old", "report", b"%d" % it, Metadata={"mtime": "7"}) for it in range(3)]
+    put("old", "deleted")
+    marker = new.delete_object(Bucket="old", Key="deleted")["VersionId"]
+    retained = put("old", "retained", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=later(1))
+    governed = put("old", "governed", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=later(1))
+    held = put("old", "held", ObjectLockLegalHoldStatus="ON")
+    put("old", "encrypted", ServerSideEncryption="AES256")
+    put("old", "named", ServerSideEncryption="aws:kms")
+    upload(new, "old", "parts", [5 * MIB, 6 * MIB, 1], ChecksumAlgorithm="SHA256")
+    rule = {"ID": "old", "Status": "Enabled", "Filter": {"And": {"Prefix": "tmp/", "Tags": [{"Key": "a", "Value": "b"}]}},
+            "Expiration": {"Days": 3}, "NoncurrentVersionExpiration": {"NoncurrentDays": 2, "NewerNoncurrentVersions": 1}}
+    moving = dict(rule, Transitions=[{"Days": 1, "StorageClass": "DISK"}])
+    new.put_bucket_lifecycle_configuration(Bucket="old", LifecycleConfiguration={"Rules": [moving]})
+    new.put_bucket_cors(Bucket="old", CORSConfiguration={"CORSRules": [{"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}]})
+    new.put_bucket_tagging(Bucket="old", Tagging={"TagSet": [{"Key": "team", "Value": "red"}]})
+
+    def set_policy(principal):
+        statement = {"Effect": "Allow", "Principal": principal, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::old/public/*"}
+        new.put_bucket_policy(Bucket="old", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+
+    set_policy({"AWS": "arn:aws:iam:::user/daemon"})
+    source.fail("old", "new", naming=["Transition", "names users", "--waive lifecycle,policy"])
+    refused(404, "404", new.head_bucket, Bucket="new")
+    set_policy("*")
+    new.put_bucket_lifecycle_configuration(Bucket="old", LifecycleConfiguration={"Rules": [rule]})
+    source.fail("old", "new", "--waive", "versions", naming=["--waive locks"])
+    assert source.run("old", "new")["unverified"] == 0
+    assert_equal(new, "old", "new")
+
+    # None of the first three changes shows in a listing.
+    new.put_object_retention(Bucket="old", Key="retained", Retention={"Mode": "COMPLIANCE", "RetainUntilDate": later(2)})
+    new.put_object_legal_hold(Bucket="old", Key="report", VersionId=ids[0], LegalHold={"Status": "ON"})
+    new.put_object_legal_hold(Bucket="old", Key="held", LegalHold={"Status": "OFF"})
+    new.delete_object(Bucket="old", Key="governed", VersionId=governed, BypassGovernanceRetention=True)
+    for key, version in ("held", held), ("deleted", marker), ("report", ids[2]):
+        new.delete_object(Bucket="old", Key=key, VersionId=version)
+    figures = source.run("old", "new", LAST)
+    assert (figures["bytes"], figures["removed"]) == (0, 4), figures
+    assert_equal(new, "old", "new")
+
+    for get in ("lifecycle_configuration", "cors", "tagging", "versioning"):
+        old, copy = ({**getattr(new, f"get_bucket_{get}")(Bucket=it), "ResponseMetadata": None} for it in ("old", "new"))
+        assert old == copy, (old, copy)
+    assert "arn:aws:s3:::new/public/*" in new.get_bucket_policy(Bucket="new")["Policy"]
+    assert len(read(new, "new", "parts", PartNumber=2)) == 6 * MIB
+    old, copy = (new.head_object(Bucket=it, Key="parts", ChecksumMode="ENABLED")["ChecksumSHA256"] for it in ("old", "new"))
+    assert old == copy
+    refused(403, "AccessDenied", new.delete_object, Bucket="new", Key="retained", VersionId=retained)
+
+    # The ids outlast a mirror of the bucket.
+    ozone("mirror", "run", "s3v/new", "s3v/mirrored")
+    assert state(new, "mirrored") == state(new, "new")
+
+    source.run("old", "plain", "--waive", "versions,locks,encryption")
+    source.fail("old", "plain", LAST, "--waive", "versions,locks", naming=["a pass with --waive encryption"])
+    source.run("old", "plain", LAST, "--waive", "versions,locks,encryption")
+    assert keys(new, "plain") == keys(new, "old")
+    head = new.head_object(Bucket="plain", Key="named")
+    assert "ServerSideEncryption" not in head and "-" in head["ETag"], head
+
+
+def damage():
+    for old, status in ("old", None), ("versioned", "Enabled"):
+        target = old + "-copy"
+        ozone("sh", "bucket", "create", "--layout", "obs", f"s3v/{old}")
+        if status:
+            new.put_bucket_versioning(Bucket=old, VersioningConfiguration={"Status": status})
+        put(old, "secret", b"outdated")
+        source.run(old, target)
+        put(old, "small")
+        upload(new, old, "parts", [5 * MIB, 1])
+        proxy.damaged = {f"/{old}/small", f"/{old}/parts"}
+        source.fail(old, target, naming=['"small', '"parts', "does not match"])
+        assert keys(new, target) == ["secret"]
+        proxy.damaged = set()
+
+        unfinished = new.create_multipart_upload(Bucket=old, Key="unfinished")["UploadId"]
+        source.fail(old, target, LAST, naming=["--waive uploads"])
+        new.abort_multipart_upload(Bucket=old, Key="unfinished", UploadId=unfinished)
+        put(old, "secret", **CUSTOMER)
+        source.fail(old, target, LAST, naming=['"secret', "--waive objects"])
+        assert source.run(old, target, LAST, "--waive", "objects")["skipped"] == 1
+        assert keys(new, target) == ["parts", "small"]
+        assert read(new, target, "parts") == read(new, old, "parts")
+
+
+globals()[SCENARIO]()

@@ -1,0 +1,349 @@
+"""Moves from a real MinIO, as docs/guide/moving-in.md describes it."""
+
+import atexit
+import base64
+import datetime
+import itertools
+import json
+import os
+import pathlib
+import random
+import shutil
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import urllib.request
+import zipfile
+from concurrent.futures import ThreadPoolExecutor
+
+import boto3
+from botocore.config import Config
+from botocore.exceptions import ClientError
+from common import refused
+from importing import LAST, MIB, OZONE, PORT, SCENARIO, Proxy, Source, assert_equal, keys, new, ozone, read, upload, wait_for
+
+OLD, NEW, ROOT = f"http://127.0.0.1:{PORT}", os.environ["S3_ENDPOINT"], ("minioadmin", "minio-secret")
+TOOLS = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "ozone-tools/moving-in"
+GUIDE = pathlib.Path(__file__).parents[2] / "docs/guide/moving-in.md"
+work = pathlib.Path(tempfile.mkdtemp())
+atexit.register(shutil.rmtree, work)
+source = Source(OLD, ROOT)
+
+
+def connect(endpoint, key, **options):
+    config = Config(retries={"max_attempts": 1}, max_pool_connections=32, **options)
+    return boto3.client("s3", endpoint_url=endpoint, aws_access_key_id=key[0], aws_secret_access_key=key[1], config=config)
+
+
+def start_minio():
+    env = dict(os.environ, MINIO_ROOT_USER=ROOT[0], MINIO_ROOT_PASSWORD=ROOT[1], MINIO_BROWSER="off", MINIO_UPDATE="off",
+               MINIO_KMS_SECRET_KEY="site-key:" + base64.b64encode(os.urandom(32)).decode())
+    command = ["minio", "server", "--quiet", "--address", f"127.0.0.1:{PORT}", "--certs-dir", work / "certs", work / "drive"]
+    server = subprocess.Popen(command, env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    atexit.register(lambda: (server.kill(), server.wait()))
+
+    def is_ready():
+        assert server.poll() is None, "MinIO has ended"
+        try:
+            return urllib.request.urlopen(f"{OLD}/minio/health/cluster") and old.list_buckets()
+        except (OSError, ClientError):
+            return False
+
+    wait_for(is_ready)
+
+
+def mc(line, *arguments):
+    env = dict(os.environ, MC_HOST_old=OLD.replace("//", f"//{ROOT[0]}:{ROOT[1]}@"), MC_CONFIG_DIR=work / "mc")
+    subprocess.run(["mc", *line.split(), *arguments], env=env, cwd=work, check=True, stdout=subprocess.DEVNULL)
+
+
+def add_policy(name, *statements):
+    statements = [{"Effect": effect, "Action": [action], "Resource": [f"arn:aws:s3:::{it}" for it in resources], **dict(*more)}
+                  for effect, action, resources, *more in statements]
+    (work / name).write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
+    mc(f"admin policy create old {name} {name}")
+
+
+def import_users(*options):
+    (work / "old-iam-info.zip").unlink(missing_ok=True)
+    mc("admin cluster iam export old")
+    zipfile.ZipFile(work / "old-iam-info.zip").extractall(work)
+    return subprocess.run([*OZONE, "user", "import", work / "iam-assets", *options], capture_output=True, text=True)
+
+
+def hidden_keys(bucket):
+    """Runs the guide's search on the drive, and returns the options of the last pass."""
+    search = next(it for it in GUIDE.read_text().split("```") if "xl.meta" in it).partition("\n")[2]
+    subprocess.run(["bash", "-ec", search.replace("/mnt/drive1/lake", f"{work}/drive/{bucket}").replace("~", str(work))], check=True)
+    return LAST, "--hidden-keys", work / "hidden.txt"
+
+
+def application(endpoint, key, *arguments, cwd=None):
+    env = dict(os.environ, PYTHONPATH=TOOLS, AWS_ENDPOINT_URL=endpoint, AWS_ALLOW_HTTP="true", AWS_REGION="us-east-1",
+               AWS_ACCESS_KEY_ID=key[0], AWS_SECRET_ACCESS_KEY=key[1], DVC_NO_ANALYTICS="1", DVC_SITE_CACHE_DIR=work / "dvc-site")
+    return subprocess.run([sys.executable, *arguments], env=env, cwd=cwd, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+class Writer(threading.Thread):
+    """Changes the bucket, and remembers each version that the store has confirmed."""
+
+    def __init__(self, s3):
+        super().__init__(daemon=True)
+        self.s3, self.history, self.steps, self.stops, self.has_ended = s3, {}, 0, False, False
+
+    def run(self):
+        while not self.stops:
+            name = dict(Bucket="lake", Key=f"busy/{random.randrange(40)}")
+            history, choice = self.history.setdefault(name["Key"], []), random.random()
+            if choice < 0.6 or not history:
+                body = os.urandom(random.choice([1, 100, 20_000, 100_000]))
+                history.append((self.s3.put_object(**name, Body=body)["VersionId"], body))
+            elif choice < 0.75 and history[-1][1] is not None:
+                history.append((self.s3.delete_object(**name)["VersionId"], None))
+            else:
+                self.s3.delete_object(**name, VersionId=history.pop(random.choice([-1, random.randrange(len(history))]))[0])
+            self.steps += 1
+        self.has_ended = True
+
+    def verify(self, s3):
+        for key, history in self.history.items():
+            for version, body in history:
+                assert body is None or read(s3, "lake", key, VersionId=version) == body, (key, version)
+            if history and history[-1][1] is not None:
+                assert read(s3, "lake", key) == history[-1][1], key
+            else:
+                refused(404, "NoSuchKey", s3.get_object, Bucket="lake", Key=key)
+
+
+APPEND = """
+import deltalake, pyarrow, datetime, time
+for row in range(3):
+    deltalake.write_deltalake("s3://lake/table", pyarrow.table({"row": [row]}), mode="append")
+    time.sleep(0.01)  # Delta tells commits apart by their dates.
+    print(datetime.datetime.now(datetime.timezone.utc).isoformat(), flush=True)
+    time.sleep(0.01)
+"""
+TRAVEL = """
+import deltalake, os, sys
+table = deltalake.DeltaTable("s3://lake/table")
+for moment in sys.argv[1:]:
+    table.load_as_version(moment)
+    print(table.version(), table.to_pyarrow_table().num_rows, flush=True)
+os._exit(0)  # Its threads can abort the exit of the interpreter.
+"""
+
+
+def applications():
+    key = "etl-key", "etl-secret-1"
+    old.create_bucket(Bucket="lake", ObjectLockEnabledForBucket=True)
+    add_policy("lake-users", ("Allow", "s3:*", ["lake", "lake/*"]))
+    for line in ("user add old ann ann-secret-1", "group add old analysts ann", "policy attach old lake-users --group analysts",
+                 f"user svcacct add old ann --access-key {key[0]} --secret-key {key[1]}"):
+        mc("admin " + line)
+    moments = application(OLD, key, "-c", APPEND).split()
+    project = work / "project"
+    project.mkdir()
+    dvc = lambda endpoint, line: application(endpoint, key, "-m", "dvc", *line.split(), cwd=project)
+    for line in "init --no-scm", "remote add -d store s3://lake/dvc", "remote modify store version_aware true":
+        dvc(OLD, line)
+    pointers = {}
+    for content in "first", "second":
+        (project / "data.csv").write_text(content)
+        dvc(OLD, "add data.csv")
+        dvc(OLD, "push")
+        pointers[content] = (project / "data.csv.dvc").read_text()
+    until = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(1)
+    locked = {name: old.put_object(Bucket="lake", Key=name, Body=b"kept", **lock)["VersionId"] for name, lock in (
+        ("retained", dict(ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=until)), ("held", dict(ObjectLockLegalHoldStatus="ON")))}
+    upload(old, "lake", "archive", [5 * MIB] * 4)
+    # More than one page of a listing.
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda it: old.put_object(Bucket="lake", Key=f"many/{it % 7}", Body=b"%d" % it), range(1100)))
+
+    writer = Writer(connect(OLD, key))
+    writer.start()
+    wait_for(lambda: writer.steps > 100 or not writer.is_alive())
+    killed = source.start("lake", "lake", "--bandwidth", "500KiB")
+    wait_for(lambda: killed.poll() is not None or (any(it["Name"] == "lake" for it in new.list_buckets()["Buckets"]) and keys(new, "lake")))
+    assert killed.poll() is None, killed.communicate()
+    killed.kill()
+    killed.wait()
+    for _ in range(3):
+        print(source.run("lake", "lake"))
+    writer.stops = True
+    writer.join()
+    assert writer.has_ended
+    print(source.run("lake", "lake"))
+    last = source.run("lake", "lake", *hidden_keys("lake"))
+    assert (last["bytes"], last["removed"]) == (0, 0), last
+    users = import_users()
+    assert users.returncode == 0, users.stderr
+    print(last, users.stdout)
+
+    assert_equal(old, "lake", "lake")
+    moved = connect(NEW, key)
+    writer.verify(moved)
+    assert application(NEW, key, "-c", TRAVEL, *moments).splitlines() == ["0 1", "1 2", "2 3"]
+    application(NEW, key, "-c", APPEND)
+    for content, pointer in pointers.items():
+        shutil.rmtree(project / ".dvc/cache")
+        (project / "data.csv").unlink()
+        (project / "data.csv.dvc").write_text(pointer)
+        dvc(NEW, "pull")
+        assert (project / "data.csv").read_text() == content
+    for name, version in locked.items():
+        refused(403, "AccessDenied", moved.delete_object, Bucket="lake", Key=name, VersionId=version)
+
+    # The writer goes on with the imported ids.
+    writer.s3, writer.stops, steps = moved, False, writer.steps
+    threading.Thread(target=lambda: (wait_for(lambda: writer.steps > steps + 200), setattr(writer, "stops", True)), daemon=True).start()
+    writer.run()
+    writer.verify(moved)
+
+
+def oddities():
+    for bucket, is_versioned in ("plain", False), ("versioned", True):
+        old.create_bucket(Bucket=bucket)
+        put = lambda key: old.put_object(Bucket=bucket, Key=key, Body=key.encode())
+        put("before versioning")
+        if is_versioned:
+            old.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+        put("a/seen")
+        source.run(bucket, bucket)
+        for key in "a", "a/unseen", "a/deep/unseen", "before versioning":
+            put(key)
+        assert keys(old, bucket) == ["a", "before versioning"], "MinIO no longer hides keys"
+        source.run(bucket, bucket, "--waive", "hidden-keys")
+        assert read(new, bucket, "a/seen") == b"a/seen"
+        (work / "wrong.txt").write_text(f"{bucket}/a/unseen\n")
+        source.fail(bucket, bucket, LAST, "--hidden-keys", work / "wrong.txt", naming=["but not in the store"])
+        source.fail(bucket, bucket, LAST, naming=["--hidden-keys"])
+        Source(Proxy(OLD).url, ROOT).fail(bucket, bucket, LAST, naming=["--hidden-keys"])
+        options = hidden_keys(bucket)
+        if is_versioned:
+            source.fail(bucket, bucket, *options, naming=['"a/unseen" may have versions'])
+            options += "--waive", "hidden-keys"
+        source.run(bucket, bucket, *options)
+        assert keys(new, bucket) == ["a", "a/deep/unseen", "a/seen", "a/unseen", "before versioning"]
+        assert all(read(new, bucket, key) == key.encode() for key in keys(new, bucket))
+
+    # Without checksums, only the ETags can verify the content.
+    bare = connect(OLD, ROOT, request_checksum_calculation="when_required")
+    old.create_bucket(Bucket="uploads")
+    for name, options in ("plain", {}), ("s3", {"ServerSideEncryption": "AES256"}), ("kms", {"ServerSideEncryption": "aws:kms"}):
+        bare.put_object(Bucket="uploads", Key=f"{name}/single", Body=b"text", **options)
+        upload(bare, "uploads", f"{name}/parts", [6 * MIB, 5 * MIB, 10], numbers=None if options else [1, 3, 4], **options)
+        upload(old, "uploads", f"{name}/summed", [5 * MIB, 10], ChecksumAlgorithm="CRC32", **options)
+    old.put_object(Bucket="uploads", Key="marker/", Body=b"")
+    mc("encrypt set sse-s3 old/uploads")
+    mc("anonymous set download old/uploads/plain")
+    mc("ilm rule add old/uploads --prefix tmp/ --expire-days 3")
+    mc("quota set old/uploads --size 1GB")
+    source.fail("uploads", "uploads", naming=["quota", "--waive settings"])
+    mc("quota clear old/uploads")
+    source.fail("uploads", "uploads", naming=["ozone admin encryption create site-key"])
+    ozone("admin", "encryption", "create", "site-key")
+    figures = source.run("uploads", "uploads", *hidden_keys("uploads"))
+    assert figures["unverified"] == 2, figures
+    for key in keys(old, "uploads"):
+        original, copy = (it.get_object(Bucket="uploads", Key=key) for it in (old, new))
+        assert (original["ETag"], original["Body"].read()) == (copy["ETag"], copy["Body"].read()), key
+        assert copy["ServerSideEncryption"] == original.get("ServerSideEncryption", "AES256"), key
+    assert urllib.request.urlopen(f"{NEW}/uploads/plain/single").read() == b"text"
+    assert new.get_bucket_lifecycle_configuration(Bucket="uploads")["Rules"][0]["Expiration"] == {"Days": 3}
+
+    old.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    for key in "a", "z":
+        old.put_object(Bucket="locked", Key=key, Body=b"text", ObjectLockLegalHoldStatus="ON")
+    add_policy("blind", ("Allow", "s3:*", ["*"]), ("Deny", "s3:GetObjectLegalHold", ["locked/z"]))
+    mc("admin user add old blind blind-secret-1")
+    mc("admin policy attach old blind --user blind")
+    Source(OLD, ("blind", "blind-secret-1")).fail("locked", "locked", "--waive", "settings", naming=['"z (version', "--waive locks"])
+
+
+def users():
+    new.create_bucket(Bucket="lake")
+    for key in "open", "payroll":
+        new.put_object(Bucket="lake", Key=key, Body=b"text")
+    add_policy("no-payroll", ("Deny", "s3:GetObject", ["lake/payroll"]))
+    add_policy("odd", ("Deny", "s3:GetObject", ["lake/*"], {"Condition": {"StringEquals": {"ldap:user": ["x"]}}}))
+    add_policy("narrow", ("Allow", "s3:GetObject", ["lake/open"]))
+    add_policy("homes", ("Allow", "s3:GetObject", ["lake/${aws:username}"]))
+    # The hosts have the account `daemon` and the group `root`.
+    for name in "ann", "bob", "eve", "gone", "daemon", "sys":
+        mc(f"admin user add old {name} {name}-secret-1")
+    for line in ("group add old analysts ann eve gone daemon", "group add old root bob", "user disable old gone",
+                 "policy attach old readonly no-payroll --group analysts", "policy attach old readwrite --group root",
+                 "policy attach old readwrite odd --user eve", "policy attach old homes --user sys", "policy attach old consoleAdmin --user ann",
+                 "user svcacct add old bob --access-key narrow-key --secret-key narrow-key-secret-1 --policy narrow --name etl",
+                 "user svcacct add old bob --access-key off-key --secret-key off-key-secret-1", "user svcacct disable old off-key",
+                 "user svcacct add old minioadmin --access-key root-key --secret-key root-key-secret-1"):
+        mc("admin " + line)
+
+    def readable(name):
+        found = []
+        for key in "open", "payroll":
+            outcomes = set()
+            for version in {}, {"VersionId": "null"}:
+                try:
+                    outcomes.add(bool(read(connect(NEW, (name, f"{name}-secret-1")), "lake", key, **version)))
+                except ClientError as error:
+                    assert error.response["ResponseMetadata"]["HTTPStatusCode"] == 403, error
+                    outcomes.add(False)
+            # In MinIO, the actions for objects include their versions.
+            assert len(outcomes) == 1, (name, key)
+            found += [key] * outcomes.pop()
+        return found
+
+    first = import_users()
+    named = {line.split()[1] for line in first.stderr.splitlines() if " is refused: " in line}
+    lost = ["policy:consoleAdmin", "user:eve", "key:off-key", "key:root-key"]
+    assert first.returncode and named == {*lost, "policy:odd", "user:daemon", "user:sys", "group:root"}, first.stderr
+    assert "secret-1" not in first.stderr + first.stdout
+    assert [readable(it) for it in ("ann", "bob", "eve", "gone", "daemon")] == [["open"], [], [], [], []]
+
+    print(first.stderr, first.stdout)
+    widening = import_users("--skip", "policy:odd", "--map", "user:sys=open").stderr
+    assert "user:eve is refused" in widening and "user:sys is refused" in widening, widening
+
+    options = "--map", "group:root=operators", "--map", "user:daemon=old-daemon", "--map", "group:analysts=analysts"
+    for _ in range(2):
+        again = import_users(*options, "--skip", ",".join([*lost, "policy:odd", "user:sys", "key:daemon"]))
+        assert again.returncode == 0, again.stderr
+    assert [readable(it) for it in ("bob", "narrow-key", "off-key", "root-key")] == [["open", "payroll"], ["open"], [], []]
+    ozone("user", "enable", "gone")
+    assert readable("gone") == ["open"]
+
+
+def rate():
+    """The import has 32 small or 4 large objects in transit."""
+    env = dict(os.environ, RCLONE_CONFIG="/dev/null")
+    own = os.environ["AWS_ACCESS_KEY_ID"], os.environ["AWS_SECRET_ACCESS_KEY"]
+    for remote, endpoint, key in ("OLD", OLD, ROOT), ("NEW", NEW, own):
+        settings = dict(TYPE="s3", PROVIDER="Minio", ENDPOINT=endpoint, ACCESS_KEY_ID=key[0], SECRET_ACCESS_KEY=key[1])
+        env.update({f"RCLONE_CONFIG_{remote}_{name}": value for name, value in settings.items()})
+    total = {"import": 0, "rclone": 0}
+    for bucket, count, size, transfers in ("small", 3000, 16 << 10, 32), ("large", 8, 32 * MIB, 4):
+        old.create_bucket(Bucket=bucket)
+        with ThreadPoolExecutor(8) as pool:
+            list(pool.map(lambda it: old.put_object(Bucket=bucket, Key=f"{it % 30}/{it}", Body=os.urandom(size)), range(count)))
+        sync = lambda target: subprocess.run(
+            ["rclone", "sync", f"--transfers={transfers}", "--checkers=16", f"old:{bucket}", f"new:{target}"], env=env, check=True)
+        seconds = {"import": [], "rclone": []}
+        for turn, (name, copy) in itertools.product(range(2), (("rclone", sync), ("import", lambda it: source.run(bucket, it)))):
+            began = time.monotonic()
+            copy(f"{bucket}-{name}-{turn}")
+            seconds[name].append(time.monotonic() - began)
+            assert len(keys(new, f"{bucket}-{name}-{turn}")) == count
+        ratio = min(seconds["rclone"]) / min(seconds["import"])
+        print(f"{bucket}: {ratio:.2f} times the rate of rclone", seconds)
+        total = {name: total[name] + min(seconds[name]) for name in total}
+    # For large objects, both wait for the same disks, so that ratio alone is near 1 and varies.
+    assert total["import"] <= total["rclone"], total
+
+
+old = connect(OLD, ROOT)
+start_minio()
+globals()[SCENARIO]()
