@@ -105,5 +105,11 @@ async fn finalize(
     call!(admin.finalize_layout(scm::FinalizeLayoutRequest {}))?;
     let request = Body::FinalizeLayout(om::FinalizeLayoutRequest {});
     client.call_om(request, |_| Some(())).await?;
+    // A user without a record would be a stranger if the user database failed at its first request.
+    if let Err(error) = people::user::sync(Vec::new(), client.objects(), &config).await {
+        eprintln!(
+            "ozone: warning: the accounts are not recorded yet ({error:#}): run `ozone user sync`"
+        );
+    }
     admin.confirm("The cluster is finalized.")
 }

@@ -165,12 +165,17 @@ pub(super) async fn share(
         acls: Some(Vec::new()),
         ..Default::default()
     };
+    let mut note = String::new();
     match objects.create_bucket(volume, bucket, private).await {
         Err(error) if error.om_status() == Some(Status::BucketAlreadyExists) => {
             let info = objects.bucket_properties(volume, bucket).await?;
             ensure!(
                 info.source_bucket().is_empty(),
                 "{bucket} is a link: attach a policy about its source instead"
+            );
+            note = format!(
+                " That bucket already existed, and its owner {} controls it.",
+                info.owner()
             );
         }
         created => created?,
@@ -187,6 +192,6 @@ pub(super) async fn share(
         .await?;
     objects.attach_policy(&name, holder, false).await?;
     Ok(format!(
-        " The policy {name} lets it read and write s3://{bucket}."
+        " The policy {name} lets it read and write s3://{bucket}.{note}"
     ))
 }

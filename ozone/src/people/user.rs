@@ -305,7 +305,7 @@ async fn review_made_keys(
             true => format!("\nDeleted the keys that {name} has made for others:\n{table}"),
             false => format!(
                 "\n{name} has made these keys for others, and may know their secrets:\n{table}\n\
-                 To delete them all: ozone user {verb} {name} --revoke-made-keys"
+                 At most 500 are listed. To delete them all: ozone user {verb} {name} --revoke-made-keys"
             ),
         };
     }

@@ -72,13 +72,19 @@ pub(super) async fn change(
     within_deadline(call.scm()?.change_settings(request)).await?;
     if names_administrators {
         // In Recon's own name, because the visitor may have removed itself.
-        call.app
-            .recon
-            .client()
-            .await?
-            .objects()
-            .sync_identities(&[])
-            .await?;
+        let own = call.app.recon.client().await?;
+        let mut reply = own.objects().sync_identities(&[]).await?;
+        if !reply.is_recorded {
+            reply
+                .differences
+                .push("until the upgrade is finalized, the OMs need a restart".to_owned());
+        }
+        if !reply.differences.is_empty() {
+            let notes = reply.differences.join("; ");
+            return Err(super::ApiError::invalid(format!(
+                "the change is stored, but {notes}"
+            )));
+        }
     }
     Ok(())
 }

@@ -39,9 +39,19 @@ pub(super) fn open(
         created_ms: identity.c_time,
         dirs: dirs(layout),
         group,
-        state: Box::new(move || State {
-            epoch: store.model().epoch().number,
-            ..State::default()
+        state: Box::new(move || {
+            let model = store.model();
+            // A backup with other administrators is as outdated as one with other keys.
+            let lists = model
+                .settings()
+                .values
+                .iter()
+                .filter(|it| it.key.contains("administrators"));
+            State {
+                epoch: model.epoch().number,
+                wrapped_keys: lists.map(|it| format!("{}={}", it.key, it.value)).collect(),
+                ..State::default()
+            }
         }),
     };
     let stop = workers.shutdown_token().clone();

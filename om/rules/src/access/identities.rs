@@ -3,10 +3,14 @@
 use std::collections::BTreeSet;
 
 use ozone_model::native_acl::MISSING_RIGHT;
-use ozone_proto::identity::{AttachedPolicies, AttachedPolicy, GroupRow, IdentitiesRow, PolicyRow};
+use ozone_proto::identity::holder::Kind;
+use ozone_proto::identity::{
+    AttachedPolicies, AttachedPolicy, GroupRow, Holder, IdentitiesRow, PolicyRow,
+};
 use ozone_proto::namespace::{Account, UserRow};
 use ozone_proto::om::{Standing, Status};
 use ozone_tables::{AccessId, GroupKey, IdentitiesKey, PolicyKey, S3UserKey, UserKey};
+use prost::Message;
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
@@ -14,6 +18,9 @@ use crate::state::namespace::ROW_VERSION;
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
+
+/// Maximum size of the policies of one caller. Each of its commands carries them.
+const MAX_POLICY_BYTES: usize = 64 << 10;
 
 /// A user or a role, with all that decides about its rights.
 #[derive(Debug, Default)]
@@ -40,9 +47,19 @@ impl Person {
         }
     }
 
-    /// Refuses a user whose groups are unknown, because a `Deny` or a mode may exclude one of them.
-    pub fn check_account(&self, standing: Standing) -> Result<()> {
-        if !self.has_lost_account || standing == Standing::Exempt {
+    /// Refuses a user whose restrictions cannot be applied: its groups are unknown, or its policies are too large.
+    pub fn check(&self, standing: Standing) -> Result<()> {
+        if standing == Standing::Exempt {
+            return Ok(());
+        }
+        if self.attached.encoded_len() > MAX_POLICY_BYTES {
+            let message = format!(
+                "user '{}' has no{MISSING_RIGHT}the cluster while its policies take over {MAX_POLICY_BYTES} bytes: detach some",
+                self.name
+            );
+            return Err(OmError::refused(Status::PermissionDenied, message));
+        }
+        if !self.has_lost_account {
             return Ok(());
         }
         let user = &self.name;
@@ -61,6 +78,12 @@ impl Person {
         person.is_role = row.is_role;
         person.has_lost_account = account.is_some_and(|it| it.is_lost);
         let groups = &mut person.groups;
+        // A new group of the hosts must not take over a stored group of the same name.
+        for name in std::mem::take(groups) {
+            if !is_stored_group(rows, &name)? {
+                groups.push(name);
+            }
+        }
         groups.extend(row.groups.iter().cloned());
         groups.extend(super::issuers::claimed_groups(rows, &row)?);
         let mut seen = BTreeSet::new();
@@ -72,16 +95,43 @@ impl Person {
         for name in &person.groups {
             names.extend(group(rows, name)?.unwrap_or_default().policies);
         }
-        for name in names {
-            let attached = policy(rows, &name)?.map(|row| AttachedPolicy {
-                name,
-                volume: row.volume,
-                policy: row.policy,
-            });
-            person.attached.policies.extend(attached);
-        }
+        person.attached = attached(rows, names)?;
         Ok(person)
     }
+}
+
+fn attached(rows: &impl Rows, names: impl IntoIterator<Item = String>) -> Result<AttachedPolicies> {
+    let mut policies = Vec::new();
+    for name in names {
+        policies.extend(policy(rows, &name)?.map(|row| AttachedPolicy {
+            name,
+            volume: row.volume,
+            policy: row.policy,
+        }));
+    }
+    Ok(AttachedPolicies { policies })
+}
+
+/// Refuses a change after which a holder's policies would lock it, or its members, out.
+pub fn check_policy_size(rows: &impl Rows, holder: &Holder) -> Result<()> {
+    let all = match holder.kind() {
+        Kind::Group => attached(
+            rows,
+            group(rows, &holder.name)?.unwrap_or_default().policies,
+        )?,
+        Kind::User | Kind::Role => Person::read(rows, &holder.name, None)?.attached,
+    };
+    match all.encoded_len() <= MAX_POLICY_BYTES {
+        true => Ok(()),
+        false => Err(refuse::invalid(format!(
+            "the policies of the {holder} would take over {MAX_POLICY_BYTES} bytes: shorten or detach some"
+        ))),
+    }
+}
+
+/// Returns whether the cluster decides about the members of this group, and not the hosts.
+pub fn is_stored_group(rows: &impl Rows, name: &str) -> Result<bool> {
+    Ok(group(rows, name)?.is_some_and(|it| !it.of_hosts))
 }
 
 pub fn summary(rows: &impl Rows) -> Result<IdentitiesRow> {

@@ -68,18 +68,6 @@ impl Users {
         .await
     }
 
-    /// Replaces the ids in entries from a client with those of their names.
-    pub async fn add_ids(&self, entries: &mut [OzoneAclInfo]) -> Result<()> {
-        for entry in entries {
-            entry.id = match AclType::try_from(entry.r#type) {
-                Ok(AclType::User) => self.find(&entry.name).await?.map(|user| user.uid),
-                Ok(AclType::Group) => self.group_id(&entry.name).await?,
-                _ => None,
-            };
-        }
-        Ok(())
-    }
-
     /// Names the entries that have only an id.
     pub async fn add_names(&self, entries: &mut [OzoneAclInfo]) -> Result<()> {
         for entry in entries.iter_mut().filter(|entry| entry.name.is_empty()) {

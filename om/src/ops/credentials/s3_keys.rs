@@ -3,12 +3,15 @@
 
 use ozone_kv::{EncodeKey, Keys};
 use ozone_model::KeyKind;
+use ozone_proto::identity::SigningKey;
 use ozone_proto::namespace::S3SecretRow;
 use ozone_proto::om::{
     CreateS3KeyRequest, CreateS3KeyResponse, DeleteS3KeyRequest, DeleteS3KeyResponse,
     ListS3KeysRequest, ListS3KeysResponse, S3Key, Status,
 };
+use ozone_security::identity::SUPERUSER;
 use ozone_tables::{AccessId, S3ExpiryKey, S3UserKey};
+use prost::Message;
 
 use super::s3_secret::{
     check_given_secret, check_id, check_may_have_keys, find, first_key, is_key_of, not_found,
@@ -146,6 +149,7 @@ impl WriteOperation for CreateS3KeyRequest {
             .take()
             .unwrap_or_else(|| random_hex::<32>(rng));
         ctx.leader.encrypt_secret(&mut secret).await?;
+        let creator = Box::pin(creator_behind(ctx)).await?;
         let generate = || {
             format!(
                 "{prefix}{}",
@@ -155,6 +159,7 @@ impl WriteOperation for CreateS3KeyRequest {
         self.key = Some(S3Key {
             access_id: self.given_id.clone().unwrap_or_else(generate),
             secret: Some(secret),
+            creator,
             session_token: is_temporary.then(|| random_hex::<32>(rng)),
             ..Default::default()
         });
@@ -183,7 +188,10 @@ impl WriteOperation for CreateS3KeyRequest {
             ..Default::default()
         };
         if apply.command.layout.has(Feature::Identities) {
-            row.creator.clone_from(&apply.command.caller.user);
+            row.creator = key
+                .creator
+                .take()
+                .unwrap_or_else(|| apply.command.caller.user.clone());
             (row.name, row.scope) = (self.name().to_owned(), self.document().to_owned());
         }
         check_may_have_keys(apply, &self.user)?;
@@ -193,6 +201,26 @@ impl WriteOperation for CreateS3KeyRequest {
         }
         Ok(CreateS3KeyResponse { key })
     }
+}
+
+/// Returns the other user that has made the key with which the request is signed. That user may be its sender.
+async fn creator_behind(ctx: &Prepare<'_>) -> Result<Option<String>> {
+    let encoded = ctx
+        .request
+        .context
+        .as_ref()
+        .and_then(|it| it.signing_key.as_deref());
+    let key = encoded.and_then(|it| SigningKey::decode(it).ok());
+    let Some(SigningKey { access_id, .. }) = key.filter(|_| ctx.leader.records_identities()) else {
+        return Ok(None);
+    };
+    let creator = ctx.leader.read_cached(move |rows| {
+        let row = find(rows, &access_id)?.filter(|it| !is_key_of(&access_id, it, &it.creator));
+        Ok(row
+            .map(|it| it.creator)
+            .filter(|it| !it.is_empty() && it != SUPERUSER))
+    });
+    creator.await
 }
 
 fn store(apply: &mut Apply<'_>, id: &AccessId, mut row: S3SecretRow) {

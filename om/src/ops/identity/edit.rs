@@ -417,6 +417,9 @@ fn set_members(apply: &mut Apply<'_>, members: &Members) -> Result<()> {
         }
         count_member(apply, name, if members.remove { -1 } else { 1 })?;
         put_user(apply, member, &row)?;
+        if !members.remove {
+            identities::check_policy_size(apply, &Holder::new(Kind::User, member))?;
+        }
     }
     Ok(())
 }
@@ -484,5 +487,9 @@ fn attach(apply: &mut Apply<'_>, name: &str, holder: &Holder, remove: bool) -> R
         put_user(apply, &holder.name, &row)?;
         change
     };
-    count_attachment(apply, name, change)
+    count_attachment(apply, name, change)?;
+    match remove {
+        true => Ok(()),
+        false => identities::check_policy_size(apply, holder),
+    }
 }

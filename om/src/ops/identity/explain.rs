@@ -75,7 +75,7 @@ impl LeaderOperation for ExplainAccessRequest {
             let mut verdicts = Vec::new();
             for action in request.actions {
                 let outcome = disabled::check(&rows, &request.user)
-                    .and_then(|()| person.check_account(standing))
+                    .and_then(|()| person.check(standing))
                     .and_then(|()| principal.explain(&action, &target, &rows));
                 let (allowed, reason) = match outcome {
                     Ok(ground) => (true, ground),

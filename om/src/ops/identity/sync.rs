@@ -9,6 +9,7 @@ use ozone_proto::identity::record_identity_request::{Fact, OfUser};
 use ozone_proto::identity::{
     Administrators, HostView, RecordIdentityRequest, SyncIdentitiesRequest, SyncIdentitiesResponse,
 };
+use ozone_proto::namespace::{Account, UserRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::scm::Setting;
 
@@ -62,22 +63,41 @@ pub(crate) async fn current_person(
     if !leader.records_identities() {
         return leader.person(user).await;
     }
-    if let Some(age) = leader
-        .identities
-        .age(user, leader.now())
-        .filter(|it| *it < ACCOUNT_TTL)
-    {
-        let person = leader.recorded_person(user).await?;
-        // A new account counts soon.
-        if person.account.is_some()
-            || person.is_role
-            || age < MISSING_TTL
-            || leader.users.find(user).await?.is_none()
-        {
+    if let Some(person) = unless_due(user, leader).await? {
+        return Ok(person);
+    }
+    Box::pin(async {
+        let _turn = leader.identities.turn_of(user).await;
+        if let Some(person) = unless_due(user, leader).await? {
             return Ok(person);
         }
-    }
-    Box::pin(renewed_person(user, leader, proposer)).await
+        let outcome = renew_account(user, leader, proposer).await;
+        let person = leader.recorded_person(user).await?;
+        let is_known =
+            person.account.is_some() || leader.identities.age(user, leader.now()).is_some();
+        match outcome {
+            // Without a majority, the record stays.
+            Err(OmError::UserDatabase(_)) if is_known => leader.identities.note(user, leader.now()),
+            outcome => outcome?,
+        }
+        Ok(person)
+    })
+    .await
+}
+
+/// Returns the recorded user, unless its account needs a renewal.
+async fn unless_due(user: &str, leader: &Leader) -> Result<Option<Person>> {
+    let age = leader.identities.age(user, leader.now());
+    let Some(age) = age.filter(|it| *it < ACCOUNT_TTL) else {
+        return Ok(None);
+    };
+    let person = leader.recorded_person(user).await?;
+    // A new account counts soon.
+    let is_due = person.account.is_none()
+        && !person.is_role
+        && age >= MISSING_TTL
+        && matches!(leader.users.find(user).await, Ok(Some(_)));
+    Ok((!is_due).then_some(person))
 }
 
 /// Like [`current_person`], but asks the hosts now.
@@ -89,25 +109,54 @@ pub(crate) async fn renewed_person(
     if !leader.records_identities() {
         return leader.person(user).await;
     }
-    limits::check_label(user)?;
-    let views = leader.host_views(&[user.to_owned()], false).await;
-    if record_account((user, 0), &views, leader, proposer).await? {
-        leader.identities.guards_outdated.notify_one();
-    }
+    let _turn = leader.identities.turn_of(user).await;
+    renew_account(user, leader, proposer).await?;
     leader.recorded_person(user).await
 }
 
-/// Records the account at the position `at` of the views. Returns whether the guards of mounts may be outdated.
-async fn record_account(
-    (user, at): (&str, usize),
-    views: &Views,
+/// Records the account on which most hosts agree. The caller has the user's turn.
+async fn renew_account(user: &str, leader: &Leader, proposer: &dyn Proposer) -> Result<()> {
+    limits::check_label(user)?;
+    let name = user.to_owned();
+    let read = leader
+        .read_cached(move |rows| Ok((identities::user(rows, &name)?, identities::summary(rows)?)));
+    let (row, summary) = read.await?;
+    let UserRow {
+        account: before,
+        is_role,
+        ..
+    } = row.unwrap_or_default();
+    let account = match is_role {
+        true => None,
+        false => agreed_account(user, before.as_ref(), leader).await?,
+    };
+    if account != before {
+        let matters = before.is_some() || summary.policies > 0;
+        let user = user.to_owned();
+        record(
+            Fact::Account(OfUser {
+                user,
+                before,
+                account,
+            }),
+            proposer,
+        )
+        .await?;
+        if matters {
+            leader.identities.guards_outdated.notify_one();
+        }
+    }
+    leader.identities.note(user, leader.now());
+    Ok(())
+}
+
+async fn agreed_account(
+    user: &str,
+    recorded: Option<&Account>,
     leader: &Leader,
-    proposer: &dyn Proposer,
-) -> Result<bool> {
-    let answers = views
-        .answers
-        .iter()
-        .filter_map(|(_, view)| view.accounts.get(at));
+) -> Result<Option<Account>> {
+    let views = leader.host_views(&[user.to_owned()], false).await;
+    let answers = views.answers.iter().flat_map(|(_, view)| &view.accounts);
     let (found, failed): (Vec<&Found>, Vec<&Found>) = answers.partition(|it| it.failure.is_empty());
     if found.len() < views.majority {
         return Err(match failed.first() {
@@ -115,25 +164,14 @@ async fn record_account(
             None => OmError::NotLeader { leader: None },
         });
     }
-    let name = user.to_owned();
-    let read = leader
-        .read_cached(move |rows| Ok((identities::user(rows, &name)?, identities::summary(rows)?)));
-    let (row, summary) = read.await?;
-    let row = row.unwrap_or_default();
     let found = Vec::from_iter(found.iter().map(|it| it.account.as_ref()));
-    let account = votes::account(&found, row.account.as_ref(), views.majority);
-    let has_changed = !row.is_role && account != row.account;
-    let matters = has_changed && (row.account.is_some() || summary.policies > 0);
-    if has_changed {
-        let fact = OfUser {
-            user: user.to_owned(),
-            before: row.account,
-            account,
-        };
-        record(Fact::Account(fact), proposer).await?;
+    // As a stranger, the user would escape the restrictions of its groups.
+    if recorded.is_none() && !votes::is_decided(&found, views.majority) {
+        return Err(OmError::UserDatabase(format!(
+            "no majority of the managers agrees on the account of '{user}': start all OMs, and compare `id {user}` on their hosts"
+        )));
     }
-    leader.identities.note(user, leader.now());
-    Ok(matters)
+    Ok(votes::account(&found, recorded, views.majority))
 }
 
 /// Returns the administrators. The OMs may have restarted with others, so each tenure first renews them.
@@ -251,9 +289,12 @@ impl LeaderOperation for SyncIdentitiesRequest {
         let turn = leader.identities.renewal.lock().await;
         let cluster = Box::pin(cluster_lists(leader)).await?;
         let views = Box::pin(leader.host_views(&self.users, true)).await;
-        let differences = differences(&self.users, &cluster, &views);
+        let mut differences = differences(&self.users, &cluster, &views);
         let is_recorded = leader.records_identities();
         if is_recorded {
+            if leader.admins.cluster.is_some() {
+                differences.extend(overrides(&cluster, &views));
+            }
             Box::pin(record_administrators(
                 Some(cluster),
                 &views,
@@ -262,8 +303,13 @@ impl LeaderOperation for SyncIdentitiesRequest {
             ))
             .await?;
             drop(turn);
-            for (at, user) in self.users.iter().enumerate() {
-                Box::pin(record_account((user, at), &views, leader, ctx.proposer)).await?;
+            for user in &self.users {
+                match Box::pin(renewed_person(user, leader, ctx.proposer)).await {
+                    Err(OmError::UserDatabase(why)) => {
+                        differences.push(format!("user {user} was not renewed: {why}"))
+                    }
+                    renewed => drop(renewed?),
+                }
             }
             // Also if nothing was new: an earlier renewal may not have reached the mounts yet.
             revoke_all_guards(leader).await;
@@ -273,6 +319,19 @@ impl LeaderOperation for SyncIdentitiesRequest {
             is_recorded,
         })
     }
+}
+
+/// Returns one sentence for each list that a host replaces by its own.
+fn overrides(cluster: &[Setting], views: &Views) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (om, view) in &views.answers {
+        for Setting { key, value } in view.overrides.iter().filter(|it| !cluster.contains(it)) {
+            lines.push(format!(
+                "the host of {om} overrides {key} with [{value}], and ignores the cluster's value: see `ozone config diff`"
+            ));
+        }
+    }
+    lines
 }
 
 fn differences(users: &[String], cluster: &[Setting], views: &Views) -> Vec<String> {

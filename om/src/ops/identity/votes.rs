@@ -37,6 +37,21 @@ pub(super) fn administrators(votes: &[Admins], recorded: &Admins, majority: usiz
     Setting::list(lists)
 }
 
+/// Returns whether a majority is for or against the account, and each of its groups. A first record needs that.
+pub(super) fn is_decided(votes: &[Option<&Account>], majority: usize) -> bool {
+    let count =
+        |holds: &dyn Fn(Option<&Account>) -> bool| votes.iter().filter(|it| holds(**it)).count();
+    let ids = |account: Option<&Account>| account.map(|it| (it.uid, it.gid));
+    let mut groups = votes.iter().flatten().flat_map(|it| &it.groups);
+    votes
+        .iter()
+        .any(|vote| count(&|it| ids(it) == ids(*vote)) >= majority)
+        && groups.all(|group| {
+            let yes = count(&|it| it.is_some_and(|it| it.groups.contains(group)));
+            yes.max(votes.len() - yes) >= majority
+        })
+}
+
 pub(super) fn account(
     votes: &[Option<&Account>],
     recorded: Option<&Account>,
@@ -112,7 +127,6 @@ mod tests {
             (&[i, i, o], None, i),
             (&[i, o], i, i),
             (&[i, o], o, o),
-            (&[i, o], None, o),
             (&[i, None, o], None, o),
             (&[i, None, None], None, None),
             (&[i, None], i, i),
@@ -123,6 +137,17 @@ mod tests {
                 "{votes:?} after {recorded:?}"
             );
         }
+    }
+
+    #[test]
+    fn two_of_three_hosts_that_differ_decide_nothing() {
+        let (inside, outside) = (member_of(&[1, 2]), member_of(&[1]));
+        let (i, o) = (Some(&inside), Some(&outside));
+        let all = [&[i, o][..], &[i, None], &[i, i], &[None, None], &[i, o, o]];
+        assert_eq!(
+            all.map(|votes| is_decided(votes, 2)),
+            [false, false, true, true, true]
+        );
     }
 
     #[test]

@@ -22,8 +22,6 @@ use crate::state::message::unmarked_copy_source;
 
 /// The user of unsigned requests, in the log and as the owner of their keys. No user may have it.
 const ANONYMOUS: &str = "(anonymous)";
-/// Maximum size of the policies of one caller. Each of its commands carries them.
-const MAX_POLICY_BYTES: usize = 64 << 10;
 
 /// Checks the claimed user against the certificate, replaces the request's ids with verified ones, and records how rights
 /// apply to it. Fails with `PERMISSION_DENIED` on a mismatch.
@@ -179,15 +177,16 @@ async fn identify(peer: &Peer, directory: &dyn Directory, request: &mut OmReques
         true => Standing::Anonymous,
         false => admins.standing_of(&person, directory.enforces_acls()),
     };
-    person.check_account(standing)?;
-    if person.is_role && !(is_trusted && is_gateway) {
+    person.check(standing)?;
+    // A ticket, a certificate or an account may have the name of a role.
+    if person.is_role && context.signing_key.is_none() {
         let message = format!(
             "'{user}' is a role, and has no{MISSING_RIGHT}the cluster without a key of an issuer: give the account another name"
         );
         return Err(OmError::refused(Status::PermissionDenied, message));
     }
-    if standing != Standing::Exempt {
-        context.attached_policies = encoded_policies(&person)?;
+    if standing != Standing::Exempt && !person.attached.policies.is_empty() {
+        context.attached_policies = Some(person.attached.encode_to_vec().into());
     }
     context.groups = person.groups;
     match &person.account {
@@ -211,20 +210,6 @@ async fn identify(peer: &Peer, directory: &dyn Directory, request: &mut OmReques
     match is_unprivileged {
         true => restrict(request),
         false => Ok(()),
-    }
-}
-
-fn encoded_policies(person: &Person) -> Result<Option<bytes::Bytes>> {
-    match person.attached.encoded_len() {
-        0 => Ok(None),
-        1..=MAX_POLICY_BYTES => Ok(Some(person.attached.encode_to_vec().into())),
-        _ => {
-            let message = format!(
-                "user '{}' has no{MISSING_RIGHT}the cluster while its policies take over {MAX_POLICY_BYTES} bytes: detach some",
-                person.name
-            );
-            Err(OmError::refused(Status::PermissionDenied, message))
-        }
     }
 }
 

@@ -30,7 +30,7 @@ pub(super) async fn authenticate(
     let claims = request.user_info.get_or_insert_default();
     // Only a gateway has clients of its own.
     (context.s3_action, context.s3_versioned, context.facts) = (None, None, None);
-    claims.remote_address = None;
+    (claims.remote_address, context.signing_key) = (None, None);
     let is_for_any_user = context.kernel_checked();
     if limits.squash_root {
         context.kernel_checked = None;

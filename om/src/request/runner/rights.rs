@@ -133,6 +133,30 @@ impl Runner {
         }
     }
 
+    /// Replaces the ids in entries from a client with those of their names.
+    async fn add_ids(&self, entries: &mut [OzoneAclInfo]) -> Result<()> {
+        let leader = &self.leader;
+        for entry in entries {
+            let name = entry.name.clone();
+            entry.id = match AclType::try_from(entry.r#type) {
+                Ok(AclType::User) => {
+                    let person = identity::current_person(&name, leader, self).await?;
+                    person.account.map(|it| it.uid)
+                }
+                Ok(AclType::Group) => {
+                    let is_stored =
+                        leader.read_cached(move |rows| identities::is_stored_group(rows, &name));
+                    match is_stored.await? {
+                        true => None,
+                        false => leader.users.group_id(&entry.name).await?,
+                    }
+                }
+                _ => None,
+            };
+        }
+        Ok(())
+    }
+
     /// Refuses a grant of S3 to an unknown user.
     async fn admit_grants(&self, entries: &mut [OzoneAclInfo]) -> Result<()> {
         for info in entries {
@@ -162,12 +186,14 @@ impl Runner {
 
     /// Looks up the ids of the users and groups that a write names.
     pub(super) async fn resolve_names(&self, request: &mut OmRequest) -> Result<()> {
-        let (users, Some(body)) = (&self.leader.users, &mut request.body) else {
+        let Some(body) = &mut request.body else {
             return Ok(());
         };
         let mut inputs = ops::inputs(body);
         new_objects::validate(inputs.acls())?;
-        users.add_ids(inputs.acls()).await?;
+        if !inputs.acls().is_empty() {
+            Box::pin(self.add_ids(inputs.acls())).await?;
+        }
         self.admit_grants(inputs.acls()).await?;
         let caller = request.user_info.as_ref().map(|user| user.user_name());
         let Some(owner) = inputs.new_owner() else {

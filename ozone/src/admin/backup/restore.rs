@@ -90,12 +90,15 @@ pub(super) fn run(args: &RestoreArgs, config: Config) -> Result<()> {
             kept_path(dir, now_ms).display()
         ))?;
     }
-    if matches!(args.service, Service::Om) {
-        output::line(
+    output::line(match args.service {
+        Service::Om => {
             "Users that were disabled after this backup, and revoked keys and rights, work again.\n\
-             Check them with `ozone user list`, `ozone group list`, `ozone policy list` and the audit log.",
-        )?;
-    }
+             Check them with `ozone user list`, `ozone group list`, `ozone policy list` and the audit log."
+        }
+        Service::Scm => {
+            "Administrators that were removed after this backup return: check them with `ozone config get`."
+        }
+    })?;
     if args.dry_run {
         return output::line("Dry run: nothing was changed.");
     }
