@@ -13,7 +13,9 @@ use ozone_proto::om::{CreateVolumeRequest, KeyArgs, PutKeyRequest, UserInfo, Vol
 use ozone_security::identity::{Role, Subject};
 
 use super::*;
+use crate::access::admins::{AdminConfig, Admins};
 use crate::access::privileged_attributes::Owner;
+use crate::access::users::Users;
 
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const LOOPBACK: Peer = Peer::Loopback(LOCALHOST);
@@ -46,12 +48,32 @@ fn caller(user: &str) -> Peer {
     }
 }
 
-async fn authenticate(peer: &Peer, mut request: OmRequest) -> Result<OmRequest> {
-    let config = [("ozone.administrators", "gandalf")];
-    let admins = Admins::from_config(&Config::from_pairs(config).unwrap());
-    let users = Users::new(Arc::new(SystemClock::default()));
+/// This host's user database, and the administrator `gandalf`.
+struct OwnHost(Users);
 
-    super::authenticate(peer, &admins, &users, &mut request)
+#[ozone_macros::boxed_async]
+impl Directory for OwnHost {
+    fn enforces_acls(&self) -> bool {
+        false
+    }
+
+    async fn administrators(&self) -> Result<Admins> {
+        let config = Config::from_pairs([("ozone.administrators", "gandalf")]);
+        Ok(AdminConfig::from_config(&config.unwrap()).at_start())
+    }
+
+    async fn person(&self, user: &str) -> Result<Person> {
+        Ok(Person::new(user, self.0.find(user).await?))
+    }
+
+    async fn name_of(&self, uid: u32) -> Result<Option<String>> {
+        self.0.name_of(uid).await
+    }
+}
+
+async fn authenticate(peer: &Peer, mut request: OmRequest) -> Result<OmRequest> {
+    let directory = OwnHost(Users::new(Arc::new(SystemClock::default())));
+    super::authenticate(peer, &directory, &mut request)
         .await
         .map(|()| request)
 }

@@ -18,6 +18,8 @@ pub(super) const EXEMPT: &[&str] = &[
     "AbortMultiPartUploadRequest AllocateBlockRequest AllocateBlocks CommitMultiPartUploadRequest InitiateMultiPartUploadRequest",
     "CancelDelegationToken GetDelegationToken RenewDelegationToken VerifyDelegationToken RefetchSecretKey ManageKeys StoreNamedKey",
     "CreateS3Key DeleteS3Key EncryptS3Secrets GetS3SecretRequest RevokeS3SecretRequest SetS3SecretRequest SetUser SignOut",
+    "ChangeIssuer RecordSignIn SignIn StorePublished",
+    "EditIdentity ExplainAccess RecordIdentity SyncIdentities",
     "BeginEpoch FinalizeLayout RecordLostFiles RemoveOm TransferLeadership OpenSession UpdateSession ReserveIds",
     "DeleteSnapshotRequest ReclaimSnapshot RenameSnapshotRequest",
     // They change only rights, quotas or advisory locks.

@@ -12,6 +12,7 @@ mod matrix;
 mod mount_hosts;
 mod named_keys;
 mod pauses;
+mod people;
 mod restores;
 mod s3_users;
 mod tokens;

@@ -7,6 +7,7 @@ mod impaired;
 mod mirrors;
 mod replicas;
 mod restores;
+mod rights;
 mod schedules;
 
 use std::fs;

@@ -167,7 +167,15 @@ impl Rights {
             | Body::ListClients(_)
             | Body::EvictClient(_)
             | Body::SetUser(_)
+            | Body::EditIdentity(_)
+            | Body::RecordIdentity(_)
+            | Body::SyncIdentities(_)
             | Body::SignOut(_)
+            | Body::ChangeIssuer(_)
+            | Body::ListIssuers(_)
+            | Body::StorePublished(_)
+            | Body::SignIn(_)
+            | Body::RecordSignIn(_)
             | Body::ListUsers(_)
             | Body::RefetchSecretKey(_)
             | Body::RemoveOm(_)
@@ -176,6 +184,8 @@ impl Rights {
             | Body::FinalizeLayout(_)
             | Body::TransferLeadership(_)
             | Body::LookupS3Secret(_) => false,
+            Body::ExplainAccess(r) => r.user == UNPRIVILEGED_USER,
+            Body::ListIdentities(r) => !r.bucket.is_empty(),
             Body::AbandonDraft(r) => r.keeps_name,
             Body::CloseSession(r) => !r.expired,
             Body::KeepAlive(r) => r.session != self.root_session,

@@ -137,9 +137,9 @@ async fn mounts_and_datanodes_fail_at_every_administrative_request() {
     let administrative = refused(&user, &verbs, &["administrator", "internal"]).await;
     assert!(names(&administrative).is_superset(&["removeOm", "purge", "createS3Key"].into()));
 
-    let for_gateways = "lookupS3Secret setVolumePropertyRequest";
-    let for_recon = "createS3Key deleteS3Key getS3SecretRequest listS3Keys listUsers lookupS3Secret revokeS3SecretRequest \
-                     setS3SecretRequest setUser setVolumePropertyRequest signOut";
+    let for_gateways = "lookupS3Secret setVolumePropertyRequest signIn";
+    let for_recon = "createS3Key deleteS3Key explainAccess getS3SecretRequest listIdentities listIssuers listS3Keys listUsers lookupS3Secret revokeS3SecretRequest \
+                     setS3SecretRequest setUser setVolumePropertyRequest signOut syncIdentities";
     for (role, calls, exceptions) in [
         ("mount", &[OM][..], ""),
         ("gateway", &[OM][..], for_gateways),
