@@ -137,6 +137,9 @@ def damage():
         assert keys(new, target) == ["secret"]
         proxy.damaged = set()
 
+        put(old, "small", ACL="public-read")
+        source.fail(old, target, naming=["cannot carry its ACL"])
+        new.put_object_acl(Bucket=old, Key="small", ACL="private")
         unfinished = new.create_multipart_upload(Bucket=old, Key="unfinished")["UploadId"]
         source.fail(old, target, LAST, naming=["--waive uploads"])
         new.abort_multipart_upload(Bucket=old, Key="unfinished", UploadId=unfinished)
@@ -147,4 +150,6 @@ def damage():
         assert read(new, target, "parts") == read(new, old, "parts")
 
 
+# The first bucket creates the volume.
+new.create_bucket(Bucket="first")
 globals()[SCENARIO]()

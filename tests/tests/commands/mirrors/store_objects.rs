@@ -168,8 +168,5 @@ fn an_import_copies_or_names_every_key_of_every_page() {
     assert_equal(&tree, &tree.with_file_name("copy"), "through the gateway");
 
     script(&cluster.bucket("s3v", "many"), "seq 1010 | xargs touch");
-    let import = "import s3://many vol/many";
-    assert_refused(host, import, "cannot carry its ACL");
-    let figures = mirror(host, &format!("{import} --waive settings"));
-    assert_eq!(figures["entries"], 1010);
+    assert_eq!(mirror(host, "import s3://many vol/many")["entries"], 1010);
 }
