@@ -58,7 +58,8 @@ pub mod authentication {
 /// The protocol types for volumes, buckets and keys.
 pub mod wire {
     pub use ozone_proto::{
-        BUFFERED, OWN_ROLE, bucket, encryption, hdds, identity, monitor, om, restore, settings, sign_in, version,
+        BUFFERED, OWN_ROLE, bucket, encryption, hdds, identity, monitor, om, restore, settings,
+        sign_in, version,
     };
 }
 

@@ -315,10 +315,7 @@ impl OmServer {
             connect_scm(&options, (&dirs, &version), &channels, scm_security).await?;
         let guard = Guard::new(&version.cluster_id, &[Role::Om]);
         let (context, serving) = ((&options, &transport), Serving::default());
-        let own_host = Host {
-            admins: Arc::new(AdminConfig::from_config(&options.config)),
-            users: Arc::new(Users::new(options.clock.clone())),
-        };
+        let own_host = own_host(&options);
         let peers = PeerService(serving.clone(), own_host.clone());
         let raft = serve_raft(context, &nodes.own, (&host, peers), guard).await?;
         let listener = listen(context, "ozone.om.address", nodes.own.address.clone()).await?;
@@ -334,15 +331,9 @@ impl OmServer {
         };
         let group = group::open(group_options, &host, state.clone()).await?;
         let is_alone = nodes.is_single() && group.members().len() == 1;
-        let stores = (state, reports, secrets);
+        let (stores, sources) = ((state, reports, secrets), (blocks, own_host));
         let member = (group, nodes.own.address.with_port(port).to_string());
-        let replica = Arc::new(replica(
-            &options,
-            stores,
-            member,
-            (blocks, own_host),
-            &channels,
-        )?);
+        let replica = Arc::new(replica(&options, stores, member, sources, &channels)?);
         let http = serve_http(&options, &nodes.own, &replica).await?;
         let (workers, metrics) = start_workers(&options, &dirs, &replica, tokens)?;
         let backups = backups::schedule(&options.config, &version, &replica, &workers)?;
@@ -474,6 +465,13 @@ impl OmServer {
                 tracing::error!(%error, "last flush failed: the log will be replayed at the next start");
             }
         })
+    }
+}
+
+fn own_host(options: &OmOptions) -> Host {
+    Host {
+        admins: Arc::new(AdminConfig::from_config(&options.config)),
+        users: Arc::new(Users::new(options.clock.clone())),
     }
 }
 

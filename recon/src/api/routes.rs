@@ -239,7 +239,10 @@ fn of_users() -> Vec<Route> {
         for_users("/people/rights", people::rights)
             .about("The actions that the visitor may take in a directory")
             .with::<String>("path", PATH)
-            .with::<String>("entry", "One entry of the directory, to tell whether entries may be deleted"),
+            .with::<String>(
+                "entry",
+                "One entry of the directory, to tell whether entries may be deleted",
+            ),
         for_users("/people/grantees", people::grantees)
             .about("The users, groups and roles that the rules of a bucket name")
             .with::<String>("path", "`/VOLUME/BUCKET`"),

@@ -532,7 +532,10 @@ impl AdminService {
     fn admit_administrator<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let caller = require(request, &self.identity, ROLES)?;
         match caller {
-            Some(caller) if caller.role == Role::Client && !self.cluster_settings.is_administrator(&caller.id) => {
+            Some(caller)
+                if caller.role == Role::Client
+                    && !self.cluster_settings.is_administrator(&caller.id) =>
+            {
                 Err(Status::permission_denied(format!(
                     "{caller} is not an administrator (ozone.administrators)"
                 )))

@@ -41,7 +41,7 @@ enum Fate {
     Stays,
     Goes(Removal),
     /// The source has this entry, but has not listed it.
-    IsHidden(Object),
+    IsHidden(Box<Object>),
 }
 
 impl Pass<'_> {
@@ -84,7 +84,7 @@ impl Pass<'_> {
                 match fate {
                     Fate::Stays => {}
                     Fate::Goes(removal) => removals.push(removal),
-                    Fate::IsHidden(object) => found.push(object),
+                    Fate::IsHidden(object) => found.push(*object),
                 }
                 if found.len() > MAX_HIDDEN {
                     return Err(self.reader.objects.store.refusal(format!(
@@ -125,7 +125,7 @@ impl Pass<'_> {
             // A listing proves no deletion.
             None => match hidden::look_up(&self.reader.objects, &copy).await? {
                 Some(found) if self.has_versions || !found.is_marker => {
-                    return Ok(Fate::IsHidden(found));
+                    return Ok(Fate::IsHidden(Box::new(found)));
                 }
                 _ => true,
             },
