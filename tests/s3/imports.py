@@ -57,6 +57,11 @@ def passes():
             new.delete_object(Bucket=target, Key=key)
         source.fail(old, target, naming=["has had its last pass"])
 
+    ozone("sh", "bucket", "create", "--layout", "fso", "s3v/bare")
+    put("older", "described/", b"", Metadata={"team": "red"})
+    source.fail("older", "bare", LAST, naming=["described/", "keeps no metadata"])
+    assert source.run("older", "bare", LAST, "--waive", "settings")["writable"]
+
 
 def protections():
     new.create_bucket(Bucket="old", ObjectLockEnabledForBucket=True)

@@ -178,6 +178,28 @@ impl Reader {
         entry(path, row, no_content())
     }
 
+    /// Names the marker of a directory if it has attributes, which a directory of a filesystem cannot keep. Returns no entry.
+    pub(super) async fn check_marker(self: Arc<Self>, object: Object) -> Result<Option<Entry>> {
+        if self.waived.contains(&Protection::Settings) {
+            return Ok(None);
+        }
+        match self.objects.headers(&object).await {
+            Ok(headers) => {
+                let has_tags = text(&headers, "x-amz-tagging-count").is_some_and(|it| it != "0");
+                if has_tags
+                    || headers
+                        .keys()
+                        .any(|it| it.as_str().starts_with("x-amz-meta-"))
+                {
+                    let reason = "a directory keeps no metadata or tags: name an object-store bucket, or add --waive settings";
+                    self.omit(&object, reason)?;
+                }
+            }
+            Err(error) => self.settle(&object, error)?,
+        }
+        Ok(None)
+    }
+
     /// Returns `None` for an object that has changed since its listing. Reads no content.
     pub(super) async fn file(self: Arc<Self>, object: Object) -> Result<Option<Entry>> {
         let mode = if object.is_marker { 0o444 } else { 0o640 };

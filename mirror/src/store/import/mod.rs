@@ -89,7 +89,7 @@ pub(crate) async fn import(
         MirrorRound::default(),
     );
     settings.protections.mark(&mut round, &to.waived);
-    round.snapshot = lasting_waivers(to, state)?;
+    round.waivers = lasting_waivers(to, state)?;
     if !options.interim && !to.waived.contains(&Protection::Uploads) {
         check_uploads(&objects).await?;
     }
@@ -137,9 +137,8 @@ pub(crate) async fn import(
     run(&mut pass, &mut receiver, &settings, !options.interim).await
 }
 
-/// Returns the waivers that shape the copied content, which no later pass reads again. They are the name of the round,
-/// because it has no snapshot. Refuses a pass that drops one.
-fn lasting_waivers(to: &Bucket, state: Option<&MirrorState>) -> Result<String> {
+/// Returns the waivers that shape the copied content, which no later pass reads again. Refuses a pass that drops one.
+fn lasting_waivers(to: &Bucket, state: Option<&MirrorState>) -> Result<Vec<String>> {
     let lasting = [Protection::Encryption, Protection::Digests].into_iter();
     let names = Vec::from_iter(
         lasting
@@ -149,13 +148,11 @@ fn lasting_waivers(to: &Bucket, state: Option<&MirrorState>) -> Result<String> {
     let round = state
         .filter(|it| it.is_import)
         .and_then(|it| it.pending.as_ref());
-    let earlier = round.map_or("", |it| &it.snapshot);
-    if earlier
-        .split_terminator(',')
-        .all(|old| names.iter().any(|it| it == old))
-    {
-        return Ok(names.join(","));
+    let earlier = round.map_or(&[][..], |it| &it.waivers);
+    if earlier.iter().all(|old| names.contains(old)) {
+        return Ok(names);
     }
+    let earlier = earlier.join(",");
     Err(MirrorError::Refused(format!(
         "{to} has content from a pass with --waive {earlier}: repeat that option, or name a new bucket"
     )))

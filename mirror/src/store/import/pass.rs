@@ -230,9 +230,10 @@ impl Pass<'_> {
         };
         let directory = |path| ready(Ok(Some(self.reader.directory(&object, path)))).boxed();
         let mut steps = Vec::from_iter(parents.into_iter().map(directory));
-        if !self.is_directory(&object) {
-            steps.push(self.reader.clone().file(object).boxed());
-        }
+        steps.push(match self.is_directory(&object) {
+            true => self.reader.clone().check_marker(object).boxed(),
+            false => self.reader.clone().file(object).boxed(),
+        });
         Ok(steps)
     }
 
