@@ -39,7 +39,7 @@ pub(super) struct Pass<'a> {
 /// What becomes of an entry of the target.
 enum Fate {
     Stays,
-    Goes(Removal),
+    Goes(Box<Removal>),
     /// The source has this entry, but has not listed it.
     IsHidden(Box<Object>),
 }
@@ -83,7 +83,7 @@ impl Pass<'_> {
             while let Some(fate) = fates.try_next().await? {
                 match fate {
                     Fate::Stays => {}
-                    Fate::Goes(removal) => removals.push(removal),
+                    Fate::Goes(removal) => removals.push(*removal),
                     Fate::IsHidden(object) => found.push(*object),
                 }
                 if found.len() > MAX_HIDDEN {
@@ -131,14 +131,14 @@ impl Pass<'_> {
             },
         };
         Ok(match is_outdated {
-            true => Fate::Goes(Removal {
+            true => Fate::Goes(Box::new(Removal {
                 row: identity(&copy),
                 releases: original.is_none() && self.reader.has_locks && !copy.is_marker,
                 path: match self.is_directory(&copy) {
                     true => copy.key.trim_end_matches('/').to_owned().into(),
                     false => copy.key.into(),
                 },
-            }),
+            })),
             false => Fate::Stays,
         })
     }
