@@ -83,6 +83,9 @@ def hidden_keys(bucket):
 def application(endpoint, key, *arguments, cwd=None):
     env = dict(os.environ, PYTHONPATH=TOOLS, AWS_ENDPOINT_URL=endpoint, AWS_ALLOW_HTTP="true", AWS_REGION="us-east-1",
                AWS_ACCESS_KEY_ID=key[0], AWS_SECRET_ACCESS_KEY=key[1], DVC_NO_ANALYTICS="1", DVC_SITE_CACHE_DIR=work / "dvc-site")
+    # DVC refuses the empty device as a configuration.
+    env["AWS_CONFIG_FILE"] = work / "aws-config"
+    env["AWS_CONFIG_FILE"].touch()
     return subprocess.run([sys.executable, *arguments], env=env, cwd=cwd, check=True, stdout=subprocess.PIPE, text=True).stdout
 
 

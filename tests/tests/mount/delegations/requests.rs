@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::Write;
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::SystemTime;
@@ -14,8 +15,8 @@ const FILES_PER_DIRECTORY: u64 = 100;
 const DIRECTORIES: u64 = 6;
 
 /// The calls of `tar x`. Runs `disturb` in the middle of every other directory.
-fn unpack(top: &Path, prefix: &str, directories: u64, disturb: &dyn Fn()) {
-    for dir in 0..directories {
+fn unpack(top: &Path, prefix: &str, directories: Range<u64>, disturb: &dyn Fn()) {
+    for dir in directories {
         fs::create_dir_all(top.join(dir.to_string())).unwrap();
         for n in 0..FILES_PER_DIRECTORY {
             let mut file = File::create_new(top.join(format!("{dir}/{prefix}-{n}"))).unwrap();
@@ -71,7 +72,7 @@ fn a_mount_keeps_buffering_beside_other_clients() {
         team.retry(|name| {
             disturb(name);
             needs_few_requests(&team, what, DIRECTORIES, || {
-                unpack(&team.holder.join(name), name, DIRECTORIES, &|| {
+                unpack(&team.holder.join(name), name, 0..DIRECTORIES, &|| {
                     disturb(name)
                 })
             })
@@ -81,12 +82,15 @@ fn a_mount_keeps_buffering_beside_other_clients() {
     beside("an S3 client", &put_and_list);
     team.retry(|name| {
         let watch = || drop(fs::metadata(team.neighbour.join(name).join("0/absent")));
-        // The watcher declines the directory while its kernel has that name, so the rest of it may go by single requests.
-        let single = FILES_PER_DIRECTORY / 2;
-        let work = || unpack(&team.holder.join(name), name, DIRECTORIES, &watch);
-        let sent = count_requests(&team, work);
-        let is_few = sent.saturating_sub(single) * 10 < DIRECTORIES * FILES_PER_DIRECTORY;
-        ensure(is_few, &format!("a mount that watches: {sent} requests"))
+        let work = |directories| unpack(&team.holder.join(name), name, directories, &watch);
+        // The watcher declines its directory for a second. A fast machine writes the second half of it meanwhile, and each of the
+        // four calls for a file may then be a request.
+        let sent = count_requests(&team, || work(0..1));
+        let is_few = sent < 4 * FILES_PER_DIRECTORY / 2;
+        ensure(is_few, &format!("the watched directory: {sent} requests"))?;
+        needs_few_requests(&team, "a mount that watches", DIRECTORIES - 1, || {
+            work(1..DIRECTORIES)
+        })
     });
     team.retry(|name| {
         // The neighbour caches the directories, and no delegation of an earlier attempt is left.
@@ -97,7 +101,7 @@ fn a_mount_keeps_buffering_beside_other_clients() {
         };
         let before = count();
         let result = needs_few_requests(&team, "existing directories", DIRECTORIES, || {
-            unpack(&team.holder.join("existing"), name, DIRECTORIES, &|| {
+            unpack(&team.holder.join("existing"), name, 0..DIRECTORIES, &|| {
                 save(name)
             });
         });
@@ -146,7 +150,7 @@ fn two_mounts_that_unpack_into_the_same_directories_see_all_files() {
     let tops = [("a", &team.holder), ("b", &team.neighbour)];
     std::thread::scope(|scope| {
         for (prefix, top) in tops {
-            scope.spawn(move || unpack(top, prefix, 1, &|| ()));
+            scope.spawn(move || unpack(top, prefix, 0..1, &|| ()));
         }
     });
     for (_, top) in tops {
@@ -180,7 +184,7 @@ fn eight_mounts_buffer_in_directories_of_their_own() {
         needs_few_requests(&team, "eight mounts", 16, || {
             std::thread::scope(|scope| {
                 for home in &homes {
-                    scope.spawn(move || unpack(&home.join(name), name, 2, &|| ()));
+                    scope.spawn(move || unpack(&home.join(name), name, 0..2, &|| ()));
                 }
             });
         })
