@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use futures::future::LocalBoxFuture;
 use ozone_client::Client;
 use ozone_client::proto::extent::Source;
-use ozone_client::proto::{BlockLocation, InodeRef};
+use ozone_client::proto::{BlockLocation, GetExtentsRequest, InodeRef};
 use ozone_client::wire::hdds::DatanodeDetailsProto;
 use ozone_client::wire::hdds::datanode::{ChunkInfo, GetBlockResponseProto};
 use ozone_common::config::Config;
@@ -82,10 +82,16 @@ async fn chunk_info(uri: &str, config: &Config) -> Result<()> {
 async fn locations(client: &Client, inode: InodeRef) -> Result<Vec<BlockLocation>> {
     let (mut all, mut seen, mut offset) = (Vec::new(), HashSet::new(), 0);
     loop {
-        let page = client
-            .namespace()
-            .get_extents(inode.clone(), offset, u64::MAX - offset, EXTENT_PAGE)
-            .await?;
+        let request = GetExtentsRequest {
+            r#ref: Some(inode.clone()),
+            offset,
+            length: u64::MAX - offset,
+            limit: EXTENT_PAGE,
+            // The OM's cache may still name the holders from before a move.
+            fresh_locations: true,
+            ..Default::default()
+        };
+        let page = client.namespace().extents(request).await?;
         for extent in &page.extents {
             offset = extent.file_offset + extent.length;
             if let Some(Source::Block(block)) = &extent.source

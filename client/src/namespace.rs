@@ -262,7 +262,7 @@ impl Namespace {
     }
 
     /// Returns a page of a file's extent map.
-    pub(crate) async fn extents(&self, request: GetExtentsRequest) -> Result<GetExtentsResponse> {
+    pub async fn extents(&self, request: GetExtentsRequest) -> Result<GetExtentsResponse> {
         call!(self.om, GetExtents, request)
     }
 

@@ -101,6 +101,18 @@ fn a_small_host_strands_space_and_a_new_host_takes_its_data_unless_that_is_pause
     });
     await_used(&disks[2..3], |it| it <= 36);
     await_used(&disks[3..], |it| it >= 56);
+    for n in 0..20 {
+        let listed = cluster.ozone(&[
+            "debug",
+            "replicas",
+            "chunk-info",
+            &format!("vol/bucket/{n}"),
+        ]);
+        assert!(
+            listed.status.success() && listed.stderr.is_empty(),
+            "{listed:?}"
+        );
+    }
     assert_keys(&cluster, "bucket", 0..20);
 }
 
