@@ -68,6 +68,8 @@ pub fn change_class(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
 struct Changes {
     redundancy: RedundancyChange,
     class: ClassChange,
+    /// The log index of the later one.
+    index: u64,
 }
 
 impl Changes {
@@ -76,12 +78,8 @@ impl Changes {
         Ok(Self {
             redundancy: row.change.unwrap_or_default(),
             class: row.class_change.unwrap_or_default(),
+            index: conversion::changed_at(&row),
         })
-    }
-
-    /// Returns the log index of the later one.
-    fn index(&self) -> u64 {
-        self.redundancy.index.max(self.class.index)
     }
 
     /// Leaves out a change that all files have got. A lifecycle rule may have changed a file since.
@@ -93,6 +91,7 @@ impl Changes {
             class: Some(self.class)
                 .filter(|it| !it.is_assigned)
                 .unwrap_or_default(),
+            ..self
         }
     }
 
@@ -224,7 +223,7 @@ pub fn scan(
     let (changes, mut is_complete) = (Changes::of(rows, root)?, true);
     if !conversion::progress(rows, root.bucket())?.is_some_and(|it| it.assigning) {
         // Only the rest of a file of `assign_one` is left.
-        return Ok(Some(changes.index()));
+        return Ok(Some(changes.index));
     }
     let mut visit = |dir: DirRef, name: &[u8], row: &InodeRow| {
         let file = lacking(rows, root, row, &changes)?.map(|_| InodeRef {
@@ -249,7 +248,7 @@ pub fn scan(
     tables::ORPHAN.for_each(rows, bucket.inodes(), |_, orphan| {
         visit(*root, b"", &orphan.inode.unwrap_or_default())
     })?;
-    Ok(is_complete.then_some(changes.index()))
+    Ok(is_complete.then_some(changes.index))
 }
 
 /// Assigns the redundancy to the first files of the step, and returns their number.
@@ -282,7 +281,7 @@ pub fn advance(apply: &mut Apply<'_>, step: &AssignmentStep) -> Result<usize> {
             budget -= assign(apply, found, Some(to), &mut cursor, budget)?;
         }
     }
-    if cursor.object_id == 0 && step.completes == changes.index() {
+    if cursor.object_id == 0 && step.completes == changes.index {
         if conversion::progress(apply, root.bucket())?.is_some_and(|it| it.assigning) {
             resurvey::begin(apply, root.bucket())?;
         }

@@ -37,11 +37,14 @@ pub(super) fn administrators(votes: &[Admins], recorded: &Admins, majority: usiz
     Setting::list(lists)
 }
 
+fn ids(account: Option<&Account>) -> Option<(u32, u32)> {
+    account.map(|it| (it.uid, it.gid))
+}
+
 /// Returns whether a majority is for or against the account, and each of its groups. A first record needs that.
 pub(super) fn is_decided(votes: &[Option<&Account>], majority: usize) -> bool {
     let count =
         |holds: &dyn Fn(Option<&Account>) -> bool| votes.iter().filter(|it| holds(**it)).count();
-    let ids = |account: Option<&Account>| account.map(|it| (it.uid, it.gid));
     let mut groups = votes.iter().flatten().flat_map(|it| &it.groups);
     votes
         .iter()
@@ -57,7 +60,6 @@ pub(super) fn account(
     recorded: Option<&Account>,
     majority: usize,
 ) -> Option<Account> {
-    let ids = |account: Option<&Account>| account.map(|it| (it.uid, it.gid));
     let has_majority = |wanted: &Option<(u32, u32)>| {
         votes.iter().filter(|it| ids(**it) == *wanted).count() >= majority
     };

@@ -59,7 +59,7 @@ pub(crate) fn update(
 }
 
 /// Returns the log index of the last change of the bucket's redundancy or class, or 0.
-fn changed_at(row: &ConversionRow) -> u64 {
+pub fn changed_at(row: &ConversionRow) -> u64 {
     let class = row.class_change.map_or(0, |it| it.index);
     row.change.map_or(0, |it| it.index).max(class)
 }
