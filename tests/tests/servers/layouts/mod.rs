@@ -308,11 +308,22 @@ fn a_backup_of_an_older_layout_is_refused_and_replaces_nothing() {
     cluster.start_servers();
     cluster.succeed(&["sh", "volume", "create", "earlier"]);
     let file = cluster.dir().join("metadata/om/current/VERSION");
-    let own = replace(&file, "layoutVersion", "13");
-    cluster.succeed(&["admin", "backup", "create"]);
-    cluster.succeed(&["sh", "volume", "create", "later"]);
-    cluster.kill9(Daemon::Om);
-    replace(&file, "layoutVersion", &own);
+    let own = properties(&file)["layoutVersion"].clone();
+    // An OM rewrites this file after its start, and may so undo the change.
+    let later = (0..).map(|n| format!("later{n}")).find(|volume| {
+        let edited = file.with_extension("edited");
+        fs::copy(&file, &edited).unwrap();
+        replace(&edited, "layoutVersion", "13");
+        fs::rename(edited, &file).unwrap();
+        cluster.succeed(&["admin", "backup", "create"]);
+        cluster.succeed(&["sh", "volume", "create", volume]);
+        cluster.kill9(Daemon::Om);
+        let has_lasted = replace(&file, "layoutVersion", &own) == "13";
+        if !has_lasted {
+            cluster.start_one(Daemon::Om);
+        }
+        has_lasted
+    });
     let restore = cluster.ozone(&["admin", "backup", "restore", "om"]);
     // No host has this address, so a setup that accepts the backup fails for that reason, and starts no servers.
     let host = tempfile::tempdir().unwrap();
@@ -331,7 +342,7 @@ fn a_backup_of_an_older_layout_is_refused_and_replaces_nothing() {
     }
     assert_eq!(fs::read_dir(&host).unwrap().count(), 0);
     cluster.start_one(Daemon::Om);
-    cluster.succeed(&["sh", "volume", "info", "later"]);
+    cluster.succeed(&["sh", "volume", "info", &later.unwrap()]);
     cluster.stop_all();
 }
 
