@@ -5,6 +5,7 @@ import hmac
 import http.server
 import json
 import os
+import pwd
 import re
 import sys
 import threading
@@ -211,7 +212,8 @@ def roles():
     ozone("role add auditor --bucket books")
     token = issuer.token()
     sts, began = boto3.client("sts", endpoint_url=ENDPOINT), time.time()
-    reply = sts.assume_role_with_web_identity(RoleArn="arn:aws:iam::1:role/loader", RoleSessionName="run", WebIdentityToken=token)
+    identity = {"RoleArn": "arn:aws:iam::000000000000:role/loader", "RoleSessionName": "run", "WebIdentityToken": token}
+    reply = sts.assume_role_with_web_identity(**identity)
     assert reply["SubjectFromWebIdentityToken"] == "job"
     assert began + 3600 <= reply["Credentials"]["Expiration"].timestamp() <= time.time() + 3661
     keys = [[reply["Credentials"][it] for it in ("AccessKeyId", "SecretAccessKey", "SessionToken")]]
@@ -225,6 +227,13 @@ def roles():
     for key in keys:
         write(s3_with(key))
         assert is_denied(s3_with(key), "books")
+    foreign = exchange(token, RoleArn="arn:aws:iam::123456789012:role/loader")
+    assert_refused(foreign, "AccessDenied", "belongs to the cluster")
+    write(sign_in(token, RoleArn=re.search("arn:aws:iam::[^:]+:role/", foreign.text)[0] + "loader"))
+    assert_refused(exchange(token, RoleArn="x:role/loader"), "ValidationError", "RoleArn must be", ["S3GAudit"])
+    began = time.time()
+    shortest = sts.assume_role_with_web_identity(**identity, DurationSeconds=900)
+    assert shortest["Credentials"]["Expiration"].timestamp() >= began + 900
     refused(400, "InvalidToken", write, s3=s3_with(keys[0][:2]))
     assert len({key_of(exchange(token))[0] for _ in range(20)}) < 10, "a loop must share its keys"
     assert token.rpartition(".")[2] not in json.dumps(audit("S3GAudit") + audit("OMAudit"))
@@ -237,6 +246,12 @@ def roles():
     assert_refused(exchange(token, "root"), "AccessDenied", "no rule gives it the role")
     assert_refused(exchange(token, "self"), "AccessDenied", "no rule gives it a user")
 
+    # The gateway has just cached the key.
+    write(s3_with(keys[0]))
+    ozone("role disable loader")
+    ozone("role enable loader")
+    assert is_denied(s3_with(keys[0]))
+    keys.append(key_of(exchange(token)))
     ozone("role disable loader")
     assert all(is_denied(s3_with(key)) for key in keys)
     assert_refused(exchange(token), "AccessDenied", "disabled")
@@ -332,6 +347,166 @@ def people():
     assert is_denied(ann, "anns")
 
 
+def lasting(user):
+    """Returns a client with a permanent key."""
+    return s3_with(re.findall(r"=(\S+)", ozone(f"s3 createkey -u {user}")))
+
+
+def with_contractors(options=""):
+    """The group `team` may use `data`, and `contractors` may not use `books`."""
+    issuer = Issuer().add(options=f"--user-claim preferred_username {options}")
+    ozone("group add team --bucket data")
+    ozone("group add contractors")
+    denial = {"Effect": "Deny", "Action": "s3:*", "Resource": "arn:aws:s3:::books/*"}
+    (DIR / "denial.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
+    ozone(f"policy set no-books {DIR / 'denial.json'}")
+    ozone("policy attach no-books --group contractors")
+    rule("corp groups=analysts --group team")
+    rule("corp groups=contractors --group contractors")
+    return issuer
+
+
+def claims():
+    issuer, began = with_contractors(), int(time.time())
+    ozone("group add all --bucket books")
+    rule("corp sub=id-* --group all")
+
+    def token(name, groups, age=0, **others):
+        return issuer.token(**{"sub": f"id-{name}", "preferred_username": name, "groups": groups, "iat": began - age} | others)
+
+    # Neither an older token nor one without the claim changes the groups.
+    first = token("ann", ["analysts"], 300)
+    ann, key = sign_in(first, "self"), lasting("ann@corp")
+    write(key, "books")
+    sign_in(token("ann", ["analysts", "contractors"], 200), "self")
+    for other in (first, token("ann", None, 100)):
+        assert is_denied(sign_in(other, "self"), "books") and is_denied(ann, "books")
+        write(ann)
+    ozone("user disable ann@corp")
+    ozone("user enable ann@corp")
+    ozone("group join all ann@corp")
+    assert is_denied(key) and is_denied(key, "books")
+    sign_in(token("ann", []), "self")
+    write(key, "books")
+
+    old = token("bo", ["analysts"], 100)
+    bo = sign_in(old, "self")
+    write(bo)
+    assert "gives the group again" in ozone("group leave team bo@corp")
+    assert is_denied(bo) and is_denied(sign_in(old, "self"))
+    fails("group leave team bo@corp", "is not in the group")
+    eventually(lambda: write(sign_in(token("bo", ["analysts"], iat=int(time.time())), "self")))
+
+    ozone("user add cy --bucket cys --no-certificate")
+    rule("corp email=cy@example.org --user cy")
+    for verified in (None, False):
+        assert is_denied(sign_in(token("eve", [], email="cy@example.org", email_verified=verified), "self"), "cys")
+    write(sign_in(issuer.token(sub="cy", email="cy@example.org", email_verified=True), "self"), "cys")
+
+    ozone("group add operators")
+    ozone("config set ozone.administrators.groups=operators --force")
+    rule("corp groups=operators --group operators")
+    write(sign_in(token("di", ["operators"]), "self"), "cys")
+    key = lasting("di@corp")
+    ozone("user disable di@corp")
+    assert is_denied(key, "cys")
+    ozone("user enable di@corp")
+    assert is_denied(key, "cys")
+
+    # These people have only ever asked for a role.
+    ozone("role add loader --bucket loads")
+    rule("corp groups=loaders --role loader")
+    ed = sign_in(token("ed", ["loaders"]))
+    write(ed, "loads")
+    for name in ("ed", "fay"):
+        ozone(f"user disable {name}@corp")
+        assert_refused(exchange(token(name, ["loaders"])), "AccessDenied", "disabled")
+    assert is_denied(ed, "loads")
+    assert_refused(exchange(token("renamed", ["loaders"], sub="id-ed")), "AccessDenied", "disabled")
+    ozone("user enable fay@corp")
+    write(sign_in(token("fay", ["analysts"]), "self"))
+
+
+def expiry():
+    issuer = with_contractors("--max-lifetime 10s")
+    ozone("group add all --bucket books")
+    token = issuer.token(preferred_username="ann", groups=["analysts", "contractors"])
+    expired, key = sign_in(token, "self"), lasting("ann@corp")
+    ozone("group join all ann@corp")
+
+    def has_lapsed():
+        assert is_denied(key) and "ann@corp" not in ozone("group show contractors")
+
+    eventually(has_lapsed)
+    assert is_denied(key, "books"), "the Deny must outlast its group"
+    refused(400, "ExpiredToken", write, s3=expired)
+    issuer.add(options="--user-claim preferred_username")
+    sign_in(token, "self")
+    write(key)
+    # That sign-in has removed the row.
+    eventually(lambda: refused(403, "InvalidAccessKeyId", write, s3=expired))
+    ozone("group leave contractors ann@corp")
+    write(key, "books")
+
+
+def flood():
+    issuer, _ = with_role()
+    token = issuer.token()
+
+    def narrowed(n):
+        statement = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::data/{n}"}
+        return {"Policy": json.dumps({"Version": "2012-10-17", "Statement": [statement]})}
+
+    # The count begins anew once in each hour.
+    replies = (exchange(token, **narrowed(n)) for n in range(2001))
+    assert_refused(next(it for it in replies if it.status != 200), "AccessDenied", "too many keys")
+    write(sign_in(token))
+    key_of(exchange(issuer.token(sub="job2"), **narrowed(0)))
+
+
+def before_restore():
+    issuer, number = with_role()
+    ozone("role add auditor --bucket books")
+    rule("corp sub=job --role auditor")
+    keys = [key_of(exchange(issuer.token(), role)) for role in ("loader", "auditor")]
+    ozone("admin backup create")
+
+    def backups():
+        listed = [it for it in json.loads(ozone("admin backup list --json")) if it["service"] == "om"]
+        return sorted(listed, key=lambda it: it["index"])
+
+    older = backups()[-1]
+    keys.append(key_of(exchange(issuer.token(sub="job2"))))
+    ozone(f"issuer unmap corp {number}")
+    # The number of a rule is its index in the log.
+    marker = rule("corp sub=marker --role auditor")
+    ozone(f"issuer unmap corp {marker}")
+
+    def is_replaced():
+        assert backups()[-1]["index"] > int(marker)
+
+    eventually(is_replaced)
+    (DIR / "before.json").write_text(json.dumps([issuer.url, keys]))
+    (DIR / "older").write_text(older["id"])
+
+
+def after_restore(is_newest):
+    url, (loader, auditor, later) = json.loads((DIR / "before.json").read_text())
+    eventually(lambda: write(s3_with(auditor), "books"))
+    assert is_denied(s3_with(later))
+    assert is_denied(s3_with(loader)) == is_newest
+    assert ("loader" not in ozone("issuer list")) == is_newest
+    assert exchange(Issuer(url).token()).status == (403 if is_newest else 200)
+
+
+def after_newest_restore():
+    after_restore(True)
+
+
+def after_older_restore():
+    after_restore(False)
+
+
 def settings():
     issuer, number = with_role()
     audience = f"--audience {AUDIENCE}"
@@ -368,6 +543,14 @@ def settings():
         assert exchange(old).status == 400
     assert issuer.calls - calls <= time.monotonic() - began + 2, "unknown keys must not flood the issuer"
 
+    # An issuer that starts may publish no key yet.
+    current, issuer.keys = issuer.token(), []
+    eventually(lambda: assert_refused(exchange(old), "IDPCommunicationError", "does not answer now", []))
+    write(sign_in(current))
+    issuer.keys = [Key("replaced")]
+    issuer.keys[0].jwk["kid"] = "second"
+    eventually(lambda: write(sign_in(issuer.token(kid="second"))))
+
     far = Issuer("https://kubernetes.default.svc")
     (DIR / "keys.json").write_text(json.dumps(far.published()))
     far.add("far", f"--keys {DIR / 'keys.json'} --max-lifetime 20m")
@@ -383,6 +566,22 @@ def before_outage():
     issuer.keys = [Key("second")]
     key = eventually(lambda: key_of(exchange(issuer.token())))
     (DIR / "before.json").write_text(json.dumps([issuer.url, key]))
+
+
+def rules_of_games():
+    Issuer().add()
+    ozone("role add job")
+    DIR.chmod(0o755)
+    os.setuid(pwd.getpwnam("games").pw_uid)
+    fails("issuer map corp sub=x --user root", "only root may")
+    rule("corp sub=x --role job")
+
+
+def token_of_job():
+    """Writes a token for the role `job`, whose issuer is gone afterwards."""
+    issuer = Issuer().add()
+    rule("corp sub=job --role job")
+    (DIR / "token").write_text(issuer.token())
 
 
 def during_outage():

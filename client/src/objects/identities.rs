@@ -4,7 +4,7 @@ use ozone_proto::identity::edit_identity_request::{Add, Attachment, Edit, Member
 use ozone_proto::identity::holder::Kind;
 use ozone_proto::identity::list_identities_request::Kind as Listed;
 use ozone_proto::identity::{
-    EditIdentityRequest, ExplainAccessRequest, ExplainAccessResponse, Group, Holder,
+    EditIdentityRequest, ExplainAccessRequest, ExplainAccessResponse, Grant, Group, Holder,
     ListIdentitiesRequest, ListIdentitiesResponse, NamedPolicy, SyncIdentitiesRequest,
     SyncIdentitiesResponse,
 };
@@ -98,12 +98,7 @@ impl Objects {
     }
 
     /// Returns all pages of a listing.
-    async fn list_identities(
-        &self,
-        kind: Listed,
-        name: &str,
-        (volume, bucket): (&str, &str),
-    ) -> Result<ListIdentitiesResponse> {
+    async fn list_identities(&self, kind: Listed, name: &str) -> Result<ListIdentitiesResponse> {
         let mut all = ListIdentitiesResponse::default();
         loop {
             let last = all
@@ -115,8 +110,7 @@ impl Objects {
                 kind: kind.into(),
                 start: last.cloned().unwrap_or_default(),
                 name: name.to_owned(),
-                volume: volume.to_owned(),
-                bucket: bucket.to_owned(),
+                ..Default::default()
             };
             let page = call!(self, ListIdentities, ListIdentities, request)?;
             all.groups.extend(page.groups);
@@ -129,39 +123,35 @@ impl Objects {
 
     /// Lists the groups without their members.
     pub async fn list_groups(&self) -> Result<Vec<Group>> {
-        Ok(self
-            .list_identities(Listed::Groups, "", ("", ""))
-            .await?
-            .groups)
+        Ok(self.list_identities(Listed::Groups, "").await?.groups)
     }
 
     /// Returns a group with its members.
     pub async fn info_group(&self, name: &str) -> Result<Option<Group>> {
-        let found = self.list_identities(Listed::Groups, name, ("", "")).await?;
+        let found = self.list_identities(Listed::Groups, name).await?;
         Ok(found.groups.into_iter().find(|it| it.name == name))
     }
 
     /// Lists the named policies with their holders.
     pub async fn list_policies(&self) -> Result<Vec<NamedPolicy>> {
-        Ok(self
-            .list_identities(Listed::Policies, "", ("", ""))
-            .await?
-            .policies)
+        Ok(self.list_identities(Listed::Policies, "").await?.policies)
     }
 
-    /// Lists the named policies that say something about a bucket, without their documents. Its owner may ask.
-    pub async fn policies_about(&self, volume: &str, bucket: &str) -> Result<Vec<NamedPolicy>> {
-        Ok(self
-            .list_identities(Listed::Policies, "", (volume, bucket))
-            .await?
-            .policies)
+    /// Lists the rules that let users into a bucket, and tells whether there are too many for that. Its owner may ask.
+    pub async fn list_grants(&self, volume: &str, bucket: &str) -> Result<(Vec<Grant>, bool)> {
+        let request = ListIdentitiesRequest {
+            kind: Listed::Grants.into(),
+            volume: volume.to_owned(),
+            bucket: bucket.to_owned(),
+            ..Default::default()
+        };
+        let reply = call!(self, ListIdentities, ListIdentities, request)?;
+        Ok((reply.grants, reply.more))
     }
 
     /// Returns a named policy with its holders.
     pub async fn info_policy(&self, name: &str) -> Result<Option<NamedPolicy>> {
-        let found = self
-            .list_identities(Listed::Policies, name, ("", ""))
-            .await?;
+        let found = self.list_identities(Listed::Policies, name).await?;
         Ok(found.policies.into_iter().find(|it| it.name == name))
     }
 
@@ -176,7 +166,7 @@ impl Objects {
                 users: users.to_vec(),
             };
             let reply = call!(self, SyncIdentities, SyncIdentities, request)?;
-            all.is_recorded = reply.is_recorded;
+            (all.is_recorded, all.recent_users) = (reply.is_recorded, reply.recent_users);
             for line in reply.differences {
                 if !all.differences.contains(&line) {
                     all.differences.push(line);

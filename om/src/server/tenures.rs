@@ -202,7 +202,7 @@ impl Tenures {
             duration("ozone.om.lease.hard.limit")?,
         ));
         workers.spawn(EncryptSecrets(runner.clone()));
-        workers.spawn(IdentityWatch(runner.clone()));
+        workers.spawn(IdentityWatch(runner.clone(), Default::default()));
         workers.spawn(IssuerKeys(runner.clone()));
         workers.spawn(PrefixIndexer::new(runner.clone()));
         workers.spawn(Recount(runner.clone()));

@@ -1,4 +1,4 @@
-//! Keeps the recorded administrators current, and tells mounts of changed accounts.
+//! Keeps the recorded administrators current, ends claimed groups, and tells mounts of changed accounts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::request::runner::Runner;
 /// Pacing: a command that changes the administrators tells the leader itself, unless it fails halfway or an OM restarts with others.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-pub(crate) struct IdentityWatch(pub(crate) Arc<Runner>);
+pub(crate) struct IdentityWatch(pub(crate) Arc<Runner>, pub(crate) identity::Lapses);
 
 #[boxed_async]
 impl Worker for IdentityWatch {
@@ -29,6 +29,9 @@ impl Worker for IdentityWatch {
                 biased;
                 () = leader.identities.guards_outdated.notified() => revoke_all_guards(leader).await,
                 () = leader.clock.sleep(INTERVAL) => {}
+            }
+            if let Err(error) = self.1.advance(leader, &*self.0).await {
+                tracing::debug!(%error, "cannot end claimed groups: the next round retries");
             }
             if let Err(error) = identity::renew_administrators(leader, &*self.0).await {
                 tracing::debug!(%error, "cannot renew the administrators: the recorded ones stay");

@@ -6,6 +6,7 @@ use ozone_client::Objects;
 use ozone_common::config::Config;
 use ozone_proto::identity::Holder;
 use ozone_proto::identity::holder::Kind;
+use ozone_proto::sign_in::RuleKind;
 use serde_json::json;
 
 use super::{connect, listed, policy};
@@ -85,7 +86,16 @@ pub(crate) async fn run(command: GroupCommand, config: Config) -> Result<()> {
         }
         GroupCommand::Leave { name, users } => {
             objects.set_members(&name, &users, true).await?;
-            output::line(format_args!("Taken out of {name}: {}.", listed(&users)))
+            output::line(format_args!("Taken out of {name}: {}.", listed(&users)))?;
+            let issuers = objects.list_issuers().await?;
+            let rules = issuers.iter().flat_map(|it| &it.rules);
+            for rule in rules.filter(|it| it.kind() == RuleKind::Group && it.name == name) {
+                output::line(format_args!(
+                    "A new token that meets rule {} of the issuer {} gives the group again: change its claims there.",
+                    rule.id, rule.issuer
+                ))?;
+            }
+            Ok(())
         }
         GroupCommand::List { json } => list(json, objects).await,
         GroupCommand::Show { name, json } => {

@@ -178,6 +178,15 @@ impl Gateway {
             .as_ref()
             .map(|signed| signed.access_key.clone());
         let objects = self.objects(&request).await?;
+        let form = request.input.store_all_limited(MAX_FORM).await;
+        let form = form.map_err(|error| {
+            refusal("ValidationError", format!("cannot read the form: {error}"))
+        })?;
+        let form = Form::parse(&form, &request.uri);
+        let field = |name: &str| form.field(name);
+        if field("Action").as_deref() != Some("AssumeRole") {
+            return Err(refusal("InvalidAction", ACTIONS));
+        }
         if parent.is_none()
             || !self
                 .users
@@ -188,15 +197,6 @@ impl Gateway {
                 "AccessDenied",
                 "AssumeRole needs a permanent key without a policy",
             ));
-        }
-        let form = request.input.store_all_limited(MAX_FORM).await;
-        let form = form.map_err(|error| {
-            refusal("ValidationError", format!("cannot read the form: {error}"))
-        })?;
-        let form = Form::parse(&form, &request.uri);
-        let field = |name: &str| form.field(name);
-        if field("Action").as_deref() != Some("AssumeRole") {
-            return Err(refusal("InvalidAction", ACTIONS));
         }
         form.check(is_session_tag)?;
         if field("Policy").is_none() {

@@ -48,13 +48,18 @@ pub(crate) fn is_match(request: &Parts) -> bool {
     }
 }
 
-/// Returns the name in `arn:aws:iam::ACCOUNT:role/NAME`.
-fn role_of(arn: Option<String>) -> S3Result<String> {
+/// Returns the parts of `arn:aws:iam::CLUSTER:role/NAME`. Some clients demand an account, so zeros stand for none.
+fn role_of(arn: Option<String>) -> S3Result<(String, String)> {
     let Some(arn) = arn else {
-        return Ok(OWN_ROLE.to_owned());
+        return Ok((String::new(), OWN_ROLE.to_owned()));
     };
-    let name = arn.split_once(":role/").map(|(_, name)| name.to_owned());
-    name.ok_or_else(|| {
+    let parts = arn.split_once(":role/").and_then(|(head, name)| {
+        let account = head.strip_prefix("arn:")?.splitn(4, ':').nth(3)?;
+        let is_neutral = account.bytes().all(|it| it == b'0');
+        let cluster = if is_neutral { "" } else { account };
+        Some((cluster.to_owned(), name.to_owned()))
+    });
+    parts.ok_or_else(|| {
         let message = format!(
             "RoleArn must be arn:aws:iam:::role/NAME, or role/{OWN_ROLE} for the token's own user"
         );
@@ -106,9 +111,11 @@ impl Gateway {
             return Err(refusal("AccessDenied", ACTIONS));
         }
         form.check(|name| name == TOKEN_FIELD)?;
+        let (cluster, role) = role_of(form.field("RoleArn"))?;
         let wanted = SignInRequest {
             proof: form.field(TOKEN_FIELD).map(Proof::Token),
-            role: role_of(form.field("RoleArn"))?,
+            role,
+            cluster,
             seconds: form.seconds()?,
             document: form.field("Policy"),
         };
@@ -139,7 +146,7 @@ impl Gateway {
                 .map(|it| Proof::Token(it.strip_prefix("Bearer ").unwrap_or(it).to_owned())),
             role: decode(role.unwrap_or_default()),
             seconds: DEFAULT_SECONDS,
-            document: None,
+            ..Default::default()
         };
         let (key, ..) = self.exchange(request, wanted).await?;
         let reply = json!({

@@ -13,6 +13,8 @@ fn options() -> DaemonOptions {
             ("ozone.acl.enabled", "true"),
             ("ozone.audit.dir", "{dir}/audit"),
             ("ozone.audit.format", "JSON"),
+            // SCM then stores settings.
+            ("ozone.host.members.file", "members.xml"),
         ],
         ..DaemonOptions::single_replica()
     }
@@ -50,6 +52,68 @@ fn a_form_a_query_the_container_endpoint_and_the_forwarder_give_a_role_until_it_
 #[test]
 fn a_team_gets_a_bucket_by_its_claims_and_no_claim_takes_an_existing_user() {
     run_alone("people");
+}
+
+#[test]
+fn the_rules_that_a_leaving_administrator_has_set_are_named() {
+    let mut options = options();
+    options
+        .properties
+        .push(("ozone.administrators", "games"));
+    let mut cluster = Daemons::with_oms(options, 1);
+    let gateway = Gateway::start(&cluster, "root");
+    run(&cluster, &gateway, "sign_in.py", &["rules_of_games"]);
+    cluster.unset("ozone.administrators");
+    cluster.kill9(Daemon::OmNode(1));
+    cluster.start_one(Daemon::OmNode(1));
+    cluster.succeed(&["user", "sync"]);
+    let printed = cluster.succeed(&["user", "disable", "games"]);
+    assert!(printed.contains("games has set rule "), "{printed}");
+}
+
+#[test]
+fn no_token_sheds_a_deny_regains_a_withdrawn_group_or_serves_a_disabled_person() {
+    run_alone("claims");
+}
+
+#[test]
+fn claimed_groups_end_with_their_keys_but_their_deny_stays() {
+    run_alone("expiry");
+}
+
+#[test]
+fn a_subject_obtains_a_bounded_number_of_keys() {
+    run_alone("flood");
+}
+
+#[test]
+fn a_removed_rule_returns_only_with_an_older_backup_and_a_warning() {
+    let mut options = options();
+    options
+        .properties
+        .push(("ozone.backup.dir", "{dir}/backups"));
+    let mut cluster = Daemons::new(options);
+    cluster.start_servers();
+    let step = |cluster: &Daemons, name| {
+        run(
+            cluster,
+            &Gateway::start(cluster, "root"),
+            "sign_in.py",
+            &[name],
+        );
+    };
+    step(&cluster, "before_restore");
+    let older = std::fs::read_to_string(cluster.dir().join("older")).unwrap();
+    for (id, name) in [
+        (None, "after_newest_restore"),
+        (Some(&*older), "after_older_restore"),
+    ] {
+        cluster.kill9(Daemon::Om);
+        let line = Vec::from_iter(["admin", "backup", "restore", "om"].into_iter().chain(id));
+        assert!(cluster.succeed(&line).contains("ozone issuer list"));
+        cluster.start_one(Daemon::Om);
+        step(&cluster, name);
+    }
 }
 
 #[test]

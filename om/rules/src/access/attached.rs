@@ -14,14 +14,16 @@ use crate::error::Result;
 use crate::state::principal::Principal;
 use crate::store::rows::Rows;
 
-/// Returns whether the policy says something about `bucket` to the user `user`.
-pub fn is_about(policy: &Policy, bucket: &str, user: &str) -> bool {
+/// Returns the statements of a named policy that allow `user` something in `bucket`, in the form of those of a bucket.
+pub fn allowances_in(policy: &Policy, bucket: &str, user: &str) -> Vec<Statement> {
     let caller = Identity {
         user: user.to_owned(),
         ..Identity::default()
     };
-    let mut statements = policy.statements.iter();
-    statements.any(|it| policy::within_bucket(it, bucket, &caller).is_some())
+    let allowing = policy.statements.iter().filter(|it| !it.deny);
+    allowing
+        .filter_map(|it| policy::within_bucket(it, bucket, &caller))
+        .collect()
 }
 
 /// Returns whether a statement in the policy of a [`Place`] is an `Allow` of a named policy.

@@ -2,8 +2,9 @@
 
 use ozone_model::native_acl::Identity;
 use ozone_proto::identity::AttachedPolicies;
-use ozone_proto::namespace::{AclType, KeyRef, Policy, RequestFacts};
+use ozone_proto::namespace::{AclEntry, AclType, KeyRef, Policy, RequestFacts};
 use ozone_proto::om::Standing;
+use ozone_proto::version::{self, VersionId};
 
 use super::actions::{self, READ_TAGS, Scope, WRITE_TAGS};
 use super::attached::is_attached_grant;
@@ -14,11 +15,12 @@ use super::rights::Right;
 use crate::error::{Result, refuse};
 use crate::state::principal::Principal;
 use crate::state::target::Target;
+use crate::state::{mirror, namespace};
 use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
 
 /// The actions that can be explained, each with its right, and whether a request names it besides that right.
-const RIGHTS: [(&str, Right, bool); 18] = [
+const RIGHTS: [(&str, Right, bool); 19] = [
     ("getobject", Right::Read, false),
     ("putobject", Right::Put, false),
     ("deleteobject", Right::Delete, false),
@@ -29,6 +31,7 @@ const RIGHTS: [(&str, Right, bool); 18] = [
     (WRITE_TAGS, Right::Write, true),
     ("createbucket", Right::Create, false),
     ("deletebucket", Right::Delete, false),
+    ("deletevolume", Right::Delete, false),
     ("getbucketacl", Right::ReadAcl, false),
     ("putbucketacl", Right::WriteAcl, false),
     ("getbucketpolicy", Right::Own, true),
@@ -81,6 +84,19 @@ impl Principal {
     pub fn explain(&self, action: &str, at: &KeyRef, rows: &dyn Rows) -> Result<String> {
         let wanted = action.to_ascii_lowercase();
         let wanted = wanted.strip_prefix("s3:").unwrap_or(&wanted);
+        if let "getobjectversion" | "deleteobjectversion" = wanted {
+            let target = Target::Key(&at.volume, &at.bucket, &at.key);
+            let current = Place::find(&rows, Right::Read, target, self)?.and_then(|it| it.target);
+            let key = version::address(
+                &at.key,
+                current.map_or(VersionId::Null, |it| it.version_id()),
+            );
+            return self.explain(
+                wanted.trim_end_matches("version"),
+                &KeyRef { key, ..at.clone() },
+                rows,
+            );
+        }
         let Some((name, right, is_named)) = RIGHTS.into_iter().find(|it| it.0 == wanted) else {
             let known = Vec::from_iter(RIGHTS.map(|it| it.0)).join(", ");
             return Err(refuse::invalid(format!(
@@ -93,10 +109,15 @@ impl Principal {
         }
         let target = match is_on_key || right == Right::List {
             true => Target::Key(&at.volume, &at.bucket, &at.key),
+            false if name == "deletevolume" => Target::Volume(&at.volume),
             false => Target::BucketMetadata(&at.volume, &at.bucket),
         };
         let action = is_named.then_some(name);
         self.check_need(right, target, action, rows)?;
+        if is_on_key && !name.starts_with("get") {
+            let root = namespace::bucket_root(&namespace::bucket(&rows, &at.volume, &at.bucket)?);
+            mirror::check_writable(&rows, &root)?;
+        }
         let Some(place) = Place::find(&rows, right, target, self)? else {
             return Ok("it needs no right".to_owned());
         };
@@ -132,6 +153,20 @@ impl Principal {
             .to_owned()
     }
 
+    /// Returns a rule that denies the caller a key, if policies deny it every use of that key and its listing.
+    pub fn full_denial(&self, at: &KeyRef, rows: &dyn Rows) -> Result<Option<String>> {
+        let mut denial = None;
+        for right in [Right::List, Right::Delete, Right::Put, Right::Read] {
+            let target = Target::Key(&at.volume, &at.bucket, &at.key);
+            let place = Place::find(&rows, right, target, self)?;
+            denial = place.and_then(|it| self.by_policies(right, None, &it).err());
+            if denial.is_none() {
+                break;
+            }
+        }
+        Ok(denial)
+    }
+
     /// Returns whether someone has let the caller into a bucket. It does not count that a bucket is open to all.
     pub fn is_guest_of(&self, rows: &dyn Rows, volume: &str, bucket: &str) -> Result<bool> {
         let target = Target::Key(volume, bucket, "");
@@ -145,6 +180,8 @@ impl Principal {
         let is_named = statements.any(|it| {
             is_attached_grant(it) || (!it.deny && it.users.contains(&self.identity.user))
         });
+        let prefixes = place.rules.prefixes.iter();
+        let is_named = is_named || self.has_own_entry(prefixes.flat_map(|it| &it.acls));
         let stranger = Self {
             identity: Identity {
                 user: "(any user)".to_owned(),
@@ -155,9 +192,13 @@ impl Principal {
             ..self.clone()
         };
         let may_list = |caller: &Self| caller.decide(Right::List, None, &place).is_ok();
-        let entries = place.target.iter().flat_map(|bucket| &bucket.acls);
-        let personal = entries.filter(|it| matches!(it.r#type(), AclType::User | AclType::Group));
-        let has_entry = self.identity.granted_by(&Vec::from_iter(personal.cloned())) != 0;
+        let has_entry = self.has_own_entry(place.target.iter().flat_map(|bucket| &bucket.acls));
         Ok(is_named || (may_list(self) && (has_entry || !may_list(&stranger))))
+    }
+
+    /// Returns whether an entry grants something to the caller's user or to one of its groups.
+    fn has_own_entry<'a>(&self, entries: impl Iterator<Item = &'a AclEntry>) -> bool {
+        let personal = entries.filter(|it| matches!(it.r#type(), AclType::User | AclType::Group));
+        self.identity.granted_by(&Vec::from_iter(personal.cloned())) != 0
     }
 }

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use ozone_kv::Keys;
 use ozone_model::native_acl::MISSING_RIGHT;
 use ozone_proto::identity::holder::Kind;
 use ozone_proto::identity::{
     AttachedPolicies, AttachedPolicy, GroupRow, Holder, IdentitiesRow, PolicyRow,
 };
-use ozone_proto::namespace::{Account, UserRow};
+use ozone_proto::namespace::{Account, AclEntry, AclType, InodeRow, UserRow};
 use ozone_proto::om::{Standing, Status};
-use ozone_tables::{AccessId, GroupKey, IdentitiesKey, PolicyKey, S3UserKey, UserKey};
+use ozone_tables::{AccessId, GroupKey, IdentitiesKey, OwnerKey, PolicyKey, S3UserKey, UserKey};
 use prost::Message;
 
 use crate::error::{OmError, Result, refuse};
@@ -70,6 +71,16 @@ impl Person {
         Err(OmError::refused(Status::PermissionDenied, message))
     }
 
+    /// Returns a user that has nothing but this group.
+    pub fn member_of(rows: &impl Rows, name: &str) -> Result<Self> {
+        Ok(Self {
+            name: format!("(a member of {name})"),
+            groups: vec![name.to_owned()],
+            attached: attached(rows, group(rows, name)?.unwrap_or_default().policies)?,
+            ..Self::default()
+        })
+    }
+
     /// `unrecorded` counts if no account is recorded.
     pub fn read(rows: &impl Rows, name: &str, unrecorded: Option<&Account>) -> Result<Self> {
         let row = user(rows, name)?.unwrap_or_default();
@@ -91,11 +102,23 @@ impl Person {
         if summary(rows)?.policies == 0 {
             return Ok(person);
         }
-        let mut names = BTreeSet::from_iter(row.policies);
+        let mut names = BTreeSet::from_iter(row.policies.iter().cloned());
         for name in &person.groups {
             names.extend(group(rows, name)?.unwrap_or_default().policies);
         }
+        let mut lapsed = BTreeSet::new();
+        for name in super::issuers::lapsed_groups(rows, &row)? {
+            lapsed.extend(group(rows, &name)?.unwrap_or_default().policies);
+        }
+        // A user must not escape a restriction by staying away from its issuer.
+        let mut denials = attached(rows, lapsed.difference(&names).cloned())?.policies;
+        denials.retain_mut(|it| {
+            let statements = &mut it.policy.get_or_insert_default().statements;
+            statements.retain(|it| it.deny);
+            !statements.is_empty()
+        });
         person.attached = attached(rows, names)?;
+        person.attached.policies.append(&mut denials);
         Ok(person)
     }
 }
@@ -121,12 +144,55 @@ pub fn check_policy_size(rows: &impl Rows, holder: &Holder) -> Result<()> {
         )?,
         Kind::User | Kind::Role => Person::read(rows, &holder.name, None)?.attached,
     };
+    check_size(&all, holder)
+}
+
+fn check_size(all: &AttachedPolicies, holder: &Holder) -> Result<()> {
     match all.encoded_len() <= MAX_POLICY_BYTES {
         true => Ok(()),
         false => Err(refuse::invalid(format!(
             "the policies of the {holder} would take over {MAX_POLICY_BYTES} bytes: shorten or detach some"
         ))),
     }
+}
+
+/// Refuses a new text of a policy that would lock one of its holders out. May read all users.
+pub fn check_new_text(rows: &impl Rows, new: AttachedPolicy) -> Result<()> {
+    match policy(rows, &new.name)?.is_some_and(|it| it.attachments > 0) {
+        true => check_users(rows, new, None),
+        false => Ok(()),
+    }
+}
+
+/// Refuses a policy for a group that would lock one of its members out. May read all users.
+pub fn check_members(rows: &impl Rows, group: &str, policy: String) -> Result<()> {
+    let mut new = attached(rows, [policy])?.policies.into_iter();
+    new.try_for_each(|new| check_users(rows, new, Some(group)))
+}
+
+fn check_users(rows: &impl Rows, new: AttachedPolicy, group: Option<&str>) -> Result<()> {
+    // While all policies together fit, those of each user do. A row is larger than its attached form.
+    let mut sum = new.encoded_len();
+    let all_fit = tables::POLICY.visit(rows, Keys::all(), |key, row| {
+        sum += key.name().len() + row.encoded_len();
+        Ok(sum <= MAX_POLICY_BYTES)
+    })?;
+    if all_fit {
+        return Ok(());
+    }
+    tables::USER.for_each(rows, Keys::all(), |key, _| {
+        let person = Person::read(rows, &key.name(), None)?;
+        let mut all = person.attached;
+        let (count, before) = (all.policies.len(), all.encoded_len());
+        all.policies.retain(|it| it.name != new.name);
+        let holds_it =
+            all.policies.len() < count || person.groups.iter().any(|it| Some(&**it) == group);
+        all.policies.push(new.clone());
+        match holds_it && all.encoded_len() > before {
+            true => check_size(&all, &Holder::new(Kind::User, &person.name)),
+            false => Ok(()),
+        }
+    })
 }
 
 /// Returns whether the cluster decides about the members of this group, and not the hosts.
@@ -158,6 +224,41 @@ pub fn is_taken(rows: &impl Rows, name: &str) -> Result<bool> {
     Ok(user(rows, name)?.is_some()
         || tables::S3_SECRET.contains(rows, &AccessId::new(name))?
         || !tables::S3_USER.scan_keys(rows, &keys, 1)?.is_empty())
+}
+
+/// Returns the path of a volume or a bucket where a user of this name has files, and so exists without a row.
+/// With `or_rights`, it suffices that its owner, its ACL or its rules name the user. Reads all buckets.
+pub fn find_traces(rows: &impl Rows, name: &str, or_rights: bool) -> Result<Option<String>> {
+    let lists = |acls: &[AclEntry]| {
+        let mut users = acls.iter().filter(|it| it.r#type() == AclType::User);
+        users.any(|it| it.name == name)
+    };
+    let names = |owner: &str, inode: &Option<InodeRow>| {
+        owner == name || inode.as_ref().is_some_and(|it| lists(&it.acls))
+    };
+    let mut found = None;
+    tables::BUCKET.visit(rows, Keys::all(), |key, row| {
+        let is_named = or_rights && {
+            let rules = super::rules::of(rows, &row)?;
+            let mut statements = rules.policy.iter().flat_map(|it| &it.statements);
+            names(&row.owner, &row.inode)
+                || rules.prefixes.iter().any(|it| lists(&it.acls))
+                || statements.any(|it| it.users.iter().any(|it| it == name))
+        };
+        if is_named || tables::OWNER_USAGE.any(rows, &OwnerKey::of_user(row.id(), name))? {
+            found = Some(key.to_string());
+        }
+        Ok(found.is_none())
+    })?;
+    if or_rights {
+        tables::VOLUME.for_each(rows, Keys::all(), |key, row| {
+            if names(&row.owner, &row.inode) {
+                found = Some(key.to_string());
+            }
+            Ok(())
+        })?;
+    }
+    Ok(found)
 }
 
 /// Stores a new user. Refuses a name that is taken.

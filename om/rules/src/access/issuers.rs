@@ -3,7 +3,7 @@
 //! Users and keys store the ids of rules, not their results. So the removal of a rule takes effect at once.
 
 use ozone_kv::Keys;
-use ozone_proto::namespace::{S3SecretRow, UserRow};
+use ozone_proto::namespace::{IssuerLink, S3SecretRow, UserRow};
 use ozone_proto::sign_in::{IssuerRow, Rule, RuleKind};
 use ozone_tables::{IssuerRuleKey, SubjectKey};
 
@@ -32,16 +32,53 @@ pub fn rules(rows: &impl Rows) -> Result<Vec<Rule>> {
 
 /// Returns the groups that the user's last sign-in at each issuer has given it.
 pub fn claimed_groups(rows: &impl Rows, user: &UserRow) -> Result<Vec<String>> {
+    groups_by(rows, user, |link| &link.rules)
+}
+
+/// Returns the claimed groups that have ended without a token that withdraws them. Only their `Deny` counts.
+pub fn lapsed_groups(rows: &impl Rows, user: &UserRow) -> Result<Vec<String>> {
+    groups_by(rows, user, |link| &link.lapsed)
+}
+
+fn groups_by(
+    rows: &impl Rows,
+    user: &UserRow,
+    ids: fn(&IssuerLink) -> &Vec<u64>,
+) -> Result<Vec<String>> {
     let mut groups = Vec::new();
     let find = |id| tables::ISSUER_RULE.get(rows, &IssuerRuleKey::new(id));
     for link in &user.links {
         if link.user_rule == 0 || find(link.user_rule)?.is_some() {
-            for id in &link.rules {
+            for id in ids(link) {
                 groups.extend(find(*id)?.map(|it| it.name));
             }
         }
     }
     Ok(groups)
+}
+
+/// Ends the claimed groups that last no longer than `until_ms`.
+pub fn lapse(user: &mut UserRow, until_ms: i64) {
+    for link in user.links.iter_mut().filter(|it| it.expires_ms <= until_ms) {
+        link.lapsed.append(&mut link.rules);
+    }
+}
+
+/// Takes a claimed group from a user, so that only a token from after `now_ms` gives it back. Returns whether it had it.
+pub fn withdraw(rows: &impl Rows, user: &mut UserRow, group: &str, now_ms: i64) -> Result<bool> {
+    let mut giving = rules(rows)?;
+    giving.retain(|it| it.kind() == RuleKind::Group && it.name == group);
+    let gives = |id: &u64| giving.iter().any(|it| it.id == *id);
+    let mut has_had = false;
+    for link in &mut user.links {
+        if link.rules.iter().chain(&link.lapsed).any(gives) {
+            link.rules.retain(|it| !gives(it));
+            link.lapsed.retain(|it| !gives(it));
+            link.issued = link.issued.max(now_ms.cast_unsigned() / 1000) + 1;
+            has_had = true;
+        }
+    }
+    Ok(has_had)
 }
 
 /// Returns the users as which the token of a key can act, with their rows. A role must not serve a disabled person.

@@ -34,7 +34,7 @@ use ozone_proto::namespace::{BucketRow, DirRef, InodeRow};
 use ozone_proto::om::Status;
 
 pub use self::actions::{READ_TAGS, WRITE_TAGS};
-pub use self::attached::is_about;
+pub use self::attached::allowances_in;
 use self::controls::Controls;
 use self::decision::Ground;
 use self::place::{BUCKET, Place};

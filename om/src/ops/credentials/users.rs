@@ -15,8 +15,8 @@ use super::accounts;
 use super::s3_keys::access_ids;
 use super::s3_secret::{check_id, first_key, is_temporary};
 use crate::access::admins::ADMINS_KEY;
-use crate::access::identities;
 use crate::access::rights::Access;
+use crate::access::{identities, issuers};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
@@ -41,9 +41,9 @@ const MAX_PAGE: usize = 1000;
 
 pub(crate) fn check_name(user: &str) -> Result<()> {
     limits::check_label(user)?;
-    if check_id(user).is_err() || KeyKind::of(user).is_some() {
+    if check_id(user).is_err() || KeyKind::of(user).is_some() || user == "*" {
         return Err(refuse::invalid(format!(
-            "{user:?} is not a user name: expected a name without spaces and slashes, and no id of a key"
+            "{user:?} is not a user name: expected a name without spaces and slashes, no pattern, and no id of a key"
         )));
     }
     Ok(())
@@ -156,7 +156,7 @@ impl WriteOperation for SetUserRequest {
         if self.disabled.is_some() && apply.command.layout.has(Feature::Identities) {
             if self.disabled() {
                 row.ended_ms = now;
-                row.links.iter_mut().for_each(|it| it.rules.clear());
+                issuers::lapse(&mut row, i64::MAX);
                 identities::mark_revoked(apply)?;
             } else {
                 row.is_removed = false;

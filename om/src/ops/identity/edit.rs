@@ -4,12 +4,12 @@ use ozone_common::names::validate_volume_name;
 use ozone_proto::identity::edit_identity_request::{Add, Attachment, Edit, Members, SetPolicy};
 use ozone_proto::identity::holder::Kind;
 use ozone_proto::identity::{
-    EditIdentityRequest, EditIdentityResponse, GroupRow, Holder, PolicyRow,
+    AttachedPolicy, EditIdentityRequest, EditIdentityResponse, GroupRow, Holder, PolicyRow,
 };
-use ozone_proto::namespace::UserRow;
+use ozone_proto::namespace::{IssuerLink, UserRow};
 use ozone_tables::{GroupKey, PolicyKey};
 
-use super::sync::{current_person, renewed_person};
+use super::sync::{agreed_group_id, current_person, renewed_person, undecided};
 use crate::access::admins::ACL_KEY;
 use crate::access::identities::{self, put_user};
 use crate::access::issuers;
@@ -146,9 +146,26 @@ impl WriteOperation for EditIdentityRequest {
                     Box::pin(current_person(user, leader, proposer)).await?;
                 }
             }
-            Some(Edit::SetPolicy(it)) => it.policy = Some(document::parse_named(&it.document)?),
+            Some(Edit::SetPolicy(it)) => {
+                it.policy = Some(document::parse_named(&it.document)?);
+                let new = AttachedPolicy {
+                    name: it.name.clone(),
+                    volume: it.volume.clone(),
+                    policy: it.policy.clone(),
+                };
+                let check =
+                    leader.read(move |store| identities::check_new_text(&store.view(), new));
+                Box::pin(check).await?;
+            }
             Some(Edit::Attachment(it)) if !it.remove => {
-                Box::pin(check_binds(it, leader, proposer)).await?
+                Box::pin(check_binds(it, leader, proposer)).await?;
+                if let Some(group) = it.holder.clone().filter(|it| it.kind() == Kind::Group) {
+                    let policy = it.policy.clone();
+                    let check = leader.read(move |store| {
+                        identities::check_members(&store.view(), &group.name, policy)
+                    });
+                    Box::pin(check).await?;
+                }
             }
             _ => {}
         }
@@ -206,9 +223,11 @@ fn check_policy_name(name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Refuses a name for a new user or role that an account or an administrator has.
+/// Refuses a name for a new user or role that someone without a row has: an account, an administrator, or the holder of a
+/// certificate or a ticket, by its traces. `is_claimed`: the name ends in that of an issuer, so grants to it are meant for it.
 pub(crate) async fn check_unused(
     name: &str,
+    is_claimed: bool,
     leader: &Leader,
     proposer: &dyn Proposer,
 ) -> Result<()> {
@@ -218,7 +237,15 @@ pub(crate) async fn check_unused(
             "an account or an administrator named '{name}' already exists: choose another name"
         )));
     }
-    Ok(())
+    let user = name.to_owned();
+    let traces =
+        leader.read(move |store| identities::find_traces(&store.view(), &user, !is_claimed));
+    match traces.await? {
+        Some(path) => Err(refuse::invalid(format!(
+            "a user named '{name}' already exists, and has files or rights in {path}: choose another name"
+        ))),
+        None => Ok(()),
+    }
 }
 
 async fn check_new(add: &Add, leader: &Leader, proposer: &dyn Proposer) -> Result<()> {
@@ -226,9 +253,15 @@ async fn check_new(add: &Add, leader: &Leader, proposer: &dyn Proposer) -> Resul
         return Ok(());
     };
     if *kind != i32::from(Kind::Group) {
-        return check_unused(name, leader, proposer).await;
+        return check_unused(name, false, leader, proposer).await;
     }
-    let message = match (leader.users.group_id(name).await?.is_some(), add.of_hosts) {
+    let gid = agreed_group_id(name, leader).await?.ok_or_else(|| {
+        undecided(
+            &format!("the group '{name}'"),
+            &format!("getent group {name}"),
+        )
+    })?;
+    let message = match (gid.is_some(), add.of_hosts) {
         (true, false) => format!(
             "a group '{name}' already exists on the hosts: choose another name, or use it with --of-hosts"
         ),
@@ -251,7 +284,7 @@ async fn check_binds(
     leader: &Leader,
     proposer: &dyn Proposer,
 ) -> Result<()> {
-    if !leader.admins.enforces_acls {
+    if !leader.host.admins.enforces_acls {
         return Err(refuse::invalid(format!(
             "a policy would not be enforced: set {ACL_KEY} to true on the OMs"
         )));
@@ -384,6 +417,12 @@ fn remove_user(apply: &mut Apply<'_>, holder: &Holder) -> Result<()> {
         is_removed: true,
         is_role: old.is_role,
         account: old.account,
+        // An older token must stay outdated.
+        links: Vec::from_iter(old.links.into_iter().map(|it| IssuerLink {
+            rules: Vec::new(),
+            lapsed: Vec::new(),
+            ..it
+        })),
         quota: old.quota,
         charged_buckets: old.charged_buckets,
         ..Default::default()
@@ -400,6 +439,8 @@ fn set_members(apply: &mut Apply<'_>, members: &Members) -> Result<()> {
     }
     for member in &members.users {
         let mut row = user(apply, member)?;
+        let was_claimed =
+            members.remove && issuers::withdraw(apply, &mut row, name, apply.time_ms())?;
         match (members.remove, row.groups.contains(name)) {
             (false, true) => continue,
             (false, false) if row.groups.len() >= MAX_MEMBERSHIPS => {
@@ -409,9 +450,13 @@ fn set_members(apply: &mut Apply<'_>, members: &Members) -> Result<()> {
             }
             (false, false) => row.groups.push(name.clone()),
             (true, true) => row.groups.retain(|it| it != name),
+            (true, false) if was_claimed => {
+                put_user(apply, member, &row)?;
+                continue;
+            }
             (true, false) => {
                 return Err(refuse::invalid(format!(
-                    "no administrator has put '{member}' in the group '{name}': see `ozone group show {name}`"
+                    "'{member}' is not in the group '{name}': see `ozone group show {name}`"
                 )));
             }
         }

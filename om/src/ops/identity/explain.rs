@@ -2,6 +2,7 @@
 
 use ozone_proto::identity::explain_access_response::Verdict;
 use ozone_proto::identity::{ExplainAccessRequest, ExplainAccessResponse};
+use ozone_proto::namespace::KeyRef;
 use ozone_proto::om::Status;
 
 use super::sync::{current_administrators, current_person};
@@ -16,6 +17,19 @@ use crate::state::target::Target;
 
 /// Maximum number of actions in one request.
 const MAX_ACTIONS: usize = 20;
+/// Maximum number of verdicts about entries.
+const MAX_VERDICTS: usize = 1000;
+
+/// Returns the volume, the bucket or the key that `entry` names in `parent`.
+fn inside(parent: &KeyRef, entry: &str) -> KeyRef {
+    let mut at = parent.clone();
+    match (&*parent.volume, &*parent.bucket) {
+        ("", _) => at.volume.push_str(entry),
+        (_, "") => at.bucket.push_str(entry),
+        _ => at.key.push_str(entry),
+    }
+    at
+}
 
 impl Operation for ExplainAccessRequest {
     type Reply = ExplainAccessResponse;
@@ -49,10 +63,19 @@ impl LeaderOperation for ExplainAccessRequest {
                 "name a bucket, and at most {MAX_ACTIONS} actions"
             )));
         };
+        if self.entries.len() * self.actions.len().max(1) > MAX_VERDICTS {
+            return Err(refuse::invalid(format!(
+                "ask for at most {MAX_VERDICTS} verdicts at once"
+            )));
+        }
+        let targets = match self.entries.is_empty() {
+            true => vec![target],
+            false => Vec::from_iter(self.entries.iter().map(|it| inside(&target, it))),
+        };
         let leader = ctx.leader;
         let person = Box::pin(current_person(&self.user, leader, ctx.proposer)).await?;
         let admins = Box::pin(current_administrators(leader, ctx.proposer)).await?;
-        let standing = admins.standing_of(&person, leader.admins.enforces_acls);
+        let standing = admins.standing_of(&person, leader.host.admins.enforces_acls);
         let mut principal = Principal::of_person(&person, standing, leader.clock.wall_ns());
         // A caller that asks about itself gets the answer for its own connection.
         if let Some(caller) = ctx
@@ -73,13 +96,19 @@ impl LeaderOperation for ExplainAccessRequest {
                 principal.session_policy = key.ok_or_else(|| not_found(id))?.policy;
             }
             let mut verdicts = Vec::new();
-            for action in request.actions {
+            let each = |target| request.actions.iter().map(move |it| (target, it.clone()));
+            for (target, action) in targets.iter().flat_map(each) {
                 let outcome = disabled::check(&rows, &request.user)
                     .and_then(|()| person.check(standing))
-                    .and_then(|()| principal.explain(&action, &target, &rows));
+                    .and_then(|()| principal.explain(&action, target, &rows));
                 let (allowed, reason) = match outcome {
                     Ok(ground) => (true, ground),
-                    Err(error) if error.status() == Status::PermissionDenied => {
+                    Err(error)
+                        if matches!(
+                            error.status(),
+                            Status::PermissionDenied | Status::ReadOnly
+                        ) =>
+                    {
                         (false, error.message())
                     }
                     Err(error) => return Err(error),

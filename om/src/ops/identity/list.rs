@@ -1,4 +1,4 @@
-//! ListIdentities: groups with their members, and named policies with their holders.
+//! ListIdentities: groups with their members, named policies with their holders, and the grants of a bucket.
 
 use ozone_kv::Keys;
 use ozone_proto::identity::holder::Kind as HolderKind;
@@ -6,14 +6,17 @@ use ozone_proto::identity::list_identities_request::Kind;
 use ozone_proto::identity::{
     Group, Holder, ListIdentitiesRequest, ListIdentitiesResponse, NamedPolicy,
 };
+use ozone_proto::namespace::KeyRef;
 use ozone_tables::GroupKey;
 
+use super::grants;
 use crate::access::identities::{self, Person};
-use crate::access::is_about;
 use crate::access::rights::Access;
 use crate::error::Result;
 use crate::ops::operation::{Operation, ReadOperation, Rights, RowBound, Services, Targets, Verb};
+use crate::replica::Replica;
 use crate::state::limits;
+use crate::state::principal::Principal;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -30,11 +33,11 @@ impl Operation for ListIdentitiesRequest {
 
     fn rights(&self) -> Rights<'_> {
         Rights {
-            access: match self.kind() == Kind::Policies && !self.bucket.is_empty() {
+            access: match self.kind() == Kind::Grants && !self.bucket.is_empty() {
                 true => Access::BucketOwner {
                     volume: &self.volume,
                     bucket: &self.bucket,
-                    action: "see its policies",
+                    action: "see its grants",
                 },
                 false => Access::Admin,
             },
@@ -57,7 +60,26 @@ impl ReadOperation for ListIdentitiesRequest {
                 ..Default::default()
             }),
             Kind::Policies => policies(self, rows),
+            Kind::Grants => Ok(ListIdentitiesResponse::default()),
         }
+    }
+
+    /// Grants need the names of the hosts' ids, and the administrators.
+    async fn complete(
+        &self,
+        reply: &mut Self::Reply,
+        replica: &Replica,
+        _: Option<&Principal>,
+    ) -> Result<()> {
+        if self.kind() == Kind::Grants {
+            let bucket = KeyRef {
+                volume: self.volume.clone(),
+                bucket: self.bucket.clone(),
+                key: String::new(),
+            };
+            (reply.grants, reply.more) = Box::pin(grants::list(bucket, replica)).await?;
+        }
+        Ok(())
     }
 }
 
@@ -101,22 +123,14 @@ fn group(name: &str, rows: &impl Rows) -> Result<Option<Group>> {
 }
 
 fn policies(request: &ListIdentitiesRequest, rows: &impl Rows) -> Result<ListIdentitiesResponse> {
-    let (mut policies, mut more, bucket) = (Vec::new(), false, &request.bucket);
+    let (mut policies, mut more) = (Vec::new(), false);
     tables::POLICY.for_each(rows, Keys::all(), |key, mut row| {
         let name = key.name();
-        let policy = row.policy.take().unwrap_or_default();
-        // A resource such as `${aws:username}/*` is about each bucket for some user.
-        let is_wanted = name > request.start
-            && (request.name.is_empty() || name == request.name)
-            && (bucket.is_empty()
-                || (row.volume == request.volume && is_about(&policy, bucket, bucket)));
+        row.policy = None;
+        let is_wanted = name > request.start && (request.name.is_empty() || name == request.name);
         if is_wanted && policies.len() == MAX_POLICIES {
             more = true;
         } else if is_wanted {
-            // The owner of a bucket must not learn the rules of other buckets.
-            if !bucket.is_empty() {
-                row.document.clear();
-            }
             policies.push(NamedPolicy {
                 name,
                 row: Some(row),

@@ -1,11 +1,12 @@
-//! RecordIdentity: stores the leader's findings about an account, the administrators, or the use of a key.
+//! RecordIdentity: stores the leader's findings about an account, the administrators, the use of a key, or the end
+//! of claimed groups.
 
 use ozone_proto::identity::record_identity_request::Fact;
 use ozone_proto::identity::{RecordIdentityRequest, RecordIdentityResponse};
 use ozone_tables::{AccessId, AccountKey};
 
-use crate::access::identities;
 use crate::access::rights::Access;
+use crate::access::{identities, issuers};
 use crate::error::Result;
 use crate::ops::operation::{Operation, RowBound, Space, Targets, Verb, WriteOperation};
 use crate::state::apply::Apply;
@@ -32,11 +33,15 @@ impl WriteOperation for RecordIdentityRequest {
                 if row.account == fact.before && !row.is_role {
                     (row.version, row.account) = (ROW_VERSION, fact.account.clone());
                     identities::put_user(apply, &fact.user, &row)?;
-                    // A leader whose host cannot name this uid then refuses it, instead of taking it for a stranger.
+                    // If the hosts lose this account, its uid is refused, and not taken for a stranger.
                     if let Some(account) = row.account.filter(|it| !it.is_lost && it.uid != 0) {
-                        apply.put(tables::ACCOUNT, &AccountKey::new(account.uid), &());
+                        apply.put(tables::ACCOUNT, &AccountKey::new(account.uid), &fact.user);
                     }
                 }
+            }
+            Some(Fact::Name(fact)) => {
+                apply.put(tables::ACCOUNT, &AccountKey::new(fact.uid), &fact.user);
+                identities::mark_changed(apply)?;
             }
             Some(Fact::Administrators(new)) => {
                 identities::update_summary(apply, |row| row.administrators = Some(new.clone()))?;
@@ -46,6 +51,12 @@ impl WriteOperation for RecordIdentityRequest {
                 if let Some(mut row) = tables::S3_SECRET.get(apply, &id)? {
                     row.last_used_ms = apply.time_ms();
                     apply.put(tables::S3_SECRET, &id, &row);
+                }
+            }
+            Some(Fact::LapsedUser(name)) => {
+                if let Some(mut row) = identities::user(apply, name)? {
+                    issuers::lapse(&mut row, apply.time_ms());
+                    identities::put_user(apply, name, &row)?;
                 }
             }
             None => {}

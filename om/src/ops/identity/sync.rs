@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use ozone_common::caller::MISSING_TTL;
 use ozone_proto::identity::host_view::Found;
-use ozone_proto::identity::record_identity_request::{Fact, OfUser};
+use ozone_proto::identity::record_identity_request::{Fact, OfUid, OfUser};
 use ozone_proto::identity::{
-    Administrators, HostView, RecordIdentityRequest, SyncIdentitiesRequest, SyncIdentitiesResponse,
+    Administrators, HostView, HostViewRequest, RecordIdentityRequest, SyncIdentitiesRequest, SyncIdentitiesResponse,
 };
 use ozone_proto::namespace::{Account, UserRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::scm::Setting;
 
 use super::votes;
-use crate::access::admins::{Admins, LIST_KEYS, only_lists};
+use crate::access::admins::{ACL_KEY, Admins, LIST_KEYS, only_lists};
 use crate::access::identities::{self, Person};
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
@@ -34,7 +34,7 @@ const SCM_DEADLINE: Duration = Duration::from_secs(3);
 /// Maximum number of users in one request.
 const MAX_USERS: usize = 100;
 
-async fn record(fact: Fact, proposer: &dyn Proposer) -> Result<()> {
+pub(super) async fn record(fact: Fact, proposer: &dyn Proposer) -> Result<()> {
     let body = Body::RecordIdentity(RecordIdentityRequest { fact: Some(fact) });
     proposer
         .propose_without_revocation(internal_request(body))
@@ -93,11 +93,73 @@ async fn unless_due(user: &str, leader: &Leader) -> Result<Option<Person>> {
     };
     let person = leader.recorded_person(user).await?;
     // A new account counts soon.
-    let is_due = person.account.is_none()
-        && !person.is_role
-        && age >= MISSING_TTL
-        && matches!(leader.users.find(user).await, Ok(Some(_)));
+    let users = &leader.host.users;
+    let is_due = age >= MISSING_TTL
+        && match user.parse() {
+            Ok(uid) => match users.name_of(uid).await {
+                Ok(name @ Some(_)) => name != leader.recorded_name(uid).await?,
+                _ => false,
+            },
+            Err(_) if person.account.is_some() || person.is_role => false,
+            Err(_) => matches!(users.find(user).await, Ok(Some(_))),
+        };
     Ok((!is_due).then_some(person))
+}
+
+/// Returns the name of a uid, as every leader would.
+pub(crate) async fn current_name(
+    uid: u32,
+    leader: &Leader,
+    proposer: &dyn Proposer,
+) -> Result<Option<String>> {
+    current_person(&uid.to_string(), leader, proposer).await?;
+    leader.recorded_name(uid).await
+}
+
+/// Returns the gid of a group of the hosts, as every leader would. Without one, an entry of an ACL binds by its name.
+pub(crate) async fn current_group_id(group: &str, leader: &Leader) -> Result<Option<u32>> {
+    if !leader.records_identities() {
+        return leader.host.users.group_id(group).await;
+    }
+    let known = leader.identities.group(group, leader.now());
+    if let Some((age, gid)) = known.filter(|(age, _)| *age < ACCOUNT_TTL) {
+        // A new group counts soon.
+        let is_due = gid.is_none()
+            && age >= MISSING_TTL
+            && matches!(leader.host.users.group_id(group).await, Ok(Some(_)));
+        if !is_due {
+            return Ok(gid);
+        }
+    }
+    let agreed = Box::pin(agreed_group_id(group, leader)).await?;
+    let gid = agreed.unwrap_or_else(|| known.and_then(|(_, gid)| gid));
+    leader.identities.note_group(group, leader.now(), gid);
+    Ok(gid)
+}
+
+/// Asks the hosts for a group. The result is that of [`votes::value`].
+pub(super) async fn agreed_group_id(group: &str, leader: &Leader) -> Result<Option<Option<u32>>> {
+    let request = HostViewRequest {
+        groups: vec![group.to_owned()],
+        ..Default::default()
+    };
+    let views = leader.host_views(&request, false).await;
+    let gids = Vec::from_iter(views.found()?.iter().map(|it| it.gid));
+    Ok(votes::value(&gids, views.voters()))
+}
+
+fn about(users: &[String]) -> HostViewRequest {
+    HostViewRequest {
+        users: users.to_vec(),
+        ..Default::default()
+    }
+}
+
+/// `command` shows the subject on a host.
+pub(super) fn undecided(subject: &str, command: &str) -> OmError {
+    OmError::UserDatabase(format!(
+        "no majority of the managers agrees on {subject}: start all OMs, and compare `{command}` on their hosts"
+    ))
 }
 
 /// Like [`current_person`], but asks the hosts now.
@@ -117,6 +179,11 @@ pub(crate) async fn renewed_person(
 /// Records the account on which most hosts agree. The caller has the user's turn.
 async fn renew_account(user: &str, leader: &Leader, proposer: &dyn Proposer) -> Result<()> {
     limits::check_label(user)?;
+    if let Ok(uid) = user.parse() {
+        renew_name(uid, leader, proposer).await?;
+        leader.identities.note(user, leader.now());
+        return Ok(());
+    }
     let name = user.to_owned();
     let read = leader
         .read_cached(move |rows| Ok((identities::user(rows, &name)?, identities::summary(rows)?)));
@@ -150,26 +217,37 @@ async fn renew_account(user: &str, leader: &Leader, proposer: &dyn Proposer) -> 
     Ok(())
 }
 
+/// Records the name that most hosts have for a uid. The name of a lost account stays.
+async fn renew_name(uid: u32, leader: &Leader, proposer: &dyn Proposer) -> Result<()> {
+    let before = leader.recorded_name(uid).await?;
+    let views = leader.host_views(&about(&[uid.to_string()]), false).await;
+    let agreed = views.found().and_then(|found| {
+        let names = Vec::from_iter(found.iter().map(|it| it.name.clone()));
+        votes::value(&names, views.voters())
+            .ok_or_else(|| undecided(&format!("the name of uid {uid}"), &format!("id {uid}")))
+    });
+    match agreed {
+        Ok(Some(user)) if before.as_ref() != Some(&user) => {
+            record(Fact::Name(OfUid { uid, user }), proposer).await?;
+            leader.identities.guards_outdated.notify_one();
+            Ok(())
+        }
+        Err(error) if before.is_none() => Err(error),
+        _ => Ok(()),
+    }
+}
+
 async fn agreed_account(
     user: &str,
     recorded: Option<&Account>,
     leader: &Leader,
 ) -> Result<Option<Account>> {
-    let views = leader.host_views(&[user.to_owned()], false).await;
-    let answers = views.answers.iter().flat_map(|(_, view)| &view.accounts);
-    let (found, failed): (Vec<&Found>, Vec<&Found>) = answers.partition(|it| it.failure.is_empty());
-    if found.len() < views.majority {
-        return Err(match failed.first() {
-            Some(failed) => OmError::UserDatabase(failed.failure.clone()),
-            None => OmError::NotLeader { leader: None },
-        });
-    }
-    let found = Vec::from_iter(found.iter().map(|it| it.account.as_ref()));
+    let views = leader.host_views(&about(&[user.to_owned()]), false).await;
+    let found = Vec::from_iter(views.found()?.iter().map(|it| it.account.as_ref()));
     // As a stranger, the user would escape the restrictions of its groups.
     if recorded.is_none() && !votes::is_decided(&found, views.majority) {
-        return Err(OmError::UserDatabase(format!(
-            "no majority of the managers agrees on the account of '{user}': start all OMs, and compare `id {user}` on their hosts"
-        )));
+        let subject = format!("the account of '{user}'");
+        return Err(undecided(&subject, &format!("id {user}")));
     }
     Ok(votes::account(&found, recorded, views.majority))
 }
@@ -198,7 +276,7 @@ pub(crate) async fn renew_administrators(leader: &Leader, proposer: &dyn Propose
     }
     let _turn = leader.identities.renewal.lock().await;
     let cluster = cluster_lists(leader).await.ok();
-    let views = leader.host_views(&[], false).await;
+    let views = leader.host_views(&about(&[]), false).await;
     if record_administrators(cluster, &views, leader, proposer).await? {
         leader.identities.guards_outdated.notify_one();
     }
@@ -206,7 +284,7 @@ pub(crate) async fn renew_administrators(leader: &Leader, proposer: &dyn Propose
 }
 
 async fn cluster_lists(leader: &Leader) -> Result<Vec<Setting>> {
-    if leader.admins.cluster.is_none() {
+    if leader.host.admins.cluster.is_none() {
         return Ok(Vec::new());
     }
     let settings = tokio::select! {
@@ -241,7 +319,7 @@ async fn record_administrators(
         before
             .as_ref()
             .map(|it| it.cluster.clone())
-            .or_else(|| leader.admins.cluster.clone())
+            .or_else(|| leader.host.admins.cluster.clone())
     };
     let cluster = cluster.or_else(last_known).unwrap_or_default();
     let recorded = Admins(
@@ -288,11 +366,11 @@ impl LeaderOperation for SyncIdentitiesRequest {
         let leader: &Leader = ctx.leader;
         let turn = leader.identities.renewal.lock().await;
         let cluster = Box::pin(cluster_lists(leader)).await?;
-        let views = Box::pin(leader.host_views(&self.users, true)).await;
+        let views = Box::pin(leader.host_views(&about(&self.users), true)).await;
         let mut differences = differences(&self.users, &cluster, &views);
         let is_recorded = leader.records_identities();
         if is_recorded {
-            if leader.admins.cluster.is_some() {
+            if leader.host.admins.cluster.is_some() {
                 differences.extend(overrides(&cluster, &views));
             }
             Box::pin(record_administrators(
@@ -317,6 +395,10 @@ impl LeaderOperation for SyncIdentitiesRequest {
         Ok(SyncIdentitiesResponse {
             differences,
             is_recorded,
+            recent_users: match self.users.is_empty() {
+                true => leader.host.users.recent(),
+                false => Vec::new(),
+            },
         })
     }
 }
@@ -346,6 +428,7 @@ fn differences(users: &[String], cluster: &[Setting], views: &Views) -> Vec<Stri
             .map(|(om, view)| (om.as_str(), answer(view)));
         lines.extend(votes::difference(subject, answers.collect()));
     };
+    compare(ACL_KEY, &|view| view.enforces_acls.to_string());
     for key in LIST_KEYS {
         compare(key, &|view| {
             let admins = admins_of(view, cluster);
@@ -358,7 +441,10 @@ fn differences(users: &[String], cluster: &[Setting], views: &Views) -> Vec<Stri
     for (at, user) in users.iter().enumerate() {
         compare(
             &format!("user {user}"),
-            &|view| match view.accounts.get(at) {
+            &|view| match view.found.get(at) {
+                Some(Found {
+                    name: Some(name), ..
+                }) => name.clone(),
                 Some(Found {
                     account: Some(it), ..
                 }) => {

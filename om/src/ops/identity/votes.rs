@@ -21,6 +21,18 @@ fn agreed<T: Ord + Clone>(
     all
 }
 
+/// Returns the value that a majority of `voters` has, or `Some(None)` if there can be no such value. Returns `None`
+/// while that depends on the missing votes.
+pub(super) fn value<T: Eq + Clone>(votes: &[Option<T>], voters: usize) -> Option<Option<T>> {
+    let count = |vote: &&Option<T>| votes.iter().filter(|it| it == vote).count();
+    let best = votes.iter().filter(|it| it.is_some()).max_by_key(count);
+    let (most, majority) = (best.as_ref().map_or(0, count), voters / 2 + 1);
+    match most >= majority {
+        true => best.cloned(),
+        false => (most + voters - votes.len() < majority).then_some(None),
+    }
+}
+
 pub(super) fn administrators(votes: &[Admins], recorded: &Admins, majority: usize) -> Vec<Setting> {
     let mut lists = BTreeMap::new();
     for key in LIST_KEYS {
@@ -138,6 +150,22 @@ mod tests {
                 expected,
                 "{votes:?} after {recorded:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_value_is_open_only_while_a_missing_vote_can_decide_it() {
+        let (a, b, c) = (Some(1), Some(2), Some(3));
+        for (votes, expected) in [
+            (&[a, a][..], Some(a)),
+            (&[b, a, a], Some(a)),
+            (&[None, None], Some(None)),
+            (&[a, None, None], Some(None)),
+            (&[a, b, c], Some(None)),
+            (&[a, b], None),
+            (&[a, None], None),
+        ] {
+            assert_eq!(value(votes, 3), expected, "{votes:?}");
         }
     }
 

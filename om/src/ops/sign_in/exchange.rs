@@ -18,11 +18,10 @@ use serde_json::Value;
 use super::issuers::find;
 use super::mapping::{self, Mapped};
 use super::published;
-use super::record::{denied, linked, subject_key, user_of};
+use super::record::{denied, is_free, linked, subject_key, user_of};
 use crate::access::rights::Access;
 use crate::access::{disabled, identities, issuers, policy};
 use crate::error::{OmError, Result, refuse};
-use crate::leader::Leader;
 use crate::ops::credentials::s3_secret::{self, random_hex};
 use crate::ops::identity::check_unused;
 use crate::ops::operation::{
@@ -187,6 +186,13 @@ impl LeaderOperation for SignInRequest {
                 ));
             }
         };
+        let own = ctx.leader.blocks.cluster_id();
+        if !self.cluster.is_empty() && self.cluster != own {
+            return Err(denied(format!(
+                "the role belongs to the cluster {:?}: name this one in arn:aws:iam::{own}:role/ROLE",
+                shortened(&self.cluster)
+            )));
+        }
         let issued = Box::pin(issue(self, &verified, kind, ctx)).await;
         issued.map_err(|error| match error.status() {
             Status::PermissionDenied => denied(format!(
@@ -237,25 +243,83 @@ fn access_id(kind: KeyKind, key: &S3SecretRow, ended_ms: i64) -> String {
     )
 }
 
-async fn identify(verified: &Verified, role: &str, leader: &Leader) -> Result<Mapped> {
-    let mut rules = leader.read(issuers::rules).await?;
+async fn identify(verified: &Verified, role: &str, ctx: &Serve<'_>) -> Result<Mapped> {
+    let mut rules = ctx.leader.read(issuers::rules).await?;
     rules.retain(|it| it.issuer == verified.name);
     let naming = (&*verified.name, &*verified.issuer.user_claim);
     let mut mapped = mapping::map(&verified.claims, naming, &rules, role).map_err(denied)?;
-    if mapped.is_claimed {
-        let (url, subject) = (verified.issuer.url.clone(), verified.subject().to_owned());
-        let known = leader.read(move |store| user_of(store, &url, &subject));
-        mapped.user = known.await?.unwrap_or(mapped.user);
+    let (url, subject) = (verified.issuer.url.clone(), verified.subject().to_owned());
+    let known = ctx.leader.read(move |store| user_of(store, &url, &subject));
+    match known.await? {
+        Some(known) if mapped.is_claimed => mapped.user = known,
+        None if !role.is_empty() && mapped.token_users.is_empty() => {
+            if let Ok(name) = mapping::claimed_name(&verified.claims, naming) {
+                match Box::pin(add_person(&name, verified, ctx)).await {
+                    Ok(()) => {}
+                    // The name is disabled or taken. The key then ends with that user.
+                    Err(error) if error.status() == Status::PermissionDenied => {
+                        mapped.token_users.push(name)
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        _ => {}
     }
     Ok(mapped)
 }
 
+/// Adds the user of a person that assumes a role, so that `ozone user disable` can end its keys, also after a rename.
+async fn add_person(name: &str, verified: &Verified, ctx: &Serve<'_>) -> Result<()> {
+    let record = RecordSignInRequest {
+        user: name.to_owned(),
+        link: Some(IssuerLink {
+            url: verified.issuer.url.clone(),
+            subject: verified.subject().to_owned(),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    let own = record.clone();
+    let check = ctx.leader.read(move |store| {
+        let rows = store.view();
+        disabled::check(&rows, &own.user).and_then(|()| linked(&rows, &own))
+    });
+    check.await?;
+    check_new_user(name, ctx).await?;
+    ctx.proposer
+        .propose_checked(Body::RecordSignIn(record))
+        .await?;
+    Ok(())
+}
+
+/// Refuses a claimed name that has no user, but serves someone in another way.
+async fn check_new_user(name: &str, ctx: &Serve<'_>) -> Result<()> {
+    let is_new = || {
+        let own = name.to_owned();
+        ctx.leader.read(move |store| is_free(&store.view(), &own))
+    };
+    if !is_new().await? {
+        return Ok(());
+    }
+    match check_unused(name, true, ctx.leader, ctx.proposer).await {
+        // The traces may be those of a sign-in that has just overtaken this one.
+        Err(error) if error.status() == Status::InvalidRequest => match is_new().await? {
+            true => Err(denied(error.message())),
+            false => Ok(()),
+        },
+        outcome => outcome,
+    }
+}
+
 /// Returns the link that the token gives its user.
-fn link_of(verified: &Verified, mapped: &Mapped) -> Result<IssuerLink> {
+fn link_of(verified: &Verified, mapped: &Mapped, expires_ms: i64) -> Result<IssuerLink> {
     let issued = verified.claims["iat"].as_f64();
     let mut link = IssuerLink {
         url: verified.issuer.url.clone(),
         rules: mapped.groups.clone(),
+        lapsed: mapped.undecided.clone(),
+        expires_ms,
         issued: issued.ok_or_else(|| denied("its token lacks the claim iat"))? as u64,
         ..Default::default()
     };
@@ -273,14 +337,14 @@ async fn issue(
     ctx: &Serve<'_>,
 ) -> Result<SignInResponse> {
     let leader = ctx.leader;
-    let mapped = identify(verified, &request.role, leader).await?;
+    let mapped = identify(verified, &request.role, ctx).await?;
     let mut key = wanted_key(request, verified, &mapped, leader.clock.wall_ms())?;
     let mut record = RecordSignInRequest {
         user: mapped.user.clone(),
         link: request
             .role
             .is_empty()
-            .then(|| link_of(verified, &mapped))
+            .then(|| link_of(verified, &mapped, key.expires_ms))
             .transpose()?,
         ..Default::default()
     };
@@ -302,7 +366,7 @@ async fn issue(
             .links
             .iter()
             .find(|it| it.url == verified.issuer.url)?;
-        Some(link.rules.clone())
+        Some((link.rules.clone(), link.lapsed.clone()))
     };
     let before = groups_of(user.as_ref()).unwrap_or_default();
     let after = groups_of(changed.as_ref()).unwrap_or_else(|| before.clone());
@@ -316,21 +380,17 @@ async fn issue(
         }
         Ok::<_, OmError>(())
     };
-    if mapped.is_claimed && !mapped.admitting.iter().any(|it| after.contains(it)) {
+    if mapped.is_claimed && !mapped.admitting.iter().any(|it| after.0.contains(it)) {
         // The user's other keys lose the groups too.
-        if user.is_some() && changed.is_some() && !mapped.omits_groups {
+        if user.is_some() && changed.is_some() {
             store(record).await?;
         }
         return Err(denied(
             "no rule gives it a user or a group, by its newest token: see `ozone issuer map`",
         ));
     }
-    if mapped.is_claimed && user.is_none() {
-        let unused = check_unused(&mapped.user, leader, ctx.proposer).await;
-        unused.map_err(|error| match error.status() {
-            Status::InvalidRequest => denied(error.message()),
-            _ => error,
-        })?;
+    if mapped.is_claimed {
+        Box::pin(check_new_user(&mapped.user, ctx)).await?;
     }
     let id = access_id(kind, &key, ended_ms);
     let stored = || {

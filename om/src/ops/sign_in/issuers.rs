@@ -7,6 +7,7 @@ use ozone_proto::sign_in::{
     ListIssuersResponse, ListedIssuer, Published, Rule, RuleKind,
 };
 use ozone_security::oidc::{calls, token};
+use ozone_security::identity::SUPERUSER;
 use ozone_tables::{IssuerKey, IssuerRuleKey};
 use prost::Message;
 
@@ -233,9 +234,11 @@ fn set(
         version: ROW_VERSION,
         issuer: Some(issuer.clone()),
         published,
+        author: apply.command.caller.user.clone(),
     };
     apply.put(tables::ISSUER, &IssuerKey::new(name), &row);
-    Ok(())
+    // It may have dropped an audience or a key.
+    identities::mark_revoked(apply)
 }
 
 fn check_target(rows: &impl Rows, rule: &Rule) -> Result<()> {
@@ -273,13 +276,19 @@ fn check_target(rows: &impl Rows, rule: &Rule) -> Result<()> {
 fn add_rule(apply: &mut Apply<'_>, issuer: &str, rule: &Rule) -> Result<u64> {
     find(apply, issuer)?;
     check_target(apply, rule)?;
-    let with_id = |id| Rule {
+    // Root can be neither disabled nor taken off the list of administrators.
+    require(
+        rule.kind() != RuleKind::User || rule.name != SUPERUSER || apply.command.caller.user == SUPERUSER,
+        "only root may let a token become root: name another administrator",
+    )?;
+    let stored = |id, author: &str| Rule {
         id,
         issuer: issuer.to_owned(),
+        author: author.to_owned(),
         ..rule.clone()
     };
     let all = issuers::rules(apply)?;
-    if let Some(same) = all.iter().find(|it| **it == with_id(it.id)) {
+    if let Some(same) = all.iter().find(|it| **it == stored(it.id, &it.author)) {
         return Ok(same.id);
     }
     require(
@@ -287,7 +296,8 @@ fn add_rule(apply: &mut Apply<'_>, issuer: &str, rule: &Rule) -> Result<u64> {
         format!("a cluster may have {MAX_RULES} rules: remove one"),
     )?;
     let id = apply.index;
-    apply.put(tables::ISSUER_RULE, &IssuerRuleKey::new(id), &with_id(id));
+    let row = stored(id, &apply.command.caller.user);
+    apply.put(tables::ISSUER_RULE, &IssuerRuleKey::new(id), &row);
     Ok(id)
 }
 

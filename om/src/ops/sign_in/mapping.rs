@@ -19,8 +19,8 @@ pub(super) struct Mapped {
     pub(super) groups: Vec<u64>,
     /// The users that rules give the token, also if it asks for a role.
     pub(super) token_users: Vec<String>,
-    /// The token has no claim that a rule for a group tests, as if its client had not asked for them.
-    pub(super) omits_groups: bool,
+    /// The rules for groups that it fails only for lack of a claim, as if its client had not asked for that.
+    pub(super) undecided: Vec<u64>,
 }
 
 /// Returns a claim by its name, or by a JSON pointer. Anyone can enter an address of mail that is not verified.
@@ -72,10 +72,31 @@ fn is_shared(user: &str, rules: &[Rule]) -> bool {
     !matches!(Vec::from_iter(naming)[..], [only] if only.conditions.iter().any(is_exact))
 }
 
-/// `rules` are those of the issuer `issuer`. An empty `role` asks for the token's own user. The error is a reason.
-pub(super) fn map(
+/// Returns the user that a token has without a rule for one. The error is a reason.
+pub(super) fn claimed_name(
     claims: &Value,
     (issuer, user_claim): (&str, &str),
+) -> Result<String, String> {
+    if user_claim.is_empty() {
+        return Err(
+            "no rule gives it a user, and the issuer has no --user-claim: ask for a role"
+                .to_owned(),
+        );
+    }
+    let is_plain = |it: u8| it.is_ascii_alphanumeric() || b"._-+@".contains(&it);
+    let name = claim(claims, user_claim).and_then(Value::as_str);
+    let name =
+        name.filter(|it| (1..=MAX_NAME_BYTES).contains(&it.len()) && it.bytes().all(is_plain));
+    let name = name.ok_or_else(|| {
+        format!("its claim {user_claim} is missing, unverified, or no name of up to {MAX_NAME_BYTES} letters, digits and ._-+@")
+    })?;
+    Ok(format!("{name}@{issuer}"))
+}
+
+/// `naming` has the issuer of `rules`, and its claim for users. An empty `role` asks for the token's own user. The error is a reason.
+pub(super) fn map(
+    claims: &Value,
+    naming: (&str, &str),
     rules: &[Rule],
     role: &str,
 ) -> Result<Mapped, String> {
@@ -104,6 +125,11 @@ pub(super) fn map(
         };
     }
     let groups = ids(&met(RuleKind::Group));
+    let may_meet = |it: &ClaimCondition| claim(claims, &it.claim).is_none() || meets(claims, it);
+    let possible = rules
+        .iter()
+        .filter(|it| it.kind() == RuleKind::Group && it.conditions.iter().all(may_meet));
+    let undecided = Vec::from_iter(possible.map(|it| it.id).filter(|it| !groups.contains(it)));
     if let Some(first) = users.first() {
         return match users.iter().find(|it| it.name != first.name) {
             Some(other) => Err(format!(
@@ -118,30 +144,16 @@ pub(super) fn map(
                 user: first.name.clone(),
                 admitting: ids(&users),
                 groups,
+                undecided,
                 token_users,
                 ..Default::default()
             }),
         };
     }
-    if user_claim.is_empty() {
-        return Err(
-            "no rule gives it a user, and the issuer has no --user-claim: ask for a role"
-                .to_owned(),
-        );
-    }
-    let is_plain = |it: u8| it.is_ascii_alphanumeric() || b"._-+@".contains(&it);
-    let name = claim(claims, user_claim).and_then(Value::as_str);
-    let name =
-        name.filter(|it| (1..=MAX_NAME_BYTES).contains(&it.len()) && it.bytes().all(is_plain));
-    let name = name.ok_or_else(|| {
-        format!("its claim {user_claim} is missing, unverified, or no name of up to {MAX_NAME_BYTES} letters, digits and ._-+@")
-    })?;
-    let of_groups = rules.iter().filter(|it| it.kind() == RuleKind::Group);
-    let mut tested = of_groups.flat_map(|it| &it.conditions);
     Ok(Mapped {
-        omits_groups: tested.all(|it| claim(claims, &it.claim).is_none()),
+        undecided,
         token_users,
-        user: format!("{name}@{issuer}"),
+        user: claimed_name(claims, naming)?,
         is_claimed: true,
         admitting: groups.clone(),
         groups,

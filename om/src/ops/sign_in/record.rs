@@ -31,14 +31,29 @@ pub(super) fn user_of(rows: &impl Rows, url: &str, subject: &str) -> Result<Opti
     Ok(found.map(|key| key.name()))
 }
 
-/// Adds the user of a claim.
-fn add_user(apply: &mut Apply<'_>, name: &str, link: &IssuerLink) -> Result<UserRow> {
+/// Whether a claim may create the user. It does not count that the name was disabled before its first sign-in.
+pub(super) fn is_free(rows: &impl Rows, name: &str) -> Result<bool> {
+    let rest = |row| UserRow {
+        version: 0,
+        disabled_ms: 0,
+        ended_ms: 0,
+        ..row
+    };
+    Ok(
+        identities::user(rows, name)?.is_none_or(|it| rest(it) == UserRow::default())
+            && s3_secret::find(rows, name)?.is_none()
+            && !s3_keys::has_key(rows, name)?,
+    )
+}
+
+/// Binds a new user to its subject.
+fn add_subject(apply: &mut Apply<'_>, name: &str, link: &IssuerLink) -> Result<()> {
     if user_of(apply, &link.url, &link.subject)?.is_some() {
         return Err(denied("it has just signed in with another name: try again"));
     }
     let key = subject_key(&link.url, &link.subject);
     apply.put(tables::SUBJECT, &key, &UserKey::new(name));
-    identities::add_user(apply, name)
+    Ok(())
 }
 
 /// Returns the user's row with the link of the request, or `None` if it needs no change. Refuses a user that the token
@@ -51,7 +66,7 @@ pub(super) fn linked(rows: &impl Rows, request: &RecordSignInRequest) -> Result<
     };
     let is_claimed = !link.subject.is_empty();
     if is_claimed
-        && identities::is_taken(rows, name)?
+        && !is_free(rows, name)?
         && user_of(rows, &link.url, &link.subject)?.as_ref() != Some(name)
     {
         return Err(denied(format!(
@@ -63,12 +78,49 @@ pub(super) fn linked(rows: &impl Rows, request: &RecordSignInRequest) -> Result<
         ..Default::default()
     });
     match user.links.iter_mut().find(|it| it.url == link.url) {
-        // An older token must not bring back a group that the issuer has withdrawn.
-        Some(old) if old.issued > link.issued || old == link => return Ok(None),
-        Some(old) => old.clone_from(link),
-        None => user.links.push(link.clone()),
+        Some(old) => match merged(old, link) {
+            new if new == *old => return Ok(None),
+            new => *old = new,
+        },
+        None => user.links.push(merged(&IssuerLink::default(), link)),
     }
     Ok(Some(user))
+}
+
+/// Returns the link after a token. `token.lapsed` has the rules whose claim it lacks.
+fn merged(old: &IssuerLink, token: &IssuerLink) -> IssuerLink {
+    let expires_ms = old.expires_ms.max(token.expires_ms);
+    if token.issued >= old.issued {
+        let undecided = |ids: &[u64]| {
+            Vec::from_iter(ids.iter().copied().filter(|it| token.lapsed.contains(it)))
+        };
+        // Another client of the user may get that claim. Its groups stay, but last no longer.
+        let kept = undecided(&old.rules);
+        let mut rules = [&token.rules[..], &kept].concat();
+        rules.sort_unstable();
+        return IssuerLink {
+            rules,
+            lapsed: undecided(&old.lapsed),
+            expires_ms: if kept.is_empty() {
+                expires_ms
+            } else {
+                old.expires_ms
+            },
+            ..token.clone()
+        };
+    }
+    // An older token must not bring back a group that the issuer has withdrawn, nor prolong one that it lacks.
+    if !old.rules.iter().all(|it| token.rules.contains(it)) {
+        return old.clone();
+    }
+    let known = old.rules.iter().chain(&old.lapsed);
+    let (rules, lapsed) = known.partition(|it| token.rules.contains(it));
+    IssuerLink {
+        rules,
+        lapsed,
+        expires_ms,
+        ..old.clone()
+    }
 }
 
 impl Operation for RecordSignInRequest {
@@ -93,12 +145,10 @@ impl WriteOperation for RecordSignInRequest {
         disabled::check(apply, &self.user)?;
         if let Some(mut user) = linked(apply, self)? {
             if let Some(link) = self.link.as_ref().filter(|it| !it.subject.is_empty())
-                && !identities::is_taken(apply, &self.user)?
+                && is_free(apply, &self.user)?
             {
-                user = UserRow {
-                    links: user.links,
-                    ..add_user(apply, &self.user, link)?
-                };
+                add_subject(apply, &self.user, link)?;
+                user.added_ms = apply.time_ms().max(1);
             }
             identities::put_user(apply, &self.user, &user)?;
         }
