@@ -79,6 +79,7 @@ await runSteps(
       await eventually(async () => assert.equal(await readNote(tab), 'hello'));
       const { body } = await tab.request('actions', { action: 'share', path: '/s3v/shared/note.txt', snapshot: '', seconds: 86400 });
       assert(body.expires <= Date.now() + 12 * 3600_000, JSON.stringify(body));
+      await tab.button('Delete note.txt').waitFor();
       assert.equal((await tab.request('users')).status, 403);
       assert.match((await tab.request('actions', { action: 'createKey', user: 'ann@corp' })).body.message, /no lasting key/);
     },
@@ -125,6 +126,38 @@ await runSteps(
       await tab.link('Cluster').waitFor();
       partner.server.close().closeAllConnections();
       assert.equal((await tab.request('actions', { action: 'setUser', user: 'bo@corp', disabled: false })).status, 200);
+    },
+
+    async 'an administrator sees who may use the bucket'(tab) {
+      await tab.open('browse?path=/s3v/shared&view=settings');
+      await tab
+        .card('Who may use it')
+        .getByRole('row')
+        .filter({ hasText: 'group team' })
+        .getByText(/^Policy /)
+        .first()
+        .waitFor();
+      await tab.inspect('grantees');
+    },
+
+    async 'a disabled user loses the keys that it has made for others'(tab) {
+      const makers = async (user) => (await tab.request(`people/keys?user=${user}`)).body.map((key) => key.creator);
+      await ozone('config set ozone.administrators=cy --force');
+      const [accessKey, secret] = (await ozone('s3 createkey --console -u cy')).stdout.match(/(?<==)\S+/g);
+      const headers = { authorization: `Basic ${btoa(`${accessKey}:${secret}`)}`, 'x-csrf-token': 'any' };
+      const body = JSON.stringify({ action: 'createKey', user: 'bo@corp' });
+      const made = await (await fetch(`${CONSOLE_URL}/api/v1/actions`, { method: 'POST', headers, body })).json();
+      assert.deepEqual(await makers('bo@corp'), ['cy']);
+      await ozone('config unset ozone.administrators --force');
+      await tab.open('users');
+      await tab.button('Disable cy').click();
+      await tab.see(made.accessKey, tab.dialog);
+      await tab.dialog.getByLabel('Delete these keys').check();
+      await tab.submit('Disable');
+      assert.deepEqual(await makers('bo@corp'), []);
+    },
+
+    async 'a session ends with its issuer'(tab) {
       await ozone('issuer remove partner');
       await tab.link('Sign in with corp').waitFor();
     },

@@ -9,14 +9,6 @@ async function expectOnlySignIn(tab) {
   assert.equal(await tab.page.getByRole('link').count(), 0);
 }
 
-async function expectRefusal(tab, opener, confirm, fields = {}) {
-  await tab.button(opener).click();
-  await tab.fill(fields);
-  await tab.button(confirm, tab.dialog).click();
-  await tab.see(/permission|denied|owner/i, tab.dialog.getByRole('alert'));
-  await tab.submit('Cancel');
-}
-
 /** Opens a page, waits until the console knows the visitor's rights, and expects none of `buttons`. */
 async function expectNoOffer(tab, page, buttons) {
   await tab.open('people');
@@ -90,11 +82,14 @@ await runSteps({
   },
 
   async 'a user neither shares nor deletes the file of another'(tab) {
-    await expectNoOffer(tab, 'browse?path=/shared/readable', ['Upload', 'Delete private.txt', 'Rename private.txt']);
-    await expectRefusal(tab, 'Share private.txt', 'Create link');
+    await expectNoOffer(tab, 'browse?path=/shared/readable', ['Upload']);
+    await tab.link('private.txt').waitFor();
+    for (const verb of ['Delete', 'Rename', 'Share']) assert.equal(await tab.button(`${verb} private.txt`).count(), 0, verb);
+    assert.equal(await tab.link('Download private.txt').count(), 0);
+    const { status } = await tab.request('actions', { action: 'share', path: '/shared/readable/private.txt', snapshot: '', seconds: 60 });
+    assert.equal(status, 403);
     await tab.page.getByLabel('Select this page').check();
-    await tab.button('Download 1 file').waitFor();
-    assert.equal(await tab.button('Delete 1 item').count(), 0);
+    for (const name of ['Download 1 file', 'Delete 1 item']) assert.equal(await tab.button(name).count(), 0, name);
     assert.equal(await readFile(inMount('shared/readable/private.txt'), 'utf8'), 'private');
   },
 

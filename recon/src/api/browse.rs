@@ -6,8 +6,11 @@ use futures::StreamExt;
 use ozone_client::objects::{BucketName, DiffPage, KeyName, ListRequest, Page, SnapshotPair};
 use ozone_client::ofs::SNAPSHOTS;
 use ozone_client::{ClientError, Objects};
+use ozone_proto::identity::ExplainAccessRequest;
+use ozone_proto::identity::explain_access_response::Verdict;
+use ozone_proto::namespace::KeyRef;
 use ozone_proto::om::snapshot_diff_response::JobStatusProto;
-use ozone_proto::om::{BucketLayoutProto, Status};
+use ozone_proto::om::{BucketInfo, BucketLayoutProto, Status, VolumeInfo};
 use ozone_proto::settings::Versioning;
 
 use super::replies::browse::{Change, Diff, Entry, Listing, Sizes, Snapshot, Tile};
@@ -15,6 +18,8 @@ use super::{ApiError, Call, PAGE, Result, key_name};
 use crate::mirror::Child;
 
 pub(super) const LISTED: u32 = 200;
+/// Bounds the search for a bucket that the visitor can use.
+const MAX_CLOSED_PAGES: usize = 20;
 const TILES: usize = 60;
 const CONCURRENT_CHECKS: usize = 16;
 const DIFF_POLL: Duration = Duration::from_millis(50);
@@ -43,7 +48,72 @@ fn container(name: &str, owner: &str, modified: u64) -> Entry {
         size: None,
         owner: Some(owner.to_owned()),
         modified: Some(modified),
+        denied: Vec::new(),
     }
+}
+
+/// Returns for each of `entries` in `parent` the `actions` that the OM would refuse. If it cannot tell, as during an
+/// upgrade, the list is empty.
+async fn denied(
+    objects: &Objects,
+    parent: KeyName<'_>,
+    entries: Vec<String>,
+    actions: &[&str],
+) -> Vec<Vec<String>> {
+    if entries.is_empty() {
+        return Vec::new();
+    }
+    let request = ExplainAccessRequest {
+        user: objects.user().to_owned(),
+        target: Some(KeyRef {
+            volume: parent.volume.to_owned(),
+            bucket: parent.bucket.to_owned(),
+            key: directory_prefix(parent.key),
+        }),
+        actions: actions.iter().map(|it| (*it).to_owned()).collect(),
+        entries,
+        ..Default::default()
+    };
+    let reply = objects.explain_access(request).await.unwrap_or_default();
+    let refused = |verdicts: &[Verdict]| {
+        let refused = verdicts.iter().filter(|it| !it.allowed);
+        refused.map(|it| it.action.clone()).collect()
+    };
+    reply.verdicts.chunks(actions.len()).map(refused).collect()
+}
+
+/// Leaves out the buckets of a volume that are neither shared with the visitor nor open to it.
+pub(super) async fn usable(objects: &Objects, mut buckets: Vec<BucketInfo>) -> Vec<BucketInfo> {
+    let foreign = Vec::from_iter(buckets.iter().filter(|it| it.is_foreign()));
+    let volume = key_name(foreign.first().map_or("", |it| &it.volume_name));
+    let names = foreign.iter().map(|it| it.bucket_name.clone()).collect();
+    let mut refusals = denied(objects, volume, names, &["ListBucket"])
+        .await
+        .into_iter();
+    buckets.retain(|it| !it.is_foreign() || refusals.next().is_none_or(|it| it.is_empty()));
+    buckets
+}
+
+/// Returns the usable buckets of the first page that has any, and the start of the next page.
+async fn buckets(
+    objects: &Objects,
+    volume: &str,
+    mut page: Page,
+) -> Result<(Vec<Entry>, Option<String>)> {
+    for _ in 0..MAX_CLOSED_PAGES {
+        let all = objects.list_buckets(volume, &page).await?;
+        let next = all
+            .get(LISTED as usize - 1)
+            .map(|it| it.bucket_name.clone());
+        let entry =
+            |it: &BucketInfo| container(&it.bucket_name, it.owner(), it.modification_time());
+        let entries = Vec::from_iter(usable(objects, all).await.iter().map(entry));
+        match next {
+            Some(next) if entries.is_empty() => page.start = next,
+            next => return Ok((entries, next)),
+        }
+    }
+    Ok((Vec::new(), Some(page.start)))
 }
 
 /// `after` is the `next` of the previous page.
@@ -62,33 +132,49 @@ pub(super) async fn list(call: Call) -> Result<Listing> {
             "the prefix has a slash: put its directories into the path",
         ));
     }
-    let entries: Vec<_> = match (name.volume, name.bucket) {
-        ("", _) => objects
-            .list_volumes(None, &page)
-            .await?
-            .iter()
-            .map(|it| container(&it.volume, &it.owner_name, it.modification_time()))
-            .collect(),
-        (volume, "") => {
-            let buckets = objects.list_buckets(volume, &page).await?;
-            buckets
-                .iter()
-                .map(|it| container(&it.bucket_name, it.owner(), it.modification_time()))
-                .collect()
-        }
-        _ => return in_bucket(objects, name, call.text("snapshot"), page).await,
-    };
-    let next = entries
-        .last()
-        .filter(|_| entries.len() == LISTED as usize)
-        .map(|last| last.name.clone());
-    Ok(Listing {
+    let above_buckets = |(entries, next)| Listing {
         entries,
         next,
         snapshots: Vec::new(),
         is_object_store: None,
         has_versions: false,
-    })
+    };
+    let snapshot = call.text("snapshot");
+    let (mut listing, actions): (_, &[&str]) = match (name.volume, name.bucket) {
+        ("", _) => {
+            let all = objects.list_volumes(None, &page).await?;
+            let next = all.get(LISTED as usize - 1).map(|it| it.volume.clone());
+            let entry =
+                |it: &VolumeInfo| container(&it.volume, &it.owner_name, it.modification_time());
+            (
+                above_buckets((all.iter().map(entry).collect(), next)),
+                &["DeleteVolume"],
+            )
+        }
+        (volume, "") => (
+            above_buckets(buckets(objects, volume, page).await?),
+            &["DeleteBucket"],
+        ),
+        _ => (
+            in_bucket(objects, name, snapshot, page).await?,
+            &["GetObject", "DeleteObject"],
+        ),
+    };
+    if snapshot.is_empty() && call.visitor.name().is_some() {
+        let names =
+            listing
+                .entries
+                .iter()
+                .map(|it| match it.is_directory && !name.bucket.is_empty() {
+                    true => format!("{}/", it.name),
+                    false => it.name.clone(),
+                });
+        let refusals = denied(objects, name, names.collect(), actions).await;
+        for (entry, refused) in listing.entries.iter_mut().zip(refusals) {
+            entry.denied = refused;
+        }
+    }
+    Ok(listing)
 }
 
 async fn in_bucket(
@@ -146,6 +232,7 @@ async fn in_bucket(
             size: Some(file.size()),
             owner: Some(file.owner().to_owned()),
             modified: Some(file.modification_time()),
+            denied: Vec::new(),
         });
     let all = Page {
         limit: PAGE as u32,

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ozone_client::objects::{AclTarget, Page};
+use ozone_client::objects::Page;
 use ozone_common::caller::{Caller, group_name, groups_of, user_id};
 use ozone_proto::identity::ExplainAccessRequest;
-use ozone_proto::namespace::{AclType, KeyRef, Quota, Usage};
+use ozone_proto::namespace::{KeyRef, Quota, Usage};
 use ozone_proto::om::BucketInfo;
-use ozone_proto::om::ozone_obj::ObjectType;
 
-use super::browse::is_denial;
-use super::replies::people::{AccessKey, Grantee, Limits, Owner, People, Policy, User};
+use super::browse::{directory_prefix, is_denial, usable};
+use super::replies::people::{AccessKey, Grantee, Grantees, Limits, Owner, People, Policy, User};
 use super::{Call, PAGE, Result, accounting, key_name};
 
 /// The actions on a bucket that the console offers only to visitors that may take them.
@@ -73,19 +72,19 @@ pub(super) async fn usage(call: Call) -> Result<People> {
     .await
 }
 
-/// The permanent keys of `user`, without their secrets.
+/// The permanent keys of `user`, or those that it has made for others, without their secrets.
 pub(super) async fn keys(call: Call) -> Result<Vec<AccessKey>> {
     call.visitor.check_console_key()?;
-    let keys = call
-        .client()
-        .await?
-        .objects()
-        .list_s3_keys(call.text("user"))
-        .await?;
+    let (client, user) = (call.client().await?, call.text("user"));
+    let keys = match call.parsed("madeForOthers", false)? {
+        true => client.objects().keys_made_for_others(user).await?,
+        false => client.objects().list_s3_keys(user).await?,
+    };
     Ok(keys
         .iter()
         .map(|key| AccessKey {
             access_key: key.access_id.clone(),
+            user: key.user.clone().unwrap_or_else(|| user.to_owned()),
             created: key.created_ms,
             name: key.name.clone(),
             creator: key.creator.clone(),
@@ -125,7 +124,7 @@ pub(super) async fn buckets(call: Call) -> Result<Vec<Limits>> {
             .await
         {
             Err(error) if is_denial(&error) || error.is_not_found() => continue,
-            listed => listed?,
+            listed => usable(client.objects(), listed?).await,
         };
         let used = (
             buckets
@@ -176,14 +175,10 @@ pub(super) async fn policy(call: Call) -> Result<Policy> {
     })
 }
 
-/// The actions that the visitor may take at `path`, by their names in S3. `entry` is one name there.
+/// The actions that the visitor may take at `path`, by their names in S3.
 pub(super) async fn rights(call: Call) -> Result<Vec<String>> {
-    let (name, entry) = (key_name(call.text("path")), call.text("entry"));
-    let inside = |leaf: &str| {
-        format!("{}/{leaf}", name.key.trim_end_matches('/'))
-            .trim_start_matches('/')
-            .to_owned()
-    };
+    let name = key_name(call.text("path"));
+    let new_key = format!("{}{NEW_NAME}", directory_prefix(name.key));
     let questions: Vec<(&str, String, &[&str])> = match (name.volume, name.bucket) {
         ("", _) => {
             let may_create = call.visitor.name().is_none() || call.visitor.reads_all();
@@ -194,20 +189,11 @@ pub(super) async fn rights(call: Call) -> Result<Vec<String>> {
         (_, "") => vec![(NEW_NAME, String::new(), &["CreateBucket"])],
         (_, bucket) => vec![
             (bucket, String::new(), &ON_BUCKET),
-            (bucket, inside(NEW_NAME), &["PutObject"]),
-            (
-                bucket,
-                inside(entry),
-                if entry.is_empty() {
-                    &[]
-                } else {
-                    &["DeleteObject"]
-                },
-            ),
+            (bucket, new_key, &["PutObject"]),
         ],
     };
     let (client, mut allowed) = (call.client().await?, Vec::new());
-    for (bucket, key, actions) in questions.into_iter().filter(|it| !it.2.is_empty()) {
+    for (bucket, key, actions) in questions {
         let request = ExplainAccessRequest {
             user: client.objects().user().to_owned(),
             target: Some(KeyRef {
@@ -229,38 +215,20 @@ pub(super) async fn rights(call: Call) -> Result<Vec<String>> {
     Ok(allowed)
 }
 
-/// The owner of a bucket, the entries of its ACL, and the holders of the named policies about it.
-pub(super) async fn grantees(call: Call) -> Result<Vec<Grantee>> {
+/// The rules that let users into a bucket.
+pub(super) async fn grantees(call: Call) -> Result<Grantees> {
     let (name, client) = (key_name(call.text("path")), call.client().await?);
-    let policies = client
+    let (grants, more) = client
         .objects()
-        .policies_about(name.volume, name.bucket)
+        .list_grants(name.volume, name.bucket)
         .await?;
-    let kind = ObjectType::Bucket;
-    let (entries, owner) = client.objects().acl(AclTarget { kind, name }).await?;
-    let mut all = vec![Grantee {
-        name: format!("user {owner}"),
-        rule: "Owns the bucket".to_owned(),
-    }];
-    for entry in entries {
-        let name = match entry.r#type() {
-            AclType::User if entry.name == owner => continue,
-            AclType::User => format!("user {}", entry.name),
-            AclType::Group => format!("group {}", entry.name),
-            AclType::World => "all users".to_owned(),
-            AclType::Anonymous => "everyone".to_owned(),
-            AclType::ClientIp | AclType::Unknown => format!("network {}", entry.name),
-        };
-        all.push(Grantee {
-            name,
-            rule: format!("ACL {entry:#}"),
-        });
-    }
-    for policy in policies {
-        all.extend(policy.holders.iter().map(|holder| Grantee {
-            name: holder.to_string(),
-            rule: format!("Policy {}", policy.name),
-        }));
-    }
-    Ok(all)
+    let grantees = grants.into_iter().map(|it| Grantee {
+        name: it.grantee,
+        rule: it.rule,
+        refusal: it.refusal,
+    });
+    Ok(Grantees {
+        grantees: grantees.collect(),
+        more,
+    })
 }

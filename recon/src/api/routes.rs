@@ -234,17 +234,17 @@ fn of_users() -> Vec<Route> {
         for_users("/people", people::usage).about("The owners of files"),
         for_users("/people/keys", people::keys)
             .about("The permanent S3 keys of a user")
-            .with::<String>("user", "The owner of the keys"),
+            .with::<String>("user", "The owner of the keys")
+            .with::<bool>(
+                "madeForOthers",
+                "Lists the keys that the user has made for others instead",
+            ),
         for_users("/people/buckets", people::buckets).about("The quotas of volumes and buckets"),
         for_users("/people/rights", people::rights)
             .about("The actions that the visitor may take in a directory")
-            .with::<String>("path", PATH)
-            .with::<String>(
-                "entry",
-                "One entry of the directory, to tell whether entries may be deleted",
-            ),
+            .with::<String>("path", PATH),
         for_users("/people/grantees", people::grantees)
-            .about("The users, groups and roles that the rules of a bucket name")
+            .about("The rules that let users, groups and roles into a bucket")
             .with::<String>("path", "`/VOLUME/BUCKET`"),
         for_users("/people/policy", people::policy)
             .about("The policy of a bucket")

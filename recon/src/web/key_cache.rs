@@ -82,6 +82,11 @@ impl KeyCache {
         self.keys.lock().get(access_id).cloned()
     }
 
+    /// Drops a key that the OM has just called unknown, or not that of an administrator.
+    pub(super) fn forget(&self, access_id: &str) {
+        self.keys.lock().remove(access_id);
+    }
+
     /// Whether the cache has news of the keys from after `time`.
     pub(super) fn is_newer_than(&self, time: Instant) -> bool {
         self.refreshed.lock().is_some_and(|it| it > time)

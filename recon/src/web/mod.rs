@@ -180,7 +180,7 @@ async fn admit(app: &App, head: &axum::http::request::Parts) -> Result<Visitor, 
         app.recon.wake().await;
     }
     let is_change = ![Method::GET, Method::HEAD].contains(&head.method);
-    let mut visitor = app.sessions.identify(app, &head.headers, is_change).await?;
+    let mut visitor = app.sessions.identify(app, &head.headers).await?;
     if let Some(ConnectInfo(Peer(peer))) = head.extensions.get::<ConnectInfo<Peer>>() {
         visitor.origin = app.proxies.origin(*peer, &head.headers);
     }

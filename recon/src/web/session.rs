@@ -32,12 +32,10 @@ use crate::api::replies::{Json, SessionInfo};
 use crate::api::{ApiError, Result, parse_body, within_deadline};
 use crate::cluster::Service;
 
-/// How long a session lasts after its key was deleted, its user has lost a role, or it has signed out at another Recon.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a request waits for that check. The console must stay usable while the OM hangs.
-const RECHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same for a request that fails without the check, such as a change.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Deadline for the OM's answer about a session.
+const OM_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pacing: a request that waits for the OM looks so often whether that still leads.
+const LEADER_POLL: Duration = Duration::from_millis(100);
 /// Slows down guessing.
 const REFUSAL_DELAY: Duration = Duration::from_millis(300);
 const MAX_SESSIONS_PER_USER: usize = 32;
@@ -132,6 +130,7 @@ pub(super) async fn verify_by(
     };
     let signed_out = found.records_sign_outs().then_some(found.signed_out);
     let Some(secret) = found.secret_key else {
+        app.keys.forget(access_key);
         return Ok(None);
     };
     // A temporary key is valid only with its token, and within its policy.
@@ -153,6 +152,9 @@ pub(super) async fn verify_by(
             .get_standing(request),
     )
     .await?;
+    if !standing.administrator {
+        app.keys.forget(access_key);
+    }
     let caller = ozone_kv::blocking(move || Caller::try_named(&user)).await??;
     Ok(Some(User {
         caller,
@@ -167,6 +169,13 @@ pub(super) async fn verify_by(
 
 pub(super) fn has_leader(app: &App) -> bool {
     app.recon.seen().leader(Service::Om).is_some()
+}
+
+/// Returns once Recon sees no leading OM. The console must stay usable while the OM hangs.
+async fn loss_of_leader(app: &App) {
+    while has_leader(app) {
+        tokio::time::sleep(LEADER_POLL).await;
+    }
 }
 
 /// Like [`verify`], but accepts the cached key of an administrator if the OM cannot tell.
@@ -283,16 +292,11 @@ impl Sessions {
     }
 
     /// Fails only for a wrong key. A session that has ended counts as none.
-    pub(super) async fn identify(
-        &self,
-        app: &App,
-        headers: &HeaderMap,
-        is_change: bool,
-    ) -> Result<Visitor> {
+    pub(super) async fn identify(&self, app: &App, headers: &HeaderMap) -> Result<Visitor> {
         // A tool has a session too, so that Prometheus still gets the findings while no OM leads.
         if let Some(key) = basic_key(headers) {
             let id = SessionId::Tool(key.clone());
-            return match self.resume(app, &id, None, is_change).await {
+            return match self.resume(app, &id, None).await {
                 Some(visitor) => Ok(visitor),
                 None => {
                     Ok(self.begin(app, id, require(app, Proof::Secret(&key)).await?, Some(key)))
@@ -307,7 +311,7 @@ impl Sessions {
         if signed.as_ref().is_some_and(|it| self.has_ended(app, it)) {
             return Ok(guest);
         }
-        let resumed = self.resume(app, &id, signed.as_ref(), is_change).await;
+        let resumed = self.resume(app, &id, signed.as_ref()).await;
         let visitor = match (resumed, &signed) {
             (Some(visitor), _) => visitor,
             (None, None) => return Ok(guest),
@@ -338,14 +342,13 @@ impl Sessions {
             || cached.is_some_and(|it| sign_outs::covers(&it, cookie.session))
     }
 
-    /// Returns the visitor of a known session that has not ended. Each request checks the key until one check has
-    /// succeeded, and so does each change.
+    /// Returns the visitor of a known session that has not ended. Each request asks the OM, so that a change of rights
+    /// binds the next one.
     async fn resume(
         &self,
         app: &App,
         id: &SessionId,
         cookie: Option<&SignedCookie<'_>>,
-        is_change: bool,
     ) -> Option<Visitor> {
         let is_alive = |session: &&Session| session.began.elapsed() < self.lifetime;
         let mut session = self.open.lock().get(id).filter(is_alive)?.clone();
@@ -353,42 +356,39 @@ impl Sessions {
             Some(cookie) => Proof::Cookie(cookie),
             None => Proof::Secret(session.key.as_ref()?),
         };
-        // Only the key cache tells whether an idle session has ended before an outage, and it has only administrators.
-        let is_followed = app
-            .keys
-            .get(proof.access_key())
-            .is_some_and(|it| proof.fits_cache(&it))
-            || (session.user.standing.administrator && !app.keys.is_newer_than(session.checked));
-        let (asked, mut is_unconfirmed) = (Instant::now(), false);
-        let is_due =
-            is_change || session.user.is_cached() || session.checked.elapsed() >= RECHECK_INTERVAL;
-        if is_due && !has_leader(app) {
-            is_unconfirmed = true;
-        } else if is_due {
-            let timeout = if is_change || !is_followed {
-                CHANGE_TIMEOUT
-            } else {
-                RECHECK_TIMEOUT
-            };
-            let verdict = tokio::time::timeout(timeout, verify(app, proof)).await;
-            match verdict {
-                Ok(Ok(Some(user))) => {
-                    (session.user, session.checked) = (user, asked);
-                    self.open.lock().get_mut(id)?.clone_from(&session);
+        let asked = Instant::now();
+        let verdict = tokio::select! {
+            biased;
+            () = loss_of_leader(app) => None,
+            () = tokio::time::sleep(OM_TIMEOUT) => None,
+            verdict = verify(app, proof) => verdict.ok(),
+        };
+        let is_unconfirmed = verdict.is_none();
+        match verdict {
+            Some(Some(user)) => {
+                (session.user, session.checked) = (user, asked);
+                // The reply to an earlier request may arrive later.
+                let mut open = self.open.lock();
+                let stored = open.get_mut(id)?;
+                if stored.checked <= asked {
+                    stored.clone_from(&session);
                 }
-                Ok(Ok(None)) => {
-                    self.end(app, id, cookie).await;
-                    return None;
-                }
-                _ => is_unconfirmed = true,
             }
-        }
-        // A sign-out at another Recon cannot arrive without an OM, so a cookie then shows at most the diagnosis.
-        if is_unconfirmed && app.secure && (!is_followed || (cookie.is_some() && !has_leader(app)))
-        {
-            session.user.key = None;
-            session.user.standing.administrator &= is_followed;
-            session.user.standing.reads_all = false;
+            Some(None) => {
+                self.end(app, id, cookie).await;
+                return None;
+            }
+            // A change of rights or a sign-out may have been missed, so the session shows at most the diagnosis.
+            None if app.secure => {
+                // Only the key cache tells whether an idle session has ended before an outage.
+                let cached = app.keys.get(proof.access_key());
+                let is_followed = cached.is_some_and(|it| proof.fits_cache(&it))
+                    || !app.keys.is_newer_than(session.checked);
+                session.user.key = None;
+                session.user.standing.administrator &= is_followed;
+                session.user.standing.reads_all = false;
+            }
+            None => {}
         }
         Some(Visitor {
             user: Some(session.user),
@@ -503,7 +503,7 @@ async fn sign_out(
     let mut is_pending = signed.is_some_and(|it| app.sign_outs.is_unsent(&it));
     if is_pending && has_leader(&app) {
         // After a failure, the delivery continues in the background.
-        let sent = tokio::time::timeout(CHANGE_TIMEOUT, app.sign_outs.send(&app.recon)).await;
+        let sent = tokio::time::timeout(OM_TIMEOUT, app.sign_outs.send(&app.recon)).await;
         is_pending = !matches!(sent, Ok(Ok(())));
     }
     let outcome = match is_pending {

@@ -104,7 +104,7 @@ fn hide_file_from(cluster: &Cluster, user: &str) {
 fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) -> Cluster {
     let copy = install();
     let mut sets: Vec<_> = user.iter().map(|_| SECURITY.to_owned()).collect();
-    if script == "operator.js" {
+    if ["operator.js", "issuer.js"].contains(&script) {
         // SCM then stores settings. Without a directory, the name starts no other part of `ozone init`.
         sets.push("ozone.host.members.file=members.xml".to_owned());
     }

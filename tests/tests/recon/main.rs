@@ -8,6 +8,7 @@ mod fixture;
 mod https;
 mod metrics;
 mod mirror;
+mod offers;
 mod openapi;
 mod operations;
 mod restore;

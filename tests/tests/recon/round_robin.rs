@@ -9,7 +9,7 @@ use ozone_tests::{Daemon, Daemons};
 use serde_json::json;
 
 use crate::fixture::{Api, TIMEOUT, secure_daemons};
-use crate::sign_in::{USER, act, await_status, sign_in};
+use crate::sign_in::{USER, act, as_tool, await_status, sign_in};
 
 const RECONS: [Daemon; 2] = [Daemon::Recon, Daemon::SecondRecon];
 
@@ -98,15 +98,40 @@ fn a_session_works_at_each_recon_until_its_sign_out_revocation_or_expiry() {
         session[1].get("browse");
         assert_eq!(session[1].status("findings"), 403);
         site.daemons.succeed(revocation);
-        session
-            .iter()
-            .for_each(|it| await_status(it, "browse", 401));
+        assert_eq!(session.each_ref().map(|it| it.status("people")), [401; 2]);
     }
 
     // The lifetime counts from the sign-in, not from the first request at a Recon.
     site.daemons.set("ozone.recon.session.lifetime", "1s");
     site.restart_recon(1);
     assert_eq!(staying[1].status("browse"), 401);
+}
+
+#[test]
+fn a_removed_administrator_loses_the_pages_of_each_recon_with_the_next_request() {
+    let mut site = Site::start();
+    // SCM then stores settings.
+    site.daemons.set("ozone.host.members.file", "members.xml");
+    for daemon in [Daemon::Scm, Daemon::OmNode(1)] {
+        site.daemons.kill9(daemon);
+        site.daemons.start_one(daemon);
+    }
+    let set = format!("ozone.administrators={USER}");
+    site.daemons.succeed(&["config", "set", &set, "--force"]);
+    let key = create_key(&site.daemons, USER);
+    let [first, second] = site.sign_in(&key);
+    let mut guest = Api::of_daemons(&site.daemons);
+    guest.port = second.port;
+    let sessions = [first, second, as_tool(&guest, &key)];
+    sessions
+        .iter()
+        .for_each(|it| await_status(it, "events", 200));
+    site.daemons
+        .succeed(&["config", "unset", "ozone.administrators", "--force"]);
+    let statuses = || sessions.each_ref().map(|it| it.status("events"));
+    assert_eq!(statuses(), [403; 3]);
+    site.daemons.kill9(Daemon::OmNode(1));
+    assert_eq!(statuses(), [403; 3], "an outage brings no right back");
 }
 
 #[test]

@@ -330,3 +330,29 @@ fn a_share_link_opens_one_file_until_it_expires_or_its_key_or_user_is_revoked() 
     cluster.succeed(&["user", "disable", USER]);
     assert_eq!(guest.status(&of_user), 401);
 }
+
+#[test]
+fn a_key_from_the_console_is_listed_for_its_creator_and_for_the_creator_of_its_console_key() {
+    let settings = ["ozone.acl.enabled=true", "ozone.s3.administrators=ann,bo"];
+    let cluster = with_recon(1, &settings);
+    let mut by_ann = std::process::Command::new(ozone_tests::cluster::binary());
+    by_ann.arg(format!("--set=ozone.om.address={}", cluster.om_address()));
+    by_ann.args(["s3", "createkey", "--console", "-u", "di"]);
+    let printed = by_ann.env("HADOOP_USER_NAME", "ann").output().unwrap();
+    let of_di = parse_key(&String::from_utf8_lossy(&printed.stdout));
+    let guest = Api::of(&cluster);
+    for (key, user) in [(of_di, "di"), (cluster.create_key("bo"), "cy")] {
+        let action = json!({ "action": "createKey", "user": user });
+        assert_eq!(act(&sign_in(&guest, &key), &action), 200);
+    }
+    let root = sign_in(&guest, &cluster.create_key("root"));
+    let creators = |user| {
+        let keys = root.get(&format!("people/keys?user={user}&madeForOthers=true"));
+        let keys = keys.as_array().unwrap().iter();
+        let mut names = Vec::from_iter(keys.map(|it| it["creator"].as_str().unwrap().to_owned()));
+        names.sort();
+        names
+    };
+    assert_eq!(creators("ann"), ["ann", "di"]);
+    assert_eq!(creators("bo"), ["bo"]);
+}

@@ -1,10 +1,10 @@
 // The list and the changes of `ozone user`.
 
 import { useState } from 'preact/hooks';
-import { act, usePoll } from '../api.ts';
+import { act, read, usePoll } from '../api.ts';
 import { flags, number, shell, size } from '../format.ts';
 import { link } from '../route.ts';
-import type { Schema } from '../types.ts';
+import type { Reply, Schema } from '../types.ts';
 import { ask, show } from '../ui/dialogs.tsx';
 import { Badge, Button, Card, type Column, Loaded, PageHead, Pager, Table, TitledCommand } from '../ui/parts.tsx';
 import { Limit, NO_LIMIT, asArgument, quotaFields, spaceLimit } from './people.tsx';
@@ -54,18 +54,56 @@ const add = () =>
       showAdded(user.trim(), await act({ action: 'addUser', user: user.trim(), bucket: bucket.trim() || null })),
   });
 
-const switchVerb = (user: User) => (user.isDisabled ? 'Enable' : 'Disable');
-const switchState = (user: User) =>
+const enable = ({ name }: User) =>
   ask({
-    title: `${switchVerb(user)} ${user.name}`,
-    text: user.isDisabled
-      ? 'The keys and certificates of the user work again.'
-      : 'All interfaces then refuse the user. The data, keys and certificates stay.',
-    command: () => shell`ozone user ${switchVerb(user).toLowerCase()} ${user.name}`,
-    confirm: switchVerb(user),
-    danger: !user.isDisabled,
-    run: () => act({ action: 'setUser', user: user.name, disabled: !user.isDisabled }).then(() => `${switchVerb(user)}d ${user.name}.`),
+    title: `Enable ${name}`,
+    text: 'The keys and certificates of the user work again.',
+    command: () => shell`ozone user enable ${name}`,
+    confirm: 'Enable',
+    run: () => act({ action: 'setUser', user: name, disabled: false }).then(() => `Enabled ${name}.`),
   });
+
+function MadeKeys({ user }: { user: string }) {
+  const columns: Column<Reply<'people/keys'>[number]>[] = [
+    ['Key', (key) => <code>{key.accessKey}</code>],
+    ['User', (key) => key.user],
+  ];
+  return (
+    <Loaded of={usePoll('people/keys', { user, madeForOthers: true }, 10_000)}>
+      {(keys) => <Table compact columns={columns} rows={keys} rowKey={(key) => key.accessKey} empty="It has made none." />}
+    </Loaded>
+  );
+}
+
+async function deleteMadeKeys(user: string) {
+  // A reply has only a part of many keys.
+  for (let keys; (keys = await read('people/keys', { user, madeForOthers: true })).length;) {
+    for (const key of keys) await act({ action: 'deleteKey', user: key.user, key: key.accessKey });
+  }
+}
+
+const disable = ({ name }: User) =>
+  ask({
+    title: `Disable ${name}`,
+    text: (
+      <>
+        <p>All interfaces then refuse the user. The data, keys and certificates stay.</p>
+        <p>The user may know the secrets of the keys that it has made for others:</p>
+        <MadeKeys user={name} />
+      </>
+    ),
+    fields: [{ name: 'revoke', label: 'Delete these keys', type: 'checkbox', optional: true }],
+    command: ({ revoke }) => shell`ozone user disable ${name}` + (revoke ? ' --revoke-made-keys' : ''),
+    confirm: 'Disable',
+    danger: true,
+    run: async ({ revoke }) => {
+      await act({ action: 'setUser', user: name, disabled: true });
+      if (revoke) await deleteMadeKeys(name);
+      return `Disabled ${name}.`;
+    },
+  });
+
+const switchVerb = (user: User) => (user.isDisabled ? 'Enable' : 'Disable');
 
 const editQuota = (user: User) =>
   ask({
@@ -100,7 +138,7 @@ const USERS: Column<User>[] = [
     (user) => (
       <div class="buttons">
         {(user.isDisabled || !user.isAdministrator) && (
-          <Button kind="small" aria-label={`${switchVerb(user)} ${user.name}`} onClick={() => switchState(user)}>
+          <Button kind="small" aria-label={`${switchVerb(user)} ${user.name}`} onClick={() => (user.isDisabled ? enable : disable)(user)}>
             {switchVerb(user)}
           </Button>
         )}

@@ -50,6 +50,9 @@ pub(crate) struct Version {
 pub(crate) struct Entry {
     pub(crate) name: String,
     pub(crate) is_directory: bool,
+    /// The actions on it that the OM would refuse, such as `DeleteObject`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) denied: Vec<String>,
     /// Only for a file.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

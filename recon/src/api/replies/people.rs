@@ -33,6 +33,7 @@ pub(crate) struct People {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AccessKey {
     pub(crate) access_key: String,
+    pub(crate) user: String,
     pub(crate) created: Option<i64>,
     pub(crate) name: Option<String>,
     pub(crate) creator: Option<String>,
@@ -48,6 +49,16 @@ pub(crate) struct AccessKey {
 pub(crate) struct Grantee {
     pub(crate) name: String,
     pub(crate) rule: String,
+    /// Why a request over TLS from an unknown address is refused all the same, or empty.
+    pub(crate) refusal: String,
+}
+
+/// The grants of a bucket.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Grantees {
+    pub(crate) grantees: Vec<Grantee>,
+    /// Whether there are too many to list them all.
+    pub(crate) more: bool,
 }
 
 /// The quotas of a volume or a bucket, and their use.

@@ -1,4 +1,4 @@
-import { type Poll, address, session, usePoll } from '../../api.ts';
+import { type Poll, address, usePoll } from '../../api.ts';
 import { moment, size } from '../../format.ts';
 import { amend } from '../../route.ts';
 import type { Reply, Schema } from '../../types.ts';
@@ -7,7 +7,7 @@ import { Badge, Button, type Column, IconButton, Table } from '../../ui/parts.ts
 import { deleteForGood, hide, rename, trash } from './actions.ts';
 import type { Place, Position } from './place.ts';
 import { restore, restoreFromTrash } from './restore.tsx';
-import { useRights } from './rights.ts';
+import { mayDelete, mayRead, useRights } from './rights.ts';
 import { useSelection } from './selection.tsx';
 import { share } from './share.tsx';
 
@@ -43,8 +43,8 @@ function Actions({
   fate,
   isObjectStore,
   hasVersions,
-  mayChange,
-}: Row & { isObjectStore?: boolean; hasVersions: boolean; mayChange: boolean }) {
+  mayAdd,
+}: Row & { isObjectStore?: boolean; hasVersions: boolean; mayAdd: boolean }) {
   const { name, isDirectory } = entry;
   // A directory of an object store is only a common prefix of keys.
   const isChangeable = !place.snapshot && !(isObjectStore && isDirectory);
@@ -59,12 +59,12 @@ function Actions({
       {hasVersions && isChangeable && (
         <IconButton icon="restore" label={`Versions of ${name}`} onClick={() => amend({ view: 'versions', prefix: name, after: '' })} />
       )}
-      {!isDirectory && <IconButton icon="download" label={`Download ${name}`} href={download} download={name} />}
-      {!isDirectory && <IconButton icon="share" label={`Share ${name}`} onClick={() => share(place, name)} />}
-      {mayChange && isChangeable && place.isInBucket && (
+      {!isDirectory && mayRead(entry) && <IconButton icon="download" label={`Download ${name}`} href={download} download={name} />}
+      {!isDirectory && mayRead(entry) && <IconButton icon="share" label={`Share ${name}`} onClick={() => share(place, name)} />}
+      {mayAdd && mayDelete(entry) && isChangeable && place.isInBucket && (
         <IconButton icon="rename" label={`Rename ${name}`} onClick={() => rename(place, name)} />
       )}
-      {mayChange && isChangeable && (
+      {mayDelete(entry) && isChangeable && (
         <IconButton
           icon="trash"
           label={`Delete ${name}`}
@@ -84,9 +84,8 @@ function emptyText(place: Place, { prefix }: Position) {
 /** `tiles` have the sizes of the largest directories. */
 export function Listing({ place, page, position, tiles = [] }: ListingProps) {
   const { entries, next, isObjectStore, hasVersions } = page;
-  const [may, user] = [useRights(place.path, entries.find((it) => !it.isDirectory)?.name), session.use()?.user];
-  const mayChange = (entry: Entry) => !place.isInBucket || entry.owner === user || may('PutObject') || may('DeleteObject');
-  const { checkbox, bar } = useSelection(place, page, mayChange);
+  const mayAdd = useRights(place.path)('PutObject');
+  const { checkbox, bar } = useSelection(place, page);
   const now = usePoll(place.snapshot && 'browse', { path: place.path, ...position }, 5000);
   const sizeOf = (entry: Entry) => entry.size ?? tiles.find((tile) => tile.isDirectory && tile.name === entry.name)?.size;
   const columns: Column<Entry>[] = [
@@ -103,7 +102,7 @@ export function Listing({ place, page, position, tiles = [] }: ListingProps) {
           fate={fateOf(entry, now)}
           isObjectStore={isObjectStore}
           hasVersions={hasVersions}
-          mayChange={mayChange(entry)}
+          mayAdd={mayAdd}
         />
       ),
       'actions',

@@ -8,6 +8,7 @@ import { ask } from '../../ui/dialogs.tsx';
 import { Button } from '../../ui/parts.tsx';
 import { VERSIONS_STAY } from './actions.ts';
 import type { Place } from './place.ts';
+import { mayDelete, mayRead } from './rights.ts';
 
 type Entry = Schema<'Entry'>;
 
@@ -68,7 +69,7 @@ function remove(place: Place, { isObjectStore, hasVersions }: Reply<'browse'>, n
 }
 
 /** Returns the checkbox of each entry, and the bar with the actions on the selected ones. */
-export function useSelection(place: Place, page: Reply<'browse'>, mayChange: (entry: Entry) => boolean) {
+export function useSelection(place: Place, page: Reply<'browse'>) {
   const [names, setNames] = useState<string[]>([]);
   const drop = (name: string) => setNames((old) => old.filter((it) => it !== name));
   // A directory can only move to the trash.
@@ -88,12 +89,12 @@ export function useSelection(place: Place, page: Reply<'browse'>, mayChange: (en
         <input type="checkbox" checked={isAll} onChange={() => setNames(isAll ? [] : all.map((it) => it.name))} />
         Select this page
       </label>
-      {files.length > 0 && (
+      {files.length > 0 && files.every(mayRead) && (
         <Button kind="small" icon="download" onClick={() => download(place, files)}>
           Download {counted(files.length, 'file')}
         </Button>
       )}
-      {chosen.length > 0 && chosen.every(mayChange) && !place.snapshot && (
+      {chosen.length > 0 && chosen.every(mayDelete) && !place.snapshot && (
         <Button
           kind="small"
           icon="trash"

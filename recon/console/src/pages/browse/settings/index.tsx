@@ -73,7 +73,10 @@ function usePolicyText(path: string) {
 function Grantees({ path }: { path: string }) {
   const { data, error } = usePoll('people/grantees', { path }, 10_000);
   return (
-    <Card title="Who may use it" note="Administrators and the owner of the volume may too, and the bucket's own policy can name more">
+    <Card
+      title="Who may use it"
+      note="Administrators may too, and files can have their own rights. ozone user explain decides a single case"
+    >
       {error && <Empty>{error.status === 403 ? 'Only the owner of the bucket sees this.' : sentence(error.message)}</Empty>}
       {!error && data && (
         <Table
@@ -81,11 +84,13 @@ function Grantees({ path }: { path: string }) {
           columns={[
             ['Who', ({ name }) => <strong>{name}</strong>],
             ['By', ({ rule }) => rule],
+            ['Refused all the same', ({ refusal }) => (refusal ? sentence(refusal) : '–')],
           ]}
-          rows={data}
-          rowKey={({ name, rule }) => `${name} ${rule}`}
+          rows={data.grantees}
+          rowKey={(row) => `${data.grantees.indexOf(row)}`}
         />
       )}
+      {data?.more && <p class="footnote">The bucket has more grants than this list can show.</p>}
     </Card>
   );
 }
