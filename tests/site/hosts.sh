@@ -122,8 +122,8 @@ add_users() {
   cp /etc/ozone/ca.crt .
 }
 
-# Prints the row $1 of the keys that `ozone user add` has printed for Ann.
-key_of_ann() { sed -n "s/^ *$1  *//Ip" "$SHARED/ann.keys"; }
+# Prints the row $1 of the keys that `ozone user add` has printed for Ann, or into the file $KEYS.
+key_of_ann() { sed -n "s/^ *$1  *//Ip" "$SHARED/${KEYS:-ann.keys}"; }
 
 # Fails if a user's program still runs on a client, or a mount does not answer.
 clients_are_idle() {

@@ -7,7 +7,7 @@ use crate::cost::Work;
 use crate::site::REPOSITORY;
 
 /// The steps that stop servers.
-const FAULTS: [&str; 1] = ["zone_loss"];
+const FAULTS: [&str; 2] = ["organisation", "zone_loss"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
