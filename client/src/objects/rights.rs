@@ -217,7 +217,7 @@ impl Objects {
         };
         let mut keys = call!(self, ListS3Keys, ListS3Keys, request)?.keys;
         // Release 0.5.0 replies with the user's own keys.
-        keys.retain(|it| it.creator() == user);
+        keys.retain(|it| it.creator.is_some());
         Ok(keys)
     }
 

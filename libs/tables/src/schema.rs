@@ -66,8 +66,8 @@ pub const GROUP: Table<GroupKey, GroupRow> = Table::new(META.name);
 pub const POLICY: Table<PolicyKey, PolicyRow> = Table::new(META.name);
 /// The administrators, and the last changes of anyone's rights.
 pub const IDENTITIES: Table<IdentitiesKey, IdentitiesRow> = Table::new(META.name);
-/// The uids for which an OM has found an account.
-pub const ACCOUNT: Table<AccountKey, ()> = Table::new(META.name);
+/// The uids for which the OMs have found an account, with its last name.
+pub const ACCOUNT: Table<AccountKey, String> = Table::new(META.name);
 /// The issuers of OpenID Connect.
 pub const ISSUER: Table<IssuerKey, IssuerRow> = Table::new(META.name);
 /// The user that a claim has created for each subject.

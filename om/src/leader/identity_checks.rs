@@ -6,14 +6,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell};
 
-/// Maximum number of remembered users.
-const MAX_USERS: usize = 100_000;
+/// Maximum number of remembered users, and of groups.
+const MAX_NAMES: usize = 100_000;
 /// The number of accounts that can be renewed at once.
 const TURNS: usize = 32;
 
 #[derive(Default)]
 pub(crate) struct IdentityChecks {
     accounts: Mutex<HashMap<String, Duration>>,
+    /// The gids on which the hosts have agreed, with the time.
+    groups: Mutex<HashMap<String, (Duration, Option<u32>)>>,
     turns: [tokio::sync::Mutex<()>; TURNS],
     /// Set once this tenure has tried to renew the administrators.
     pub(crate) first_renewal: OnceCell<()>,
@@ -39,10 +41,23 @@ impl IdentityChecks {
     }
 
     pub(crate) fn note(&self, user: &str, at: Duration) {
-        let mut accounts = self.accounts.lock();
-        if accounts.len() >= MAX_USERS {
-            accounts.clear();
-        }
-        accounts.insert(user.to_owned(), at);
+        insert(&mut self.accounts.lock(), user, at);
     }
+
+    /// Returns the time since the last comparison of a group, and its result.
+    pub(crate) fn group(&self, name: &str, now: Duration) -> Option<(Duration, Option<u32>)> {
+        let (at, gid) = *self.groups.lock().get(name)?;
+        Some((now.saturating_sub(at), gid))
+    }
+
+    pub(crate) fn note_group(&self, name: &str, at: Duration, gid: Option<u32>) {
+        insert(&mut self.groups.lock(), name, (at, gid));
+    }
+}
+
+fn insert<T>(map: &mut HashMap<String, T>, name: &str, value: T) {
+    if map.len() >= MAX_NAMES {
+        map.clear();
+    }
+    map.insert(name.to_owned(), value);
 }

@@ -32,11 +32,10 @@ use ozone_proto::virtual_block::MapPage;
 use ozone_raft::Group;
 use ozone_rpc::channel::Channels;
 
-use crate::access::admins::AdminConfig;
-use crate::access::users::Users;
 use crate::error::{OmError, Result};
 use crate::replica::block_pool::BlockPool;
 use crate::replica::diff_jobs::Jobs;
+use crate::replica::identities::Host;
 use crate::replica::keyring::Keyring;
 use crate::replica::scm_client::Blocks;
 use crate::replica::secrets::Secrets;
@@ -66,10 +65,9 @@ pub struct Replica {
     pub diffs: Jobs,
     pub clock: Arc<dyn Clock>,
     pub rng: Arc<dyn Rng>,
-    pub admins: Arc<AdminConfig>,
+    pub host: Arc<Host>,
     pub(crate) secrets: Secrets,
     pub(crate) keyring: Keyring,
-    pub users: Arc<Users>,
     /// The connections to the other OMs.
     pub(crate) peers: Arc<Channels>,
     pub(crate) token_periods: Periods,

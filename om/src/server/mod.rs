@@ -468,18 +468,18 @@ impl OmServer {
     }
 }
 
-fn own_host(options: &OmOptions) -> Host {
-    Host {
-        admins: Arc::new(AdminConfig::from_config(&options.config)),
-        users: Arc::new(Users::new(options.clock.clone())),
-    }
+fn own_host(options: &OmOptions) -> Arc<Host> {
+    Arc::new(Host {
+        admins: AdminConfig::from_config(&options.config),
+        users: Users::new(options.clock.clone()),
+    })
 }
 
 fn replica(
     options: &OmOptions,
     (state, reports, secrets): (Arc<OmState>, ReportStore, Secrets),
     (group, address): (Arc<Group>, String),
-    (blocks, host): (Blocks, Host),
+    (blocks, host): (Blocks, Arc<Host>),
     channels: &Arc<Channels>,
 ) -> Result<Replica> {
     Ok(Replica {
@@ -503,10 +503,9 @@ fn replica(
         diffs: Jobs::new(reports),
         clock: options.clock.clone(),
         rng: options.rng.clone(),
-        admins: host.admins,
+        host,
         secrets,
         keyring: Keyring::from_config(&options.config)?,
-        users: host.users,
         peers: Arc::new(channels.to(Role::Om)),
         token_periods: Periods::from_config(&options.config).map_err(start)?,
     })

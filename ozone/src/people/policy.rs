@@ -17,7 +17,7 @@ use super::{S3_VOLUME_KEY, connect, listed};
 use crate::output;
 
 /// The actions of the users of a shared bucket. They can neither change its rights nor destroy versions.
-const SHARED_ACTIONS: [&str; 12] = [
+const SHARED_ACTIONS: [&str; 13] = [
     "s3:ListBucket",
     "s3:ListBucketVersions",
     "s3:ListBucketMultipartUploads",
@@ -28,6 +28,7 @@ const SHARED_ACTIONS: [&str; 12] = [
     "s3:PutObject",
     "s3:PutObjectTagging",
     "s3:DeleteObject",
+    "s3:DeleteObjectTagging",
     "s3:AbortMultipartUpload",
     "s3:ListMultipartUploadParts",
 ];

@@ -145,11 +145,28 @@ impl Gateway {
                 BucketAlreadyOwnedByYou,
                 "Your previous request to create the named bucket succeeded and you already own it"
             )),
+            // As for the users of one account at Amazon. rclone creates the bucket of each upload, and accepts only this error.
+            false if self.is_shared(objects, bucket).await => Err(s3_error!(
+                BucketAlreadyOwnedByYou,
+                "The bucket already exists, and is shared with you"
+            )),
             false => Err(s3_error!(
                 BucketAlreadyExists,
                 "The requested bucket name is not available: another user owns it"
             )),
         }
+    }
+
+    /// Returns whether the caller's list of buckets shows this one.
+    async fn is_shared(&self, objects: &Objects, bucket: &str) -> bool {
+        let page = Page {
+            prefix: bucket.to_owned(),
+            start: String::new(),
+            limit: 1,
+        };
+        let listed = objects.list_bucket_properties(&self.volume, &page).await;
+        let mut listed = listed.into_iter().flatten();
+        listed.any(|it| it.bucket_name == bucket && it.is_foreign == Some(false))
     }
 
     pub(crate) async fn bucket_head(

@@ -109,7 +109,16 @@ impl Principal {
             }
             Ok(true) => Ok(Ground::Policy),
             Ok(false) if self.sees_absence(right, place) => Ok(Ground::Policy),
-            Ok(false) => self.by_acls(right, place),
+            Ok(false) => match self.by_acls(right, place) {
+                Err(_) if action.is_none() && self.sees_in_listing(right, place) => Ok(Ground::Acl),
+                Err(mut refusal) if !self.attached.policies.is_empty() => {
+                    if let Some(action) = action.or(right.action(place.depth)) {
+                        refusal.rule += &format!(", and no policy allows s3:{action}");
+                    }
+                    Err(refusal)
+                }
+                outcome => outcome,
+            },
             Err(rule) => Err(Refusal::of(right, place, rule)),
         };
         ground.map_err(|refusal| self.refused(&refusal, place))
@@ -119,6 +128,13 @@ impl Principal {
     fn sees_absence(&self, right: Right, place: &Place) -> bool {
         (right, place.depth) == (Right::Read, Depth::Key)
             && place.target.is_none()
+            && place.version.is_none()
+            && self.by_policies(Right::List, None, place) == Ok(true)
+    }
+
+    /// Returns whether a listing that a policy allows would show the attributes. A mount needs them for each part of a path.
+    fn sees_in_listing(&self, right: Right, place: &Place) -> bool {
+        (right, place.depth) == (Right::Stat, Depth::Key)
             && place.version.is_none()
             && self.by_policies(Right::List, None, place) == Ok(true)
     }

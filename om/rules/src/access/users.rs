@@ -50,10 +50,20 @@ impl Users {
             .await
     }
 
-    /// Like [`Self::find`], without the cache.
-    pub async fn find_now(&self, user: &str) -> Result<Option<Account>> {
-        self.by_name.lock().remove(user);
-        self.find(user).await
+    /// Drops the cached entries for the name of a user or a group, or for a uid.
+    pub fn forget(&self, name: &str) {
+        self.by_name.lock().remove(name);
+        self.group_ids.lock().remove(name);
+        if let Ok(uid) = name.parse() {
+            self.user_names.lock().remove(&uid);
+        }
+    }
+
+    /// Returns the names and uids of the users that have been looked up. A full cache is emptied.
+    pub fn recent(&self) -> Vec<String> {
+        let mut names = Vec::from_iter(self.by_name.lock().keys().cloned());
+        names.extend(self.user_names.lock().keys().map(u32::to_string));
+        names
     }
 
     pub async fn name_of(&self, uid: u32) -> Result<Option<String>> {

@@ -9,6 +9,8 @@ use ozone_proto::om::{SetUserRequest, Status};
 use ozone_tables::AccountKey;
 
 use crate::error::{OmError, Result};
+use crate::leader::Leader;
+use crate::ops::identity::current_person;
 use crate::ops::operation::Proposer;
 use crate::replica::Replica;
 use crate::state::apply::Apply;
@@ -17,23 +19,20 @@ use crate::store::layout_version::Feature;
 use crate::tables;
 
 async fn is_recorded(uid: u32, replica: &Replica) -> Result<bool> {
-    let key = AccountKey::new(uid);
-    replica
-        .read_cached(move |rows| tables::ACCOUNT.contains(rows, &key))
-        .await
+    Ok(replica.recorded_name(uid).await?.is_some())
 }
 
 /// Records the account of `user`, if it has one.
-pub(crate) async fn record(user: &str, replica: &Replica, proposer: &dyn Proposer) -> Result<()> {
-    if !replica.common_layout().has(Feature::RecordedAccounts)
-        || replica.administrators().await?.is_admin(user)
+pub(crate) async fn record(user: &str, leader: &Leader, proposer: &dyn Proposer) -> Result<()> {
+    if !leader.common_layout().has(Feature::RecordedAccounts)
+        || leader.administrators().await?.is_admin(user)
     {
         return Ok(());
     }
-    let Some(account) = replica.users.find(user).await? else {
+    let Some(account) = current_person(user, leader, proposer).await?.account else {
         return Ok(());
     };
-    if is_recorded(account.uid, replica).await? {
+    if is_recorded(account.uid, leader).await? {
         return Ok(());
     }
     let body = Body::SetUser(SetUserRequest {
@@ -52,7 +51,7 @@ pub(super) fn apply(request: &SetUserRequest, apply: &mut Apply<'_>) {
         return;
     }
     if let Some(uid) = request.uid {
-        apply.put(tables::ACCOUNT, &AccountKey::new(uid), &());
+        apply.put(tables::ACCOUNT, &AccountKey::new(uid), &request.user);
     } else if let (Some(false), Ok(uid)) = (request.disabled, request.user.parse()) {
         apply.delete(tables::ACCOUNT, &AccountKey::new(uid));
     }

@@ -103,7 +103,7 @@ impl WriteOperation for CreateS3KeyRequest {
             .is_some_and(|seconds| !LIFETIMES.contains(&seconds))
         {
             return Err(refuse::invalid(format!(
-                "a temporary key lasts at most {} seconds",
+                "a temporary key lasts at least 1 and at most {} seconds",
                 LIFETIMES.end()
             )));
         }
@@ -149,7 +149,7 @@ impl WriteOperation for CreateS3KeyRequest {
             .take()
             .unwrap_or_else(|| random_hex::<32>(rng));
         ctx.leader.encrypt_secret(&mut secret).await?;
-        let creator = Box::pin(creator_behind(ctx)).await?;
+        let earlier_creators = Box::pin(creators_behind(ctx)).await?;
         let generate = || {
             format!(
                 "{prefix}{}",
@@ -159,7 +159,7 @@ impl WriteOperation for CreateS3KeyRequest {
         self.key = Some(S3Key {
             access_id: self.given_id.clone().unwrap_or_else(generate),
             secret: Some(secret),
-            creator,
+            earlier_creators,
             session_token: is_temporary.then(|| random_hex::<32>(rng)),
             ..Default::default()
         });
@@ -188,10 +188,8 @@ impl WriteOperation for CreateS3KeyRequest {
             ..Default::default()
         };
         if apply.command.layout.has(Feature::Identities) {
-            row.creator = key
-                .creator
-                .take()
-                .unwrap_or_else(|| apply.command.caller.user.clone());
+            row.creator.clone_from(&apply.command.caller.user);
+            row.earlier_creators = std::mem::take(&mut key.earlier_creators);
             (row.name, row.scope) = (self.name().to_owned(), self.document().to_owned());
         }
         check_may_have_keys(apply, &self.user)?;
@@ -203,8 +201,8 @@ impl WriteOperation for CreateS3KeyRequest {
     }
 }
 
-/// Returns the other user that has made the key with which the request is signed. That user may be its sender.
-async fn creator_behind(ctx: &Prepare<'_>) -> Result<Option<String>> {
+/// Returns the users that have made the key with which the request is signed. Each of them may be its sender.
+async fn creators_behind(ctx: &Prepare<'_>) -> Result<Vec<String>> {
     let encoded = ctx
         .request
         .context
@@ -212,15 +210,15 @@ async fn creator_behind(ctx: &Prepare<'_>) -> Result<Option<String>> {
         .and_then(|it| it.signing_key.as_deref());
     let key = encoded.and_then(|it| SigningKey::decode(it).ok());
     let Some(SigningKey { access_id, .. }) = key.filter(|_| ctx.leader.records_identities()) else {
-        return Ok(None);
+        return Ok(Vec::new());
     };
-    let creator = ctx.leader.read_cached(move |rows| {
-        let row = find(rows, &access_id)?.filter(|it| !is_key_of(&access_id, it, &it.creator));
-        Ok(row
-            .map(|it| it.creator)
-            .filter(|it| !it.is_empty() && it != SUPERUSER))
-    });
-    creator.await
+    let row = ctx.leader.read_cached(move |rows| find(rows, &access_id));
+    let row = row.await?.unwrap_or_default();
+    let mut creators = row.earlier_creators;
+    if !["", SUPERUSER].contains(&&*row.creator) && !creators.contains(&row.creator) {
+        creators.push(row.creator);
+    }
+    Ok(creators)
 }
 
 fn store(apply: &mut Apply<'_>, id: &AccessId, mut row: S3SecretRow) {
@@ -325,7 +323,7 @@ impl ReadOperation for ListS3KeysRequest {
         if self.made_for_others() {
             tables::S3_SECRET.for_each(rows, Keys::all(), |id, row| {
                 let id = id.to_string();
-                if row.creator == self.user
+                if (row.creator == self.user || row.earlier_creators.contains(&self.user))
                     && !is_key_of(&id, &row, &self.user)
                     && keys.len() < MAX_LISTED
                 {
@@ -358,6 +356,7 @@ fn describe(access_id: String, row: S3SecretRow) -> S3Key {
         user: text(row.user).or_else(|| Some(access_id.clone())),
         name: text(row.name),
         creator: text(row.creator),
+        earlier_creators: row.earlier_creators,
         scope: text(row.scope).or(unknown_scope),
         access_id,
         ..Default::default()

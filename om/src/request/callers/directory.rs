@@ -17,7 +17,7 @@ pub(crate) trait Directory: Sync {
 
     async fn person(&self, user: &str) -> Result<Person>;
 
-    /// Returns the name that this host has for a uid.
+    /// Returns the name of the account that has, or last had, a uid.
     async fn name_of(&self, uid: u32) -> Result<Option<String>>;
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct Recorded<'a>(pub(crate) &'a Replica, pub(crate) Option<&'a Run
 #[boxed_async]
 impl Directory for Recorded<'_> {
     fn enforces_acls(&self) -> bool {
-        self.0.admins.enforces_acls
+        self.0.host.admins.enforces_acls
     }
 
     async fn administrators(&self) -> Result<Admins> {
@@ -46,6 +46,10 @@ impl Directory for Recorded<'_> {
     }
 
     async fn name_of(&self, uid: u32) -> Result<Option<String>> {
-        self.0.users.name_of(uid).await
+        match self.1 {
+            _ if !self.0.records_identities() => self.0.host.users.name_of(uid).await,
+            Some(runner) => identity::current_name(uid, &runner.leader, runner).await,
+            None => self.0.recorded_name(uid).await,
+        }
     }
 }

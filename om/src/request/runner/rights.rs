@@ -148,7 +148,7 @@ impl Runner {
                         leader.read_cached(move |rows| identities::is_stored_group(rows, &name));
                     match is_stored.await? {
                         true => None,
-                        false => leader.users.group_id(&entry.name).await?,
+                        false => identity::current_group_id(&entry.name, leader).await?,
                     }
                 }
                 _ => None,
@@ -213,7 +213,7 @@ impl Runner {
             }
         };
         // The previous owner must not stay one by its uid.
-        let uid = uid.or(self.leader.admins.enforces_acls.then_some(UNMAPPED));
+        let uid = uid.or(self.leader.host.admins.enforces_acls.then_some(UNMAPPED));
         request.leader_context.get_or_insert_default().owner_uid = uid;
         Ok(())
     }

@@ -292,7 +292,13 @@ impl MonitorService {
                 .groups);
         }
         let mut person = self.replica.person(user).await?;
-        let own = self.replica.users.find(user).await?.unwrap_or_default();
+        let own = self
+            .replica
+            .host
+            .users
+            .find(user)
+            .await?
+            .unwrap_or_default();
         for group in person.account.iter().flat_map(|it| &it.groups) {
             if !own.groups.contains(group) {
                 person.groups.retain(|it| *it != group.name);
@@ -309,8 +315,9 @@ impl MonitorService {
             false => self.groups_of(user).await.map_err(unavailable)?,
         };
         let administrator = admins.is_admin_with(user, &groups);
-        let reads_all =
-            administrator || !self.replica.admins.enforces_acls || admins.is_reader(user, &groups);
+        let reads_all = administrator
+            || !self.replica.host.admins.enforces_acls
+            || admins.is_reader(user, &groups);
         Ok(StandingResponse {
             administrator,
             reads_all,

@@ -162,7 +162,7 @@ fn peer_of<T>(guard: &Guard, request: &Request<T>) -> Result<Peer, Status> {
 }
 
 /// The gRPC service for other OMs.
-pub(crate) struct PeerService(pub(crate) Serving, pub(crate) Host);
+pub(crate) struct PeerService(pub(crate) Serving, pub(crate) Arc<Host>);
 
 #[ozone_macros::boxed_async]
 impl OzoneManagerPeerService for PeerService {
@@ -170,7 +170,7 @@ impl OzoneManagerPeerService for PeerService {
         &self,
         request: Request<HostViewRequest>,
     ) -> Result<Response<HostView>, Status> {
-        Ok(Response::new(self.1.view(&request.get_ref().users).await))
+        Ok(Response::new(self.1.view(request.get_ref()).await))
     }
 
     async fn read_index(

@@ -51,6 +51,18 @@ fn a_group_shares_a_bucket_until_a_member_leaves() {
     ] {
         assert!(is_denied(&s3.signed(request)), "{request}");
     }
+    for (s3, code) in [
+        (&bo, "BucketAlreadyOwnedByYou"),
+        (&other, "BucketAlreadyExists"),
+    ] {
+        assert_eq!(s3.call("PUT", "/shared", b"").code(), code);
+    }
+    let versions = "--action s3:GetObjectVersion --action s3:DeleteObjectVersion";
+    let told = secure.ok(
+        "bo",
+        &format!("user explain bo s3://shared/dir/plan {versions}"),
+    );
+    assert!(told.contains("s3:GetObjectVersion is allowed"), "{told}");
     let told = secure.ok("bo", "user explain bo s3://shared/dir/plan");
     assert!(
         told.contains("s3:GetObject is allowed: statement 1 (from the policy share-shared)"),
@@ -232,4 +244,82 @@ fn an_attachment_that_would_lock_a_group_out_is_refused() {
         }
     }
     assert!(secure.may(OWNER, "sh key list s3v/flat"));
+}
+
+#[test]
+fn a_new_role_does_not_take_the_name_of_a_user_without_a_record() {
+    let secure = Secure::start_with(ClusterOptions::single_replica(), Login::Name);
+    for line in [
+        "sh volume create home",
+        "sh bucket create home/owned --user carol",
+        "sh bucket addacl home/owned --acl user:dave:r",
+        "role add erin",
+    ] {
+        secure.ok(ADMIN, line);
+    }
+    for name in ["carol", "dave"] {
+        let refusal = secure.refusal(ADMIN, &format!("role add {name}"));
+        assert!(refusal.contains("rights in /home/owned"), "{refusal}");
+    }
+}
+
+#[test]
+fn no_change_makes_the_policies_of_a_user_too_large() {
+    let secure = Secure::start_with(ClusterOptions::single_replica(), Login::Name);
+    let ann = secure.s3("ann");
+    let resources = (0..100).map(|n| format!("arn:aws:s3:::shared/{n:0>170}"));
+    let statement =
+        json!({"Effect": "Allow", "Action": "s3:GetObject", "Resource": Vec::from_iter(resources)});
+    let document = json!({ "Statement": statement }).to_string();
+    fs::write(secure.cluster.scratch().join("large"), document).unwrap();
+    secure.write_policy("small", "Allow", "s3:GetObject", "shared/*");
+    secure.ok(ADMIN, "group add team ann --bucket shared");
+    for n in 0..5 {
+        let file = if n < 4 { "large" } else { "small" };
+        secure.ok(ADMIN, &format!("policy set p{n} {file}"));
+        if n != 3 {
+            secure.ok(ADMIN, &format!("policy attach p{n} --user ann"));
+        }
+    }
+    for line in [
+        "policy attach p3 --user ann",
+        "policy attach p3 --group team",
+        "policy set p4 large",
+    ] {
+        let refusal = secure.refusal(ADMIN, line);
+        assert!(refusal.contains("user ann would take over"), "{refusal}");
+    }
+    assert_eq!(ann.signed("PUT /shared/plan|text").status, 200);
+}
+
+#[test]
+fn a_team_works_in_its_bucket_through_a_checked_mount() {
+    let secure = Secure::start();
+    let owner = secure.s3(OWNER);
+    secure.ok(
+        ADMIN,
+        &format!("group add team {OWNER} {MEMBER} --bucket tree"),
+    );
+    secure.ok(ADMIN, "sh bucket create s3v/flat --layout OBJECT_STORE");
+    secure.ok(ADMIN, "group add team --bucket flat");
+    let mount = secure.checked_mount();
+    for bucket in ["tree", "flat"] {
+        assert_eq!(
+            owner.signed(&format!("PUT /{bucket}/dir/plan|text")).status,
+            200
+        );
+        let may = |user, script: &str| {
+            let script = format!("cd s3v/{bucket} && {script}");
+            allowed(
+                &script_as(user, mount.path(), &script).output().unwrap(),
+                &script,
+            )
+        };
+        let work = "grep -q text dir/plan && mkdir -m 700 new && echo a >new/a && mv new/a new/b && sync new/b";
+        assert!(may(MEMBER, work), "{bucket}");
+        assert!(may(OWNER, "grep -q a new/b && rm -r new"), "{bucket}");
+        let script = format!("stat s3v/{bucket}/dir");
+        let output = script_as(OTHER, mount.path(), &script).output().unwrap();
+        assert!(!allowed(&output, &script));
+    }
 }

@@ -1,11 +1,15 @@
 //! Groups, roles and named policies, whichever OM leads.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use nix::unistd::User;
+use ozone_tests::cluster::binary;
 use ozone_tests::content;
+use ozone_tests::s3::{Gateway, Request, S3};
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 
@@ -107,6 +111,74 @@ fn noun(name: &str) -> &'static str {
     }
 }
 
+/// The keys of [`PEOPLE`] at one gateway.
+struct Keys {
+    gateway: Gateway,
+    /// A token for the role.
+    token: String,
+    /// The last key of the role, with its session token.
+    issued: Option<(S3, String)>,
+}
+
+impl Keys {
+    fn new(cluster: &Daemons) -> Self {
+        let gateway = Gateway::start(cluster, "root");
+        for user in PEOPLE.into_iter().filter(|it| *it != ROLE) {
+            cluster.succeed(&["s3", "setsecret", "-u", user, "-s", &gateway.s3.secret]);
+        }
+        let paths = [binary(), cluster.site_file(), cluster.dir().to_owned()];
+        let [binary, site, dir] = paths.each_ref().map(|it| it.to_str().unwrap());
+        let arguments = [binary, site, dir, "token_of_job"];
+        gateway.s3.script_with("sign_in.py", &arguments);
+        let mut keys = Self {
+            gateway,
+            token: fs::read_to_string(cluster.dir().join("token")).unwrap(),
+            issued: None,
+        };
+        keys.exchange();
+        keys
+    }
+
+    /// Keeps the earlier key if the role is disabled.
+    fn exchange(&mut self) {
+        let query = [
+            ("Action", "AssumeRoleWithWebIdentity"),
+            ("RoleArn", "arn:aws:iam:::role/job"),
+            ("WebIdentityToken", &self.token),
+        ];
+        let reply = self.gateway.s3.send(&Request {
+            method: "POST",
+            path: "/".to_owned(),
+            query: query.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
+            ..Request::default()
+        });
+        if reply.status == 200 {
+            let s3 = S3 {
+                id: reply.element("AccessKeyId").to_owned(),
+                secret: reply.element("SecretAccessKey").to_owned(),
+                ..self.gateway.s3.clone()
+            };
+            self.issued = Some((s3, reply.element("SessionToken").to_owned()));
+        }
+    }
+
+    fn may_read(&self, user: &str, key: &str) -> bool {
+        let path = format!("/{key}");
+        let reply = if user == ROLE {
+            let (s3, token) = self.issued.as_ref().unwrap();
+            s3.call_with_headers(("GET", &path, &[]), &[("x-amz-security-token", token)], b"")
+        } else {
+            let s3 = S3 {
+                id: user.to_owned(),
+                ..self.gateway.s3.clone()
+            };
+            s3.call("GET", &path, b"")
+        };
+        assert!([200, 403].contains(&reply.status), "{reply:?}");
+        reply.status == 200
+    }
+}
+
 #[test]
 fn each_change_of_rights_binds_the_next_request_under_every_leader() {
     let mut cluster = start(&WITH_ACLS, 3);
@@ -119,6 +191,7 @@ fn each_change_of_rights_binds_the_next_request_under_every_leader() {
     ] {
         run(&cluster, line);
     }
+    let mut keys = Keys::new(&cluster);
     let (mut rng, mut model, mut seen) = (content::rng(), Model::default(), BTreeSet::new());
     let holders = [&PEOPLE[..], &GROUPS, &GROUPS].concat();
     for step in 0..content::number("STEPS", 60) {
@@ -169,7 +242,14 @@ fn each_change_of_rights_binds_the_next_request_under_every_leader() {
             format!("{} {verb} {user}", noun(user))
         };
         run(&cluster, &line);
-        if step % 10 == 9 {
+        if line == "role enable job" {
+            keys.exchange();
+        }
+        if step % 30 == 29 {
+            let leader = Daemon::OmNode(cluster.om_leader());
+            cluster.kill9(leader);
+            cluster.start_one(leader);
+        } else if step % 10 == 9 {
             transfer(&cluster, cluster.om_leader() % 3 + 1);
         }
         // The mount has cached the guards of each user in the last round.
@@ -194,6 +274,7 @@ fn each_change_of_rights_binds_the_next_request_under_every_leader() {
                     "mount: {what}"
                 );
             }
+            assert_eq!(keys.may_read(user, key), expected, "S3: {what}");
             // A role acts only through the keys of an issuer.
             assert_eq!(
                 may(&cluster, user, &format!("sh key cat s3v/{key}")),
@@ -210,45 +291,46 @@ fn each_change_of_rights_binds_the_next_request_under_every_leader() {
     cluster.assert_equal_oms();
 }
 
+/// Gives each OM a user database of its own, in a directory.
+struct Hosts(PathBuf);
+
+impl Hosts {
+    /// Sets the lines that an OM has in `/etc/FILE` beyond those of this host.
+    fn set(&self, om: usize, file: &str, lines: &str) {
+        let all = fs::read_to_string(format!("/etc/{file}")).unwrap();
+        // The OM may read meanwhile, and must not find an empty file.
+        let mut own = fs::File::options();
+        let own = own.write(true).create(true).truncate(false);
+        let mut own = own.open(self.0.join(format!("{file}{om}"))).unwrap();
+        writeln!(own, "{all}{lines:\n<200}").unwrap();
+    }
+
+    fn restart(&self, cluster: &mut Daemons, om: usize, args: &[&str]) {
+        self.set(om, "passwd", "");
+        self.set(om, "group", "");
+        cluster.stop(Daemon::OmNode(om));
+        let own = cluster.om_command(om, args);
+        let script = format!(
+            r#"for it in passwd group; do mount --bind "$0/${{it}}{om}" /etc/$it || exit; done; exec "$@""#
+        );
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", &script]).arg(&self.0);
+        command.arg(own.get_program()).args(own.get_args());
+        cluster.spawn_command(Daemon::OmNode(om), command);
+        transfer(cluster, om);
+    }
+}
+
 #[test]
 fn the_groups_and_administrators_of_most_hosts_count_under_every_leader() {
     let mut cluster = start(&WITH_ACLS, 3);
     fill(&mut cluster);
-    let (all, dir) = (
-        fs::read_to_string("/etc/group").unwrap(),
-        cluster.dir().to_owned(),
-    );
-    let set_team = |om: usize, members: &str| {
-        fs::write(
-            dir.join(format!("group{om}")),
-            format!("{all}team:x:47120:{members}\n"),
-        )
-        .unwrap();
-    };
+    let hosts = Hosts(cluster.dir().to_owned());
+    let set_team = |om, members: &str| hosts.set(om, "group", &format!("team:x:47120:{members}"));
     for om in 1..=3 {
+        let args = ["--set", "ozone.administrators=sync"];
+        hosts.restart(&mut cluster, om, if om == 3 { &args } else { &[] });
         set_team(om, "games");
-        cluster.stop(Daemon::OmNode(om));
-        let own = cluster.om_command(
-            om,
-            if om == 3 {
-                &["--set", "ozone.administrators=sync"]
-            } else {
-                &[]
-            },
-        );
-        let mut command = Command::new("unshare");
-        command.args([
-            "--mount",
-            "sh",
-            "-c",
-            r#"mount --bind "$0" /etc/group && exec "$@""#,
-        ]);
-        command
-            .arg(dir.join(format!("group{om}")))
-            .arg(own.get_program())
-            .args(own.get_args());
-        cluster.spawn_command(Daemon::OmNode(om), command);
-        transfer(&cluster, om);
     }
     run(&cluster, "group add team --of-hosts --bucket closed");
     let under_each_leader = |expected: bool| {
@@ -280,4 +362,80 @@ fn the_groups_and_administrators_of_most_hosts_count_under_every_leader() {
     }
     run(&cluster, "user sync games");
     assert!(!may(&cluster, "games", "sh key cat s3v/closed/a"));
+}
+
+#[test]
+fn a_uid_and_a_group_mean_what_most_hosts_say_under_an_odd_leader() {
+    let mut cluster = start(&WITH_ACLS, 3);
+    fill(&mut cluster);
+    let hosts = Hosts(cluster.dir().to_owned());
+    for om in 1..=3 {
+        hosts.restart(&mut cluster, om, &[]);
+    }
+    for om in [1, 2] {
+        hosts.set(om, "passwd", "zoe:x:47130:65534::/:/bin/sh");
+        hosts.set(om, "group", "team:x:47120:");
+    }
+    hosts.set(3, "group", "team:x:47121:\nstray:x:47122:");
+    transfer(&cluster, 3);
+
+    // Neither the leader nor the host of the mount knows the name of zoe's uid.
+    let denial =
+        json!({"Effect": "Deny", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::open/a"});
+    let file = cluster.dir().join("policy.json");
+    fs::write(&file, json!({ "Statement": denial }).to_string()).unwrap();
+    run(&cluster, &format!("policy set no-a {}", file.display()));
+    run(&cluster, "policy attach no-a --user zoe");
+    let open = cluster.mountpoint().join("s3v/open");
+    let reads = |uid, name: &str| {
+        let mut cat = Command::new("cat");
+        is_allowed(
+            &cat.arg(open.join(name))
+                .uid(uid)
+                .gid(65534)
+                .output()
+                .unwrap(),
+        )
+    };
+    assert!(reads(47130, "b") && !reads(47130, "a") && reads(47131, "a"));
+
+    run(&cluster, "sh key addacl s3v/open/b --acl group:team:r");
+    let mut getfacl = Command::new("getfacl");
+    let listed = getfacl.arg("-n").arg(open.join("b")).output().unwrap();
+    let is_listed = String::from_utf8_lossy(&listed.stdout).contains("group:47120:r");
+    assert!(is_listed, "{listed:?}");
+    let refused = refusal(&cluster, &["group", "add", "stray", "--of-hosts"]);
+    assert!(refused.contains("the hosts have no group"), "{refused}");
+    run(&cluster, "group add stray");
+}
+
+#[test]
+fn a_finalization_lists_where_the_managers_differ_and_waits_for_consent() {
+    let properties = [("ozone.om.init.default.layout.version", "17"), WITH_ACLS[0]];
+    let mut cluster = start(&properties, 3);
+    cluster.unset("ozone.om.init.default.layout.version");
+    fill(&mut cluster);
+    let hosts = Hosts(cluster.dir().to_owned());
+    hosts.restart(&mut cluster, 1, &["--set", "ozone.acl.enabled=false"]);
+    hosts.restart(&mut cluster, 3, &[]);
+    hosts.set(3, "group", "team:x:47120:games");
+    // Only the leader knows of this user, which is in no list. So an election repeats the round.
+    wait_for(TIMEOUT, || {
+        transfer(&cluster, 3);
+        may(&cluster, "games", "sh key cat s3v/open/a");
+        let refused = refusal(&cluster, &["admin", "upgrade", "finalize"]);
+        let phrases = [
+            "nothing was changed",
+            "team (47120)] at om3",
+            "ozone.acl.enabled: false at om1; true at om2, om3",
+        ];
+        let is_listed = phrases.iter().all(|it| refused.contains(it));
+        is_listed.then_some(()).ok_or(refused)
+    });
+    let refused = refusal(&cluster, &["group", "add", "crew"]);
+    assert!(refused.contains("finalize"), "{refused}");
+    run(&cluster, "admin upgrade finalize --accept-differences");
+    run(&cluster, "group add crew");
+    let told = run(&cluster, "user explain games s3://open/a");
+    assert!(!told.contains("team"), "{told}");
 }
