@@ -15,6 +15,8 @@ const CHECKSUM: [&str; 3] = ["admin", "om", "checksum"];
 fn idle_cluster() -> Daemons {
     let mut cluster = Daemons::new(DaemonOptions::single_replica());
     cluster.start_servers();
+    // The OM would otherwise record its administrators some seconds later.
+    cluster.succeed(&["user", "sync"]);
     cluster
 }
 

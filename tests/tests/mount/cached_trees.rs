@@ -137,27 +137,43 @@ fn small_files_in_snapshots_are_read_in_batches_and_each_from_its_own_snapshot()
             )
         };
         fs::create_dir(root.join("set")).unwrap();
-        for day in 0..3 {
-            (0..FILES).for_each(|n| fs::write(root.join(name(n)), content(n, day)).unwrap());
-            cluster.sh(&format!("snapshot create /vol/{bucket} day{day}"));
-        }
+        let write =
+            |day| (0..FILES).for_each(|n| fs::write(root.join(name(n)), content(n, day)).unwrap());
+        let requests = || ["ReadDir", "Lookup", "GetExtents"].map(|op| cluster.om_requests(op));
+        let mut day = 0;
+        write(day);
         // After a listing, without one, and in a scattered order.
-        for (day, step, most) in [(0, 1, FILES / 10), (1, 1, FILES / 5), (2, 173, FILES / 2)] {
-            let past = root.join(format!(".snapshot/day{day}"));
-            let requests = || ["ReadDir", "Lookup", "GetExtents"].map(|op| cluster.om_requests(op));
-            let before: u64 = requests().iter().sum();
-            if day == 0 {
-                assert_eq!(names(&past.join("set")).len() as u64, FILES);
-            }
-            for n in (0..FILES).map(|n| n * step % FILES) {
-                assert!(
-                    fs::read(past.join(name(n))).unwrap() == content(n, day),
-                    "{n}"
-                );
-            }
-            assert!(!past.join(name(FILES)).exists());
-            let sent = requests().iter().sum::<u64>() - before;
-            assert!(sent <= most, "{sent} requests for day {day} of {bucket}");
+        for (lists, step, most) in [
+            (true, 1, FILES / 10),
+            (false, 1, FILES / 5),
+            (false, 173, FILES / 2),
+        ] {
+            // Each read asks for the snapshot's name while a stall has ended the mount's lease.
+            wait_for(TIMEOUT, || {
+                cluster.sh(&format!("snapshot create /vol/{bucket} day{day}"));
+                let past = root.join(format!(".snapshot/day{day}"));
+                day += 1;
+                write(day);
+                fs::File::open(root.join("set"))
+                    .unwrap()
+                    .sync_all()
+                    .unwrap();
+                let before: u64 = requests().iter().sum();
+                if lists {
+                    assert_eq!(names(&past.join("set")).len() as u64, FILES);
+                }
+                for n in (0..FILES).map(|n| n * step % FILES) {
+                    assert!(
+                        fs::read(past.join(name(n))).unwrap() == content(n, day - 1),
+                        "{n}"
+                    );
+                }
+                assert!(!past.join(name(FILES)).exists());
+                let sent = requests().iter().sum::<u64>() - before;
+                (sent <= most)
+                    .then_some(())
+                    .ok_or(format!("{sent} requests for {}", past.display()))
+            });
         }
     }
 }
