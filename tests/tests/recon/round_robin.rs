@@ -23,6 +23,14 @@ fn create_key(daemons: &Daemons, user: &str) -> [String; 2] {
     parse_key(&daemons.succeed(&["s3", "createkey", "--console", "-u", user]))
 }
 
+/// Returns the first status for which the OM has answered. `path` must be no part of the diagnosis.
+fn confirmed_status(api: &Api, path: &str) -> u16 {
+    wait_for(TIMEOUT, || match api.status(path) {
+        503 => Err(format!("{path}: the OM has not answered")),
+        status => Ok(status),
+    })
+}
+
 impl Site {
     fn start() -> Self {
         let daemons = secure_daemons(1);
@@ -98,7 +106,8 @@ fn a_session_works_at_each_recon_until_its_sign_out_revocation_or_expiry() {
         session[1].get("browse");
         assert_eq!(session[1].status("findings"), 403);
         site.daemons.succeed(revocation);
-        assert_eq!(session.each_ref().map(|it| it.status("people")), [401; 2]);
+        let statuses = session.each_ref().map(|it| confirmed_status(it, "people"));
+        assert_eq!(statuses, [401; 2]);
     }
 
     // The lifetime counts from the sign-in, not from the first request at a Recon.
@@ -125,13 +134,16 @@ fn a_removed_administrator_loses_the_pages_of_each_recon_with_the_next_request()
     let sessions = [first, second, as_tool(&guest, &key)];
     sessions
         .iter()
-        .for_each(|it| await_status(it, "events", 200));
+        .for_each(|it| await_status(it, "keys/open", 200));
     site.daemons
         .succeed(&["config", "unset", "ozone.administrators", "--force"]);
-    let statuses = || sessions.each_ref().map(|it| it.status("events"));
-    assert_eq!(statuses(), [403; 3]);
+    let statuses = sessions
+        .each_ref()
+        .map(|it| confirmed_status(it, "keys/open"));
+    assert_eq!(statuses, [403; 3]);
     site.daemons.kill9(Daemon::OmNode(1));
-    assert_eq!(statuses(), [403; 3], "an outage brings no right back");
+    let statuses = sessions.each_ref().map(|it| it.status("events"));
+    assert_eq!(statuses, [403; 3], "an outage brings no right back");
 }
 
 #[test]
