@@ -7,7 +7,8 @@ use ozone_common::caller::MISSING_TTL;
 use ozone_proto::identity::host_view::Found;
 use ozone_proto::identity::record_identity_request::{Fact, OfUid, OfUser};
 use ozone_proto::identity::{
-    Administrators, HostView, HostViewRequest, RecordIdentityRequest, SyncIdentitiesRequest, SyncIdentitiesResponse,
+    Administrators, HostView, HostViewRequest, RecordIdentityRequest, SyncIdentitiesRequest,
+    SyncIdentitiesResponse,
 };
 use ozone_proto::namespace::{Account, UserRow};
 use ozone_proto::om::om_request::Body;
@@ -439,25 +440,22 @@ fn differences(users: &[String], cluster: &[Setting], views: &Views) -> Vec<Stri
         });
     }
     for (at, user) in users.iter().enumerate() {
-        compare(
-            &format!("user {user}"),
-            &|view| match view.found.get(at) {
-                Some(Found {
-                    name: Some(name), ..
-                }) => name.clone(),
-                Some(Found {
-                    account: Some(it), ..
-                }) => {
-                    let groups = it
-                        .groups
-                        .iter()
-                        .map(|it| format!("{} ({})", it.name, it.gid));
-                    format!("uid {} in [{}]", it.uid, Vec::from_iter(groups).join(", "))
-                }
-                Some(found) if !found.failure.is_empty() => "a failed lookup".to_owned(),
-                _ => "no account".to_owned(),
-            },
-        );
+        compare(&format!("user {user}"), &|view| match view.found.get(at) {
+            Some(Found {
+                name: Some(name), ..
+            }) => name.clone(),
+            Some(Found {
+                account: Some(it), ..
+            }) => {
+                let groups = it
+                    .groups
+                    .iter()
+                    .map(|it| format!("{} ({})", it.name, it.gid));
+                format!("uid {} in [{}]", it.uid, Vec::from_iter(groups).join(", "))
+            }
+            Some(found) if !found.failure.is_empty() => "a failed lookup".to_owned(),
+            _ => "no account".to_owned(),
+        });
     }
     lines
 }

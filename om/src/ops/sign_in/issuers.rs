@@ -6,8 +6,8 @@ use ozone_proto::sign_in::{
     ChangeIssuerRequest, ChangeIssuerResponse, Issuer, IssuerRow, ListIssuersRequest,
     ListIssuersResponse, ListedIssuer, Published, Rule, RuleKind,
 };
-use ozone_security::oidc::{calls, token};
 use ozone_security::identity::SUPERUSER;
+use ozone_security::oidc::{calls, token};
 use ozone_tables::{IssuerKey, IssuerRuleKey};
 use prost::Message;
 
@@ -278,7 +278,9 @@ fn add_rule(apply: &mut Apply<'_>, issuer: &str, rule: &Rule) -> Result<u64> {
     check_target(apply, rule)?;
     // Root can be neither disabled nor taken off the list of administrators.
     require(
-        rule.kind() != RuleKind::User || rule.name != SUPERUSER || apply.command.caller.user == SUPERUSER,
+        rule.kind() != RuleKind::User
+            || rule.name != SUPERUSER
+            || apply.command.caller.user == SUPERUSER,
         "only root may let a token become root: name another administrator",
     )?;
     let stored = |id, author: &str| Rule {

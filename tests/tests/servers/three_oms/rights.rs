@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use nix::unistd::User;
@@ -179,6 +179,54 @@ impl Keys {
     }
 }
 
+/// Makes a random change in the model, and returns its command. A policy is written to `dir`.
+fn change(model: &mut Model, rng: &mut impl rand::Rng, dir: &Path) -> String {
+    let holders = [&PEOPLE[..], &GROUPS, &GROUPS].concat();
+    let (user, group) = (*PEOPLE.choose(rng).unwrap(), *GROUPS.choose(rng).unwrap());
+    let missing = POLICIES.iter().find(|it| !model.policies.contains_key(*it));
+    let policy = *missing.or(POLICIES.choose(rng)).unwrap();
+    let change = *[
+        "set", "member", "member", "attach", "attach", "attach", "disable",
+    ]
+    .choose(rng)
+    .unwrap();
+    if missing.is_some() || change == "set" {
+        let (denies, (resource, keys)) = (
+            *[true, false].choose(rng).unwrap(),
+            *RESOURCES.choose(rng).unwrap(),
+        );
+        let effect = if denies { "Deny" } else { "Allow" };
+        let statement = json!({"Effect": effect, "Action": "s3:GetObject", "Resource": format!("arn:aws:s3:::{resource}")});
+        let file = dir.join("policy.json");
+        fs::write(&file, json!({ "Statement": statement }).to_string()).unwrap();
+        model.policies.insert(policy, (denies, keys));
+        format!("policy set {policy} {}", file.display())
+    } else if change == "member" {
+        let verb = if toggle(&mut model.members, (group, user)) {
+            "join"
+        } else {
+            "leave"
+        };
+        format!("group {verb} {group} {user}")
+    } else if change == "attach" {
+        let holder = *holders.choose(rng).unwrap();
+        let verb = if toggle(&mut model.attached, (policy, holder)) {
+            "attach"
+        } else {
+            "detach"
+        };
+        format!("policy {verb} {policy} --{} {holder}", noun(holder))
+    } else {
+        let user = model.disabled.first().copied().unwrap_or(user);
+        let verb = if toggle(&mut model.disabled, user) {
+            "disable"
+        } else {
+            "enable"
+        };
+        format!("{} {verb} {user}", noun(user))
+    }
+}
+
 #[test]
 fn each_change_of_rights_binds_the_next_request_under_every_leader() {
     let mut cluster = start(&WITH_ACLS, 3);
@@ -193,54 +241,8 @@ fn each_change_of_rights_binds_the_next_request_under_every_leader() {
     }
     let mut keys = Keys::new(&cluster);
     let (mut rng, mut model, mut seen) = (content::rng(), Model::default(), BTreeSet::new());
-    let holders = [&PEOPLE[..], &GROUPS, &GROUPS].concat();
     for step in 0..content::number("STEPS", 60) {
-        let (user, group) = (
-            *PEOPLE.choose(&mut rng).unwrap(),
-            *GROUPS.choose(&mut rng).unwrap(),
-        );
-        let missing = POLICIES.iter().find(|it| !model.policies.contains_key(*it));
-        let policy = *missing.or(POLICIES.choose(&mut rng)).unwrap();
-        let change = *[
-            "set", "member", "member", "attach", "attach", "attach", "disable",
-        ]
-        .choose(&mut rng)
-        .unwrap();
-        let line = if missing.is_some() || change == "set" {
-            let (denies, (resource, keys)) = (
-                *[true, false].choose(&mut rng).unwrap(),
-                *RESOURCES.choose(&mut rng).unwrap(),
-            );
-            let effect = if denies { "Deny" } else { "Allow" };
-            let statement = json!({"Effect": effect, "Action": "s3:GetObject", "Resource": format!("arn:aws:s3:::{resource}")});
-            let file = cluster.dir().join("policy.json");
-            fs::write(&file, json!({ "Statement": statement }).to_string()).unwrap();
-            model.policies.insert(policy, (denies, keys));
-            format!("policy set {policy} {}", file.display())
-        } else if change == "member" {
-            let verb = if toggle(&mut model.members, (group, user)) {
-                "join"
-            } else {
-                "leave"
-            };
-            format!("group {verb} {group} {user}")
-        } else if change == "attach" {
-            let holder = *holders.choose(&mut rng).unwrap();
-            let verb = if toggle(&mut model.attached, (policy, holder)) {
-                "attach"
-            } else {
-                "detach"
-            };
-            format!("policy {verb} {policy} --{} {holder}", noun(holder))
-        } else {
-            let user = model.disabled.first().copied().unwrap_or(user);
-            let verb = if toggle(&mut model.disabled, user) {
-                "disable"
-            } else {
-                "enable"
-            };
-            format!("{} {verb} {user}", noun(user))
-        };
+        let line = change(&mut model, &mut rng, cluster.dir());
         run(&cluster, &line);
         if line == "role enable job" {
             keys.exchange();
@@ -302,7 +304,8 @@ impl Hosts {
         let mut own = fs::File::options();
         let own = own.write(true).create(true).truncate(false);
         let mut own = own.open(self.0.join(format!("{file}{om}"))).unwrap();
-        writeln!(own, "{all}{lines:\n<200}").unwrap();
+        own.write_all(format!("{all}{lines:\n<200}\n").as_bytes())
+            .unwrap();
     }
 
     fn restart(&self, cluster: &mut Daemons, om: usize, args: &[&str]) {
