@@ -125,6 +125,11 @@ impl ClientError {
         }
     }
 
+    /// Whether the OM has refused the request, and would refuse it again.
+    pub fn is_refusal(&self) -> bool {
+        self.om_status().is_some() && !self.is_transient()
+    }
+
     /// Whether an ACL or a policy has refused the request, rather than a rule for owners or administrators.
     pub fn is_missing_right(&self) -> bool {
         matches!(self, Self::Om { status: Status::PermissionDenied, message } if message.contains(MISSING_RIGHT))

@@ -91,7 +91,7 @@ impl Meter {
         self.counts.lock().postponed
     }
 
-    /// Counts an object whose content an import reads without a digest.
+    /// Counts an imported object whose content has no digest to compare.
     pub(crate) fn count_unverified(&self) {
         self.counts.lock().unverified += 1;
     }

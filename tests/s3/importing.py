@@ -1,4 +1,5 @@
-"""Helpers for the tests of imports. A script takes a scenario, the program, its configuration and a free port."""
+"""Helpers for the tests of imports. A script takes a scenario, the program, its configuration and a free port,
+and then the arguments of that scenario."""
 
 import http.client
 import http.server
@@ -11,7 +12,7 @@ import time
 
 from common import client
 
-SCENARIO, PROGRAM, CONFIGURATION, PORT = sys.argv[1:]
+SCENARIO, PROGRAM, CONFIGURATION, PORT, *MORE = sys.argv[1:]
 OZONE = [PROGRAM, "--conf", CONFIGURATION]
 MIB = 1 << 20
 # Among the options of a pass, it takes the place of --interim.
@@ -21,6 +22,11 @@ new = client()
 
 def ozone(*arguments):
     return subprocess.run([*OZONE, *arguments], check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def fails(*arguments, naming):
+    done = subprocess.run([*OZONE, *arguments], capture_output=True, text=True)
+    assert done.returncode and naming in done.stderr, done
 
 
 def wait_for(condition):
@@ -109,6 +115,15 @@ class Proxy(http.server.ThreadingHTTPServer):
         self.store, self.url = endpoint.removeprefix("http://"), f"http://127.0.0.1:{self.server_port}"
         self.requests, self.damaged, self.before = [], set(), lambda method, target: None
         threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def once(self, method, path, action):
+        """Runs `action` just before the store gets the next such request."""
+        pending = [action]
+
+        def before(*request):
+            if request[0] == method and request[1].startswith(path) and pending:
+                pending.pop()()
+        self.before = before
 
 
 class Forwarder(http.server.BaseHTTPRequestHandler):

@@ -3,9 +3,12 @@
 import datetime
 import json
 import os
+import pathlib
+import subprocess
+import tempfile
 
 from common import refused
-from importing import LAST, MIB, SCENARIO, Proxy, Source, assert_equal, keys, new, ozone, read, state, upload
+from importing import LAST, MIB, MORE, SCENARIO, Proxy, Source, assert_equal, fails, keys, new, ozone, read, state, upload, wait_for
 
 proxy = Proxy(os.environ["S3_ENDPOINT"])
 source = Source(proxy.url)
@@ -16,15 +19,6 @@ def put(bucket, key, body=b"text", **options):
     return new.put_object(Bucket=bucket, Key=key, Body=body, **options).get("VersionId")
 
 
-def once(method, path, action):
-    """Runs `action` just before the store gets the next such request."""
-    def before(*request):
-        if request[0] == method and request[1].startswith(path):
-            proxy.before = lambda *_: None
-            action()
-    proxy.before = before
-
-
 def passes():
     ozone("sh", "bucket", "create", "--layout", "fso", "s3v/tree")
     for old, target in ("old", "flat"), ("older", "tree"):
@@ -32,7 +26,7 @@ def passes():
         for key in "same", "replaced", "tagged", "gone/deep/file", "dir/file", "vanishes", "file":
             put(old, key)
         put(old, "dir/", b"")
-        once("GET", f"/{old}/vanishes", lambda: new.delete_object(Bucket=old, Key="vanishes"))
+        proxy.once("GET", f"/{old}/vanishes", lambda: new.delete_object(Bucket=old, Key="vanishes"))
         assert source.run(old, target)["postponed"] == 1
         assert keys(new, target) == keys(new, old)
         assert new.list_objects_v2(Bucket=target)["KeyCount"] == 7
@@ -49,7 +43,7 @@ def passes():
         assert source.run(old, target)["bytes"] == 0
         assert not [it for it in proxy.requests if it[2] or it[0] not in ("GET", "HEAD")]
 
-        once("HEAD", f"/{old}/tagged", lambda: put(old, "late"))
+        proxy.once("HEAD", f"/{old}/tagged", lambda: put(old, "late"))
         source.fail(old, target, LAST, naming=['"late" is missing', "stays read-only"])
         assert source.run(old, target, LAST)["writable"]
         assert_equal(new, old, target)
@@ -126,6 +120,12 @@ def protections():
     head = new.head_object(Bucket="plain", Key="named")
     assert "ServerSideEncryption" not in head and "-" in head["ETag"], head
 
+    files = sum("Body" in it for it in state(new, "old").values())
+    assert source.run("old", "unchecked", "--waive", "digests")["unverified"] == files
+    source.fail("old", "unchecked", LAST, naming=["a pass with --waive digests"])
+    figures = source.run("old", "unchecked", LAST, "--waive", "digests")
+    assert (figures["bytes"], figures["unverified"]) == (0, files), figures
+
 
 def damage():
     for old, status in ("old", None), ("versioned", "Enabled"):
@@ -146,13 +146,54 @@ def damage():
         source.fail(old, target, naming=["cannot carry its ACL"])
         new.put_object_acl(Bucket=old, Key="small", ACL="private")
         unfinished = new.create_multipart_upload(Bucket=old, Key="unfinished")["UploadId"]
-        source.fail(old, target, LAST, naming=["--waive uploads"])
+        source.fail(old, target, LAST, naming=['["unfinished"]', "--waive uploads"])
         new.abort_multipart_upload(Bucket=old, Key="unfinished", UploadId=unfinished)
         put(old, "secret", **CUSTOMER)
         source.fail(old, target, LAST, naming=['"secret', "--waive objects"])
         assert source.run(old, target, LAST, "--waive", "objects")["skipped"] == 1
         assert keys(new, target) == ["parts", "small"]
         assert read(new, target, "parts") == read(new, old, "parts")
+
+
+def target():
+    for bucket in "old", "witness":
+        new.create_bucket(Bucket=bucket)
+    put("old", "due")
+    ozone("sh", "bucket", "create", "--layout", "obs", "--user", "daemon", "s3v/new")
+    source.fail("old", "new", naming=["belongs to daemon", "--waive volume"])
+    assert keys(new, "new") == []
+    source.run("old", "new", "--waive", "volume")
+    fails("sh", "snapshot", "create", "s3v/new", "early", naming="after its last pass")
+
+    # At the source, this rule would delete the object.
+    rule = {"ID": "all", "Status": "Enabled", "Filter": {}, "Expiration": {"Date": "2020-01-01T00:00:00Z"}}
+    for bucket in "new", "witness":
+        new.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
+    # A whole run of the job lies between the first deletion and the third.
+    for _ in range(3):
+        put("witness", "due")
+        wait_for(lambda: not keys(new, "witness"))
+    assert keys(new, "new") == ["due"]
+    assert source.run("old", "new", LAST, "--waive", "lifecycle")["bytes"] == 0
+    wait_for(lambda: not keys(new, "new"))
+
+
+def tree():
+    guide = (pathlib.Path(__file__).parents[2] / "docs/guide/moving-a-tree.md").read_text()
+    copy, compare = (line.strip() for line in guide.splitlines() if line.strip().startswith("rsync "))
+    ozone("sh", "bucket", "create", "--layout", "fso", "s3v/projects")
+    with tempfile.TemporaryDirectory() as old:
+        def shell(line):
+            line = line.replace("/srv/projects", old).replace("/mnt/ozone/vol", f"{MORE[0]}/s3v")
+            return subprocess.run(["bash", "-ec", line], cwd=old, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+        shell("mkdir -m 2750 team; echo text >team/file; ln team/file link; ln -s team/file symlink; truncate -s 9M holes; touch gone")
+        shell(copy)
+        shell("rm gone; chmod 600 holes; echo more >>link")
+        assert shell(compare)
+        shell(copy)
+        assert shell(compare) == ""
+    assert read(new, "projects", "team/file") == b"text\nmore\n"
 
 
 # The first bucket creates the volume.

@@ -8,7 +8,9 @@ import json
 import os
 import pathlib
 import random
+import resource
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -19,10 +21,11 @@ import zipfile
 from concurrent.futures import ThreadPoolExecutor
 
 import boto3
+from botocore import UNSIGNED
 from botocore.config import Config
 from botocore.exceptions import ClientError
 from common import refused
-from importing import LAST, MIB, OZONE, PORT, SCENARIO, Proxy, Source, assert_equal, keys, new, ozone, read, upload, wait_for
+from importing import LAST, MIB, MORE, OZONE, PORT, SCENARIO, Proxy, Source, assert_equal, fails, keys, new, ozone, read, upload, wait_for
 
 OLD, NEW, ROOT = f"http://127.0.0.1:{PORT}", os.environ["S3_ENDPOINT"], ("minioadmin", "minio-secret")
 TOOLS = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "ozone-tools/moving-in"
@@ -37,10 +40,12 @@ def connect(endpoint, key, **options):
     return boto3.client("s3", endpoint_url=endpoint, aws_access_key_id=key[0], aws_secret_access_key=key[1], config=config)
 
 
-def start_minio():
+def start_minio(drives):
     env = dict(os.environ, MINIO_ROOT_USER=ROOT[0], MINIO_ROOT_PASSWORD=ROOT[1], MINIO_BROWSER="off", MINIO_UPDATE="off",
+               MINIO_CI_CD="on",  # It accepts drives on the root filesystem.
                MINIO_KMS_SECRET_KEY="site-key:" + base64.b64encode(os.urandom(32)).decode())
-    command = ["minio", "server", "--quiet", "--address", f"127.0.0.1:{PORT}", "--certs-dir", work / "certs", work / "drive"]
+    command = ["minio", "server", "--quiet", "--address", f"127.0.0.1:{PORT}", "--certs-dir", work / "certs"]
+    command += [work / f"drive{it + 1}" for it in range(drives)]
     server = subprocess.Popen(command, env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     atexit.register(lambda: (server.kill(), server.wait()))
 
@@ -57,6 +62,11 @@ def start_minio():
 def mc(line, *arguments):
     env = dict(os.environ, MC_HOST_old=OLD.replace("//", f"//{ROOT[0]}:{ROOT[1]}@"), MC_CONFIG_DIR=work / "mc")
     subprocess.run(["mc", *line.split(), *arguments], env=env, cwd=work, check=True, stdout=subprocess.DEVNULL)
+
+
+def admin(*lines):
+    for line in lines:
+        mc("admin " + line)
 
 
 def add_policy(name, *statements):
@@ -76,7 +86,7 @@ def import_users(*options):
 def hidden_keys(bucket):
     """Runs the guide's search on the drive, and returns the options of the last pass."""
     search = next(it for it in GUIDE.read_text().split("```") if "xl.meta" in it).partition("\n")[2]
-    subprocess.run(["bash", "-ec", search.replace("/mnt/drive1/lake", f"{work}/drive/{bucket}").replace("~", str(work))], check=True)
+    subprocess.run(["bash", "-ec", search.replace("/mnt/drive1/lake", f"{work}/drive1/{bucket}").replace("~", str(work))], check=True)
     return LAST, "--hidden-keys", work / "hidden.txt"
 
 
@@ -142,9 +152,8 @@ def applications():
     key = "etl-key", "etl-secret-1"
     old.create_bucket(Bucket="lake", ObjectLockEnabledForBucket=True)
     add_policy("lake-users", ("Allow", "s3:*", ["lake", "lake/*"]))
-    for line in ("user add old ann ann-secret-1", "group add old analysts ann", "policy attach old lake-users --group analysts",
-                 f"user svcacct add old ann --access-key {key[0]} --secret-key {key[1]}"):
-        mc("admin " + line)
+    admin("user add old ann ann-secret-1", "group add old analysts ann", "policy attach old lake-users --group analysts",
+          f"user svcacct add old ann --access-key {key[0]} --secret-key {key[1]}")
     moments = application(OLD, key, "-c", APPEND).split()
     project = work / "project"
     project.mkdir()
@@ -207,6 +216,11 @@ def applications():
 
 
 def oddities():
+    # MinIO lists this upload for all other buckets too.
+    old.create_bucket(Bucket="busy")
+    old.create_multipart_upload(Bucket="busy", Key="unfinished")
+    source.fail("busy", "busy", *hidden_keys("busy"), naming=['["unfinished"]', "--waive uploads"])
+
     for bucket, is_versioned in ("plain", False), ("versioned", True):
         old.create_bucket(Bucket=bucket)
         put = lambda key: old.put_object(Bucket=bucket, Key=key, Body=key.encode())
@@ -226,7 +240,7 @@ def oddities():
         Source(Proxy(OLD).url, ROOT).fail(bucket, bucket, LAST, naming=["--hidden-keys"])
         options = hidden_keys(bucket)
         if is_versioned:
-            source.fail(bucket, bucket, *options, naming=['"a/unseen" may have versions'])
+            source.fail(bucket, bucket, *options, naming=['"a/unseen" may have versions', "without them with --waive hidden-keys"])
             options += "--waive", "hidden-keys"
         source.run(bucket, bucket, *options)
         assert keys(new, bucket) == ["a", "a/deep/unseen", "a/seen", "a/unseen", "before versioning"]
@@ -248,8 +262,9 @@ def oddities():
     mc("quota clear old/uploads")
     source.fail("uploads", "uploads", naming=["ozone admin encryption create site-key"])
     ozone("admin", "encryption", "create", "site-key")
+    assert source.run("uploads", "uploads")["unverified"] == 2
     figures = source.run("uploads", "uploads", *hidden_keys("uploads"))
-    assert figures["unverified"] == 2, figures
+    assert (figures["bytes"], figures["unverified"]) == (0, 2), figures
     for key in keys(old, "uploads"):
         original, copy = (it.get_object(Bucket="uploads", Key=key) for it in (old, new))
         assert (original["ETag"], original["Body"].read()) == (copy["ETag"], copy["Body"].read()), key
@@ -258,66 +273,231 @@ def oddities():
     assert new.get_bucket_lifecycle_configuration(Bucket="uploads")["Rules"][0]["Expiration"] == {"Days": 3}
 
     old.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
-    for key in "a", "z":
-        old.put_object(Bucket="locked", Key=key, Body=b"text", ObjectLockLegalHoldStatus="ON")
-    add_policy("blind", ("Allow", "s3:*", ["*"]), ("Deny", "s3:GetObjectLegalHold", ["locked/z"]))
-    mc("admin user add old blind blind-secret-1")
-    mc("admin policy attach old blind --user blind")
-    Source(OLD, ("blind", "blind-secret-1")).fail("locked", "locked", "--waive", "settings", naming=['"z (version', "--waive locks"])
+    until = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(1)
+    for key in "a", "y", "z":
+        old.put_object(Bucket="locked", Key=key, Body=b"text", ObjectLockLegalHoldStatus="ON", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=until)
+    add_policy("blind", ("Allow", "s3:*", ["*"]), ("Deny", "s3:GetObjectRetention", ["locked/y"]), ("Deny", "s3:GetObjectLegalHold", ["locked/z"]))
+    admin("user add old blind blind-secret-1", "policy attach old blind --user blind")
+    Source(OLD, ("blind", "blind-secret-1")).fail(
+        "locked", "locked", "--waive", "settings", naming=["show its retention", "show its legal-hold", "--waive locks"])
+    assert keys(new, "locked") == ["a"]
+
+    old.create_bucket(Bucket="classes")
+    old.put_object(Bucket="classes", Key="cheap", Body=b"text", StorageClass="REDUCED_REDUNDANCY")
+    # boto3 sends only ASCII.
+    statement = {"Effect": "Allow", "Principal": "*", "Action": ["s3:PutObject", "s3:GetObject"], "Resource": "arn:aws:s3:::classes/*"}
+    denial = dict(statement, Effect="Deny", Action="s3:GetObject", Resource="arn:aws:s3:::classes/cheap")
+    old.put_bucket_policy(Bucket="classes", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement, denial]}))
+    urllib.request.urlopen(urllib.request.Request(f"{OLD}/classes/latin", b"text", {"x-amz-meta-name": "Ren\xe9"}, method="PUT"))
+    source.fail("classes", "classes", naming=["its storage class", "--waive settings"])
+    source.run("classes", "classes", "--waive", "settings")
+    anonymous = connect(NEW, ROOT, signature_version=UNSIGNED)
+    assert read(anonymous, "classes", "latin", VersionId="null") == b"text"
+    refused(403, "AccessDenied", anonymous.get_object, Bucket="classes", Key="cheap", VersionId="null")
+
+
+erasure = oddities
+
+
+def failover():
+    old.create_bucket(Bucket="lake", ObjectLockEnabledForBucket=True)
+    # Several batches, and an object of several reads.
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda it: old.put_object(Bucket="lake", Key=f"small/{it % 300:03}", Body=b"%d" % it), range(600)))
+    upload(old, "lake", "large", [5 * MIB] * 6)
+    proxy, killed = Proxy(OLD), []
+
+    def kill_leader():
+        while not killed:
+            killed.extend(int(line[2]) for line in ozone("admin", "om", "roles", "-id=oms").splitlines() if "LEADER" in line)
+        os.kill(int(MORE[killed[0] - 1]), signal.SIGKILL)
+
+    proxy.once("GET", "/lake/small/100", kill_leader)
+    figures = Source(proxy.url, ROOT).run("lake", "lake", *hidden_keys("lake"))
+    assert killed and figures["writable"], figures
+    assert_equal(old, "lake", "lake")
+
+
+def upgrade():
+    old.create_bucket(Bucket="lake", ObjectLockEnabledForBucket=True)
+    ids = [old.put_object(Bucket="lake", Key="data", Body=b"%d" % it)["VersionId"] for it in range(2)]
+    admin("user add old ann ann-secret-1")
+    new.create_bucket(Bucket="own")
+    new.put_object(Bucket="own", Key="data", Body=b"text")
+    source.fail("lake", "lake", naming=["ozone admin upgrade finalize"])
+    users = import_users()
+    assert users.returncode and "ozone admin upgrade finalize" in users.stderr, users
+    assert [it["Name"] for it in new.list_buckets()["Buckets"]] == ["own"] and "ann" not in ozone("user", "list")
+    for call in new.get_object, new.delete_object:
+        refused(400, "InvalidArgument", call, Bucket="own", Key="data", VersionId=ids[0])
+    assert read(new, "own", "data") == b"text"
+
+    # A mirror must not give the versions of another cluster's import new ids.
+    subprocess.run([OZONE[0], "--conf", MORE[0], "mirror", "import", "--waive", "hidden-keys", "s3://lake", "/s3v/lake"], env=source.env, check=True)
+    mirror = "mirror", "run", "--from-conf", MORE[0], "s3v/lake", "s3v/mirrored"
+    fails(*mirror, naming="ozone admin upgrade finalize")
+
+    wait_for(lambda: subprocess.run([*OZONE, "admin", "upgrade", "finalize"]).returncode == 0)
+    ozone(*mirror)
+    source.run("lake", "lake", *hidden_keys("lake"))
+    for bucket in "lake", "mirrored":
+        assert_equal(old, "lake", bucket)
+
+
+def import_lake():
+    old.create_bucket(Bucket="lake")
+    for key in "open", "payroll":
+        old.put_object(Bucket="lake", Key=key, Body=b"text")
+    source.run("lake", "lake", *hidden_keys("lake"))
+
+
+def as_user(name):
+    return connect(NEW, (name, f"{name}-secret-1"))
+
+
+def readable(name):
+    found = []
+    for key in "open", "payroll":
+        outcomes = set()
+        for version in {}, {"VersionId": "null"}:
+            try:
+                outcomes.add(bool(read(as_user(name), "lake", key, **version)))
+            except ClientError as error:
+                assert error.response["ResponseMetadata"]["HTTPStatusCode"] == 403, error
+                outcomes.add(False)
+        # In MinIO, the actions for objects include their versions.
+        assert len(outcomes) == 1, (name, key)
+        found += [key] * outcomes.pop()
+    return found
+
+
+def named(outcome, problem="is refused"):
+    return {line.split()[1] for line in outcome.stderr.splitlines() if f" {problem}: " in line}
+
+
+def account(parent, name, options=""):
+    return f"user svcacct add old {parent} --access-key {name} --secret-key {name}-secret-1 {options}"
 
 
 def users():
-    new.create_bucket(Bucket="lake")
-    for key in "open", "payroll":
-        new.put_object(Bucket="lake", Key=key, Body=b"text")
+    import_lake()
     add_policy("no-payroll", ("Deny", "s3:GetObject", ["lake/payroll"]))
+    add_policy("no-deletion", ("Deny", "s3:DeleteObject", ["lake/payroll"]))
     add_policy("odd", ("Deny", "s3:GetObject", ["lake/*"], {"Condition": {"StringEquals": {"ldap:user": ["x"]}}}))
     add_policy("narrow", ("Allow", "s3:GetObject", ["lake/open"]))
+    add_policy("lister", ("Allow", "s3:ListBucket", ["lake"]), ("Allow", "s3:PutObject", ["lake/in/*"]))
     add_policy("homes", ("Allow", "s3:GetObject", ["lake/${aws:username}"]))
-    # The hosts have the account `daemon` and the group `root`.
-    for name in "ann", "bob", "eve", "gone", "daemon", "sys":
-        mc(f"admin user add old {name} {name}-secret-1")
-    for line in ("group add old analysts ann eve gone daemon", "group add old root bob", "user disable old gone",
-                 "policy attach old readonly no-payroll --group analysts", "policy attach old readwrite --group root",
-                 "policy attach old readwrite odd --user eve", "policy attach old homes --user sys", "policy attach old consoleAdmin --user ann",
-                 "user svcacct add old bob --access-key narrow-key --secret-key narrow-key-secret-1 --policy narrow --name etl",
-                 "user svcacct add old bob --access-key off-key --secret-key off-key-secret-1", "user svcacct disable old off-key",
-                 "user svcacct add old minioadmin --access-key root-key --secret-key root-key-secret-1"):
-        mc("admin " + line)
-
-    def readable(name):
-        found = []
-        for key in "open", "payroll":
-            outcomes = set()
-            for version in {}, {"VersionId": "null"}:
-                try:
-                    outcomes.add(bool(read(connect(NEW, (name, f"{name}-secret-1")), "lake", key, **version)))
-                except ClientError as error:
-                    assert error.response["ResponseMetadata"]["HTTPStatusCode"] == 403, error
-                    outcomes.add(False)
-            # In MinIO, the actions for objects include their versions.
-            assert len(outcomes) == 1, (name, key)
-            found += [key] * outcomes.pop()
-        return found
+    # The hosts have the accounts `daemon`, `sys` and `bin`, and the group `root`.
+    admin(*(f"user add old {name} {name}-secret-1" for name in ("ann", "bob", "eve", "gone", "daemon", "sys", "bin", "carol")),
+          "group add old analysts ann eve gone daemon", "group add old root bob", "user disable old gone", "user disable old bin",
+          "policy attach old readonly no-payroll lister --group analysts", "policy attach old readwrite --group root",
+          "policy attach old no-deletion --user bob", "policy attach old readwrite odd --user eve", "policy attach old homes --user sys",
+          "policy attach old consoleAdmin --user ann", account("bob", "narrow-key", "--policy narrow --name etl"),
+          account("daemon", "home-key", "--policy homes"), account("bob", "off-key"), "user svcacct disable old off-key",
+          account("minioadmin", "root-key"))
+    # Here, carol only owns something.
+    ozone("sh", "volume", "create", "--user", "carol", "carols")
 
     first = import_users()
-    named = {line.split()[1] for line in first.stderr.splitlines() if " is refused: " in line}
-    lost = ["policy:consoleAdmin", "user:eve", "key:off-key", "key:root-key"]
-    assert first.returncode and named == {*lost, "policy:odd", "user:daemon", "user:sys", "group:root"}, first.stderr
-    assert "secret-1" not in first.stderr + first.stdout
+    lost = ["policy:consoleAdmin", "policy:odd", "user:eve", "user:sys", "user:bin", "user:carol", "key:off-key", "key:root-key", "key:home-key"]
+    assert first.returncode and named(first) == {*lost, "user:daemon", "group:root"}, first.stderr
+    assert "secret-1" not in first.stderr + first.stdout and "policy:lister no longer allows uploads with tags" in first.stderr
     assert [readable(it) for it in ("ann", "bob", "eve", "gone", "daemon")] == [["open"], [], [], [], []]
+    assert len(as_user("ann").list_object_versions(Bucket="lake")["Versions"]) == 2
 
     print(first.stderr, first.stdout)
-    widening = import_users("--skip", "policy:odd", "--map", "user:sys=open").stderr
-    assert "user:eve is refused" in widening and "user:sys is refused" in widening, widening
-
     options = "--map", "group:root=operators", "--map", "user:daemon=old-daemon", "--map", "group:analysts=analysts"
+    widening = import_users(*options, "--skip", "policy:odd,key:daemon", "--map", "user:sys=open", "--map", "user:bin=bin")
+    assert {"user:eve", "user:sys", "user:bin", "key:home-key"} <= named(widening), widening.stderr
+    assert "user:ann" in named(import_users("--skip", "group:analysts"))
+    assert "key:ann differs" not in import_users().stderr
+
+    # As if a kill had followed the disabling.
+    ozone("group", "leave", "analysts", "gone")
     for _ in range(2):
-        again = import_users(*options, "--skip", ",".join([*lost, "policy:odd", "user:sys", "key:daemon"]))
+        again = import_users(*options, "--extend", "--map", "user:gone=gone", "--skip", ",".join([*lost, "key:daemon"]))
         assert again.returncode == 0, again.stderr
     assert [readable(it) for it in ("bob", "narrow-key", "off-key", "root-key")] == [["open", "payroll"], ["open"], [], []]
+    refused(403, "AccessDenied", as_user("bob").delete_object, Bucket="lake", Key="payroll", VersionId="null")
+    ozone("sh", "volume", "removeacl", "-a", "world::c", "s3v")
+    as_user("bob").create_bucket(Bucket="bobs")
     ozone("user", "enable", "gone")
     assert readable("gone") == ["open"]
+
+
+def revocations():
+    import_lake()
+    new.create_bucket(Bucket="private")
+    new.put_object(Bucket="private", Key="file", Body=b"text")
+    for name in "all", "shared", "changed":
+        add_policy(name, ("Allow", "s3:GetObject", ["lake/*"]))
+    add_policy("narrow", ("Allow", "s3:GetObject", ["lake/open"]))
+    people = "removed", "disabled", "left", "detached", "member", "rekeyed", "holder", "wide"
+    accounts = "deleted-key", "off-key", "narrowed-key", "shortened-key", "same-key"
+    end = datetime.date.today() + datetime.timedelta(30)
+    admin(*(f"user add old {name} {name}-secret-1" for name in people),
+          *(f"policy attach old all --user {name}" for name in ("removed", "disabled", "detached", "rekeyed")),
+          "group add old team left", "policy attach old all --group team", "group add old others member", "policy attach old shared --group others",
+          "policy attach old changed --user holder", "policy attach old readonly --user wide",
+          *(account("detached", name) for name in accounts), account("rekeyed", "limited-key", f"--policy narrow --expiry {end}"))
+
+    # MinIO's own policies are about all buckets.
+    first = import_users()
+    assert first.returncode and named(first) == {"policy:readonly"} and "such as private" in first.stderr, first.stderr
+    refused(403, "AccessDenied", as_user("wide").get_object, Bucket="private", Key="file")
+    options = "--map", "policy:readonly=readonly"
+    for _ in range(2):
+        again = import_users(*options, "--extend")
+        assert again.returncode == 0, again.stderr
+    assert read(as_user("wide"), "private", "file") == b"text"
+    assert all(readable(it) == ["open", "payroll"] for it in people + accounts)
+
+    ozone(*next(it for it in first.stderr.splitlines() if "may create buckets" in it).split("`")[1].split()[1:])
+    refused(403, "AccessDenied", as_user("wide").create_bucket, Bucket="further")
+
+    # What is revoked here returns only on demand.
+    ozone("s3", "deletekey", "-u", "detached", "same-key")
+    ozone("policy", "detach", "all", "--user", "removed")
+    ozone("policy", "detach", "shared", "--group", "others")
+    ozone("group", "leave", "team", "left")
+    groups = "--map", "group:team=team", "--map", "group:others=others"
+    again = import_users(*options, *groups)
+    assert again.returncode and named(again) == {"key:same-key", "user:removed", "group:others", "user:left"}, again.stderr
+    assert not any(readable(it) for it in ("same-key", "removed", "member", "left")) and "may create" not in again.stderr
+    assert import_users(*options, *groups, "--extend").returncode == 0
+    assert all(readable(it) for it in people + accounts)
+
+    add_policy("changed", ("Allow", "s3:GetObject", ["lake/open"]))
+    admin("user remove old removed", "user disable old disabled", "group remove old team left", "policy detach old all --user detached",
+          "policy detach old shared --group others", "user add old rekeyed another-secret-1", "user svcacct remove old deleted-key",
+          "user svcacct disable old off-key", "user svcacct edit old narrowed-key --policy narrow",
+          f"user svcacct edit old shortened-key --expiry {end}")
+    differing = {"key:removed", "user:left", "user:detached", "group:others", "key:rekeyed", "user:holder", *(f"key:{it}" for it in accounts[:-1])}
+    options += "--map", "user:rekeyed=rekeyed"
+    later = import_users(*options)
+    assert later.returncode and named(later, "differs from the export") == differing, later.stderr
+    assert readable("disabled") == [] and "disabled is disabled" in later.stdout
+    print(later.stderr)
+
+    # To go without an item does not excuse its old form.
+    skip = "--skip", ",".join(named(later))
+    assert import_users(*options, *skip).returncode
+    kept = import_users(*options, *skip, "--keep", ",".join(differing))
+    assert kept.returncode == 0, kept.stderr
+
+    for line in later.stderr.splitlines():
+        if "differs from the export" in line:
+            ozone(*line.split("`")[1].split()[1:])
+    ozone("policy", "remove", "changed")
+    mended = import_users(*options, "--skip", "key:off-key", "--extend")
+    assert mended.returncode == 0, mended.stderr
+    assert [it for it in people + accounts if readable(it)] == ["holder", "wide"] and readable("holder") == ["open"]
+
+
+def user_seconds():
+    """Returns the CPU time of the cluster and of the finished commands, without that in the kernel."""
+    ticks = pathlib.Path(f"/proc/{MORE[0]}/stat").read_text().rpartition(")")[2].split()[11]
+    return int(ticks) / os.sysconf("SC_CLK_TCK") + resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime
 
 
 def rate():
@@ -327,26 +507,24 @@ def rate():
     for remote, endpoint, key in ("OLD", OLD, ROOT), ("NEW", NEW, own):
         settings = dict(TYPE="s3", PROVIDER="Minio", ENDPOINT=endpoint, ACCESS_KEY_ID=key[0], SECRET_ACCESS_KEY=key[1])
         env.update({f"RCLONE_CONFIG_{remote}_{name}": value for name, value in settings.items()})
-    total = {"import": 0, "rclone": 0}
-    for bucket, count, size, transfers in ("small", 3000, 16 << 10, 32), ("large", 8, 32 * MIB, 4):
+    # Large objects wait for the same disks and page faults of the datanodes, which vary more than the two programs differ.
+    cases = ("small", 3000, 16 << 10, 32, time.monotonic), ("large", 8, 32 * MIB, 4, user_seconds)
+    for bucket, count, size, transfers, clock in cases:
         old.create_bucket(Bucket=bucket)
         with ThreadPoolExecutor(8) as pool:
             list(pool.map(lambda it: old.put_object(Bucket=bucket, Key=f"{it % 30}/{it}", Body=os.urandom(size)), range(count)))
         sync = lambda target: subprocess.run(
             ["rclone", "sync", f"--transfers={transfers}", "--checkers=16", f"old:{bucket}", f"new:{target}"], env=env, check=True)
         seconds = {"import": [], "rclone": []}
-        for turn, (name, copy) in itertools.product(range(2), (("rclone", sync), ("import", lambda it: source.run(bucket, it)))):
-            began = time.monotonic()
+        for turn, (name, copy) in itertools.product(range(3), (("rclone", sync), ("import", lambda it: source.run(bucket, it)))):
+            began = clock()
             copy(f"{bucket}-{name}-{turn}")
-            seconds[name].append(time.monotonic() - began)
+            seconds[name].append(clock() - began)
             assert len(keys(new, f"{bucket}-{name}-{turn}")) == count
-        ratio = min(seconds["rclone"]) / min(seconds["import"])
-        print(f"{bucket}: {ratio:.2f} times the rate of rclone", seconds)
-        total = {name: total[name] + min(seconds[name]) for name in total}
-    # For large objects, both wait for the same disks, so that ratio alone is near 1 and varies.
-    assert total["import"] <= total["rclone"], total
+        print(bucket, seconds)
+        assert min(seconds["import"]) <= min(seconds["rclone"]), (bucket, seconds)
 
 
 old = connect(OLD, ROOT)
-start_minio()
+start_minio(4 if SCENARIO in ("erasure", "failover") else 1)
 globals()[SCENARIO]()

@@ -269,9 +269,7 @@ async fn store(
     let mut refusals = Refusals::new();
     for (name, outcome) in outcomes {
         match outcome {
-            Err(error) if error.om_status().is_some() && !error.is_transient() => {
-                refusals.push((name, error.to_string()))
-            }
+            Err(error) if error.is_refusal() => refusals.push((name, error.to_string())),
             outcome => outcome?,
         }
     }

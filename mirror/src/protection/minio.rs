@@ -21,6 +21,29 @@ const TWINS: [(&str, &str); 7] = [
 ];
 /// A grant gets only so many of the twins, which read.
 const GRANTED_TWINS: usize = 2;
+/// An action that suffices for a request in MinIO, the further one that it needs here, and the request.
+const NARROWED: [(&str, Option<&str>, &str); 4] = [
+    (
+        "s3:PutObject",
+        Some("s3:PutObjectTagging"),
+        "uploads with tags, which need s3:PutObjectTagging",
+    ),
+    (
+        "s3:DeleteObject",
+        Some("s3:DeleteObjectVersion"),
+        "deleting a version, which needs s3:DeleteObjectVersion",
+    ),
+    (
+        "s3:GetBucketPolicy",
+        None,
+        "reading a bucket's policy, which is for its owner",
+    ),
+    (
+        "s3:PutBucketPolicy",
+        None,
+        "changing a bucket's policy, which is for its owner",
+    ),
+];
 
 /// Adds the actions for versions, or returns why the policy cannot travel.
 pub fn translate_minio_policy(document: &mut Value) -> Result<(), String> {
@@ -30,13 +53,7 @@ pub fn translate_minio_policy(document: &mut Value) -> Result<(), String> {
             let mut actions = members(statement, field).to_vec();
             let count = actions.len();
             for (at, (plain, twin)) in TWINS.into_iter().enumerate() {
-                let names = |action| {
-                    actions
-                        .iter()
-                        .filter_map(Value::as_str)
-                        .any(|it| matches(it, action))
-                };
-                match (names(plain), names(twin)) {
+                match (names(&actions, plain), names(&actions, twin)) {
                     (true, false) if restricts || at < GRANTED_TWINS => actions.push(twin.into()),
                     (false, true) if denies && !restricts => {
                         return Err(format!(
@@ -52,6 +69,26 @@ pub fn translate_minio_policy(document: &mut Value) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Returns the requests that the policy allows in MinIO, but not here.
+pub fn lost_minio_rights(document: &Value) -> Vec<&'static str> {
+    let mut document = document.clone();
+    let grants = members(&mut document, "Statement")
+        .iter_mut()
+        .filter(|it| it["Effect"] != "Deny");
+    let actions = Vec::from_iter(grants.flat_map(|it| members(it, "Action").to_vec()));
+    let lost = NARROWED.into_iter().filter(|(action, needed, _)| {
+        names(&actions, action) && needed.is_none_or(|it| !names(&actions, it))
+    });
+    lost.map(|(.., request)| request).collect()
+}
+
+fn names(patterns: &[Value], action: &str) -> bool {
+    patterns
+        .iter()
+        .filter_map(Value::as_str)
+        .any(|it| matches(it, action))
 }
 
 /// Sorts all lists and fields, which MinIO exports in another order each time.

@@ -4,12 +4,14 @@ use ozone_proto::OLDEST_CLIENT_VERSION;
 use ozone_proto::ids::BucketId;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, Status};
+use ozone_proto::version::InvalidVersionId;
 
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops;
 use crate::ops::operation::RowBound;
 use crate::request::targets::{self, ByName, RequestTargets};
+use crate::store::layout_version::Feature;
 
 /// Maximum number of items in one command. Each touches a few rows, and a thousand take milliseconds.
 const MAX_CHANGES: usize = 20_000;
@@ -30,6 +32,16 @@ pub(crate) fn check_bounds(body: &Body, rows: RowBound) -> Result<()> {
         false => Err(refuse::invalid(format!(
             "{changes} changes in one request: the limit is {MAX_CHANGES}"
         ))),
+    }
+}
+
+/// Refuses the id of an imported version before the finalization. A member of release 0.5.0 would take it for a part of the key.
+pub(crate) fn check_targets(targets: &RequestTargets, leader: &Leader) -> Result<()> {
+    match targets.has_foreign_id && !leader.common_layout().has(Feature::Imports) {
+        true => Err(refuse::invalid(format!(
+            "{InvalidVersionId}, which needs a finalized upgrade"
+        ))),
+        false => Ok(()),
     }
 }
 

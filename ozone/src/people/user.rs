@@ -18,6 +18,7 @@ use ozone_proto::identity::{ExplainAccessRequest, Holder, SyncIdentitiesResponse
 use ozone_proto::namespace::KeyRef;
 use ozone_proto::om::{S3Key, SetUserRequest, UserSummary};
 use ozone_proto::scm::ListCertificatesRequest;
+use ozone_proto::sign_in::ListedIssuer;
 use ozone_scm::{AdminClient, CertificateFor, ScmOptions};
 use ozone_security::credentials::Credentials;
 use ozone_security::identity::Role;
@@ -163,7 +164,15 @@ pub(crate) async fn run(command: UserCommand, config: Config) -> Result<()> {
         UserCommand::Import(args) => {
             let volume = config.get_str(S3_VOLUME_KEY)?;
             let now_ms = client.config().clock.wall_ms().cast_signed();
-            Box::pin(super::import::run(&args, objects, volume, now_ms)).await
+            let certificates = certificates(&config).await?;
+            Box::pin(super::import::run(
+                &args,
+                objects,
+                volume,
+                &certificates,
+                now_ms,
+            ))
+            .await
         }
         UserCommand::Quota(args) => quota(&args, objects).await,
         UserCommand::Disable(args) => {
@@ -225,7 +234,11 @@ pub(crate) async fn sync(
             objects,
         )
         .await?;
+        // The users of mounts and of Kerberos need not be listed.
+        names = objects.sync_identities(&[]).await?.recent_users;
         names.extend(all.into_iter().map(|it| it.name));
+        names.sort();
+        names.dedup();
     }
     Ok(objects.sync_identities(&names).await?)
 }
@@ -259,8 +272,13 @@ async fn explain(args: ExplainArgs, objects: &Objects, config: &Config) -> Resul
             true => usual.iter().map(|it| (*it).to_owned()).collect(),
             false => args.actions,
         },
+        entries: Vec::new(),
     };
+    let user = objects.info_user(&request.user).await;
     let reply = objects.explain_access(request).await?;
+    if user.is_ok_and(|it| it.uid.is_none() && it.s3_keys == 0 && it.row == Default::default()) {
+        eprintln!("ozone: warning: this user has no record, key or account: check its name");
+    }
     let mut lines = vec![
         format!("Groups: {}", listed(&reply.groups)),
         format!("Policies: {}", listed(&reply.policies)),
@@ -309,12 +327,37 @@ async fn review_made_keys(
             ),
         };
     }
+    let settings = sign_in_settings_of(name, objects).await?;
+    if !settings.is_empty() {
+        text += &format!(
+            "\n{name} has set {}, and may hold tokens for them. Check them with `ozone issuer list`.",
+            settings.join(", ")
+        );
+    }
     let keys = Vec::from_iter(
         keys.iter()
             .map(|it| json!({ "accessId": it.access_id, "user": it.user, "name": it.name })),
     );
-    let value = json!({ "name": name, "disabled": true, "madeKeys": keys, "madeKeysRevoked": args.revoke_made_keys });
+    let value = json!({ "name": name, "disabled": true, "madeKeys": keys, "madeKeysRevoked": args.revoke_made_keys, "madeSignInSettings": settings });
     output::either(args.user.json, value, text)
+}
+
+/// Names the issuers and their rules that `author` has set.
+async fn sign_in_settings_of(author: &str, objects: &Objects) -> Result<Vec<String>> {
+    let issuers = match objects.list_issuers().await {
+        // There are none before the finalization of an upgrade, and only administrators see them.
+        Err(error) if error.om_status().is_some() => Vec::new(),
+        listed => listed?,
+    };
+    let mut found = Vec::new();
+    for ListedIssuer { name, row, rules } in issuers {
+        if row.is_some_and(|it| it.author == author) {
+            found.push(format!("the issuer {name}"));
+        }
+        let own = rules.iter().filter(|it| it.author == author);
+        found.extend(own.map(|it| format!("rule {} of {name}", it.id)));
+    }
+    Ok(found)
 }
 
 /// Returns the number of valid certificates of each user.

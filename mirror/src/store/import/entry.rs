@@ -80,6 +80,11 @@ fn hash(data: impl AsRef<[u8]>) -> u64 {
         .fold(0, |sum, byte| (sum << 8) | u64::from(*byte))
 }
 
+/// No inode of a cluster has such an id.
+fn source_id(path: impl AsRef<[u8]>) -> u64 {
+    hash(path) | 1 << 63
+}
+
 fn pair(key: &str, value: &[u8]) -> KeyValue {
     KeyValue {
         key: key.to_owned(),
@@ -117,8 +122,7 @@ pub(super) fn identity(object: &Object) -> InodeRow {
         ..Default::default()
     });
     InodeRow {
-        // No inode of a cluster has such an id.
-        object_id: hash(object.path()) | 1 << 63,
+        object_id: source_id(object.path()),
         object_version: version.map(Box::new),
         ..Default::default()
     }
@@ -170,7 +174,7 @@ impl Reader {
     /// Returns the directory `path`, which is above the object or has it as its marker.
     pub(super) fn directory(&self, object: &Object, path: &str) -> Entry {
         let row = InodeRow {
-            object_id: hash(path) | 1 << 63,
+            object_id: source_id(path),
             implied: object.key.strip_suffix('/') != Some(path),
             follows_parent: true,
             ..self.row(object, InodeKind::Directory, 0o750)
@@ -185,8 +189,7 @@ impl Reader {
         }
         match self.objects.headers(&object).await {
             Ok(headers) => {
-                let has_tags = text(&headers, "x-amz-tagging-count").is_some_and(|it| it != "0");
-                if has_tags
+                if has_tags(&headers)
                     || headers
                         .keys()
                         .any(|it| it.as_str().starts_with("x-amz-meta-"))
@@ -218,6 +221,10 @@ impl Reader {
         }
         match self.describe(&object, &mut row).await {
             Ok(verifier) => {
+                // Also if an earlier pass has read the content: that has had no digest either.
+                if verifier.is_none() && object.size > 0 {
+                    self.meter.count_unverified();
+                }
                 let key = object.key.clone();
                 Ok(Some(entry(
                     &key,
@@ -260,7 +267,7 @@ impl Reader {
         // A store may send its headers in any order.
         row.metadata.sort_by(|a, b| a.key.cmp(&b.key));
         row.mtime_ns = row.described_mtime_ns().unwrap_or(row.mtime_ns);
-        if text(&headers, "x-amz-tagging-count").is_some_and(|it| it != "0") {
+        if has_tags(&headers) {
             let document = self.objects.tags(object).await?;
             let tags = document.all("TagSet").flat_map(|it| it.all("Tag"));
             row.tags = tags
@@ -341,9 +348,6 @@ impl Reader {
     fn content(self: Arc<Self>, object: Arc<Object>, verifier: Option<Verifier>) -> Content {
         Box::new(move |_| {
             self.meter.announce(object.size);
-            if verifier.is_none() {
-                self.meter.count_unverified();
-            }
             let (objects, source, size) = (self.objects.clone(), object.clone(), object.size);
             let reads = stream::iter((0..size).step_by(READ_BYTES as usize)).map(move |at| {
                 let (objects, object) = (objects.clone(), source.clone());
@@ -396,6 +400,10 @@ async fn verify(
         )));
     }
     Ok(Some(verifier))
+}
+
+fn has_tags(headers: &HeaderMap) -> bool {
+    text(headers, "x-amz-tagging-count").is_some_and(|it| it != "0")
 }
 
 fn parts(sizes: &[u64]) -> UploadedParts {

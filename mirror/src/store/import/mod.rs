@@ -14,6 +14,7 @@ mod names;
 mod objects;
 mod pass;
 mod settings;
+mod uploads;
 mod xml;
 
 use std::path::PathBuf;
@@ -60,11 +61,9 @@ pub(crate) async fn import(
     let objects = Arc::new(Objects::connect(store.clone()).await?);
     let existing = if_found(to.client.objects().info_bucket(&to.volume, &to.name).await)?;
     let state = existing.as_ref().and_then(|it| it.mirror.as_deref());
-    if state.is_some_and(|it| it.is_import && it.phase() == MirrorPhase::FailedOver) {
-        return Err(MirrorError::Refused(format!(
-            "{to} has had its last pass, and a further one would undo its writes: name a new bucket"
-        )));
-    }
+    existing
+        .as_ref()
+        .map_or(Ok(()), |it| check_target(to, it))?;
     let to = &mut to.clone();
     // The files of such a bucket have keys of their own.
     if existing
@@ -91,7 +90,7 @@ pub(crate) async fn import(
     settings.protections.mark(&mut round, &to.waived);
     round.waivers = lasting_waivers(to, state)?;
     if !options.interim && !to.waived.contains(&Protection::Uploads) {
-        check_uploads(&objects).await?;
+        uploads::check(&objects).await?;
     }
     if state.is_none() && !objects.prefix.is_empty() {
         let mut listing = Pages::new(&objects, round.has_versions, "").into_listing();
@@ -137,6 +136,24 @@ pub(crate) async fn import(
     run(&mut pass, &mut receiver, &settings, !options.interim).await
 }
 
+/// Refuses a bucket that is in use after its import, or whose owner would get data that is not meant for it.
+fn check_target(to: &Bucket, info: &BucketInfo) -> Result<()> {
+    let owner = info.owner();
+    let reason = match &info.mirror {
+        Some(state) if state.is_import && state.phase() == MirrorPhase::FailedOver => {
+            "has had its last pass, and a further one would undo its writes: name a new bucket"
+                .to_owned()
+        }
+        None if owner != to.client.caller().user && !to.waived.contains(&Protection::Volume) => {
+            format!(
+                "belongs to {owner}, who could read all objects: name a new bucket, or accept that with --waive volume"
+            )
+        }
+        _ => return Ok(()),
+    };
+    Err(MirrorError::Refused(format!("{to} {reason}")))
+}
+
 /// Returns the waivers that shape the copied content, which no later pass reads again. Refuses a pass that drops one.
 fn lasting_waivers(to: &Bucket, state: Option<&MirrorState>) -> Result<Vec<String>> {
     let lasting = [Protection::Encryption, Protection::Digests].into_iter();
@@ -155,17 +172,6 @@ fn lasting_waivers(to: &Bucket, state: Option<&MirrorState>) -> Result<Vec<Strin
     let earlier = earlier.join(",");
     Err(MirrorError::Refused(format!(
         "{to} has content from a pass with --waive {earlier}: repeat that option, or name a new bucket"
-    )))
-}
-
-async fn check_uploads(objects: &Objects) -> Result<()> {
-    let finding = match objects.setting("uploads").await? {
-        Some(listing) if !listing.contains("<Upload>") => return Ok(()),
-        Some(_) => "has unfinished uploads in its bucket",
-        None => "does not show this user its unfinished uploads",
-    };
-    Err(objects.store.refusal(format!(
-        "{finding}, which an import cannot carry: let them end, or add --waive uploads"
     )))
 }
 
@@ -194,8 +200,13 @@ async fn run(
         )))
     };
     if missing > 0 {
+        let waiver = match (partial, missing - partial) {
+            (0, _) => "objects",
+            (_, 0) => "hidden-keys",
+            _ => "objects,hidden-keys",
+        };
         let reason = format!(
-            "it lacks the {missing} entries above. Remove the cause, or go without the skipped ones with --waive objects"
+            "it lacks the {missing} entries above. Remove the cause, or go without them with --waive {waiver}"
         );
         if is_last {
             return refusal(reason);

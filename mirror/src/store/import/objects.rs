@@ -71,7 +71,7 @@ impl Objects {
         let response = self.send(&Method::GET, &target, &[]).await?;
         match response.status() {
             StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED => Ok(Some(String::new())),
-            status if status.is_client_error() && is_final(status) => Ok(None),
+            status if status.is_client_error() => Ok(None),
             _ => {
                 let body = self.checked(&target, response)?.into_body();
                 let text = String::from_utf8_lossy(&body).into_owned();
@@ -111,7 +111,7 @@ impl Objects {
     pub(super) async fn has_quota(&self) -> Result<Option<bool>> {
         let bucket = self.store.url.split('/').nth(2).unwrap_or_default();
         let request = self.of_host(&format!("/minio/admin/v3/get-bucket-quota?bucket={bucket}"))?;
-        let response = self.attempt(request).await?;
+        let response = self.repeat(request).await?;
         let quota: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
         Ok(match response.status() {
             StatusCode::OK => Some(
@@ -130,8 +130,13 @@ impl Objects {
             .send(&Method::GET, &self.target(object, &[("acl", "")]), &[])
             .await?;
         let acl = Element::parse(response.body()).unwrap_or_default();
-        Ok(response.status() == StatusCode::FORBIDDEN
-            || acl.all("AccessControlList").any(|it| it.children.len() > 1))
+        Ok(response.status() == StatusCode::FORBIDDEN || names_others(&acl))
+    }
+
+    /// Whether the key has an unfinished upload with this id, or the store refuses to tell.
+    pub(super) async fn has_upload(&self, object: &Object, id: &str) -> Result<bool> {
+        let target = self.target(object, &[("uploadId", id), ("max-parts", "1")]);
+        Ok(self.send(&Method::GET, &target, &[]).await?.status() != StatusCode::NOT_FOUND)
     }
 
     /// Returns the answer to HEAD, whatever its status.
@@ -264,12 +269,11 @@ impl Objects {
         }
     }
 
-    /// Repeats the request after a transient failure.
     async fn send(
         &self,
         method: &Method,
         target: &str,
-        headers: &[(&str, &str)],
+        headers: Pairs<'_>,
     ) -> Result<Response<Bytes>> {
         let request = Request::builder()
             .method(method)
@@ -280,12 +284,17 @@ impl Objects {
         let request = request
             .body(HttpRequestBody::empty())
             .map_err(|it| self.store.failure(it))?;
+        self.repeat(request).await
+    }
+
+    /// Repeats the request after a transient failure. A lasting one is an error, or a caller would take it for "no tags" or "no parts".
+    async fn repeat(&self, request: HttpRequest) -> Result<Response<Bytes>> {
         let mut pauses = RETRY_PAUSES_MS.into_iter();
         loop {
             match (self.attempt(request.clone()).await, pauses.next()) {
                 (Ok(response), _) if is_final(response.status()) => return Ok(response),
                 (_, Some(pause)) => tokio::time::sleep(Duration::from_millis(pause)).await,
-                (last, None) => return last,
+                (last, None) => return self.checked(request.uri().path(), last?),
             }
         }
     }
@@ -346,6 +355,11 @@ fn with_query(mut target: String, query: Pairs<'_>) -> String {
         target.extend(utf8_percent_encode(value, ESCAPED));
     }
     target
+}
+
+/// Whether an ACL has more than the grant of its owner.
+pub(super) fn names_others(acl: &Element) -> bool {
+    acl.all("AccessControlList").any(|it| it.children.len() > 1)
 }
 
 pub(super) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

@@ -12,7 +12,7 @@ use ozone_client::wire::settings::{
 };
 
 use super::listing::millis;
-use super::objects::Objects;
+use super::objects::{Objects, names_others};
 use super::xml::Element;
 use crate::bucket::Bucket;
 use crate::error::{MirrorError, Result};
@@ -41,23 +41,14 @@ const SETTINGS: [(&str, Protection, Parser); 14] = [
         only(it, &["Status", "MfaDelete"]).and(refuse_if(it.text("MfaDelete") == "Enabled"))
     }),
     ("acl", Protection::Settings, |it| {
-        refuse_if(
-            it.all("AccessControlList")
-                .any(|list| list.children.len() > 1),
-        )
+        refuse_if(names_others(it))
     }),
-    ("notification", Protection::Settings, |it| {
-        refuse_if(!it.children.is_empty())
-    }),
+    ("notification", Protection::Settings, refuse_any),
     ("replication", Protection::Settings, |it| {
         refuse_if(it.child("Rule").is_some())
     }),
-    ("website", Protection::Settings, |it| {
-        refuse_if(!it.children.is_empty())
-    }),
-    ("logging", Protection::Settings, |it| {
-        refuse_if(!it.children.is_empty())
-    }),
+    ("website", Protection::Settings, refuse_any),
+    ("logging", Protection::Settings, refuse_any),
 ];
 
 /// The settings that each pass copies as they are, with their waivers. The others only get stricter before its end.
@@ -167,7 +158,7 @@ impl Settings {
                 .change_bucket_setting(&to.volume, &to.name, kind, value)
                 .await
             {
-                Err(error) if error.om_status().is_some() && !error.is_transient() => {
+                Err(error) if error.is_refusal() => {
                     return Err(MirrorError::Refused(format!(
                         "{to} cannot hold a setting: {error}. Remove the cause, or go without it with --waive {waiver}"
                     )));
@@ -194,6 +185,10 @@ fn refuse_if(is_set: bool) -> Parsed {
         true => Err("it has no counterpart here".to_owned()),
         false => Ok(None),
     }
+}
+
+fn refuse_any(root: &Element) -> Parsed {
+    refuse_if(!root.children.is_empty())
 }
 
 /// Refuses an element with further children, which could narrow a rule.

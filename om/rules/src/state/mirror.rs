@@ -69,10 +69,11 @@ pub fn check_between_rounds(bucket: &BucketRow) -> Result<()> {
     if is_between_rounds(bucket) {
         return Ok(());
     }
-    let message = format!(
-        "{}/{} has received only a part of a round of its mirror: try again after the round",
-        bucket.volume, bucket.name
-    );
+    let reason = match is_import(bucket) {
+        true => "is receiving an import: try again after its last pass",
+        false => "has received only a part of a round of its mirror: try again after the round",
+    };
+    let message = format!("{}/{} {reason}", bucket.volume, bucket.name);
     Err(OmError::refused(Status::InvalidSnapshotError, message))
 }
 

@@ -42,9 +42,9 @@ use crate::ops::operation::Kind;
 use crate::ops::session::orphans::Orphans;
 use crate::request::activity::Activity;
 use crate::request::call::Call;
-use crate::request::encryption;
 use crate::request::read::snapshot_of;
 use crate::request::targets::RequestTargets;
+use crate::request::{checks, encryption};
 use crate::state::message::{build_response, client_of};
 
 /// After this many attempts that met further delegations, a request recalls all directories of its buckets.
@@ -219,9 +219,10 @@ impl Runner {
         Ok(Some(response))
     }
 
-    /// Checks the sessions that the request names, and records its caller.
+    /// Checks the sessions and the versions that the request names, and records its caller.
     async fn admit(&self, call: &Call<'_>, targets: &RequestTargets) -> Result<()> {
         self.check_sessions(call, targets)?;
+        checks::check_targets(targets, &self.leader)?;
         if call.verb.is_heartbeat {
             let open_files = &self.leader.open_files;
             open_files.set_protocol(call.session, &targets.sessions, call.request.version());

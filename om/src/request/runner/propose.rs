@@ -7,10 +7,9 @@ use ozone_macros::boxed_async;
 use ozone_model::grants::ALL_BYTES;
 use ozone_proto::namespace::Change;
 use ozone_proto::om::{LeaderContext, OmRequest, OmResponse};
-use ozone_proto::version::{self, VersionId};
 use prost::Message;
 
-use crate::error::{Result, refuse};
+use crate::error::Result;
 use crate::leader::grants::{AccessGuard, Notice};
 use crate::ops::operation::{Plan, Proposer};
 use crate::ops::session::orphans::Orphans;
@@ -22,8 +21,6 @@ use crate::request::runner::write::plan_of;
 use crate::request::state_machine;
 use crate::request::targets::RequestTargets;
 use crate::state::message::{decode, session_of};
-use crate::state::target::Target;
-use crate::store::layout_version::Feature;
 use crate::store::layout_version::LayoutVersion;
 
 #[boxed_async]
@@ -78,22 +75,6 @@ impl Proposer for Runner {
     }
 }
 
-/// A member of release 0.5.0 would take the address of an imported version for the name of a key.
-fn refuse_foreign_ids(request: &OmRequest) -> Result<()> {
-    let mut is_foreign = false;
-    if let Some(body) = &request.body {
-        crate::ops::targets(body, &mut |target| {
-            if let Target::Key(_, _, key) = target {
-                is_foreign |= matches!(version::split(key).1, Some(VersionId::Foreign(_)));
-            }
-        });
-    }
-    match is_foreign {
-        true => Err(refuse::invalid(version::InvalidVersionId.to_string())),
-        false => Ok(()),
-    }
-}
-
 impl Runner {
     /// Proposes the request without revoking leases. Registers the files that it has opened. The reply still contains the
     /// invalidations for [`send_invalidations`](Self::send_invalidations).
@@ -105,9 +86,6 @@ impl Runner {
         let _turn = admission::log_turn().await;
         let layout = self.decide(request);
         check_layout(layout, plan.since_layout)?;
-        if !layout.has(Feature::Imports) {
-            refuse_foreign_ids(request)?;
-        }
         if self.leader.group.is_damaged() {
             // A command that reads a corrupt row would keep this OM from applying all later ones.
             let request = Box::new(request.clone());
@@ -137,7 +115,7 @@ impl Runner {
             layout_version: Some(layout.0),
             tenure: Some(self.leader.tenure_id),
             needs_session: (session_of(request) != 0).then_some(true),
-            private: self.leader.admins.enforces_acls.then_some(true),
+            private: self.leader.host.admins.enforces_acls.then_some(true),
             ..decided
         });
         layout

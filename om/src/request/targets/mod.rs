@@ -9,6 +9,7 @@ pub(crate) mod write_leases;
 use ozone_proto::namespace::{DirRef, InodeRef, ReadDirRequest};
 use ozone_proto::om::ListBucketsRequest;
 use ozone_proto::om::om_request::Body;
+use ozone_proto::version::{self, VersionId};
 
 use crate::ops;
 use crate::state::namespace::{self, Level};
@@ -25,6 +26,8 @@ pub(crate) struct RequestTargets {
     pub(crate) buckets: Vec<u64>,
     /// Buckets that must be looked up.
     pub(crate) by_name: Vec<ByName>,
+    /// A key is the address of a version whose id only an import can give.
+    pub(crate) has_foreign_id: bool,
 }
 
 /// Buckets that must be looked up by their names.
@@ -49,8 +52,10 @@ impl RequestTargets {
     fn add(&mut self, target: Target<'_>) {
         match target {
             Target::Session(session) => self.session(session),
-            Target::Bucket(volume, bucket) | Target::Key(volume, bucket, _) => {
-                self.bucket(volume, bucket)
+            Target::Bucket(volume, bucket) => self.bucket(volume, bucket),
+            Target::Key(volume, bucket, key) => {
+                self.has_foreign_id |= matches!(version::split(key).1, Some(VersionId::Foreign(_)));
+                self.bucket(volume, bucket);
             }
             Target::BucketList(list) => self.by_name.push(ByName::List(list.clone())),
             Target::Entry(dir, name) => self.child(dir, name),
