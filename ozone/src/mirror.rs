@@ -28,11 +28,16 @@ pub(crate) async fn run(args: MirrorArgs, config: &Config) -> Result<ExitCode> {
     } else {
         Value::to_string
     };
+    let is_import = matches!(args.command, MirrorCommand::Import { .. });
     let connect = async |address: &str, file: Option<&Path>| {
         let config = file.map_or_else(|| Ok(config.clone()), load)?;
         let connected = ozone_cli::connect_to_bucket(address, &config).await;
         let (client, volume, name) =
             connected.map_err(|error| Error::from_boxed(error).context(address.to_owned()))?;
+        // As a gateway would create it: the users that move in must be able to list their buckets.
+        if is_import && volume == config.get_str(crate::people::S3_VOLUME_KEY)? {
+            client.objects().ensure_s3_volume(&volume).await?;
+        }
         Ok(Bucket {
             client,
             volume,

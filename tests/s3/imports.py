@@ -156,9 +156,9 @@ def damage():
 
 
 def target():
-    for bucket in "old", "witness":
+    for bucket in "old", "witness0", "witness1", "witness2":
         new.create_bucket(Bucket=bucket)
-    put("old", "due")
+        put(bucket, "due")
     ozone("sh", "bucket", "create", "--layout", "obs", "--user", "daemon", "s3v/new")
     source.fail("old", "new", naming=["belongs to daemon", "--waive volume"])
     assert keys(new, "new") == []
@@ -167,12 +167,10 @@ def target():
 
     # At the source, this rule would delete the object.
     rule = {"ID": "all", "Status": "Enabled", "Filter": {}, "Expiration": {"Date": "2020-01-01T00:00:00Z"}}
-    for bucket in "new", "witness":
-        new.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
     # A whole run of the job lies between the first deletion and the third.
-    for _ in range(3):
-        put("witness", "due")
-        wait_for(lambda: not keys(new, "witness"))
+    for bucket in "new", "witness0", "witness1", "witness2":
+        new.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
+        wait_for(lambda: bucket == "new" or not keys(new, bucket))
     assert keys(new, "new") == ["due"]
     assert source.run("old", "new", LAST, "--waive", "lifecycle")["bytes"] == 0
     wait_for(lambda: not keys(new, "new"))

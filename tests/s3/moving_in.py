@@ -465,7 +465,10 @@ def revocations():
     assert again.returncode and named(again) == {"key:same-key", "user:removed", "group:others", "user:left"}, again.stderr
     assert not any(readable(it) for it in ("same-key", "removed", "member", "left")) and "may create" not in again.stderr
     assert import_users(*options, *groups, "--extend").returncode == 0
-    assert all(readable(it) for it in people + accounts)
+    # The gateway may still have the deleted key, which the OM refuses.
+    link = as_user("same-key").generate_presigned_url("get_object", {"Bucket": "lake", "Key": "open"})
+    wait_for(lambda: subprocess.run(["curl", "-sf", link], capture_output=True).returncode == 0)
+    assert not (locked := [it for it in people + accounts if not readable(it)]), locked
 
     add_policy("changed", ("Allow", "s3:GetObject", ["lake/open"]))
     admin("user remove old removed", "user disable old disabled", "group remove old team left", "policy detach old all --user detached",

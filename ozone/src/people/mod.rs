@@ -13,7 +13,7 @@ use ozone_common::config::Config;
 use crate::daemon::blocking;
 
 /// The config key of the volume that S3 shows.
-const S3_VOLUME_KEY: &str = "ozone.s3g.volume.name";
+pub(crate) const S3_VOLUME_KEY: &str = "ozone.s3g.volume.name";
 
 pub(crate) async fn connect(config: &Config) -> Result<Client> {
     let own = config.clone();
