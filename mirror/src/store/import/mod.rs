@@ -146,7 +146,7 @@ fn check_target(to: &Bucket, info: &BucketInfo) -> Result<()> {
         }
         None if owner != to.client.caller().user && !to.waived.contains(&Protection::Volume) => {
             format!(
-                "belongs to {owner}, who could read all objects: name a new bucket, or accept that with --waive volume"
+                "belongs to {owner}, and that user could read all objects: name a new bucket, or accept that with --waive volume"
             )
         }
         _ => return Ok(()),
