@@ -16,6 +16,11 @@ const GIB: u64 = 1 << 30;
 /// Each plan without a move doubles the wait, up to this multiple of the delay.
 const MAX_WAIT_FACTOR: u32 = 16;
 
+/// The two ends of an automatic run.
+pub(super) const SPREAD: &str = "The data is spread as evenly as its containers allow.";
+pub(super) const AWAITS: &str =
+    "The other containers cannot move yet. Another run starts when they can.";
+
 fn config() -> BalancerConfig {
     BalancerConfig {
         automatic: true,
@@ -26,6 +31,15 @@ fn config() -> BalancerConfig {
         move_timeout_ms: 65 * 60_000,
         ..BalancerConfig::default()
     }
+}
+
+/// Returns the `last` run for a map that calls for no move. It no longer announces another run.
+fn at_rest(mut last: BalancerRun, digest: u64) -> BalancerRun {
+    last.map_digest = digest;
+    if last.stop_reason == AWAITS {
+        SPREAD.clone_into(&mut last.stop_reason);
+    }
+    last
 }
 
 /// A map that may need a run.
@@ -89,10 +103,7 @@ impl Balancer {
         }
         let plan = self.plan_moves(&config()).await?;
         let run = if plan.moves.is_empty() && !plan.awaits && digest != last.map_digest {
-            BalancerRun {
-                map_digest: digest,
-                ..last
-            }
+            at_rest(last, digest)
         } else if pending.is_some() && !plan.moves.is_empty() {
             tracing::info!("the datanodes or their disks have changed: the balancer starts");
             BalancerRun {
@@ -118,5 +129,22 @@ impl Balancer {
             .propose(Command::SetBalancer(SetBalancer { run, expected }))
             .await
             .map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_map_without_moves_ends_the_wait_for_another_run() {
+        for (before, after) in [(AWAITS, SPREAD), ("Stopped.", "Stopped.")] {
+            let last = BalancerRun {
+                stop_reason: before.to_owned(),
+                ..BalancerRun::default()
+            };
+            let run = at_rest(last, 7);
+            assert_eq!((run.map_digest, run.stop_reason.as_str()), (7, after));
+        }
     }
 }

@@ -12,7 +12,7 @@ use ozone_proto::scm::BalancerRun;
 use tokio_util::sync::CancellationToken;
 
 use super::Balancer;
-use super::automatic::Pending;
+use super::automatic::{AWAITS, Pending, SPREAD};
 use crate::cluster::ClusterMap;
 use crate::error::ScmError;
 use crate::log::Log;
@@ -127,9 +127,9 @@ impl BalancerWorker {
         if plan.moves.is_empty() {
             let reason = if config.automatic && plan.awaits {
                 run.map_digest = 0;
-                "The other containers cannot move yet. Another run starts when they can."
+                AWAITS
             } else if config.automatic {
-                "The data is spread as evenly as its containers allow."
+                SPREAD
             } else {
                 plan.stop_reason()
             };
