@@ -299,3 +299,22 @@ fn await_service(host: &Host, dir: &Path) -> Result<()> {
         Ok(is_in_service(dir, &health).then_some(()))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_names_the_class_and_is_no_part_of_the_path() {
+        let listed: [DiskDir; 1] = ["[SSD]/srv/1".parse().unwrap()];
+        for (text, path, is_ssd) in [
+            ("[SSD]/srv/2", "/srv/2", true),
+            ("/srv/2", "/srv/2", false),
+            ("/srv/1", "/srv/1", true),
+            ("[DISK]/srv/1", "/srv/1", false),
+        ] {
+            let path = PathBuf::from(path);
+            assert_eq!(parse_disk(text, &listed).unwrap(), DiskDir { path, is_ssd });
+        }
+    }
+}
