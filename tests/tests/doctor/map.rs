@@ -145,6 +145,11 @@ fn data_spills_from_a_full_class_and_returns_once_a_rule_has_moved_cold_data() {
     put(&cluster, "hot", 0..10);
     let doctor = cluster.doctor();
     doctor.finds("class_full", &["class SSD are on DISK"]);
+    wait_for(TIMEOUT, || {
+        let report = String::from_utf8(cluster.ozone(&["doctor", "--json"]).stdout).unwrap();
+        let is_named = report.contains("All datanodes run on one machine");
+        is_named.then_some(()).ok_or(report)
+    });
     run(
         &cluster,
         "sh bucket lifecycle set vol/cold --id cold --transition 1 --keep-redundancy",
