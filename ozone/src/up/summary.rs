@@ -6,6 +6,7 @@ use std::time::Duration;
 use ozone_common::config::Config;
 use ozone_common::disk::{Disk, RealDisk};
 use ozone_common::http::TLS_KEY;
+use ozone_model::Redundancy;
 use ozone_om::request::disk_space::RESERVE;
 use ozone_security::settings::CLIENT_FILE;
 
@@ -31,6 +32,7 @@ pub(super) fn text(
         args.dir.display()
     )];
     lines.extend(servers(cluster));
+    lines.extend(survival(cluster));
     let mount = args.mount.as_ref();
     lines.extend(mount.map(|mount| format!("  mounted at  {}", mount.display())));
     lines.extend(warning.map(|warning| format!("Warning: {warning}")));
@@ -87,6 +89,18 @@ fn servers(cluster: &Cluster) -> Vec<String> {
     }));
     lines.push(format!("  replication {}", replication.unwrap_or_default()));
     lines
+}
+
+/// Counts the copies of new data at the default replication. Writes that fill no stripe have three.
+fn survival(cluster: &Cluster) -> Option<String> {
+    let replication = cluster.config.get("ozone.server.default.replication")?;
+    let copies = replication.parse::<Redundancy>().ok()?.staged().nodes();
+    let losses = match copies.min(cluster.servers.datanodes.len()) {
+        ..2 => "neither the loss of a datanode, nor of this machine",
+        2 => "the loss of 1 datanode, but not of this machine",
+        _ => "the loss of 2 datanodes, but not of this machine",
+    };
+    Some(format!("  new data    survives {losses}"))
 }
 
 fn examples(args: &UpArgs, cluster: &Cluster) -> Vec<String> {

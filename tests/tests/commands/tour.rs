@@ -13,6 +13,9 @@ fn the_page_tour_runs_verbatim() {
     let cluster = Cluster::start(ClusterOptions::default());
     let home = cluster.scratch().join("home");
     imitate_make_up(&cluster, &home);
+    let summary = cluster.summary().join("\n");
+    let survival = "survives the loss of 2 datanodes, but not of this machine";
+    assert!(summary.contains(survival), "{summary}");
     // The default ports may be in use.
     let gateway = cluster.summary().iter().find(|line| line.contains(" S3 "));
     let gateway = gateway.unwrap().split_whitespace().last().unwrap();
