@@ -398,6 +398,10 @@ impl Endpoint {
         // Followers send neither a position nor commands.
         let witness = &shared.parts.witness;
         let is_leader = response.position.is_some_and(|it| witness.observe(it));
+        if is_leader {
+            let storage = &shared.parts.storage;
+            storage.set_may_balance(!response.balancer_paused);
+        }
         if !is_leader && !response.commands.is_empty() {
             tracing::warn!(
                 scm = self.address,

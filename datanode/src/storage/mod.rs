@@ -8,7 +8,7 @@ mod pipeline_store;
 mod traffic;
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use ozone_common::clock::Clock;
@@ -36,6 +36,8 @@ pub(crate) struct Storage {
     /// The creations of containers that wait for `pipeline_store`, whose disk has no watchdog.
     store_waits: AtomicUsize,
     traffic: Traffic,
+    /// False until the leader of SCM has answered, so that a pause of the balancer holds through a restart.
+    may_balance: AtomicBool,
     repair: Trigger,
     clock: Arc<dyn Clock>,
 }
@@ -55,6 +57,7 @@ impl Storage {
             pipeline_store: Arc::new(pipeline_store),
             store_waits: AtomicUsize::new(0),
             traffic: Traffic::default(),
+            may_balance: AtomicBool::new(false),
             repair: Trigger::default(),
             clock,
         }
@@ -79,6 +82,15 @@ impl Storage {
 
     pub(crate) fn traffic(&self) -> &Traffic {
         &self.traffic
+    }
+
+    /// Whether containers may move between the disks without a drain.
+    pub(crate) fn may_balance(&self) -> bool {
+        self.may_balance.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_may_balance(&self, may_balance: bool) {
+        self.may_balance.store(may_balance, Ordering::Relaxed);
     }
 
     /// Takes the data directories into service, when the datanode joins its cluster.

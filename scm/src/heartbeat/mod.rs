@@ -378,8 +378,10 @@ impl Heartbeats {
             None => Vec::new(),
         };
         self.deletions.withhold_deletions(&mut commands);
+        let balancer_paused = self.store.model().services().is_balancer_paused();
         HeartbeatResponse {
             position,
+            balancer_paused,
             reregister: false,
             term: term.unwrap_or(0),
             next_heartbeat_ms: self.next_heartbeat(id, now),

@@ -324,6 +324,10 @@ pub(crate) struct ServicesRow {
 }
 
 impl ServicesRow {
+    pub(crate) fn is_balancer_paused(&self) -> bool {
+        self.balancer.as_ref().is_some_and(|run| run.paused)
+    }
+
     pub(crate) fn running_balancer(&self) -> Option<&BalancerRun> {
         self.balancer
             .as_ref()

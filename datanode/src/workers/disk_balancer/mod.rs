@@ -87,7 +87,8 @@ impl DiskBalancer {
             }
         }
         let now = Instant::now();
-        let Some(settings) = self.settings.filter(|_| now >= self.balance_at) else {
+        let is_due = now >= self.balance_at && self.storage.may_balance();
+        let Some(settings) = self.settings.filter(|_| is_due) else {
             return pause;
         };
         let moved = self

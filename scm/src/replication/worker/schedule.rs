@@ -159,12 +159,7 @@ impl Replicator {
     }
 
     fn is_balancer_paused(&self) -> bool {
-        let model = self.store.model();
-        model
-            .services()
-            .balancer
-            .as_ref()
-            .is_some_and(|it| it.paused)
+        self.store.model().services().is_balancer_paused()
     }
 
     fn continues_from_earlier_term(&mut self, container: &Container) -> bool {
