@@ -512,3 +512,17 @@ fn a_small_share_of_datanodes_still_allows_one_pair() {
     let pairs = BTreeSet::from_iter(moves.values().map(|it| (it.source, it.target)));
     assert_eq!((pairs.len(), listings), (1, 1));
 }
+
+#[test]
+fn the_first_iteration_estimates_the_bytes_of_the_whole_run() {
+    let (mut cluster, mut config) = lopsided("/e");
+    config.automatic = true;
+    let moves = cluster.plan(&config).0;
+    let estimate =
+        moves.len() as u64 + balance::later_bytes(&cluster.participants(), &moves) / UNIT;
+    let moved = cluster.balance(&config);
+    assert!(
+        10 * estimate.abs_diff(moved) <= moved,
+        "{moved} moves, {estimate} were estimated"
+    );
+}

@@ -4,9 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ozone_common::clock::ManualClock;
+use ozone_proto::hdds::NodeOperationalState::Decommissioning;
 use ozone_proto::hdds::ReplicationFactor::One;
 use ozone_proto::scm::command::Body;
-use ozone_proto::scm::{BalancerConfig, StartBalancerRequest};
+use ozone_proto::scm::{
+    BalancerConfig, GetBalancerRequest, ReplicaState, SetOperationalStateRequest,
+    StartBalancerRequest,
+};
 
 use crate::support::datanode::{FakeDatanode, heartbeat_until, holders};
 use crate::support::om::FakeOm;
@@ -252,6 +256,131 @@ async fn the_balancer_plans_no_move_to_a_silent_datanode_long_before_it_is_stale
             (plan.into_inner().moves.len() == moves).then_some(())
         };
         heartbeat_until("plan", &mut datanodes[..running], planned).await;
+    }
+    server.shutdown().await;
+}
+
+/// Returns the first command to copy `container`: the position of its source, and whether it yields.
+fn copy_of(datanodes: &[FakeDatanode], container: i64) -> Option<(usize, bool)> {
+    datanodes.iter().enumerate().find_map(|(at, datanode)| {
+        datanode.received.iter().find_map(|body| match body {
+            Body::ReplicateContainer(copy) if copy.container_id == container => {
+                Some((at, copy.yields))
+            }
+            _ => None,
+        })
+    })
+}
+
+async fn await_copy(datanodes: &mut [FakeDatanode], container: i64) -> (usize, bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        for datanode in datanodes.iter_mut() {
+            datanode.heartbeat().await;
+        }
+        if let Some(found) = copy_of(datanodes, container) {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "{container} is not copied");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_waits_for_the_repairs_of_its_datanodes_and_counts_as_remaining() {
+    let dir = tempfile::tempdir().unwrap();
+    // One task takes a quarter of the slots.
+    let settings = [("hdds.scm.replication.datanode.replication.limit", "4")];
+    let server = start(&config(dir.path()).with(settings).unwrap()).await;
+    let om = FakeOm::connect(&server).await;
+    let mut datanodes = three_datanodes(&server).await;
+    let mut containers = Vec::new();
+    for _ in 0..3 {
+        containers.push(closed_container(&om, &mut datanodes).await);
+    }
+    for datanode in &mut datanodes {
+        for replica in datanode.containers.values_mut() {
+            replica.state = ReplicaState::ReplicaClosed as i32;
+        }
+        datanode.heartbeat().await;
+        datanode.ignore_commands = true;
+    }
+    let lost = containers.remove(0);
+    datanodes[0].containers.remove(&lost);
+    let (source, yields) = await_copy(&mut datanodes, lost).await;
+    assert!(!yields);
+
+    datanodes.push(FakeDatanode::new(&server, 4).await);
+    datanodes[3].register().await;
+    let request = StartBalancerRequest {
+        config: Some(BalancerConfig {
+            iterations: 1,
+            max_datanodes_percent: 100,
+            max_bytes: 1000,
+            max_bytes_entering: 1000,
+            max_bytes_leaving: 1000,
+            move_timeout_ms: 3_600_000,
+            included: [source, 3].map(|at| datanodes[at].uuid.to_string()).into(),
+            ..BalancerConfig::default()
+        }),
+        dry_run: false,
+    };
+    om.admin().start_balancer(request).await.unwrap();
+    let status = || async {
+        let reply = om.admin().get_balancer(GetBalancerRequest {}).await;
+        reply.unwrap().into_inner()
+    };
+    let planned = || async { status().await.moves.first().map(|it| it.container_id) };
+    let moving = heartbeat_until("plan", &mut datanodes, planned).await;
+    // A repair that arises after the plan starts before the move.
+    let later = containers.into_iter().find(|it| *it != moving).unwrap();
+    datanodes[0].containers.remove(&later);
+    assert!(!await_copy(&mut datanodes, later).await.1);
+    assert_eq!(copy_of(&datanodes, moving), None);
+    assert_eq!(status().await.remaining_bytes, 1000);
+
+    for datanode in &mut datanodes {
+        datanode.ignore_commands = false;
+    }
+    let mut received = [0; 4];
+    copy_replicas(&mut datanodes, &mut received);
+    assert_eq!(await_copy(&mut datanodes, moving).await, (source, true));
+    copy_replicas(&mut datanodes, &mut received);
+    let moved = || async { (status().await.run?.moved_bytes == 1000).then_some(()) };
+    heartbeat_until("move", &mut datanodes, moved).await;
+    assert_eq!(status().await.remaining_bytes, 0);
+    server.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_decommission_needs_space_on_a_datanode_without_the_replica() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = start(&config(dir.path())).await;
+    let om = FakeOm::connect(&server).await;
+    let mut datanodes = three_datanodes(&server).await;
+    closed_container(&om, &mut datanodes).await;
+    let mut small = FakeDatanode::new(&server, 4).await;
+    small.register().await;
+    small.disks = small.registration().storage;
+    // The replica has 1000 bytes.
+    for (remaining, force, is_refused) in
+        [(999, false, true), (999, true, false), (1000, false, false)]
+    {
+        (small.disks[0].capacity, small.disks[0].remaining) = (4000, remaining);
+        small.heartbeat().await;
+        let request = SetOperationalStateRequest {
+            datanodes: vec![datanodes[0].uuid.to_string()],
+            state: Decommissioning as i32,
+            force,
+            dry_run: true,
+            ..SetOperationalStateRequest::default()
+        };
+        match om.admin().set_operational_state(request).await {
+            Ok(_) => assert!(!is_refused),
+            Err(error) => assert!(
+                is_refused && error.message().contains("Insufficient space"),
+                "{error}"
+            ),
+        }
     }
     server.shutdown().await;
 }
