@@ -186,4 +186,12 @@ fn stripes_in_two_zones_and_managers_on_one_machine_are_named() {
     let status = String::from_utf8(cluster.ozone(&["status"]).stdout).unwrap();
     assert_eq!(found.command, "ozone status");
     assert!(status.contains("/west/2"), "{status}");
+    for (domain, code) in [("/west/2", 0), ("/west", 1), ("/east", 1), ("/north", 3)] {
+        wait_for(TIMEOUT, || {
+            let verdict = cluster.ozone(&["admin", "datanode", "ok-to-stop", domain]);
+            (verdict.status.code() == Some(code))
+                .then_some(())
+                .ok_or(format!("{domain}: {verdict:?}"))
+        });
+    }
 }
