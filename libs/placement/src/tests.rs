@@ -337,7 +337,18 @@ fn check_random_map(seed: u64, most: u64) {
     grown.add(&rack, "", 320);
     let moved = grown.balance(&automatic());
 
-    let necessary = grown.hosts.last().unwrap().used;
+    // Within a rack, no move harms the spread. So the new host has all containers of each neighbour, or 0.9 of its
+    // utilization, up to half a replica on each side.
+    let new = grown.hosts.last().unwrap();
+    let hosts = grown.hosts.iter();
+    for old in hosts.filter(|it| it.location.name(Level::Rack) == rack) {
+        assert!(
+            new.used >= old.used
+                || 10 * (2 * new.used + 1) * old.size >= 9 * (2 * old.used - 1) * new.size,
+            "seed {seed}: {new:?} lacks its share beside {old:?}"
+        );
+    }
+    let necessary = new.used;
     assert!(
         10 * moved <= 13 * necessary,
         "seed {seed}: {moved} moves, of which {necessary} filled the new host"
