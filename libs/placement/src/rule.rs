@@ -80,6 +80,23 @@ pub struct Rules(pub(crate) [Option<Rule>; SHAPES.len()]);
 pub(crate) const SHAPES: [(usize, usize); 5] = [(1, 1), (3, 1), (5, 3), (9, 6), (14, 10)];
 
 impl Rules {
+    /// Returns the limits of each shape by [`Level`], for a message.
+    pub fn to_wire(self) -> Vec<u32> {
+        let rules = self.0.into_iter().flatten();
+        rules.flat_map(|it| it.limits).map(u32::from).collect()
+    }
+
+    /// Reverses [`Self::to_wire`]. A shape that is absent has no limits.
+    pub fn from_wire(limits: &[u32]) -> Self {
+        Self(std::array::from_fn(|at| {
+            let limit = |level: usize| u8::try_from(*limits.get(3 * at + level)?).ok();
+            Some(Rule {
+                width: SHAPES[at].0 as u8,
+                limits: [limit(0)?, limit(1)?, limit(2)?],
+            })
+        }))
+    }
+
     pub fn of(self, redundancy: Redundancy) -> Rule {
         let mut rules = self.0.into_iter().flatten();
         let found = rules.find(|it| usize::from(it.width) == redundancy.nodes());

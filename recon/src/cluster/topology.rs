@@ -1,7 +1,7 @@
 //! The zones, racks and machines of a cluster, by the same code that SCM places data with.
 
 use ozone_model::DiskClass;
-use ozone_placement::{Level, Location, Map, Node};
+use ozone_placement::{Level, Location, Map, Node, Rules};
 use ozone_proto::hdds::NodeOperationalState::{Decommissioned, Decommissioning};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -48,7 +48,8 @@ impl Observation {
                 disks: &node.0.storage,
             })
         });
-        Map::new(datanodes.collect())
+        let of_scm = self.scm().map(|it| Rules::from_wire(&it.placement_limits));
+        Map::after(of_scm.unwrap_or_default(), datanodes.collect())
     }
 
     /// Returns each domain, followed by those in it. Zones and racks are left out if there is only one.
@@ -111,5 +112,55 @@ fn domain(level: Level, depth: usize, nodes: &[Node]) -> Domain {
         free: all.remaining,
         ssd_used: ssd.used,
         ssd_free: ssd.remaining,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use ozone_model::Redundancy;
+    use ozone_proto::hdds::DatanodeDetailsProto;
+    use ozone_proto::scm::{DatanodeUsage, ScmReport, StatusResponse, StorageReport};
+
+    use super::*;
+
+    /// Returns the rules for three datanodes that have 500 bytes each, and one of `size` in a second zone.
+    fn rules(size: u64, placement_limits: Vec<u32>) -> Rules {
+        let old = ("/a/1", 900, 500);
+        let hosts = [old, old, old, ("/b/1", size, 0)].into_iter().enumerate();
+        let datanodes = hosts.map(|(n, (rack, capacity, used))| DatanodeUsage {
+            datanode: Some(DatanodeDetailsProto {
+                uuid: Some(format!("00000000-0000-0000-0000-00000000000{n}")),
+                host_name: n.to_string(),
+                network_location: Some(rack.to_owned()),
+                ..DatanodeDetailsProto::default()
+            }),
+            storage: vec![StorageReport {
+                capacity,
+                used,
+                remaining: capacity - used,
+                ..StorageReport::default()
+            }],
+            ..DatanodeUsage::default()
+        });
+        let mut seen = Observation::default();
+        Arc::make_mut(&mut seen.scms).leader = Some(ScmReport {
+            status: Some(StatusResponse {
+                datanodes: datanodes.collect(),
+                ..StatusResponse::default()
+            }),
+            placement_limits,
+            ..ScmReport::default()
+        });
+        seen.map().rules()
+    }
+
+    #[test]
+    fn a_new_limit_needs_the_same_margin_as_in_scm() {
+        let loose = rules(100, Vec::new());
+        assert_eq!(Rules::from_wire(&loose.to_wire()), loose);
+        let limit = |of_scm| rules(520, of_scm).of(Redundancy::THREE).limit(Level::Zone);
+        assert_eq!([Vec::new(), loose.to_wire()].map(limit), [2, 3]);
     }
 }

@@ -205,8 +205,10 @@ impl Reporter {
         }
         let scanned = self.scans.get(self.clone().scan()).await;
         let settings = super::settings::current(&self.settings, &self.store);
+        let placement_limits = self.cluster.rules().to_wire();
         ScmReport {
             replica,
+            placement_limits,
             status: Some(self.status_without_containers()),
             settings,
             balancer: Some(self.balancer.balancer_status()),
