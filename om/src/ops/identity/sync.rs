@@ -422,14 +422,21 @@ fn differences(users: &[String], cluster: &[Setting], views: &Views) -> Vec<Stri
     let mut lines = Vec::from_iter(
         silent.map(|om| format!("{om} has not answered, so its host was not compared")),
     );
-    let mut compare = |subject: &str, answer: &dyn Fn(&HostView) -> String| {
+    let difference = |subject: &str, answer: &dyn Fn(&HostView) -> String| {
         let answers = views
             .answers
             .iter()
             .map(|(om, view)| (om.as_str(), answer(view)));
-        lines.extend(votes::difference(subject, answers.collect()));
+        votes::difference(subject, answers.collect())
     };
-    compare(ACL_KEY, &|view| view.enforces_acls.to_string());
+    if let Some(line) = difference(ACL_KEY, &|view| view.enforces_acls.to_string()) {
+        lines.push(format!(
+            "{line}. No majority decides this: each OM obeys its own value, so make them equal"
+        ));
+    }
+    let mut compare = |subject: &str, answer: &dyn Fn(&HostView) -> String| {
+        lines.extend(difference(subject, answer));
+    };
     for key in LIST_KEYS {
         compare(key, &|view| {
             let admins = admins_of(view, cluster);

@@ -430,7 +430,7 @@ fn a_finalization_lists_where_the_managers_differ_and_waits_for_consent() {
         let phrases = [
             "nothing was changed",
             "team (47120)] at om3",
-            "ozone.acl.enabled: false at om1; true at om2, om3",
+            "ozone.acl.enabled: false at om1; true at om2, om3. No majority decides this",
         ];
         let is_listed = phrases.iter().all(|it| refused.contains(it));
         is_listed.then_some(()).ok_or(refused)
