@@ -101,6 +101,27 @@ fn settings_reach_all_hosts_and_differences_are_reported() {
         &format!("mv {SITE}.old {SITE}; ozone host restart recon"),
     );
     hosts.eventually(1, "ozone config diff --json | grep -F 'differences\": []'");
+    assert_administrators_need_no_restart(&hosts);
+}
+
+/// Tries a user's certificate at the OM and at SCM.
+fn assert_administrators_need_no_restart(hosts: &Hosts) {
+    const ANN: &str = "ozone --set ozone.security.client.certificate.file=/srv/ann.pem";
+    let commands = [
+        ("s3 createkey -u root", "administrator privilege"),
+        ("admin safemode exit", "not an administrator"),
+    ];
+    hosts.run(1, "ozone user add ann --certificate /srv/ann.pem");
+    hosts.run(1, "ozone config set ozone.administrators=ann");
+    for (line, _) in commands {
+        hosts.eventually(1, &format!("{ANN} {line}"));
+    }
+    hosts.run(1, "ozone config unset ozone.administrators");
+    for (line, reason) in commands {
+        hosts.refuses(1, &format!("{ANN} {line}"), reason);
+    }
+    let printed = hosts.run(1, "ozone user disable ann");
+    assert!(printed.contains("ann has made these keys"), "{printed}");
 }
 
 #[test]
