@@ -465,16 +465,24 @@ def flood():
 
 
 def before_restore():
+    def backups():
+        listed = [it for it in json.loads(ozone("admin backup list --json")) if it["service"] == "om"]
+        return sorted(listed, key=lambda it: it["index"])
+
+    ozone("admin backup create")
+    enabled = backups()[-1]["index"]
+    ozone("user disable gone")
+
+    def follows_the_user():
+        assert backups()[-1]["index"] > enabled
+
+    eventually(follows_the_user)
+
     issuer, number = with_role()
     ozone("role add auditor --bucket books")
     rule("corp sub=job --role auditor")
     keys = [key_of(exchange(issuer.token(), role)) for role in ("loader", "auditor")]
     ozone("admin backup create")
-
-    def backups():
-        listed = [it for it in json.loads(ozone("admin backup list --json")) if it["service"] == "om"]
-        return sorted(listed, key=lambda it: it["index"])
-
     older = backups()[-1]
     keys.append(key_of(exchange(issuer.token(sub="job2"))))
     ozone(f"issuer unmap corp {number}")
@@ -493,6 +501,7 @@ def before_restore():
 def after_restore(is_newest):
     url, (loader, auditor, later) = json.loads((DIR / "before.json").read_text())
     eventually(lambda: write(s3_with(auditor), "books"))
+    assert re.search(r"gone +disabled", ozone("user list"))
     assert is_denied(s3_with(later))
     assert is_denied(s3_with(loader)) == is_newest
     assert ("loader" not in ozone("issuer list")) == is_newest
