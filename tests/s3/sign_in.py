@@ -191,6 +191,10 @@ def tokens():
         ("nonsense", "malformed"),
     ]:
         assert_refused(exchange(token), "InvalidIdentityToken", reason)
+    # The container endpoint answers in JSON, so its reply has no code in XML.
+    expired = send("GET", "/_sts/loader", {"Authorization": issuer.token(exp=now - 120)})
+    assert (expired.status, json.loads(expired.text)["Code"]) == (400, "InvalidIdentityToken")
+    assert_refused(expired, "", "has expired")
     assert_refused(exchange(other.token()), "AccessDenied", "no rule gives it the role")
     assert_refused(exchange(good, **{"PolicyArns.member.1.arn": "x"}), "ValidationError", "not supported", ["S3GAudit"])
     assert_refused(exchange(good, DurationSeconds=1), "ValidationError", "DurationSeconds", ["S3GAudit"])

@@ -225,6 +225,24 @@ fn with_security_a_guest_sees_nothing_and_a_user_only_what_its_rights_allow() {
 }
 
 #[test]
+fn a_refused_return_from_an_issuer_is_audited_with_its_reason() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = with_recon(1, &[&format!("ozone.audit.dir={}", dir.path().display())]);
+    let reply = Api::of(&cluster).send("GET", "/sign-in/corp/callback?code=any&state=any", "");
+    assert_eq!(reply.status, 401, "{}", reply.text);
+    let is_refusal = |line: &str| {
+        line.contains("op=SIGN_IN_AT_ISSUER") && line.contains("this browser has not begun it")
+    };
+    wait_for(TIMEOUT, || {
+        let files = fs::read_dir(dir.path()).unwrap();
+        let mut logs = files.filter_map(|it| fs::read_to_string(it.unwrap().path()).ok());
+        logs.any(|it| it.lines().any(is_refusal))
+            .then_some(())
+            .ok_or_else(|| "no line has the refusal".to_owned())
+    });
+}
+
+#[test]
 fn a_session_expires() {
     let cluster = with_recon(1, &["ozone.recon.session.lifetime=1s"]);
     let root = sign_in(&Api::of(&cluster), &cluster.create_key("root"));
