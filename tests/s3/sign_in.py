@@ -452,6 +452,20 @@ def expiry():
     ozone("group leave contractors ann@corp")
     write(key, "books")
 
+    # A token without the claim `groups` prolongs only the group that it confirms.
+    ozone("group add staff --bucket desks")
+    rule("corp sub=id-bo --group staff")
+    issuer.add(options="--user-claim preferred_username --max-lifetime 10s")
+    sign_in(issuer.token(sub="id-bo", preferred_username="bo", groups=["analysts"]), "self")
+    issuer.add(options="--user-claim preferred_username")
+    bo = sign_in(issuer.token(sub="id-bo", preferred_username="bo"), "self")
+
+    def has_left_team():
+        assert is_denied(bo)
+
+    eventually(has_left_team)
+    write(bo, "desks")
+
 
 def flood():
     issuer, _ = with_role()

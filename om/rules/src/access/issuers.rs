@@ -30,27 +30,32 @@ pub fn rules(rows: &impl Rows) -> Result<Vec<Rule>> {
     Ok(Vec::from_iter(found.into_iter().map(|(_, rule)| rule)))
 }
 
+/// Returns the ids of the rules that give a link its groups.
+pub fn held_rules(link: &IssuerLink) -> Vec<u64> {
+    Vec::from_iter(link.rules.iter().map(|it| it.id))
+}
+
 /// Returns the groups that the user's last sign-in at each issuer has given it.
 pub fn claimed_groups(rows: &impl Rows, user: &UserRow) -> Result<Vec<String>> {
-    groups_by(rows, user, |link| &link.rules)
+    groups_by(rows, user, held_rules)
 }
 
 /// Returns the claimed groups that have ended without a token that withdraws them. Only their `Deny` counts.
 pub fn lapsed_groups(rows: &impl Rows, user: &UserRow) -> Result<Vec<String>> {
-    groups_by(rows, user, |link| &link.lapsed)
+    groups_by(rows, user, |link| link.lapsed.clone())
 }
 
 fn groups_by(
     rows: &impl Rows,
     user: &UserRow,
-    ids: fn(&IssuerLink) -> &Vec<u64>,
+    ids: fn(&IssuerLink) -> Vec<u64>,
 ) -> Result<Vec<String>> {
     let mut groups = Vec::new();
     let find = |id| tables::ISSUER_RULE.get(rows, &IssuerRuleKey::new(id));
     for link in &user.links {
         if link.user_rule == 0 || find(link.user_rule)?.is_some() {
             for id in ids(link) {
-                groups.extend(find(*id)?.map(|it| it.name));
+                groups.extend(find(id)?.map(|it| it.name));
             }
         }
     }
@@ -59,8 +64,10 @@ fn groups_by(
 
 /// Ends the claimed groups that last no longer than `until_ms`.
 pub fn lapse(user: &mut UserRow, until_ms: i64) {
-    for link in user.links.iter_mut().filter(|it| it.expires_ms <= until_ms) {
-        link.lapsed.append(&mut link.rules);
+    for link in &mut user.links {
+        let due = link.rules.iter().filter(|it| it.expires_ms <= until_ms);
+        link.lapsed.extend(due.map(|it| it.id));
+        link.rules.retain(|it| it.expires_ms > until_ms);
     }
 }
 
@@ -71,8 +78,8 @@ pub fn withdraw(rows: &impl Rows, user: &mut UserRow, group: &str, now_ms: i64) 
     let gives = |id: &u64| giving.iter().any(|it| it.id == *id);
     let mut has_had = false;
     for link in &mut user.links {
-        if link.rules.iter().chain(&link.lapsed).any(gives) {
-            link.rules.retain(|it| !gives(it));
+        if held_rules(link).iter().chain(&link.lapsed).any(gives) {
+            link.rules.retain(|it| !gives(&it.id));
             link.lapsed.retain(|it| !gives(it));
             link.issued = link.issued.max(now_ms.cast_unsigned() / 1000) + 1;
             has_had = true;

@@ -31,7 +31,7 @@ impl Lapses {
             }
             let mut next_ms = i64::MAX;
             tables::USER.for_each(store, Keys::all(), |key, row| {
-                let active = row.links.iter().filter(|it| !it.rules.is_empty());
+                let active = row.links.iter().flat_map(|it| &it.rules);
                 if let Some(expires_ms) = active.map(|it| it.expires_ms).min() {
                     next_ms = next_ms.min(expires_ms);
                     due.extend((expires_ms <= now_ms).then(|| key.name()));

@@ -2,7 +2,7 @@
 
 use ozone_common::audit::shortened;
 use ozone_model::KeyKind;
-use ozone_proto::namespace::{IssuerLink, S3SecretRow, UserRow};
+use ozone_proto::namespace::{HeldRule, IssuerLink, S3SecretRow, UserRow};
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::sign_in::sign_in_request::Proof;
@@ -315,11 +315,11 @@ async fn check_new_user(name: &str, ctx: &Serve<'_>) -> Result<()> {
 /// Returns the link that the token gives its user.
 fn link_of(verified: &Verified, mapped: &Mapped, expires_ms: i64) -> Result<IssuerLink> {
     let issued = verified.claims["iat"].as_f64();
+    let held = |&id: &u64| HeldRule { id, expires_ms };
     let mut link = IssuerLink {
         url: verified.issuer.url.clone(),
-        rules: mapped.groups.clone(),
+        rules: Vec::from_iter(mapped.groups.iter().map(held)),
         lapsed: mapped.undecided.clone(),
-        expires_ms,
         issued: issued.ok_or_else(|| denied("its token lacks the claim iat"))? as u64,
         ..Default::default()
     };
@@ -366,7 +366,7 @@ async fn issue(
             .links
             .iter()
             .find(|it| it.url == verified.issuer.url)?;
-        Some((link.rules.clone(), link.lapsed.clone()))
+        Some((issuers::held_rules(link), link.lapsed.clone()))
     };
     let before = groups_of(user.as_ref()).unwrap_or_default();
     let after = groups_of(changed.as_ref()).unwrap_or_else(|| before.clone());

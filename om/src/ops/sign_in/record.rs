@@ -89,38 +89,31 @@ pub(super) fn linked(rows: &impl Rows, request: &RecordSignInRequest) -> Result<
 
 /// Returns the link after a token. `token.lapsed` has the rules whose claim it lacks.
 fn merged(old: &IssuerLink, token: &IssuerLink) -> IssuerLink {
-    let expires_ms = old.expires_ms.max(token.expires_ms);
-    if token.issued >= old.issued {
-        let undecided = |ids: &[u64]| {
-            Vec::from_iter(ids.iter().copied().filter(|it| token.lapsed.contains(it)))
-        };
-        // Another client of the user may get that claim. Its groups stay, but last no longer.
-        let kept = undecided(&old.rules);
-        let mut rules = [&token.rules[..], &kept].concat();
-        rules.sort_unstable();
-        return IssuerLink {
-            rules,
-            lapsed: undecided(&old.lapsed),
-            expires_ms: if kept.is_empty() {
-                expires_ms
-            } else {
-                old.expires_ms
-            },
+    let is_newest = token.issued >= old.issued;
+    let mut link = old.clone();
+    if is_newest {
+        // Another client of the user may get a claim that this one lacks. Its groups stay, but last no longer.
+        let mut staying = issuers::held_rules(token);
+        staying.extend(&token.lapsed);
+        link.rules.retain(|it| staying.contains(&it.id));
+        link.lapsed.retain(|it| staying.contains(it));
+        link = IssuerLink {
+            rules: link.rules,
+            lapsed: link.lapsed,
             ..token.clone()
         };
     }
-    // An older token must not bring back a group that the issuer has withdrawn, nor prolong one that it lacks.
-    if !old.rules.iter().all(|it| token.rules.contains(it)) {
-        return old.clone();
+    for given in &token.rules {
+        if let Some(held) = link.rules.iter_mut().find(|it| it.id == given.id) {
+            held.expires_ms = held.expires_ms.max(given.expires_ms);
+        } else if is_newest || link.lapsed.contains(&given.id) {
+            // An older token must not bring back a group that the issuer has withdrawn.
+            link.lapsed.retain(|it| *it != given.id);
+            link.rules.push(*given);
+        }
     }
-    let known = old.rules.iter().chain(&old.lapsed);
-    let (rules, lapsed) = known.partition(|it| token.rules.contains(it));
-    IssuerLink {
-        rules,
-        lapsed,
-        expires_ms,
-        ..old.clone()
-    }
+    link.rules.sort_unstable_by_key(|it| it.id);
+    link
 }
 
 impl Operation for RecordSignInRequest {
@@ -165,5 +158,57 @@ impl WriteOperation for RecordSignInRequest {
             }
         }
         Ok(RecordSignInResponse {})
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_proto::namespace::HeldRule;
+
+    use super::*;
+
+    fn link(issued: u64, rules: &[(u64, i64)], lapsed: &[u64]) -> IssuerLink {
+        let held = |&(id, expires_ms): &(u64, i64)| HeldRule { id, expires_ms };
+        IssuerLink {
+            issued,
+            rules: Vec::from_iter(rules.iter().map(held)),
+            lapsed: lapsed.to_vec(),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn a_token_prolongs_exactly_the_groups_that_it_confirms() {
+        let old = link(5, &[(1, 100), (2, 100)], &[3]);
+        for (token, expected) in [
+            // It lacks the claim of 2 and 3.
+            (
+                link(6, &[(1, 200)], &[2, 3]),
+                link(6, &[(1, 200), (2, 100)], &[3]),
+            ),
+            // It withdraws 2 and 3, and its key is shorter.
+            (
+                link(6, &[(1, 50), (4, 50)], &[]),
+                link(6, &[(1, 100), (4, 50)], &[]),
+            ),
+            // It is older, so it neither withdraws 2 nor gives 4.
+            (
+                link(4, &[(1, 200), (3, 200), (4, 200)], &[]),
+                link(5, &[(1, 200), (2, 100), (3, 200)], &[]),
+            ),
+        ] {
+            assert_eq!(merged(&old, &token), expected);
+            assert_eq!(merged(&expected, &token), expected);
+        }
+    }
+
+    #[test]
+    fn each_group_lapses_at_its_own_time() {
+        let mut user = UserRow {
+            links: vec![link(5, &[(1, 200), (2, 100)], &[3])],
+            ..Default::default()
+        };
+        issuers::lapse(&mut user, 100);
+        assert_eq!(user.links, [link(5, &[(1, 200)], &[3, 2])]);
     }
 }
