@@ -102,6 +102,13 @@ struct Session {
     checked: Instant,
 }
 
+impl Session {
+    /// A session ends with its key, also while no OM answers.
+    fn is_alive(&self, lifetime: Duration, now_ms: u64) -> bool {
+        self.began.elapsed() < lifetime && self.user.expires_ms.is_none_or(|it| now_ms < it)
+    }
+}
+
 /// Returns `None` if the proof is wrong or has ended, and an error if the OM cannot tell.
 async fn verify(app: &App, proof: Proof<'_>) -> Result<Option<User>> {
     let fits = |secret: &str| proof.fits_secret(secret);
@@ -350,7 +357,7 @@ impl Sessions {
         id: &SessionId,
         cookie: Option<&SignedCookie<'_>>,
     ) -> Option<Visitor> {
-        let is_alive = |session: &&Session| session.began.elapsed() < self.lifetime;
+        let is_alive = |session: &&Session| session.is_alive(self.lifetime, app.recon.now_ms());
         let mut session = self.open.lock().get(id).filter(is_alive)?.clone();
         let proof = match cookie {
             Some(cookie) => Proof::Cookie(cookie),
@@ -514,4 +521,31 @@ async fn sign_out(
     };
     let removal = Cookie::build(SESSION_COOKIE).path("/").removal();
     (CookieJar::new().add(removal), outcome)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_ends_with_its_key_or_its_lifetime() {
+        let session = |expires_ms: Option<u64>| Session {
+            user: User {
+                caller: Caller::anonymous(),
+                key: None,
+                expires_ms,
+                signing_key: None,
+                standing: StandingResponse::default(),
+                signed_out: None,
+                is_limited: false,
+            },
+            key: None,
+            began: Instant::now(),
+            checked: Instant::now(),
+        };
+        assert!(session(Some(5000)).is_alive(Duration::MAX, 4999));
+        assert!(!session(Some(5000)).is_alive(Duration::MAX, 5000));
+        assert!(session(None).is_alive(Duration::MAX, 5000));
+        assert!(!session(None).is_alive(Duration::ZERO, 5000));
+    }
 }
