@@ -325,6 +325,19 @@ def people():
     ozone(f"issuer unmap corp {single}")
     assert "service" not in ozone("group show team")
 
+    # A claim has given this user to another subject.
+    second = rule("corp sub=xc --user person8@corp")
+    for sharing in (token("xc", sub="xc"), token("xc", None, "xc"), token("person8")):
+        assert_refused(exchange(sharing, "self"), "AccessDenied", "would get its groups")
+    assert is_denied(sign_in(token("xc", [], "xc"), "self"))
+    assert_refused(exchange(token("xc", sub="xc"), "self"), "AccessDenied", "would get its groups")
+    ozone(f"issuer unmap corp {second}")
+    rule("corp sub=id-person8 --user person8@corp")
+    write(sign_in(token("person8"), "self"))
+    Issuer().add("partner")
+    rule("partner sub=id-person8 --user person8@corp")
+    assert_refused(exchange(token("person8"), "self"), "AccessDenied", "would get its groups")
+
     ozone("role add loader --bucket loads")
     rule("corp groups=analysts --role loader")
     as_role = sign_in(token("person2"))

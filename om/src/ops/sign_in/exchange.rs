@@ -312,6 +312,42 @@ async fn check_new_user(name: &str, ctx: &Serve<'_>) -> Result<()> {
     }
 }
 
+/// Refuses a token if several subjects would share claimed groups. `user` is the row as the token would leave it.
+async fn check_unshared(
+    verified: &Verified,
+    mapped: &Mapped,
+    user: UserRow,
+    ctx: &Serve<'_>,
+) -> Result<()> {
+    let (name, brings_groups) = (mapped.user.clone(), !mapped.groups.is_empty());
+    let (issuer, subject) = (verified.name.clone(), verified.subject().to_owned());
+    let is_shared = ctx.leader.read(move |store| {
+        let rows = store.view();
+        if !brings_groups && issuers::claimed_groups(&rows, &user)?.is_empty() {
+            return Ok(false);
+        }
+        // The subject whose claim has created the user needs no rule.
+        let has_other_owner = issuers::all(&rows)?.into_iter().any(|(other, row)| {
+            let url = row.issuer.unwrap_or_default().url;
+            let mut owners = user
+                .links
+                .iter()
+                .filter(|it| it.url == url && !it.subject.is_empty());
+            owners.any(|it| other != issuer || it.subject != subject)
+        });
+        let rules = issuers::rules(&rows)?;
+        Ok(has_other_owner
+            || mapping::is_shared(&name, (issuer.as_str(), subject.as_str()), &rules))
+    });
+    match is_shared.await? {
+        true => Err(denied(format!(
+            "other subjects can act as '{}', and would get its groups: leave that user to one sub, see `ozone issuer list`",
+            mapped.user
+        ))),
+        false => Ok(()),
+    }
+}
+
 /// Returns the link that the token gives its user.
 fn link_of(verified: &Verified, mapped: &Mapped, expires_ms: i64) -> Result<IssuerLink> {
     let issued = verified.claims["iat"].as_f64();
@@ -388,6 +424,16 @@ async fn issue(
         return Err(denied(
             "no rule gives it a user or a group, by its newest token: see `ozone issuer map`",
         ));
+    }
+    if request.role.is_empty() {
+        let row = changed.as_ref().or(user.as_ref()).cloned();
+        Box::pin(check_unshared(
+            verified,
+            &mapped,
+            row.unwrap_or_default(),
+            ctx,
+        ))
+        .await?;
     }
     if mapped.is_claimed {
         Box::pin(check_new_user(&mapped.user, ctx)).await?;

@@ -63,13 +63,15 @@ fn meets(claims: &Value, condition: &ClaimCondition) -> bool {
     }
 }
 
-/// Whether the rules can give `user` to several subjects.
-fn is_shared(user: &str, rules: &[Rule]) -> bool {
-    let is_exact = |it: &ClaimCondition| it.claim == "sub" && !it.pattern.contains('*');
-    let naming = rules
+/// Whether the rules of any issuer can give `user` to another than this subject.
+pub(super) fn is_shared(user: &str, (issuer, subject): (&str, &str), rules: &[Rule]) -> bool {
+    let is_exact = |it: &ClaimCondition| {
+        it.claim == "sub" && it.pattern == subject && !it.pattern.contains('*')
+    };
+    rules
         .iter()
-        .filter(|it| it.kind() == RuleKind::User && it.name == user);
-    !matches!(Vec::from_iter(naming)[..], [only] if only.conditions.iter().any(is_exact))
+        .filter(|it| it.kind() == RuleKind::User && it.name == user)
+        .any(|it| it.issuer != issuer || !it.conditions.iter().any(is_exact))
 }
 
 /// Returns the user that a token has without a rule for one. The error is a reason.
@@ -135,10 +137,6 @@ pub(super) fn map(
             Some(other) => Err(format!(
                 "the rules {} and {} give it different users: remove one",
                 first.id, other.id
-            )),
-            None if !groups.is_empty() && is_shared(&first.name, rules) => Err(format!(
-                "other subjects can act as '{}', and would get its groups: name that user in one rule, for one sub",
-                first.name
             )),
             None => Ok(Mapped {
                 user: first.name.clone(),

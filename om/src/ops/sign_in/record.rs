@@ -102,6 +102,10 @@ fn merged(old: &IssuerLink, token: &IssuerLink) -> IssuerLink {
             lapsed: link.lapsed,
             ..token.clone()
         };
+        // The user still belongs to the subject that has claimed it.
+        if link.subject.is_empty() {
+            link.subject.clone_from(&old.subject);
+        }
     }
     for given in &token.rules {
         if let Some(held) = link.rules.iter_mut().find(|it| it.id == given.id) {
