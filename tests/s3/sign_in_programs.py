@@ -12,6 +12,7 @@ import ssl
 import subprocess
 import sys
 import time
+import urllib.error
 import urllib.request
 from pathlib import Path
 
@@ -56,7 +57,7 @@ def post(url, body, headers=(), context=None):
 
 
 def start_kubernetes(stack):
-    """Returns its URL, its certificate, and a function that makes the token of a new service account."""
+    """Returns its URL, its certificate, and a function that makes a token of a service account, which it creates if necessary."""
     assert (TOOLS / "bin/kube-apiserver").exists(), "run scripts/setup.sh long-test"
     etcd, peer, port = f"http://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}", free_port()
     url, log = f"https://127.0.0.1:{port}", stack.enter_context(open(DIR / "kubernetes.out", "w"))
@@ -76,7 +77,12 @@ def start_kubernetes(stack):
     def token(account, audiences):
         access = {"Authorization": "Bearer secret"}, ssl.create_default_context(cafile=certificate)
         accounts = f"{url}/api/v1/namespaces/default/serviceaccounts"
-        post(accounts, {"metadata": {"name": account}}, *access)
+        try:
+            post(accounts, {"metadata": {"name": account}}, *access)
+        except urllib.error.HTTPError as error:
+            # An earlier attempt has created the account.
+            if error.code != 409:
+                raise
         return post(f"{accounts}/{account}/token", {"spec": {"audiences": audiences}}, *access)["status"]["token"]
 
     return url, certificate, token
