@@ -324,6 +324,8 @@ def people():
     assert "service" in ozone("group show team")
     ozone(f"issuer unmap corp {single}")
     assert "service" not in ozone("group show team")
+    rule("corp sub=xd --user service")
+    assert is_denied(sign_in(token("xd", None, "xd"), "self")), "the groups of xb must not pass to xd"
 
     # A claim has given this user to another subject.
     second = rule("corp sub=xc --user person8@corp")

@@ -4,7 +4,7 @@ use ozone_proto::namespace::{IssuerLink, S3SecretRow, UserRow};
 use ozone_proto::om::Status;
 use ozone_proto::sign_in::{RecordSignInRequest, RecordSignInResponse};
 use ozone_security::digest;
-use ozone_tables::{SubjectKey, UserKey};
+use ozone_tables::{IssuerRuleKey, SubjectKey, UserKey};
 
 use crate::access::rights::Access;
 use crate::access::{disabled, identities, issuers};
@@ -78,13 +78,23 @@ pub(super) fn linked(rows: &impl Rows, request: &RecordSignInRequest) -> Result<
         ..Default::default()
     });
     match user.links.iter_mut().find(|it| it.url == link.url) {
-        Some(old) => match merged(old, link) {
+        Some(old) => match merged(&in_force(rows, old)?, link) {
             new if new == *old => return Ok(None),
             new => *old = new,
         },
         None => user.links.push(merged(&IssuerLink::default(), link)),
     }
     Ok(Some(user))
+}
+
+/// Drops the groups that have ended with the rule for their user, so that the subject of another rule does not inherit them.
+fn in_force(rows: &impl Rows, link: &IssuerLink) -> Result<IssuerLink> {
+    let (mut link, key) = (link.clone(), IssuerRuleKey::new(link.user_rule));
+    if link.user_rule != 0 && !tables::ISSUER_RULE.contains(rows, &key)? {
+        link.rules.clear();
+        link.lapsed.clear();
+    }
+    Ok(link)
 }
 
 /// Returns the link after a token. `token.lapsed` has the rules whose claim it lacks.
