@@ -496,6 +496,16 @@ def revocations():
     assert mended.returncode == 0, mended.stderr
     assert [it for it in people + accounts if readable(it)] == ["holder", "wide"] and readable("holder") == ["open"]
 
+    # A new member waits until its group has the new Deny.
+    add_policy("no-payroll", ("Deny", "s3:GetObject", ["lake/payroll"]))
+    admin("user add old late late-secret-1", "policy attach old all --user late", "group add old others late",
+          "policy attach old no-payroll --group others")
+    options += "--skip", "key:off-key", "--map", "group:others=others"
+    partial = import_users(*options)
+    assert named(partial) == {"group:others", "user:late"} and readable("late") == [], partial.stderr
+    whole = import_users(*options, "--extend")
+    assert whole.returncode == 0 and readable("late") == ["open"], whole.stderr
+
 
 def user_seconds():
     """Returns the CPU time of the cluster and of the finished commands, without that in the kernel."""

@@ -418,12 +418,13 @@ impl<'a> Import<'a> {
                     self.is_skipped(&item) || it.members.iter().any(|it| it == name)
                 })
         });
-        if is_complete
+        let is_ready = is_complete
             || (self.add(&item, &holder, existing.is_some()).await?
                 && self
                     .attach(&item, &holder, &policies, is_known.then_some(own))
-                    .await?)
-        {
+                    .await?);
+        // A group that lacks one of its policies takes no new member, who could miss a Deny.
+        if is_ready && !self.refused.contains(&item) {
             self.arrived.insert(item, holder.name);
         }
         Ok(())
