@@ -22,7 +22,7 @@ const TWINS: [(&str, &str); 7] = [
 /// A grant gets only so many of the twins, which read.
 const GRANTED_TWINS: usize = 2;
 /// An action that suffices for a request in MinIO, the further one that it needs here, and the request.
-const NARROWED: [(&str, Option<&str>, &str); 4] = [
+const NARROWED: [(&str, Option<&str>, &str); 7] = [
     (
         "s3:PutObject",
         Some("s3:PutObjectTagging"),
@@ -32,6 +32,21 @@ const NARROWED: [(&str, Option<&str>, &str); 4] = [
         "s3:DeleteObject",
         Some("s3:DeleteObjectVersion"),
         "deleting a version, which needs s3:DeleteObjectVersion",
+    ),
+    (
+        "s3:GetObjectTagging",
+        Some("s3:GetObjectVersionTagging"),
+        "reading the tags of a version, which needs s3:GetObjectVersionTagging",
+    ),
+    (
+        "s3:PutObjectTagging",
+        Some("s3:PutObjectVersionTagging"),
+        "setting the tags of a version, which needs s3:PutObjectVersionTagging",
+    ),
+    (
+        "s3:DeleteObjectTagging",
+        Some("s3:DeleteObjectVersionTagging"),
+        "deleting the tags of a version, which needs s3:DeleteObjectVersionTagging",
     ),
     (
         "s3:GetBucketPolicy",
@@ -154,5 +169,13 @@ mod tests {
         let mut policy =
             json!({"Statement": {"Effect": "Deny", "NotAction": "s3:GetObjectVersion"}});
         assert!(translate_minio_policy(&mut policy).is_err());
+    }
+
+    #[test]
+    fn a_grant_for_tags_is_named_unless_it_includes_the_versions() {
+        for (action, count) in [("s3:*ObjectTagging", 3), ("s3:*Object*Tagging", 0)] {
+            let policy = json!({"Statement": {"Effect": "Allow", "Action": action}});
+            assert_eq!(lost_minio_rights(&policy).len(), count, "{action}");
+        }
     }
 }
