@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use ozone_tests::power::PowerDisk;
+use ozone_tests::wait::outlast;
 use ozone_tests::{Daemon, blocks};
 
 use super::*;
@@ -74,8 +75,7 @@ fn the_only_copies_are_balanced_to_a_new_disk_and_drained_through_a_power_cut() 
     admin(&cluster, "containerbalancer pause");
     restart_with(&mut cluster, &[&old, &new]);
     // Without the pause, the first move would begin in this time.
-    std::thread::sleep(Duration::from_secs(3));
-    assert_eq!(blocks::used(&new), 0);
+    outlast(Duration::from_secs(3), || assert_eq!(blocks::used(&new), 0));
     admin(&cluster, "containerbalancer resume");
     read_until(&cluster, &old, |files| files <= 4);
 
