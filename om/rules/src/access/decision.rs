@@ -112,7 +112,11 @@ impl Principal {
             Ok(false) => match self.by_acls(right, place) {
                 Err(_) if action.is_none() && self.sees_in_listing(right, place) => Ok(Ground::Acl),
                 Err(mut refusal) if !self.attached.policies.is_empty() => {
-                    if let Some(action) = action.or(right.action(place.depth)) {
+                    if right == Right::Move {
+                        refusal.rule += ", and no policy allows s3:getobject and s3:deleteobject for all that would move";
+                    } else if let Some(action) = action.or(right.action(place.depth))
+                        && !right.reaches_below(place)
+                    {
                         refusal.rule += &format!(", and no policy allows s3:{action}");
                     }
                     Err(refusal)
@@ -225,28 +229,25 @@ impl Principal {
         }
         // A policy can neither lock out the bucket's owner from itself, nor open itself to others.
         let is_exempt = self.standing == Standing::Exempt || right == Right::Own;
-        let policy = place.rules.policy.as_ref().filter(|_| !is_exempt);
-        match policy.map(|policy| policy::evaluate(policy, &question(&inside))) {
-            None | Some(Effect::Silent) => Ok(false),
-            Some(Effect::Deny(name)) => {
-                Err(format!("statement {name} of the bucket policy denies it"))
-            }
+        let Some(policy) = place.rules.policy.as_ref().filter(|_| !is_exempt) else {
+            return Ok(false);
+        };
+        match policy::evaluate(policy, &question(&inside)) {
+            Effect::Silent => Ok(false),
+            Effect::Deny(name) => Err(format!("statement {name} of the bucket policy denies it")),
+            Effect::Allow if place.is_detached => Ok(false),
             // Under its new name, the mover may be able to read the key.
-            Some(Effect::Allow)
-                if right == Right::Move
-                    && policy.map(|it| {
-                        policy::evaluate(
-                            it,
-                            &Question {
-                                action: "getobject",
-                                ..question(&inside)
-                            },
-                        )
-                    }) != Some(Effect::Allow) =>
-            {
-                Ok(false)
+            Effect::Allow if right == Right::Move => {
+                let removal = question(&inside);
+                let read = Question {
+                    action: "getobject",
+                    ..removal
+                };
+                let covers_tree = |it| policy::allows_all_below(policy, it);
+                Ok(policy::evaluate(policy, &read) == Effect::Allow
+                    && (!place.is_directory() || (covers_tree(&removal) && covers_tree(&read))))
             }
-            Some(Effect::Allow) => Ok(!(place.is_detached || right.reaches_below(place))),
+            Effect::Allow => Ok(!right.reaches_below(place)),
         }
     }
 

@@ -42,6 +42,10 @@ fn a_group_shares_a_bucket_until_a_member_leaves() {
     assert_eq!(ann.signed("PUT /shared/dir/plan|text").status, 200);
     assert!(bo.signed("GET /shared/dir/plan").text.ends_with("\ntext"));
     assert_eq!(bo.signed("PUT /shared/dir/plan|new").status, 200);
+    // Hadoop's jobs commit their output by such renames.
+    secure.ok("bo", "fs -mv /s3v/shared/dir /s3v/shared/moved");
+    assert!(!secure.may(OTHER, "fs -mv /s3v/shared/moved /s3v/shared/dir"));
+    secure.ok("ann", "fs -mv /s3v/shared/moved /s3v/shared/dir");
     assert!(bo.signed("GET /").text.contains("<Name>shared<"));
     assert!(!other.signed("GET /").text.contains("<Name>shared<"));
     for (s3, request) in [

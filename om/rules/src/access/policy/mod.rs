@@ -122,6 +122,24 @@ pub(super) fn denial_below<'p>(policy: &'p Policy, question: &Question<'_>) -> O
     found.map(|statement| &*statement.name)
 }
 
+/// Returns whether one statement allows the action for every key below the directory in `question`.
+pub(super) fn allows_all_below(policy: &Policy, question: &Question<'_>) -> bool {
+    let directory = format!("{}/", question.resource.trim_end_matches('/'));
+    policy.statements.iter().any(|it| {
+        !it.deny
+            && !it.except_resources
+            && general_conditions(it).count() == it.conditions.len()
+            && applies_somewhere(it, question)
+            && names_all_below(it, &directory, question.caller)
+    })
+}
+
+/// `directory` is a resource that ends with a slash.
+fn names_all_below(statement: &Statement, directory: &str, caller: &Identity) -> bool {
+    let mut patterns = statement.resources.iter();
+    patterns.any(|pattern| pattern.ends_with('*') && matches(pattern, directory, caller))
+}
+
 /// `directory` is a resource that ends with a slash.
 fn may_match_below(pattern: &str, directory: &str) -> bool {
     let fixed = pattern.split(['*', '?', '$']).next().unwrap_or_default();
@@ -141,11 +159,7 @@ fn ignores_directory(pattern: &str, directories: [&str; 2]) -> bool {
 pub(super) fn may_allow_more(policy: &Policy, prefixes: [&str; 2], caller: &Identity) -> bool {
     let [from, to] = prefixes.map(|prefix| format!("/{prefix}"));
     policy.statements.iter().filter(|it| !it.deny).any(|it| {
-        let has_all = |dir: &str| {
-            it.resources
-                .iter()
-                .any(|pattern| pattern.ends_with('*') && matches(pattern, dir, caller))
-        };
+        let has_all = |dir: &str| names_all_below(it, dir, caller);
         it.except_resources
             || (it.resources.iter().any(|pattern| {
                 may_match_below(pattern, &to) && !ignores_directory(pattern, [&from, &to])

@@ -149,6 +149,45 @@ fn only_a_required_fixed_name_makes_a_policy_private() {
 }
 
 #[test]
+fn a_directory_is_covered_only_by_a_statement_about_all_its_keys() {
+    let tagged = json!({"StringEquals": {"s3:ExistingObjectTag/team": "a"}});
+    let local = json!({"IpAddress": {"aws:SourceIp": "10.0.0.0/8"}});
+    let remote = json!({"IpAddress": {"aws:SourceIp": "11.0.0.0/8"}});
+    let tags = [KeyValue {
+        key: "team".to_owned(),
+        value: Some("a".to_owned()),
+    }];
+    for (field, resource, condition, expected) in [
+        ("Resource", "b/*", &json!({}), true),
+        ("Resource", "b/home/${aws:username}/*", &local, true),
+        ("Resource", "b/*", &remote, false),
+        ("Resource", "b/*", &tagged, false),
+        ("Resource", "b/home/bilbo/dir", &json!({}), false),
+        ("Resource", "b/home/bilbo/dir/a*", &json!({}), false),
+        ("Resource", "b/*r", &json!({}), false),
+        ("NotResource", "b/home/*", &json!({}), false),
+    ] {
+        let resource = format!("arn:aws:s3:::{resource}");
+        let statement = json!({"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", field: resource, "Condition": condition});
+        let policy = document::parse(&json!({"Statement": statement}).to_string(), Some("b"));
+        let question = Question {
+            caller: &caller("bilbo"),
+            action: "getobject",
+            is_versioned: false,
+            has_versions: false,
+            resource: "/home/bilbo/dir",
+            prefix: None,
+            version: None,
+            tags: Some(&tags),
+            facts: None,
+            time_s: 0,
+        };
+        let found = allows_all_below(&policy.unwrap(), &question);
+        assert_eq!(found, expected, "{statement}");
+    }
+}
+
+#[test]
 fn a_renamed_directory_gains_nothing_from_a_pattern_for_last_names() {
     for (pattern, from, to, gains) in [
         ("/*.jpg", "a/", "b/", false),
