@@ -103,6 +103,7 @@ impl Replicator {
             unit: container.replica_index(),
             scheme: descriptor.unit.map(|it| it.scheme.into()),
             yields,
+            bytes: counters.bytes,
         };
         if !send_part(&parts, Part::Header(header)).await {
             return Ok(());

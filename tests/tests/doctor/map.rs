@@ -116,11 +116,8 @@ fn a_small_host_strands_space_and_a_new_host_takes_its_data_unless_that_is_pause
     assert_keys(&cluster, "bucket", 0..20);
 }
 
-#[test]
-fn data_spills_from_a_full_class_and_returns_once_a_rule_has_moved_cold_data() {
-    let [fast, slow] = [120, 800].map(|size| [(); 3].map(|()| PowerDisk::sized(size * MIB)));
-    let mut cluster = small_containers(3);
-    for (n, (fast, slow)) in (1..).zip(fast.iter().zip(&slow)) {
+fn start_with_classes(cluster: &mut Daemons, fast: &[PowerDisk], slow: &[PowerDisk]) {
+    for (n, (fast, slow)) in (1..).zip(fast.iter().zip(slow)) {
         let dirs = format!(
             "[SSD]{}/data,{}/data",
             fast.path().display(),
@@ -129,7 +126,35 @@ fn data_spills_from_a_full_class_and_returns_once_a_rule_has_moved_cold_data() {
         cluster.set_datanode_property(n, "hdds.datanode.dir", &dirs);
     }
     cluster.start_servers();
-    create_bucket(&cluster);
+    create_bucket(cluster);
+}
+
+#[test]
+fn a_repair_spills_a_container_that_is_larger_than_the_room_of_its_class() {
+    let fast = [300, 300, 80].map(|size| PowerDisk::sized(size * MIB));
+    let slow = [(); 3].map(|()| PowerDisk::sized(400 * MIB));
+    let mut cluster = Daemons::new(impatient(3));
+    start_with_classes(&mut cluster, &fast, &slow);
+    run(&cluster, "sh bucket create --storage-type SSD vol/hot");
+    let local = cluster.dir().join("local");
+    fs::write(&local, bytes(1, 100 * MIB as usize)).unwrap();
+    run(
+        &cluster,
+        &format!("sh key put vol/hot/big {}", local.display()),
+    );
+    wait_for(TIMEOUT, || {
+        let check = cluster.ozone(&["admin", "fsck", "--deep"]);
+        let is_whole = check.status.success();
+        is_whole.then_some(()).ok_or(format!("{check:?}"))
+    });
+    await_used(&slow[2..], |it| it > 0);
+}
+
+#[test]
+fn data_spills_from_a_full_class_and_returns_once_a_rule_has_moved_cold_data() {
+    let [fast, slow] = [120, 800].map(|size| [(); 3].map(|()| PowerDisk::sized(size * MIB)));
+    let mut cluster = small_containers(3);
+    start_with_classes(&mut cluster, &fast, &slow);
     for bucket in ["cold", "hot"] {
         run(
             &cluster,

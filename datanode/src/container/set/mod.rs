@@ -328,10 +328,11 @@ impl ImportGuard {
         volumes: &VolumeSet,
         header: &ImportHeader,
     ) -> OpResult<Arc<Volume>> {
+        let class = DiskClass::of_pipeline_text(&header.pipeline_id);
         volumes
-            .choose_for(DiskClass::of_pipeline_text(&header.pipeline_id), 1, |it| {
-                self.may_use(it)
-            })
+            .choose_for(class, header.bytes.max(1), |it| self.may_use(it))
+            // The size of a unit includes its trimmed ranges, so it may still fit.
+            .or_else(|_| volumes.choose_among(1, |it| self.may_use(it)))
             .map_err(|mut error| {
                 if !self.unerased.is_empty() {
                     error.message +=

@@ -91,6 +91,7 @@ impl Reconstructor {
             block_count: blocks.len() as u64,
             unit: unit.index.get().cast_signed(),
             scheme: Some(unit.scheme.into()),
+            bytes: blocks.iter().map(|(_, it)| unit.length(it)).sum(),
             ..ImportHeader::default()
         };
         let storage = self.storage.clone();
