@@ -506,6 +506,18 @@ def revocations():
     whole = import_users(*options, "--extend")
     assert whole.returncode == 0 and readable("late") == ["open"], whole.stderr
 
+    # A changed Deny covers the versions too.
+    admin("policy attach old no-payroll --user holder", account("holder", "holder-key"))
+    whole = import_users(*options, "--extend")
+    assert whole.returncode == 0, whole.stderr
+    add_policy("no-payroll", ("Deny", "s3:GetObject", ["lake/payroll", "lake/open"]))
+    outdated = import_users(*options)
+    assert outdated.returncode and "add --replace no-payroll." in outdated.stderr, outdated.stderr
+    for remedy in ("--replace", "no-payroll"), ():
+        replaced = import_users(*options, *remedy)
+        assert replaced.returncode == 0, replaced.stderr
+        assert not any(readable(it) for it in ("late", "holder", "holder-key"))
+
 
 def user_seconds():
     """Returns the CPU time of the cluster and of the finished commands, without that in the kernel."""

@@ -53,6 +53,9 @@ pub(crate) struct ImportArgs {
     /// Also gives further keys, groups and policies to those that an earlier run has imported.
     #[arg(long)]
     extend: bool,
+    /// Gives these policies their exported documents, as in logs,backup.
+    #[arg(long, value_name = "POLICY", value_delimiter = ',')]
+    replace: Vec<String>,
 }
 
 fn parse_item(text: &str) -> Result<String> {
@@ -287,12 +290,19 @@ impl<'a> Import<'a> {
         let Ok(document) = translated(document).map_err(|reason| self.refuse(&item, reason)) else {
             return Ok(());
         };
-        let outcome = self.objects.set_policy(name, volume, &document, true).await;
-        if self.accepts(
-            &item,
-            outcome,
-            &format!(". If it has changed in MinIO, run `ozone policy set`. If its name is taken, add --map {item}=NEW"),
-        )? {
+        // `ozone policy set` is no remedy: MinIO's own text would deny less here.
+        let must_be_new = !self.args.replace.iter().any(|it| it == old);
+        let remedy = match must_be_new {
+            true => format!(
+                ". If it has changed in MinIO, add --replace {old}. If its name is taken, add --map {item}=NEW"
+            ),
+            false => String::new(),
+        };
+        let outcome = self
+            .objects
+            .set_policy(name, volume, &document, must_be_new)
+            .await;
+        if self.accepts(&item, outcome, &remedy)? {
             self.arrived.insert(item, name.to_owned());
         }
         Ok(())
