@@ -418,6 +418,7 @@ def users():
         again = import_users(*options, "--extend", "--map", "user:gone=gone", "--skip", ",".join([*lost, "key:daemon"]))
         assert again.returncode == 0, again.stderr
     assert [readable(it) for it in ("bob", "narrow-key", "off-key", "root-key")] == [["open", "payroll"], ["open"], [], []]
+    assert "group leave operators bob" not in import_users().stderr
     refused(403, "AccessDenied", as_user("bob").delete_object, Bucket="lake", Key="payroll", VersionId="null")
     ozone("sh", "volume", "removeacl", "-a", "world::c", "s3v")
     as_user("bob").create_bucket(Bucket="bobs")
@@ -475,7 +476,7 @@ def revocations():
           "policy detach old shared --group others", "user add old rekeyed another-secret-1", "user svcacct remove old deleted-key",
           "user svcacct disable old off-key", "user svcacct edit old narrowed-key --policy narrow",
           f"user svcacct edit old shortened-key --expiry {end}")
-    differing = {"key:removed", "user:left", "user:detached", "group:others", "key:rekeyed", "user:holder", *(f"key:{it}" for it in accounts[:-1])}
+    differing = {"key:removed", "user:left", "user:detached", "group:others", "key:rekeyed", *(f"key:{it}" for it in accounts[:-1])}
     options += "--map", "user:rekeyed=rekeyed"
     later = import_users(*options)
     assert later.returncode and named(later, "differs from the export") == differing, later.stderr
@@ -484,15 +485,16 @@ def revocations():
 
     # To go without an item does not excuse its old form.
     skip = "--skip", ",".join(named(later))
-    assert import_users(*options, *skip).returncode
+    skipped = import_users(*options, *skip)
+    differing.add("user:holder")
+    assert skipped.returncode and named(skipped, "differs from the export") == differing, skipped.stderr
     kept = import_users(*options, *skip, "--keep", ",".join(differing))
     assert kept.returncode == 0, kept.stderr
 
     for line in later.stderr.splitlines():
         if "differs from the export" in line:
             ozone(*line.split("`")[1].split()[1:])
-    ozone("policy", "remove", "changed")
-    mended = import_users(*options, "--skip", "key:off-key", "--extend")
+    mended = import_users(*options, "--skip", "key:off-key", "--extend", "--replace", "changed")
     assert mended.returncode == 0, mended.stderr
     assert [it for it in people + accounts if readable(it)] == ["holder", "wide"] and readable("holder") == ["open"]
 
@@ -513,6 +515,9 @@ def revocations():
     add_policy("no-payroll", ("Deny", "s3:GetObject", ["lake/payroll", "lake/open"]))
     outdated = import_users(*options)
     assert outdated.returncode and "add --replace no-payroll." in outdated.stderr, outdated.stderr
+    # The export still has the keys and the Deny of a refused user.
+    for outcome in outdated, import_users(*options, "--skip", "policy:no-payroll"):
+        assert "user:holder" in named(outcome) and not named(outcome, "differs from the export"), outcome.stderr
     for remedy in ("--replace", "no-payroll"), ():
         replaced = import_users(*options, *remedy)
         assert replaced.returncode == 0, replaced.stderr

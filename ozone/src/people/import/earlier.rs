@@ -66,6 +66,48 @@ impl Earlier {
 }
 
 impl Import<'_> {
+    fn is_refused(&self, kind: &str, old: &str) -> bool {
+        self.refused.contains(&format!("{kind}:{old}"))
+    }
+
+    /// Whether the export has this key of `user` unchanged, and only the refusal of its user has kept it from arriving.
+    async fn awaits_user(&self, user: &str, key: &S3Key) -> Result<bool> {
+        let (export, id) = (self.export, &key.access_id);
+        let account = export.accounts.get(id);
+        let old = account.map_or(id, |it| &it.parent);
+        let Some(owner) = export
+            .users
+            .get(old)
+            .filter(|_| self.is_refused("user", old))
+        else {
+            return Ok(false);
+        };
+        let has_same_limits = account.is_none_or(|it| {
+            it.request(user, self.now_ms)
+                .is_ok_and(|it| has_limits(key, &it, self.now_ms))
+        });
+        let secret = account.map_or(&owner.secret_key, |it| &it.secret_key);
+        // The OM shows no secret of a disabled user.
+        Ok(has_same_limits
+            && (self.earlier.is_disabled(user)
+                || (owner.status == "enabled" && self.has_key(user, id, secret).await?)))
+    }
+
+    /// Returns those of a holder's `own` policies that it may lose, if the export gives it `policies`.
+    fn surplus_policies(&self, mut own: Vec<String>, policies: &[&str]) -> Vec<String> {
+        // Any of them may be the earlier form of a refused one.
+        if policies.iter().any(|it| self.is_refused("policy", it)) {
+            return Vec::new();
+        }
+        for &old in policies {
+            if self.name_here("policy", old).is_some() || self.export.has_denial(old) {
+                let name = self.mapped(&format!("policy:{old}")).unwrap_or(old);
+                own.retain(|it| it != name);
+            }
+        }
+        own
+    }
+
     /// Names each key, membership and attachment that the export no longer has. Returns the items that `--keep` does not excuse.
     pub(super) async fn name_surplus(&self) -> Result<BTreeSet<String>> {
         let (export, mut items, mut groups) = (self.export, BTreeSet::new(), BTreeSet::new());
@@ -76,12 +118,12 @@ impl Import<'_> {
             }
         };
         for (user, (_, keys)) in &self.earlier.0 {
-            for key in keys
-                .iter()
-                .filter(|it| it.expires_ms.is_none_or(|it| it > self.now_ms))
-            {
+            for key in keys {
                 let id = &key.access_id;
-                if self.name_here("key", id).is_none() {
+                if key.expires_ms.is_none_or(|it| it > self.now_ms)
+                    && self.name_here("key", id).is_none()
+                    && !self.awaits_user(user, key).await?
+                {
                     let remedy = format!("s3 deletekey -u {user} {id}");
                     report(
                         format!("key:{id}"),
@@ -100,10 +142,12 @@ impl Import<'_> {
                 continue;
             };
             let wanted = Vec::from_iter(export.groups_of(old).map(|it| self.group_name(it)));
+            // Any of its groups may stand for a refused one, under the name of an earlier mapping.
+            let is_known = !export.groups_of(old).any(|it| self.is_refused("group", it));
             for group in row
                 .groups
                 .iter()
-                .filter(|it| !wanted.contains(&it.as_str()))
+                .filter(|it| is_known && !wanted.contains(&it.as_str()))
             {
                 let remedy = format!("group leave {group} {user}");
                 report(item.clone(), format!("it is in the group {group}"), remedy);
@@ -133,8 +177,7 @@ impl Import<'_> {
             }
         }
         for (item, own, policies, option) in holders {
-            let wanted = self.arrived_policies(&policies);
-            for policy in own.iter().filter(|it| !wanted.contains(it)) {
+            for policy in self.surplus_policies(own, &policies) {
                 let remedy = format!("policy detach {policy} {option}");
                 report(item.clone(), format!("it has the policy {policy}"), remedy);
             }
