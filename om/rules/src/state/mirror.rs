@@ -3,7 +3,7 @@
 //! The OM's own commands pass, because they move or purge data. The trash and lifecycle rules skip fenced buckets.
 
 use ozone_proto::ids::{BucketId, VolumeId};
-use ozone_proto::namespace::{BucketRow, DirRef, DraftRow, MirrorPhase, MirrorState};
+use ozone_proto::namespace::{BucketRow, DirRef, DraftRow, InodeRow, MirrorPhase, MirrorState};
 use ozone_proto::om::Status;
 use ozone_tables::{BucketIdKey, BucketMirror};
 
@@ -62,6 +62,25 @@ pub fn needs_draft(rows: &impl Rows, bucket: BucketId, record: &DraftRow) -> Res
     Ok(record.session == drafts::MIRROR
         && namespace::bucket_by_id(rows, VolumeId(record.volume_id), bucket)?
             .is_some_and(|it| !is_between_rounds(&it)))
+}
+
+/// Whether `row` is a draft whose data a round has begun, but not completed. Only the OM may open it: see [`check_received`].
+pub fn is_incomplete_draft(row: &InodeRow) -> bool {
+    let receipt = row.receipt.as_ref();
+    !row.draft_key.is_empty() && receipt.is_some_and(|it| it.began != 0 && !it.is_complete)
+}
+
+/// Refuses to open a draft that a mirror or an import still fills. Mounts see it under the name of its key.
+pub fn check_received(rows: &impl Rows, root: &DirRef, row: &InodeRow) -> Result<()> {
+    // The draft of a mount can inherit a receipt from its object.
+    if is_incomplete_draft(row)
+        && drafts::record(rows, root, &row.draft_key)?
+            .is_some_and(|it| it.session == drafts::MIRROR)
+    {
+        let message = "the file has not arrived yet: wait for its mirror or its import, or repeat that command";
+        return Err(OmError::refused(Status::NoData, message));
+    }
+    Ok(())
 }
 
 /// Refuses a snapshot of half a round.

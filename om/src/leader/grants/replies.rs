@@ -5,7 +5,7 @@ use ozone_model::prefixes;
 use ozone_proto::namespace::{DirRef, Inode};
 
 use super::{Footprint, Grants, ReadStamp, Scope};
-use crate::state::namespace;
+use crate::state::{mirror, namespace};
 
 /// The parts of a reply that a session may cache.
 #[derive(Default)]
@@ -138,9 +138,13 @@ impl Grants {
             inode.leased = is_leased(foreign)
                 && (is_whole || (reply.are_separate && !prefixes::is_directory_id(id)));
             // The release of an orphan revokes no lease, so only the OM can tell whether it still exists.
-            let has_name = inode.row.as_ref().is_some_and(|row| row.nlink > 0);
+            // It must also see each open of an incomplete draft, to refuse it.
+            let may_open = inode
+                .row
+                .as_ref()
+                .is_some_and(|row| row.nlink > 0 && !mirror::is_incomplete_draft(row));
             inode.read_delegated =
-                inode.leased && has_name && *foreign == Some(Caps::empty()) && is_readable(id);
+                inode.leased && may_open && *foreign == Some(Caps::empty()) && is_readable(id);
         }
         if let Some(leased) = reply.absence {
             *leased = is_whole;

@@ -331,7 +331,7 @@ fn the_files_of_a_filesystem_are_locked_and_released() {
 }
 
 #[test]
-fn s3_never_shows_a_part_of_an_object() {
+fn neither_s3_nor_a_mount_reads_a_part_of_an_object() {
     let OwnStore(cluster, s3) = &start("obs");
     let file = cluster.mountpoint().join("s3v/target/key");
     call(s3, "PUT", "/source?versioning", VERSIONING);
@@ -346,6 +346,8 @@ fn s3_never_shows_a_part_of_an_object() {
         4,
     ));
     assert_eq!(get(s3, "/target/key"), "old");
+    let refusal = std::fs::File::open(&file).unwrap_err();
+    assert_eq!(refusal.raw_os_error(), Some(nix::libc::ENODATA));
     mirror(cluster, "failover s3v/target");
     assert_eq!(history(s3, "target"), complete);
     assert_eq!(std::fs::read(file).unwrap(), b"old");

@@ -169,6 +169,7 @@ pub fn open(request: &OpenRequest, rows: &impl Rows) -> Result<OpenResponse> {
             object_lock::check_writable(rows, &location.name, &found.row)?;
         }
     }
+    mirror::check_received(rows, dir, &found.row)?;
     if matches!(found.slot, Slot::Orphan(_))
         && request.session != 0
         && unlink::session_orphans(rows, request.session, ObjectId(location.object_id))?.is_empty()
