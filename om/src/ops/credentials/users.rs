@@ -39,11 +39,12 @@ use crate::tables;
 /// Maximum number of users in one reply.
 const MAX_PAGE: usize = 1000;
 
-pub(crate) fn check_name(user: &str) -> Result<()> {
-    limits::check_label(user)?;
-    if check_id(user).is_err() || KeyKind::of(user).is_some() || user == "*" {
+/// `noun` is `user`, `role` or `group`.
+pub(crate) fn check_name(noun: &str, name: &str) -> Result<()> {
+    limits::check_label(name)?;
+    if check_id(name).is_err() || KeyKind::of(name).is_some() || name == "*" {
         return Err(refuse::invalid(format!(
-            "{user:?} is not a user name: expected a name without spaces and slashes, no pattern, and no id of a key"
+            "{name:?} is not a {noun} name: expected a name without spaces and slashes, no pattern, and no id of a key"
         )));
     }
     Ok(())
@@ -118,7 +119,7 @@ impl Operation for SetUserRequest {
 
 impl WriteOperation for SetUserRequest {
     fn validate(&self) -> Result<()> {
-        check_name(&self.user)?;
+        check_name("user", &self.user)?;
         limits::check_label(self.bucket())
     }
 

@@ -98,7 +98,7 @@ impl WriteOperation for EditIdentityRequest {
             Some(Edit::Add(Add {
                 holder: Some(it), ..
             })) => {
-                users::check_name(&it.name)?;
+                users::check_name(it.noun(), &it.name)?;
                 // These would mean something else in an ACL, a policy or a list of administrators.
                 if it.name.contains([':', ',', '*', '?']) || it.name.parse::<u32>().is_ok() {
                     return Err(refuse::invalid(format!(
@@ -109,12 +109,13 @@ impl WriteOperation for EditIdentityRequest {
                 }
                 Ok(())
             }
-            Some(Edit::Remove(it)) => users::check_name(&it.name),
-            Some(Edit::Members(it)) if it.users.len() <= MAX_MEMBERSHIPS => it
-                .users
-                .iter()
-                .chain([&it.group])
-                .try_for_each(|it| users::check_name(it)),
+            Some(Edit::Remove(it)) => users::check_name(it.noun(), &it.name),
+            Some(Edit::Members(it)) if it.users.len() <= MAX_MEMBERSHIPS => {
+                users::check_name("group", &it.group)?;
+                it.users
+                    .iter()
+                    .try_for_each(|it| users::check_name("user", it))
+            }
             Some(Edit::Members(_)) => Err(refuse::invalid(format!(
                 "name at most {MAX_MEMBERSHIPS} users at once"
             ))),
@@ -128,7 +129,7 @@ impl WriteOperation for EditIdentityRequest {
                 policy,
                 holder: Some(it),
                 ..
-            })) => check_policy_name(policy).and_then(|()| users::check_name(&it.name)),
+            })) => check_policy_name(policy).and_then(|()| users::check_name(it.noun(), &it.name)),
             _ => Err(refuse::invalid("the request names no change")),
         }
     }
