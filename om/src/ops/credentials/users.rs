@@ -38,6 +38,8 @@ use crate::tables;
 
 /// Maximum number of users in one reply.
 const MAX_PAGE: usize = 1000;
+/// The user of unsigned requests, in the log and as the owner of their keys. No user may have it.
+pub(crate) const ANONYMOUS: &str = "(anonymous)";
 
 /// `noun` is `user`, `role` or `group`.
 pub(crate) fn check_name(noun: &str, name: &str) -> Result<()> {
@@ -48,6 +50,31 @@ pub(crate) fn check_name(noun: &str, name: &str) -> Result<()> {
         )));
     }
     Ok(())
+}
+
+/// Refuses a name under which callers without a name own their files: a new holder of it would get those.
+pub(crate) fn check_unreserved(noun: &str, name: &str) -> Result<()> {
+    let owner = match name.parse::<u32>() {
+        Ok(_) => "an id without an account",
+        Err(_) if name == ANONYMOUS => "unsigned requests",
+        Err(_) => return Ok(()),
+    };
+    Err(refuse::invalid(format!(
+        "{name:?} is no name of a new {noun}, because it stands for {owner}: choose another name"
+    )))
+}
+
+/// Like [`check_unreserved`], but admits a user that was added earlier.
+async fn check_may_add(user: &str, leader: &Leader) -> Result<()> {
+    let Err(refusal) = check_unreserved("user", user) else {
+        return Ok(());
+    };
+    let name = user.to_owned();
+    let row = leader.read(move |store| identities::user(store, &name));
+    match row.await?.is_some_and(|it| it.added_ms != 0) {
+        true => Ok(()),
+        false => Err(refusal),
+    }
 }
 
 /// Refuses to disable or remove a user that would keep its rights. Returns the uid of its account.
@@ -124,6 +151,11 @@ impl WriteOperation for SetUserRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        // A uid without an account can be disabled, enabled and limited. A request without a change is the trial of an addition.
+        let restricts = self.disabled.is_some() || self.max_space.or(self.max_names).is_some();
+        if self.bucket.is_some() || !restricts {
+            Box::pin(check_may_add(&self.user, ctx.leader)).await?;
+        }
         Box::pin(quota::user::prepare(self, ctx)).await?;
         self.uid = None;
         if self.disabled() {

@@ -99,10 +99,11 @@ impl WriteOperation for EditIdentityRequest {
                 holder: Some(it), ..
             })) => {
                 users::check_name(it.noun(), &it.name)?;
+                users::check_unreserved(it.noun(), &it.name)?;
                 // These would mean something else in an ACL, a policy or a list of administrators.
-                if it.name.contains([':', ',', '*', '?']) || it.name.parse::<u32>().is_ok() {
+                if it.name.contains([':', ',', '*', '?']) {
                     return Err(refuse::invalid(format!(
-                        "{:?} is no name of a {}: use no number, and none of : , * ?",
+                        "{:?} is no name of a {}: use none of : , * ?",
                         it.name,
                         it.noun()
                     )));

@@ -17,11 +17,9 @@ use crate::access::identities::Person;
 use crate::access::privileged_attributes;
 use crate::error::{OmError, Result, refuse};
 use crate::ops;
+use crate::ops::credentials::users::ANONYMOUS;
 use crate::request::peer::{Peer, Proof, Trust};
 use crate::state::message::unmarked_copy_source;
-
-/// The user of unsigned requests, in the log and as the owner of their keys. No user may have it.
-const ANONYMOUS: &str = "(anonymous)";
 
 /// Checks the claimed user against the certificate, replaces the request's ids with verified ones, and records how rights
 /// apply to it. Fails with `PERMISSION_DENIED` on a mismatch.

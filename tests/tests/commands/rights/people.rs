@@ -265,6 +265,12 @@ fn a_new_role_does_not_take_the_name_of_a_user_without_a_record() {
         let refusal = secure.refusal(ADMIN, &format!("role add {name}"));
         assert!(refusal.contains("rights in /home/owned"), "{refusal}");
     }
+    for command in ["user add --bucket home", "role add", "group add"] {
+        for name in ["4321", "(anonymous)"] {
+            let refusal = secure.refusal(ADMIN, &format!("{command} {name}"));
+            assert!(refusal.contains("because it stands for"), "{refusal}");
+        }
+    }
     let refusal = secure.refusal(ADMIN, "group add a/b");
     assert!(refusal.contains("is not a group name"), "{refusal}");
 }
