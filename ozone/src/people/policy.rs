@@ -187,6 +187,7 @@ pub(super) async fn share(
     ];
     let statement = json!({ "Effect": "Allow", "Action": SHARED_ACTIONS, "Resource": resources });
     let document = json!({ "Version": "2012-10-17", "Statement": [statement] });
+    // By this name, the OM keeps a later bucket from inheriting the policy.
     let name = format!("share-{bucket}");
     objects
         .set_policy(&name, volume, &format!("{document:#}"), true)

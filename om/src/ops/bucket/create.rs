@@ -11,8 +11,8 @@ use ozone_proto::settings::{BucketSetting, Encryption, ObjectLock, TypedSetting,
 use ozone_tables::{BucketIdKey, BucketKey};
 
 use super::settings;
-use crate::access::new_objects;
 use crate::access::rights::{Access, Right};
+use crate::access::{identities, new_objects};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{
     Inputs, LeaseEffects, Operation, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
@@ -168,6 +168,7 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
 /// Creates a bucket and returns its inode.
 pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Result<InodeRow> {
     check_name(apply, &volume, &new.name)?;
+    check_unshared(apply, &volume.name, &new.name)?;
     let mut row = container_inode(apply)?;
     if new.layout == BucketLayoutProto::ObjectStore {
         row.object_id = BucketId(row.object_id).with_object_store().0;
@@ -262,6 +263,23 @@ fn check_name(apply: &Apply<'_>, volume: &VolumeRow, name: &str) -> Result<()> {
             "Bucket already exist",
         )),
     }
+}
+
+/// Refuses the name of a deleted bucket while the policy of `ozone group add --bucket` would open the new one to the old team.
+fn check_unshared(apply: &Apply<'_>, volume: &str, name: &str) -> Result<()> {
+    let (policy, keys) = (format!("share-{name}"), format!("{name}/*"));
+    let row = identities::policy(apply, &policy)?;
+    let row = row.filter(|it| it.volume == volume && it.attachments > 0);
+    let statements = row.and_then(|it| it.policy).unwrap_or_default().statements;
+    if statements
+        .iter()
+        .any(|it| !it.deny && it.resources.contains(&keys))
+    {
+        return Err(refuse::invalid(format!(
+            "the policy {policy} still shares the name {name}: choose another, or let an administrator run `ozone policy detach`"
+        )));
+    }
+    Ok(())
 }
 
 /// Inserts a bucket or a link into its volume.

@@ -110,6 +110,17 @@ fn a_group_shares_a_bucket_until_a_member_leaves() {
     secure.ok(ADMIN, "group leave team bo");
     assert!(is_denied(&bo.signed("GET /shared/dir/plan")));
     secure.await_audit(&["REMOVE_MEMBERS", "group team", "user bo"]);
+
+    // The team gets no later bucket of the same name.
+    secure.ok(ADMIN, "group add team --bucket brief");
+    secure.ok(ADMIN, "sh bucket delete s3v/brief");
+    assert_eq!(other.signed("PUT /brief").status, 400);
+    let refusal = secure.refusal(ADMIN, "sh bucket create s3v/brief");
+    assert!(refusal.contains("share-brief still shares"), "{refusal}");
+    secure.ok(ADMIN, "sh bucket create vol/brief");
+    secure.ok(ADMIN, "policy detach share-brief --group team");
+    assert_eq!(other.signed("PUT /brief").status, 200);
+    assert!(is_denied(&ann.signed("PUT /brief/key|text")));
 }
 
 #[test]
