@@ -47,7 +47,7 @@ pub(crate) struct ImportArgs {
     /// Goes without these, as in policy:consoleAdmin,key:backup.
     #[arg(long, value_name = "KIND:NAME", value_delimiter = ',', value_parser = parse_item)]
     skip: Vec<String>,
-    /// Lets these keep what the export does not give them, as in user:ann,key:backup.
+    /// Lets these keep rights that the export lacks, as in user:ann,key:backup.
     #[arg(long, value_name = "KIND:NAME", value_delimiter = ',', value_parser = parse_item)]
     keep: Vec<String>,
     /// Also gives further keys, groups and policies to those that an earlier run has imported.
@@ -433,7 +433,7 @@ impl<'a> Import<'a> {
                 && self
                     .attach(&item, &holder, &policies, is_known.then_some(own))
                     .await?);
-        // A group that lacks one of its policies takes no new member, who could miss a Deny.
+        // A group that lacks one of its policies takes no new member, which could miss a Deny.
         if is_ready && !self.refused.contains(&item) {
             self.arrived.insert(item, holder.name);
         }
