@@ -468,8 +468,8 @@ def expiry():
     write(key, "books")
 
     # A token without the claim `groups` prolongs only the group that it confirms.
-    ozone("group add staff --bucket desks")
-    rule("corp sub=id-bo --group staff")
+    ozone("group add clerks --bucket desks")
+    rule("corp sub=id-bo --group clerks")
     issuer.add(options="--user-claim preferred_username --max-lifetime 10s")
     sign_in(issuer.token(sub="id-bo", preferred_username="bo", groups=["analysts"]), "self")
     issuer.add(options="--user-claim preferred_username")
