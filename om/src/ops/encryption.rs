@@ -169,9 +169,7 @@ impl LeaderOperation for ManageKeysRequest {
             Some(Change::Grant(grant)) => {
                 check_name(&grant.name)?;
                 limits::check_label(&grant.user)?;
-                if grant.name == leader.keyring.name_or_default("")
-                    || !leader.host.admins.enforces_acls
-                {
+                if grant.name == leader.keyring.name_or_default("") || !leader.enforces_acls() {
                     return Err(refuse::invalid(format!(
                         "all users may choose the default key, and without {ACL_KEY}=true any key"
                     )));

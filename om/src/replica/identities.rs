@@ -90,6 +90,11 @@ impl Replica {
         self.common_layout().has(Feature::Identities)
     }
 
+    /// Whether ACLs bind users: by this OM's own setting, or by the recorded one of another OM.
+    pub(crate) fn enforces_acls(&self) -> bool {
+        self.host.admins.enforces_acls || self.state.records_acls()
+    }
+
     pub(crate) async fn administrators(&self) -> Result<Admins> {
         let row = self.read_cached(|rows| identities::summary(rows)).await?;
         let recorded = row.administrators.map(|it| Admins(it.lists));

@@ -2,10 +2,12 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use ozone_kv::{BlockCache, CorruptionAlarm, DbOptions, Machine};
 use ozone_proto::epoch::Position;
+use ozone_proto::identity::IdentitiesRow;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::OmRequest;
@@ -13,6 +15,7 @@ use ozone_tables::{DeletedSnapshotKey, LastSnapshotKey};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
+use crate::access::identities;
 use crate::error::{OmError, Result};
 use crate::state::history;
 use crate::state::message::call_of;
@@ -32,6 +35,8 @@ pub struct OmState {
     /// Locked only briefly, because requests query the cache concurrently with apply.
     retry_cache: Mutex<RetryCache>,
     position: RwLock<Position>,
+    /// A copy of the recorded switch of ACLs, which each request needs.
+    records_acls: AtomicBool,
     /// The tenure of the last command whose rows are readable.
     written_tenure: watch::Sender<u64>,
     /// The checkpoints of bucket snapshots.
@@ -63,6 +68,7 @@ impl OmState {
             feed_bytes,
             retry_cache: Mutex::default(),
             position: RwLock::default(),
+            records_acls: AtomicBool::default(),
             written_tenure: watch::Sender::default(),
         };
         match state.open_store() {
@@ -77,6 +83,7 @@ impl OmState {
         self.checkpoints.recover(&store.db)?;
         complete_last_snapshot(&store, &self.checkpoints)?;
         self.set_position(history::position(&store)?);
+        self.set_acl_switch(identities::summary(&store)?);
         *self.retry_cache.lock() = retry_cache;
         *self.store.write() = Some(Arc::new(store));
         self.position_written();
@@ -113,6 +120,16 @@ impl OmState {
 
     pub(crate) fn set_position(&self, position: Position) {
         *self.position.write() = position;
+    }
+
+    /// Whether the record of rights turns ACLs on.
+    pub(crate) fn records_acls(&self) -> bool {
+        self.records_acls.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_acl_switch(&self, row: IdentitiesRow) {
+        let is_on = row.administrators.is_some_and(|it| it.enforces_acls);
+        self.records_acls.store(is_on, Ordering::SeqCst);
     }
 
     /// Announces that the rows of the position are readable.

@@ -180,9 +180,13 @@ impl Handler {
                 .await
                 .map_err(|_| self.replica.not_leader());
         };
+        let checked = async {
+            ops::identity::settle_acl_switch(&runner.leader, runner).await;
+            authenticate(peer, &directory, request).await
+        };
         tokio::select! {
             biased;
-            checked = authenticate(peer, &directory, request) => checked.map(|()| 0),
+            checked = checked => checked.map(|()| 0),
             () = runner.leader.tenure.interrupted() => Err(self.replica.not_leader()),
         }
     }

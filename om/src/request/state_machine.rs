@@ -17,7 +17,7 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_raft::{ApplyBatch, Command, Pinned, StateMachine, StateMachineError, TableChecksum};
-use ozone_tables::PositionKey;
+use ozone_tables::{IdentitiesKey, PositionKey};
 use prost::Message;
 
 use crate::error::{OmError, Result, refuse};
@@ -56,6 +56,12 @@ fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<V
         }
         Ok::<_, OmError>(())
     })?;
+    let is_record = |it: &OmRequest| matches!(it.body, Some(Body::RecordIdentity(_)));
+    if requests.iter().any(is_record) {
+        // Before the write, so that a follower that sees the new row also obeys it.
+        let row = tables::IDENTITIES.get(&rows, &IdentitiesKey)?;
+        state.set_acl_switch(row.unwrap_or_default());
+    }
     tables::POSITION.put_owned(&mut rows, &PositionKey, Raw(position.to_vec()));
     let reached = cursor.store(&mut rows);
     // Before the write, so that no reply carries an older position than that of its rows.

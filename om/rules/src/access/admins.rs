@@ -33,7 +33,7 @@ pub struct AdminConfig {
     /// The cluster's lists at the start of the process. `None` on a host that was configured by hand.
     pub cluster: Option<Vec<Setting>>,
     pub process_user: String,
-    /// Whether other users are bound by ACLs.
+    /// Whether this host asks for ACLs. The record of rights can enforce them without that.
     pub enforces_acls: bool,
 }
 

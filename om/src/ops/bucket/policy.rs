@@ -96,7 +96,7 @@ impl WriteOperation for SetBucketPolicyRequest {
 /// Refuses a Deny that would not bind the users that it names.
 async fn check_denial(users: &[String], replica: &Replica) -> Result<()> {
     let refuse = |message: String| Err(OmError::refused(Status::MalformedPolicy, message));
-    if !replica.host.admins.enforces_acls {
+    if !replica.enforces_acls() {
         return refuse(format!(
             "a Deny would not be enforced: set {ACL_KEY} to true on the OMs"
         ));
@@ -145,7 +145,7 @@ impl ReadOperation for GetBucketPolicyRequest {
         replica: &Replica,
         _: Option<&Principal>,
     ) -> Result<()> {
-        reply.enforces_acls = Some(replica.host.admins.enforces_acls);
+        reply.enforces_acls = Some(replica.enforces_acls());
         Ok(())
     }
 }

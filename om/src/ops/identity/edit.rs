@@ -286,7 +286,7 @@ async fn check_binds(
     leader: &Leader,
     proposer: &dyn Proposer,
 ) -> Result<()> {
-    if !leader.host.admins.enforces_acls {
+    if !leader.enforces_acls() {
         return Err(refuse::invalid(format!(
             "a policy would not be enforced: set {ACL_KEY} to true on the OMs"
         )));

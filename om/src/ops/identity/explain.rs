@@ -75,7 +75,7 @@ impl LeaderOperation for ExplainAccessRequest {
         let leader = ctx.leader;
         let person = Box::pin(current_person(&self.user, leader, ctx.proposer)).await?;
         let admins = Box::pin(current_administrators(leader, ctx.proposer)).await?;
-        let standing = admins.standing_of(&person, leader.host.admins.enforces_acls);
+        let standing = admins.standing_of(&person, leader.enforces_acls());
         let mut principal = Principal::of_person(&person, standing, leader.clock.wall_ns());
         // A caller that asks about itself gets the answer for its own connection.
         if let Some(caller) = ctx

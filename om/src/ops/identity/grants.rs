@@ -40,7 +40,7 @@ struct Found(Grantee, String, String);
 
 /// Returns the grants, and whether there are more.
 pub(super) async fn list(at: KeyRef, replica: &Replica) -> Result<(Vec<Grant>, bool)> {
-    if !replica.host.admins.enforces_acls {
+    if !replica.enforces_acls() {
         let open = Grant {
             grantee: "all users".to_owned(),
             rule: "ACLs are off".to_owned(),

@@ -253,31 +253,48 @@ async fn agreed_account(
     Ok(votes::account(&found, recorded, views.majority))
 }
 
-/// Returns the administrators. The OMs may have restarted with others, so each tenure first renews them.
+/// Returns the administrators.
 pub(crate) async fn current_administrators(
     leader: &Leader,
     proposer: &dyn Proposer,
 ) -> Result<Admins> {
+    renew_once(leader, proposer).await;
+    leader.administrators().await
+}
+
+/// Renews the recorded switch of ACLs if the leader has started with the other value.
+pub(crate) async fn settle_acl_switch(leader: &Leader, proposer: &dyn Proposer) {
+    if leader.host.admins.enforces_acls != leader.state.records_acls() {
+        renew_once(leader, proposer).await;
+    }
+}
+
+/// The OMs may have restarted with other settings, so each tenure first renews the record.
+async fn renew_once(leader: &Leader, proposer: &dyn Proposer) {
     let first = &leader.identities.first_renewal;
     if !first.initialized() && leader.records_identities() {
         let renew = || async {
-            if let Err(error) = renew_administrators(leader, proposer).await {
+            if let Err(error) = renew_administrators(leader, proposer, false).await {
                 tracing::debug!(%error, "cannot renew the administrators: the recorded ones stay");
             }
         };
         Box::pin(first.get_or_init(renew)).await;
     }
-    leader.administrators().await
 }
 
-/// Records the administrators of most OMs. While SCM is away, its last known settings count.
-pub(crate) async fn renew_administrators(leader: &Leader, proposer: &dyn Proposer) -> Result<()> {
+/// Records the administrators of most OMs, and the switch of ACLs. While SCM is away, its last known settings count.
+/// With `wants_all`, it waits for slow OMs too.
+pub(crate) async fn renew_administrators(
+    leader: &Leader,
+    proposer: &dyn Proposer,
+    wants_all: bool,
+) -> Result<()> {
     if !leader.records_identities() {
         return Ok(());
     }
     let _turn = leader.identities.renewal.lock().await;
     let cluster = cluster_lists(leader).await.ok();
-    let views = leader.host_views(&about(&[]), false).await;
+    let views = leader.host_views(&about(&[]), wants_all).await;
     if record_administrators(cluster, &views, leader, proposer).await? {
         leader.identities.guards_outdated.notify_one();
     }
@@ -302,7 +319,7 @@ fn admins_of(view: &HostView, cluster: &[Setting]) -> Admins {
     Admins::of_host(&view.overrides, cluster, &view.process_user)
 }
 
-/// Returns whether recorded administrators were replaced by others.
+/// Returns whether recorded administrators were replaced by others, or ACLs went on or off.
 async fn record_administrators(
     cluster: Option<Vec<Setting>>,
     views: &Views,
@@ -337,11 +354,18 @@ async fn record_administrators(
     );
     let lists = votes::administrators(&all, &recorded, views.majority);
     let are_others = before.is_some() && lists != recorded.0;
-    let after = Administrators { lists, cluster };
+    let switches = Vec::from_iter(views.answers.iter().map(|(_, it)| it.enforces_acls));
+    let was_recorded = before.as_ref().is_some_and(|it| it.enforces_acls);
+    let after = Administrators {
+        lists,
+        cluster,
+        enforces_acls: votes::any(&switches, was_recorded, views.voters()),
+    };
+    let enforced = leader.enforces_acls();
     if before.as_ref() != Some(&after) {
         record(Fact::Administrators(after), proposer).await?;
     }
-    Ok(are_others)
+    Ok(are_others || enforced != leader.enforces_acls())
 }
 
 impl Operation for SyncIdentitiesRequest {
@@ -431,7 +455,7 @@ fn differences(users: &[String], cluster: &[Setting], views: &Views) -> Vec<Stri
     };
     if let Some(line) = difference(ACL_KEY, &|view| view.enforces_acls.to_string()) {
         lines.push(format!(
-            "{line}. No majority decides this: each OM obeys its own value, so make them equal"
+            "{line}. In a finalized cluster, ACLs are on until all OMs have false"
         ));
     }
     let mut compare = |subject: &str, answer: &dyn Fn(&HostView) -> String| {

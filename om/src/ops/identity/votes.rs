@@ -33,6 +33,11 @@ pub(super) fn value<T: Eq + Clone>(votes: &[Option<T>], voters: usize) -> Option
     }
 }
 
+/// Returns whether any of `voters` is for a restriction. A recorded one stays while a vote is missing.
+pub(super) fn any(votes: &[bool], recorded: bool, voters: usize) -> bool {
+    votes.contains(&true) || (recorded && votes.len() < voters)
+}
+
 pub(super) fn administrators(votes: &[Admins], recorded: &Admins, majority: usize) -> Vec<Setting> {
     let mut lists = BTreeMap::new();
     for key in LIST_KEYS {
@@ -151,6 +156,14 @@ mod tests {
                 "{votes:?} after {recorded:?}"
             );
         }
+    }
+
+    #[test]
+    fn one_vote_begins_a_restriction_and_only_all_votes_end_it() {
+        assert!(any(&[false, false, true], false, 3));
+        assert!(any(&[false, false], true, 3));
+        assert!(!any(&[false, false], false, 3));
+        assert!(!any(&[false, false, false], true, 3));
     }
 
     #[test]

@@ -278,6 +278,6 @@ pub(crate) async fn complete_acls(acls: &mut Vec<OzoneAclInfo>, replica: &Replic
     let is_from_mode = |entry: &OzoneAclInfo| {
         entry.r#type == i32::from(AclType::World) && entry.id == Some(FROM_MODE)
     };
-    acls.retain(|entry| replica.host.admins.enforces_acls || !is_from_mode(entry));
+    acls.retain(|entry| replica.enforces_acls() || !is_from_mode(entry));
     replica.host.users.add_names(acls).await
 }

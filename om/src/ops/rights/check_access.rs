@@ -19,7 +19,7 @@ use crate::store::rows::Rows;
 
 /// Waits until no mount uses the guards that it has cached.
 pub(crate) async fn revoke_guards(leader: &Leader) {
-    if leader.host.admins.enforces_acls {
+    if leader.enforces_acls() {
         revoke_all_guards(leader).await;
     }
 }
@@ -108,7 +108,7 @@ impl ReadOperation for CheckAccessRequest {
                 None => reply.any_owner = true,
             }
         }
-        match replica.host.admins.enforces_acls {
+        match replica.enforces_acls() {
             true => Ok(()),
             false => Err(refuse::invalid(format!(
                 "the OM enforces no rights: set {ACL_KEY}=true there, or mount without rights=om"

@@ -27,7 +27,7 @@ pub(crate) struct Recorded<'a>(pub(crate) &'a Replica, pub(crate) Option<&'a Run
 #[boxed_async]
 impl Directory for Recorded<'_> {
     fn enforces_acls(&self) -> bool {
-        self.0.host.admins.enforces_acls
+        self.0.enforces_acls()
     }
 
     async fn administrators(&self) -> Result<Admins> {

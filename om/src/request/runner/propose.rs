@@ -115,7 +115,7 @@ impl Runner {
             layout_version: Some(layout.0),
             tenure: Some(self.leader.tenure_id),
             needs_session: (session_of(request) != 0).then_some(true),
-            private: self.leader.host.admins.enforces_acls.then_some(true),
+            private: self.leader.enforces_acls().then_some(true),
             ..decided
         });
         layout

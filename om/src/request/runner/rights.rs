@@ -213,7 +213,7 @@ impl Runner {
             }
         };
         // The previous owner must not stay one by its uid.
-        let uid = uid.or(self.leader.host.admins.enforces_acls.then_some(UNMAPPED));
+        let uid = uid.or(self.leader.enforces_acls().then_some(UNMAPPED));
         request.leader_context.get_or_insert_default().owner_uid = uid;
         Ok(())
     }

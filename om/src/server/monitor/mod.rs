@@ -315,9 +315,8 @@ impl MonitorService {
             false => self.groups_of(user).await.map_err(unavailable)?,
         };
         let administrator = admins.is_admin_with(user, &groups);
-        let reads_all = administrator
-            || !self.replica.host.admins.enforces_acls
-            || admins.is_reader(user, &groups);
+        let reads_all =
+            administrator || !self.replica.enforces_acls() || admins.is_reader(user, &groups);
         Ok(StandingResponse {
             administrator,
             reads_all,

@@ -430,7 +430,7 @@ fn a_finalization_lists_where_the_managers_differ_and_waits_for_consent() {
         let phrases = [
             "nothing was changed",
             "team (47120)] at om3",
-            "ozone.acl.enabled: false at om1; true at om2, om3. No majority decides this",
+            "ozone.acl.enabled: false at om1; true at om2, om3. In a finalized cluster",
         ];
         let is_listed = phrases.iter().all(|it| refused.contains(it));
         is_listed.then_some(()).ok_or(refused)
@@ -441,4 +441,40 @@ fn a_finalization_lists_where_the_managers_differ_and_waits_for_consent() {
     run(&cluster, "group add crew");
     let told = run(&cluster, "user explain games s3://open/a");
     assert!(!told.contains("team"), "{told}");
+}
+
+fn restart_with_acls(cluster: &mut Daemons, om: usize, is_on: bool) {
+    cluster.stop(Daemon::OmNode(om));
+    let command = cluster.om_command(om, &["--set", &format!("ozone.acl.enabled={is_on}")]);
+    cluster.spawn_command(Daemon::OmNode(om), command);
+    transfer(cluster, om);
+}
+
+#[test]
+fn acls_stay_on_under_every_leader_until_all_oms_turn_them_off() {
+    let mut cluster = start(&WITH_ACLS, 3);
+    run(&cluster, "sh volume create first");
+    let is_open =
+        |cluster: &Daemons, name: &str| may(cluster, "games", &format!("sh volume info {name}"));
+    assert!(!is_open(&cluster, "first"));
+    for om in [1, 2] {
+        restart_with_acls(&mut cluster, om, false);
+        assert!(!is_open(&cluster, "first"), "om{om}");
+    }
+    // The only OM that asks for ACLs has no vote now. New volumes are still private.
+    cluster.kill9(Daemon::OmNode(3));
+    run(&cluster, "user sync games");
+    run(&cluster, "sh volume create second");
+    assert!(!is_open(&cluster, "second"));
+
+    cluster.start_one(Daemon::OmNode(3));
+    restart_with_acls(&mut cluster, 3, false);
+    wait_for(TIMEOUT, || {
+        let is_off = is_open(&cluster, "first");
+        is_off.then_some(()).ok_or_else(|| "ACLs are on".to_owned())
+    });
+    restart_with_acls(&mut cluster, 1, true);
+    assert!(!is_open(&cluster, "first"));
+    transfer(&cluster, 2);
+    assert!(!is_open(&cluster, "first"));
 }
