@@ -34,6 +34,7 @@ fn each_operation_agrees_with_the_mount() {
         attributes::acls_change_as_with_setfacl,
         attributes::only_user_attributes_are_open,
         rights::each_request_has_the_rights_of_its_caller,
+        rights::a_group_grants_and_a_named_policy_denies,
         rights::web_pages_are_refused,
     ];
     let failed = scenarios.into_iter().filter(|run| {

@@ -76,6 +76,35 @@ pub(super) fn each_request_has_the_rights_of_its_caller(_: &Cluster, root: &WebH
         .throws("GET /rights/bucket/open/private?op=OPEN", "AccessControl");
 }
 
+pub(super) fn a_group_grants_and_a_named_policy_denies(cluster: &Cluster, root: &WebHdfs) {
+    let run = |line: &str| cluster.succeed(&Vec::from_iter(line.split(' ')));
+    let open = |name: &str| format!("GET /s3v/shared/{name}?op=OPEN");
+    run("user add bo --no-certificate");
+    run("group add team --bucket shared");
+    for name in ["plan", "pay"] {
+        root.write(&format!("/s3v/shared/{name}"), b"text");
+        root.ok(&format!(
+            "PUT /s3v/shared/{name}?op=SETPERMISSION&permission=600"
+        ));
+    }
+    let bo = root.with("user.name=bo");
+    bo.throws(&open("plan"), "AccessControl");
+    run("group join team bo");
+    assert_eq!(bo.read("/s3v/shared/pay"), b"text");
+    bo.write("/s3v/shared/own", b"text");
+
+    let denial =
+        json!({"Effect": "Deny", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::shared/pay"});
+    let file = cluster.scratch().join("no-pay.json");
+    fs::write(&file, json!({ "Statement": denial }).to_string()).unwrap();
+    run(&format!("policy set no-pay {}", file.display()));
+    run("policy attach no-pay --group team");
+    bo.throws(&open("pay"), "AccessControl");
+    assert_eq!(bo.read("/s3v/shared/plan"), b"text");
+    run("group leave team bo");
+    bo.throws(&open("plan"), "AccessControl");
+}
+
 pub(super) fn web_pages_are_refused(_: &Cluster, web: &WebHdfs) {
     for (headers, status) in [
         ("Host: localhost:14000\r\nSec-Fetch-Site: none\r\n", 200),
