@@ -20,6 +20,8 @@ use crate::tables;
 
 /// Pacing: anyone can invent the id of a key, and must not flood the issuer through the OM.
 const PAUSE: Duration = Duration::from_secs(2);
+/// Deadline of the wait for a discovery that another request has begun.
+const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Asks the issuer for its keys, unless that has just happened. Returns the reason if the last attempt has failed.
 pub(crate) async fn refresh(
@@ -27,8 +29,7 @@ pub(crate) async fn refresh(
     leader: &Leader,
     proposer: &dyn Proposer,
 ) -> Result<Option<String>> {
-    // Forged tokens would otherwise hold all turns of a gateway while the issuer hangs.
-    let Some(mut last) = leader.discoveries.try_lock(name) else {
+    let Some(mut last) = leader.discoveries.lock(name, PATIENCE).await else {
         return Ok(Some("an earlier call still runs".to_owned()));
     };
     if last.ended.is_some_and(|ended| leader.now() < ended + PAUSE) {
@@ -48,6 +49,8 @@ pub(crate) async fn refresh(
             failure,
             "cannot fetch the keys of an issuer: the stored ones stay valid"
         );
+    } else {
+        leader.discoveries.record_answer(name);
     }
     if let Ok(published) = found
         && row.published.as_ref() != Some(&published)
