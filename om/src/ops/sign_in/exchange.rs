@@ -143,12 +143,15 @@ async fn verify_code(ctx: &Serve<'_>, code: &AuthorizationCode) -> Result<Verifi
         std::slice::from_ref(&issuer.client_id),
     )
     .await?;
-    let claims = &verified.claims;
-    if claims["nonce"] != code.nonce || claims.get("azp").is_some_and(|it| *it != issuer.client_id)
-    {
+    if !is_of_sign_in(&verified.claims, &code.nonce, &issuer.client_id) {
         return Err(invalid("the token belongs to another sign-in: try again"));
     }
     Ok(verified)
+}
+
+/// Whether the issuer has made an ID token for this flow of this client.
+fn is_of_sign_in(claims: &Value, nonce: &str, client_id: &str) -> bool {
+    claims["nonce"] == nonce && claims.get("azp").is_none_or(|it| *it == client_id)
 }
 
 impl Operation for SignInRequest {
@@ -470,4 +473,31 @@ async fn issue(
         issuer: verified.name.clone(),
         subject: verified.subject().to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_id_token_needs_the_nonce_of_its_flow_and_no_other_authorized_party() {
+        for (claims, is_accepted) in [
+            (json!({ "nonce": "own" }), true),
+            (json!({ "nonce": "own", "azp": "console" }), true),
+            (json!({ "nonce": "other", "azp": "console" }), false),
+            (json!({ "nonce": ["own"] }), false),
+            (json!({ "azp": "console" }), false),
+            (json!({ "nonce": "own", "azp": "other" }), false),
+            (json!({ "nonce": "own", "azp": null }), false),
+        ] {
+            assert_eq!(
+                is_of_sign_in(&claims, "own", "console"),
+                is_accepted,
+                "{claims}"
+            );
+        }
+        assert!(!is_of_sign_in(&json!({}), "", "console"));
+    }
 }
