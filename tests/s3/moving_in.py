@@ -524,6 +524,25 @@ def revocations():
         assert not any(readable(it) for it in ("late", "holder", "holder-key"))
 
 
+def last_keys():
+    import_lake()
+    add_policy("all", ("Allow", "s3:GetObject", ["lake/*"]))
+    admin("user add old ann ann-secret-1", "group add old team ann", "policy attach old all --group team", account("minioadmin", "root-key"))
+    ozone("user", "add", "keeper")
+    options = "--map", "user:ann=ann", "--map", "group:team=team", "--map", "user:minioadmin=keeper"
+    first = import_users(*options, "--extend")
+    assert first.returncode == 0, first.stderr
+
+    ozone("s3", "deletekey", "-u", "ann", "ann")
+    ozone("s3", "deletekey", "-u", "keeper", "root-key")
+    ozone("policy", "detach", "all", "--group", "team")
+    again = import_users(*options)
+    assert again.returncode and named(again) == {"user:ann", "group:team", "key:root-key"}, again.stderr
+    assert not any("from MinIO" in ozone("s3", "listkeys", "-u", it) for it in ("ann", "keeper"))
+    extended = import_users(*options, "--extend")
+    assert extended.returncode == 0 and readable("ann") == ["open", "payroll"], extended.stderr
+
+
 def user_seconds():
     """Returns the CPU time of the cluster and of the finished commands, without that in the kernel."""
     ticks = pathlib.Path(f"/proc/{MORE[0]}/stat").read_text().rpartition(")")[2].split()[11]

@@ -50,7 +50,7 @@ pub(crate) struct ImportArgs {
     /// Lets these keep rights that the export lacks, as in user:ann,key:backup.
     #[arg(long, value_name = "KIND:NAME", value_delimiter = ',', value_parser = parse_item)]
     keep: Vec<String>,
-    /// Also gives further keys, groups and policies to those that an earlier run has imported.
+    /// Also gives further keys, groups and policies to the users and groups that exist here.
     #[arg(long)]
     extend: bool,
     /// Gives these policies their exported documents, as in logs,backup.
@@ -325,7 +325,7 @@ impl<'a> Import<'a> {
             .collect()
     }
 
-    /// Returns the `wanted` groups or policies that `item` lacks. If an earlier run has imported it, and left it with `had`, it
+    /// Returns the `wanted` groups or policies that `item` lacks. If it has existed before this run, with `had`, it
     /// gets them only with `--extend`: an administrator may have taken them away since.
     fn additions(
         &mut self,
@@ -409,10 +409,6 @@ impl<'a> Import<'a> {
         let existing = self.objects.info_group(&holder.name).await?;
         let row = existing.as_ref().and_then(|it| it.row.as_ref());
         let own = row.map_or(&[][..], |it| &it.policies);
-        let is_known = existing
-            .iter()
-            .flat_map(|it| &it.members)
-            .any(|it| self.earlier.row(it).is_some());
         // A repetition needs no mapping, as long as it gives no user a membership and no member a policy.
         let is_complete = existing.as_ref().is_some_and(|it| {
             let mut members = group
@@ -431,7 +427,7 @@ impl<'a> Import<'a> {
         let is_ready = is_complete
             || (self.add(&item, &holder, existing.is_some()).await?
                 && self
-                    .attach(&item, &holder, &policies, is_known.then_some(own))
+                    .attach(&item, &holder, &policies, existing.is_some().then_some(own))
                     .await?);
         // A group that lacks one of its policies takes no new member, which could miss a Deny.
         if is_ready && !self.refused.contains(&item) {
@@ -553,6 +549,15 @@ impl<'a> Import<'a> {
             self.refuse(&item, reason);
             return Ok(false);
         }
+        // An imported user that has lost all its keys here looks like one that no run has seen.
+        if exists
+            && self.mapped(&item).is_some()
+            && self.earlier.row(name).is_none()
+            && !self.args.extend
+        {
+            self.refuse(&item, format_args!("{name} lacks its keys, {EXTEND}"));
+            return Ok(false);
+        }
         self.add(&item, holder, exists).await
     }
 
@@ -598,6 +603,9 @@ impl<'a> Import<'a> {
         if self.is_skipped(&item) {
             return Ok(());
         }
+        // A key of MinIO's root goes to a user that exists here, and may have been its only imported one.
+        let account = self.export.accounts.get(id);
+        let is_of_root = account.is_some_and(|it| !self.export.users.contains_key(&it.parent));
         if let Some(key) = self.earlier.key(&request.user, id) {
             let has_secret = self.earlier.is_disabled(&request.user)
                 || self.has_key(&request.user, id, secret).await?;
@@ -605,7 +613,7 @@ impl<'a> Import<'a> {
                 self.refuse(&item, "it has another secret, policy or expiry here: delete it, and repeat the command");
                 return Ok(());
             }
-        } else if self.earlier.row(&request.user).is_some() && !self.args.extend {
+        } else if (is_of_root || self.earlier.row(&request.user).is_some()) && !self.args.extend {
             self.refuse(
                 &item,
                 format_args!("{} lacks this key, {EXTEND}", request.user),

@@ -81,6 +81,11 @@ fn minio_users_that_have_lost_rights_since_their_import_are_named() {
 }
 
 #[test]
+fn minio_users_that_have_lost_all_keys_here_regain_nothing_by_a_mapping() {
+    run("moving_in.py", "last_keys");
+}
+
+#[test]
 fn minio_with_four_drives_keeps_the_same_oddities() {
     run("moving_in.py", "erasure");
 }
