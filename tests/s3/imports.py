@@ -176,6 +176,25 @@ def target():
     wait_for(lambda: not keys(new, "new"))
 
 
+def readers():
+    new.create_bucket(Bucket="old")
+    put("old", "payroll")
+    for bucket in "policy", "prefix", "listed":
+        ozone("sh", "bucket", "create", "--layout", "obs", f"s3v/{bucket}")
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::policy/*"}
+    new.put_bucket_policy(Bucket="policy", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    ozone("sh", "prefix", "addacl", "-a", "user:daemon:r", "s3v/prefix/pay/")
+    ozone("sh", "bucket", "addacl", "-a", "user:daemon:rl", "s3v/listed")
+    ozone("sh", "volume", "create", "--user", "daemon", "foreign")
+    ozone("sh", "bucket", "create", "--layout", "obs", "--user", "root", "foreign/bucket")
+    ozone("sh", "bucket", "link", "foreign/bucket", "s3v/link")
+    for bucket, reason in ("policy", "has a policy"), ("prefix", "prefix ACLs"), ("listed", "has an ACL"), ("link", "volume of daemon"):
+        source.fail("old", bucket, "--waive", "policy", naming=[reason, "--waive volume"])
+        assert keys(new, bucket) == []
+        source.run("old", bucket, "--waive", "policy,volume")
+        assert keys(new, bucket) == ["payroll"]
+
+
 def tree():
     guide = (pathlib.Path(__file__).parents[2] / "docs/guide/moving-a-tree.md").read_text()
     copy, compare = (line.strip() for line in guide.splitlines() if line.strip().startswith("rsync "))

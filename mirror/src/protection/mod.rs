@@ -214,6 +214,11 @@ impl Protections {
     }
 }
 
+/// Whether a policy has an Allow, or cannot be read.
+pub(crate) fn has_grants(document: &str) -> bool {
+    !policy::split(document).is_ok_and(|(_, grants)| grants.is_empty())
+}
+
 /// Removes the waived protections from the row of a file. Returns whether the file still travels.
 pub(crate) fn strip(row: &mut InodeRow, waived: &[Protection]) -> bool {
     row.lock.take_if(|_| waived.contains(&Protection::Locks));

@@ -13,6 +13,7 @@ mod listing;
 mod names;
 mod objects;
 mod pass;
+mod readers;
 mod settings;
 mod uploads;
 mod xml;
@@ -61,9 +62,7 @@ pub(crate) async fn import(
     let objects = Arc::new(Objects::connect(store.clone()).await?);
     let existing = if_found(to.client.objects().info_bucket(&to.volume, &to.name).await)?;
     let state = existing.as_ref().and_then(|it| it.mirror.as_deref());
-    existing
-        .as_ref()
-        .map_or(Ok(()), |it| check_target(to, it))?;
+    Box::pin(check_target(to, existing.as_ref())).await?;
     let to = &mut to.clone();
     // The files of such a bucket have keys of their own.
     if existing
@@ -136,22 +135,20 @@ pub(crate) async fn import(
     run(&mut pass, &mut receiver, &settings, !options.interim).await
 }
 
-/// Refuses a bucket that is in use after its import, or whose owner would get data that is not meant for it.
-fn check_target(to: &Bucket, info: &BucketInfo) -> Result<()> {
-    let owner = info.owner();
-    let reason = match &info.mirror {
-        Some(state) if state.is_import && state.phase() == MirrorPhase::FailedOver => {
+/// Refuses a bucket that is in use after its import, or whose users would get data that is not meant for them.
+async fn check_target(to: &Bucket, existing: Option<&BucketInfo>) -> Result<()> {
+    let reason = match existing.and_then(|it| it.mirror.as_deref()) {
+        Some(state) if state.is_import && state.phase() == MirrorPhase::FailedOver => Some(
             "has had its last pass, and a further one would undo its writes: name a new bucket"
-                .to_owned()
+                .to_owned(),
+        ),
+        None if !to.waived.contains(&Protection::Volume) => {
+            let reason = readers::objection(to, existing).await?;
+            reason.map(|it| format!("{it}, or accept that with --waive volume"))
         }
-        None if owner != to.client.caller().user && !to.waived.contains(&Protection::Volume) => {
-            format!(
-                "belongs to {owner}, and that user could read all objects: name a new bucket, or accept that with --waive volume"
-            )
-        }
-        _ => return Ok(()),
+        _ => None,
     };
-    Err(MirrorError::Refused(format!("{to} {reason}")))
+    reason.map_or(Ok(()), |it| Err(MirrorError::Refused(format!("{to} {it}"))))
 }
 
 /// Returns the waivers that shape the copied content, which no later pass reads again. Refuses a pass that drops one.

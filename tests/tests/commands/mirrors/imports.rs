@@ -61,6 +61,11 @@ fn lifecycle_rules_wait_for_the_last_pass_and_no_other_owner_gets_the_data() {
 }
 
 #[test]
+fn a_target_that_others_can_read_gets_no_object_without_a_waiver() {
+    run("imports.py", "readers");
+}
+
+#[test]
 fn minio_moves_in_under_a_writer_and_its_applications_change_only_the_endpoint() {
     run("moving_in.py", "applications");
 }
