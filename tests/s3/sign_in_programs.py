@@ -1,13 +1,12 @@
 """boto3, rclone, pyarrow and obstore exchange the tokens of a real kube-apiserver.
 
 Each writes an object. Then its token is replaced, its key expires, and the same process must write again.
-The last arguments are the URL and the certificate of a gateway with TLS.
+The last arguments are the URL and the certificate of a gateway with TLS, and six free ports.
 """
 
 import contextlib
 import json
 import os
-import socket
 import ssl
 import subprocess
 import sys
@@ -21,7 +20,7 @@ from sign_in_common import AUDIENCE, DIR, eventually, forwarder, openssl, ozone,
 
 TOOLS = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "ozone-tools/sign-in"
 ENDPOINT, SECURE_ENDPOINT, CERTIFICATE = os.environ["S3_ENDPOINT"], *sys.argv[4:6]
-TOKEN, LIFETIME = DIR / "token", 10
+TOKEN, LIFETIME, PORTS = DIR / "token", 10, sys.argv[6].split(",")
 
 # Each defines `put`.
 LIBRARIES = {
@@ -46,8 +45,8 @@ put = lambda key: store.put(key, b"text")
 
 
 def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
+    """Returns a port that the caller has reserved against other tests, and that the kernel gives to no connection."""
+    return PORTS.pop()
 
 
 def post(url, body, headers=(), context=None):

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use ozone_tests::cluster::binary;
 use ozone_tests::credentials::self_signed;
+use ozone_tests::ports::free_ports;
 use ozone_tests::s3::Gateway;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
@@ -153,10 +154,11 @@ fn programs_exchange_the_tokens_of_kubernetes_across_a_refresh() {
         &["--set=ozone.web.tls.enabled=true", &tls[0], &tls[1]],
     );
     let url = format!("https://{}", secure.s3.endpoint);
+    let ports = Vec::from_iter(free_ports(6).iter().map(u16::to_string)).join(",");
     run(
         &cluster,
         &plain,
         "sign_in_programs.py",
-        &[&url, certificate.to_str().unwrap()],
+        &[&url, certificate.to_str().unwrap(), &ports],
     );
 }
