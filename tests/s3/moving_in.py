@@ -3,7 +3,6 @@
 import atexit
 import base64
 import datetime
-import itertools
 import json
 import os
 import pathlib
@@ -565,11 +564,14 @@ def rate():
         sync = lambda target: subprocess.run(
             ["rclone", "sync", f"--transfers={transfers}", "--checkers=16", f"old:{bucket}", f"new:{target}"], env=env, check=True)
         seconds = {"import": [], "rclone": []}
-        for turn, (name, copy) in itertools.product(range(3), (("rclone", sync), ("import", lambda it: source.run(bucket, it)))):
-            began = clock()
-            copy(f"{bucket}-{name}-{turn}")
-            seconds[name].append(clock() - began)
-            assert len(keys(new, f"{bucket}-{name}-{turn}")) == count
+        copies = ("rclone", sync), ("import", lambda it: source.run(bucket, it))
+        # A disturbance only adds time, so the best round counts. Neither program always runs in the wake of the other.
+        for turn in range(5):
+            for name, copy in reversed(copies) if turn % 2 else copies:
+                began = clock()
+                copy(f"{bucket}-{name}-{turn}")
+                seconds[name].append(clock() - began)
+                assert len(keys(new, f"{bucket}-{name}-{turn}")) == count
         print(bucket, seconds)
         assert min(seconds["import"]) <= min(seconds["rclone"]), (bucket, seconds)
 
