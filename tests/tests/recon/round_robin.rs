@@ -135,8 +135,20 @@ fn a_removed_administrator_loses_the_pages_of_each_recon_with_the_next_request()
     sessions
         .iter()
         .for_each(|it| await_status(it, "keys/open", 200));
-    site.daemons
-        .succeed(&["config", "unset", "ozone.administrators", "--force"]);
+    let unset = site
+        .daemons
+        .ozone(&["config", "unset", "ozone.administrators", "--force"]);
+    assert!(unset.status.success(), "{unset:?}");
+    // With `--force`, the command only warns if the OM or SCM stalls.
+    if String::from_utf8_lossy(&unset.stderr).contains("ozone user sync") {
+        wait_for(TIMEOUT, || {
+            let sync = site.daemons.ozone(&["user", "sync"]);
+            sync.status
+                .success()
+                .then_some(())
+                .ok_or(format!("{sync:?}"))
+        });
+    }
     let statuses = sessions
         .each_ref()
         .map(|it| confirmed_status(it, "keys/open"));
