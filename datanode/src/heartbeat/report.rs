@@ -84,6 +84,7 @@ impl Reporter {
             max_layout_version: MAX_SCM_LAYOUT,
             heartbeat_ticket,
             repairing,
+            disk_balance_bytes: self.storage.balance_bytes(),
             revision: self.revision.to_owned(),
             layout_version: LAYOUT_VERSION,
             stalled: stalled.map(|it| it.dir().display().to_string()).collect(),

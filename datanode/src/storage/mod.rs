@@ -8,7 +8,7 @@ mod pipeline_store;
 mod traffic;
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use ozone_common::clock::Clock;
@@ -38,6 +38,7 @@ pub(crate) struct Storage {
     traffic: Traffic,
     /// False until the leader of SCM has answered, so that a pause of the balancer holds through a restart.
     may_balance: AtomicBool,
+    balance_bytes: AtomicU64,
     repair: Trigger,
     clock: Arc<dyn Clock>,
 }
@@ -58,6 +59,7 @@ impl Storage {
             store_waits: AtomicUsize::new(0),
             traffic: Traffic::default(),
             may_balance: AtomicBool::new(false),
+            balance_bytes: AtomicU64::new(0),
             repair: Trigger::default(),
             clock,
         }
@@ -91,6 +93,15 @@ impl Storage {
 
     pub(crate) fn set_may_balance(&self, may_balance: bool) {
         self.may_balance.store(may_balance, Ordering::Relaxed);
+    }
+
+    /// Returns the disk balancer's last estimate of the bytes that are left to move.
+    pub(crate) fn balance_bytes(&self) -> u64 {
+        self.balance_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_balance_bytes(&self, bytes: u64) {
+        self.balance_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Takes the data directories into service, when the datanode joins its cluster.

@@ -142,6 +142,12 @@ pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
                         .to_owned(),
                 );
             }
+            if status.disk_balance_bytes > 0 {
+                lines.push(format!(
+                    "Left to move between the disks within datanodes: about {}.",
+                    size(status.disk_balance_bytes)
+                ));
+            }
             lines.extend(verbose.then(|| details(&status)).into_iter().flatten());
             admin.print(to_json(&status), lines)
         }
@@ -214,6 +220,7 @@ fn to_json(status: &BalancerStatus) -> Value {
         "automatic": run.config.as_ref().is_some_and(|it| it.automatic),
         "paused": run.paused,
         "remainingBytes": status.remaining_bytes,
+        "diskBalanceBytes": status.disk_balance_bytes,
         "startedAt": time(run.started_ms),
         "stoppedAt": time(run.stopped_ms),
         "stopReason": run.stop_reason,

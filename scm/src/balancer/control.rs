@@ -106,7 +106,7 @@ impl Balancer {
         Ok(BalancerStatus {
             run,
             moves: moves.collect(),
-            remaining_bytes: 0,
+            ..BalancerStatus::default()
         })
     }
 
@@ -146,6 +146,7 @@ impl Balancer {
             run,
             moves,
             remaining_bytes: open + later,
+            disk_balance_bytes: self.cluster.disk_balance_bytes(),
         }
     }
 }

@@ -150,6 +150,14 @@ impl ClusterMap {
         nodes
     }
 
+    /// Returns the bytes that the healthy datanodes have left to move between their own disks.
+    pub(crate) fn disk_balance_bytes(&self) -> u64 {
+        let nodes = self.nodes.status().into_iter().map(|(_, node)| node);
+        let healthy = nodes.filter(|node| node.health == Health::Healthy);
+        let bytes = healthy.filter_map(|node| Some(node.report?.disk_balance_bytes));
+        bytes.fold(0, u64::saturating_add)
+    }
+
     /// Returns the datanodes of removed hosts.
     pub(crate) fn removed_datanodes(&self) -> BTreeSet<DatanodeId> {
         let model = self.store.model();

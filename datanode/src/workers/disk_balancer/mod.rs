@@ -87,8 +87,7 @@ impl DiskBalancer {
             }
         }
         let now = Instant::now();
-        let is_due = now >= self.balance_at && self.storage.may_balance();
-        let Some(settings) = self.settings.filter(|_| is_due) else {
+        let Some(settings) = self.settings.filter(|_| now >= self.balance_at) else {
             return pause;
         };
         let moved = self
@@ -172,7 +171,7 @@ impl DiskBalancer {
         self.move_replica(replica, target.await?).await.map(drop)
     }
 
-    /// Makes one move if any helps, and returns its bytes.
+    /// Estimates the bytes that are left to move. Unless the balancer is paused, makes one move if any helps, and returns its bytes.
     async fn balance(&mut self, threshold: f64) -> OpResult<Option<u64>> {
         let (storage, failed) = (self.storage.clone(), std::mem::take(&mut self.failed));
         let planned = run_blocking(move || {
@@ -194,6 +193,11 @@ impl DiskBalancer {
                 .collect()
             };
             let next = plan::next_move(&disks, threshold, movable);
+            let container = next.and_then(|(id, _)| storage.containers().find(id));
+            storage.set_balance_bytes(container.map_or(0, |it| {
+                plan::bytes_beyond(&disks, threshold).max(it.counters().bytes)
+            }));
+            let next = next.filter(|_| storage.may_balance());
             Ok(next.map(|(id, disk)| (id, volumes[disk].clone(), failed)))
         });
         let Some((id, target, failed)) = planned.await? else {

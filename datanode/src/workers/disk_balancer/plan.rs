@@ -12,6 +12,30 @@ fn percent_with(disk: &StorageReport, added: u64) -> f64 {
     percent(disk.used + added, disk.used + disk.remaining)
 }
 
+fn average_percent<'a>(disks: impl Iterator<Item = &'a StorageReport> + Clone) -> f64 {
+    percent(
+        disks.clone().map(|it| it.used).sum(),
+        disks.map(|it| it.used + it.remaining).sum(),
+    )
+}
+
+/// Returns the bytes that must move until each disk is within `threshold` percentage points of the average of its class.
+pub(super) fn bytes_beyond(disks: &[StorageReport], threshold: f64) -> u64 {
+    let of_class = |class: DiskClass| {
+        let own = disks.iter().filter(|it| it.ssd == class.is_ssd());
+        let average = average_percent(own.clone());
+        let (mut surplus, mut lack) = (0.0_f64, 0.0_f64);
+        for disk in own {
+            let excess = percent_with(disk, 0) - average;
+            let point = (disk.used + disk.remaining) as f64 / 100.0;
+            surplus += (excess - threshold).max(0.0) * point;
+            lack += (-excess - threshold).max(0.0) * point;
+        }
+        surplus.max(lack).round() as u64
+    };
+    DiskClass::ALL.into_iter().map(of_class).sum()
+}
+
 /// The id, the bytes and the class of a container.
 pub(super) type Movable = (i64, u64, DiskClass);
 
@@ -52,10 +76,7 @@ fn balancing_move(
     threshold: f64,
     movable: impl Fn(usize) -> Vec<Movable>,
 ) -> Option<(i64, usize)> {
-    let average = percent(
-        order.iter().map(|it| it.1.used).sum(),
-        order.iter().map(|it| it.1.used + it.1.remaining).sum(),
-    );
+    let average = average_percent(order.iter().map(|it| it.1));
     let excess = |disk: &StorageReport| percent_with(disk, 0) - average;
     order.sort_by(|a, b| excess(a.1).total_cmp(&excess(b.1)));
     let (targets, sources) = order.split_at(order.partition_point(|it| excess(it.1) <= 0.0));
@@ -137,6 +158,23 @@ mod tests {
         assert_eq!(next(0, DiskClass::Disk), None);
         assert_eq!(next(0, DiskClass::Ssd), Some((7, 1)));
         assert_eq!(next(850, DiskClass::Ssd), None);
+    }
+
+    #[test]
+    fn the_estimate_counts_the_bytes_beyond_the_threshold_in_each_class() {
+        let estimate = |disks: [(u64, u64, bool); 2]| {
+            let disks = disks.map(|(used, remaining, ssd)| StorageReport {
+                used,
+                remaining,
+                ssd,
+                ..StorageReport::default()
+            });
+            bytes_beyond(&disks, 10.0)
+        };
+        assert_eq!(estimate([(800, 200, false), (0, 1000, false)]), 300);
+        assert_eq!(estimate([(800, 200, false), (0, 3000, false)]), 500);
+        assert_eq!(estimate([(500, 500, false), (300, 700, false)]), 0);
+        assert_eq!(estimate([(800, 200, false), (0, 1000, true)]), 0);
     }
 
     #[test]

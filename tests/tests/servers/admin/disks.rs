@@ -74,10 +74,16 @@ fn the_only_copies_are_balanced_to_a_new_disk_and_drained_through_a_power_cut() 
     cluster.set("hdds.datanode.replication.bytes.per.second", "2MB");
     admin(&cluster, "containerbalancer pause");
     restart_with(&mut cluster, &[&old, &new]);
+    wait_for(TIMEOUT, || {
+        let status = admin(&cluster, "containerbalancer status");
+        let has_estimate = status.contains("Left to move between the disks");
+        has_estimate.then_some(()).ok_or(status)
+    });
     // Without the pause, the first move would begin in this time.
     outlast(Duration::from_secs(3), || assert_eq!(blocks::used(&new), 0));
     admin(&cluster, "containerbalancer resume");
     read_until(&cluster, &old, |files| files <= 4);
+    await_value(&cluster, "containerbalancer status", "/diskBalanceBytes", 0);
 
     admin(&cluster, &drain);
     read_until(&cluster, &old, |files| files == 0);
