@@ -285,6 +285,38 @@ async fn await_copy(datanodes: &mut [FakeDatanode], container: i64) -> (usize, b
     }
 }
 
+/// Closes three containers. The datanodes then execute no more commands.
+async fn three_containers(om: &FakeOm, datanodes: &mut [FakeDatanode]) -> Vec<i64> {
+    let mut containers = Vec::new();
+    for _ in 0..3 {
+        containers.push(closed_container(om, datanodes).await);
+    }
+    for datanode in datanodes {
+        for replica in datanode.containers.values_mut() {
+            replica.state = ReplicaState::ReplicaClosed as i32;
+        }
+        datanode.heartbeat().await;
+        datanode.ignore_commands = true;
+    }
+    containers
+}
+
+fn one_move(source: &FakeDatanode, target: &FakeDatanode) -> StartBalancerRequest {
+    StartBalancerRequest {
+        config: Some(BalancerConfig {
+            iterations: 1,
+            max_datanodes_percent: 100,
+            max_bytes: 1000,
+            max_bytes_entering: 1000,
+            max_bytes_leaving: 1000,
+            move_timeout_ms: 3_600_000,
+            included: [source, target].map(|it| it.uuid.to_string()).into(),
+            ..BalancerConfig::default()
+        }),
+        dry_run: false,
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_move_waits_for_the_repairs_of_its_datanodes_and_counts_as_remaining() {
     let dir = tempfile::tempdir().unwrap();
@@ -293,17 +325,7 @@ async fn a_move_waits_for_the_repairs_of_its_datanodes_and_counts_as_remaining()
     let server = start(&config(dir.path()).with(settings).unwrap()).await;
     let om = FakeOm::connect(&server).await;
     let mut datanodes = three_datanodes(&server).await;
-    let mut containers = Vec::new();
-    for _ in 0..3 {
-        containers.push(closed_container(&om, &mut datanodes).await);
-    }
-    for datanode in &mut datanodes {
-        for replica in datanode.containers.values_mut() {
-            replica.state = ReplicaState::ReplicaClosed as i32;
-        }
-        datanode.heartbeat().await;
-        datanode.ignore_commands = true;
-    }
+    let mut containers = three_containers(&om, &mut datanodes).await;
     let lost = containers.remove(0);
     datanodes[0].containers.remove(&lost);
     let (source, yields) = await_copy(&mut datanodes, lost).await;
@@ -311,19 +333,7 @@ async fn a_move_waits_for_the_repairs_of_its_datanodes_and_counts_as_remaining()
 
     datanodes.push(FakeDatanode::new(&server, 4).await);
     datanodes[3].register().await;
-    let request = StartBalancerRequest {
-        config: Some(BalancerConfig {
-            iterations: 1,
-            max_datanodes_percent: 100,
-            max_bytes: 1000,
-            max_bytes_entering: 1000,
-            max_bytes_leaving: 1000,
-            move_timeout_ms: 3_600_000,
-            included: [source, 3].map(|at| datanodes[at].uuid.to_string()).into(),
-            ..BalancerConfig::default()
-        }),
-        dry_run: false,
-    };
+    let request = one_move(&datanodes[source], &datanodes[3]);
     om.admin().start_balancer(request).await.unwrap();
     let status = || async {
         let reply = om.admin().get_balancer(GetBalancerRequest {}).await;
@@ -348,6 +358,47 @@ async fn a_move_waits_for_the_repairs_of_its_datanodes_and_counts_as_remaining()
     let moved = || async { (status().await.run?.moved_bytes == 1000).then_some(()) };
     heartbeat_until("move", &mut datanodes, moved).await;
     assert_eq!(status().await.remaining_bytes, 0);
+    server.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_overtakes_the_running_move_of_its_container_and_keeps_three_replicas() {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = [("hdds.scm.replication.event.timeout", "1h")];
+    let server = start(&config(dir.path()).with(settings).unwrap()).await;
+    let om = FakeOm::connect(&server).await;
+    let mut datanodes = three_datanodes(&server).await;
+    three_containers(&om, &mut datanodes).await;
+    datanodes.push(FakeDatanode::new(&server, 4).await);
+    datanodes[3].register().await;
+    let request = one_move(&datanodes[0], &datanodes[3]);
+    om.admin().start_balancer(request).await.unwrap();
+    let status = || async {
+        let reply = om.admin().get_balancer(GetBalancerRequest {}).await;
+        reply.unwrap().into_inner()
+    };
+    let planned = || async { status().await.moves.first().map(|it| it.container_id) };
+    let moving = heartbeat_until("plan", &mut datanodes, planned).await;
+    assert_eq!(await_copy(&mut datanodes, moving).await, (0, true));
+
+    // The copy of the move never ends.
+    datanodes[0].received.clear();
+    datanodes[1].containers.remove(&moving);
+    assert!(!await_copy(&mut datanodes, moving).await.1);
+
+    for datanode in &mut datanodes {
+        datanode.ignore_commands = false;
+    }
+    let (mut received, deadline) = ([0; 4], Instant::now() + TIMEOUT);
+    while status().await.run.unwrap().iterations == 0 {
+        copy_replicas(&mut datanodes, &mut received);
+        for datanode in &mut datanodes {
+            datanode.heartbeat().await;
+        }
+        assert!(holders(&datanodes, moving) >= 3);
+        assert!(Instant::now() < deadline, "the move does not end");
+    }
+    assert_eq!(holders(&datanodes, moving), 3);
     server.shutdown().await;
 }
 
