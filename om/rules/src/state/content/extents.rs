@@ -39,15 +39,17 @@ pub fn inline_length(extent: &Extent) -> u64 {
 }
 
 /// Counts the pairs of neighbours that a copy into one block would merge: plain ones, and those under one named key.
-pub fn seams(map: &[Extent]) -> usize {
+pub fn seams<'a>(map: impl IntoIterator<Item = &'a Extent, IntoIter: Clone>) -> usize {
     let can_merge = |a: &Extent, b: &Extent| match (a.secret(), b.secret()) {
         (None, None) => true,
         (Some(a), Some(b)) => a.named_key().is_some() && a.named_key() == b.named_key(),
         _ => false,
     };
-    map.windows(2)
-        .filter(|pair| pair.iter().all(|it| in_block(it).is_some()))
-        .filter(|pair| end(&pair[0]) == pair[1].file_offset && can_merge(&pair[0], &pair[1]))
+    let map = map.into_iter();
+    map.clone()
+        .zip(map.skip(1))
+        .filter(|&(a, b)| in_block(a).is_some() && in_block(b).is_some())
+        .filter(|&(a, b)| end(a) == b.file_offset && can_merge(a, b))
         .count()
 }
 

@@ -257,13 +257,18 @@ pub(crate) fn moved(extent: &Extent, range: &MovedRange, block: &BlockSource) ->
     Some(Extent { source, ..*extent })
 }
 
-/// Queues the file for defragmentation if `map`, which has all block extents of one segment, calls for it.
-fn queue_if_fragmented(apply: &mut Apply<'_>, file: FileId, map: &[Extent]) -> Result<()> {
-    let urgency = fragmented_files::urgency_of(extents::seams(map));
+/// Queues the file for defragmentation if the number of `seams` in one segment calls for it.
+fn queue_if_fragmented(
+    apply: &mut Apply<'_>,
+    file: FileId,
+    segment: u64,
+    seams: usize,
+) -> Result<()> {
+    let urgency = fragmented_files::urgency_of(seams);
     if urgency == Urgency::None {
         return Ok(());
     }
-    let from = map[0].file_offset / SEGMENT * SEGMENT;
+    let from = segment * SEGMENT;
     fragmented_files::add(apply, file, from..from + SEGMENT, urgency)
 }
 
@@ -343,7 +348,8 @@ fn put_after(
         apply.is_trial() || extents.iter().all(|e| e.file_offset / SEGMENT == segment),
         "an extent of {file:?} begins outside of its segment {segment}"
     );
-    queue_if_fragmented(apply, file, &[&head.others[..], &extents].concat())?;
+    let seams = extents::seams(head.others.iter().chain(&extents));
+    queue_if_fragmented(apply, file, segment, seams)?;
     let key = file.segment(segment);
     if extents.is_empty() && head.len() == 0 {
         apply.delete(tables::EXTENT, &key);
