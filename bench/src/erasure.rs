@@ -14,6 +14,7 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, blocks, content, metrics};
 
 use crate::args::{RunArgs, Sizes};
+use crate::daemons::NO_REPAIRS;
 use crate::error::{Result, io_error};
 use crate::measure::{median, timed};
 use crate::s3::{Amounts, PART_SIZE, Store, Target};
@@ -115,14 +116,10 @@ impl Bench<'_> {
         replication: &'static str,
         properties: &[(&'static str, &'static str)],
     ) -> Daemons {
-        let patient = [
-            ("ozone.scm.stale.node.interval", "30m"),
-            ("ozone.scm.dead.node.interval", "60m"),
-        ];
         Daemons::start(DaemonOptions {
             datanodes: DATANODES.into(),
             replication,
-            properties: [&patient[..], properties].concat(),
+            properties: [&NO_REPAIRS[..], properties].concat(),
             datanodes_in: Some(self.dir.to_owned()),
             ..DaemonOptions::default()
         })

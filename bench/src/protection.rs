@@ -15,7 +15,7 @@ use ozone_tests::{Daemon, DaemonOptions, Daemons, metrics};
 use serde_json::Value;
 
 use crate::args::Sizes;
-use crate::daemons::daemons_in;
+use crate::daemons::{NO_REPAIRS, daemons_in};
 use crate::deployed::output;
 use crate::error::{BenchError, Result, io_error};
 use crate::measure::timed;
@@ -83,10 +83,7 @@ fn start(dir: &Path) -> Daemons {
     let mut cluster = daemons_in(
         dir,
         DaemonOptions {
-            properties: vec![
-                ("ozone.scm.stale.node.interval", "30m"),
-                ("ozone.scm.dead.node.interval", "60m"),
-            ],
+            properties: NO_REPAIRS.to_vec(),
             ..DaemonOptions::default()
         },
     );

@@ -12,7 +12,7 @@ use ozone_tests::s3::{Gateway, S3};
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use procfs::process::Process;
 
-use crate::daemons::daemons_in;
+use crate::daemons::{NO_REPAIRS, daemons_in};
 use crate::error::{BenchError, Result, io_error};
 
 /// The content of small objects and files.
@@ -43,10 +43,7 @@ pub(super) fn start_servers(dir: &Path, older: Option<PathBuf>) -> Daemons {
     let mut cluster = daemons_in(
         dir,
         DaemonOptions {
-            properties: vec![
-                ("ozone.scm.stale.node.interval", "30m"),
-                ("ozone.scm.dead.node.interval", "60m"),
-            ],
+            properties: NO_REPAIRS.to_vec(),
             old_binary: older,
             ..DaemonOptions::single_replica()
         },
