@@ -33,8 +33,9 @@ impl Worker for IdentityWatch {
             if let Err(error) = self.1.advance(leader, &*self.0).await {
                 tracing::debug!(%error, "cannot end claimed groups: the next round retries");
             }
-            // Unless the leader itself asks for ACLs, each vote can decide about them.
-            let wants_all = !leader.host.admins.enforces_acls;
+            // Unless the leader itself asks for ACLs, each vote can decide about them. But requests wait for the first renewal.
+            let wants_all =
+                !leader.host.admins.enforces_acls && leader.identities.first_renewal.initialized();
             if let Err(error) = identity::renew_administrators(leader, &*self.0, wants_all).await {
                 tracing::debug!(%error, "cannot renew the administrators: the recorded ones stay");
             }
