@@ -270,7 +270,7 @@ fi
 install dpkg-dev
 [[ $1 == *test ]] || exit 0
 
-install acl attr curl e2fsprogs git iproute2 openssl procps protobuf-compiler python3 shellcheck sqlite3 tzdata xz-utils \
+install acl attr curl e2fsprogs git iproute2 openssl procps protobuf-compiler python3 rsync shellcheck sqlite3 tzdata xz-utils \
   krb5-kdc krb5-admin-server krb5-user liblmdb0
 install_java client
 install_boto3
@@ -286,7 +286,7 @@ fi
 [[ $1 == long-test ]] || exit 0
 
 # Backups of snapshots, and the store of mirrors.
-install restic rsync
+install restic
 # The budgets of instructions.
 install valgrind
 require_from_conda minio-server minio
