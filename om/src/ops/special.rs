@@ -86,6 +86,11 @@ pub(crate) fn snapshot_step(body: &Body) -> Option<SnapshotStep> {
         .then_some(SnapshotStep::Create)
 }
 
+/// Whether the request may change the record of `ozone.acl.enabled`, which each replica also keeps in memory.
+pub(crate) fn may_switch_acls(body: &Body) -> bool {
+    matches!(body, Body::RecordIdentity(_))
+}
+
 /// Serves a read in the `.snapshot` directory itself.
 pub(crate) fn read_snapshot_dir(body: &Body, rows: &impl Rows) -> Result<Reply> {
     match body {

@@ -56,8 +56,8 @@ fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<V
         }
         Ok::<_, OmError>(())
     })?;
-    let is_record = |it: &OmRequest| matches!(it.body, Some(Body::RecordIdentity(_)));
-    if requests.iter().any(is_record) {
+    let mut bodies = requests.iter().filter_map(|it| it.body.as_ref());
+    if bodies.any(special::may_switch_acls) {
         // Before the write, so that a follower that sees the new row also obeys it.
         let row = tables::IDENTITIES.get(&rows, &IdentitiesKey)?;
         state.set_acl_switch(row.unwrap_or_default());
