@@ -79,7 +79,7 @@ pub(super) fn each_request_has_the_rights_of_its_caller(_: &Cluster, root: &WebH
 pub(super) fn a_group_grants_and_a_named_policy_denies(cluster: &Cluster, root: &WebHdfs) {
     let run = |line: &str| cluster.succeed(&Vec::from_iter(line.split(' ')));
     let open = |name: &str| format!("GET /s3v/shared/{name}?op=OPEN");
-    run("user add bo --no-certificate");
+    run("user add bob --no-certificate");
     run("group add team --bucket shared");
     for name in ["plan", "pay"] {
         root.write(&format!("/s3v/shared/{name}"), b"text");
@@ -87,11 +87,11 @@ pub(super) fn a_group_grants_and_a_named_policy_denies(cluster: &Cluster, root: 
             "PUT /s3v/shared/{name}?op=SETPERMISSION&permission=600"
         ));
     }
-    let bo = root.with("user.name=bo");
-    bo.throws(&open("plan"), "AccessControl");
-    run("group join team bo");
-    assert_eq!(bo.read("/s3v/shared/pay"), b"text");
-    bo.write("/s3v/shared/own", b"text");
+    let bob = root.with("user.name=bob");
+    bob.throws(&open("plan"), "AccessControl");
+    run("group join team bob");
+    assert_eq!(bob.read("/s3v/shared/pay"), b"text");
+    bob.write("/s3v/shared/own", b"text");
 
     let denial =
         json!({"Effect": "Deny", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::shared/pay"});
@@ -99,10 +99,10 @@ pub(super) fn a_group_grants_and_a_named_policy_denies(cluster: &Cluster, root: 
     fs::write(&file, json!({ "Statement": denial }).to_string()).unwrap();
     run(&format!("policy set no-pay {}", file.display()));
     run("policy attach no-pay --group team");
-    bo.throws(&open("pay"), "AccessControl");
-    assert_eq!(bo.read("/s3v/shared/plan"), b"text");
-    run("group leave team bo");
-    bo.throws(&open("plan"), "AccessControl");
+    bob.throws(&open("pay"), "AccessControl");
+    assert_eq!(bob.read("/s3v/shared/plan"), b"text");
+    run("group leave team bob");
+    bob.throws(&open("plan"), "AccessControl");
 }
 
 pub(super) fn web_pages_are_refused(_: &Cluster, web: &WebHdfs) {
