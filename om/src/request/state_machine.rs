@@ -66,9 +66,11 @@ fn apply_all(state: &OmState, commands: &[Command], position: &[u8]) -> Result<V
     let reached = cursor.store(&mut rows);
     // Before the write, so that no reply carries an older position than that of its rows.
     state.set_position(reached);
+    let takes_snapshot = matches!(step, Some(SnapshotStep::Create));
+    let creation = takes_snapshot.then(|| state.checkpoints.begin_creation());
     store.write_commands(rows, commands.last().map(|_| reached.index))?;
     state.position_written();
-    if matches!(step, Some(SnapshotStep::Create)) {
+    if let Some(_creation) = creation {
         complete_last_snapshot(&store, &state.checkpoints)?;
     }
     for row in &reclaiming {

@@ -1,5 +1,6 @@
 //! Snapshots keep their content and blocks through random histories, crashes and restores.
 
+use ozone_kv::Keys;
 use ozone_om::state::{namespace, snapshots};
 use ozone_om::store::checkpoints;
 use ozone_om::tables;
@@ -101,6 +102,29 @@ fn an_interrupted_checkpoint_is_completed_at_startup() {
     };
     model.check_snapshots();
     assert!(!incomplete.exists());
+}
+
+#[test]
+fn a_reader_that_sees_the_row_of_a_new_snapshot_can_open_its_checkpoint() {
+    const SNAPSHOTS: usize = 20;
+    let dir = tempfile::tempdir().unwrap();
+    let mut model = Model::new(dir.path(), 1);
+    let store = model.om.state.store().unwrap();
+    let checkpoints = model.om.state.checkpoints.clone();
+    let reader = std::thread::spawn(move || {
+        let mut seen = 0;
+        while seen < SNAPSHOTS {
+            let live = store.view();
+            let rows = tables::SNAPSHOT_INFO.scan(&live, &Keys::all(), usize::MAX);
+            let rows = rows.unwrap();
+            for (_, row) in &rows {
+                checkpoints.open(row, &live).unwrap();
+            }
+            seen = rows.len();
+        }
+    });
+    (0..SNAPSHOTS).for_each(|_| model.snapshot());
+    reader.join().unwrap();
 }
 
 #[test]

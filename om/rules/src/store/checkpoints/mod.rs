@@ -22,7 +22,7 @@ use std::{fs, io};
 use ozone_common::disk::{Disk, RealDisk, create_dir_durably};
 use ozone_kv::{Db, DbOptions, Keys, Machine};
 use ozone_proto::namespace::SnapshotRow;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use self::catalog::{Catalog, Dir, Unused};
@@ -58,6 +58,8 @@ pub struct Checkpoints {
     open: Arc<Mutex<OpenDbs>>,
     /// Also held while a checkpoint is renamed.
     catalog: Arc<Mutex<Catalog>>,
+    /// Held while the rows may show a snapshot whose checkpoint does not exist yet. Locked before the others.
+    creation: Arc<Mutex<()>>,
 }
 
 fn fault(error: impl Display) -> OmError {
@@ -85,6 +87,7 @@ impl Checkpoints {
             }),
             open: Arc::new(Mutex::new(OpenDbs::new(limit))),
             catalog: Arc::default(),
+            creation: Arc::default(),
         }
     }
 
@@ -99,6 +102,15 @@ impl Checkpoints {
     /// Returns `None` if the snapshot has no checkpoint.
     fn home(&self, row: &SnapshotRow) -> Option<Dir> {
         self.catalog.lock().home(id(row))
+    }
+
+    /// Makes the readers of a snapshot without a checkpoint wait until the result is dropped.
+    ///
+    /// A checkpoint includes the command that takes it, so the snapshot's row is readable first. Example: the state
+    /// machine writes the rows of a restore and of its undo snapshot. The restore worker finds both, and would fail to
+    /// [open](Self::open) that snapshot while the state machine still [creates](Self::create) its checkpoint.
+    pub fn begin_creation(&self) -> MutexGuard<'_, ()> {
+        self.creation.lock()
     }
 
     /// Creates the missing checkpoints of a snapshot and its siblings, from the current database.
@@ -138,6 +150,9 @@ impl Checkpoints {
     /// Opens the snapshot's checkpoint for reading, and evicts the least recently used one if necessary.
     /// For reads of extents, `live` must be a consistent view that has the snapshot.
     pub fn open<'a>(&self, row: &SnapshotRow, live: &'a dyn Rows) -> Result<Checkpoint<'a>> {
+        if self.home(row).is_none() {
+            drop(self.creation.lock());
+        }
         let checkpoint = Checkpoint {
             live,
             checkpoints: self.clone(),
