@@ -32,6 +32,7 @@ const CLIENT: usize = 1;
 pub(super) const STORAGE: [usize; 3] = [1, 2, 3];
 /// The host of a system that runs its gateway. Only further datanodes follow it.
 pub(super) const GATEWAY: usize = 4;
+const CONGESTION_CONTROL: &str = "/proc/sys/net/ipv4/tcp_congestion_control";
 
 pub(super) struct Site {
     network: Network,
@@ -41,6 +42,13 @@ impl Site {
     /// Creates the clients' host, and `hosts` hosts for servers.
     pub(super) fn new(hosts: usize, delay: Duration) -> Result<Self> {
         let network = Network::new(SUBNET, CLIENT + hosts);
+        // A machine may default to BBR. That sends four packets a round trip for 200 ms on a connection that has idled
+        // for ten seconds, so a short row would depend on the order of the turns. Every kernel allows Reno.
+        for host in CLIENT..=CLIENT + hosts {
+            let choose = || fs::write(CONGESTION_CONTROL, "reno");
+            let chosen = network.on(host, choose);
+            chosen.map_err(io_error("write", Path::new(CONGESTION_CONTROL)))?;
+        }
         let devices = ["near", "far"];
         delay::start(devices, delay)?;
         network.splice(CLIENT, devices);
