@@ -42,8 +42,8 @@ impl Site {
     /// Creates the clients' host, and `hosts` hosts for servers.
     pub(super) fn new(hosts: usize, delay: Duration) -> Result<Self> {
         let network = Network::new(SUBNET, CLIENT + hosts);
-        // A machine may default to BBR. That sends four packets a round trip for 200 ms on a connection that has idled
-        // for ten seconds, so a short row would depend on the order of the turns. Every kernel allows Reno.
+        // A machine may default to BBR. Ten seconds after a connection's shortest round trip, that limits it to four
+        // packets for 200 ms, so a short row would depend on the order of the turns. Every kernel allows Reno.
         for host in CLIENT..=CLIENT + hosts {
             let choose = || fs::write(CONGESTION_CONTROL, "reno");
             let chosen = network.on(host, choose);
