@@ -5,7 +5,6 @@ import hmac
 import http.server
 import json
 import os
-import pwd
 import re
 import sys
 import threading
@@ -19,7 +18,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from common import refused, send
-from sign_in_common import AUDIENCE, DIR, audit, eventually, fails, forwarder, openssl, ozone, rule
+from sign_in_common import AUDIENCE, DIR, audit, become, eventually, fails, forwarder, openssl, ozone, rule
 
 ENDPOINT = os.environ["S3_ENDPOINT"]
 GENERATION = {"RSA": "RSA", "EC": "EC -pkeyopt ec_paramgen_curve:P-256", "OKP": "ED25519"}
@@ -613,8 +612,7 @@ def before_outage():
 def rules_of_games():
     Issuer().add()
     ozone("role add job")
-    DIR.chmod(0o755)
-    os.setuid(pwd.getpwnam("games").pw_uid)
+    become("games")
     fails("issuer map corp sub=x --user root", "only root may")
     rule("corp sub=x --role job")
 

@@ -2,6 +2,9 @@
 
 import contextlib
 import json
+import os
+import pwd
+import shutil
 import subprocess
 import sys
 import time
@@ -13,6 +16,14 @@ AUDIENCE = "ozone-tests"
 
 def attempt(line):
     return subprocess.run([BINARY, "--conf", SITE, *line.split()], capture_output=True, text=True)
+
+
+def become(user):
+    """Continues as `user`, with a copy of the binary: the build may be in root's home."""
+    global BINARY
+    BINARY = shutil.copy(BINARY, DIR / "ozone")
+    DIR.chmod(0o755)
+    os.setuid(pwd.getpwnam(user).pw_uid)
 
 
 def ozone(line):
