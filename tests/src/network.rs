@@ -149,6 +149,12 @@ impl Network {
         action()
     }
 
+    /// Gives the new connections of a host the congestion control that every kernel allows, whatever the machine's default.
+    pub fn use_reno(&self, host: usize) {
+        let choose = || fs::write("/proc/sys/net/ipv4/tcp_congestion_control", "reno");
+        self.on(host, choose).unwrap();
+    }
+
     /// Connects a host to the bridge, or silently drops all its packets.
     pub fn set_plugged(&self, host: usize, plugged: bool) {
         assert!(host <= self.hosts.len());

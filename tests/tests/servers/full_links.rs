@@ -103,8 +103,7 @@ fn many_writers_wait_in_the_queues_of_datanodes_for_longer_than_their_timeout() 
     const WRITERS: usize = 20;
     let mut site = Site::start();
     // The retransmissions of TCP count too, and must not depend on the machine's choice of an algorithm.
-    let choose = || fs::write("/proc/sys/net/ipv4/tcp_congestion_control", "reno").unwrap();
-    site.network.on(CLIENT, choose);
+    site.network.use_reno(CLIENT);
     // The links need 17 s.
     site.cluster.set("ozone.client.write.timeout", "8s");
     (1..=3).for_each(|host| site.network.set_rate(host, Some(80)));

@@ -32,7 +32,6 @@ const CLIENT: usize = 1;
 pub(super) const STORAGE: [usize; 3] = [1, 2, 3];
 /// The host of a system that runs its gateway. Only further datanodes follow it.
 pub(super) const GATEWAY: usize = 4;
-const CONGESTION_CONTROL: &str = "/proc/sys/net/ipv4/tcp_congestion_control";
 
 pub(super) struct Site {
     network: Network,
@@ -43,12 +42,8 @@ impl Site {
     pub(super) fn new(hosts: usize, delay: Duration) -> Result<Self> {
         let network = Network::new(SUBNET, CLIENT + hosts);
         // A machine may default to BBR. Ten seconds after a connection's shortest round trip, that limits it to four
-        // packets for 200 ms, so a short row would depend on the order of the turns. Every kernel allows Reno.
-        for host in CLIENT..=CLIENT + hosts {
-            let choose = || fs::write(CONGESTION_CONTROL, "reno");
-            let chosen = network.on(host, choose);
-            chosen.map_err(io_error("write", Path::new(CONGESTION_CONTROL)))?;
-        }
+        // packets for 200 ms, so a short row would depend on the order of the turns.
+        (CLIENT..=CLIENT + hosts).for_each(|host| network.use_reno(host));
         let devices = ["near", "far"];
         delay::start(devices, delay)?;
         network.splice(CLIENT, devices);
