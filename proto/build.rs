@@ -17,6 +17,7 @@ const FILES: &[&str] = &[
     "epoch.proto",
     "fsck.proto",
     "identity.proto",
+    "journal.proto",
     "namespace.proto",
     "restore.proto",
     "sign_in.proto",

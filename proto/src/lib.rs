@@ -42,6 +42,9 @@ mod generated {
         pub mod identity {
             tonic::include_proto!("ozone.identity");
         }
+        pub mod journal {
+            tonic::include_proto!("ozone.journal");
+        }
         pub mod local {
             tonic::include_proto!("ozone.local");
         }
@@ -105,6 +108,8 @@ pub use generated::ozone::backup;
 pub use generated::ozone::epoch;
 /// Groups, named policies and administrators.
 pub use generated::ozone::identity;
+/// The journals of buckets.
+pub use generated::ozone::journal;
 /// The short-circuit protocol between a client and a datanode on the same host.
 pub use generated::ozone::local;
 /// The reports of servers, and the OM's change feed.

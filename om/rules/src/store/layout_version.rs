@@ -83,6 +83,10 @@ pub enum Feature {
     DiskClasses,
     /// Accounts, groups, roles, named policies and administrators are rows, and keys have details.
     Identities,
+    /// Each bucket has a journal of its changes, which can be sent to webhooks.
+    Journal,
+    /// A bucket can keep deleted and replaced files.
+    Undelete,
 }
 
 impl Feature {
@@ -112,6 +116,8 @@ impl Feature {
             | Self::SharedCheckpoints
             | Self::DiskClasses
             | Self::Identities
+            | Self::Journal
+            | Self::Undelete
             | Self::ProvisionalMarkers => 18,
         })
     }
