@@ -92,6 +92,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".hadoop.ozone.KeyArgs.encryption")
         .boxed(".hadoop.ozone.CallContext.keys")
         .boxed(".ozone.namespace.SettleCompactionRequest.journal")
+        .type_attribute(
+            ".ozone.journal.JournalPosition",
+            "#[derive(PartialOrd, Ord)]",
+        )
         .skip_debug([".ozone.namespace.Secret", ".ozone.encryption.CallerKeys"])
         .compile_fds(descriptors)?;
     Ok(())

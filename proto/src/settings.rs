@@ -2,6 +2,7 @@
 
 pub use self::bucket_setting::Setting;
 pub use crate::generated::ozone::settings::*;
+use crate::ids::BucketId;
 use crate::namespace::BucketRow;
 
 /// The message of one kind of setting.
@@ -73,10 +74,24 @@ settings! {
     Encryption in encryption,
     PublicAccessBlock in public_access_block,
     Ownership in ownership,
+    Journal in journal,
     Lifecycle,
     Cors,
     Tags,
     SnapshotSchedule,
+}
+
+impl Journal {
+    /// Returns the setting of `bucket`, with the defaults filled in. Names are personal data, so GDPR buckets must opt in.
+    pub fn in_effect(setting: Option<Self>, bucket: BucketId) -> Self {
+        let or = |value, default| if value == 0 { default } else { value };
+        let set = setting.unwrap_or_default();
+        Self {
+            max_age_ms: or(set.max_age_ms, 7 * 86_400_000),
+            max_bytes: or(set.max_bytes, 64 << 20),
+            is_off: setting.map_or(bucket.is_gdpr(), |it| it.is_off),
+        }
+    }
 }
 
 impl SettingKind {

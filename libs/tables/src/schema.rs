@@ -6,6 +6,7 @@ use ozone_proto::encryption::NamedKey;
 use ozone_proto::epoch::{EpochRow, TenuresRow};
 use ozone_proto::fsck::LostFilesRow;
 use ozone_proto::identity::{GroupRow, IdentitiesRow, PolicyRow};
+use ozone_proto::journal::{JournalEntry, JournalHead};
 use ozone_proto::namespace::{
     AssignmentRow, BackfillRow, BlockRefRow, BlockRow, BucketLocksRow, BucketRow, BucketRules,
     ClockRow, ConversionRow, DelegationToken, DeletedRow, DraftRow, ExtentSegment, FileLocksRow,
@@ -22,6 +23,7 @@ use ozone_proto::sign_in::{IssuerRow, Rule};
 use crate::keys::binary::*;
 use crate::keys::decimal::*;
 use crate::keys::drafts::*;
+use crate::keys::journal::*;
 use crate::keys::named::*;
 use crate::values::{Counter, VolumeName};
 
@@ -204,6 +206,13 @@ pub const DEPARTURE_ORDER: Table<DepartureOrderKey, ()> = Table::queue(PACKING_Q
 pub const RESTORE: Table<RestoreKey, RestoreJob> = Table::new(META.name);
 /// The live object ids of the hard-linked inodes that running jobs have met.
 pub const RESTORED_LINK: Table<RestoredLinkKey, Counter> = Table::new(META.name);
+
+/// The entries of each bucket's journal, the oldest first.
+pub const BUCKET_JOURNAL: Table<BucketJournalKey, JournalEntry> = Table::queue(CHANGE_LOG.name());
+/// The state of each of those journals.
+pub const BUCKET_JOURNAL_HEAD: Table<JournalHeadKey, JournalHead> = Table::new(META.name);
+/// The journals with entries, the earliest to be trimmed first.
+pub const BUCKET_JOURNAL_DUE: Table<JournalDueKey, ()> = Table::new(META.name);
 
 /// Keys that are not committed yet.
 pub const OPEN_KEY: Table<OpenKey, OpenKeyRow> = Table::new("openKeyTable");

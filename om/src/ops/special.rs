@@ -3,6 +3,7 @@
 
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{BatchRequest, Change, GetExtentsResponse};
+use ozone_proto::om::OmRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_tables::DeletedSnapshotKey;
@@ -21,6 +22,18 @@ pub(crate) fn as_batch(body: &Body) -> Option<&BatchRequest> {
     match body {
         Body::Batch(request) => Some(request),
         _ => None,
+    }
+}
+
+/// Returns the interface that the journal names for a request, or the job that has made it.
+pub(crate) fn interface(request: &OmRequest) -> &str {
+    match (&request.body, &request.context) {
+        (Some(Body::Receive(_)), _) => "mirror",
+        (_, Some(context)) => context.interface(),
+        (Some(Body::ApplyLifecycle(_)), None) => "lifecycle",
+        (Some(Body::AdvanceRestore(_)), None) => "restore",
+        (Some(Body::DeleteKeyRequest(_) | Body::RenameKeyRequest(_)), None) => "trash",
+        (_, None) => "om",
     }
 }
 

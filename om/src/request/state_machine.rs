@@ -249,6 +249,8 @@ fn command_context(request: &OmRequest, index: u64) -> CommandContext {
             gid: context.and_then(|c| c.gid).unwrap_or(NOBODY),
             gids: context.map(|c| c.gids.clone()).unwrap_or_default(),
             ordinary: is_ordinary(request),
+            host: label(user.map_or("", |u| u.remote_address())),
+            interface: label(special::interface(request)),
         },
         client: ClientId::try_from(&client_of(request)[..]).ok(),
         is_internal: context.is_none(),
@@ -259,6 +261,11 @@ fn command_context(request: &OmRequest, index: u64) -> CommandContext {
                 .leader_context
                 .is_some_and(|it| it.revoked_digest.is_some()),
     }
+}
+
+/// Bounds a text that each entry of a journal repeats.
+fn label(text: &str) -> String {
+    text.chars().take(64).collect()
 }
 
 fn fault(error: OmError) -> StateMachineError {

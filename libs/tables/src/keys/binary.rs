@@ -150,7 +150,7 @@ binary_keys! {
     }
 
     /// A change by the command `index`, or by a later one before the next snapshot.
-    struct ChangeLogKey { bucket: BucketId, index: u64, entry: ChangeLogEntry }
+    struct ChangeLogKey foreign(|key: &[u8]| key.starts_with(&[0; 8])) { bucket: BucketId, index: u64, entry: ChangeLogEntry }
 
     /// A removed name in a bucket with snapshots.
     struct DepartureKey tag(&63u64.to_be_bytes()) { bucket: BucketId, directory: ObjectId, name: Vec<u8> }

@@ -40,6 +40,10 @@ pub struct Caller {
     /// Whether the caller is unprivileged and may not act for other users; see
     /// [`crate::access::privileged_attributes`].
     pub ordinary: bool,
+    /// The IP address of the client, also behind a gateway. Empty for the OM's own work.
+    pub host: String,
+    /// The interface at which the request began, such as `mount`, or the job that has made it.
+    pub interface: String,
 }
 
 /// The inputs that all operations of one log command share.
@@ -159,6 +163,7 @@ impl CommandContext {
             bypasses_governance: false,
             is_mirror: false,
             reachable_dirs: HashSet::new(),
+            paths: namespace::paths::Cache::default(),
             removal_index: self.index,
             changes: Vec::new(),
             changed: Vec::new(),
@@ -188,6 +193,8 @@ pub struct Apply<'a> {
     pub is_mirror: bool,
     /// Directories that the command has verified to be reachable from the bucket's root.
     pub reachable_dirs: HashSet<ObjectId>,
+    /// The paths of the directories that the operation has looked up.
+    pub paths: namespace::paths::Cache,
     /// Log index at which removed inodes left the tree; later snapshots do not contain them. This is the command's own
     /// index, except while it purges a directory that was deleted earlier.
     pub removal_index: u64,

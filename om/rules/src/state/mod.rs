@@ -10,6 +10,7 @@ pub mod content;
 pub mod encryption;
 pub mod gdpr;
 pub mod history;
+pub mod journal;
 pub mod lifecycle;
 pub mod limits;
 pub mod locks;

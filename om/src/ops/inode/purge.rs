@@ -17,7 +17,7 @@ use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
 use crate::state::content::{block_usage, file_map};
 use crate::state::namespace::{self, unlink};
-use crate::state::{open_keys, usage};
+use crate::state::{journal, open_keys, usage};
 use crate::tables;
 
 impl Operation for PurgeRequest {
@@ -70,6 +70,9 @@ pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeRespo
     open_keys::expire(apply, decoded(&request.open_keys))?;
     for key in decoded(&request.uploads) {
         multipart::expire(&key, apply)?;
+    }
+    for it in &request.journals {
+        journal::trim(apply, BucketId(it.bucket_id), it.cutoff_ms, &mut left)?;
     }
     // Reserve half of the budget for files, so that directories cannot starve them.
     let mut for_dirs = match request.deleted_rows.is_empty() {

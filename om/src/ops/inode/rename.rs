@@ -356,6 +356,7 @@ fn attach(
             name: name.to_vec().into(),
             ..old.unwrap_or_default()
         };
+        apply.paths.clear();
         apply.put(
             tables::DIRECTORY_ID,
             &InodeKey::of(dir, ObjectId(id)),

@@ -12,6 +12,7 @@ fn an_ordinary_caller_changes_only_the_attributes_of_its_own_files() {
         gid: 100,
         gids: vec![100, 200],
         ordinary: true,
+        ..Default::default()
     };
     let row = InodeRow {
         mode: 0o4755,

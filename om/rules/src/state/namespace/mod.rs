@@ -14,6 +14,7 @@ pub mod key_path;
 pub mod links;
 pub mod locations;
 pub mod markers;
+pub mod paths;
 pub mod prefixes;
 pub mod tree;
 pub mod unlink;

@@ -346,6 +346,7 @@ pub fn remove_directory(apply: &mut Apply<'_>, dir: &DirRef, id: ObjectId) -> Re
     let (volume, bucket) = (dir.volume(), dir.bucket());
     let row = namespace::directory_location(apply, volume, bucket, id)?.unwrap_or_default();
     apply.delete(tables::DIRECTORY_ID, &InodeKey::new(volume, bucket, id));
+    apply.paths.clear();
     if row.quota.is_some()
         && let Some(mut bucket) = namespace::bucket_by_id(apply, volume, bucket)?
     {

@@ -2,6 +2,7 @@
 
 mod cors;
 mod encryption;
+mod journal;
 mod lifecycle;
 mod object_lock;
 mod ownership;
@@ -12,9 +13,10 @@ mod versioning;
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::om::Status;
 use ozone_proto::settings::{
-    BucketSetting, Cors, Encryption, GetBucketSettingRequest, GetBucketSettingResponse, Lifecycle,
-    ObjectLock, Ownership, PublicAccessBlock, SetBucketSettingRequest, SetBucketSettingResponse,
-    Setting, SettingKind, SnapshotSchedule, Tags, TypedSetting, Versioning,
+    BucketSetting, Cors, Encryption, GetBucketSettingRequest, GetBucketSettingResponse, Journal,
+    Lifecycle, ObjectLock, Ownership, PublicAccessBlock, SetBucketSettingRequest,
+    SetBucketSettingResponse, Setting, SettingKind, SnapshotSchedule, Tags, TypedSetting,
+    Versioning,
 };
 
 use crate::access::actions;
@@ -22,13 +24,14 @@ use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    LeaseEffects, Operation, Prepare, ReadOperation, Rights, RowBound, Space, Targets, Verb,
+    LeaseEffects, Operation, Plan, Prepare, ReadOperation, Rights, RowBound, Space, Targets, Verb,
     WriteOperation,
 };
 use crate::ops::rights::check_access::revoke_guards;
 use crate::state::apply::Apply;
 use crate::state::target::Target;
 use crate::state::{bucket_settings, namespace};
+use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
 
 /// The conditions under which one kind of setting may change. They hold for a new bucket too.
@@ -57,6 +60,7 @@ pub(super) async fn prepare(value: &mut BucketSetting, ctx: &mut Prepare<'_>) ->
         Setting::ObjectLock(it) => it.prepare(ctx).await,
         Setting::Lifecycle(it) => it.prepare(ctx).await,
         Setting::Encryption(it) => it.prepare(ctx).await,
+        Setting::Journal(it) => it.prepare(ctx).await,
         Setting::Cors(it) => it.prepare(ctx).await,
         Setting::Tags(it) => it.prepare(ctx).await,
         Setting::PublicAccessBlock(it) => it.prepare(ctx).await,
@@ -78,6 +82,7 @@ pub(crate) fn change(
         SettingKind::ObjectLock => change_as::<ObjectLock>(apply, bucket, value),
         SettingKind::Lifecycle => change_as::<Lifecycle>(apply, bucket, value),
         SettingKind::Encryption => change_as::<Encryption>(apply, bucket, value),
+        SettingKind::Journal => change_as::<Journal>(apply, bucket, value),
         SettingKind::Cors => change_as::<Cors>(apply, bucket, value),
         SettingKind::Tags => change_as::<Tags>(apply, bucket, value),
         SettingKind::PublicAccessBlock => change_as::<PublicAccessBlock>(apply, bucket, value),
@@ -99,6 +104,14 @@ fn change_as<T: Rules>(
     Ok(())
 }
 
+/// Returns the first layout that knows a kind of setting.
+pub(super) fn since_layout(kind: SettingKind) -> LayoutVersion {
+    match kind {
+        SettingKind::Journal => Feature::Journal.layout(),
+        _ => LayoutVersion::FIRST,
+    }
+}
+
 fn right_to_set(kind: SettingKind) -> Right {
     actions::of_setting(kind).map_or(Right::Own, |(_, write)| Right::Action(write))
 }
@@ -106,6 +119,7 @@ fn right_to_set(kind: SettingKind) -> Right {
 fn access_to_set(request: &SetBucketSettingRequest) -> Access<'_> {
     let action = match request.kind() {
         SettingKind::SnapshotSchedule => "schedule snapshots",
+        SettingKind::Journal => "change the journal",
         // It gives the files of other users to the owner, also while ACLs are off.
         SettingKind::Ownership => "change the object ownership",
         kind => return Access::Right(right_to_set(kind)),
@@ -129,6 +143,13 @@ impl Operation for SetBucketSettingRequest {
         Rights {
             access: access_to_set(self),
             ..Self::VERB.rights()
+        }
+    }
+
+    fn plan(&self) -> Plan {
+        Plan {
+            since_layout: since_layout(self.kind()),
+            ..Self::VERB.plan()
         }
     }
 

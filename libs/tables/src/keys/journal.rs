@@ -1,0 +1,37 @@
+//! The keys of the journals of buckets.
+
+use ozone_kv::{CodecError, EncodeKey, KeyCodec, Keys};
+use ozone_proto::ids::BucketId;
+use ozone_proto::journal::JournalPosition;
+
+use super::part::{Part, binary_keys, select};
+
+binary_keys! {
+    /// An entry of a bucket's journal. The change log, which shares the column family, has no bucket 0.
+    struct BucketJournalKey tag(&[0; 8]) { bucket: BucketId, position: JournalPosition }
+
+    /// A bucket that has had a journal.
+    struct JournalHeadKey tag(b"#BUCKETJOURNAL/") { bucket: BucketId }
+
+    /// A journal's position in the queue of trimming.
+    struct JournalDueKey tag(b"#BUCKETJOURNALDUE/") { due_ms: u64, bucket: BucketId }
+}
+
+impl Part for JournalPosition {
+    fn write(&self, out: &mut Vec<u8>) {
+        (self.index, self.ordinal.to_be_bytes()).write(out);
+    }
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let (index, ordinal) = <(u64, [u8; 4])>::read(bytes)?;
+        let ordinal = u32::from_be_bytes(ordinal);
+        Some(Self { index, ordinal })
+    }
+}
+
+impl BucketJournalKey {
+    /// Selects the entries of a bucket that follow `position`.
+    pub fn after(bucket: BucketId, position: JournalPosition) -> Keys<Self> {
+        select(bucket).after(&Self::new(bucket, position))
+    }
+}

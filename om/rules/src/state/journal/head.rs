@@ -1,0 +1,149 @@
+//! The state of one journal, and the two changes of its rows: an append, and the removal of the oldest.
+
+use ozone_kv::Raw;
+use ozone_proto::ids::BucketId;
+use ozone_proto::journal::{JournalEntry, JournalHead, JournalPosition};
+use ozone_tables::{BucketJournalKey, JournalDueKey, JournalHeadKey};
+use prost::Message;
+
+use crate::error::Result;
+use crate::state::apply::Apply;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// Bytes of an entry's key.
+const KEY_BYTES: u64 = 28;
+/// An append to a full journal frees so many further bytes, so that few appends need a scan.
+const SLACK_BYTES: u64 = 4 << 10;
+/// Rows read at a time.
+const PAGE: usize = 64;
+
+pub(super) struct Head {
+    pub bucket: BucketId,
+    pub row: JournalHead,
+}
+
+impl Head {
+    pub fn find(rows: &impl Rows, bucket: BucketId) -> Result<Option<Self>> {
+        let row = tables::BUCKET_JOURNAL_HEAD.get(rows, &JournalHeadKey::new(bucket))?;
+        Ok(row.map(|row| Self { bucket, row }))
+    }
+
+    /// Returns the state of a journal that is off, and never had an entry.
+    pub fn new(bucket: BucketId) -> Self {
+        let row = JournalHead::default();
+        Self { bucket, row }
+    }
+
+    pub fn is_on(&self) -> bool {
+        self.row.max_bytes > 0
+    }
+
+    /// Readers get only the entries after this position.
+    pub fn lost(&self) -> JournalPosition {
+        self.row.lost.unwrap_or_default()
+    }
+
+    pub fn last(&self) -> JournalPosition {
+        self.row.last.unwrap_or_default()
+    }
+
+    /// Takes the next position of the command `index`. It depends only on the rows, and so not on the runs of a batch.
+    fn advance(&mut self, index: u64) -> JournalPosition {
+        let last = self.last();
+        *self.row.last.insert(match index > last.index {
+            true => JournalPosition { index, ordinal: 0 },
+            false => JournalPosition {
+                ordinal: last.ordinal + 1,
+                ..last
+            },
+        })
+    }
+
+    /// Ends all entries so far, and gives each reader a gap.
+    pub fn interrupt(&mut self, index: u64) {
+        self.row.lost = Some(self.advance(index));
+        if self.row.bytes == 0 {
+            self.row.swept = self.row.lost;
+        }
+    }
+
+    pub fn append(&mut self, apply: &mut Apply<'_>, entry: &JournalEntry) -> Result<()> {
+        let key = BucketJournalKey::new(self.bucket, self.advance(apply.index));
+        let value = entry.encode_to_vec();
+        if self.row.bytes == 0 {
+            self.row.oldest_ms = entry.time_ms;
+        }
+        // After a new, lower limit, the worker removes the rest.
+        let limit = self.row.max_bytes.max(self.row.bytes);
+        self.row.bytes += KEY_BYTES + value.len() as u64;
+        tables::BUCKET_JOURNAL
+            .raw()
+            .put_owned(&mut apply.rows, &key, Raw(value));
+        if self.row.bytes > limit {
+            let target = limit.saturating_sub(SLACK_BYTES);
+            let removed = self.sweep(apply, usize::MAX, |head| head.row.bytes > target)?;
+            apply.command.count_items_read(removed);
+        }
+        Ok(())
+    }
+
+    /// Removes up to `limit` of the oldest rows while they are `is_due`, and returns their number.
+    pub fn sweep(
+        &mut self,
+        apply: &mut Apply<'_>,
+        limit: usize,
+        is_due: impl Fn(&Self) -> bool,
+    ) -> Result<usize> {
+        let mut removed = 0;
+        while self.row.bytes > 0 {
+            // Starting there skips the tombstones of the earlier sweeps.
+            let rest = BucketJournalKey::after(self.bucket, self.row.swept.unwrap_or_default());
+            let page = tables::BUCKET_JOURNAL.raw().scan(apply, &rest, PAGE)?;
+            if page.is_empty() {
+                self.row.bytes = 0;
+            }
+            for (key, Raw(value)) in page {
+                self.row.oldest_ms = tables::BUCKET_JOURNAL.decode_value(&value)?.time_ms;
+                if key.position > self.lost() {
+                    self.row.swept = self.row.lost;
+                }
+                if removed == limit || !is_due(self) {
+                    return Ok(removed);
+                }
+                apply.delete(tables::BUCKET_JOURNAL, &key);
+                removed += 1;
+                self.row.bytes = self
+                    .row
+                    .bytes
+                    .saturating_sub(KEY_BYTES + value.len() as u64);
+                self.row.swept = Some(key.position);
+                self.row.lost = Some(self.lost().max(key.position));
+            }
+        }
+        self.row.swept = self.row.lost;
+        Ok(removed)
+    }
+
+    /// Whether rows must go regardless of their age.
+    pub fn has_surplus(&self) -> bool {
+        self.row.bytes > self.row.max_bytes || self.row.swept < self.row.lost
+    }
+
+    /// Stores the state, and queues the journal for its next trimming.
+    pub fn store(mut self, apply: &mut Apply<'_>) {
+        let due_ms = (self.row.bytes > 0).then(|| match self.has_surplus() {
+            true => 0,
+            false => (self.row.oldest_ms.cast_unsigned()).saturating_add(self.row.max_age_ms),
+        });
+        let queued = |due_ms| JournalDueKey::new(due_ms, self.bucket);
+        let (old, new) = (self.row.due_ms.map(queued), due_ms.map(queued));
+        apply.move_entry(tables::BUCKET_JOURNAL_DUE, old, new);
+        self.row.due_ms = due_ms;
+        let key = JournalHeadKey::new(self.bucket);
+        match self.row.is_deleted && self.row.bytes == 0 {
+            true => apply.delete(tables::BUCKET_JOURNAL_HEAD, &key),
+            false => apply.put(tables::BUCKET_JOURNAL_HEAD, &key, &self.row),
+        }
+    }
+}

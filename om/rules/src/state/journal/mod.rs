@@ -1,0 +1,12 @@
+//! The journal of each bucket: who has changed which name, right or finished content (docs/internals/journal.md).
+//!
+//! Nothing else in the OM depends on its rows, so they can be trimmed at any time.
+
+mod bounds;
+mod head;
+mod read;
+mod write;
+
+pub use self::bounds::{Due, configure, due, forget, is_on, trim};
+pub use self::read::{Page, end, read, seek};
+pub use self::write::{record, record_exchange, record_removal, record_rename, record_write};
