@@ -59,7 +59,7 @@ pub mod authentication {
 pub mod wire {
     pub use ozone_proto::{
         BUFFERED, OWN_ROLE, bucket, encryption, hdds, identity, monitor, om, restore, settings,
-        sign_in, version,
+        sign_in, version, webhook,
     };
 }
 

@@ -33,6 +33,7 @@ mod top;
 mod up;
 mod version;
 mod warmup;
+mod webhook;
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
@@ -120,6 +121,9 @@ enum Command {
     /// Trusts issuers of OpenID Connect, and maps their claims to users, groups and roles.
     #[command(subcommand)]
     Issuer(issuer::IssuerCommand),
+    /// Defines the addresses to which buckets can send their events.
+    #[command(subcommand)]
+    Webhook(webhook::WebhookCommand),
     /// Lets the S3 clients on this host exchange their tokens for keys by plain HTTP.
     Forwarder(forwarder::ForwarderArgs),
     /// Mounts a cluster as a POSIX filesystem.
@@ -557,6 +561,7 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
         Command::Role(command) => Box::pin(people::role::run(command, config)).await,
         Command::Policy(command) => Box::pin(people::policy::run(command, config)).await,
         Command::Issuer(command) => Box::pin(issuer::run(command, config)).await,
+        Command::Webhook(command) => Box::pin(webhook::run(command, config)).await,
         Command::Forwarder(args) => Box::pin(forwarder::run(args)).await,
         Command::Warmup(warmup) => warmup::run(warmup).await,
         Command::Profile(profile) => profile::run(&profile).await,

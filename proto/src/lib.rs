@@ -69,6 +69,9 @@ mod generated {
         pub mod virtual_block {
             tonic::include_proto!("ozone.virtual_block");
         }
+        pub mod webhook {
+            tonic::include_proto!("ozone.webhook");
+        }
     }
 }
 
@@ -120,6 +123,8 @@ pub use generated::ozone::namespace;
 pub use generated::ozone::scm;
 /// Issuers of OpenID Connect, and the exchange of their tokens.
 pub use generated::ozone::sign_in;
+/// Webhooks, and the delivery of events to them.
+pub use generated::ozone::webhook;
 pub use request_shape::RequestShape;
 
 /// The role with which a program asks for a key of its token's own user.

@@ -77,6 +77,7 @@ settings! {
     Journal in journal,
     Lifecycle,
     Cors,
+    Notifications,
     Tags,
     SnapshotSchedule,
 }
@@ -96,9 +97,10 @@ impl Journal {
 
 impl SettingKind {
     /// The settings that have rows of their own, because they are large and most requests do not need them.
-    pub const SEPARATE: [Self; 4] = [
+    pub const SEPARATE: [Self; 5] = [
         Self::Lifecycle,
         Self::Cors,
+        Self::Notifications,
         Self::Tags,
         Self::SnapshotSchedule,
     ];

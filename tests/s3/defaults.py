@@ -68,8 +68,9 @@ def unconfigured():
     refused(404, "NoSuchPublicAccessBlockConfiguration", s3.get_public_access_block, **bucket)
     refused(404, "ObjectLockConfigurationNotFoundError", s3.get_object_lock_configuration, **bucket)
     refused(404, "NoSuchBucket", s3.get_bucket_cors, Bucket="nothing")
-    for call in s3.get_bucket_logging, s3.get_bucket_notification_configuration, s3.get_bucket_website, s3.delete_bucket_website:
+    for call in s3.get_bucket_logging, s3.get_bucket_website, s3.delete_bucket_website:
         refused(501, "NotImplemented", call, **bucket)
+    assert list(s3.get_bucket_notification_configuration(**bucket)) == ["ResponseMetadata"]
     assert s3.get_bucket_request_payment(**bucket)["Payer"] == "BucketOwner"
     assert "InventoryConfigurationList" not in s3.list_bucket_inventory_configurations(**bucket)
     assert s3.get_bucket_acl(**bucket)["Grants"][0]["Permission"] == "FULL_CONTROL"

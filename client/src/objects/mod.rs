@@ -25,6 +25,7 @@ mod upload;
 mod users;
 mod versions;
 mod volumes;
+mod webhooks;
 
 use bytes::Bytes;
 use ozone_proto::namespace::DirRef;

@@ -47,6 +47,7 @@ pub mod tls;
 pub mod token;
 pub mod trust;
 pub mod web_client;
+pub mod webhook;
 
 /// Returns the SHA-256 digest of `bytes`.
 pub fn digest(bytes: &[u8]) -> Vec<u8> {

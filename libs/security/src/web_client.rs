@@ -67,6 +67,14 @@ pub fn new(authorities: Option<&Path>) -> io::Result<WebClient> {
     )
 }
 
+/// Creates a client that trusts the certificates in `pem`, or those of the system if it is empty.
+pub(crate) async fn for_authority(pem: &str) -> io::Result<WebClient> {
+    match pem.is_empty() {
+        true => tokio::task::spawn_blocking(|| new(None)).await?,
+        false => trusting(pem.as_bytes()),
+    }
+}
+
 /// Creates a client that trusts the certificates in `pem`.
 pub(crate) fn trusting(pem: &[u8]) -> io::Result<WebClient> {
     let mut roots = RootCertStore::empty();

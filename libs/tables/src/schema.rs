@@ -19,6 +19,7 @@ use ozone_proto::namespace::{
 use ozone_proto::restore::{Departure, RestoreJob};
 use ozone_proto::settings::BucketSetting;
 use ozone_proto::sign_in::{IssuerRow, Rule};
+use ozone_proto::webhook::{DeliveryRow, WebhookRow};
 
 use crate::keys::binary::*;
 use crate::keys::decimal::*;
@@ -76,6 +77,10 @@ pub const ISSUER: Table<IssuerKey, IssuerRow> = Table::new(META.name);
 pub const SUBJECT: Table<SubjectKey, UserKey> = Table::new(META.name);
 /// The rules of all issuers.
 pub const ISSUER_RULE: Table<IssuerRuleKey, Rule> = Table::new(META.name);
+/// The receivers of events.
+pub const WEBHOOK: Table<WebhookKey, WebhookRow> = Table::new(META.name);
+/// The position of each webhook in the journal of each bucket that names it.
+pub const DELIVERY: Table<DeliveryKey, DeliveryRow> = Table::new(META.name);
 /// The further S3 keys of each user.
 pub const S3_USER: Table<S3UserKey, AccessId> = Table::new(META.name);
 /// Temporary S3 keys, in the order of their expiry.

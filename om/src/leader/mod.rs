@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Duration;
 
+use dashmap::DashMap;
 use ozone_common::in_flight::InFlight;
 use ozone_kv::{Keys, Machine};
 use ozone_proto::epoch::Position;
@@ -31,7 +32,7 @@ use ozone_proto::namespace::{
 };
 use ozone_proto::om::KeyArgs;
 use ozone_raft::Tenure;
-use ozone_tables::LastSnapshotKey;
+use ozone_tables::{DeliveryKey, LastSnapshotKey};
 use tokio::sync::Notify;
 
 use crate::error::Result;
@@ -87,6 +88,8 @@ pub struct Leader {
     pub(crate) write_lease_buckets: WriteLeaseBuckets,
     pub(crate) comparisons: Comparisons,
     pub(crate) discoveries: Discoveries,
+    /// Why the last attempt of a delivery to a webhook has failed.
+    pub(crate) delivery_errors: DashMap<DeliveryKey, String>,
     pub(crate) narrowed_keys: NarrowedKeys,
     pub(crate) waits: Waits,
     pub(crate) identities: IdentityChecks,
@@ -154,6 +157,7 @@ impl Leader {
             write_lease_buckets,
             comparisons: Comparisons::default(),
             discoveries: Discoveries::default(),
+            delivery_errors: DashMap::new(),
             narrowed_keys: NarrowedKeys::default(),
             waits: Waits::default(),
             identities: IdentityChecks::default(),

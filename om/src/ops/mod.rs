@@ -29,6 +29,7 @@ pub(crate) mod special;
 #[cfg(test)]
 mod tests;
 pub mod volume;
+pub(crate) mod webhook;
 pub(crate) mod write_lease;
 
 use ozone_proto::om::OmRequest;
@@ -55,6 +56,7 @@ registry! {
         AbortMultiPartUploadRequest => AbortMultiPartUploadResponse,
         AddAclRequest => AddAclResponse,
         AdvanceClock => AdvanceClock,
+        AdvanceDeliveries => AdvanceDeliveries,
         AdvanceRestore => AdvanceRestore,
         AllocateBlockRequest => AllocateBlockResponse,
         AllocateBlocks => AllocateBlocks,
@@ -141,6 +143,7 @@ registry! {
         SetObjectLock => SetObjectLock,
         SetS3SecretRequest => SetS3SecretResponse,
         SetUser => SetUser,
+        SetWebhook => SetWebhook,
         SignOut => SignOut,
         SetVolumePropertyRequest => SetVolumePropertyResponse,
         SettleCompaction => SettleCompaction,
@@ -201,6 +204,7 @@ registry! {
         ListDrafts => ListDrafts,
         ListOpenFiles => ListOpenFiles,
         ListSnapshotDiffJobRequest => ListSnapshotDiffJobResponse,
+        ListWebhooks => ListWebhooks,
         ManageKeys => ManageKeys,
         MeasureSnapshot => MeasureSnapshot,
         PreviewRestore => PreviewRestore,

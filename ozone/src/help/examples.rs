@@ -43,6 +43,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Accept the tokens of programs", "ozone issuer add corp https://id.example.org --audience ozone"),
     ("Put the issuer's analysts into a group", "ozone issuer map corp groups=analysts --group team"),
     ("Give a role to a service account", "ozone issuer map k8s sub=system:serviceaccount:etl:job --role loader"),
+    ("Let buckets send events to a program", "ozone webhook add indexer https://indexer.example.org/events"),
     ("Serve keys to the programs of a pod", "ozone forwarder https://s3.example.org --authority ca.pem"),
     ("Name the administrators on all hosts", "ozone config set ozone.administrators=ann,bob"),
     ("Move the backups off the hosts", "ozone config set ozone.backup.remote=/srv/b ozone.backup.key.file=/srv/key"),

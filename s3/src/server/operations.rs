@@ -74,6 +74,10 @@ operations! {
     get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput => cors_get ["cors"];
     put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput => cors_put ["cors"];
     delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput => cors_delete ["cors"];
+    get_bucket_notification_configuration(GetBucketNotificationConfigurationInput)
+        -> GetBucketNotificationConfigurationOutput => notification_get ["notification"];
+    put_bucket_notification_configuration(PutBucketNotificationConfigurationInput)
+        -> PutBucketNotificationConfigurationOutput => notification_put ["notification"];
     get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput => bucket_tagging_get ["tagging"];
     put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput => bucket_tagging_put ["tagging"];
     delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput => bucket_tagging_delete ["tagging"];

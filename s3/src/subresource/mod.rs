@@ -4,6 +4,7 @@ mod access;
 mod annotations;
 pub(crate) mod encryption;
 mod lifecycle;
+mod notification;
 mod object_lock;
 mod tagging;
 pub(crate) mod unconfigured;

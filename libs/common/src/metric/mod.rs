@@ -148,6 +148,12 @@ table! {
         "Dead ranges of blocks handed to SCM for deletion.";
     OM_LIFECYCLE_ACTIONS = Counter("om_lifecycle_actions_total", "actions", [action]):
         "Keys and versions that lifecycle rules have expired or transitioned, and uploads that they have aborted.";
+    OM_WEBHOOK_EVENTS = Counter("om_webhook_events_total", "events", [webhook]):
+        "Events that a webhook has accepted.";
+    OM_WEBHOOK_FAILURES = Counter("om_webhook_failures_total", "attempts", [webhook]):
+        "Failed attempts to deliver the events of a bucket. The OM retries them.";
+    OM_WEBHOOK_GAPS = Counter("om_webhook_gaps_total", "gaps", [webhook]):
+        "Times that a webhook has learned of events that the journal of a bucket no longer had.";
     OM_INLINE_PACKING_FAILURES = Counter("om_inline_packing_failures_total", "attempts", []):
         "Failed attempts to move inline data into a block. The OM retries them.";
     OM_INLINE_PACKED_BYTES = Counter("om_inline_packed_bytes_total", "bytes", []):

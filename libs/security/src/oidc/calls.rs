@@ -36,13 +36,6 @@ pub fn check_url(url: &str) -> io::Result<()> {
     }
 }
 
-async fn connect(issuer: &Issuer) -> io::Result<WebClient> {
-    match issuer.authority.is_empty() {
-        true => tokio::task::spawn_blocking(|| web_client::new(None)).await?,
-        false => web_client::trusting(issuer.authority.as_bytes()),
-    }
-}
-
 /// Reads a file only if it has a token, so that the setting cannot send the OM's private key to an issuer. Blocking.
 fn read_token(path: &str) -> io::Result<String> {
     let mut text = String::new();
@@ -77,7 +70,10 @@ async fn call(client: &WebClient, request: Builder, url: &str, body: Bytes) -> i
 
 /// Fetches the issuer's endpoints and keys.
 pub async fn discover(issuer: &Issuer) -> io::Result<Published> {
-    let (client, path) = (connect(issuer).await?, issuer.token_file.clone());
+    let (client, path) = (
+        web_client::for_authority(&issuer.authority).await?,
+        issuer.token_file.clone(),
+    );
     let bearer = match path.is_empty() {
         true => None,
         false => Some(tokio::task::spawn_blocking(move || read_token(&path)).await??),
@@ -140,7 +136,10 @@ pub async fn redeem(
         let pair = form(&[(&issuer.client_id, &issuer.client_secret)])?.replacen('=', ":", 1);
         request = request.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(pair)));
     }
-    let (client, body) = (connect(issuer).await?, form(&fields)?);
+    let (client, body) = (
+        web_client::for_authority(&issuer.authority).await?,
+        form(&fields)?,
+    );
     let reply = call(&client, request, token_endpoint, body.into()).await?;
     let token = reply["id_token"].as_str().map(str::to_owned);
     token.ok_or_else(|| io::Error::other(format!("{token_endpoint} has sent no ID token")))

@@ -182,11 +182,22 @@ binary_keys! {
     /// A subject of an issuer, by the digest of both.
     struct SubjectKey tag(b"#SUBJECT/") { digest: Vec<u8> }
 
+    /// A bucket that sends events to the webhook with this id.
+    #[derive(Copy, Hash)]
+    struct DeliveryKey tag(b"#DELIVERY/") { webhook: u64, bucket: BucketId }
+
     /// A rule of an issuer.
     struct IssuerRuleKey tag(b"#ISSUERRULE/") { id: u64 }
 
     /// A temporary S3 key.
     struct S3ExpiryKey tag(b"#S3EXPIRY/") { expires_ms: u64, access_id: Vec<u8> }
+}
+
+impl DeliveryKey {
+    /// Selects the deliveries to one webhook.
+    pub fn of_webhook(id: u64) -> Keys<Self> {
+        select(id)
+    }
 }
 
 impl BucketSettingKey {

@@ -77,6 +77,8 @@ named_keys! {
     struct PolicyKey tag(b"#POLICY/");
     /// `#ISSUER/<name>`
     struct IssuerKey tag(b"#ISSUER/");
+    /// `#WEBHOOK/<name>`
+    struct WebhookKey tag(b"#WEBHOOK/");
     /// `#ACCOUNT/<uid>`
     struct AccountKey tag(b"#ACCOUNT/");
     /// `#OWNER/`, bucket id (8 bytes, big endian), user, 0xff, gid (4 bytes, big endian). No UTF-8 text has 0xff.
@@ -253,7 +255,7 @@ macro_rules! keys_of_names {
     )*};
 }
 
-keys_of_names!(UserKey, GroupKey, PolicyKey);
+keys_of_names!(UserKey, GroupKey, PolicyKey, WebhookKey);
 
 impl OwnerKey {
     /// A pair of user and group in a bucket.

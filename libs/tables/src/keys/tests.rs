@@ -56,6 +56,11 @@ fn named_keys_keep_their_bytes() {
     pin(S3UserKey::new("ann", "id"), "#S3KEY/ann/id");
     pin(SubjectKey::new(b"digest".into()), "#SUBJECT/digest");
     pin(IssuerKey::new("corp"), "#ISSUER/corp");
+    pin(WebhookKey::new("index"), "#WEBHOOK/index");
+    pin(
+        DeliveryKey::new(7, B),
+        [&b"#DELIVERY/"[..], &numbers(&[7, 20])].concat(),
+    );
     pin(IssuerRuleKey::new(7), b"#ISSUERRULE/\0\0\0\0\0\0\0\x07");
     pin(AccountKey::new(7), "#ACCOUNT/7");
     pin(UserKey::new("ann"), "#USER/ann");

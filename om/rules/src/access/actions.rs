@@ -74,6 +74,7 @@ pub fn of_setting(kind: SettingKind) -> Option<(&'static str, &'static str)> {
         SettingKind::Lifecycle => ("getlifecycleconfiguration", "putlifecycleconfiguration"),
         SettingKind::Encryption => ("getencryptionconfiguration", "putencryptionconfiguration"),
         SettingKind::Cors => ("getbucketcors", "putbucketcors"),
+        SettingKind::Notifications => ("getbucketnotification", "putbucketnotification"),
         SettingKind::Tags => ("getbuckettagging", "putbuckettagging"),
         SettingKind::PublicAccessBlock => {
             ("getbucketpublicaccessblock", "putbucketpublicaccessblock")

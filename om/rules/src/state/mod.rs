@@ -27,3 +27,4 @@ pub mod retry_cache;
 pub mod snapshots;
 pub mod target;
 pub mod usage;
+pub mod webhooks;

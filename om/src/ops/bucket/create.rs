@@ -100,7 +100,7 @@ impl WriteOperation for CreateBucketRequest {
             info.settings.insert(0, Versioning { enabled: true }.into());
         }
         for value in &mut self.bucket_info.settings {
-            settings::prepare(value, ctx).await?;
+            settings::prepare(value, &self.bucket_info.bucket_name, ctx).await?;
         }
         Ok(())
     }

@@ -38,7 +38,7 @@ use tonic::{Request, Response, Status};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::ops::admin::clients::mount_reports;
-use crate::ops::identity;
+use crate::ops::{identity, webhook};
 use crate::replica::Replica;
 use crate::request::activity::Activity;
 use crate::request::authorize::check_enabled;
@@ -364,6 +364,7 @@ impl MonitorService {
                 lifecycle_stall: leader.lifecycle.report(now),
                 clock_doubt_ms: leader.expiry.doubt_ms(rows)?,
                 overdue_schedules: leader.schedules.report(now),
+                webhooks: webhook::reports(&leader, rows)?,
                 garbage: Some(block_usage::totals(rows)?),
                 lost_files: lost_files::list(rows)?,
                 slowest: activity.slowest(now, rows),

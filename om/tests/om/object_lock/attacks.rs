@@ -19,6 +19,7 @@ pub(super) const EXEMPT: &[&str] = &[
     "CancelDelegationToken GetDelegationToken RenewDelegationToken VerifyDelegationToken RefetchSecretKey ManageKeys StoreNamedKey",
     "CreateS3Key DeleteS3Key EncryptS3Secrets GetS3SecretRequest RevokeS3SecretRequest SetS3SecretRequest SetUser SignOut",
     "ChangeIssuer RecordSignIn SignIn StorePublished",
+    "AdvanceDeliveries ListWebhooks SetWebhook",
     "EditIdentity ExplainAccess RecordIdentity SyncIdentities",
     "BeginEpoch FinalizeLayout RecordLostFiles RemoveOm TransferLeadership OpenSession UpdateSession ReserveIds",
     "DeleteSnapshotRequest ReclaimSnapshot RenameSnapshotRequest",

@@ -73,6 +73,7 @@ mod stranded_space;
 mod unconverted;
 mod under_replicated;
 mod upgrade_pending;
+mod webhook_behind;
 
 use std::fmt::Display;
 
@@ -152,6 +153,7 @@ pub(super) const ALL: &[Rule] = rules![
     backup_missing,
     backup_incomplete,
     mirror_lag,
+    webhook_behind,
     old_server,
     upgrade_pending,
     mount_silent,

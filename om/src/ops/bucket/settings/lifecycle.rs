@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::settings::{Due, Lifecycle, LifecycleRule};
 
-use super::Rules;
+use super::{Rules, name_rules};
 use crate::error::{Result, refuse};
 use crate::ops::operation::Prepare;
 use crate::state::apply::Apply;
@@ -33,17 +33,7 @@ impl Rules for Lifecycle {
                 )));
             }
         }
-        let unused = (1..=2 * MAX_RULES)
-            .map(|number| format!("rule-{number}"))
-            .filter(|id| !ids.contains(id));
-        for (rule, id) in self
-            .rules
-            .iter_mut()
-            .filter(|rule| rule.id.is_empty())
-            .zip(unused)
-        {
-            rule.id = id;
-        }
+        name_rules(self.rules.iter_mut().map(|it| &mut it.id), &ids);
         if self
             .rules
             .iter()

@@ -4,17 +4,20 @@ mod cors;
 mod encryption;
 mod journal;
 mod lifecycle;
+mod notifications;
 mod object_lock;
 mod ownership;
 mod snapshot_schedule;
 mod tags;
 mod versioning;
 
+use std::collections::HashSet;
+
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::om::Status;
 use ozone_proto::settings::{
     BucketSetting, Cors, Encryption, GetBucketSettingRequest, GetBucketSettingResponse, Journal,
-    Lifecycle, ObjectLock, Ownership, PublicAccessBlock, SetBucketSettingRequest,
+    Lifecycle, Notifications, ObjectLock, Ownership, PublicAccessBlock, SetBucketSettingRequest,
     SetBucketSettingResponse, Setting, SettingKind, SnapshotSchedule, Tags, TypedSetting,
     Versioning,
 };
@@ -49,11 +52,25 @@ trait Rules: TypedSetting {
 
 impl Rules for PublicAccessBlock {}
 
+/// Gives each rule without an id one that is not `taken`.
+fn name_rules<'a>(ids: impl Iterator<Item = &'a mut String>, taken: &HashSet<String>) {
+    let unused = (1..usize::MAX)
+        .map(|number| format!("rule-{number}"))
+        .filter(|id| !taken.contains(id));
+    for (id, new) in ids.filter(|id| id.is_empty()).zip(unused) {
+        *id = new;
+    }
+}
+
 fn unknown_kind() -> OmError {
     refuse::invalid("this kind of bucket setting is unknown: upgrade the OMs")
 }
 
-pub(super) async fn prepare(value: &mut BucketSetting, ctx: &mut Prepare<'_>) -> Result<()> {
+pub(super) async fn prepare(
+    value: &mut BucketSetting,
+    bucket: &str,
+    ctx: &mut Prepare<'_>,
+) -> Result<()> {
     bucket_settings::check_size(value)?;
     match value.setting.as_mut().ok_or_else(unknown_kind)? {
         Setting::Versioning(it) => it.prepare(ctx).await,
@@ -62,6 +79,10 @@ pub(super) async fn prepare(value: &mut BucketSetting, ctx: &mut Prepare<'_>) ->
         Setting::Encryption(it) => it.prepare(ctx).await,
         Setting::Journal(it) => it.prepare(ctx).await,
         Setting::Cors(it) => it.prepare(ctx).await,
+        Setting::Notifications(it) => {
+            bucket.clone_into(&mut it.bucket_name);
+            it.prepare(ctx).await
+        }
         Setting::Tags(it) => it.prepare(ctx).await,
         Setting::PublicAccessBlock(it) => it.prepare(ctx).await,
         Setting::Ownership(it) => it.prepare(ctx).await,
@@ -84,6 +105,7 @@ pub(crate) fn change(
         SettingKind::Encryption => change_as::<Encryption>(apply, bucket, value),
         SettingKind::Journal => change_as::<Journal>(apply, bucket, value),
         SettingKind::Cors => change_as::<Cors>(apply, bucket, value),
+        SettingKind::Notifications => change_as::<Notifications>(apply, bucket, value),
         SettingKind::Tags => change_as::<Tags>(apply, bucket, value),
         SettingKind::PublicAccessBlock => change_as::<PublicAccessBlock>(apply, bucket, value),
         SettingKind::Ownership => change_as::<Ownership>(apply, bucket, value),
@@ -107,7 +129,7 @@ fn change_as<T: Rules>(
 /// Returns the first layout that knows a kind of setting.
 pub(super) fn since_layout(kind: SettingKind) -> LayoutVersion {
     match kind {
-        SettingKind::Journal => Feature::Journal.layout(),
+        SettingKind::Journal | SettingKind::Notifications => Feature::Journal.layout(),
         _ => LayoutVersion::FIRST,
     }
 }
@@ -173,7 +195,7 @@ impl WriteOperation for SetBucketSettingRequest {
             bucket_settings::check_size(expected)?;
         }
         match &mut self.value {
-            Some(value) => prepare(value, ctx).await,
+            Some(value) => prepare(value, &self.bucket, ctx).await,
             None => Ok(()),
         }
     }
