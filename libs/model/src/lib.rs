@@ -1,9 +1,10 @@
-//! The rules that servers and clients must apply alike: ACLs, access keys, quotas, file locks, grants, redundancy
-//! and Hadoop's paths. They do no I/O.
+//! The rules that servers and clients must apply alike: ACLs, access keys, quotas, file locks, grants, redundancy,
+//! events and Hadoop's paths. They do no I/O.
 //!
 //! The rules about a message of [`ozone_proto`] are the methods of a trait.
 
 pub mod acl;
+pub mod events;
 pub mod grants;
 pub mod hadoop;
 mod key_kind;
