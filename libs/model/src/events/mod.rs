@@ -108,7 +108,8 @@ pub fn of_entry(entry: &JournalEntry, dialect: Dialect) -> Vec<Event<'_>> {
         if is_directory && !key.ends_with('/') {
             key.push('/');
         }
-        (!path.is_empty()).then_some(Event { name, key, entry })
+        let is_shortened = entry.is_shortened && key.contains("…/");
+        (!path.is_empty() && !is_shortened).then_some(Event { name, key, entry })
     };
     // After an exchange, the other entry knows whether the name is still a key.
     let is_refilled = entry.is_exchange && entry.replaced_kind() == entry.kind();

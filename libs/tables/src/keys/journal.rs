@@ -1,9 +1,10 @@
 //! The keys of the journals of buckets.
 
 use ozone_kv::{CodecError, EncodeKey, KeyCodec, Keys};
-use ozone_proto::ids::BucketId;
+use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::journal::JournalPosition;
 
+use super::binary::SortedName;
 use super::part::{Part, binary_keys, select};
 
 binary_keys! {
@@ -15,6 +16,17 @@ binary_keys! {
 
     /// A journal's position in the queue of trimming.
     struct JournalDueKey tag(b"#BUCKETJOURNALDUE/") { due_ms: u64, bucket: BucketId }
+
+    /// A name that the command `index` has removed from a deleted directory.
+    struct PurgedNameKey tag(b"#PURGEDNAME/") { bucket: BucketId, directory: ObjectId, name: SortedName, index: u64 }
+}
+
+impl PurgedNameKey {
+    /// Selects the names of a directory, beginning with `from`.
+    pub fn from_name(bucket: BucketId, directory: ObjectId, from: &[u8]) -> Keys<Self> {
+        let before = Self::new(bucket, directory, SortedName(from.to_vec()), 0);
+        select((bucket, directory)).after(&before)
+    }
 }
 
 impl Part for JournalPosition {

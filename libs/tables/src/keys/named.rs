@@ -303,6 +303,7 @@ single_keys! {
     ClockKey = "#CLOCK";
     BackfillKey = "#BACKFILL";
     JournalKey = "#JOURNAL";
+    ForgottenNamesKey = "#FORGOTTENNAMES";
     EpochKey = "#EPOCH";
     TenuresKey = "#TENURES";
     PositionKey = "#TRANSACTIONINFO";
