@@ -59,6 +59,17 @@ impl From<ConfigError> for StartError {
 #[error("the outcome of a change is unknown")]
 pub struct NoResponse;
 
+/// A request extension for responses that have no end of their own.
+#[derive(Debug, Clone, Default)]
+pub struct Shutdown(CancellationToken);
+
+impl Shutdown {
+    /// Waits until the gateway begins to shut down.
+    pub async fn begun(&self) {
+        self.0.cancelled().await;
+    }
+}
+
 /// A bound address that is not served yet.
 pub struct Listener {
     socket: Box<dyn NetListener>,
@@ -177,7 +188,9 @@ impl Connections {
     {
         let response_pending = ResponsePending::default();
         let pending = response_pending.clone();
+        let shutdown = Shutdown(self.stop.clone());
         let service = service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(shutdown.clone());
             let ticket = turns.ticket(slot.clone());
             request.extensions_mut().insert(ticket.clone());
             // Boxed, because each future around it would hold a copy.

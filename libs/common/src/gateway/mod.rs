@@ -9,7 +9,7 @@ mod stalled;
 mod turns;
 
 pub use download::{Download, DownloadError};
-pub use listener::{Listener, NoResponse, Server, StartError};
+pub use listener::{Listener, NoResponse, Server, Shutdown, StartError};
 pub use memory::{Memory, Reservation, UploadReservation};
 pub use request_body::{BODY_TIMEOUT, RequestBody, ResponsePending};
 pub use turns::{Ticket, Work};

@@ -24,7 +24,9 @@ fn changed(mut entry: JournalEntry, change: impl FnOnce(&mut JournalEntry)) -> J
 
 fn shown(entry: &JournalEntry, dialect: Dialect) -> String {
     let events = of_entry(entry, dialect).into_iter();
-    let lines: Vec<_> = events.map(|it| format!("{:?} {}", it.name, it.key)).collect();
+    let lines: Vec<_> = events
+        .map(|it| format!("{:?} {}", it.name, it.key))
+        .collect();
     lines.join(", ")
 }
 
@@ -65,13 +67,25 @@ fn only_the_names_that_s3_lists_have_events() {
     for operation in [Create, Delete, Rename, Link, Undelete] {
         check(entry(operation, Symlink), "");
         check(entry(operation, Special), "");
-        check(changed(entry(operation, Directory), |it| it.is_implied = true), "");
+        check(
+            changed(entry(operation, Directory), |it| it.is_implied = true),
+            "",
+        );
     }
     check(entry(Create, Directory), "Put a/");
     check(entry(Rename, Directory), "Delete a/, Put b/");
-    check(changed(entry(Delete, Directory), |it| it.path = "a/".into()), "Delete a/");
-    check(changed(entry(Rename, File), |it| it.path = vec![0xff].into()), "Put b");
-    check(changed(entry(Rename, Symlink), |it| it.replaced_id = 7), "Delete b");
+    check(
+        changed(entry(Delete, Directory), |it| it.path = "a/".into()),
+        "Delete a/",
+    );
+    check(
+        changed(entry(Rename, File), |it| it.path = vec![0xff].into()),
+        "Put b",
+    );
+    check(
+        changed(entry(Rename, Symlink), |it| it.replaced_id = 7),
+        "Delete b",
+    );
 }
 
 #[test]
@@ -93,7 +107,10 @@ fn the_stream_omits_the_deletion_of_an_old_version() {
     let old = entry(DeleteVersion, File);
     assert_eq!(shown(&old, Dialect::Amazon), "Delete a");
     assert_eq!(shown(&old, Dialect::Minio), "");
-    check(changed(entry(Delete, File), |it| it.is_delete_marker = true), "DeleteMarkerCreated a");
+    check(
+        changed(entry(Delete, File), |it| it.is_delete_marker = true),
+        "DeleteMarkerCreated a",
+    );
 }
 
 #[test]
@@ -105,7 +122,13 @@ fn filters_match_the_raw_key_without_wildcards() {
     assert!(matches("s3:ObjectCreated:Put", "", ""));
     assert!(!matches("s3:ObjectCreated:*", "my+d", ""));
     assert!(!matches("s3:ObjectCreated:*", "", "*.txt"));
-    for other in ["s3:ObjectCreated:Copy", "s3:ObjectRemoved:*", "s3:*", "s3:ObjectCreated:P*", ""] {
+    for other in [
+        "s3:ObjectCreated:Copy",
+        "s3:ObjectRemoved:*",
+        "s3:*",
+        "s3:ObjectCreated:P*",
+        "",
+    ] {
         assert!(!matches(other, "", ""), "{other}");
     }
     assert!(is_sent("s3:ObjectRemoved:*") && !is_sent("s3:ObjectAccessed:*"));
@@ -114,7 +137,10 @@ fn filters_match_the_raw_key_without_wildcards() {
 #[test]
 fn a_record_for_amazon_has_all_fields_also_for_an_empty_file_without_a_client() {
     let entry = JournalEntry {
-        position: Some(JournalPosition { index: 255, ordinal: 2 }),
+        position: Some(JournalPosition {
+            index: 255,
+            ordinal: 2,
+        }),
         time_ms: 1_700_000_000_050,
         user: "bob".into(),
         interface: "mount".into(),
