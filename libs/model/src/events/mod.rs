@@ -113,6 +113,8 @@ pub fn of_entry(entry: &JournalEntry, dialect: Dialect) -> Vec<Event<'_>> {
     };
     // After an exchange, the other entry knows whether the name is still a key.
     let is_refilled = entry.is_exchange && entry.replaced_kind() == entry.kind();
+    let hides_file =
+        entry.replaced_id != 0 && entry.replaced_kind() == JournalKind::File && !entry.is_exchange;
     let removed = |name| event(name, &entry.path, is_directory).filter(|_| is_key && !is_refilled);
     let created = |path| {
         let name = match (entry.operation(), entry.source()) {
@@ -139,12 +141,11 @@ pub fn of_entry(entry: &JournalEntry, dialect: Dialect) -> Vec<Event<'_>> {
             [removed(EventName::Delete), created(&entry.new_path)]
         }
         // A symbolic link or a special file has taken the name of a key.
-        JournalOperation::Rename
-            if entry.replaced_id != 0
-                && entry.replaced_kind() == JournalKind::File
-                && !entry.is_exchange =>
-        {
+        JournalOperation::Rename if hides_file => {
             [event(EventName::Delete, &entry.new_path, false), None]
+        }
+        JournalOperation::Create if hides_file && !is_key => {
+            [event(EventName::Delete, &entry.path, false), None]
         }
         _ => [None, None],
     };

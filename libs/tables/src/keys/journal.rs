@@ -22,10 +22,9 @@ binary_keys! {
 }
 
 impl PurgedNameKey {
-    /// Selects the names of a directory, beginning with `from`.
-    pub fn from_name(bucket: BucketId, directory: ObjectId, from: &[u8]) -> Keys<Self> {
-        let before = Self::new(bucket, directory, SortedName(from.to_vec()), 0);
-        select((bucket, directory)).after(&before)
+    /// Selects the later keys of the same directory.
+    pub fn rest_of_directory(&self) -> Keys<Self> {
+        select((self.bucket, self.directory)).after(self)
     }
 }
 
