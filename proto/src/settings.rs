@@ -2,7 +2,6 @@
 
 pub use self::bucket_setting::Setting;
 pub use crate::generated::ozone::settings::*;
-use crate::ids::BucketId;
 use crate::namespace::BucketRow;
 
 /// The message of one kind of setting.
@@ -83,14 +82,14 @@ settings! {
 }
 
 impl Journal {
-    /// Returns the setting of `bucket`, with the defaults filled in. Names are personal data, so GDPR buckets must opt in.
-    pub fn in_effect(setting: Option<Self>, bucket: BucketId) -> Self {
+    /// Returns the setting of a bucket, with the defaults filled in. Names are personal data, so GDPR buckets must opt in.
+    pub fn in_effect(setting: Option<Self>, is_gdpr: bool) -> Self {
         let or = |value, default| if value == 0 { default } else { value };
         let set = setting.unwrap_or_default();
         Self {
             max_age_ms: or(set.max_age_ms, 7 * 86_400_000),
             max_bytes: or(set.max_bytes, 64 << 20),
-            is_off: setting.map_or(bucket.is_gdpr(), |it| it.is_off),
+            is_off: setting.map_or(is_gdpr, |it| it.is_off),
         }
     }
 }

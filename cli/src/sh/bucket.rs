@@ -8,7 +8,7 @@ use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::hdds::DefaultReplicationConfig;
 use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{BucketArgs, BucketInfo, BucketLayoutProto, StorageTypeProto};
-use ozone_client::wire::settings::{Encryption, ObjectLock, TypedSetting, Versioning};
+use ozone_client::wire::settings::{BucketSetting, Encryption, Journal, ObjectLock, TypedSetting, Versioning};
 use serde::Serialize;
 
 use crate::args::replication::{ReplicationOptions, ReplicationView};
@@ -19,6 +19,7 @@ use crate::output::{Listing, print_json, print_line};
 use crate::sh::acl::AclCommand;
 use crate::sh::clone::CloneBucket;
 use crate::sh::conversion::{self, ConversionView};
+use crate::sh::journal::{JournalOptions, JournalView};
 use crate::sh::lifecycle::LifecycleCommand;
 use crate::sh::object_lock::{DefaultView, SetObjectLock};
 use crate::sh::page::ListOptions;
@@ -45,13 +46,15 @@ pub(crate) enum BucketCommand {
     Clone(CloneBucket),
     /// Create a symlink to another bucket
     Link(Link),
-    /// Change the owner of a bucket
+    /// Change the owner or the settings of a bucket
     Update {
         #[command(flatten)]
         target: Target,
         /// The new owner
         #[arg(short, long)]
         user: Option<String>,
+        #[command(flatten)]
+        journal: JournalOptions,
     },
     /// Keep replaced and deleted keys of an object-store bucket as versions, or stop that
     SetVersioning {
@@ -165,6 +168,8 @@ pub(crate) struct Create {
     replication: ReplicationOptions,
     #[command(flatten)]
     quota: QuotaOptions,
+    #[command(flatten)]
+    journal: JournalOptions,
     /// Print the new bucket as JSON
     #[arg(long)]
     verbose: bool,
@@ -218,7 +223,10 @@ impl BucketCommand {
             Self::Delete(delete) => delete.run(shell).await,
             Self::Clone(clone) => clone.run(shell).await,
             Self::Link(link) => link.run(shell).await,
-            Self::Update { target, user } => target.set_owner(user, shell).await,
+            Self::Update { target, user, journal } => {
+                journal.update(&target.uri, shell).await?;
+                target.set_owner(user, shell).await
+            }
             Self::SetReplicationConfig {
                 target,
                 replication,
@@ -278,6 +286,7 @@ impl Create {
         if self.object_lock {
             info.settings.push(ObjectLock::default().into());
         }
+        info.settings.extend(self.journal.over(None, gdpr).map(BucketSetting::from));
         client.objects().create_bucket_with(info).await?;
         match self.verbose {
             true => self.target.info(shell).await,
@@ -491,6 +500,8 @@ struct FullView {
     conversion: Option<ConversionView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     object_lock: Option<DefaultView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    journal: Option<JournalView>,
     link: bool,
 }
 
@@ -535,6 +546,7 @@ impl From<BucketInfo> for FullView {
                 .map(|r| ReplicationView::new(Redundancy::of_default(r))),
             conversion: info.conversion.as_deref().map(Into::into),
             object_lock: ObjectLock::find(&info.settings).map(Into::into),
+            journal: Journal::find(&info.settings).map(Into::into),
             link: false,
             metadata: pairs(info.metadata),
             volume_name: info.volume_name,

@@ -5,6 +5,7 @@ mod bucket;
 mod clone;
 mod conversion;
 mod draft;
+mod journal;
 mod key;
 mod lifecycle;
 mod object_lock;

@@ -12,6 +12,7 @@ mod expired_rows;
 pub(crate) mod identities;
 pub mod inline_packing;
 pub(crate) mod issuer_keys;
+mod journals;
 pub(crate) mod lifecycle;
 pub(crate) mod missing_copies;
 pub(crate) mod moves;
@@ -150,6 +151,7 @@ impl Worker for Reclaim {
             while !gate.is_cancelled() {
                 self.gate.poll(&self.runner.leader);
                 let mut has_worked = self.purge().await?;
+                has_worked |= journals::trim(&self.runner).await?;
                 has_worked |= self.send_blocks().await?;
                 has_worked |= self.send_trims().await?;
                 if !has_worked {

@@ -15,7 +15,7 @@ use crate::access::rights::{Access, Right};
 use crate::access::{identities, new_objects};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{
-    Inputs, LeaseEffects, Operation, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
+    Inputs, LeaseEffects, Operation, Plan, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::ops::volume::create::container_inode;
 use crate::state::apply::Apply;
@@ -53,6 +53,15 @@ impl Operation for CreateBucketRequest {
     fn targets(&self, targets: &mut Targets<'_>) {
         let info = &self.bucket_info;
         targets.add(Target::BucketMetadata(&info.volume_name, &info.bucket_name));
+    }
+
+    fn plan(&self) -> Plan {
+        let kinds = self.bucket_info.settings.iter().map(|it| it.kind());
+        let layouts = kinds.map(settings::since_layout);
+        Plan {
+            since_layout: layouts.fold(Self::VERB.since_layout, Ord::max),
+            ..Self::VERB.plan()
+        }
     }
 
     fn inputs(&mut self) -> Inputs<'_> {

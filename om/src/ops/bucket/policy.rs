@@ -5,6 +5,7 @@ use ozone_proto::om::{
     SetBucketPolicyResponse, Status,
 };
 
+use crate::state::journal;
 use crate::access::admins::ACL_KEY;
 use crate::access::controls::Controls;
 use crate::access::rights::{Access, Right};
@@ -76,6 +77,7 @@ impl WriteOperation for SetBucketPolicyRequest {
         }
         let mut rules = rules::of(apply, &bucket)?;
         (rules.policy, rules.policy_text) = (self.policy.clone(), self.document.clone());
+        journal::record_bucket_rights(apply, &bucket)?;
         rules::store(apply, bucket, rules)?;
         Ok(SetBucketPolicyResponse {})
     }

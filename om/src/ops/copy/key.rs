@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use ozone_proto::journal::WriteSource;
 use ozone_proto::namespace::{DirRef, InodeRow};
 use ozone_proto::om::{CopiedKey, CopyKeyRequest, CopyKeyResponse, KeyArgs};
 use ozone_proto::version;
@@ -26,7 +27,7 @@ use crate::state::encryption;
 use crate::state::lifecycle;
 use crate::state::namespace::{self, Slot, StoredInode, drafts, key_path, versions};
 use crate::state::target::Target;
-use crate::state::{limits, snapshots};
+use crate::state::{journal, limits, snapshots};
 use crate::store::rows::Rows;
 
 impl Operation for CopyKeyRequest {
@@ -113,7 +114,15 @@ fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyRespo
         && !hands_over
         && source.row.encryption == to.encryption
     {
-        update_metadata(request, source, apply)?
+        let row = update_metadata(request, source, apply)?;
+        let root = namespace::root_of(apply, &to.volume_name, &to.bucket_name)?;
+        if let Some((dir, name, _)) = key_path::resolve(apply, &root, &to.key_name)?
+            // The close of a file that Hadoop is writing announces it.
+            && row.hsync_client == 0
+        {
+            journal::record_write(apply, (&dir, name), &row, WriteSource::Copy)?;
+        }
+        row
     } else {
         let request = as_rewrite(request, file, apply)?;
         copy(&request, (file, &source.row), apply)?
@@ -291,5 +300,5 @@ fn copy(
     page::check_same_storage(source, &new, &extents)?;
     let row = with_content(args, new, (source.size, extents), &root, apply)?;
     let path = key_path::split(&root, &args.key_name)?;
-    put(args, &root, &path, row, apply)
+    put(args, &root, &path, (row, WriteSource::Copy), apply)
 }

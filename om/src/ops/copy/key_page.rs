@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use ozone_proto::journal::WriteSource;
 use ozone_common::ids::SessionId;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeRow, OrphanRow, SourcePage, SourceVersion};
@@ -180,7 +181,7 @@ fn append(
             offset: Some(page.end),
         });
     }
-    let (dir, row) = publish(args, &root, &path, row, apply)?;
+    let (dir, row) = publish(args, &root, &path, (row, WriteSource::Copy), apply)?;
     packing_queue::update_location(apply, &dir, name, &row)?;
     done(&request.copy, Some(&row), apply)
 }

@@ -1,8 +1,10 @@
 //! A rename in a bucket with versioning: a copy and a delete marker, in one command. Both keys keep their history,
 //! except for a temporary name.
 
+use ozone_proto::journal::WriteSource;
 use ozone_proto::namespace::{DirRef, InodeRow, OpenHolders, RenameRequest, RenameResponse};
 
+use crate::state::journal;
 use crate::error::{Result, refuse};
 use crate::ops::draft;
 use crate::state::apply::{Apply, without_location};
@@ -47,7 +49,8 @@ fn move_inode(
     mut row: InodeRow,
     apply: &mut Apply<'_>,
 ) -> Result<u64> {
-    if !versions::withdraw_temporary(apply, root, &request.from_name, &mut row)? {
+    let is_temporary = versions::withdraw_temporary(apply, root, &request.from_name, &mut row)?;
+    if !is_temporary {
         let copy = draft::leave_copy(apply, root, &request.from_name, &mut row)?;
         let unseen = OpenHolders {
             object_id: copy.row.object_id,
@@ -63,5 +66,10 @@ fn move_inode(
         &mut row,
         request.holders.as_ref(),
     )?;
+    let to = (root, &request.to_name[..]);
+    match is_temporary {
+        true => journal::record_rename(apply, (root, &request.from_name), to, &row)?,
+        false => journal::record_write(apply, to, &row, WriteSource::Copy)?,
+    }
     Ok(row.object_id)
 }

@@ -1,5 +1,6 @@
 //! ListDrafts, RecoverDraft and DeleteDraft: the commands of an owner for [abandoned drafts](kept_drafts).
 
+use ozone_proto::journal::JournalOperation;
 use ozone_kv::EncodeKey;
 use ozone_model::{CopiedBits, NativeAcl, PosixAcl};
 use ozone_proto::ids::ObjectId;
@@ -10,6 +11,7 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use ozone_tables::KeptDraftKey;
 
+use crate::state::journal;
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse, unless_refused};
 use crate::ops::operation::{
@@ -177,6 +179,7 @@ impl WriteOperation for RecoverDraftRequest {
         let (kept, mut row) = find(apply, root, &key)?;
         if !kept.is_set_aside && from == to {
             super::publish::publish(apply, root, &mut row, None, None)?;
+            journal::record(apply, JournalOperation::Write, (root, to), &row)?;
             return Ok(RecoverDraftResponse {});
         }
         check(apply, Right::Read, root, from, &row)?;
@@ -198,6 +201,7 @@ impl WriteOperation for RecoverDraftRequest {
         super::settle_rights(apply, root, to, &mut row, false)?;
         packing_queue::update_location(apply, root, to, &row)?;
         super::install(apply, root, to, &mut row, None)?;
+        journal::record(apply, JournalOperation::Write, (root, to), &row)?;
         apply.touch_directory(root, 0)?;
         Ok(RecoverDraftResponse {})
     }

@@ -1,5 +1,6 @@
 //! Create, Link, Unlink, Rename and SetAttr of a mount in an object store. A name is a whole key, or the prefix of a directory.
 
+use ozone_proto::journal::{JournalOperation, WriteSource};
 use ozone_model::prefixes::split;
 use ozone_model::{CopiedBits, PosixAcl, acl};
 use ozone_proto::namespace::{
@@ -10,6 +11,7 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use ozone_tables::DraftKey;
 
+use crate::state::journal;
 use crate::access::new_objects;
 use crate::access::rights::Right;
 use crate::error::{OmError, Result, refuse};
@@ -137,6 +139,7 @@ fn put_marker(
     etag::set(&mut row, EMPTY_MD5);
     forget_emptied(apply, root, prefix)?;
     super::install(apply, root, prefix, &mut row, None)?;
+    journal::record(apply, JournalOperation::Write, (root, prefix), &row)?;
     apply.touch_directory(root, 0)?;
     Ok(row)
 }
@@ -276,6 +279,7 @@ pub(crate) fn link(
         row = drafts::insert(apply, root, name, row, record)?.row;
     } else {
         super::install(apply, root, name, &mut row, None)?;
+        journal::record_write(apply, (root, name), &row, WriteSource::Copy)?;
     }
     apply.touch_directory(root, 0)?;
     Ok(LinkResponse {

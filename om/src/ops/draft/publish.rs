@@ -1,7 +1,9 @@
 //! Publish: makes a draft the object of its key, atomically.
 
+use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{DirRef, InodeRow, OpenHolders, PublishRequest, PublishResponse};
 
+use crate::state::journal;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse, unless_refused};
 use crate::leader::grants::Leasable;
@@ -104,6 +106,10 @@ pub(super) fn publish(
         sessions: Vec::new(),
     });
     super::install(apply, root, &name, row, unseen.as_ref().or(holders))?;
+    // An fsync publishes too, so the content need not be finished.
+    if record.base_id == 0 {
+        journal::record(apply, JournalOperation::Create, (root, &name), row)?;
+    }
     if let Some(version) = &mut row.object_version
         && record.base_id == 0
         && apply.command.layout.has(Feature::TemporaryVersions)

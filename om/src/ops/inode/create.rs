@@ -1,6 +1,7 @@
 //! Create: adds a file, directory, symbolic link or special file to a directory. A new directory in `/` is a volume,
 //! and a new directory in a volume is a bucket.
 
+use ozone_proto::journal::JournalOperation;
 use ozone_model::hadoop::trash::TRASH;
 use ozone_model::{ContentUsage, PosixAcl};
 use ozone_proto::namespace::{
@@ -10,6 +11,7 @@ use ozone_proto::om::{BucketLayoutProto, Status};
 use ozone_tables::{ChildKey, InodeKey};
 
 use super::tmpfile;
+use crate::state::journal;
 use crate::access::new_objects;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
@@ -121,6 +123,7 @@ pub fn apply(request: &CreateRequest, apply: &mut Apply<'_>) -> Result<CreateRes
             let mut row = new_row(request, apply, &dir, &parent)?;
             implied::keep(apply, &dir, &parent)?;
             let parent = insert_entry(apply, &dir, &request.name, &mut row)?;
+            journal::record(apply, JournalOperation::Create, (&dir, &request.name), &row)?;
             (row, parent)
         }
     };

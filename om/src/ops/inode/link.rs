@@ -1,9 +1,11 @@
 //! Link: adds a hard link. With its second name, an inode moves permanently from `fileTable` to `inodeTable`.
 
+use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{InodeKind, InodeRow, LinkRequest, LinkResponse};
 use ozone_proto::om::Status;
 use ozone_tables::{ChildKey, FileId, InodeKey};
 
+use crate::state::journal;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
@@ -127,6 +129,7 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
     links::add(apply, file, &dir, &request.name)?;
     apply.name_changed(&dir, &request.name);
     apply.account(&dir, usage::of_name(false));
+    journal::record(apply, JournalOperation::Link, (&dir, &request.name), &row)?;
     let parent = apply.touch_directory(&dir, 0)?;
     Ok(LinkResponse {
         inode: Some(namespace::inode(&dir, &request.name, row)),

@@ -28,7 +28,7 @@ use crate::state::namespace::{
 };
 use crate::state::object_lock;
 use crate::state::target::Target;
-use crate::state::{limits, usage};
+use crate::state::{journal, limits, usage};
 use crate::tables;
 
 impl Operation for RenameRequest {
@@ -188,6 +188,8 @@ pub(crate) fn move_entry(request: &RenameRequest, apply: &mut Apply<'_>) -> Resu
     let mut row = detach(apply, &moves.from, moves.from_name, &source)?;
     object_lock::on_rename(apply, moves.from_name, &to, &mut row)?;
     attach(apply, &moves.to, moves.to_name, id, row)?;
+    let names = ((&from, moves.from_name), (&to, moves.to_name));
+    journal::record_rename(apply, names.0, names.1, &source.row)?;
     if request.whiteout {
         leave_whiteout(apply, &from, moves.from_name)?;
     }
@@ -399,6 +401,14 @@ fn exchange(
     let row_b = detach(apply, &moves.to, moves.to_name, &target)?;
     attach(apply, &moves.to, moves.to_name, a, row_a)?;
     attach(apply, &moves.from, moves.from_name, b, row_b)?;
+    // A name that is exchanged with itself or with another link still has its inode.
+    if a != b {
+        journal::record_exchange(
+            apply,
+            ((&moves.from, moves.from_name), &source.row),
+            ((&moves.to, moves.to_name), &target.row),
+        )?;
+    }
     let shift = if moves.from.parent_id == moves.to.parent_id {
         0
     } else {

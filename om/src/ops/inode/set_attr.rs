@@ -8,6 +8,7 @@ use ozone_proto::namespace::{InodeKind, InodeRow, SetAttrRequest, SetAttrRespons
 use ozone_proto::om::Status;
 use ozone_tables::FileId;
 
+use crate::state::journal;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
@@ -170,6 +171,7 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     check_fencing(request, &mut row, apply.command)?;
     let was_directory =
         matches!(&found.slot, Slot::Key { name, .. } if markers::is_directory(name, &row));
+    let rights = journal::Rights::of(&row);
     let access_acl = new_access_acl(request, &row, apply.command);
     // Before the mode widens the mask for all entries.
     grant_to_group(&mut row, group_bits);
@@ -216,6 +218,7 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     set_times(request, apply, &found.slot, &mut row)?;
     row.update_id = apply.index;
     namespace::drafts::store_attributes(apply, &found.slot, &row)?;
+    rights.record_change(apply, (&found.slot, Some(location)), &row)?;
     Ok(SetAttrResponse {
         inode: Some(namespace::inode(dir, &location.name, row)),
     })

@@ -1,6 +1,7 @@
 //! Files that are created without a name (`O_TMPFILE`). Such a file is an orphan of its session, and so is reclaimed
 //! when the session releases it or ends, unless Link names it first.
 
+use ozone_proto::journal::JournalOperation;
 use ozone_common::ids::SessionId;
 use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, InodeKind, LinkResponse, OrphanRow,
@@ -8,6 +9,7 @@ use ozone_proto::namespace::{
 use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 
 use super::{commit, create};
+use crate::state::journal;
 use crate::error::{Result, refuse};
 use crate::state::apply::{Apply, without_location};
 use crate::state::content::packing_queue;
@@ -66,6 +68,7 @@ pub(super) fn link(
     let mut row = unlink::revive(apply, key, orphan)?;
     packing_queue::update_location(apply, dir, name, &row)?;
     let parent = create::insert_entry(apply, dir, name, &mut row)?;
+    journal::record(apply, JournalOperation::Link, (dir, name), &row)?;
     Ok(LinkResponse {
         inode: Some(namespace::inode(dir, name, row)),
         parent: without_location(parent),

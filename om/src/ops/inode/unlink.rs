@@ -1,11 +1,13 @@
 //! Unlink: removes an entry. With `directory`, removes an empty directory, bucket or volume.
 
+use ozone_proto::journal::JournalOperation;
 use ozone_model::prefixes::directory_id;
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{DirRef, InodeRow, UnlinkRequest, UnlinkResponse};
+use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, UnlinkRequest, UnlinkResponse};
 use ozone_proto::om::Status;
 use ozone_tables::ChildKey;
 
+use crate::state::journal;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
@@ -172,6 +174,12 @@ pub fn detach_directory(
     name: &[u8],
     id: ObjectId,
 ) -> Result<InodeRow> {
+    let removed = InodeRow {
+        object_id: id.0,
+        kind: InodeKind::Directory.into(),
+        ..Default::default()
+    };
+    journal::record(apply, JournalOperation::Delete, (dir, name), &removed)?;
     apply.delete(tables::DIRECTORY, &ChildKey::of(dir, name));
     let below = usage::limits::remove_directory(apply, dir, id)?;
     namespace::locations::remove(apply, id, dir);

@@ -1,6 +1,7 @@
 //! CommitKey: atomically publishes a key that CreateKey opened, replacing any existing key. Creates missing parent
 //! directories.
 
+use ozone_proto::journal::{JournalOperation, WriteSource};
 use ozone_model::{PosixAcl, acl};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{AclEntry, BlockSource, DirRef, Extent, InodeKind, InodeRow};
@@ -9,6 +10,7 @@ use ozone_tables::FileId;
 
 use super::create::check_path;
 use super::{file, writers};
+use crate::state::journal;
 use crate::access::new_objects;
 use crate::access::privileged_attributes::PRIVILEGED;
 use crate::access::rights::{Access, Right};
@@ -134,7 +136,7 @@ pub fn store_key(
     let path = key_path::split(root, &args.key_name)?;
     check_path(apply, root, &path)?;
     let row = committed_inode(args, new, root, apply)?;
-    put(args, root, &path, row, apply)
+    put(args, root, &path, (row, WriteSource::Put), apply)
 }
 
 /// Inserts a file at `path`, replacing any existing file, and returns its row. The caller must have called [`check_path`].
@@ -142,10 +144,10 @@ pub fn put(
     args: &KeyArgs,
     root: &DirRef,
     path: &[&[u8]],
-    row: InodeRow,
+    new: (InodeRow, WriteSource),
     apply: &mut Apply<'_>,
 ) -> Result<InodeRow> {
-    let (dir, row) = publish(args, root, path, row, apply)?;
+    let (dir, row) = publish(args, root, path, new, apply)?;
     let name = path[path.len() - 1];
     // This command has written the whole map, so its own limits bound the read.
     let file = FileId::of(&dir, &row);
@@ -159,7 +161,7 @@ pub(crate) fn publish(
     args: &KeyArgs,
     root: &DirRef,
     path: &[&[u8]],
-    mut row: InodeRow,
+    (mut row, source): (InodeRow, WriteSource),
     apply: &mut Apply<'_>,
 ) -> Result<(DirRef, InodeRow)> {
     let dir = create_parents(apply, root, path, args)?;
@@ -228,6 +230,10 @@ pub(crate) fn publish(
     object_lock::on_upload(apply, &dir, name, &mut row)?;
     versions::supersede(apply, (&dir, name), old, &mut row, args.holders.as_ref())?;
     insert_entry(apply, &dir, name, &mut row)?;
+    match row.hsync_client {
+        0 => journal::record_write(apply, (&dir, name), &row, source)?,
+        _ => journal::record(apply, JournalOperation::Create, (&dir, name), &row)?,
+    }
     Ok((dir, row))
 }
 
@@ -405,5 +411,6 @@ fn create_directory(
         new_objects::follow_parent(apply, &mut row);
     }
     insert_entry(apply, dir, name, &mut row)?;
+    journal::record(apply, JournalOperation::Create, (dir, name), &row)?;
     Ok(row.object_id)
 }

@@ -1,9 +1,11 @@
 //! The content and the attributes of a received inode.
 
+use ozone_proto::journal::JournalOperation;
 use ozone_model::{ContentUsage, acl};
 use ozone_proto::namespace::{DirRef, InodeRow, ReceivedData};
 use ozone_tables::FileId;
 
+use crate::state::journal;
 use crate::error::{Result, refuse};
 use crate::ops::inode::commit;
 use crate::state::apply::Apply;
@@ -58,6 +60,7 @@ pub(super) fn write(
     row.size = size;
     if let Some(source) = &data.row {
         row = with_attributes(apply, row, source);
+        journal::record_at(apply, JournalOperation::Write, (&slot, Some(location)), &row)?;
     }
     locations::set_key(apply, &row, dir, &location.name);
     apply.account_content(dir, &slot, before, &row)?;

@@ -4,6 +4,7 @@
 //! the old object. The command with the last data publishes the draft. Staged objects and incomplete noncurrent versions
 //! are drafts too, below the name of the stage. The sweep discards all drafts that are left.
 
+use ozone_proto::journal::JournalOperation;
 use ozone_model::ContentUsage;
 use ozone_proto::namespace::{
     BucketRow, DirRef, DraftRow, IncompleteFile, InodeKind, InodeRef, InodeRow, PlacedEntry,
@@ -24,7 +25,7 @@ use crate::state::namespace::{
     self, Slot, StoredInode, bucket_layout, drafts, prefixes, unlink, versions,
 };
 use crate::state::redundancy;
-use crate::state::{encryption, mirror, object_lock, usage};
+use crate::state::{journal, encryption, mirror, object_lock, usage};
 use crate::tables;
 
 /// Drafts that one command discards.
@@ -68,6 +69,7 @@ impl<'a> Objects<'a> {
             .row_key(apply, root, key)?
             .delete(&mut apply.rows);
         apply.name_changed(root, key);
+        journal::record(apply, JournalOperation::Delete, (root, key), &found.row)?;
         apply.account(root, -(usage::of_name(false) + found.row.content_usage()));
         self.insert_draft(
             apply,
@@ -315,6 +317,7 @@ impl<'a> Objects<'a> {
         if mirror::is_import(self.bucket) && row == old {
             return Ok(());
         }
+        journal::Rights::of(&old).record_change(apply, (&slot, None), &row)?;
         apply.account_content(&self.root, &slot, before, &row)?;
         apply.store(&slot, &row)
     }
@@ -468,7 +471,8 @@ impl<'a> Objects<'a> {
             let holders = old.as_ref().map(|it| no_holders(&it.row));
             versions::supersede(apply, (root, key), old, &mut row, holders.as_ref())?;
         }
-        store_entry(apply, root, key, &mut row)
+        store_entry(apply, root, key, &mut row)?;
+        journal::record(apply, JournalOperation::Write, (root, key), &row)
     }
 }
 

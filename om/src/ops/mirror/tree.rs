@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
+use ozone_proto::journal::JournalOperation;
 use ozone_model::ContentUsage;
 use ozone_proto::namespace::{
     BucketRow, DirRef, IncompleteFile, InodeKind, InodeRef, InodeRow, LinkRequest, OpenHolders,
@@ -24,7 +25,7 @@ use crate::ops::inode::{link, rename};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, StoredInode, bucket_layout, unlink, versions};
 use crate::state::redundancy;
-use crate::state::{encryption, mirror};
+use crate::state::{journal, encryption, mirror};
 
 /// Staged entries that one command removes.
 const SWEEP: usize = 500;
@@ -319,6 +320,8 @@ impl<'a> Tree<'a> {
         let mut row = self.closed_row(apply, InodeKind::Directory)?;
         self.touch(apply, self.root)?;
         insert_entry(apply, &self.root, &self.stage.name, &mut row)?;
+        let at = (&self.root, &self.stage.name[..]);
+        journal::record(apply, JournalOperation::Create, at, &row)?;
         Ok(Name {
             dir: self.root.with_parent(row.id()),
             name: name.into(),
@@ -391,6 +394,12 @@ impl<'a> Tree<'a> {
         self.touch(apply, at.dir)?;
         versions::supersede(apply, (&at.dir, &at.name), None, &mut row, None)?;
         insert_entry(apply, &at.dir, &at.name, &mut row)?;
+        // No data follows for an empty file.
+        let operation = match (source.kind(), source.size) {
+            (InodeKind::File, 0) => JournalOperation::Write,
+            _ => JournalOperation::Create,
+        };
+        journal::record(apply, operation, (&at.dir, &at.name), &row)?;
         Ok(row)
     }
 
@@ -415,8 +424,9 @@ impl<'a> Tree<'a> {
         source: &InodeRow,
     ) -> Result<()> {
         self.touched.remove(&found.row.object_id);
-        let before = found.row.content_usage();
+        let (before, rights) = (found.row.content_usage(), journal::Rights::of(&found.row));
         let row = with_attributes(apply, found.row, source);
+        rights.record_change(apply, (&found.slot, None), &row)?;
         apply.account_content(&self.root, &found.slot, before, &row)?;
         apply.store(&found.slot, &row)
     }

@@ -7,6 +7,7 @@
 pub(crate) mod list;
 pub(crate) mod write;
 
+use ozone_proto::journal::WriteSource;
 use ozone_model::Redundancy;
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::{
@@ -308,7 +309,7 @@ pub fn complete(
         copy_of: rewritten.map(|etag| Box::new(CopiedKey { bucket_id, etag })),
         ..args.clone()
     };
-    let row = put(args, &upload.root, &path, row, apply)?;
+    let row = put(args, &upload.root, &path, (row, WriteSource::Multipart), apply)?;
     end(&upload, apply)?;
     Ok(MultipartUploadCompleteResponse {
         expiry: lifecycle::expiry(apply, &upload.root, &args.key_name, &row)?,

@@ -18,6 +18,7 @@ use ozone_proto::om::{
 };
 use ozone_tables::InodeKey;
 
+use crate::state::journal;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{
@@ -205,6 +206,9 @@ impl WriteOperation for SetBucketPropertyRequest {
             .is_none_or(|it| *it != bucket.owner);
         if let Some(owner) = &args.owner_name {
             users::set_owner(apply, &mut bucket, owner)?;
+            if is_new_owner {
+                journal::record_bucket_rights(apply, &bucket)?;
+            }
         }
         quotas::update_mode(&mut bucket, 0);
         held::recount(apply, &bucket)?;

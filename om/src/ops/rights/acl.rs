@@ -1,14 +1,16 @@
 //! GetAcl, AddAcl, RemoveAcl and SetAcl: the native ACLs of volumes, buckets, keys and prefixes.
 
+use ozone_proto::journal::JournalOperation;
 use ozone_model::NativeAcl;
 use ozone_model::native_acl::{ALL, AclEdit, READ, WRITE};
-use ozone_proto::namespace::{AclEntry, AclType, BucketRow, InodeRow, PrefixAcl};
+use ozone_proto::namespace::{InodeRef, AclEntry, AclType, BucketRow, InodeRow, PrefixAcl};
 use ozone_proto::om::ozone_obj::ObjectType;
 use ozone_proto::om::{
     AddAclRequest, AddAclResponse, GetAclRequest, GetAclResponse, OzoneAclInfo, OzoneObj,
     RemoveAclRequest, RemoveAclResponse, SetAclRequest, SetAclResponse,
 };
 
+use crate::state::journal;
 use crate::access::controls::Controls;
 use crate::access::rights::{Access, Right};
 use crate::access::{new_objects, rules};
@@ -187,6 +189,17 @@ fn edit(apply: &mut Apply<'_>, object: &OzoneObj, edit: AclEdit<'_>) -> Result<b
     }
     new_objects::check_count(row.acls.len().max(row.native_acl().len()))?;
     if changed {
+        let [volume, bucket, key] = names(object);
+        // A hard link has further names.
+        let named = match slot {
+            Slot::Inode(_) => {
+                key_path::resolve(apply, &namespace::root_of(apply, volume, bucket)?, key)?
+            }
+            _ => None,
+        };
+        let reference = named.map(|(dir, name, _)| InodeRef::of(dir, name, &row));
+        let at = (&slot, reference.as_ref());
+        journal::record_at(apply, JournalOperation::Rights, at, &row)?;
         store(apply, &slot, row)?;
     }
     Ok(changed)
@@ -212,6 +225,10 @@ fn edit_prefix(apply: &mut Apply<'_>, object: &OzoneObj, edit: AclEdit<'_>) -> R
     edit.apply(&mut acls);
     new_objects::check_count(acls.len())?;
     let changed = acls != old;
+    if changed {
+        // A prefix need not be a path, and its ACL is one of the bucket's rules.
+        journal::record_bucket_rights(apply, &bucket)?;
+    }
     rules.prefixes.push(PrefixAcl { prefix, acls });
     rules::store(apply, bucket, rules)?;
     Ok(changed)

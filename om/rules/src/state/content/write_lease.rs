@@ -5,6 +5,7 @@
 
 use std::collections::HashSet;
 
+use ozone_proto::journal::JournalOperation;
 use ozone_model::ContentUsage;
 use ozone_proto::ids::VolumeId;
 use ozone_proto::namespace::{DirRef, Extent, InodeRow, WriteLeaseRow};
@@ -13,6 +14,7 @@ use ozone_tables::{FileId, WriteLeaseKey};
 
 use super::extents;
 use super::file_map::{self, Change};
+use crate::state::journal;
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::arrival;
@@ -117,7 +119,8 @@ impl WriteLease {
         apply.delete(tables::WRITE_LEASE, &WriteLeaseKey::new(self.file));
         self.change_inode(apply, |apply, slot, row| {
             row.hsync_client = 0;
-            object_lock::on_close(apply, slot, row)
+            object_lock::on_close(apply, slot, row)?;
+            journal::record_at(apply, JournalOperation::Write, (slot, None), row)
         })
     }
 

@@ -23,11 +23,11 @@ const MAX_FORGOTTEN: usize = 1000;
 
 /// Whether the changes of a bucket are recorded.
 pub fn is_on(bucket: &BucketRow) -> bool {
-    !Journal::in_effect(bucket.journal, bucket.id()).is_off
+    !Journal::in_effect(bucket.journal, bucket.id().is_gdpr()).is_off
 }
 
 fn set_limits(head: &mut Head, setting: Option<Journal>) {
-    let limits = Journal::in_effect(setting, head.bucket);
+    let limits = Journal::in_effect(setting, head.bucket.is_gdpr());
     (head.row.max_age_ms, head.row.max_bytes) = match limits.is_off {
         true => (0, 0),
         false => (limits.max_age_ms, limits.max_bytes),
@@ -48,7 +48,7 @@ pub(super) fn open(rows: &impl Rows, dir: &DirRef) -> Result<Option<Head>> {
 
 /// Precedes a change of the setting of `bucket`, or refuses it.
 pub fn configure(apply: &mut Apply<'_>, bucket: &BucketRow, new: Option<&Journal>) -> Result<()> {
-    let limits = Journal::in_effect(new.copied(), bucket.id());
+    let limits = Journal::in_effect(new.copied(), bucket.id().is_gdpr());
     if !AGES_MS.contains(&limits.max_age_ms) || !SIZES.contains(&limits.max_bytes) {
         return Err(refuse::invalid(
             "choose an age of 1 second to 366 days for the journal, and a size of 64 KiB to 1 GiB",

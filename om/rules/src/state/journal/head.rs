@@ -24,27 +24,27 @@ pub(super) struct Head {
 }
 
 impl Head {
-    pub fn find(rows: &impl Rows, bucket: BucketId) -> Result<Option<Self>> {
+    pub(super) fn find(rows: &impl Rows, bucket: BucketId) -> Result<Option<Self>> {
         let row = tables::BUCKET_JOURNAL_HEAD.get(rows, &JournalHeadKey::new(bucket))?;
         Ok(row.map(|row| Self { bucket, row }))
     }
 
     /// Returns the state of a journal that is off, and never had an entry.
-    pub fn new(bucket: BucketId) -> Self {
+    pub(super) fn new(bucket: BucketId) -> Self {
         let row = JournalHead::default();
         Self { bucket, row }
     }
 
-    pub fn is_on(&self) -> bool {
+    pub(super) fn is_on(&self) -> bool {
         self.row.max_bytes > 0
     }
 
     /// Readers get only the entries after this position.
-    pub fn lost(&self) -> JournalPosition {
+    pub(super) fn lost(&self) -> JournalPosition {
         self.row.lost.unwrap_or_default()
     }
 
-    pub fn last(&self) -> JournalPosition {
+    pub(super) fn last(&self) -> JournalPosition {
         self.row.last.unwrap_or_default()
     }
 
@@ -61,14 +61,14 @@ impl Head {
     }
 
     /// Ends all entries so far, and gives each reader a gap.
-    pub fn interrupt(&mut self, index: u64) {
+    pub(super) fn interrupt(&mut self, index: u64) {
         self.row.lost = Some(self.advance(index));
         if self.row.bytes == 0 {
             self.row.swept = self.row.lost;
         }
     }
 
-    pub fn append(&mut self, apply: &mut Apply<'_>, entry: &JournalEntry) -> Result<()> {
+    pub(super) fn append(&mut self, apply: &mut Apply<'_>, entry: &JournalEntry) -> Result<()> {
         let key = BucketJournalKey::new(self.bucket, self.advance(apply.index));
         let value = entry.encode_to_vec();
         if self.row.bytes == 0 {
@@ -89,7 +89,7 @@ impl Head {
     }
 
     /// Removes up to `limit` of the oldest rows while they are `is_due`, and returns their number.
-    pub fn sweep(
+    pub(super) fn sweep(
         &mut self,
         apply: &mut Apply<'_>,
         limit: usize,
@@ -126,12 +126,12 @@ impl Head {
     }
 
     /// Whether rows must go regardless of their age.
-    pub fn has_surplus(&self) -> bool {
+    pub(super) fn has_surplus(&self) -> bool {
         self.row.bytes > self.row.max_bytes || self.row.swept < self.row.lost
     }
 
     /// Stores the state, and queues the journal for its next trimming.
-    pub fn store(mut self, apply: &mut Apply<'_>) {
+    pub(super) fn store(mut self, apply: &mut Apply<'_>) {
         let due_ms = (self.row.bytes > 0).then(|| match self.has_surplus() {
             true => 0,
             false => (self.row.oldest_ms.cast_unsigned()).saturating_add(self.row.max_age_ms),

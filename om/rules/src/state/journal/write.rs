@@ -1,13 +1,17 @@
 //! Records changes. Each function follows its change, and gets the inode as it is afterwards.
 
 use ozone_proto::journal::{JournalEntry, JournalKind, JournalOperation, WriteSource};
-use ozone_proto::namespace::{DirRef, InodeKind, InodeRow};
+use ozone_proto::namespace::{AclEntry, BucketRow, DirRef, InodeKind, InodeRef, InodeRow, XAttr};
+use ozone_tables::{BucketKey, FileId, InodeKey};
+use ozone_model::acl;
 
 use super::bounds;
+use super::head::Head;
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::etag;
-use crate::state::namespace::{self, paths};
+use crate::state::namespace::{self, Slot, StoredInode, links, paths};
+use crate::tables;
 use crate::store::layout_version::Feature;
 
 /// Most characters of an ETag, which the writer of a key chooses.
@@ -42,18 +46,94 @@ pub fn record_write(
     append(apply, JournalOperation::Write, (at, None), row, complete)
 }
 
-/// Records the removal of a name, or with `is_current` false that of a noncurrent version or a delete marker.
-pub fn record_removal(
+/// Records an operation on the inode in `slot`, unless that has no name. Of several names, it takes that in `reference`.
+pub fn record_at(
     apply: &mut Apply<'_>,
-    at: Name<'_>,
+    operation: JournalOperation,
+    (slot, reference): (&Slot, Option<&InodeRef>),
     row: &InodeRow,
-    is_current: bool,
 ) -> Result<()> {
-    let operation = match is_current {
-        true => JournalOperation::Delete,
-        false => JournalOperation::DeleteVersion,
+    let root = |key: &InodeKey| DirRef::root(key.volume, key.bucket);
+    match slot {
+        Slot::Directory(key) | Slot::File(key) => {
+            let dir = root(&key.directory()).with_parent(key.parent());
+            record(apply, operation, (&dir, key.name()), row)
+        }
+        Slot::Key { dir, name } => record(apply, operation, (dir, name), row),
+        Slot::Version(key) if operation == JournalOperation::Rights => {
+            let name = row.noncurrent_key().unwrap_or_default();
+            record(apply, operation, (&root(key), name), row)
+        }
+        // The object of a draft's key gets its rights too.
+        Slot::Draft(key) if operation == JournalOperation::Rights => {
+            let (root, name) = (root(key), &row.draft_key[..]);
+            match namespace::child(apply, &root, name)? {
+                Some(object) => record(apply, operation, (&root, name), &object.row),
+                None => Ok(()),
+            }
+        }
+        Slot::Inode(key) => {
+            let found = StoredInode {
+                slot: slot.clone(),
+                row: row.clone(),
+            };
+            let named = match reference {
+                Some(reference) => links::current_name(apply, reference, &found)?,
+                None => links::first(apply, FileId::new(key.bucket, key.object))?,
+            };
+            named.map_or(Ok(()), |(parent, name)| {
+                record(apply, operation, (&root(key).with_parent(parent), &name), row)
+            })
+        }
+        Slot::Bucket { volume, bucket } => {
+            let found = tables::BUCKET.get(apply, &BucketKey::new(volume, bucket))?;
+            found.map_or(Ok(()), |bucket| record_bucket_rights(apply, &bucket))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The fields of an inode that decide about access.
+#[derive(Debug, PartialEq)]
+pub struct Rights {
+    ids: [u32; 3],
+    owner: String,
+    native: Vec<AclEntry>,
+    posix: Vec<XAttr>,
+}
+
+impl Rights {
+    pub fn of(row: &InodeRow) -> Self {
+        let posix = row.xattrs.iter().filter(|it| acl::is_acl(&it.name));
+        Self {
+            ids: [row.mode, row.uid, row.gid],
+            owner: row.owner.clone(),
+            native: row.acls.clone(),
+            posix: posix.cloned().collect(),
+        }
+    }
+
+    /// Records a change if `row` no longer has these rights; see [`record_at`].
+    pub fn record_change(
+        self,
+        apply: &mut Apply<'_>,
+        at: (&Slot, Option<&InodeRef>),
+        row: &InodeRow,
+    ) -> Result<()> {
+        match self == Self::of(row) {
+            true => Ok(()),
+            false => record_at(apply, JournalOperation::Rights, at, row),
+        }
+    }
+}
+
+/// Records a new owner, ACL, policy or access control of the bucket itself.
+pub fn record_bucket_rights(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
+    let Some(row) = bucket.inode.as_ref().filter(|_| !namespace::is_link(bucket)) else {
+        return Ok(());
     };
-    record(apply, operation, at, row)
+    let root = namespace::bucket_root(bucket);
+    record(apply, JournalOperation::Rights, (&root, b""), row)
 }
 
 /// Records a rename, which may have replaced `to`.
@@ -91,6 +171,14 @@ pub fn record_exchange(
     Ok(())
 }
 
+/// Returns the journal of the bucket of `dir`, if the operation writes to it.
+fn open(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<Head>> {
+    if apply.is_trial() || dir.bucket_id == 0 || !apply.command.layout.has(Feature::Journal) {
+        return Ok(None);
+    }
+    bounds::open(apply, dir)
+}
+
 fn append(
     apply: &mut Apply<'_>,
     operation: JournalOperation,
@@ -98,14 +186,16 @@ fn append(
     row: &InodeRow,
     complete: impl FnOnce(&mut JournalEntry),
 ) -> Result<()> {
-    if apply.is_trial() || dir.bucket_id == 0 || !apply.command.layout.has(Feature::Journal) {
-        return Ok(());
-    }
-    let Some(mut head) = bounds::open(apply, dir)? else {
+    let Some(mut head) = open(apply, dir)? else {
         return Ok(());
     };
     let Some(path) = paths::of(apply, dir, name)? else {
-        return Ok(());
+        // A rename out of a deleted tree has no old path.
+        let appearance = match namespace::is_dir(row) {
+            true => JournalOperation::Create,
+            false => JournalOperation::Link,
+        };
+        return to.map_or(Ok(()), |to| record(apply, appearance, to, row));
     };
     let caller = &apply.command.caller;
     let mut entry = JournalEntry {
@@ -131,7 +221,7 @@ fn append(
 
 /// Returns the fields that come from the inode.
 fn describe(operation: JournalOperation, (dir, name): Name<'_>, row: &InodeRow) -> JournalEntry {
-    use JournalOperation::{Link, Rename, Undelete, Write};
+    use JournalOperation::{Delete, Link, Rename, Undelete, Write};
     let kind = match namespace::kind(row) {
         // The marker of a directory is one key, and stands for nothing below it.
         _ if dir.is_object_store() && !name.is_empty() => JournalKind::File,
@@ -151,7 +241,8 @@ fn describe(operation: JournalOperation, (dir, name): Name<'_>, row: &InodeRow) 
     if row.object_version.is_some() {
         entry.version_id = row.version_id().to_string();
     }
-    if kind == JournalKind::File && matches!(operation, Write | Rename | Link | Undelete) {
+    let has_content = kind == JournalKind::File && !entry.is_delete_marker;
+    if has_content && matches!(operation, Write | Rename | Link | Undelete | Delete) {
         entry.size = row.size;
         // A digest would confirm a guess of the content after its erasure.
         if !dir.bucket().is_gdpr() {

@@ -1,5 +1,6 @@
 //! Removal of a name from an inode. Shared by unlink, rename over a file, and the overwriting and deletion of keys.
 
+use ozone_proto::journal::JournalOperation;
 use ozone_common::ids::SessionId;
 use ozone_kv::Keys;
 use ozone_model::ContentUsage;
@@ -17,7 +18,7 @@ use crate::state::namespace::{
     self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout, kept_drafts, links, versions,
 };
 use crate::state::snapshots::change_log::Changed;
-use crate::state::{retained_sessions, usage};
+use crate::state::{journal, retained_sessions, usage};
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::store::secrets;
@@ -40,6 +41,10 @@ pub fn drop_name(
 ) -> Result<InodeRow> {
     kept_drafts::erase(apply, dir, name)?;
     if versions::setting(apply, dir)?.is_none() {
+        // The entry of a deleted directory stands for all that the purge finds below it.
+        if apply.removal_index == apply.index {
+            journal::record(apply, JournalOperation::Delete, (dir, name), &found.row)?;
+        }
         return remove_name(apply, dir, name, found, keep);
     }
     let row = InodeRow {

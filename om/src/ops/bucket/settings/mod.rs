@@ -138,6 +138,10 @@ fn right_to_set(kind: SettingKind) -> Right {
     actions::of_setting(kind).map_or(Right::Own, |(_, write)| Right::Action(write))
 }
 
+fn decides_access(kind: SettingKind) -> bool {
+    matches!(kind, SettingKind::PublicAccessBlock | SettingKind::Ownership)
+}
+
 fn access_to_set(request: &SetBucketSettingRequest) -> Access<'_> {
     let action = match request.kind() {
         SettingKind::SnapshotSchedule => "schedule snapshots",
@@ -211,6 +215,9 @@ impl WriteOperation for SetBucketSettingRequest {
             );
             return Err(OmError::refused(Status::AtomicWriteConflict, message));
         }
+        if decides_access(self.kind()) {
+            crate::state::journal::record_bucket_rights(apply, &bucket)?;
+        }
         change(apply, bucket, self.kind(), self.value.as_ref())?;
         Ok(SetBucketSettingResponse {})
     }
@@ -221,12 +228,7 @@ impl WriteOperation for SetBucketSettingRequest {
         _client: &[u8],
         leader: &Leader,
     ) -> Result<()> {
-        if reply.is_some()
-            && matches!(
-                self.kind(),
-                SettingKind::PublicAccessBlock | SettingKind::Ownership
-            )
-        {
+        if reply.is_some() && decides_access(self.kind()) {
             revoke_guards(leader).await;
         }
         if reply.is_some() && self.kind() == SettingKind::Encryption {

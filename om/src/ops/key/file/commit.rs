@@ -1,5 +1,6 @@
 //! CommitKey for a file: publishes it in the directory in which it was opened.
 
+use ozone_proto::journal::WriteSource;
 use ozone_common::ids::BlockId;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{DirRef, Extent, InodeRow};
@@ -107,7 +108,7 @@ pub(crate) fn publish(
         args,
         &opened.root,
         &key_path::split(&opened.root, key)?,
-        row,
+        (row, WriteSource::Put),
         apply,
     )
 }

@@ -1,5 +1,6 @@
 //! Applies the steps of a plan. A step is refused if the live tree is no longer as the planner saw it.
 
+use ozone_proto::journal::{JournalOperation, WriteSource};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     BucketRow, DirRef, InodeKind, InodeRef, InodeRow, LinkRequest, OrphanRow, Quota, RenameRequest,
@@ -21,7 +22,7 @@ use crate::state::content::{fencing, packing_queue};
 use crate::state::namespace::unlink::{self, NEVER_LINKED};
 use crate::state::namespace::{self, ROW_VERSION, Slot, StoredInode, versions};
 use crate::state::snapshots::departures;
-use crate::state::{arrival, object_lock, usage};
+use crate::state::{journal, arrival, object_lock, usage};
 use crate::tables;
 
 pub(super) fn apply_all(
@@ -210,6 +211,9 @@ impl Entry<'_> {
         }
         row.ctime_ns = apply.time_ns;
         fencing::check_and_stamp(&mut row.attribute_stamp, None, apply.command)?;
+        let reference = self.reference(row.object_id);
+        let at = (&live.slot, Some(&reference));
+        journal::Rights::of(&live.row).record_change(apply, at, &row)?;
         apply.store(&live.slot, &row)
     }
 
@@ -236,6 +240,10 @@ impl Entry<'_> {
         let replaced = self.replaced(apply)?;
         versions::supersede(apply, (dir, name), replaced, &mut row, holders)?;
         create::insert_entry(apply, dir, name, &mut row)?;
+        match namespace::kind(&row) {
+            InodeKind::File => journal::record_write(apply, (dir, name), &row, WriteSource::Copy)?,
+            _ => journal::record(apply, JournalOperation::Create, (dir, name), &row)?,
+        }
         match copy.quota {
             Some(quota) => self.limit(apply, row.id(), quota),
             None => Ok(()),

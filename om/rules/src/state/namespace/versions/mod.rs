@@ -5,6 +5,7 @@
 
 mod entries;
 
+use ozone_proto::journal::JournalOperation;
 use ozone_model::ContentUsage;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, ObjectVersion, OpenHolders};
@@ -14,6 +15,7 @@ use ozone_tables::{BucketVersioning, Counter, FileId, InodeKey, NullVersionKey, 
 
 pub use self::entries::{Entries, Entry};
 use super::{ROW_VERSION, Slot, StoredInode, flat, locations, unlink};
+use crate::state::journal;
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::usage;
@@ -198,6 +200,7 @@ pub fn add_marker(
         .is_delete_marker = true;
     insert(apply, root, name, &mut marker);
     apply.account(root, usage::of_name(false));
+    journal::record(apply, JournalOperation::Delete, (root, name), &marker)?;
     Ok(marker)
 }
 
@@ -212,6 +215,11 @@ pub fn remove(
     let Some(found) = find(apply, root, name, id)? else {
         return Ok(None);
     };
+    let operation = match found.slot {
+        Slot::Version(_) => JournalOperation::DeleteVersion,
+        _ => JournalOperation::Delete,
+    };
+    journal::record(apply, operation, (root, name), &found.row)?;
     let (removed, next) = if matches!(found.slot, Slot::Version(_)) {
         let removed = discard(apply, root, name, found, holders)?;
         let may_uncover = removed.is_delete_marker() && super::child(apply, root, name)?.is_none();
@@ -288,6 +296,9 @@ pub fn merge(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], mut row: InodeRo
     if is_newest && !row.is_delete_marker() {
         return store_current(apply, root, name, &row);
     }
+    if is_newest {
+        journal::record(apply, JournalOperation::Delete, (root, name), &row)?;
+    }
     locations::set_key(apply, &row, root, name);
     insert(apply, root, name, &mut row);
     Ok(())
@@ -319,6 +330,7 @@ fn promote(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], mut row: InodeRow)
 }
 
 fn store_current(apply: &mut Apply<'_>, root: &DirRef, name: &[u8], row: &InodeRow) -> Result<()> {
+    journal::record(apply, JournalOperation::Write, (root, name), row)?;
     locations::set_key(apply, row, root, name);
     apply.name_changed(root, name);
     apply.store(

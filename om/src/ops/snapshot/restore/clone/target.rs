@@ -47,6 +47,7 @@ pub(super) fn create(
         encryption: source.encryption.clone(),
         public_access_block: source.public_access_block,
         ownership: source.ownership,
+        journal: source.journal,
         ..namespace::bucket(apply, volume, name)?
     };
     // Only the text of a policy names its bucket.
