@@ -8,7 +8,9 @@ use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::hdds::DefaultReplicationConfig;
 use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{BucketArgs, BucketInfo, BucketLayoutProto, StorageTypeProto};
-use ozone_client::wire::settings::{BucketSetting, Encryption, Journal, ObjectLock, TypedSetting, Versioning};
+use ozone_client::wire::settings::{
+    BucketSetting, Encryption, Journal, ObjectLock, TypedSetting, Versioning,
+};
 use serde::Serialize;
 
 use crate::args::replication::{ReplicationOptions, ReplicationView};
@@ -223,7 +225,11 @@ impl BucketCommand {
             Self::Delete(delete) => delete.run(shell).await,
             Self::Clone(clone) => clone.run(shell).await,
             Self::Link(link) => link.run(shell).await,
-            Self::Update { target, user, journal } => {
+            Self::Update {
+                target,
+                user,
+                journal,
+            } => {
                 journal.update(&target.uri, shell).await?;
                 target.set_owner(user, shell).await
             }
@@ -286,7 +292,8 @@ impl Create {
         if self.object_lock {
             info.settings.push(ObjectLock::default().into());
         }
-        info.settings.extend(self.journal.over(None, gdpr).map(BucketSetting::from));
+        info.settings
+            .extend(self.journal.over(None, gdpr).map(BucketSetting::from));
         client.objects().create_bucket_with(info).await?;
         match self.verbose {
             true => self.target.info(shell).await,

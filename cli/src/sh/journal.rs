@@ -85,7 +85,10 @@ mod tests {
             ..Default::default()
         };
         let new = size.over(Some(old), true).unwrap();
-        assert_eq!((new.max_age_ms, new.max_bytes, new.is_off), (5000, 1 << 20, false));
+        assert_eq!(
+            (new.max_age_ms, new.max_bytes, new.is_off),
+            (5000, 1 << 20, false)
+        );
         assert!(size.over(None, true).unwrap().is_off);
         assert_eq!(JournalOptions::default().over(Some(old), false), None);
     }

@@ -16,6 +16,7 @@ mod gdpr;
 mod guessed_ids;
 mod inline_packing;
 mod invariants;
+mod journal;
 mod lifecycle;
 mod locations;
 mod locks;

@@ -14,7 +14,7 @@ use ozone_proto::om::{
 use crate::support::{Om, extent};
 
 /// Names the key with ten bytes in each of `blocks`.
-fn args(blocks: &[i64]) -> KeyArgs {
+pub(crate) fn args(blocks: &[i64]) -> KeyArgs {
     let location = |local: &i64| {
         let mut location = KeyLocation {
             length: 10,
@@ -34,7 +34,7 @@ fn args(blocks: &[i64]) -> KeyArgs {
     }
 }
 
-fn open(om: &mut Om, blocks: &[i64]) -> u64 {
+pub(crate) fn open(om: &mut Om, blocks: &[i64]) -> u64 {
     let create = CreateKeyRequest {
         key_args: args(&blocks[..1]),
         file: Some(FileOptions {

@@ -5,7 +5,6 @@ use ozone_proto::om::{
     SetBucketPolicyResponse, Status,
 };
 
-use crate::state::journal;
 use crate::access::admins::ACL_KEY;
 use crate::access::controls::Controls;
 use crate::access::rights::{Access, Right};
@@ -20,6 +19,7 @@ use crate::ops::operation::{
 use crate::ops::rights::check_access::revoke_guards;
 use crate::replica::Replica;
 use crate::state::apply::Apply;
+use crate::state::journal;
 use crate::state::namespace;
 use crate::state::principal::Principal;
 use crate::state::target::Target;

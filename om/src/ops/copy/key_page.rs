@@ -5,9 +5,9 @@
 
 use std::borrow::Cow;
 
-use ozone_proto::journal::WriteSource;
 use ozone_common::ids::SessionId;
 use ozone_proto::ids::ObjectId;
+use ozone_proto::journal::WriteSource;
 use ozone_proto::namespace::{DirRef, InodeRow, OrphanRow, SourcePage, SourceVersion};
 use ozone_proto::om::{CopyKeyPageRequest, CopyKeyPageResponse, CopyKeyRequest, KeyArgs, Status};
 use ozone_tables::{FileId, InodeKey, SessionOrphanKey};

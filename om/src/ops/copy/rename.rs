@@ -4,10 +4,10 @@
 use ozone_proto::journal::WriteSource;
 use ozone_proto::namespace::{DirRef, InodeRow, OpenHolders, RenameRequest, RenameResponse};
 
-use crate::state::journal;
 use crate::error::{Result, refuse};
 use crate::ops::draft;
 use crate::state::apply::{Apply, without_location};
+use crate::state::journal;
 use crate::state::namespace::{StoredInode, unlink, versions};
 
 /// The reply has the object id of the target. Fails with `CROSS_DEVICE` if the caller has to copy the data.

@@ -1,9 +1,9 @@
 //! ListDrafts, RecoverDraft and DeleteDraft: the commands of an owner for [abandoned drafts](kept_drafts).
 
-use ozone_proto::journal::JournalOperation;
 use ozone_kv::EncodeKey;
 use ozone_model::{CopiedBits, NativeAcl, PosixAcl};
 use ozone_proto::ids::ObjectId;
+use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{
     DeleteDraftRequest, DeleteDraftResponse, DirRef, InodeRow, KeptDraft, KeptDraftRow,
     ListDraftsRequest, ListDraftsResponse, RecoverDraftRequest, RecoverDraftResponse,
@@ -11,7 +11,6 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use ozone_tables::KeptDraftKey;
 
-use crate::state::journal;
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse, unless_refused};
 use crate::ops::operation::{
@@ -20,6 +19,7 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::content::packing_queue;
+use crate::state::journal;
 use crate::state::namespace::{self, bucket_layout, drafts, kept_drafts, prefixes};
 use crate::state::principal::Principal;
 use crate::state::target::Target;

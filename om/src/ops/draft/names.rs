@@ -1,8 +1,8 @@
 //! Create, Link, Unlink, Rename and SetAttr of a mount in an object store. A name is a whole key, or the prefix of a directory.
 
-use ozone_proto::journal::{JournalOperation, WriteSource};
 use ozone_model::prefixes::split;
 use ozone_model::{CopiedBits, PosixAcl, acl};
+use ozone_proto::journal::{JournalOperation, WriteSource};
 use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, DraftRow, Inode, InodeKind, InodeRef, InodeRow,
     LinkRequest, LinkResponse, RenameRequest, RenameResponse, SetAttrRequest, SetAttrResponse,
@@ -11,7 +11,6 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use ozone_tables::DraftKey;
 
-use crate::state::journal;
 use crate::access::new_objects;
 use crate::access::rights::Right;
 use crate::error::{OmError, Result, refuse};
@@ -19,6 +18,7 @@ use crate::ops::copy::page;
 use crate::ops::inode;
 use crate::state::apply::{Apply, without_location};
 use crate::state::content::etag;
+use crate::state::journal;
 use crate::state::namespace::markers;
 use crate::state::namespace::{
     self, Slot, StoredInode, bucket_layout, drafts, kept_drafts, prefixes, unlink,

@@ -3,7 +3,6 @@
 use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{DirRef, InodeRow, OpenHolders, PublishRequest, PublishResponse};
 
-use crate::state::journal;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse, unless_refused};
 use crate::leader::grants::Leasable;
@@ -13,6 +12,7 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::content::etag;
+use crate::state::journal;
 use crate::state::namespace::{self, Slot, drafts};
 use crate::state::target::Target;
 use crate::store::layout_version::Feature;

@@ -1,9 +1,9 @@
 //! Create: adds a file, directory, symbolic link or special file to a directory. A new directory in `/` is a volume,
 //! and a new directory in a volume is a bucket.
 
-use ozone_proto::journal::JournalOperation;
 use ozone_model::hadoop::trash::TRASH;
 use ozone_model::{ContentUsage, PosixAcl};
+use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, Inode, InodeKind, InodeRow, LocationRow, Replication,
 };
@@ -11,7 +11,6 @@ use ozone_proto::om::{BucketLayoutProto, Status};
 use ozone_tables::{ChildKey, InodeKey};
 
 use super::tmpfile;
-use crate::state::journal;
 use crate::access::new_objects;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
@@ -26,6 +25,7 @@ use crate::ops::{bucket, session, volume};
 use crate::state::apply::{Apply, without_location};
 use crate::state::arrival;
 use crate::state::encryption;
+use crate::state::journal;
 use crate::state::namespace::{self, Level, ROW_VERSION, SETGID, bucket_layout, implied};
 use crate::state::redundancy;
 use crate::state::target::Target;

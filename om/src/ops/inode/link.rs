@@ -5,7 +5,6 @@ use ozone_proto::namespace::{InodeKind, InodeRow, LinkRequest, LinkResponse};
 use ozone_proto::om::Status;
 use ozone_tables::{ChildKey, FileId, InodeKey};
 
-use crate::state::journal;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
@@ -15,6 +14,7 @@ use crate::ops::operation::{
 };
 use crate::state::apply::{Apply, without_location};
 use crate::state::arrival;
+use crate::state::journal;
 use crate::state::namespace::{self, ROW_VERSION, Slot, bucket_layout, implied, links};
 use crate::state::target::Target;
 use crate::state::usage;

@@ -8,7 +8,6 @@ use ozone_proto::namespace::{InodeKind, InodeRow, SetAttrRequest, SetAttrRespons
 use ozone_proto::om::Status;
 use ozone_tables::FileId;
 
-use crate::state::journal;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::grants::Leasable;
@@ -21,6 +20,7 @@ use crate::state::apply::{Apply, CommandContext};
 use crate::state::arrival;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{fencing, write_lease};
+use crate::state::journal;
 use crate::state::limits;
 use crate::state::namespace::{self, Slot, implied, markers, prefixes, unlink};
 use crate::state::object_lock;

@@ -1,18 +1,18 @@
 //! Files that are created without a name (`O_TMPFILE`). Such a file is an orphan of its session, and so is reclaimed
 //! when the session releases it or ends, unless Link names it first.
 
-use ozone_proto::journal::JournalOperation;
 use ozone_common::ids::SessionId;
+use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, InodeKind, LinkResponse, OrphanRow,
 };
 use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 
 use super::{commit, create};
-use crate::state::journal;
 use crate::error::{Result, refuse};
 use crate::state::apply::{Apply, without_location};
 use crate::state::content::packing_queue;
+use crate::state::journal;
 use crate::state::namespace::unlink::{self, NEVER_LINKED};
 use crate::state::namespace::{self, ROW_VERSION};
 use crate::state::usage::unlinked;

@@ -1,13 +1,12 @@
 //! Unlink: removes an entry. With `directory`, removes an empty directory, bucket or volume.
 
-use ozone_proto::journal::JournalOperation;
 use ozone_model::prefixes::directory_id;
 use ozone_proto::ids::ObjectId;
+use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, UnlinkRequest, UnlinkResponse};
 use ozone_proto::om::Status;
 use ozone_tables::ChildKey;
 
-use crate::state::journal;
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
@@ -18,6 +17,7 @@ use crate::ops::operation::{
 };
 use crate::ops::{bucket, volume};
 use crate::state::apply::{Apply, without_location};
+use crate::state::journal;
 use crate::state::namespace::{self, Level, Slot, StoredInode, unlink};
 use crate::state::target::Target;
 use crate::state::usage;

@@ -1,8 +1,8 @@
 //! CommitKey: atomically publishes a key that CreateKey opened, replacing any existing key. Creates missing parent
 //! directories.
 
-use ozone_proto::journal::{JournalOperation, WriteSource};
 use ozone_model::{PosixAcl, acl};
+use ozone_proto::journal::{JournalOperation, WriteSource};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{AclEntry, BlockSource, DirRef, Extent, InodeKind, InodeRow};
 use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, KeyLocation, Status};
@@ -10,7 +10,6 @@ use ozone_tables::FileId;
 
 use super::create::check_path;
 use super::{file, writers};
-use crate::state::journal;
 use crate::access::new_objects;
 use crate::access::privileged_attributes::PRIVILEGED;
 use crate::access::rights::{Access, Right};
@@ -28,6 +27,7 @@ use crate::state::assignment;
 use crate::state::content::block_refs::Referrer;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{etag, extents, packing_queue, write_lease};
+use crate::state::journal;
 use crate::state::limits;
 use crate::state::namespace::{self, key_path, markers, versions};
 use crate::state::object_lock;

@@ -1,17 +1,17 @@
 //! The content and the attributes of a received inode.
 
-use ozone_proto::journal::JournalOperation;
 use ozone_model::{ContentUsage, acl};
+use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{DirRef, InodeRow, ReceivedData};
 use ozone_tables::FileId;
 
-use crate::state::journal;
 use crate::error::{Result, refuse};
 use crate::ops::inode::commit;
 use crate::state::apply::Apply;
 use crate::state::arrival;
 use crate::state::content::file_map::{self, Change};
 use crate::state::content::{etag, extents, packing_queue};
+use crate::state::journal;
 use crate::state::limits;
 use crate::state::namespace::{self, StoredInode, locations, unlink};
 use crate::store::layout_version::Feature;
@@ -60,7 +60,12 @@ pub(super) fn write(
     row.size = size;
     if let Some(source) = &data.row {
         row = with_attributes(apply, row, source);
-        journal::record_at(apply, JournalOperation::Write, (&slot, Some(location)), &row)?;
+        journal::record_at(
+            apply,
+            JournalOperation::Write,
+            (&slot, Some(location)),
+            &row,
+        )?;
     }
     locations::set_key(apply, &row, dir, &location.name);
     apply.account_content(dir, &slot, before, &row)?;

@@ -4,8 +4,8 @@
 //! the old object. The command with the last data publishes the draft. Staged objects and incomplete noncurrent versions
 //! are drafts too, below the name of the stage. The sweep discards all drafts that are left.
 
-use ozone_proto::journal::JournalOperation;
 use ozone_model::ContentUsage;
+use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{
     BucketRow, DirRef, DraftRow, IncompleteFile, InodeKind, InodeRef, InodeRow, PlacedEntry,
     Receipt, ReceivedData, StagedEntry,
@@ -25,7 +25,7 @@ use crate::state::namespace::{
     self, Slot, StoredInode, bucket_layout, drafts, prefixes, unlink, versions,
 };
 use crate::state::redundancy;
-use crate::state::{journal, encryption, mirror, object_lock, usage};
+use crate::state::{encryption, journal, mirror, object_lock, usage};
 use crate::tables;
 
 /// Drafts that one command discards.

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
-use ozone_proto::journal::JournalOperation;
 use ozone_model::ContentUsage;
+use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{
     BucketRow, DirRef, IncompleteFile, InodeKind, InodeRef, InodeRow, LinkRequest, OpenHolders,
     PlacedEntry, Receipt, ReceivedData, RenameRequest, StagedEntry,
@@ -25,7 +25,7 @@ use crate::ops::inode::{link, rename};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, StoredInode, bucket_layout, unlink, versions};
 use crate::state::redundancy;
-use crate::state::{journal, encryption, mirror};
+use crate::state::{encryption, journal, mirror};
 
 /// Staged entries that one command removes.
 const SWEEP: usize = 500;

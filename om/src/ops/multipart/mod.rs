@@ -7,9 +7,9 @@
 pub(crate) mod list;
 pub(crate) mod write;
 
-use ozone_proto::journal::WriteSource;
 use ozone_model::Redundancy;
 use ozone_proto::hdds::KeyValue;
+use ozone_proto::journal::WriteSource;
 use ozone_proto::namespace::{
     DirRef, Extent, InodeKind, InodeRow, MultipartRow, PartRow, PartRun, UploadedParts,
 };
@@ -309,7 +309,13 @@ pub fn complete(
         copy_of: rewritten.map(|etag| Box::new(CopiedKey { bucket_id, etag })),
         ..args.clone()
     };
-    let row = put(args, &upload.root, &path, (row, WriteSource::Multipart), apply)?;
+    let row = put(
+        args,
+        &upload.root,
+        &path,
+        (row, WriteSource::Multipart),
+        apply,
+    )?;
     end(&upload, apply)?;
     Ok(MultipartUploadCompleteResponse {
         expiry: lifecycle::expiry(apply, &upload.root, &args.key_name, &row)?,

@@ -18,7 +18,6 @@ use ozone_proto::om::{
 };
 use ozone_tables::InodeKey;
 
-use crate::state::journal;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{
@@ -27,6 +26,7 @@ use crate::ops::operation::{
 };
 use crate::state::apply::Apply;
 use crate::state::assignment;
+use crate::state::journal;
 use crate::state::limits;
 use crate::state::namespace::{self, implied, key_path};
 use crate::state::redundancy::{RequestedRedundancy, requested_class};

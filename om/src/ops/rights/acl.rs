@@ -1,16 +1,15 @@
 //! GetAcl, AddAcl, RemoveAcl and SetAcl: the native ACLs of volumes, buckets, keys and prefixes.
 
-use ozone_proto::journal::JournalOperation;
 use ozone_model::NativeAcl;
 use ozone_model::native_acl::{ALL, AclEdit, READ, WRITE};
-use ozone_proto::namespace::{InodeRef, AclEntry, AclType, BucketRow, InodeRow, PrefixAcl};
+use ozone_proto::journal::JournalOperation;
+use ozone_proto::namespace::{AclEntry, AclType, BucketRow, InodeRef, InodeRow, PrefixAcl};
 use ozone_proto::om::ozone_obj::ObjectType;
 use ozone_proto::om::{
     AddAclRequest, AddAclResponse, GetAclRequest, GetAclResponse, OzoneAclInfo, OzoneObj,
     RemoveAclRequest, RemoveAclResponse, SetAclRequest, SetAclResponse,
 };
 
-use crate::state::journal;
 use crate::access::controls::Controls;
 use crate::access::rights::{Access, Right};
 use crate::access::{new_objects, rules};
@@ -24,6 +23,7 @@ use crate::ops::rights::check_access::revoke_guards;
 use crate::replica::Replica;
 use crate::state::apply::Apply;
 use crate::state::content::fencing;
+use crate::state::journal;
 use crate::state::namespace::{self, Slot, StoredInode, key_path};
 use crate::state::principal::Principal;
 use crate::state::reads::key_info::{self, FROM_MODE};

@@ -114,7 +114,7 @@ fn the_change_log_does_not_grow_with_repeated_changes_or_temporary_names() {
             .create(DirRef { parent_id, ..root }, "part", InodeKind::File);
         model.delete_tree();
         model.reclaim_all();
-        assert_eq!(model.om.rows(tables::CHANGE_LOG), 1, "round {round}");
+        assert_eq!(model.om.keys(tables::CHANGE_LOG).len(), 1, "round {round}");
     }
     model.snapshot();
     model.check_snapshots();
@@ -137,7 +137,10 @@ fn the_change_log_does_not_grow_with_snapshots_that_come_and_go_after_an_older_o
                 .om
                 .call(Body::Rename(rename(root, "draft", root, name)));
         }
-        assert!(model.om.rows(tables::CHANGE_LOG) <= 6, "round {round}");
+        assert!(
+            model.om.keys(tables::CHANGE_LOG).len() <= 6,
+            "round {round}"
+        );
     }
     model.snapshot();
     model.check_snapshots();

@@ -46,7 +46,7 @@ fn snapshots_preserve_their_trees_and_retain_exactly_their_blocks() {
             model.om.rows(tables::BLOCK_REF),
             model.om.rows(tables::SNAPSHOT_BLOCK),
             model.om.rows(tables::SNAPSHOT_DELETED),
-            model.om.rows(tables::CHANGE_LOG),
+            model.om.keys(tables::CHANGE_LOG).len(),
             model.om.keys(tables::DEPARTURE).len(),
             model.om.keys(tables::DEPARTURE_ORDER).len(),
             model.om.rows(tables::LINK),

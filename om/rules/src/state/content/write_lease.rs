@@ -5,19 +5,19 @@
 
 use std::collections::HashSet;
 
-use ozone_proto::journal::JournalOperation;
 use ozone_model::ContentUsage;
 use ozone_proto::ids::VolumeId;
+use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{DirRef, Extent, InodeRow, WriteLeaseRow};
 use ozone_proto::om::Status;
 use ozone_tables::{FileId, WriteLeaseKey};
 
 use super::extents;
 use super::file_map::{self, Change};
-use crate::state::journal;
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::arrival;
+use crate::state::journal;
 use crate::state::limits;
 use crate::state::namespace::{self, Slot, links, locations, unlink};
 use crate::state::object_lock;

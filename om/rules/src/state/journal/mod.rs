@@ -9,4 +9,6 @@ mod write;
 
 pub use self::bounds::{Due, configure, due, forget, is_on, trim};
 pub use self::read::{Page, end, read, seek};
-pub use self::write::{Rights, record, record_at, record_bucket_rights, record_exchange, record_rename, record_write};
+pub use self::write::{
+    Rights, record, record_at, record_bucket_rights, record_exchange, record_rename, record_write,
+};

@@ -1,9 +1,9 @@
 //! Records changes. Each function follows its change, and gets the inode as it is afterwards.
 
+use ozone_model::acl;
 use ozone_proto::journal::{JournalEntry, JournalKind, JournalOperation, WriteSource};
 use ozone_proto::namespace::{AclEntry, BucketRow, DirRef, InodeKind, InodeRef, InodeRow, XAttr};
 use ozone_tables::{BucketKey, FileId, InodeKey};
-use ozone_model::acl;
 
 use super::bounds;
 use super::head::Head;
@@ -11,8 +11,8 @@ use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::etag;
 use crate::state::namespace::{self, Slot, StoredInode, links, paths};
-use crate::tables;
 use crate::store::layout_version::Feature;
+use crate::tables;
 
 /// Most characters of an ETag, which the writer of a key chooses.
 const MAX_ETAG: usize = 256;
@@ -82,7 +82,12 @@ pub fn record_at(
                 None => links::first(apply, FileId::new(key.bucket, key.object))?,
             };
             named.map_or(Ok(()), |(parent, name)| {
-                record(apply, operation, (&root(key).with_parent(parent), &name), row)
+                record(
+                    apply,
+                    operation,
+                    (&root(key).with_parent(parent), &name),
+                    row,
+                )
             })
         }
         Slot::Bucket { volume, bucket } => {
@@ -129,7 +134,11 @@ impl Rights {
 
 /// Records a new owner, ACL, policy or access control of the bucket itself.
 pub fn record_bucket_rights(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
-    let Some(row) = bucket.inode.as_ref().filter(|_| !namespace::is_link(bucket)) else {
+    let Some(row) = bucket
+        .inode
+        .as_ref()
+        .filter(|_| !namespace::is_link(bucket))
+    else {
         return Ok(());
     };
     let root = namespace::bucket_root(bucket);

@@ -1,10 +1,10 @@
 //! Removal of a name from an inode. Shared by unlink, rename over a file, and the overwriting and deletion of keys.
 
-use ozone_proto::journal::JournalOperation;
 use ozone_common::ids::SessionId;
 use ozone_kv::Keys;
 use ozone_model::ContentUsage;
 use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
+use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{
     Change, DeletedRow, DirRef, InodeKind, InodeRow, OpenHolders, OrphanRow,
 };

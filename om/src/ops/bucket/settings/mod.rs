@@ -139,7 +139,10 @@ fn right_to_set(kind: SettingKind) -> Right {
 }
 
 fn decides_access(kind: SettingKind) -> bool {
-    matches!(kind, SettingKind::PublicAccessBlock | SettingKind::Ownership)
+    matches!(
+        kind,
+        SettingKind::PublicAccessBlock | SettingKind::Ownership
+    )
 }
 
 fn access_to_set(request: &SetBucketSettingRequest) -> Access<'_> {

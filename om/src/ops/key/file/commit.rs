@@ -1,7 +1,7 @@
 //! CommitKey for a file: publishes it in the directory in which it was opened.
 
-use ozone_proto::journal::WriteSource;
 use ozone_common::ids::BlockId;
+use ozone_proto::journal::WriteSource;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{DirRef, Extent, InodeRow};
 use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, Status};

@@ -1,7 +1,7 @@
 //! Applies the steps of a plan. A step is refused if the live tree is no longer as the planner saw it.
 
-use ozone_proto::journal::{JournalOperation, WriteSource};
 use ozone_proto::ids::ObjectId;
+use ozone_proto::journal::{JournalOperation, WriteSource};
 use ozone_proto::namespace::{
     BucketRow, DirRef, InodeKind, InodeRef, InodeRow, LinkRequest, OrphanRow, Quota, RenameRequest,
     UnlinkRequest,
@@ -22,7 +22,7 @@ use crate::state::content::{fencing, packing_queue};
 use crate::state::namespace::unlink::{self, NEVER_LINKED};
 use crate::state::namespace::{self, ROW_VERSION, Slot, StoredInode, versions};
 use crate::state::snapshots::departures;
-use crate::state::{journal, arrival, object_lock, usage};
+use crate::state::{arrival, journal, object_lock, usage};
 use crate::tables;
 
 pub(super) fn apply_all(

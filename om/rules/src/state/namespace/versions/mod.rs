@@ -5,9 +5,9 @@
 
 mod entries;
 
-use ozone_proto::journal::JournalOperation;
 use ozone_model::ContentUsage;
 use ozone_proto::ids::ObjectId;
+use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, ObjectVersion, OpenHolders};
 use ozone_proto::settings::Versioning;
 use ozone_proto::version::{self, VersionId};
@@ -15,9 +15,9 @@ use ozone_tables::{BucketVersioning, Counter, FileId, InodeKey, NullVersionKey, 
 
 pub use self::entries::{Entries, Entry};
 use super::{ROW_VERSION, Slot, StoredInode, flat, locations, unlink};
-use crate::state::journal;
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
+use crate::state::journal;
 use crate::state::usage;
 use crate::store::rows::Rows;
 use crate::tables;
