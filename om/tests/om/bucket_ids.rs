@@ -74,13 +74,14 @@ fn inline_data(om: &Om, file: &Inode) -> ozone_om::Result<Vec<u8>> {
     }
 }
 
-/// Returns all tables except those with counters and times.
+/// Returns all tables except those with counters, times and history.
 fn file_rows(om: &Om) -> BTreeMap<&'static str, Vec<Row>> {
     let mut rows = om.dump();
     for table in [
         tables::META,
         tables::TRANSACTION_INFO,
         tables::BUCKET.spec(),
+        tables::BUCKET_JOURNAL.spec(),
     ] {
         rows.remove(table.name);
     }
