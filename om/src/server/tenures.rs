@@ -33,6 +33,7 @@ use crate::workers::lifecycle::LifecycleWorker;
 use crate::workers::missing_copies::MissingCopySearch;
 use crate::workers::moves::follower::MoveFollower;
 use crate::workers::prefix_index::PrefixIndexer;
+use crate::workers::purged_names::PurgedNames;
 use crate::workers::recount::Recount;
 use crate::workers::restore::Restorer;
 use crate::workers::s3_secrets::EncryptSecrets;
@@ -191,6 +192,9 @@ impl Tenures {
             runner: runner.clone(),
             interval: duration("ozone.om.open.key.cleanup.service.interval")?,
             age: duration("ozone.om.open.key.expire.threshold")?,
+        });
+        workers.spawn(PurgedNames {
+            runner: runner.clone(),
         });
         workers.spawn(UploadCleanup {
             runner: runner.clone(),

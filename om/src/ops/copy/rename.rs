@@ -68,7 +68,7 @@ fn move_inode(
     )?;
     let to = (root, &request.to_name[..]);
     match is_temporary {
-        true => journal::record_rename(apply, (root, &request.from_name), to, &row)?,
+        true => journal::record_rename(apply, (root, &request.from_name), to, &row, None)?,
         false => journal::record_write(apply, to, &row, WriteSource::Copy)?,
     }
     Ok(row.object_id)

@@ -16,6 +16,7 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
 use crate::state::content::{block_usage, file_map};
+use crate::state::journal::tree::purged;
 use crate::state::namespace::{self, unlink};
 use crate::state::{journal, open_keys, usage};
 use crate::tables;
@@ -71,6 +72,7 @@ pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeRespo
     for key in decoded(&request.uploads) {
         multipart::expire(&key, apply)?;
     }
+    purged::forget(apply, decoded(&request.purged_names))?;
     for it in &request.journals {
         journal::trim(apply, BucketId(it.bucket_id), it.cutoff_ms, &mut left)?;
     }
@@ -156,6 +158,7 @@ fn expand(
     apply.usage.tree_quotas = deleted.quotas;
     let entries = ChildKey::in_directory(&dir);
     for (child, row) in tables::DIRECTORY.scan(apply, &entries, *left)? {
+        purged::remember(apply, &dir, child.name(), &row)?;
         apply.delete(tables::DIRECTORY, &child);
         apply.log_entry_change(*key, child.name());
         usage::limits::remove_directory(apply, &dir, row.id())?;
@@ -166,6 +169,7 @@ fn expand(
     }
     for child in tables::FILE.scan_keys(apply, &entries, *left)? {
         if let Some(found) = namespace::child(apply, &dir, child.name())? {
+            purged::remember(apply, &dir, child.name(), &found.row)?;
             let object_id = found.row.object_id;
             let no_sessions = OpenHolders {
                 object_id,

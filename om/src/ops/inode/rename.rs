@@ -170,6 +170,7 @@ pub(crate) fn move_entry(request: &RenameRequest, apply: &mut Apply<'_>) -> Resu
         return exchange(apply, &moves, source, target);
     }
     check_loop(apply, &moves.to, &source)?;
+    let replaced = target.as_ref().map(|it| it.row.clone());
     let (replaced_id, replaced_nlink) = match target {
         None => (0, 0),
         Some(_) if request.no_replace => return Err(refuse::exists(&request.to_name)),
@@ -189,7 +190,7 @@ pub(crate) fn move_entry(request: &RenameRequest, apply: &mut Apply<'_>) -> Resu
     object_lock::on_rename(apply, moves.from_name, &to, &mut row)?;
     attach(apply, &moves.to, moves.to_name, id, row)?;
     let names = ((&from, moves.from_name), (&to, moves.to_name));
-    journal::record_rename(apply, names.0, names.1, &source.row)?;
+    journal::record_rename(apply, names.0, names.1, &source.row, replaced.as_ref())?;
     if request.whiteout {
         leave_whiteout(apply, &from, moves.from_name)?;
     }

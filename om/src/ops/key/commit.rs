@@ -228,12 +228,10 @@ pub(crate) fn publish(
     }
     row.first_object_id = old.as_ref().map_or(0, |old| old.row.first_id());
     object_lock::on_upload(apply, &dir, name, &mut row)?;
+    let replaced_id = old.as_ref().map_or(0, |it| it.row.object_id);
     versions::supersede(apply, (&dir, name), old, &mut row, args.holders.as_ref())?;
     insert_entry(apply, &dir, name, &mut row)?;
-    match row.hsync_client {
-        0 => journal::record_write(apply, (&dir, name), &row, source)?,
-        _ => journal::record(apply, JournalOperation::Create, (&dir, name), &row)?,
-    }
+    journal::record_upload(apply, (&dir, name), (&row, source), replaced_id)?;
     Ok((dir, row))
 }
 

@@ -5,10 +5,12 @@
 mod bounds;
 mod head;
 mod read;
+pub mod tree;
 mod write;
 
 pub use self::bounds::{Due, configure, due, forget, is_on, trim};
 pub use self::read::{Page, end, read, seek};
 pub use self::write::{
-    Rights, record, record_at, record_bucket_rights, record_exchange, record_rename, record_write,
+    Rights, record, record_at, record_bucket_rights, record_exchange, record_rename, record_upload,
+    record_write,
 };

@@ -7,10 +7,11 @@ use ozone_tables::{BucketKey, FileId, InodeKey};
 
 use super::bounds;
 use super::head::Head;
+use super::tree::purged;
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::etag;
-use crate::state::namespace::{self, Slot, StoredInode, links, paths};
+use crate::state::namespace::{self, Slot, StoredInode, implied, links, paths};
 use crate::store::layout_version::Feature;
 use crate::tables;
 
@@ -145,20 +146,54 @@ pub fn record_bucket_rights(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result
     record(apply, JournalOperation::Rights, (&root, b""), row)
 }
 
-/// Records a rename, which may have replaced `to`.
+/// Records a key that has replaced the file `replaced_id`, or 0. That of an hsync is not finished yet.
+pub fn record_upload(
+    apply: &mut Apply<'_>,
+    at: Name<'_>,
+    (row, source): (&InodeRow, WriteSource),
+    replaced_id: u64,
+) -> Result<()> {
+    let operation = match row.hsync_client {
+        0 => JournalOperation::Write,
+        _ => JournalOperation::Create,
+    };
+    append(apply, operation, (at, None), row, |entry| {
+        entry.set_source(source);
+        entry.replaced_id = replaced_id;
+    })
+}
+
+/// Records a rename, which has `replaced` the inode of `to`.
 pub fn record_rename(
     apply: &mut Apply<'_>,
     from: Name<'_>,
     to: Name<'_>,
     row: &InodeRow,
+    replaced: Option<&InodeRow>,
 ) -> Result<()> {
     append(
         apply,
         JournalOperation::Rename,
         (from, Some(to)),
         row,
-        |_| (),
+        |entry| set_replaced(entry, replaced),
     )
+}
+
+fn set_replaced(entry: &mut JournalEntry, replaced: Option<&InodeRow>) {
+    if let Some(row) = replaced {
+        entry.replaced_id = row.object_id;
+        entry.set_replaced_kind(kind_of(row));
+    }
+}
+
+fn kind_of(row: &InodeRow) -> JournalKind {
+    match namespace::kind(row) {
+        InodeKind::File => JournalKind::File,
+        InodeKind::Directory => JournalKind::Directory,
+        InodeKind::Symlink => JournalKind::Symlink,
+        _ => JournalKind::Special,
+    }
 }
 
 /// Records that two names have swapped their inodes. Each comes with its former one.
@@ -167,8 +202,13 @@ pub fn record_exchange(
     first: (Name<'_>, &InodeRow),
     second: (Name<'_>, &InodeRow),
 ) -> Result<()> {
-    for ((from, row), (to, _)) in [(first, second), (second, first)] {
-        let complete = |entry: &mut JournalEntry| entry.is_exchange = true;
+    for ((from, row), (to, other)) in [(first, second), (second, first)] {
+        let complete = |entry: &mut JournalEntry| {
+            entry.is_exchange = true;
+            // A reader that may see only this entry must learn that the other tree has gone.
+            entry.is_tree |= namespace::is_dir(other);
+            set_replaced(entry, Some(other));
+        };
         append(
             apply,
             JournalOperation::Rename,
@@ -204,7 +244,16 @@ fn append(
             true => JournalOperation::Create,
             false => JournalOperation::Link,
         };
-        return to.map_or(Ok(()), |to| record(apply, appearance, to, row));
+        if matches!(
+            operation,
+            JournalOperation::Rename | JournalOperation::Delete
+        ) {
+            purged::remember(apply, dir, name, row)?;
+        }
+        let complete: fn(&mut JournalEntry) = |it| it.is_tree = it.kind() == JournalKind::Directory;
+        return to.map_or(Ok(()), |to| {
+            append(apply, appearance, (to, None), row, complete)
+        });
     };
     let caller = &apply.command.caller;
     let mut entry = JournalEntry {
@@ -222,6 +271,12 @@ fn append(
         (entry.new_path, entry.new_parent_id) = (path.bytes.into(), dir.parent_id);
         entry.is_shortened |= path.is_shortened;
     }
+    entry.is_tree = entry.kind() == JournalKind::Directory
+        && matches!(
+            operation,
+            JournalOperation::Rename | JournalOperation::Delete
+        )
+        && !namespace::is_empty(apply, &dir.with_parent(row.id()))?;
     complete(&mut entry);
     head.append(apply, &entry)?;
     head.store(apply);
@@ -229,20 +284,23 @@ fn append(
 }
 
 /// Returns the fields that come from the inode.
-fn describe(operation: JournalOperation, (dir, name): Name<'_>, row: &InodeRow) -> JournalEntry {
+pub(super) fn describe(
+    operation: JournalOperation,
+    (dir, name): Name<'_>,
+    row: &InodeRow,
+) -> JournalEntry {
     use JournalOperation::{Delete, Link, Rename, Undelete, Write};
-    let kind = match namespace::kind(row) {
-        // The marker of a directory is one key, and stands for nothing below it.
-        _ if dir.is_object_store() && !name.is_empty() => JournalKind::File,
-        InodeKind::File => JournalKind::File,
-        InodeKind::Directory => JournalKind::Directory,
-        InodeKind::Symlink => JournalKind::Symlink,
-        _ => JournalKind::Special,
+    // The marker of a directory is one key, and stands for nothing below it.
+    let kind = match dir.is_object_store() && !name.is_empty() {
+        true => JournalKind::File,
+        false => kind_of(row),
     };
     let mut entry = JournalEntry {
         operation: operation.into(),
         kind: kind.into(),
         object_id: row.object_id,
+        replaced_id: if operation == Write { row.object_id } else { 0 },
+        is_implied: kind == JournalKind::Directory && implied::is_transient(row),
         is_delete_marker: row.is_delete_marker(),
         is_unfinished: matches!(operation, Rename | Link) && is_unfinished(row),
         ..JournalEntry::default()
