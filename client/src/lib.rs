@@ -11,6 +11,7 @@ pub mod error;
 mod health;
 pub mod history;
 pub mod inode_numbers;
+pub mod journal;
 pub mod namespace;
 pub mod objects;
 pub mod ofs;
@@ -57,6 +58,7 @@ pub mod authentication {
 
 /// The protocol types for volumes, buckets and keys.
 pub mod wire {
+    pub use ozone_proto::journal;
     pub use ozone_proto::{
         BUFFERED, OWN_ROLE, bucket, encryption, hdds, identity, monitor, om, restore, settings,
         sign_in, version, webhook,

@@ -186,6 +186,8 @@ enum Command {
     /// Runs Hadoop filesystem shell commands. See `ozone fs -help`.
     #[command(disable_help_flag = true)]
     Fs(FsArgs),
+    /// Shows who has created, changed, renamed or deleted a path, or follows its changes.
+    History(ozone_cli::HistoryArgs),
     /// Manages the keys of S3 users, and bucket policies.
     S3(S3Args),
     /// Keeps a copy of a bucket in another cluster or in an S3 store.
@@ -543,6 +545,7 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
         }
         Command::Sh(sh) => return Ok(ozone_cli::run_sh(sh, &config).await),
         Command::Fs(fs) => return Ok(ozone_cli::run_fs(fs, &config).await),
+        Command::History(args) => return Ok(ozone_cli::run_history(args, &config).await),
         Command::S3(s3) => return Ok(ozone_cli::run_s3(s3, &config).await),
         Command::Freon(freon) => {
             return Ok(ozone_cli::run_freon(freon, &config, version::REVISION).await);

@@ -16,6 +16,7 @@ pub mod credentials;
 pub mod daemons;
 pub mod doctor;
 pub mod erasure;
+pub mod follower;
 pub mod freeze;
 pub mod fsck;
 pub mod hadoop;

@@ -122,6 +122,7 @@ pub use entry::EntryKey;
 pub use keys::binary::*;
 pub use keys::decimal::*;
 pub use keys::drafts::*;
+pub use keys::former_directories::*;
 pub use keys::journal::*;
 pub use keys::named::*;
 pub use schema::*;

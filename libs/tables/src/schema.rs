@@ -24,6 +24,7 @@ use ozone_proto::webhook::{DeliveryRow, WebhookRow};
 use crate::keys::binary::*;
 use crate::keys::decimal::*;
 use crate::keys::drafts::*;
+use crate::keys::former_directories::*;
 use crate::keys::journal::*;
 use crate::keys::named::*;
 use crate::values::{Counter, VolumeName};
@@ -207,6 +208,12 @@ pub const CHANGE_LOG: Table<ChangeLogKey, bool> = Table::queue("changeLogTable")
 pub const DEPARTURE: Table<DepartureKey, Departure> = Table::queue(PACKING_QUEUE.name());
 /// The same names, the oldest first.
 pub const DEPARTURE_ORDER: Table<DepartureOrderKey, ()> = Table::queue(PACKING_QUEUE.name());
+/// The rights of the directories that the paths in the entries of journals have led through.
+pub const FORMER_DIRECTORY: Table<FormerDirectoryKey, InodeRow> =
+    Table::queue(PACKING_QUEUE.name());
+/// The same directories, the oldest first.
+pub const FORMER_DIRECTORY_ORDER: Table<FormerDirectoryOrderKey, ()> =
+    Table::queue(PACKING_QUEUE.name());
 /// The current or last job that copies a snapshot to each bucket.
 pub const RESTORE: Table<RestoreKey, RestoreJob> = Table::new(META.name);
 /// The live object ids of the hard-linked inodes that running jobs have met.

@@ -14,6 +14,7 @@ pub(crate) mod encryption;
 pub(crate) mod epoch;
 pub(crate) mod identity;
 pub mod inode;
+pub(crate) mod journal;
 pub mod key;
 mod lifecycle;
 mod mirror;
@@ -209,6 +210,7 @@ registry! {
         MeasureSnapshot => MeasureSnapshot,
         PreviewRestore => PreviewRestore,
         QueryLock => QueryLock,
+        ReadJournal => ReadJournal,
         RecoverWriteLease => RecoverWriteLease,
         RefetchSecretKey => RefetchSecretKey,
         Release => Release,

@@ -39,6 +39,8 @@ pub struct OmState {
     records_acls: AtomicBool,
     /// The tenure of the last command whose rows are readable.
     written_tenure: watch::Sender<u64>,
+    /// Changes whenever the rows of further commands are readable.
+    writes: watch::Sender<()>,
     /// The checkpoints of bucket snapshots.
     pub checkpoints: Checkpoints,
 }
@@ -70,6 +72,7 @@ impl OmState {
             position: RwLock::default(),
             records_acls: AtomicBool::default(),
             written_tenure: watch::Sender::default(),
+            writes: watch::Sender::default(),
         };
         match state.open_store() {
             Err(error) if state.alarm().cause().is_none() => Err(error),
@@ -137,6 +140,11 @@ impl OmState {
         let tenure = self.position().tenure;
         self.written_tenure
             .send_if_modified(|known| std::mem::replace(known, tenure) != tenure);
+        self.writes.send_replace(());
+    }
+
+    pub(crate) fn watch_writes(&self) -> watch::Receiver<()> {
+        self.writes.subscribe()
     }
 
     pub(crate) fn written_tenure(&self) -> u64 {

@@ -14,6 +14,7 @@ mod file_servers;
 mod fixture;
 mod gdpr;
 mod guessed_ids;
+mod history;
 mod inline_packing;
 mod invariants;
 mod journal;

@@ -111,6 +111,16 @@ await runSteps({
     await expectInMount('minutes.txt', FIRST);
   },
 
+  async 'the history names the rename, and leads to the earlier name'(tab) {
+    await tab.link('History').click();
+    await tab.see('notes.txt → minutes.txt', tab.card('History'));
+    await tab.inspect('history');
+    await tab.page.getByRole('link', { name: 'notes.txt', exact: true }).first().click();
+    await tab.page.getByRole('heading', { name: 'notes.txt' }).waitFor();
+    await tab.see('notes.txt → minutes.txt', tab.card('History'));
+    await tab.link('documents').click();
+  },
+
   async 'a file leaves the trash, but replaces no other'(tab) {
     await tab.button('Delete minutes.txt').click();
     await tab.submit('Move to trash');

@@ -8,6 +8,7 @@ mod cluster;
 mod containers;
 mod error;
 mod files;
+mod history;
 mod hosts;
 mod keys;
 mod live;

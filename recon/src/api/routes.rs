@@ -213,6 +213,14 @@ fn of_users() -> Vec<Route> {
             .with::<String>("path", PATH)
             .with::<String>("prefix", "Only the names that begin with this")
             .with::<String>("after", "The `next` of the previous page"),
+        for_users("/browse/history", super::history::list)
+            .about("The newest changes of a path, from the journal of its bucket")
+            .with::<String>("path", PATH)
+            .with::<i64>(
+                "since",
+                "Only changes from this time on, in ms since the epoch",
+            )
+            .with::<i64>("limit", LIMIT),
         for_users("/browse/sizes", browse::sizes)
             .about("The largest entries of a path")
             .with::<String>("path", PATH),

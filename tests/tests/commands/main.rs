@@ -12,6 +12,7 @@ mod encryption;
 mod examples;
 mod freon;
 mod gdpr;
+mod history;
 mod key_commands;
 mod mirrors;
 mod mount_paths;

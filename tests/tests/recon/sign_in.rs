@@ -159,10 +159,14 @@ fn with_security_a_guest_sees_nothing_and_a_user_only_what_its_rights_allow() {
     );
     assert_eq!([&guest, &user].map(|api| api.status("/prom")), [401, 200]);
     assert_eq!(user.get("browse/sizes?path=/")["tiles"][0]["name"], "vol");
+    let history = |api: &Api| api.get("browse/history?path=/vol/bucket").to_string();
+    assert!(history(&root).contains("closed/file"));
+    assert!(history(&user).contains("open/file") && !history(&user).contains("closed/file"));
     for (directory, of_user) in [("open", 200), ("closed", 403)] {
         for route in [
             "browse?path=/vol/bucket/{}",
             "browse/sizes?path=/vol/bucket/{}",
+            "browse/history?path=/vol/bucket/{}/file",
             "file?path=/vol/bucket/{}/file",
         ] {
             let path = route.replace("{}", directory);

@@ -24,6 +24,7 @@ const ORDERS: &[(&str, &[&str])] = &[
 const CLI: &[&str] = &[
     "debug",
     "repair",
+    "history",
     "freon",
     "fs",
     "s3",

@@ -3,6 +3,7 @@
 pub(crate) mod binary;
 pub(crate) mod decimal;
 pub(crate) mod drafts;
+pub(crate) mod former_directories;
 pub(crate) mod journal;
 pub(crate) mod named;
 mod part;

@@ -16,6 +16,7 @@ mod guards;
 mod guessed_ids;
 pub mod identities;
 pub mod issuers;
+pub mod journal;
 mod moves;
 pub mod new_objects;
 pub mod notices;

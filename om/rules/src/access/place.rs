@@ -170,11 +170,28 @@ impl Place {
             place.add_markers(rows, &root)?;
         }
         place.label = principal.label(target);
-        let is_closed = place.close_outdated(right);
-        place.close_stage(right);
-        let mut place = place.without_suspended_grants();
+        Ok(Some(place.with_rules_for(right, principal)))
+    }
+
+    /// Returns the place of a listing in this bucket, whose prefix `key` leads through `directories`.
+    pub(super) fn listing_in(
+        &self,
+        directories: impl Iterator<Item = InodeRow>,
+        key: &[u8],
+        principal: &Principal,
+    ) -> Self {
+        let mut place = self.clone();
+        directories.for_each(|row| place.descend(Depth::Key, Some(row)));
+        place.key = text(key);
+        place.with_rules_for(Right::List, principal)
+    }
+
+    fn with_rules_for(mut self, right: Right, principal: &Principal) -> Self {
+        let is_closed = self.close_outdated(right);
+        self.close_stage(right);
+        let mut place = self.without_suspended_grants();
         principal.attach_to(&mut place, is_closed);
-        Ok(Some(place))
+        place
     }
 
     /// Lets no policy or prefix open a file or a directory that a mirror has closed because of its old content.
@@ -315,7 +332,11 @@ impl Place {
     }
 
     /// Follows links. Also returns the bucket's root.
-    fn bucket_named(rows: &impl Rows, volume: &str, name: &str) -> Result<(Self, DirRef)> {
+    pub(super) fn bucket_named(
+        rows: &impl Rows,
+        volume: &str,
+        name: &str,
+    ) -> Result<(Self, DirRef)> {
         let bucket = namespace::bucket(rows, volume, name)?;
         let root = namespace::bucket_root(&bucket);
         let mut place = Self::of_bucket(rows, namespace::volume(rows, &bucket.volume)?, bucket)?;

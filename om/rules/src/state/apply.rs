@@ -21,7 +21,7 @@ use crate::state::principal::Principal;
 use crate::state::retry_cache::ClientId;
 use crate::state::snapshots::change_log::{self, Changed};
 use crate::state::usage::{self, PendingUsage};
-use crate::state::{mirror, object_lock};
+use crate::state::{journal, mirror, object_lock};
 use crate::store::BatchOverlay;
 use crate::store::layout_version::{Feature, LayoutVersion};
 use crate::store::rows::Rows;
@@ -142,6 +142,7 @@ impl CommandContext {
         check(&apply.changes)?;
         let checked = apply.changes.len();
         mirror::guard(&apply)?;
+        journal::former::record(&mut apply, &self.begin(rows))?;
         object_lock::guard::settle(&mut apply)?;
         usage::settle(&mut apply)?;
         usage::owners::settle(&mut apply)?;

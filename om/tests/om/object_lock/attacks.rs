@@ -32,7 +32,7 @@ pub(super) const EXEMPT: &[&str] = &[
     "AbandonDraft DeleteDraft KeepForDownloads ListDrafts Publish RecoverDraft",
     // They read, change soft state, or propose other verbs.
     "CancelSnapshotDiffRequest ListSnapshotDiffJobRequest SnapshotDiffRequest SubmitSnapshotDiffRequest",
-    "Checksum Fsck ListChanges ListOpenFiles MeasureSnapshot PreviewRestore ServiceListRequest StatFs",
+    "Checksum Fsck ListChanges ListOpenFiles MeasureSnapshot PreviewRestore ReadJournal ServiceListRequest StatFs",
     "DelegateDirectory DelegateRange KeepAlive QueryLock RecoverWriteLease Release RenewLeases ReturnDelegation",
     "EvictClient ListClients ReportDeath",
     // It refuses every block that a file refers to.

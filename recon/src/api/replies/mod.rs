@@ -9,6 +9,7 @@ pub(super) mod bucket;
 pub(super) mod cluster;
 pub(super) mod containers;
 pub(super) mod files;
+pub(super) mod history;
 pub(super) mod hosts;
 pub(super) mod keys;
 pub(super) mod live;

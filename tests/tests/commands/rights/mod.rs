@@ -4,6 +4,7 @@ mod acls;
 mod checked_mount;
 mod directories;
 mod guards;
+mod history;
 mod intruders;
 mod kerberos;
 mod listings;

@@ -3,6 +3,7 @@
 mod catch_up;
 mod diffs;
 mod follower_reads;
+mod history;
 mod impaired;
 mod mirrors;
 mod replicas;

@@ -8,6 +8,7 @@ use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{BucketRow, DirRef};
 use ozone_proto::settings::Journal;
 
+use super::former;
 use super::head::Head;
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
@@ -72,6 +73,7 @@ pub fn forget(apply: &mut Apply<'_>, bucket: BucketId) -> Result<()> {
     if let Some(mut head) = Head::find(apply, bucket)? {
         (head.row.is_deleted, head.row.max_bytes) = (true, 0);
         head.sweep(apply, MAX_FORGOTTEN, |_| true)?;
+        former::sweep(apply, &mut head, MAX_FORGOTTEN)?;
         head.store(apply);
     }
     Ok(())
@@ -91,10 +93,13 @@ pub fn due(rows: &impl Rows, now_ms: u64, limit: usize) -> Result<Vec<Due>> {
     let mut found = Vec::new();
     let queue = tables::BUCKET_JOURNAL_DUE.scan_keys(rows, &Keys::all(), limit)?;
     for key in queue.into_iter().take_while(|key| key.due_ms <= now_ms) {
-        found.extend(Head::find(rows, key.bucket)?.map(|head| Due {
-            bucket: key.bucket,
-            max_age: Duration::from_millis(head.row.max_age_ms),
-            oldest_ms: (!head.has_surplus()).then_some(head.row.oldest_ms),
+        found.extend(Head::find(rows, key.bucket)?.map(|head| {
+            Due {
+                bucket: key.bucket,
+                max_age: Duration::from_millis(head.row.max_age_ms),
+                oldest_ms: (!head.has_surplus() && !head.has_surplus_directories())
+                    .then_some(head.row.oldest_ms),
+            }
         }));
     }
     Ok(found)
@@ -112,8 +117,18 @@ pub fn trim(
     {
         // The owner may have raised the age since the leader has read it.
         let cutoff_ms = cutoff_ms.min(apply.time_ms() - head.row.max_age_ms.cast_signed());
-        let is_due = |head: &Head| head.has_surplus() || head.row.oldest_ms <= cutoff_ms;
-        *left -= head.sweep(apply, *left, is_due)?;
+        let is_due = |head: &Head| {
+            head.has_surplus()
+                || head.pins_too_many_directories()
+                || head.row.oldest_ms <= cutoff_ms
+        };
+        while *left > 0 {
+            *left -= head.sweep(apply, *left, is_due)?;
+            match former::sweep(apply, &mut head, *left)? {
+                0 => break,
+                removed => *left -= removed,
+            }
+        }
         head.store(apply);
     }
     Ok(())

@@ -136,12 +136,13 @@ impl Head {
             true => 0,
             false => (self.row.oldest_ms.cast_unsigned()).saturating_add(self.row.max_age_ms),
         });
+        let due_ms = self.has_surplus_directories().then_some(0).or(due_ms);
         let queued = |due_ms| JournalDueKey::new(due_ms, self.bucket);
         let (old, new) = (self.row.due_ms.map(queued), due_ms.map(queued));
         apply.move_entry(tables::BUCKET_JOURNAL_DUE, old, new);
         self.row.due_ms = due_ms;
         let key = JournalHeadKey::new(self.bucket);
-        match self.row.is_deleted && self.row.bytes == 0 {
+        match self.row.is_deleted && due_ms.is_none() {
             true => apply.delete(tables::BUCKET_JOURNAL_HEAD, &key),
             false => apply.put(tables::BUCKET_JOURNAL_HEAD, &key, &self.row),
         }

@@ -3,6 +3,7 @@
 //! Nothing else in the OM depends on its rows, so they can be trimmed at any time.
 
 mod bounds;
+pub mod former;
 mod head;
 mod read;
 pub mod tree;

@@ -307,6 +307,8 @@ pub(super) fn describe(
     };
     if row.object_version.is_some() {
         entry.version_id = row.version_id().to_string();
+        entry.is_noncurrent =
+            operation == JournalOperation::Rights && row.noncurrent_key().is_some();
     }
     let has_content = kind == JournalKind::File && !entry.is_delete_marker;
     if has_content && matches!(operation, Write | Rename | Link | Undelete | Delete) {

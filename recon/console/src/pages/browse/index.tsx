@@ -8,6 +8,7 @@ import { amend, link } from '../../route.ts';
 import { Icon } from '../../ui/icons.tsx';
 import { Button, Card, Choice, Loaded, type Parent } from '../../ui/parts.tsx';
 import { create } from './actions.ts';
+import { History, HistoryLink } from './history.tsx';
 import { Listing } from './listing.tsx';
 import { Place } from './place.ts';
 import { Preview } from './preview.tsx';
@@ -58,6 +59,7 @@ function Tools({ place, isObjectStore }: { place: Place; isObjectStore?: boolean
   };
   return (
     <div class="buttons">
+      {place.isInBucket && <HistoryLink path={place.path} />}
       {place.isInBucket && (
         <a class="button" href={link('browse', { path: place.bucket, view: 'settings' })}>
           <Icon name="settings" />
@@ -131,8 +133,21 @@ function SettingsPage({ place }: { place: Place }) {
   );
 }
 
+function HistoryPage({ path = '/', hours }: Partial<Record<string, string>>) {
+  const place = new Place(path, '');
+  return (
+    <>
+      <div class="page-head">
+        <Trail place={place} />
+      </div>
+      <History place={place} hours={hours} />
+    </>
+  );
+}
+
 export function Browse(parameters: Partial<Record<string, string>>) {
   const { bucket } = new Place(parameters.path ?? '/', '');
+  if (bucket && parameters.view === 'history') return <HistoryPage {...parameters} />;
   return bucket && parameters.view === 'settings' ? <SettingsPage place={new Place(bucket, '')} /> : <FilesPage {...parameters} />;
 }
 

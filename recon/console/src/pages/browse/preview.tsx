@@ -6,6 +6,7 @@ import type { Query, Schema } from '../../types.ts';
 import { Modal } from '../../ui/dialogs.tsx';
 import { Icon } from '../../ui/icons.tsx';
 import { Button, Empty, Loaded } from '../../ui/parts.tsx';
+import { HistoryLink } from './history.tsx';
 import type { Place } from './place.ts';
 import { restore } from './restore.tsx';
 
@@ -55,6 +56,7 @@ export function Preview({ place, name, entry }: { place: Place; name: string; en
       <p class="muted">{facts.filter(Boolean).join(' · ')}</p>
       <View file={{ ...file, preview: true }} name={name} />
       <div class="buttons">
+        <HistoryLink path={place.child(name)} />
         {place.snapshot && (
           <Button icon="restore" onClick={() => restore(place, { name })}>
             Restore

@@ -1,0 +1,211 @@
+//! `ozone history`: prints the journal of a bucket for one path (docs/guide/history.md).
+
+use std::process::ExitCode;
+
+use futures::future::LocalBoxFuture;
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use ozone_client::journal::{Cursor, JournalReader, Selection, Start, kind_name, operation_name};
+use ozone_client::wire::journal::{JournalEntry, JournalKind, JournalOperation};
+use ozone_common::config::Config;
+use ozone_common::names::printable;
+use ozone_common::request;
+use ozone_common::units::parse_duration_with_unit;
+use ozone_common::waiting::Wait;
+use serde::Serialize;
+
+use crate::error::{CliError, Result};
+use crate::output::{exit, print, print_stderr};
+use crate::shell::Shell;
+
+const HEADER: [&str; 6] = ["TIME", "USER", "HOST", "INTERFACE", "OPERATION", "PATH"];
+const GAP: &str = "ozone: the history has a gap: the journal has lost entries after the cursor. List the path to catch up";
+
+/// The arguments of `ozone history`.
+#[derive(Debug, Clone, clap::Args)]
+pub struct HistoryArgs {
+    /// /VOLUME/BUCKET, a file or directory in it, or a path in a mount. It need not exist any more
+    path: String,
+    /// Only changes since then: a duration such as 2h, a local date or time such as 2035-01-31T08:00, or one with a zone
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    since: Option<Timestamp>,
+    /// Print one JSON object per line, each with its cursor
+    #[arg(long)]
+    json: bool,
+    /// Go on to print new changes as they happen
+    #[arg(long, short)]
+    follow: bool,
+    /// Continue after the line of `--json` that has this cursor
+    #[arg(long)]
+    cursor: Option<Cursor>,
+}
+
+fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+    let ago = || {
+        Timestamp::now()
+            .checked_sub(parse_duration_with_unit(text).ok()?)
+            .ok()
+    };
+    let local = || {
+        TimeZone::system()
+            .to_timestamp(text.parse::<DateTime>().ok()?)
+            .ok()
+    };
+    let time = text.parse().ok().or_else(ago).or_else(local);
+    time.ok_or("expected a duration such as 2h, or a time such as 2035-01-31 or 2035-01-31T08:00Z")
+}
+
+/// Runs the command. The exit codes are those of `ozone sh`.
+pub fn run_history(args: HistoryArgs, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
+    Box::pin(async move { exit(request::begin("history", args.run(&Shell::new(config))).await) })
+}
+
+impl HistoryArgs {
+    async fn run(&self, shell: &Shell<'_>) -> Result<()> {
+        let address = shell.address(&self.path).await?;
+        let name = address.parts();
+        if name.volume.is_empty() || name.bucket.is_empty() {
+            return Err(CliError::Address(
+                "each bucket has its own history: give /VOLUME/BUCKET, or a path in it",
+            ));
+        }
+        let selection = Selection {
+            volume: name.volume.to_owned(),
+            bucket: name.bucket.to_owned(),
+            path: name.key.to_owned().into(),
+            is_prefix: false,
+            since_ms: self.since.map_or(0, Timestamp::as_millisecond),
+        };
+        let start = self.cursor.map_or(Start::Oldest, Start::After);
+        let objects = shell.client(&address).await?.objects();
+        let mut reader = objects.journal(selection, start).with_buffered_changes();
+        let bucket = format!("/{}/{}", name.volume, name.bucket);
+        let (mut is_following, mut is_empty, mut search) = (false, true, None);
+        loop {
+            let page = match is_following {
+                true => reader.wait().await?,
+                false => reader.read().await?,
+            };
+            let mut lines = Vec::new();
+            if page.has_gap {
+                print_stderr(GAP);
+                lines.extend(self.json.then(|| r#"{"operation":"gap"}"#.to_owned()));
+            }
+            for entry in &page.entries {
+                if std::mem::take(&mut is_empty) && !self.json {
+                    lines.push(align(HEADER));
+                }
+                let record = Record::of(entry, &bucket, &reader);
+                lines.push(match self.json {
+                    true => serde_json::to_string(&record)?,
+                    false => record.line(entry),
+                });
+            }
+            if lines.is_empty() && !is_following && !page.is_at_end {
+                search.get_or_insert_with(|| Wait::begin(|| "the OM to search the journal"));
+                continue;
+            }
+            search = None;
+            print(String::from_iter(lines.into_iter().map(|it| it + "\n")).as_bytes()).await?;
+            if page.is_at_end && !self.follow {
+                break;
+            }
+            is_following |= page.is_at_end;
+        }
+        if is_empty && !self.json {
+            print_stderr("The journal has no such changes, or none that you may list.");
+        }
+        Ok(())
+    }
+}
+
+/// One line of `--json`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Record<'a> {
+    time: String,
+    user: &'a str,
+    host: &'a str,
+    interface: &'a str,
+    operation: &'static str,
+    kind: &'static str,
+    path: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    new_path: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    size: Option<u64>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    etag: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    version_id: &'a str,
+    cursor: String,
+}
+
+impl<'a> Record<'a> {
+    fn of(entry: &'a JournalEntry, bucket: &str, reader: &JournalReader) -> Self {
+        let full = |path: &[u8]| match path {
+            [] => bucket.to_owned(),
+            _ => format!("{bucket}/{}", String::from_utf8_lossy(path)),
+        };
+        let operation = entry.operation();
+        Self {
+            time: format!("{:.3}", time_of(entry)),
+            user: &entry.user,
+            host: &entry.host,
+            interface: &entry.interface,
+            operation: operation_name(operation),
+            kind: kind_name(entry.kind()),
+            path: full(&entry.path),
+            new_path: (operation == JournalOperation::Rename).then(|| full(&entry.new_path)),
+            size: (operation == JournalOperation::Write || !entry.etag.is_empty())
+                .then_some(entry.size),
+            etag: &entry.etag,
+            version_id: &entry.version_id,
+            cursor: reader.cursor_of(entry).to_string(),
+        }
+    }
+
+    /// The path of a directory ends with a slash.
+    fn line(&self, entry: &JournalEntry) -> String {
+        let shown = |path: &String| match entry.kind() {
+            JournalKind::Directory if !path.ends_with('/') => format!("{path}/"),
+            _ => path.clone(),
+        };
+        let paths = Vec::from_iter([&self.path].into_iter().chain(&self.new_path).map(shown));
+        let time = TimeZone::system().to_datetime(time_of(entry));
+        align([
+            &time.strftime("%F %T").to_string(),
+            self.user,
+            self.host,
+            self.interface,
+            self.operation,
+            &paths.join(" -> "),
+        ])
+    }
+}
+
+fn time_of(entry: &JournalEntry) -> Timestamp {
+    Timestamp::from_millisecond(entry.time_ms).unwrap_or_default()
+}
+
+/// The widths are fixed, because later lines are not known yet.
+fn align(cells: [&str; 6]) -> String {
+    let [time, user, host, interface, operation, path] =
+        cells.map(|it| printable(if it.is_empty() { "-" } else { it }));
+    format!("{time:19}  {user:10}  {host:15}  {interface:9}  {operation:9}  {path}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_a_duration_a_date_or_a_moment() {
+        let moment = parse_time("2035-01-31T08:00+01:00").unwrap();
+        assert_eq!(moment.to_string(), "2035-01-31T07:00:00Z");
+        assert_eq!(parse_time("2035-01-31"), parse_time("2035-01-31 00:00"));
+        assert!(parse_time("2d").unwrap() < parse_time("1d").unwrap());
+        assert!(parse_time("5").is_err() && parse_time("yesterday").is_err());
+    }
+}
