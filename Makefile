@@ -211,6 +211,7 @@ soak: root tools test-binaries long-test upgrade-test erasure-test object-store-
 	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test servers --test mount -- \
 	  durability:: write_back:: inline_packing:: --test-threads=1 --nocapture
 	cargo test -p ozone-tests --test servers -- admin::stripes:: --ignored
+	OUTAGE=120 cargo test -p ozone-tests --test s3 -- webhooks::delivery_misses_
 	cargo test -p ozone-placement -- --ignored
 	MINUTES=5 cargo test -p ozone-tests --test servers -- slow_quorums:: --include-ignored --test-threads=1 --nocapture
 	LOST_HOSTS=4 cargo test -p ozone-tests --test servers -- installation:: --include-ignored --test-threads=1

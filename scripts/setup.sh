@@ -101,6 +101,15 @@ install_sign_in_tools() {
     boto3==1.43.11 botocore==1.43.11 pyarrow==27.0.0 obstore==0.12.1
 }
 
+# The model with which Amazon's consumers parse events. tests/s3/webhooks.py uses it.
+install_powertools() {
+  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/events
+  [[ ! -d $prefix/aws_lambda_powertools ]] || return 0
+  echo "installing: Powertools in $prefix"
+  python3 -m pip install --quiet --disable-pip-version-check --no-warn-conflicts --upgrade --target "$prefix" \
+    aws-lambda-powertools==3.42.2 pydantic==2.14.4
+}
+
 # The applications that tests/s3/moving_in.py moves from MinIO.
 install_moved_applications() {
   local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/moving-in
@@ -292,6 +301,7 @@ install valgrind
 require_from_conda minio-server minio
 require_from_conda minio-client mc
 install_moved_applications
+install_powertools
 install_sign_in_tools
 # The console's tests. Chromium draws no text without a font.
 install chromium fonts-dejavu-core

@@ -39,6 +39,7 @@ use crate::workers::restore::Restorer;
 use crate::workers::s3_secrets::EncryptSecrets;
 use crate::workers::schedules::Scheduler;
 use crate::workers::stalls::StallWatch;
+use crate::workers::webhooks::Dispatcher;
 use crate::workers::write_leases::WriteLeaseWatch;
 use crate::workers::{
     BackupGate, EmptyTrash, Journal, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions,
@@ -208,6 +209,7 @@ impl Tenures {
         workers.spawn(EncryptSecrets(runner.clone()));
         workers.spawn(IdentityWatch(runner.clone(), Default::default()));
         workers.spawn(IssuerKeys(runner.clone()));
+        workers.spawn(Dispatcher::new(runner.clone()));
         workers.spawn(PrefixIndexer::new(runner.clone()));
         workers.spawn(Recount(runner.clone()));
         workers.spawn(Restorer(runner.clone()));

@@ -30,6 +30,7 @@ mod snapshots;
 pub(crate) mod stalls;
 mod trash;
 mod uploads;
+pub(crate) mod webhooks;
 pub(crate) mod write_leases;
 
 use std::ops::Range;

@@ -47,4 +47,5 @@ mod temporary_versions;
 mod unmarked_copies;
 mod upload_reservations;
 mod versions;
+mod webhooks;
 mod wire;

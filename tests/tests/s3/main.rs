@@ -26,3 +26,4 @@ mod sign_in;
 mod signatures;
 mod snapshots;
 mod versions;
+mod webhooks;

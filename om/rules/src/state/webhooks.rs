@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ozone_kv::Keys;
 use ozone_proto::ids::VolumeId;
+use ozone_proto::journal::ReadJournalRequest;
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::om::Status;
 use ozone_proto::settings::{BucketSetting, Notifications, SettingKind, TypedSetting};
@@ -120,7 +121,32 @@ pub fn remove(apply: &mut Apply<'_>, name: &str) -> Result<usize> {
     Ok(deliveries.len())
 }
 
-fn names(notifications: &Notifications) -> BTreeSet<&str> {
+/// Returns the longest text that begins the prefix of each rule for `webhook`.
+pub fn common_prefix<'a>(notifications: &'a Notifications, webhook: &str) -> &'a str {
+    let rules = notifications
+        .rules
+        .iter()
+        .filter(|it| it.webhook == webhook);
+    let common = rules.map(|it| it.prefix.as_str()).reduce(|a, b| {
+        let same = a.chars().zip(b.chars()).take_while(|(a, b)| a == b);
+        &a[..same.map(|(it, _)| it.len_utf8()).sum::<usize>()]
+    });
+    common.unwrap_or_default()
+}
+
+/// Returns the request with which a delivery reads the journal, and for which its author needs the right.
+pub fn journal_request(bucket: &BucketRow, prefix: &str) -> ReadJournalRequest {
+    ReadJournalRequest {
+        volume: bucket.volume.clone(),
+        bucket: bucket.name.clone(),
+        path: prefix.to_owned().into(),
+        is_prefix: true,
+        ..Default::default()
+    }
+}
+
+/// Returns the webhooks that the rules name.
+pub fn names(notifications: &Notifications) -> BTreeSet<&str> {
     notifications
         .rules
         .iter()
@@ -128,8 +154,8 @@ fn names(notifications: &Notifications) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Makes the deliveries of `bucket` follow its `new` notifications, before they are stored. A new delivery begins after this
-/// command. One that stays keeps its cursor, so that a change of the rules loses no event.
+/// Makes the deliveries of `bucket` follow its `new` notifications, before they are stored. A new delivery begins at the end of
+/// the journal. One that stays keeps its cursor, so that a change of the rules loses no event.
 pub fn update_deliveries(
     apply: &mut Apply<'_>,
     bucket: &BucketRow,

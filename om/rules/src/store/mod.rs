@@ -19,7 +19,7 @@ use ozone_kv::{
     Batch, Db, DbOptions, Generation, KeyCodec, Op, Overlay, ReadCache, Row, RowCache, RowSource,
     Snapshot, TableSpec, finish_swap,
 };
-use ozone_tables::{BucketSettingKey, LastCommandKey};
+use ozone_tables::{BucketSettingKey, LastCommandKey, WebhookKey};
 use parking_lot::Mutex;
 
 use crate::error::{OmError, Result};
@@ -126,7 +126,8 @@ impl Store {
         let written = self.cache.write(batch, || self.db.write(batch, false));
         let is_setting = |op: &Op| {
             matches!(op, Op::Put { table, key, .. } | Op::Delete { table, key }
-                if key.starts_with(BucketSettingKey::TAG) && *table == tables::BUCKET_SETTING.name())
+                if (key.starts_with(BucketSettingKey::TAG) || key.starts_with(WebhookKey::TAG))
+                    && *table == tables::BUCKET_SETTING.name())
         };
         if batch.ops().iter().any(is_setting) {
             self.setting_writes.fetch_add(1, Ordering::Release);
@@ -134,7 +135,7 @@ impl Store {
         written.map_err(OmError::from)
     }
 
-    /// Returns a number that changes after each write of a bucket's setting.
+    /// Returns a number that changes after each write of a bucket's setting or of a webhook.
     pub fn settings_version(&self) -> u64 {
         self.setting_writes.load(Ordering::Acquire)
     }

@@ -94,7 +94,8 @@ pub(super) fn run(args: &RestoreArgs, config: Config) -> Result<()> {
         Service::Om => {
             "Users that were disabled after this backup, and revoked keys and rights, work again.\n\
              Check them with `ozone user list`, `ozone group list`, `ozone policy list` and the audit log.\n\
-             Removed issuers and rules return, with the keys of their tokens: check them with `ozone issuer list`."
+             Removed issuers and rules return, with the keys of their tokens: check them with `ozone issuer list`.\n\
+             Removed webhooks return too, and get events again: check them with `ozone webhook list`."
         }
         Service::Scm => {
             "Administrators that were removed after this backup return: check them with `ozone config get`."

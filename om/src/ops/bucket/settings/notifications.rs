@@ -2,18 +2,19 @@
 
 use std::collections::HashSet;
 
+use ozone_common::audit::shortened;
+use ozone_model::events;
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::settings::{NotificationRule, Notifications};
 use prost::Message;
 
 use super::{Rules, name_rules};
 use crate::access::anonymous_refusal;
-use crate::access::rights::Right;
+use crate::access::journal::Sight;
 use crate::error::{Result, refuse};
 use crate::ops::operation::Prepare;
 use crate::ops::webhook::check_name;
 use crate::state::apply::Apply;
-use crate::state::target::Target;
 use crate::state::{journal, webhooks};
 
 const MAX_RULES: usize = 100;
@@ -62,7 +63,13 @@ fn check_rule(rule: &NotificationRule) -> Result<()> {
             "a notification rule needs an event, such as s3:ObjectCreated:*",
         ));
     }
-    Ok(())
+    match rule.events.iter().find(|it| !events::is_sent(it)) {
+        Some(unknown) => Err(refuse::invalid(format!(
+            "the event {:?} is never sent: choose among s3:ObjectCreated:* and s3:ObjectRemoved:*, with mc by `--event put,delete`",
+            shortened(unknown)
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Events reveal names. Each delivery checks the right again.
@@ -74,9 +81,9 @@ fn check_may_list(new: &Notifications, bucket: &BucketRow, apply: &Apply<'_>) ->
         return Err(anonymous_refusal());
     }
     principal.s3_action = None;
-    for rule in &new.rules {
-        let target = Target::Key(&bucket.volume, &bucket.name, &rule.prefix);
-        principal.check_need(Right::List, target, None, apply)?;
+    for webhook in webhooks::names(new) {
+        let request = webhooks::journal_request(bucket, webhooks::common_prefix(new, webhook));
+        Sight::of(apply, Some(&principal), &request)?;
     }
     Ok(())
 }
