@@ -323,6 +323,19 @@ impl Namespace {
         Ok(())
     }
 
+    /// Reports files that the session has changed and writes no more, so that the journal announces them.
+    pub async fn report_finished(&self, session: u64, finished_ids: &[u64]) -> Result<()> {
+        for ids in finished_ids.chunks(OPENS_PER_REPORT) {
+            let request = ReleaseRequest {
+                session,
+                finished_ids: ids.to_vec(),
+                ..Default::default()
+            };
+            call!(self.om, Release, request)?;
+        }
+        Ok(())
+    }
+
     /// Requests the right to buffer writes to `bytes` of an open file.
     pub async fn delegate_range(
         &self,

@@ -269,6 +269,7 @@ impl Ofs {
             directory: is_directory(&inode),
             holders: None,
             known_dir: None,
+            finished_id: 0,
         };
         self.client.namespace().unlink(request).await?;
         Ok(())

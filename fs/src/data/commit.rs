@@ -95,7 +95,7 @@ impl Committer {
         // Unless another client writes in between, the cached pages will match the new version.
         let (cached, issued) = (inode.cached(), inode.request_epoch());
         if inode.data().retry.lock().is_some() {
-            change.r#ref = Some(inode.reference());
+            (change.r#ref, change.writer) = (Some(inode.reference()), inode.writer_name());
             inode.update_from_change(self.sessions.namespace().commit(change).await?, issued);
             inode.set_cached(None);
             return Ok(());
@@ -174,6 +174,7 @@ impl Committer {
                 .copy_range(wire::CopyRangeRequest {
                     target: Some(location),
                     session,
+                    writer: inode.writer_name(),
                     ..copy.clone()
                 })
         };
@@ -214,6 +215,7 @@ impl Committer {
         let call = |location| {
             self.sessions.namespace().commit(wire::CommitRequest {
                 r#ref: Some(location),
+                writer: inode.writer_name(),
                 ..change.clone()
             })
         };

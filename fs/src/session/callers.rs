@@ -149,6 +149,12 @@ impl Callers {
         Some(name.unwrap_or_else(|| caller.uid.to_string().into()))
     }
 
+    /// Returns the user in whose name the mount acts for the caller.
+    pub(crate) async fn user(&self, caller: &Caller) -> Arc<str> {
+        let other = self.other_user(caller).await;
+        other.unwrap_or_else(|| self.client.config().caller.user.as_str().into())
+    }
+
     /// Returns a namespace client for the caller's user and primary group.
     pub(crate) async fn namespace(&self, caller: &Caller) -> Namespace {
         let own = self.of(caller);

@@ -167,6 +167,7 @@ impl Vfs {
         let opener = Opener::new(
             &base.inodes,
             &base.handles,
+            &base.queue,
             &base.sessions,
             &base.callers,
             &base.releases,

@@ -1,4 +1,4 @@
-//! Releases closed files at the OM, delayed and in batches.
+//! Releases closed files at the OM and reports finished ones, delayed and in batches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,6 +100,7 @@ impl Releaser {
             // A queued change may open the file at the OM, which must precede the release.
             let _ = self.queue.drain().await;
         }
+        let finished = self.take_finished(&batch);
         let (mut ids, mut locked) = (Vec::new(), Vec::new());
         for inode in &batch {
             let opening = inode.opening.lock().await;
@@ -155,6 +156,24 @@ impl Releaser {
             drop(opening);
             self.inodes.drop_unused(inode.id);
         }
+        // Last, because it waits for a command, and no open may wait for that.
+        let namespace = self.sessions.namespace();
+        if let Err(error) = namespace.report_finished(session.id(), &finished).await {
+            tracing::warn!(%error, "the OM announces finished files only after their last close");
+        }
+    }
+
+    /// Returns the finished files of which the OM has all changes. The others come back with a later batch.
+    fn take_finished(&self, batch: &[Arc<Inode>]) -> Vec<u64> {
+        let mut ids = Vec::new();
+        for inode in batch.iter().filter(|it| it.is_finished()) {
+            if inode.has_queued_changes() || inode.has_unqueued_data() {
+                self.releases.push(inode.id);
+            } else if inode.take_finished() {
+                ids.push(inode.id);
+            }
+        }
+        ids
     }
 }
 

@@ -46,6 +46,8 @@ const BATCH_BYTES: usize = 2 << 20;
 /// earlier changes, also those of another user.
 const SHARED_PARTS: u64 = 32;
 const SHARED_BATCH_PARTS: usize = 16;
+/// The parts among which the release of a file looks for its last change.
+const RECENT_PARTS: usize = 64;
 /// Buffered data and queued changes are written back at about this age.
 pub(crate) const WRITE_BACK_AGE: Duration = Duration::from_secs(1);
 /// How long an urgent change waits for an fsync whose batch it can share. That fsync would otherwise wait for two batches.
@@ -279,6 +281,20 @@ impl WriteBackQueue {
             self.due.notify_one();
         }
         result
+    }
+
+    /// Lets the last queued change of a finished file tell the OM so. Returns false if it has none that could.
+    pub(crate) fn finish_with_last_part(&self, inode: &Inode) -> bool {
+        let mut state = self.state.lock();
+        let recent = state.parts.iter_mut().rev().take(RECENT_PARTS);
+        let last = recent
+            .map(|it| &mut it.part)
+            .find(|it| it.inode.id == inode.id);
+        let Some(last) = last.filter(|it| it.removed().is_none_or(|it| it.id != inode.id)) else {
+            return false;
+        };
+        last.change.finishes |= inode.take_finished();
+        true
     }
 
     /// Has all further changes sent before they return.

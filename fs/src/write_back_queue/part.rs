@@ -28,7 +28,7 @@ pub(crate) struct EntryName {
 
 /// One queued change. Each inode that it lists counts it as a queued change.
 pub(crate) struct Part {
-    /// `None` for a commit of file content, which needs no user identity.
+    /// `None` for a commit of file content, which needs no rights of a user. It only names its writer.
     pub(crate) caller: Option<Caller>,
     pub(crate) change: BatchPart,
     /// The inode that is changed, created or unlinked.
@@ -59,10 +59,15 @@ impl Part {
     pub(crate) fn new(
         caller: Option<Caller>,
         inode: Arc<Inode>,
-        change: Change,
+        mut change: Change,
         time_ns: u64,
         leases: &Leases,
     ) -> Self {
+        if let Change::Commit(commit) = &mut change
+            && commit.writer.is_empty()
+        {
+            commit.writer = inode.writer_name();
+        }
         Self {
             caller,
             bytes: PART_OVERHEAD + variable_bytes(&change),
@@ -70,6 +75,7 @@ impl Part {
                 time_ns,
                 change: Some(change),
                 precondition: None,
+                finishes: false,
             },
             inode,
             replaced: None,

@@ -137,6 +137,7 @@ impl WriteBackQueue {
             time_ns,
             change,
             precondition,
+            finishes,
         } = record.change?;
         let mut change = change?;
         if let PartChange::Commit(commit) = &mut change
@@ -159,6 +160,7 @@ impl WriteBackQueue {
             &self.leases,
         );
         (part.change.precondition, part.cancelled) = (precondition, record.is_cancelled);
+        part.change.finishes = finishes;
         if let Some(replaced) = record.replaced {
             part.replaced = Some(inodes.peek(replaced)?);
         }

@@ -227,11 +227,6 @@ impl AuditLog {
 pub struct Pending(AuditLog, Event);
 
 impl Pending {
-    /// Adds a parameter that only the result has.
-    pub fn note(&mut self, name: &str, value: serde_json::Value) {
-        self.1.params[name] = value;
-    }
-
     /// `failure` is the reason if the request failed.
     pub fn finish(mut self, failure: Option<String>) {
         self.1.failure = failure;

@@ -249,6 +249,9 @@ pub const SESSION: Table<SessionId, SessionRow> = Table::new("sessionTable");
 pub const RETAINED_SESSION: Table<SessionId, SessionRow> = Table::new("retainedSessionTable");
 /// The rows of [`ORPHAN`] by session.
 pub const SESSION_ORPHAN: Table<SessionOrphanKey, InodeKey> = Table::new("sessionOrphanTable");
+/// The files that mounts are writing in buckets with a journal. Most rows last for moments.
+pub const UNFINISHED: Table<UnfinishedKey, ozone_proto::namespace::UnfinishedRow> =
+    Table::queue(PACKING_QUEUE.name());
 /// The locks on each file.
 pub const LOCK: Table<FileLocksKey, FileLocksRow> = Table::new("lockTable");
 /// The sessions that have locks in each bucket.

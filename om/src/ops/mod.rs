@@ -95,6 +95,7 @@ registry! {
         DropOrphans => CloseSession,
         EditIdentity => EditIdentity,
         EncryptS3Secrets => EncryptS3Secrets,
+        FinishFiles => FinishFiles,
         PackInline => PackInline,
         GetDelegationToken => GetDelegationToken,
         GetS3SecretRequest => GetS3SecretResponse,

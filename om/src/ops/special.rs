@@ -2,6 +2,7 @@
 //! that is missing here skips no check.
 
 use ozone_proto::ids::BucketId;
+use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::{BatchRequest, Change, GetExtentsResponse};
 use ozone_proto::om::OmRequest;
 use ozone_proto::om::om_request::Body;
@@ -41,6 +42,23 @@ pub(crate) fn interface(request: &OmRequest) -> &str {
 pub(crate) fn skip_trailing_create(body: &mut Body) {
     if let Body::Batch(request) = body {
         request.skip_create = true;
+    }
+}
+
+/// Returns the users that a mount names as the writers of its data.
+pub(crate) fn writers(body: &mut Body) -> Vec<&mut String> {
+    match body {
+        Body::Commit(request) => vec![&mut request.writer],
+        Body::CopyRange(request) => vec![&mut request.writer],
+        Body::Batch(request) => {
+            let changes = request.parts.iter_mut().flat_map(|it| &mut it.change);
+            let writers = changes.filter_map(|change| match change {
+                Part::Commit(commit) => Some(&mut commit.writer),
+                _ => None,
+            });
+            writers.collect()
+        }
+        _ => Vec::new(),
     }
 }
 

@@ -13,16 +13,13 @@ use parking_lot::Mutex;
 
 use crate::ops;
 use crate::ops::operation::Kind;
+use crate::request::callers::INTERFACES;
 use crate::request::peer::Peer;
 use crate::state::message::session_of;
 use crate::state::reads::paths::Place;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
 
-/// The last one stands for all others.
-const INTERFACES: [&str; 7] = [
-    "mount", "s3", "hadoop", "httpfs", "shell", "console", "other",
-];
 /// Faster requests are not listed.
 const SLOW: Duration = Duration::from_millis(2);
 const LISTED: usize = 10;
@@ -61,14 +58,7 @@ struct Slow {
 }
 
 fn interface_of(request: &OmRequest) -> usize {
-    let name = match request
-        .context
-        .as_ref()
-        .map_or("", |context| context.interface())
-    {
-        "sh" | "fs" | "admin" | "repair" => "shell",
-        name => name,
-    };
+    let name = request.context.as_ref().map_or("", |it| it.interface());
     INTERFACES
         .iter()
         .position(|known| *known == name)

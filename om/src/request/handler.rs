@@ -88,7 +88,7 @@ impl Handler {
         charge: Option<Arc<Charge>>,
     ) -> Result<OmResponse, JoinError> {
         let seen = request.seen.take();
-        let entry = self
+        let mut entry = self
             .audit
             .as_ref()
             .map(|log| Entry::new(log, &request, peer))
@@ -104,6 +104,7 @@ impl Handler {
             Ok(ticket) => ticket.keeping(charge),
             Err(busy) => return Ok(entry.finish(build_response(&request, Err(busy)))),
         };
+        entry.read_paths(&self.replica).await;
         if let Some(decided) = &mut request.leader_context {
             // The check of a read needs it too.
             decided.time_ns = Some(self.replica.clock.wall_ns());

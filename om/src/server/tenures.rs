@@ -197,6 +197,9 @@ impl Tenures {
         workers.spawn(PurgedNames {
             runner: runner.clone(),
         });
+        workers.spawn(crate::workers::unfinished::UnfinishedFiles::new(
+            runner.clone(),
+        ));
         workers.spawn(UploadCleanup {
             runner: runner.clone(),
             interval: duration("ozone.om.open.mpu.cleanup.service.interval")?,

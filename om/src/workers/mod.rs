@@ -29,6 +29,7 @@ pub(crate) mod schedules;
 mod snapshots;
 pub(crate) mod stalls;
 mod trash;
+pub(crate) mod unfinished;
 mod uploads;
 pub(crate) mod webhooks;
 pub(crate) mod write_leases;

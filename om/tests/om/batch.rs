@@ -72,6 +72,7 @@ pub(crate) fn part(change: Change) -> BatchPart {
         precondition: None,
         time_ns: PART_TIME_NS,
         change: Some(change),
+        finishes: false,
     }
 }
 

@@ -44,6 +44,7 @@ mod snapshots;
 mod state;
 mod support;
 mod temporary_versions;
+mod unfinished;
 mod unmarked_copies;
 mod upload_reservations;
 mod versions;

@@ -30,6 +30,7 @@ impl Fixture {
             extents: vec![extent(50, 100, 3, 7), inline(4 * MIB - 3, b"bytes")],
             size: 6 * MIB,
             session: self.session,
+            writer: "writer".into(),
             mtime_ns: 1,
             holes: vec![ByteRange {
                 offset: 4,
@@ -65,6 +66,7 @@ impl Fixture {
             precondition: None,
             time_ns: 1,
             change: Some(change),
+            finishes: false,
         };
         let numbered = CreateRequest {
             object_id: self.ids,

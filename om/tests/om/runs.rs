@@ -107,6 +107,7 @@ impl Mount {
             sessions: Vec::from_iter(is_open.then_some(self.session)),
         };
         Some(BatchPart {
+            finishes: false,
             change: Some(Part::Unlink(UnlinkRequest {
                 dir: file.dir,
                 name: file.name,
@@ -130,6 +131,7 @@ impl Mount {
                 change: Some(self.grow()),
                 precondition: None,
                 time_ns: self.random.random_range(0..3),
+                finishes: false,
             });
         }
         BatchRequest {

@@ -354,6 +354,7 @@ pub(crate) fn unlink(dir: DirRef, name: &str, directory: bool, keep: Option<Open
         directory,
         holders: keep,
         known_dir: None,
+        finished_id: 0,
     })
 }
 

@@ -216,18 +216,19 @@ impl Visitor {
     pub(crate) async fn client(&self, app: &App) -> Result<Client> {
         self.check_sees_anything()?;
         let own = app.recon.client().await?;
-        let Some(user) = &self.user else {
+        if self.user.is_none() && self.origin.address.is_none() {
             return Ok(own.clone());
-        };
+        }
         // Without an address, the OM would take that of Recon, which a policy may trust.
         let Some(address) = self.origin.address else {
             return Err(ApiError::invalid("X-Forwarded-For must list IP addresses"));
         };
-        let mut caller = user.caller.clone();
+        let user = self.user.as_ref();
+        let mut caller = user.map_or(&own.config().caller, |it| &it.caller).clone();
         caller.remote = Some(address);
         let claims = Claims {
             facts: Some(RequestFacts::of_transport(self.origin.is_secure).to_bytes()),
-            signing_key: user.signing_key.clone(),
+            signing_key: user.and_then(|it| it.signing_key.clone()),
             ..Claims::default()
         };
         Ok(own.with_claims(&caller, claims))

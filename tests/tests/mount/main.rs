@@ -15,6 +15,7 @@ mod eviction;
 mod exact_reads;
 mod extent_maps;
 mod file_servers;
+mod finished;
 mod inline_packing;
 mod large_files;
 mod large_inodes;

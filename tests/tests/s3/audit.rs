@@ -26,16 +26,41 @@ fn await_line(dir: &Path, expected: Value, name: &str) -> Value {
     })
 }
 
-#[test]
-fn every_interface_leaves_its_user_target_address_and_result() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(ClusterOptions {
+fn start(dir: &Path) -> Cluster {
+    Cluster::start(ClusterOptions {
         sets: vec![
-            format!("ozone.audit.dir={}", dir.path().display()),
+            format!("ozone.audit.dir={}", dir.display()),
             "ozone.audit.format=JSON".into(),
         ],
         ..ClusterOptions::default()
-    });
+    })
+}
+
+#[test]
+fn each_buffered_change_of_a_mount_has_its_operation_and_its_path_of_that_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = start(dir.path());
+    let bucket = cluster.bucket("vol", "files");
+    cluster.await_delegation(&bucket);
+    let script = "mkdir -p new/sub && echo text >new/sub/file && mv new old && chmod 600 old/sub/file && rm -r old";
+    ozone_tests::shell::run(&bucket, "sh", &["-c", script]);
+    for (op, targets) in [
+        ("CREATE", r#""/vol/files/new/sub"]"#),
+        ("COMMIT", r#""/vol/files/new/sub/file"]"#),
+        ("RENAME", r#"["/vol/files/new","/vol/files/old"]"#),
+        ("SET_ATTR", r#""/vol/files/old/sub/file"]"#),
+        ("UNLINK", r#""/vol/files/old/sub/file"]"#),
+        ("UNLINK", r#""/vol/files/old"]"#),
+    ] {
+        let expected = json!({ "user": "root", "op": op, "ret": "SUCCESS" });
+        await_line(dir.path(), expected, targets);
+    }
+}
+
+#[test]
+fn every_interface_leaves_its_user_target_address_and_result() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = start(dir.path());
     let line = |expected, name| await_line(dir.path(), expected, name);
 
     let s3 = S3::of(&cluster, "bilbo");

@@ -37,6 +37,8 @@ pub(crate) struct FileHandle {
     pub(crate) failures_closed: AtomicU64,
     /// The file's count of evictions at the open.
     pub(crate) evictions: u32,
+    /// The user that has opened it, if it may write.
+    pub(crate) user: std::sync::OnceLock<Arc<str>>,
     /// Set if the handle has created or may change a file of an object store.
     pub(crate) owners: std::sync::OnceLock<Arc<owners::Owners>>,
 }
@@ -117,6 +119,9 @@ impl HandleTable {
 
     /// Returns the number of the new handle.
     pub(crate) fn add_file(&self, handle: FileHandle) -> u64 {
+        if handle.writable {
+            handle.inode.add_writing_handle();
+        }
         self.add(Handle::File(Arc::new(handle)))
     }
 
@@ -150,7 +155,9 @@ impl HandleTable {
     /// Fails unless `number` is an open file.
     pub(crate) fn remove_file(&self, number: u64) -> Result<Arc<FileHandle>> {
         let file = self.file(number)?;
-        self.handles.remove(&number);
+        if self.handles.remove(&number).is_some() && file.writable {
+            file.inode.drop_writing_handle();
+        }
         Ok(file)
     }
 

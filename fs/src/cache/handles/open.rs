@@ -162,6 +162,7 @@ impl HandleTable {
             failures_seen: AtomicU64::new(failures),
             failures_closed: AtomicU64::new(failures),
             evictions: inode.eviction_count(),
+            user: Default::default(),
             owners: Default::default(),
         };
         Opened {

@@ -35,6 +35,8 @@ struct HandleRecord {
     index_at_open: Option<u64>,
     #[prost(bool, tag = "110")]
     keeps_reads: bool,
+    #[prost(string, optional, tag = "45")]
+    user: Option<String>,
 }
 
 impl Handle {
@@ -51,6 +53,7 @@ impl Handle {
                 owners: file.owners.get().map(|owners| owners.to_record()),
                 index_at_open: file.inode.index_at_open(),
                 closing: file.closing.load(Ordering::Relaxed),
+                user: file.user.get().map(|it| it.to_string()),
             },
             Self::Dir(dir) => HandleRecord {
                 ino: dir.inode.id,
@@ -73,8 +76,12 @@ impl Handle {
             }));
         }
         inode.add_handle(record.direct);
+        let user = record.user.map(Arc::<str>::from);
         if record.writable {
             inode.restore_mappings(record.index_at_open);
+            inode.add_writing_handle();
+            // It may have written through the last server.
+            inode.note_edit(user.as_ref());
         }
         if record.closing {
             inode.begin_closing(record.writable);
@@ -99,6 +106,7 @@ impl Handle {
             failures_seen,
             failures_closed: AtomicU64::new(record.failures_seen),
             evictions: record.evictions,
+            user: user.map_or_else(OnceLock::new, OnceLock::from),
             owners: owners.map_or_else(OnceLock::new, OnceLock::from),
         }))
     }

@@ -17,6 +17,7 @@ use crate::cache::inode::forfeiture::Forfeiture;
 use crate::cache::inode::mappings::Mappings;
 use crate::cache::inode::write_delegation::Delegation;
 use crate::cache::inode::writer_lock::WriterLock;
+use crate::cache::inode::writing::Writing;
 use crate::cache::write_buffer::WriteBuffer;
 use crate::wire;
 
@@ -55,6 +56,8 @@ pub(crate) struct FileData {
     pub(crate) may_commit_late: AtomicBool,
     /// Whether a program has called fsync on the file.
     pub(crate) was_synced: AtomicBool,
+    /// Locked last.
+    pub(super) writing: Mutex<Writing>,
     /// In an object store: the unpublished changes.
     pub(crate) draft: Mutex<Option<Box<Draft>>>,
     /// Each change shares this lock, and a publication holds it alone.

@@ -16,6 +16,7 @@ pub(crate) mod row_cache;
 pub(crate) mod table;
 mod write_delegation;
 pub(crate) mod writer_lock;
+mod writing;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};

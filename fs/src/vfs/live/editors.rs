@@ -92,6 +92,7 @@ impl Editors {
         {
             self.handles.update_record(handle);
         }
+        file.inode.note_edit(file.user.get());
         let editing = self.publisher.begin_edit(&file.inode, edit).await;
         let outcome = match check_publishable(&file.inode, Some(&file)) {
             Ok(()) => change().await,

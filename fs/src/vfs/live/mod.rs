@@ -108,7 +108,7 @@ impl LiveTree {
             .with_row(|row| !row.draft_key.is_empty());
         let opened = self.opener.open(caller, ino, flags).await?;
         self.editors.opened(caller, opened.handle, is_draft).await?;
-        self.opener.note_user(caller, opened.handle).await;
+        self.opener.note_user(caller, opened.handle, true).await;
         Ok(opened)
     }
 
@@ -176,7 +176,7 @@ impl Tree for LiveTree {
         self.attributes.record_access(caller, ino, flags).await;
         let opened = self.opener.open(caller, ino, flags).await?;
         self.editors.opened(caller, opened.handle, false).await?;
-        self.opener.note_user(caller, opened.handle).await;
+        self.opener.note_user(caller, opened.handle, false).await;
         Ok(opened)
     }
 
@@ -250,19 +250,20 @@ impl Tree for LiveTree {
             .handle
             .map(|it| self.handles.usable_file(it))
             .transpose()?;
-        if let Some(object) = changes
-            .size
-            .and_then(|_| self.inodes.peek(ino))
-            .filter(|it| it.is_in_object_store())
-        {
-            return self
-                .editors
-                .truncate(caller, &object, file.as_deref(), changes)
-                .await;
+        let (file, resized) = (
+            file.as_deref(),
+            changes.size.and_then(|_| self.inodes.peek(ino)),
+        );
+        let attrs = match &resized {
+            Some(object) if object.is_in_object_store() => {
+                self.editors.truncate(caller, object, file, changes).await?
+            }
+            _ => self.attributes.set_attr(caller, ino, file, changes).await?,
+        };
+        if resized.is_some() {
+            self.opener.note_edit(caller, ino).await;
         }
-        self.attributes
-            .set_attr(caller, ino, file.as_deref(), changes)
-            .await
+        Ok(attrs)
     }
 
     async fn set_xattr(&self, caller: &Caller, ino: u64, xattr: XAttr, flags: i32) -> Result<()> {
@@ -290,7 +291,12 @@ impl Tree for LiveTree {
                 .map(|()| attrs)
                 .inspect_err(|_| self.forget(attrs.attr.ino, 1));
         }
-        self.creator.create_node(caller, dir, name, node).await
+        let is_file = node.kind == InodeKind::File;
+        let attrs = self.creator.create_node(caller, dir, name, node).await?;
+        if is_file {
+            self.opener.note_edit(caller, attrs.attr.ino).await;
+        }
+        Ok(attrs)
     }
 
     async fn create(
@@ -303,7 +309,7 @@ impl Tree for LiveTree {
     ) -> Result<(AttrReply, Opened)> {
         let (attrs, opened) = self.creator.create(caller, dir, name, node, flags).await?;
         self.editors.opened(caller, opened.handle, true).await?;
-        self.opener.note_user(caller, opened.handle).await;
+        self.opener.note_user(caller, opened.handle, true).await;
         Ok((attrs, opened))
     }
 
@@ -318,7 +324,7 @@ impl Tree for LiveTree {
             .creator
             .create_tmpfile(caller, dir, node, flags)
             .await?;
-        self.opener.note_user(caller, opened.handle).await;
+        self.opener.note_user(caller, opened.handle, true).await;
         Ok((attrs, opened))
     }
 
@@ -329,7 +335,12 @@ impl Tree for LiveTree {
         dir: Arc<Inode>,
         name: &[u8],
     ) -> Result<AttrReply> {
-        self.creator.link(caller, ino, dir, name).await
+        let is_unnamed = self.inodes.get(ino)?.is_unlinked();
+        let attrs = self.creator.link(caller, ino, dir, name).await?;
+        if is_unnamed {
+            self.opener.note_edit(caller, ino).await;
+        }
+        Ok(attrs)
     }
 
     async fn unlink(&self, caller: &Caller, dir: Arc<Inode>, name: &[u8]) -> Result<()> {

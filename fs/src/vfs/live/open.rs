@@ -22,11 +22,13 @@ use crate::session::sessions::Sessions;
 use crate::wire::InodeRef;
 use crate::write_back::local_opens::LocalOpens;
 use crate::write_back::write_delegation::WriteDelegations;
+use crate::write_back_queue::WriteBackQueue;
 
 /// Opens and closes live files.
 pub(crate) struct Opener {
     inodes: Arc<InodeTable>,
     handles: Arc<HandleTable>,
+    queue: Arc<WriteBackQueue>,
     sessions: Arc<Sessions>,
     callers: Arc<Callers>,
     releases: Arc<ReleaseQueue>,
@@ -42,6 +44,7 @@ impl Opener {
     pub(crate) fn new(
         inodes: &Arc<InodeTable>,
         handles: &Arc<HandleTable>,
+        queue: &Arc<WriteBackQueue>,
         sessions: &Arc<Sessions>,
         callers: &Arc<Callers>,
         releases: &Arc<ReleaseQueue>,
@@ -53,6 +56,7 @@ impl Opener {
         Arc::new(Self {
             inodes: inodes.clone(),
             handles: handles.clone(),
+            queue: queue.clone(),
             sessions: sessions.clone(),
             callers: callers.clone(),
             releases: releases.clone(),
@@ -63,13 +67,42 @@ impl Opener {
         })
     }
 
-    /// Attributes the load of a file to the caller that has opened `handle`. Read-ahead and write-back have no caller.
-    pub(super) async fn note_user(&self, caller: &Caller, handle: u64) {
+    /// Attributes the load of a file, and the writes through `handle`, to the caller that has opened it. Read-ahead and
+    /// write-back have no caller.
+    pub(super) async fn note_user(&self, caller: &Caller, handle: u64, has_created: bool) {
         let user = self.callers.other_user(caller).await;
-        if let Ok(file) = self.handles.file(handle)
-            && (user.is_some() || file.inode.data_if_any().is_some())
-        {
+        let Ok(file) = self.handles.file(handle) else {
+            return;
+        };
+        if user.is_some() || file.inode.data_if_any().is_some() {
             *file.inode.data().user.lock() = user;
+        }
+        if file.writable || has_created {
+            let writer = self.callers.user(caller).await;
+            let writer = file.user.get_or_init(|| writer);
+            if has_created {
+                file.inode.note_edit(Some(writer));
+            }
+        }
+    }
+
+    /// Follows a call that has created or changed a file, and needs no handle for that.
+    pub(super) async fn note_edit(&self, caller: &Caller, ino: u64) {
+        if let Some(inode) = self.inodes.peek(ino) {
+            inode.note_edit(Some(&self.callers.user(caller).await));
+            self.finish(&inode).await;
+        }
+    }
+
+    /// Tells the OM of a changed file to which no handle may write: with its last queued change, or else a moment later.
+    async fn finish(&self, inode: &Arc<Inode>) {
+        if !inode.awaits_finish() {
+            return;
+        }
+        // A mapping may have written after the last close.
+        self.flusher.queue_or_write_out(inode).await;
+        if inode.finish() && !self.queue.finish_with_last_part(inode) {
+            self.releases.push(inode.id);
         }
     }
 
@@ -138,6 +171,7 @@ impl Opener {
         }
         self.drop_reference(&file.inode, Some(&file.failures_seen))
             .await;
+        self.finish(&file.inode).await;
         Ok(())
     }
 

@@ -158,6 +158,9 @@ binary_keys! {
     /// The same, under the command that has removed it.
     struct DepartureOrderKey tag(&64u64.to_be_bytes()) { bucket: BucketId, index: u64, directory: ObjectId, name: Vec<u8> }
 
+    /// A file that a session has changed and not finished. Sessions name their files by object id.
+    struct UnfinishedKey tag(&45u64.to_be_bytes()) { object: ObjectId, bucket: BucketId, session: SessionId }
+
     /// An orphan of a session. The bucket comes last, because sessions release files by object id.
     struct SessionOrphanKey { session: SessionId, object: ObjectId, bucket: BucketId }
 
@@ -577,6 +580,23 @@ impl SessionScoped for OpenBlockKey {
 impl SessionScoped for SessionLockKey {
     fn session(&self) -> SessionId {
         self.session
+    }
+}
+
+impl UnfinishedKey {
+    /// Returns the key of the session's mark on `file`.
+    pub const fn of(file: FileId, session: SessionId) -> Self {
+        Self::new(file.object, file.bucket, session)
+    }
+
+    /// Selects the marks of all sessions on the files with this id.
+    pub fn of_object(object: ObjectId) -> Keys<Self> {
+        select(object)
+    }
+
+    /// Selects the marks of all sessions on `file`.
+    pub fn of_file(file: FileId) -> Keys<Self> {
+        select((file.object, file.bucket))
     }
 }
 

@@ -129,6 +129,7 @@ fn binary_keys_keep_their_bytes() {
         with(&[20, 7], b"\x01\0\0\0\0\0\0\0\x1e"),
     );
     pin(SessionOrphanKey::of(S, F), numbers(&[40, 30, 20]));
+    pin(UnfinishedKey::of(F, S), numbers(&[45, 30, 20, 40]));
     pin(SessionLockKey::new(S, F), numbers(&[40, 20, 30]));
     pin(FileLocksKey::new(F), numbers(&[20, 30]));
     assert_eq!(BucketLocksKey(B).encode(), numbers(&[20, 0]));

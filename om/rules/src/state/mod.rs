@@ -26,5 +26,6 @@ pub mod retained_sessions;
 pub mod retry_cache;
 pub mod snapshots;
 pub mod target;
+pub mod unfinished;
 pub mod usage;
 pub mod webhooks;

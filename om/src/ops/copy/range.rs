@@ -45,6 +45,10 @@ impl Operation for CopyRangeRequest {
 }
 
 impl WriteOperation for CopyRangeRequest {
+    fn validate(&self) -> Result<()> {
+        limits::check_label(&self.writer)
+    }
+
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         ctx.refresh_location(self.target.as_mut());
         crate::ops::draft::downloads::keep(ctx, self.target.as_ref()).await?;
@@ -107,6 +111,7 @@ fn apply(request: &CopyRangeRequest, apply: &mut Apply<'_>) -> Result<CopyRangeR
         extents: shared,
         size: end,
         session: request.session,
+        writer: request.writer.clone(),
         ..Default::default()
     };
     let inode = commit::write(&change, apply, store_copied_extents)?.inode;

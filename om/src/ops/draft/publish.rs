@@ -15,6 +15,7 @@ use crate::state::content::etag;
 use crate::state::journal;
 use crate::state::namespace::{self, Slot, drafts};
 use crate::state::target::Target;
+use crate::state::unfinished;
 use crate::store::layout_version::Feature;
 
 impl Operation for PublishRequest {
@@ -75,6 +76,10 @@ impl WriteOperation for PublishRequest {
         {
             let md5 = Some(&*self.md5).filter(|it| !it.is_empty() && self.md5_length == row.size);
             publish(apply, root, &mut row, md5, self.holders.as_ref())?;
+            // An fsync publishes too, so only the writer's close announces the object.
+            if !self.is_reader {
+                unfinished::on_change(apply, location, "")?;
+            }
         }
         Ok(PublishResponse {
             inode: Some(namespace::inode(root, &location.name, row)),

@@ -28,6 +28,7 @@ use crate::state::content::{
 use crate::state::namespace::{self, unlink};
 use crate::state::object_lock;
 use crate::state::target::Target;
+use crate::state::unfinished;
 use crate::state::{gdpr, limits};
 use crate::store::layout_version::Feature;
 use crate::tables;
@@ -89,6 +90,10 @@ impl Operation for CommitRequest {
 }
 
 impl WriteOperation for CommitRequest {
+    fn validate(&self) -> Result<()> {
+        limits::check_label(&self.writer)
+    }
+
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
         ctx.refresh_location(self.r#ref.as_mut());
         draft::downloads::keep(ctx, self.r#ref.as_ref()).await
@@ -181,6 +186,7 @@ pub(crate) fn write(
     row.update_id = apply.index;
     apply.command.caller.drop_privileges_on_write(&mut row);
     apply.store(&found.slot, &row)?;
+    unfinished::on_change(apply, location, &request.writer)?;
     let shows_previous = apply.command.layout.has(Feature::PreviousDataVersions);
     let inode = Inode {
         previous_data_version: shows_previous.then_some(previous_version),

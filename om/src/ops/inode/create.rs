@@ -29,6 +29,7 @@ use crate::state::journal;
 use crate::state::namespace::{self, Level, ROW_VERSION, SETGID, bucket_layout, implied};
 use crate::state::redundancy;
 use crate::state::target::Target;
+use crate::state::unfinished;
 use crate::state::usage;
 use crate::tables;
 
@@ -98,6 +99,21 @@ pub(super) fn register_open(request: &CreateRequest, inode: Option<&Inode>, lead
 }
 
 pub fn apply(request: &CreateRequest, apply: &mut Apply<'_>) -> Result<CreateResponse> {
+    let created = create(request, apply)?;
+    if let Some(Inode {
+        r#ref: Some(file),
+        row: Some(row),
+        ..
+    }) = &created.inode
+        && row.kind() == InodeKind::File
+        && row.data_version == apply.index
+    {
+        unfinished::on_change(apply, file, "")?;
+    }
+    Ok(created)
+}
+
+fn create(request: &CreateRequest, apply: &mut Apply<'_>) -> Result<CreateResponse> {
     let dir = *namespace::dir_of(request.dir.as_ref())?;
     if request.unnamed {
         return tmpfile::create(request, apply, &dir);

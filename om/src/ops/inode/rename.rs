@@ -28,7 +28,7 @@ use crate::state::namespace::{
 };
 use crate::state::object_lock;
 use crate::state::target::Target;
-use crate::state::{journal, limits, usage};
+use crate::state::{journal, limits, unfinished, usage};
 use crate::tables;
 
 impl Operation for RenameRequest {
@@ -102,6 +102,16 @@ impl WriteOperation for RenameRequest {
 }
 
 pub fn apply(request: &RenameRequest, apply: &mut Apply<'_>) -> Result<RenameResponse> {
+    for (dir, name, id) in [
+        (request.to_dir, &request.to_name, request.finished_to_id),
+        (
+            request.from_dir,
+            &request.from_name,
+            request.finished_from_id,
+        ),
+    ] {
+        unfinished::finish_at(apply, dir, name, id)?;
+    }
     check_markers(request, apply)?;
     match request
         .from_dir

@@ -25,6 +25,7 @@ use crate::state::limits;
 use crate::state::namespace::{self, Slot, implied, markers, prefixes, unlink};
 use crate::state::object_lock;
 use crate::state::target::Target;
+use crate::state::unfinished;
 use crate::state::usage::users;
 use crate::store::layout_version::{Feature, LayoutVersion};
 
@@ -219,6 +220,9 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     row.update_id = apply.index;
     namespace::drafts::store_attributes(apply, &found.slot, &row)?;
     rights.record_change(apply, (&found.slot, Some(location)), &row)?;
+    if request.size.is_some() {
+        unfinished::on_change(apply, location, "")?;
+    }
     Ok(SetAttrResponse {
         inode: Some(namespace::inode(dir, &location.name, row)),
     })

@@ -4,7 +4,7 @@
 use ozone_common::ids::SessionId;
 use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{
-    CreateRequest, CreateResponse, DirRef, InodeKind, LinkResponse, OrphanRow,
+    CreateRequest, CreateResponse, DirRef, InodeKind, InodeRef, LinkResponse, OrphanRow,
 };
 use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 
@@ -15,6 +15,7 @@ use crate::state::content::packing_queue;
 use crate::state::journal;
 use crate::state::namespace::unlink::{self, NEVER_LINKED};
 use crate::state::namespace::{self, ROW_VERSION};
+use crate::state::unfinished;
 use crate::state::usage::unlinked;
 use crate::tables;
 
@@ -66,6 +67,8 @@ pub(super) fn link(
         return Err(refuse::not_found(name));
     };
     let mut row = unlink::revive(apply, key, orphan)?;
+    // Its writer may have closed it already, while it had no name to announce.
+    unfinished::on_change(apply, &InodeRef::of(*dir, name, &row), "")?;
     packing_queue::update_location(apply, dir, name, &row)?;
     let parent = create::insert_entry(apply, dir, name, &mut row)?;
     journal::record(apply, JournalOperation::Link, (dir, name), &row)?;

@@ -20,6 +20,7 @@ use crate::state::apply::{Apply, without_location};
 use crate::state::journal;
 use crate::state::namespace::{self, Level, Slot, StoredInode, unlink};
 use crate::state::target::Target;
+use crate::state::unfinished;
 use crate::state::usage;
 use crate::tables;
 
@@ -84,6 +85,7 @@ pub(super) fn end_delegation(request: &UnlinkRequest, leader: &Leader) {
 }
 
 pub fn apply(request: &UnlinkRequest, apply: &mut Apply<'_>) -> Result<UnlinkResponse> {
+    unfinished::finish_at(apply, request.dir, &request.name, request.finished_id)?;
     // The content of a hard link may move to a full directory.
     apply.usage.is_exempt = true;
     let dir = *namespace::dir_of(request.dir.as_ref())?;

@@ -4,6 +4,7 @@ pub mod allocate_blocks;
 mod delegate_directory;
 pub(crate) mod delegations;
 pub(crate) mod eviction;
+pub(crate) mod finish;
 pub(crate) mod keep_alive;
 pub mod lifecycle;
 mod locate_block;

@@ -16,7 +16,7 @@ use crate::state::reads::inode;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
 
-/// Maximum number of opens that one Release reports.
+/// Maximum number of opened files, and of finished ones, that one Release reports.
 const MAX_OPENED_IDS: usize = 1000;
 
 impl Operation for OpenRequest {
@@ -110,9 +110,20 @@ impl LeaderOperation for ReleaseRequest {
         {
             return Ok(ReleaseResponse {});
         }
-        if self.opened_ids.len() > MAX_OPENED_IDS {
-            let message = format!("more than {MAX_OPENED_IDS} opened files in one request");
+        if self.opened_ids.len().max(self.finished_ids.len()) > MAX_OPENED_IDS {
+            let message =
+                format!("more than {MAX_OPENED_IDS} opened files or finished ones in one request");
             return Err(refuse::invalid(message));
+        }
+        if !self.finished_ids.is_empty() {
+            let ids = self.finished_ids.clone();
+            Box::pin(super::finish::reported(
+                leader,
+                ctx.proposer,
+                self.session,
+                ids,
+            ))
+            .await?;
         }
         for object in &self.opened_ids {
             leader.open_files.opened_for_reading(self.session, *object);

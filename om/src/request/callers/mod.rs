@@ -4,6 +4,7 @@
 
 mod directory;
 mod mounts;
+mod origin;
 
 use ozone_common::caller::NOBODY;
 use ozone_model::native_acl::{MISSING_RIGHT, UNMAPPED};
@@ -13,6 +14,7 @@ use ozone_security::identity::{Role, SUPERUSER};
 use prost::Message;
 
 pub(crate) use self::directory::{Directory, Recorded};
+pub(crate) use self::origin::INTERFACES;
 use crate::access::identities::Person;
 use crate::access::privileged_attributes;
 use crate::error::{OmError, Result, refuse};
@@ -49,7 +51,7 @@ async fn settle_caller(
     identify(peer, directory, request).await?;
     settle_facts(peer, is_relayed, request);
     request.context.get_or_insert_default().subtree = None;
-    Ok(())
+    origin::settle(peer, request)
 }
 
 /// Completes the facts for policies, or drops them if nothing reads them. `is_relayed`: the peer has named a client of its own.
@@ -195,9 +197,6 @@ async fn identify(peer: &Peer, directory: &dyn Directory, request: &mut OmReques
         None => set_unknown(context, UNMAPPED),
     }
     let is_checked = standing != Standing::Exempt || is_narrowed;
-    if claims.remote_address.is_none() && is_checked {
-        claims.remote_address = peer.address().map(|address| address.to_string());
-    }
     let is_unprivileged = !is_admin && (!checks_privileges || standing != Standing::Exempt);
     request.leader_context = Some(LeaderContext {
         unprivileged_caller: is_unprivileged.then_some(true),

@@ -2,7 +2,7 @@
 
 use ozone_proto::om::{OmRequest, Standing, Status};
 use ozone_proto::version;
-use ozone_security::identity::{Role, Subject};
+use ozone_security::identity::{Role, SUPERUSER, Subject};
 use ozone_security::subtree::MountLimits;
 
 use super::{Directory, excluded, settle_caller};
@@ -49,6 +49,10 @@ pub(super) async fn authenticate(
         }
         decided.confined = Some(true);
         decided.for_any_user = is_for_any_user.then_some(true);
+        let writers = request.body.iter_mut().flat_map(ops::special::writers);
+        for writer in writers.filter(|it| it.as_str() == SUPERUSER) {
+            SQUASHED.clone_into(writer);
+        }
     }
     if let Some(path) = limits.path() {
         request.context.get_or_insert_default().subtree = Some(path);

@@ -7,7 +7,7 @@ use ozone_common::caller::user_id;
 use ozone_common::clock::SystemClock;
 use ozone_common::config::Config;
 use ozone_proto::namespace::batch_part::Change as Part;
-use ozone_proto::namespace::{BatchPart, BatchRequest, CreateRequest, InodeKind};
+use ozone_proto::namespace::{BatchPart, BatchRequest, CommitRequest, CreateRequest, InodeKind};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{CreateVolumeRequest, KeyArgs, PutKeyRequest, UserInfo, VolumeInfo};
 use ozone_security::identity::{Role, Subject};
@@ -262,4 +262,45 @@ async fn a_bare_uid_from_a_mount_gets_its_account_unless_that_is_privileged() {
     let name = ordinary.to_string();
     let own = authenticate(&caller(&name), request(&name, ordinary)).await;
     assert_eq!(own.unwrap().user_info.unwrap().user_name(), name);
+}
+
+#[tokio::test]
+async fn only_a_trusted_peer_chooses_the_host_the_interface_and_the_writer() {
+    let origin = async |peer: Peer, address: Option<&str>, interface: &str| {
+        let mut sent = request("bilbo", 1000);
+        sent.user_info.as_mut().unwrap().remote_address = address.map(str::to_owned);
+        sent.context.as_mut().unwrap().interface = Some(interface.to_owned());
+        sent.body = Some(Body::Commit(CommitRequest {
+            writer: "frodo".to_owned(),
+            ..Default::default()
+        }));
+        let verified = authenticate(&peer, sent).await.ok()?;
+        let Some(Body::Commit(commit)) = verified.body else {
+            panic!("no commit")
+        };
+        let (user, context) = (verified.user_info?, verified.context?);
+        let (host, interface) = (user.remote_address(), context.interface());
+        Some(format!("{host} {interface} {}", commit.writer))
+    };
+    let (far, other) = (Some("::ffff:10.0.0.7"), "10.0.0.8".parse().unwrap());
+    for (peer, address, interface, expected) in [
+        (caller("root"), far, "s3", Some("10.0.0.7 s3 frodo")),
+        (caller("bilbo"), far, "s3", Some("127.0.0.1 other ")),
+        (caller("bilbo"), None, "fs", Some("127.0.0.1 shell ")),
+        (
+            Peer::Loopback(other),
+            None,
+            "lifecycle",
+            Some("10.0.0.8 other frodo"),
+        ),
+        (
+            Peer::InProcess,
+            None,
+            "mount",
+            Some("127.0.0.1 mount frodo"),
+        ),
+        (LOOPBACK, Some("shire"), "s3", None),
+    ] {
+        assert_eq!(origin(peer, address, interface).await.as_deref(), expected);
+    }
 }

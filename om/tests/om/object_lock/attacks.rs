@@ -35,6 +35,8 @@ pub(super) const EXEMPT: &[&str] = &[
     "Checksum Fsck ListChanges ListOpenFiles MeasureSnapshot PreviewRestore ReadJournal ServiceListRequest StatFs",
     "DelegateDirectory DelegateRange KeepAlive QueryLock RecoverWriteLease Release RenewLeases ReturnDelegation",
     "EvictClient ListClients ReportDeath",
+    // It changes only the journal.
+    "FinishFiles",
     // It refuses every block that a file refers to.
     "DeleteLeakedBlocks",
 ];

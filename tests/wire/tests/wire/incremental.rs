@@ -18,6 +18,7 @@ async fn batch(user: &User, changes: Vec<Change>) -> Vec<BatchOutcome> {
             precondition: None,
             change: Some(change),
             time_ns: 0,
+            finishes: false,
         })
         .collect();
     match user

@@ -8,8 +8,10 @@ use std::sync::Arc;
 use nix::errno::Errno;
 
 use crate::cache::dirty_files::DirtyFiles;
+use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
+use crate::cache::names::CachedName;
 use crate::data::flush::Flusher;
 use crate::errno::Result;
 use crate::kernel::fences::Fences;
@@ -71,6 +73,16 @@ impl Remover {
             write_back: write_back.clone(),
             flusher: flusher.clone(),
         })
+    }
+
+    /// Returns the id of the file at `name` if it was finished a moment ago, or 0. The OM must learn of that before the file
+    /// loses the name.
+    fn finished_at(&self, dir: &Inode, name: &[u8]) -> u64 {
+        let cached = dir.names().lock().find(name, &self.leases);
+        match cached {
+            CachedName::Inode(id) if self.inodes.peek(id).is_some_and(|it| it.is_finished()) => id,
+            _ => 0,
+        }
     }
 
     /// Sends the write-back queue before a removal that is not queued. Fails with EIO if that loses a change, which may

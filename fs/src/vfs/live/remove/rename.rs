@@ -46,6 +46,8 @@ impl Remover {
             holders: None,
             known_from_dir: None,
             known_to_dir: None,
+            finished_from_id: self.finished_at(&source, from.name),
+            finished_to_id: self.finished_at(&destination, to.name),
         };
         if source.id != destination.id {
             self.quota_modes.learn(&source).await;

@@ -31,6 +31,7 @@ impl Remover {
             directory,
             holders: None,
             known_dir: None,
+            finished_id: self.finished_at(&parent, name),
         };
         self.write_back.acquire_removed_entry(&parent, name).await;
         self.queue.wait_for_room().await;

@@ -47,6 +47,11 @@ pub(super) fn open(rows: &impl Rows, dir: &DirRef) -> Result<Option<Head>> {
     Ok(head.filter(Head::is_on))
 }
 
+/// Whether the journal of the bucket of `dir` takes entries.
+pub fn is_recording(rows: &impl Rows, dir: &DirRef) -> Result<bool> {
+    Ok(open(rows, dir)?.is_some())
+}
+
 /// Precedes a change of the setting of `bucket`, or refuses it.
 pub fn configure(apply: &mut Apply<'_>, bucket: &BucketRow, new: Option<&Journal>) -> Result<()> {
     let limits = Journal::in_effect(new.copied(), bucket.id().is_gdpr());

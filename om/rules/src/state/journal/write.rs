@@ -2,7 +2,9 @@
 
 use ozone_model::acl;
 use ozone_proto::journal::{JournalEntry, JournalKind, JournalOperation, WriteSource};
-use ozone_proto::namespace::{AclEntry, BucketRow, DirRef, InodeKind, InodeRef, InodeRow, XAttr};
+use ozone_proto::namespace::{
+    AclEntry, BucketRow, DirRef, InodeKind, InodeRef, InodeRow, UnfinishedRow, XAttr,
+};
 use ozone_tables::{BucketKey, FileId, InodeKey};
 
 use super::bounds;
@@ -20,11 +22,6 @@ const MAX_ETAG: usize = 256;
 
 /// A directory, and a name in it.
 type Name<'a> = (&'a DirRef, &'a [u8]);
-
-/// Whether the WRITE of a file is still to come.
-fn is_unfinished(row: &InodeRow) -> bool {
-    row.hsync_client != 0
-}
 
 /// Records an operation on the inode `row`, which has or had the name `at`.
 pub fn record(
@@ -44,6 +41,19 @@ pub fn record_write(
     source: WriteSource,
 ) -> Result<()> {
     let complete = |entry: &mut JournalEntry| entry.set_source(source);
+    append(apply, JournalOperation::Write, (at, None), row, complete)
+}
+
+/// Records the content that a mount has finished, in the name of the writer in `mark`.
+pub fn record_finished(
+    apply: &mut Apply<'_>,
+    at: Name<'_>,
+    row: &InodeRow,
+    mark: UnfinishedRow,
+) -> Result<()> {
+    let complete = |entry: &mut JournalEntry| {
+        (entry.user, entry.host, entry.interface) = (mark.user, mark.host, "mount".to_owned());
+    };
     append(apply, JournalOperation::Write, (at, None), row, complete)
 }
 
@@ -266,6 +276,11 @@ fn append(
         parent_id: dir.parent_id,
         ..describe(operation, (dir, name), row)
     };
+    if entry.kind() == JournalKind::File
+        && matches!(operation, JournalOperation::Rename | JournalOperation::Link)
+    {
+        entry.is_unfinished = crate::state::unfinished::is_unfinished(apply, dir, row)?;
+    }
     if let Some((dir, name)) = to {
         let path = paths::of(apply, dir, name)?.unwrap_or_default();
         (entry.new_path, entry.new_parent_id) = (path.bytes.into(), dir.parent_id);
@@ -302,7 +317,6 @@ pub(super) fn describe(
         replaced_id: if operation == Write { row.object_id } else { 0 },
         is_implied: kind == JournalKind::Directory && implied::is_transient(row),
         is_delete_marker: row.is_delete_marker(),
-        is_unfinished: matches!(operation, Rename | Link) && is_unfinished(row),
         ..JournalEntry::default()
     };
     if row.object_version.is_some() {

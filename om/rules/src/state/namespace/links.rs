@@ -23,7 +23,7 @@ pub fn first(rows: &impl Rows, file: FileId) -> Result<Option<(ObjectId, Vec<u8>
 
 /// Returns the directory id and a name of the inode `found`: that in `reference` if it still has it. Returns `None`
 /// unless the inode is in a directory of a filesystem bucket.
-pub(crate) fn current_name(
+pub fn current_name(
     rows: &impl Rows,
     reference: &InodeRef,
     found: &StoredInode,

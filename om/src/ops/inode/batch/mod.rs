@@ -27,7 +27,7 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 
 /// Maximum number of parts. Each reads, writes and returns a whole inode, however small the part is.
-const MAX_PARTS: usize = 1000;
+pub(crate) const MAX_PARTS: usize = 1000;
 
 /// Evaluates `$body` for the message inside a part.
 macro_rules! with_verb {

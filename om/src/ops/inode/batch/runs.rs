@@ -24,6 +24,7 @@ use crate::state::apply::{Apply, CommandContext};
 use crate::state::limits::{MAX_DEPTH, MAX_ITEMS_READ};
 use crate::state::namespace;
 use crate::state::reads::inode::without_map;
+use crate::state::unfinished;
 use crate::store::BatchOverlay;
 use crate::store::layout_version::Feature;
 use crate::tables;
@@ -207,6 +208,10 @@ fn apply_parts(
     let mut outcomes = Vec::with_capacity(run.len());
     for part in run {
         let outcome = accepted(apply_part(part, apply)?);
+        let file = outcome.inode.as_ref().and_then(|it| it.r#ref.as_ref());
+        if let Some(file) = file.filter(|_| part.finishes) {
+            unfinished::finish(apply, apply.command.session, file)?;
+        }
         reply_bytes += outcome.encoded_len();
         outcomes.push(outcome);
         if is_full(reply_bytes, apply.command) || apply.usage.directories() >= MAX_RUN_DIRECTORIES {

@@ -152,6 +152,7 @@ impl Rights {
             | Body::RewriteExtents(_)
             | Body::SettleCompaction(_)
             | Body::DropOrphans(_)
+            | Body::FinishFiles(_)
             | Body::EncryptS3Secrets(_)
             | Body::StoreNamedKey(_)
             | Body::ManageKeys(_)

@@ -188,6 +188,7 @@ async fn unlink(call: &Call<'_>, entry: Entry) -> Result<()> {
         object_id: entry.row.object_id,
         holders: None,
         known_dir: None,
+        finished_id: 0,
     };
     ignore_missing(call.write_unrecorded(Body::Unlink(request)).await.map(drop))
 }

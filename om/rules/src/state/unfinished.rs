@@ -1,0 +1,135 @@
+//! The files that mounts are writing. The journal announces such a file once, when its mount has finished it.
+//!
+//! Suppose that a program writes a file, and calls fsync three times. The first commit leaves a *mark* for the session, and the
+//! others find it. After the close, the mount finishes the file: one command removes the mark and records the WRITE. So a
+//! repeated report, or a close without a change, finds no mark and has no effect. The marks of a mount that has died tell the
+//! leader what to announce in its place.
+//!
+//! A mark is a row of its own, so it invalidates no cache, and no snapshot, copy or mirror inherits it.
+
+use ozone_common::ids::SessionId;
+use ozone_proto::ids::ObjectId;
+use ozone_proto::journal::JournalOperation;
+use ozone_proto::namespace::{DirRef, InodeRef, InodeRow, UnfinishedRow};
+use ozone_tables::{FileId, UnfinishedKey};
+
+use crate::error::{Result, unless_refused};
+use crate::state::apply::Apply;
+use crate::state::journal;
+use crate::state::namespace::{self, Slot, links};
+use crate::store::layout_version::Feature;
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// Whether the WRITE of the file `row` in the bucket of `dir` is still to come.
+pub fn is_unfinished(rows: &impl Rows, dir: &DirRef, row: &InodeRow) -> Result<bool> {
+    let marks = UnfinishedKey::of_file(FileId::of(dir, row));
+    Ok(row.hsync_client != 0 || tables::UNFINISHED.any(rows, &marks)?)
+}
+
+/// Returns the key of the session's mark on `file`, or `None` if the command keeps no marks.
+fn key_of(apply: &Apply<'_>, file: &InodeRef, session: u64) -> Option<UnfinishedKey> {
+    let is_kept = apply.command.layout.has(Feature::Journal) && !apply.is_trial();
+    let bucket = file.dir.filter(|_| is_kept)?.bucket();
+    Some(UnfinishedKey::new(
+        ObjectId(file.object_id),
+        bucket,
+        SessionId(session),
+    ))
+}
+
+/// Follows the creation of a regular file, or a change of its content. Any other client than a mount has finished it with that.
+/// `writer` is the user that the request names for its data, or an empty text.
+pub fn on_change(apply: &mut Apply<'_>, file: &InodeRef, writer: &str) -> Result<()> {
+    let command = apply.command;
+    let (Some(key), Some(dir)) = (key_of(apply, file, command.session), file.dir) else {
+        return Ok(());
+    };
+    if command.session == 0 {
+        return match named(apply, file)? {
+            Some((dir, name, row)) => {
+                journal::record(apply, JournalOperation::Write, (&dir, &name), &row)
+            }
+            None => Ok(()),
+        };
+    }
+    let old = tables::UNFINISHED.get(apply, &key)?;
+    if old.is_none() && !journal::is_recording(apply, &dir)? {
+        return Ok(());
+    }
+    let user = match &old {
+        _ if !writer.is_empty() => writer,
+        // A mount sends some changes in its own name.
+        Some(old) => &old.user,
+        None => &command.caller.user,
+    };
+    let mark = UnfinishedRow {
+        location: Some(file.clone()),
+        since: old.as_ref().map_or(apply.index, |it| it.since),
+        user: user.to_owned(),
+        host: command.caller.host.clone(),
+    };
+    if old.as_ref() != Some(&mark) {
+        apply.put(tables::UNFINISHED, &key, &mark);
+    }
+    Ok(())
+}
+
+/// Announces `file` if the session has left it unfinished, and if it still has a name.
+pub fn finish(apply: &mut Apply<'_>, session: u64, file: &InodeRef) -> Result<()> {
+    let Some(key) = key_of(apply, file, session) else {
+        return Ok(());
+    };
+    let Some(mark) = tables::UNFINISHED.get(apply, &key)? else {
+        return Ok(());
+    };
+    apply.delete(tables::UNFINISHED, &key);
+    let found = match named(apply, file)? {
+        None => published(apply, &mark)?,
+        found => found,
+    };
+    match found {
+        Some((dir, name, row)) => journal::record_finished(apply, (&dir, &name), &row, mark),
+        None => Ok(()),
+    }
+}
+
+/// Like [`finish`], for the file that the caller has finished just before it takes `name` from it. Accepts the id 0.
+pub fn finish_at(apply: &mut Apply<'_>, dir: Option<DirRef>, name: &[u8], id: u64) -> Result<()> {
+    if id == 0 {
+        return Ok(());
+    }
+    let file = InodeRef {
+        dir,
+        name: name.to_vec().into(),
+        object_id: id,
+    };
+    finish(apply, apply.command.session, &file)
+}
+
+/// A directory, a name in it, and its inode.
+type Named = (DirRef, Vec<u8>, InodeRow);
+
+/// Returns the file with a name under which all clients see it.
+fn named(rows: &impl Rows, file: &InodeRef) -> Result<Option<Named>> {
+    let (Some(dir), Some(found)) = (file.dir, unless_refused(namespace::find(rows, file))?) else {
+        return Ok(None);
+    };
+    Ok(match found.slot {
+        Slot::Key { dir, name } => Some((dir, name, found.row)),
+        _ => links::current_name(rows, file, &found)?
+            .map(|(parent, name)| (dir.with_parent(parent), name, found.row)),
+    })
+}
+
+/// Returns the object that an fsync has published, if the file has become a draft again since.
+fn published(rows: &impl Rows, mark: &UnfinishedRow) -> Result<Option<Named>> {
+    let (file, root) = namespace::ref_of(mark.location.as_ref())?;
+    if !root.is_object_store() {
+        return Ok(None);
+    }
+    let object = unless_refused(namespace::child(rows, root, &file.name))?.flatten();
+    let is_own = |it: &InodeRow| it.public_id() == file.object_id && it.data_version >= mark.since;
+    let object = object.map(|it| it.row).filter(is_own);
+    Ok(object.map(|row| (*root, file.name.to_vec(), row)))
+}

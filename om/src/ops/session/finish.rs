@@ -1,0 +1,78 @@
+//! FinishFiles: announces [unfinished] files for which no other command of their mount does so.
+
+use ozone_proto::ids::ObjectId;
+use ozone_proto::namespace::{FinishFilesRequest, FinishFilesResponse, InodeRef};
+use ozone_proto::om::OmRequest;
+use ozone_proto::om::om_request::Body;
+use ozone_tables::UnfinishedKey;
+
+use crate::access::rights::Access;
+use crate::error::Result;
+use crate::leader::Leader;
+use crate::ops::operation::{Operation, Proposer, RowBound, Space, Targets, Verb, WriteOperation};
+use crate::state::apply::Apply;
+use crate::state::message::internal_request;
+use crate::state::target::Target;
+use crate::state::unfinished;
+use crate::store::layout_version::Feature;
+use crate::tables;
+
+/// Most files of one command. Each reads the directories above it.
+const PAGE: usize = 128;
+
+impl Operation for FinishFilesRequest {
+    type Reply = FinishFilesResponse;
+    const VERB: Verb = Verb {
+        since_layout: Feature::Journal.layout(),
+        ..Verb::write(Access::Internal, RowBound::Limited, Space::Frees)
+    };
+
+    fn targets(&self, targets: &mut Targets<'_>) {
+        for file in &self.files {
+            targets.name(Target::Inode(Some(file)));
+        }
+    }
+}
+
+impl WriteOperation for FinishFilesRequest {
+    fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
+        for file in &self.files {
+            unfinished::finish(apply, self.session, file)?;
+        }
+        Ok(FinishFilesResponse {})
+    }
+}
+
+/// Returns the requests that announce these files of the session.
+pub(crate) fn requests(session: u64, files: &[InodeRef]) -> Vec<OmRequest> {
+    let request = |page: &[InodeRef]| {
+        let files = page.to_vec();
+        internal_request(Body::FinishFiles(FinishFilesRequest { session, files }))
+    };
+    files.chunks(PAGE).map(request).collect()
+}
+
+/// Announces those of the files `ids` that the session has changed. Recalls nothing, because the OM has all their changes.
+pub(super) async fn reported(
+    leader: &Leader,
+    proposer: &dyn Proposer,
+    session: u64,
+    ids: Vec<u64>,
+) -> Result<()> {
+    let marked = leader.read(move |rows| {
+        let mut files = Vec::new();
+        for id in ids {
+            let marks = UnfinishedKey::of_object(ObjectId(id));
+            let marks = tables::UNFINISHED
+                .scan(rows, &marks, usize::MAX)?
+                .into_iter();
+            let own = marks.filter(|(key, _)| key.session.0 == session);
+            files.extend(own.filter_map(|(_, mark)| mark.location));
+        }
+        Ok(files)
+    });
+    for request in requests(session, &marked.await?) {
+        proposer.propose_without_revocation(request).await?;
+    }
+    Ok(())
+}

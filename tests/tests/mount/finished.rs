@@ -1,0 +1,222 @@
+//! The journal announces a file once, when its writer has closed it.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ozone_tests::s3::S3;
+use ozone_tests::shell::run;
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, ozone_fs};
+use serde_json::Value;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const LAYOUTS: [&str; 2] = ["fso", "obs"];
+
+/// Creates the bucket `/vol/LAYOUT`, and returns its path in the mount.
+fn bucket(cluster: &Cluster, layout: &str) -> PathBuf {
+    let volume = cluster.mountpoint().join("vol");
+    fs::create_dir_all(&volume).unwrap();
+    cluster.sh(&format!("bucket create --layout {layout} vol/{layout}"));
+    volume.join(layout)
+}
+
+/// Returns the name and these `fields` of each write in the output of `ozone history --json`.
+fn writes(history: &str, fields: &[&str]) -> Vec<String> {
+    let entries = history
+        .lines()
+        .map(|it| serde_json::from_str::<Value>(it).unwrap());
+    let show = |entry: Value| {
+        let name = entry["path"].as_str().unwrap().rsplit('/').next().unwrap();
+        let values = fields
+            .iter()
+            .map(|field| format!(" {}", entry[*field]).replace('"', ""));
+        format!("{name}{}", String::from_iter(values))
+    };
+    entries
+        .filter(|it| it["operation"] == "write")
+        .map(show)
+        .collect()
+}
+
+/// Waits until the bucket has had exactly these writes, in any order.
+fn await_writes(cluster: &Cluster, layout: &str, fields: &[&str], expected: &[impl AsRef<str>]) {
+    let mut expected = Vec::from_iter(expected.iter().map(AsRef::as_ref));
+    expected.sort_unstable();
+    wait_for(TIMEOUT, || {
+        let history = cluster.succeed(&["history", "--json", &format!("/vol/{layout}")]);
+        let mut found = writes(&history, fields);
+        found.sort_unstable();
+        let is_complete = found.len() >= expected.len();
+        assert!(
+            !is_complete || found == expected,
+            "{layout}: {found:?}, expected {expected:?}"
+        );
+        is_complete
+            .then_some(())
+            .ok_or(format!("{layout}: {found:?}"))
+    });
+}
+
+fn write_and_sync(path: PathBuf) -> File {
+    let mut file = File::create(path).unwrap();
+    file.write_all(b"synced").unwrap();
+    file.sync_all().unwrap();
+    file
+}
+
+#[test]
+fn each_way_to_change_a_file_is_announced_once_after_its_close() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let input = cluster.scratch().join("input");
+    fs::write(&input, "old").unwrap();
+    for layout in LAYOUTS {
+        let (dir, mut expected) = (bucket(&cluster, layout), Vec::new());
+        for name in ["unchanged", "emptied", "appended", "truncated", "mapped"] {
+            cluster.sh(&format!(
+                "key put vol/{layout}/old-{name} {}",
+                input.display()
+            ));
+            expected.push(format!("old-{name} 3"));
+        }
+        let _still_open = write_and_sync(dir.join("open"));
+        let finished = run(
+            &dir,
+            "python3",
+            &["-c", include_str!("finished.py"), layout],
+        );
+        expected.extend(finished.lines().map(str::to_owned));
+        await_writes(&cluster, layout, &["size"], &expected);
+        // A surplus entry would precede this one.
+        drop(write_and_sync(dir.join("last")));
+        expected.push("last 6".to_owned());
+        await_writes(&cluster, layout, &["size"], &expected);
+    }
+}
+
+#[test]
+fn a_file_is_announced_for_its_writer_beside_a_reader_and_after_a_chmod() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    for layout in LAYOUTS {
+        let dir = bucket(&cluster, layout);
+        for open in [dir.parent().unwrap(), &dir] {
+            fs::set_permissions(open, fs::Permissions::from_mode(0o777)).unwrap();
+        }
+        let log = dir.join("log");
+        drop(write_and_sync(log.clone()));
+        fs::set_permissions(&log, fs::Permissions::from_mode(0o666)).unwrap();
+        let (fields, first) = (["user", "host", "interface"], "log root 127.0.0.1 mount");
+        await_writes(&cluster, layout, &fields, &[first]);
+        let _reader = File::open(&log).unwrap();
+        let script = "echo more >>log; exec 3>own; chmod 0 own; echo text >&3";
+        let user = ["--reuid=nobody", "--regid=65534", "--clear-groups"];
+        run(
+            &dir,
+            "setpriv",
+            &[&user[..], &["sh", "-c", script]].concat(),
+        );
+        let expected = [
+            first,
+            "log nobody 127.0.0.1 mount",
+            "own nobody 127.0.0.1 mount",
+        ];
+        await_writes(&cluster, layout, &fields, &expected);
+    }
+}
+
+#[test]
+fn the_synced_file_of_a_killed_mount_is_announced() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let mut mount = cluster.mount_again();
+    let _open = LAYOUTS.map(|layout| {
+        bucket(&cluster, layout);
+        let mut file = write_and_sync(mount.path().join("vol").join(layout).join("log"));
+        file.write_all(b" and more").unwrap();
+        file.sync_all().unwrap();
+        file
+    });
+    mount.kill9();
+    for layout in LAYOUTS {
+        await_writes(&cluster, layout, &["size", "user"], &["log 15 root"]);
+    }
+}
+
+#[test]
+fn small_files_are_announced_without_a_request_of_their_own() {
+    const FILES: usize = 300;
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let dir = bucket(&cluster, "fso");
+    let ops = ["Batch", "Create", "Commit", "Release"];
+    let fill = |dir: &std::path::Path| {
+        (0..FILES).for_each(|n| fs::write(dir.join(n.to_string()), "text").unwrap());
+        File::open(dir).unwrap().sync_all().unwrap();
+    };
+    let filled = crate::queued_names::within_requests(&cluster, &dir, (&ops, 30), fill);
+    wait_for(TIMEOUT, || {
+        let history = cluster.succeed(&["history", "--json", filled.to_str().unwrap()]);
+        match writes(&history, &[]).len() {
+            FILES => Ok(()),
+            count => Err(format!("{count} writes")),
+        }
+    });
+}
+
+#[test]
+fn the_other_interfaces_announce_each_upload_append_and_truncation_with_its_origin() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    bucket(&cluster, "fso");
+    let hdfs = cluster.webhdfs();
+    hdfs.write("/vol/fso/web", b"one");
+    hdfs.append("/vol/fso/web", b"two");
+    let appended = ozone_fs::fs_with(&cluster, &["-appendToFile", "-", "/vol/fso/web"], b"three");
+    assert!(appended.status.success(), "{appended:?}");
+    ozone_fs::ok(&cluster, &["-truncate", "2", "/vol/fso/web"]);
+    let s3 = S3::of(&cluster, "bilbo");
+    cluster.sh("bucket link vol/fso s3v/link");
+    assert_eq!(s3.call("PUT", "/link/object", b"text").status, 200);
+    let expected = [
+        "web 3 root 127.0.0.1 httpfs",
+        "web 6 root 127.0.0.1 httpfs",
+        "web 11 root 127.0.0.1 shell",
+        "web 2 root 127.0.0.1 shell",
+        "object 4 bilbo 127.0.0.1 s3",
+    ];
+    await_writes(
+        &cluster,
+        "fso",
+        &["size", "user", "host", "interface"],
+        &expected,
+    );
+}
+
+#[test]
+fn kills_of_the_leader_neither_lose_nor_repeat_an_announcement() {
+    let mut cluster = Daemons::with_oms(DaemonOptions::single_replica(), 3);
+    cluster.start_one(Daemon::Mount);
+    let (dir, mut expected) = (cluster.bucket("vol", "bucket"), Vec::new());
+    for round in 0..2 {
+        let leader = Daemon::OmNode(cluster.om_leader());
+        let name = |kind: &str| format!("{kind}{round}");
+        let open = write_and_sync(dir.join(name("open")));
+        drop(write_and_sync(dir.join(name("closed"))));
+        fs::write(dir.join(name("queued")), "queued").unwrap();
+        cluster.kill9(leader);
+        drop(open);
+        cluster.start_one(leader);
+        expected.extend(["open", "closed", "queued"].map(|kind| format!("{} 6", name(kind))));
+    }
+    expected.sort_unstable();
+    wait_for(TIMEOUT, || {
+        let mut found = writes(
+            &cluster.succeed(&["history", "--json", "/vol/bucket"]),
+            &["size"],
+        );
+        found.sort_unstable();
+        (found == expected)
+            .then_some(())
+            .ok_or(format!("{found:?}"))
+    });
+    cluster.assert_equal_oms();
+}
