@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ozone_proto::journal::{
     JournalEntry, JournalKind, JournalOperation, JournalPosition, ReadJournalRequest,
+    ReadJournalResponse,
 };
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body as Request;
@@ -188,21 +189,24 @@ impl JournalReader {
     }
 
     fn advance(&mut self, reply: Option<Response>) -> Result<JournalPage> {
-        let Some(Response::ReadJournal(reply)) = reply else {
-            return Err(ClientError::protocol(
-                "OM",
-                "missing response body for ReadJournal",
-            ));
-        };
+        let reply = response_of(reply)?;
         let request = &mut self.request;
         (request.after, request.bucket_id) = (reply.next, reply.bucket_id);
         request.from_now = false;
         self.has_caught_up = reply.is_at_end && !reply.entries.is_empty();
-        Ok(JournalPage {
-            entries: reply.entries,
-            has_gap: reply.has_gap,
-            is_at_end: reply.is_at_end,
-        })
+        Ok(reply.into())
+    }
+
+    /// Returns a reader of the names below the directory of an entry that has `is_tree`.
+    pub fn tree(&self, entry: &JournalEntry) -> TreeReader {
+        TreeReader {
+            objects: self.objects.clone(),
+            request: ReadJournalRequest {
+                tree: entry.position,
+                ..self.request.clone()
+            },
+            is_at_end: false,
+        }
     }
 
     /// Returns the place after the last page.
@@ -219,6 +223,49 @@ impl JournalReader {
         Cursor {
             bucket_id: self.request.bucket_id,
             position,
+        }
+    }
+}
+
+/// Reads the rename or deletion of a directory as one entry for each name that was below it.
+#[derive(Debug, Clone)]
+pub struct TreeReader {
+    objects: Objects,
+    request: ReadJournalRequest,
+    is_at_end: bool,
+}
+
+impl TreeReader {
+    /// Returns the next page. After a gap, names may be missing that have gone since.
+    pub async fn read(&mut self) -> Result<JournalPage> {
+        let request = Request::ReadJournal(self.request.clone());
+        let reply = response_of(self.objects.call(request).await?)?;
+        (self.request.after_key, self.is_at_end) = (reply.last_key.clone(), reply.is_at_end);
+        Ok(reply.into())
+    }
+
+    /// Whether the last page has been read.
+    pub fn is_at_end(&self) -> bool {
+        self.is_at_end
+    }
+}
+
+fn response_of(reply: Option<Response>) -> Result<ReadJournalResponse> {
+    match reply {
+        Some(Response::ReadJournal(reply)) => Ok(reply),
+        _ => Err(ClientError::protocol(
+            "OM",
+            "missing response body for ReadJournal",
+        )),
+    }
+}
+
+impl From<ReadJournalResponse> for JournalPage {
+    fn from(reply: ReadJournalResponse) -> Self {
+        Self {
+            entries: reply.entries,
+            has_gap: reply.has_gap,
+            is_at_end: reply.is_at_end,
         }
     }
 }

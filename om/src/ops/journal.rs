@@ -54,7 +54,12 @@ impl LeaderOperation for ReadJournalRequest {
         check_layout(ctx.leader.common_layout(), Feature::Journal.layout())?;
         let mut reply = page(self.clone(), ctx).await?;
         // No mount gets a delegation while a request that recalls is running.
-        if self.wait_ms == 0 || self.from_now || self.recalls || has_news(&reply) {
+        if self.wait_ms == 0
+            || self.tree.is_some()
+            || self.from_now
+            || self.recalls
+            || has_news(&reply)
+        {
             return Ok(reply);
         }
         let wait = Duration::from_millis(self.wait_ms.into()).min(MAX_WAIT);

@@ -22,7 +22,7 @@ use crate::tables;
 const INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Removes the expired names.
-pub struct PurgedNames {
+pub(crate) struct PurgedNames {
     pub runner: Arc<Runner>,
 }
 

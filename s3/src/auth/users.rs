@@ -120,6 +120,17 @@ impl Users {
         Ok(user.key.expires_ms.is_none() && user.key.policy.is_none())
     }
 
+    /// Returns the time at which the key of a signature expires.
+    pub(crate) async fn key_end(
+        &self,
+        signed: Option<&Credentials>,
+    ) -> S3Result<Option<SystemTime>> {
+        match signed {
+            Some(signed) => Ok(end_of(&self.find(&signed.access_key).await?.key)),
+            None => Ok(None),
+        }
+    }
+
     async fn find(&self, access_id: &str) -> S3Result<Arc<User>> {
         let is_known = self.cached.lock().contains_key(access_id);
         let _turn = match is_known {
@@ -201,13 +212,15 @@ fn check_session(key: &LookupS3SecretResponse, headers: &HeaderMap) -> S3Result<
             "The provided token is malformed or otherwise invalid"
         ));
     }
-    let end = key
-        .expires_ms
-        .map(|it| UNIX_EPOCH + Duration::from_millis(it.unsigned_abs()));
-    match end.is_none_or(|end| SystemTime::now() < end) {
+    match end_of(key).is_none_or(|end| SystemTime::now() < end) {
         true => Ok(()),
         false => Err(s3_error!(ExpiredToken, "The provided token has expired")),
     }
+}
+
+fn end_of(key: &LookupS3SecretResponse) -> Option<SystemTime> {
+    let since_epoch = Duration::from_millis(key.expires_ms?.unsigned_abs());
+    Some(UNIX_EPOCH + since_epoch)
 }
 
 /// Resolves the whole name of a user. The user database lookup blocks.

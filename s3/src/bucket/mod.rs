@@ -2,6 +2,7 @@
 
 mod controls;
 pub(crate) mod list;
+pub(crate) mod listen;
 mod tagging;
 pub(crate) mod versions;
 

@@ -26,6 +26,8 @@ pub(crate) struct Gateway {
     pub(crate) deletions: Deletions,
     /// The turns of the tokens that wait for the OM, by the address of their senders.
     pub(crate) exchanges: Admission,
+    /// The streams of events, by their users.
+    pub(crate) streams: Admission,
 }
 
 pub(crate) type HandlerResult<T> = S3Result<S3Response<T>>;

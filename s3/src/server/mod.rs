@@ -32,6 +32,7 @@ use s3s::{Body, S3Error};
 
 use crate::auth::signature;
 use crate::auth::users::Users;
+use crate::bucket::listen;
 use crate::error::{add_error_details, is_outcome_unknown};
 use crate::gateway::Gateway;
 use crate::gateway::deletions::Deletions;
@@ -72,6 +73,7 @@ pub fn start<'a>(
             memory: memory.clone(),
             deletions: Deletions::default(),
             exchanges: Admission::new("gateway_tokens", web_identity::EXCHANGES),
+            streams: Admission::new("gateway_streams", listen::STREAMS),
         };
         let domains = Domains::new(&config.get_list("ozone.s3g.domain.name")?);
         let service = Arc::new(Dispatcher::new(gateway, domains));

@@ -124,6 +124,7 @@ operations! {
         ["versionId" "partNumber" "response-content-type" "response-content-language" "response-expires"
          "response-cache-control" "response-content-disposition" "response-content-encoding"];
     "ListObjectAnnotationsInput" ["annotation" "versionId" "annotation-prefix" "max-annotation-results"];
+    "ListenBucketNotificationInput" ["events" "prefix" "suffix" "ping"];
     "GetBucketEncryptionInput" ["encryption"];
     "PutBucketEncryptionInput" ["encryption"];
     "GetObjectAttributesInput" ["attributes" "versionId"];

@@ -5,7 +5,7 @@ use s3s::route::S3Route;
 use s3s::{Body, S3Request, S3Response, S3Result};
 
 use crate::auth::unsigned::unsigned;
-use crate::bucket::versions;
+use crate::bucket::{listen, versions};
 use crate::gateway::Gateway;
 use crate::http::uri::{bucket_and_key, has_parameter, is_sts, parameters};
 use crate::http::{address, allowed_headers};
@@ -38,13 +38,14 @@ fn operation_of(method: &Method, uri: &Uri) -> &'static str {
         Method::PUT if encryption::is_match(method, uri) => "PutBucketEncryption",
         _ if encryption::is_match(method, uri) => "GetBucketEncryption",
         _ if versions::is_listing(method, uri) => "ListObjectVersions",
+        _ if listen::is_match(method, uri) => listen::OPERATION,
         _ if has_parameter(uri, "attributes") => "GetObjectAttributes",
         _ if has_parameter(uri, "annotation") => "ListObjectAnnotations",
         _ => "GetObject",
     }
 }
 
-/// The custom route for reads of objects, ListObjectVersions, AssumeRole, [`encryption`], [`unconfigured`] subresources
+/// The custom route for reads of objects, ListObjectVersions, [`listen`], AssumeRole, [`encryption`], [`unconfigured`] subresources
 /// and a [`FirstPass`].
 pub(crate) struct CustomRoute(pub(crate) Gateway);
 
@@ -63,6 +64,7 @@ impl S3Route for CustomRoute {
             || encryption::is_match(method, uri)
             || is_sts(method, uri)
             || versions::is_listing(method, uri)
+            || listen::is_match(method, uri)
         {
             return true;
         }
@@ -84,7 +86,7 @@ impl S3Route for CustomRoute {
         request.uri = address::path_style(&request.uri, &request.extensions);
         let (method, uri) = (&request.method, &request.uri);
         let is_setting = unconfigured::is_match(method, uri) || encryption::is_match(method, uri);
-        match request.credentials.is_none() && is_setting {
+        match request.credentials.is_none() && (is_setting || listen::is_match(method, uri)) {
             true => Err(unsigned()),
             false => Ok(()),
         }
@@ -109,6 +111,7 @@ impl S3Route for CustomRoute {
         allowed_headers::check(operation, &request.method, &request.headers)?;
         match operation {
             "ListObjectVersions" => self.0.versions_list(&request).await,
+            listen::OPERATION => self.0.listen(&request).await,
             "ListObjectAnnotations" => self.0.annotations_list(&request).await,
             "GetBucketEncryption" => self.0.encryption_get(&request).await,
             "PutBucketEncryption" => self.0.encryption_put(request).await,

@@ -15,6 +15,7 @@ mod interfaces;
 mod interrupted_uploads;
 mod large;
 mod lifecycle;
+mod listen;
 mod object_lock;
 mod object_store;
 mod om_calls;

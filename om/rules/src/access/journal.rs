@@ -17,6 +17,7 @@ use super::place::Place;
 use super::rights::Right;
 use crate::error::{Result, refuse};
 use crate::state::journal::former::{Chain, Directories, Directory, NOW};
+use crate::state::journal::tree::Tree;
 use crate::state::namespace::markers;
 use crate::state::principal::Principal;
 use crate::state::target::Target;
@@ -27,6 +28,10 @@ use crate::store::rows::Rows;
 const MAX_ENTRIES: usize = 2000;
 /// A page ends after so many slashes in the paths of those entries. Each may cost some lookups.
 const MAX_SLASHES: usize = 20_000;
+/// A page of a tree ends after so many bytes of paths.
+const MAX_TREE_BYTES: usize = 256 << 10;
+/// It ends with a gap after so many, if all further ones were hidden.
+const MAX_HIDDEN_BYTES: usize = 8 << 20;
 
 /// Returns one page, without waiting. `rows` must be one view. `principal` is `None` if no rights are checked.
 ///
@@ -48,11 +53,18 @@ pub fn read(
         bucket_id: bucket.id().0,
         ..Default::default()
     };
+    let is_same = [0, response.bucket_id].contains(&request.bucket_id);
+    if let Some(position) = request.tree {
+        match Tree::open(rows, &bucket, position, &request.after_key)?.filter(|_| is_same) {
+            Some(tree) => read_tree(tree, &mut sight, request, &mut response)?,
+            None => (response.has_gap, response.is_at_end) = (true, true),
+        }
+        return Ok(response);
+    }
     if request.from_now {
         (response.next, response.is_at_end) = (Some(journal::end(rows, bucket.id())?), true);
         return Ok(response);
     }
-    let is_same = [0, response.bucket_id].contains(&request.bucket_id);
     let after = match request.after.filter(|_| is_same) {
         None if request.since_ms > 0 => Some(journal::seek(rows, bucket.id(), request.since_ms)?),
         after => after,
@@ -74,6 +86,41 @@ pub fn read(
     }
     (response.next, response.is_at_end) = (Some(page.next), page.is_at_end);
     Ok(response)
+}
+
+/// Fills a page with the names below the directory of an entry. It ends only with a name that the caller may know.
+fn read_tree<R: Rows>(
+    mut tree: Tree<'_, R>,
+    sight: &mut Sight<'_, R>,
+    request: &ReadJournalRequest,
+    response: &mut ReadJournalResponse,
+) -> Result<()> {
+    let change = tree.change().clone();
+    // The caller gets no entry for a tree that an exchange has taken to a hidden place.
+    let is_half = change.is_exchange
+        && change.replaced_kind() == JournalKind::Directory
+        && !sight.may_list(&change, &Name::new(&change, false))?;
+    response.has_gap = tree.has_gap || is_half;
+    let limit = Some(request.limit as usize).filter(|it| *it > 0);
+    let (mut names, mut bytes) = (0, 0);
+    while let Some((key, entry)) = tree.next_name(&sight.below)? {
+        names += 1;
+        bytes += entry.path.len() + entry.new_path.len();
+        let is_known = sight.may_list(&entry, &Name::new(&entry, false))?
+            || (!entry.new_path.is_empty() && sight.may_list(&entry, &Name::new(&entry, true))?);
+        response.entries.extend(sight.show(entry)?);
+        let is_full = Some(response.entries.len()) == limit || names >= MAX_ENTRIES;
+        if is_known && (is_full || bytes > MAX_TREE_BYTES) {
+            response.last_key = key.into();
+            return Ok(());
+        }
+        if bytes > MAX_HIDDEN_BYTES {
+            response.has_gap = true;
+            break;
+        }
+    }
+    response.is_at_end = true;
+    Ok(())
 }
 
 /// One of the names of an entry.

@@ -2,6 +2,7 @@
 
 mod bounds;
 mod replay;
+mod trees;
 
 use ozone_om::state::journal::{self, Page};
 use ozone_om::state::namespace;
